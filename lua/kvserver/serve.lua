@@ -38,7 +38,9 @@ local function stop_signal()
   return over
 end
 
+-- Ends the process. The reason is the last line on stderr, because users and service managers look for it there.
 local function fail(why, code)
+  log.configure("none", "logfmt")
   log.say("kvserver: " .. why) -- does not block if nobody reads stderr
   os.exit(code, true)
 end

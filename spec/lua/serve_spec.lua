@@ -21,6 +21,15 @@ local function start(...)
 end
 
 describe("kvserver", function()
+  it("logs nothing after the line that says why it fails", function()
+    local result <const> = child.run_script [[
+      local log = require "kvserver.log"
+      LOGS_AT_EXIT = setmetatable({}, { __gc = function() log.write("warn", "loop", "slow_turn") end })
+      require("kvserver.cli").main("kvserver", "--listen", "127.0.0.1:0", "--data", "/dev/null/data")]]
+    assert.is_true(result.code ~= 0)
+    assert.matches("^kvserver: /dev/null/data[^\n]*\n$", result.stderr)
+  end)
+
   it("prints one line when it is ready, and exits with 0 on SIGINT and SIGTERM", function()
     for _, signal in ipairs { "sigint", "sigterm" } do
       local node <close>, port = start("--memory")
