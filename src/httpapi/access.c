@@ -327,8 +327,6 @@ bool access_check_command(struct call *call, const struct http_message *request,
                           struct fault *fault) {
   bool reads = command->op == OP_CAS || command->condition.type != CONDITION_NONE;
   if (call->api->access == NULL) return true;
-  if (access_identify(call->api, request, http_exchange_member(call->exchange)) == NULL) /* removed meanwhile */
-    return fault_set(fault, ERR_UNAUTHORIZED, "token: unknown or expired");
   switch (command->op) {
   case OP_PUT:
   case OP_DELETE:

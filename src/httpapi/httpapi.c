@@ -162,11 +162,10 @@ void call_write(struct call *call, const struct http_message *request, struct co
   struct httpapi *api = call->api;
   const char *why = NULL;
   struct fault fault;
-  bool allowed = access_check_command(call, request, command, &fault);
   const struct token *token = access_identify(api, request, http_exchange_member(call->exchange));
-  /* The token of a large request can expire during the check. */
-  if (allowed && token == NULL) allowed = fault_set(&fault, ERR_UNAUTHORIZED, "token: unknown or expired");
-  if (!allowed) {
+  /* The token can be removed or expire while a large body is read. */
+  if (token == NULL) fault_set(&fault, ERR_UNAUTHORIZED, "token: unknown or expired");
+  if (token == NULL || !access_check_command(call, request, command, &fault)) {
     call_refuse(call, &fault);
     return;
   }
