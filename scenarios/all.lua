@@ -10,7 +10,8 @@ local runner = require "kvserver.scenario.runner"
 local task = require "kvserver.task"
 
 local TIMEOUT_MS <const> = 900000
-local RUNS_AT_A_TIME <const> = 3 -- scenarios with processes use little CPU time, so several run at a time
+-- Number of scenarios with real processes that run in parallel; each uses little CPU time.
+local RUNS_AT_A_TIME <const> = 3
 local SEEDS <const> = { first = 1, last = 100 }
 local OPTIONS <const> = {
   { flag = "--seeds", argument = "A..B", parse = runner.range,
@@ -20,7 +21,7 @@ local OPTIONS <const> = {
     help = "Run the scenarios only in the simulator (sim), or only with real processes (child)" },
 }
 
--- The names of the files. A scenario with `long` runs with half of the seeds, and not with processes.
+-- The names of the scenario files. A scenario with `long` runs with half of the seeds, and only in the simulator.
 local SCENARIOS <const> = {
   { "failover" }, { "async_failover" }, { "redirect" }, { "rolling_restart" }, { "upgrade" }, { "partition_minority" },
   { "partition_oneway" },

@@ -29,14 +29,16 @@ local SETTLE_MS <const> = 3000    -- time in which delayed messages arrive after
 local RECONNECT_MS <const> = 1000 -- time in which blocked messages arrive after a partition
 local AWAY_MS <const> = 1500
 local CALM_MS <const> = 2500
-local STEP_DOWN_MS <const> = 800  -- the shortest election timeout and a heartbeat, if the clock has half the speed
+-- Time limit for a leader to step down: the shortest election timeout plus a heartbeat, on a clock at half speed.
+local STEP_DOWN_MS <const> = 800
 local DRAIN_MS <const> = 10000
 local POLL_MS <const> = 20
-local LOG_SLACK <const> = 500     -- a log can have this many entries more than the snapshot options say
+local LOG_SLACK <const> = 500     -- number of entries by which a log may exceed the limit of the snapshot options
 local SEGMENTS_MAX <const> = 8    -- the largest number of segments of a log, including spare ones
 local DISK_BYTES_SLACK <const> = 200000
 local OPERATIONS_MIN <const> = 100
-local ROUND_TRIP_BYTES <const> = 1024 -- clients seldom write more than this during one round trip between nodes
+-- Usual upper bound of the bytes that clients write in one round trip between nodes.
+local ROUND_TRIP_BYTES <const> = 1024
 
 local function fail(text, ...)
   error({ failed = text:format(...) }, 0)
@@ -77,7 +79,8 @@ local function draw_config(seed)
   local founders <const> = random(2) == 1 and nodes or random(nodes)
   return draw_storage(random, {
     nodes = nodes, founders = founders, down = true, seed = seed,
-    command_level = founders == nodes and seed % 3 == 0 and 1 or nil, -- 1: an older version, until the node restarts
+    -- With level 1, a node behaves like an older version until it restarts.
+    command_level = founders == nodes and seed % 3 == 0 and 1 or nil,
     connections = connections,
     inflight_max = random(2) == 1 and random(4) or 16, message_bytes_max = 1 << random(7, 16), turn_us = random(400),
     sync_us = random(100, 8000), net = net,
@@ -91,7 +94,7 @@ local function draw_load(random)
     mix = {
       put = random(10, 40), get = random(10, 40), cas = random(5, 30), delete = random(0, 15), mget = random(0, 15),
     },
-    async = random(3) == 1 and random() or 0, -- the part of the writes that is asynchronous
+    async = random(3) == 1 and random() or 0, -- the fraction of the writes that are asynchronous
   }
 end
 
@@ -139,8 +142,8 @@ end
 local LARGE_BYTES <const> = 4096    -- the size of a value that takes a node 5 ms to receive or send
 local READ_MS <const> = 50          -- timeout of a read at the leader, which waits only for the network
 local WRITE_MS <const> = 6000       -- timeout of a write that waits for slow disks
-local CATCH_UP_MS <const> = 10000   -- long, because some snapshots are sent in pieces of 128 bytes, one after the other
-local LAG_ENTRIES <const> = 20      -- a follower that lacks fewer entries than this has caught up
+local CATCH_UP_MS <const> = 10000   -- timeout of a catch-up; some snapshots are sent serially in 128-byte pieces
+local LAG_ENTRIES <const> = 20      -- lag in entries below which a follower counts as caught up
 local REQUEST_MS <const> = 10000
 
 -- Returns random followers, as many as possible without making the other nodes a minority.
@@ -188,7 +191,7 @@ local stresses <const> = {
       run:sleep(run.random(300))
       check_read(run, leader)
     end
-    -- Waits for any commit, not for that of a new write: many entries can wait before the new one, and each sync may
+    -- Waits for any commit, not for the commit of a new write: many entries can precede that write, and each sync may
     -- commit only one of them.
     local before <const> = run.world:stats().commits
     run:await(WRITE_MS, "nothing was committed", function() return run.world:stats().commits > before end)
@@ -451,7 +454,8 @@ local function check_nodes(run)
       if entries > config.snapshot_threshold + config.snapshot_tail + LOG_SLACK then
         fail("bounds: the log of n%d has %d entries, more than the snapshot options allow", node, entries)
       end
-      local segment_bytes <const> = math.max(config.segment_bytes, run.largest_batch or 0) -- a batch is not divided
+      -- A batch is never split across segments.
+      local segment_bytes <const> = math.max(config.segment_bytes, run.largest_batch or 0)
       if status.disk_bytes > DISK_BYTES_SLACK + SEGMENTS_MAX * segment_bytes then
         fail("bounds: n%d uses %d bytes of its disk, more than expected for its log", node, status.disk_bytes)
       end

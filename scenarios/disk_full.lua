@@ -5,7 +5,7 @@
 local kv = require "kvserver.scenario"
 local check = require "kvserver.check"
 
-local VALUE <const> = ("x"):rep(4000) -- large, so that writes soon need more than the preallocated space
+local VALUE <const> = ("x"):rep(4000) -- a large value, so that writes soon use up the preallocated space
 
 kv.scenario("nodes with full disks refuse writes, lose nothing, and recover", {
   nodes = 3, timeout = "90s", needs = { "disk.full" }, config = { segment_bytes = 65536 },

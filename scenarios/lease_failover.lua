@@ -10,7 +10,8 @@ local check = require "kvserver.check"
 
 local KEYS <const> = 30
 local TTL_MS <const> = 3000
-local LATE_MS <const> = 3000 -- one second for each change of the leader, and the time without a leader
+-- Maximum delay of an expiry: one second for each change of the leader, plus the time without a leader.
+local LATE_MS <const> = 3000
 local TOLERANCE_MS <const> = 20 -- greatest difference between the clocks of the scenario and of a node
 
 kv.scenario("keys survive a failure of the leader, and expire in time", { nodes = 3, timeout = "60s" }, function(c)

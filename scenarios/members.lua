@@ -41,7 +41,8 @@ end
 local faults <const> = {
   lose_disk = function(world, node, _, may_stop)
     world:crash(node)
-    world:wipe(node, may_stop and "always" or nil) -- nil: only if the cluster can continue without this disk
+    -- With nil, the disk is wiped only if the cluster can continue without it.
+    world:wipe(node, may_stop and "always" or nil)
     return function() start(world, node) end
   end,
   use_copy = function(world, node)

@@ -1,4 +1,4 @@
--- The network is divided, and the leader is in the smaller part. The nodes in the larger part must elect another leader
+-- The network is partitioned, and the leader is in the minority. The nodes in the majority must elect another leader
 -- and continue. The old leader must acknowledge nothing, and must step down. When the network works again, there must
 -- be no further election. The scenario would fail if a minority committed entries, if the old leader never stepped
 -- down, or if a node of the minority made the new leader step down.

@@ -10,7 +10,7 @@ kv.scenario("acknowledged writes survive a power failure of all nodes", {
   nodes = 3, timeout = "90s", needs = { "lose_unsynced" },
 }, function(c)
   kv.always("raft safety", check.raft(c))
-  if c:can "disk.slow" then -- so that some writes are not synced yet when the power fails
+  if c:can "disk.slow" then -- with slow disks, some writes are not synced yet when the power fails
     for _, node in ipairs(c:nodes()) do node.disk:slow "20ms" end
   end
   local mix <const> = { put = 5, get = 3, cas = 2, mput = 1 }

@@ -55,7 +55,8 @@ kv.scenario("a leader that was paused returns no old value", { nodes = 3, timeou
     old:pause()
     local new <const> = c:wait_leader { among = c:others(old), within = "3s" }
     assert.equal("ok", c:client { via = new }:put("k", "new").outcome)
-    local asked = {} -- reads that are sent during the pause, so that the old leader gets them before any other message
+    -- These reads are sent during the pause, so that the old leader gets them before any other message.
+    local asked = {}
     for i = 1, 8 do
       asked[i] = kv.spawn(function() return c:client { via = old, timeout = "5s" }:get "k" end)
     end

@@ -20,7 +20,7 @@ local function tear(c, leader, node)
   local acknowledged <const> = leader:status().commit_index
   node:kill { lose_unsynced = true }
   node.disk:restore()
-  c.net:partition { { leader }, { node }, { third } } -- so that the node does not get the lost entries again
+  c.net:partition { { leader }, { node }, { third } } -- keeps the node from receiving the lost entries again
   node:start()
   local found <const> = node:status().last_index
   assert.is_true(found >= acknowledged, ("the log ends at %d, but entries up to %d were acknowledged"):format(found,

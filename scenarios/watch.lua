@@ -2,8 +2,8 @@
 -- If a watcher's node fails, the watcher must continue at another node.
 --
 -- The scenarios would fail if a watcher missed a change or got one twice, if the changes did not come in the order of
--- the log, if the watcher did not continue after a failure, or if a node that no longer knows all changes did not
--- tell the watcher.
+-- the log, if the watcher did not continue after a failure, or if a node did not tell the watcher that changes
+-- are missing from its history.
 --
 --     kvserver --script scenarios/watch.lua [--world sim|inproc|child]
 local kv = require "kvserver.scenario"
@@ -55,7 +55,7 @@ kv.scenario("a watcher gets each change once, even if leaders fail", { nodes = 3
     leader = new_leader
   end
   load:stop()
-  kv.sleep "3s" -- until all keys with a TTL have expired
+  kv.sleep "3s" -- waits until all keys with a TTL have expired
   last_event = c:client():put("k0", "the end").modified
   for _, watcher in ipairs(watchers) do watcher.task:join() end
 
@@ -88,7 +88,7 @@ kv.scenario("a copy of the keys stays correct, whatever fails", {
           apply(copies[i], event)
           if copies[i].k0 then return end
         end
-        assert.equal("compacted", changes.why) -- the node got a snapshot, so it does not know all changes
+        assert.equal("compacted", changes.why) -- the node installed a snapshot, so its history lacks some changes
         new_copies = new_copies + 1
       end
     end)
@@ -106,11 +106,11 @@ kv.scenario("a copy of the keys stays correct, whatever fails", {
   nemesis:stop()
   c:calm { within = "20s" }
   load:stop()
-  kv.sleep "3s" -- until all keys with a TTL have expired
+  kv.sleep "3s" -- waits until all keys with a TTL have expired
   c:client():put("k0", "the end")
   for _, watcher in ipairs(watchers) do watcher:join() end
   kv.mark(("%d times, a watcher had to read all keys again"):format(new_copies))
-  kv.sometimes("a node no longer knows all changes", function() return new_copies > 0 end)
+  kv.sometimes("a node no longer has all changes in its history", function() return new_copies > 0 end)
   local values <const> = c:client():mget(keys).values
   for i = 1, WATCHERS do assert.same(values, copies[i]) end
 end)

@@ -48,7 +48,7 @@ local ROWS <const> = {
     environment = "KVSERVER_ENDPOINTS",
     help = "One or more nodes of the cluster (default: 127.0.0.1:7000)" },
   { flag = "--ca", key = "ca", argument = "FILE", environment = "KVSERVER_CA",
-    help = "Use TLS, and trust the authorities in this PEM file" },
+    help = "Use TLS, and trust the certificate authorities in this PEM file" },
   { flag = "--kill-after", key = "kill_after", argument = "DURATION", parse = duration,
     help = "Time between SIGTERM and SIGKILL if the lock is lost (default: 5s)" },
   { flag = "--help", key = "help", help = "Print this text and exit" },
@@ -90,7 +90,7 @@ local function pass_on_signals(running)
   end
 end
 
--- Starts the command. setpriv lets the system send SIGTERM to the command when this process dies.
+-- Starts the command. setpriv makes the kernel send SIGTERM to the command when this process dies.
 local function start(running, command, name, token)
   local env <const> = { "KVSERVER_LOCK_NAME=" .. name, "KVSERVER_LOCK_TOKEN=" .. token }
   for key, value in pairs(uv.os_environ()) do

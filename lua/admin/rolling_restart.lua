@@ -13,8 +13,8 @@ local client = require "kvserver.client"
 local task = require "kvserver.task"
 local uv = require "luv"
 
-local HEALTHY_MS <const> = 20000 -- timeout until all members agree on a leader, and until each node is ready
-local BACK_MS <const> = 60000 -- timeout until a restarted node responds, until it is ready, and until it has caught up
+local HEALTHY_MS <const> = 20000 -- timeout for all members to agree on a leader, and for each node to become ready
+local BACK_MS <const> = 60000 -- timeout for each step after a restart: responding, becoming ready, catching up
 local ATTEMPT_MS <const> = 1000 -- timeout of a write at one member; afterwards, the client tries the next member
 local WRITE_MS <const> = 15000 -- timeout of a write with all its attempts
 local PAUSE_MS <const> = 5 -- pause between two writes
@@ -27,9 +27,9 @@ local function fail(format, ...)
   error(format:format(...), 0)
 end
 
--- Waits until `condition` returns a true value. Otherwise, `condition` returns nil or false, and the reason. If it also
--- returns true as its third result, the wait ends with an error. An error in `condition` does not end the wait, because
--- the admin socket is closed while a node restarts.
+-- Waits until `condition` returns a true value. While it is not met, `condition` returns nil or false and a message. If
+-- its third result is true, the wait ends with an error. An error in `condition` does not end the wait, because the
+-- admin socket is closed while a node restarts.
 local function wait(what, timeout_ms, condition)
   local why, hopeless = "timeout", false
   local function holds()
@@ -45,7 +45,7 @@ end
 
 -- ---- choosing the nodes ----
 
--- Returns the members that a node knows: a list of {id =, address =}, and a text that identifies the cluster.
+-- Returns the members according to a node: a list of {id =, address =}, and a text that identifies the cluster.
 local function members_of(commands)
   local list, names = {}, {}
   for i, row in ipairs(commands.raft.peers()) do
@@ -92,7 +92,7 @@ end
 
 -- ---- the state of the nodes ----
 
--- Returns the id of the leader if all members respond and agree on the leader; otherwise nil and the reason.
+-- Returns the id of the leader if all members respond and agree on the leader; otherwise nil and a message.
 local function agreed_leader(commands)
   local rows <const> = commands.status "all"
   local leader

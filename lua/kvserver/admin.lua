@@ -7,9 +7,9 @@
 -- `{"ok":true,"result":...}` or `{"ok":false,"err_msg":"..."}`. A client can send several requests at once, and gets
 -- the responses in the same order. kvserver.admin_commands has the commands, and kvserver.admin_client is a client.
 --
--- Each connection is a task. All tasks together get only a part of each turn of the event loop, so they cannot block
--- the node. A connection keeps at most one response in memory, because it reads the next request only after it has
--- sent the response.
+-- Each connection is a task. All tasks together get only a fraction of each iteration of the event loop, so they cannot
+-- block the node. A connection keeps at most one response in memory, because it reads the next request only after it
+-- has sent the response.
 local commands = require "kvserver.admin_commands"
 local json = require "kvserver.json"
 local lines = require "kvserver.lines"
@@ -20,7 +20,7 @@ local uv = require "luv"
 
 local M = {}
 
-local LINE_BYTES_MAX <const> = 65536 -- after a longer request, the connection closes
+local LINE_BYTES_MAX <const> = 65536 -- maximum length of a request; a longer request closes the connection
 local CONNECTIONS_MAX <const> = 64
 local BACKLOG <const> = 64
 local TAKE_MS <const> = 10000 -- timeout for sending a response; afterwards, the connection closes
@@ -44,7 +44,7 @@ end
 local Connection = {}
 Connection.__index = Connection
 
--- Sends a line, and waits until the system has taken all of it. Returns false after an error or a timeout.
+-- Sends a line, and waits until the kernel has accepted all of it. Returns false after an error or a timeout.
 function Connection:send(text)
   local taken <const> = task.event()
   self.pipe:write({ text, "\n" }, function(failed) taken:set(not failed) end)
@@ -128,7 +128,7 @@ function Socket:close(why)
   for connection in pairs(self.connections) do
     connection.pipe:try_write(refusal(why or "the node stops") .. "\n")
     connection.task:cancel()
-    connection:close() -- a task that has not begun does not close its connection
+    connection:close() -- a task that is cancelled before it starts does not close its connection
   end
   self.context:close()
   if self.identity and identity(self.path) == self.identity then uv.fs_unlink(self.path) end

@@ -75,8 +75,8 @@ local function explain(why)
 end
 
 --- Connects to an admin socket.
--- @tparam string path of the socket
--- @tparam[opt=5000] number timeout_ms for connecting, and for each response
+-- @tparam string path the path of the socket
+-- @tparam[opt=5000] number timeout_ms the timeout for connecting, and for each response
 -- @return the client, a `<close>` value; or nil and the error. The caller can change the field `timeout_ms` (nil: no
 -- limit). The field `why_closed` is nil while the connection is open
 function M.connect(path, timeout_ms)
@@ -105,9 +105,9 @@ function M.connect(path, timeout_ms)
 end
 
 --- Sends a command and waits for the response.
--- @tparam string name of the command: see kvserver.admin_commands
+-- @tparam string name the name of the command (see kvserver.admin_commands)
 -- @param ... the arguments of the command
--- @return the result; or nil and the reason: the error of the command, "timeout", or why the connection is closed
+-- @return the result; or nil and an error message: that of the command, "timeout", or why the connection is closed
 function Client:call(name, ...)
   if self.why_closed then return nil, self.why_closed end
   local arguments <const> = table.pack(...)
@@ -123,8 +123,8 @@ function Client:call(name, ...)
   return result, why
 end
 
---- Closes the connection. Waiting and later calls of Client:call return nil and the reason. Closing the connection
--- again has no effect.
+--- Closes the connection. Pending and later calls of Client:call return nil and an error message. Closing the
+-- connection again has no effect.
 function Client:close()
   give_up(self, "the connection is closed")
 end

@@ -1,5 +1,5 @@
 --- The table of all admin commands. The admin socket (kvserver.admin) or the console runs them. The manual is generated
--- from this table, and so are the functions, help and completion of the console, which gets the table from its node.
+-- from this table. The console gets the table from its node, and derives its functions, help and completion from it.
 --
 -- To add a command, add a row:
 --
@@ -35,7 +35,7 @@ local Context = {}
 Context.__index = Context
 
 --- Creates the state that all commands of one admin socket share.
--- @param socket of kvserver.admin
+-- @param socket the admin socket (see kvserver.admin)
 -- @tparam table given the options of kvserver.admin.listen
 -- @return the context; the caller must close it
 function M.context(socket, given)
@@ -250,7 +250,7 @@ local function raft_transfer(context, id)
   local begun <const>, why = context.node:transfer(id)
   if begun then return true end
   local leader <const> = context.node:status().leader_id
-  NO_TRANSFER.not_leader = "this node does not lead" .. (leader ~= "" and "; the leader is " .. leader or "")
+  NO_TRANSFER.not_leader = "this node is not the leader" .. (leader ~= "" and "; the leader is " .. leader or "")
   error(NO_TRANSFER[why] or why, 0)
 end
 
@@ -291,7 +291,7 @@ local function config_set(context, name, value)
   local checked <const>, why = config_check.check(row, value, name)
   if checked == nil then error(why, 0) end
   local old <const> = context.config[name]
-  context.temporary[name] = nil -- otherwise, the end of a temporary log.level would overwrite the new value
+  context.temporary[name] = nil -- keeps the end of a temporary log.level from overwriting the new value
   set_option(context, name, checked)
   return { name = name, old = old, new = checked, survives_restart = false }
 end
@@ -404,7 +404,7 @@ M.rows = {
     help = "With the name of a group, as in help('raft'), the command explains all commands of the group." },
   { name = "apropos", arguments = "'word'", example = "apropos('snapshot')", columns = { "command", "summary" },
     summary = "Finds commands whose help contains a word", returns = "a list of records",
-    help = "Upper and lower case are the same." },
+    help = "The search is case-insensitive." },
 
   { name = "status", arguments = "['all']", run = status, example = "status()", columns = STATUS_COLUMNS,
     summary = "Shows the state of this node, or of all nodes",
@@ -419,7 +419,8 @@ M.rows = {
     help = "The command works without a leader." },
   { name = "ping", arguments = "", run = ping, example = "ping()",
     columns = { "id", "role", "term", "leader_id", "cluster", "members", "address", "pid", "version" },
-    summary = "Shows which node this is", returns = "a record", help = "cluster: the ids of all members." },
+    summary = "Shows the id, role and address of this node", returns = "a record",
+    help = "cluster: the ids of all members." },
   { name = "who", arguments = "", run = who, example = "who()", columns = { "user", "pid", "since_ms" },
     summary = "Lists the consoles that are attached to this node", returns = "a list of records",
     help = "Each console sends its user and pid; the node does not check them." },
@@ -632,8 +633,8 @@ function M.reason(why)
 end
 
 --- Runs a command. Raises its error.
--- @param context of M.context. The field `connection` is the connection of the request
--- @param name of the command
+-- @param context the result of M.context. The field `connection` is the connection of the request
+-- @param name the name of the command
 -- @tparam ?table list the arguments, decoded from JSON
 -- @return a value that can be written as JSON
 function M.run(context, name, list)

@@ -106,7 +106,7 @@ end
 
 --- Makes the help text.
 -- @tparam table rows
--- @tparam string usage such as "kvserver [OPTIONS]"; several lines are possible
+-- @tparam string usage the synopsis, such as "kvserver [OPTIONS]"; several lines are possible
 -- @tparam[opt] string description
 -- @tparam[opt] string epilog
 -- @treturn string
@@ -131,7 +131,7 @@ end
 --- Reads the options of a script without positional arguments. Ends the program if the command line is wrong.
 -- @tparam table rows
 -- @tparam {string,...} list
--- @tparam string usage as for M.help
+-- @tparam string usage the synopsis (see M.help)
 -- @treturn table key -> value
 function M.read_script(rows, list, usage)
   local given <const>, why = M.read(rows, list)

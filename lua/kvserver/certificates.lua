@@ -7,12 +7,13 @@ local uv = require "luv"
 local M = {}
 
 local POLL_MS <const> = 2000
-local SETTLE_MS <const> = 1000 -- the files of a new certificate and its key do not change at the same moment
+-- Delay between a change and reading the files, because a certificate and its key are not replaced at the same moment.
+local SETTLE_MS <const> = 1000
 local DAY_MS <const> = 24 * 3600 * 1000
 
 --- Starts to watch the files. Does nothing without --tls-cert.
--- @param node of kvserver.server
--- @tparam table config as kvserver.config.complete returns it
+-- @param node the running node (see kvserver.server)
+-- @tparam table config the result of kvserver.config.complete
 function M.watch(node, config)
   if not config.tls_cert then return end
   local changed = task.event()

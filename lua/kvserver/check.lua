@@ -45,8 +45,8 @@ local function place(key, value)
   return key .. "\0" .. (value or "")
 end
 
--- Returns a function (key, version) that looks up the value of the key in this version. Its results are whether the
--- value is unknown; and the value, which is nil if it is unknown, or if the key did not exist.
+-- Returns a function (key, version) that looks up the value of the key in this version. Its first result is true if the
+-- value is unknown. Its second result is the value, or nil if the value is unknown or the key did not exist.
 local function versions_of(history)
   local values <const> = {}
   for _, op in ipairs(history) do

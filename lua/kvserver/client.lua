@@ -11,9 +11,9 @@
 -- Every operation returns the response as a table, also if the node responds with an error (`ok = false`, `err_code`).
 -- The table has the fields of the JSON body, with base64 decoded to bytes, and `status` (the HTTP status). If the
 -- response has the headers, the table also has `index` (X-Raft-Index), `modified` (ETag) and `replay` (X-Replay: "same"
--- or "older"). Without a valid response, an operation returns nil, a kind and a text. The kind is "connect" (the
--- node has not handled the request), "timeout" or "closed" (a write may have been applied), "overloaded" (this client
--- has too many requests in flight) or "bad_response".
+-- or "older"). Without a valid response, an operation returns nil, an error kind and a message. The kind is "connect"
+-- (the node has not handled the request), "timeout" or "closed" (a write may have been applied), "overloaded" (this
+-- client has too many requests in flight) or "bad_response".
 --
 -- The last argument of every operation is a table of options:
 --
@@ -46,7 +46,7 @@ local M = {}
 
 local TIMEOUT_MS <const> = 5000
 local REDIRECTS_MAX <const> = 5
-local WAIT_MS <const> = 30000 -- how long the node waits for changes, by default
+local WAIT_MS <const> = 30000 -- default time for which the node waits for changes
 local PAUSE_MS <const> = 20 -- pause before a retry
 local NOT_MODIFIED <const> = 304
 -- Errors after which the same request can succeed later, or at another node. After "timeout", the outcome is unknown.
@@ -101,8 +101,8 @@ end
 -- default: 5000), retry_ms (for how long the client repeats a failed request; default: 0), max_body (the largest
 -- response in bytes), follow (false: does not follow redirects, but returns them as errors: "not_leader", with
 -- `leader_hint`), token (the secret of an access token; default: the environment variable KVSERVER_TOKEN), ca (for
--- https://: the path of a PEM file with the authorities that the client trusts), cert and key (with `ca`: PEM files
--- with the certificate of a member)
+-- https://: the path of a PEM file with the certificate authorities that the client trusts), cert and key (with `ca`:
+-- PEM files with the certificate of a member)
 -- @return the client, a `<close>` value
 function M.connect(target, options)
   options = options or {}
@@ -114,12 +114,12 @@ function M.connect(target, options)
     error("connect: expected the option `ca` with https://", 2)
   end
   return setmetatable({
-    host = targets[1].host, -- of the node that gets the next request
+    host = targets[1].host, -- `host` and `port` are the address of the node that gets the next request
     port = targets[1].port,
     targets = targets,
     at = 1, -- index of this node in `targets`
     client_id = options.client_id,
-    seq = 0, -- the seq of the last write
+    seq = 0, -- the sequence number of the last write
     timeout_ms = options.timeout_ms or TIMEOUT_MS,
     retry_ms = options.retry_ms or 0,
     retries = 0, -- the number of repeated requests
@@ -147,10 +147,10 @@ end
 
 --- Sends an HTTP request. Returns the response without decoding its body. Follows up to five redirects (307).
 -- @tparam string method
--- @tparam string path with query, percent-encoded
+-- @tparam string path the path and the query, percent-encoded
 -- @tparam[opt] table options headers, body, timeout_ms, follow (false: returns redirects), connection (the number of an
 -- additional connection)
--- @treturn table {status=, headers={lower-case name = value}, body=}; or nil, kind and text
+-- @treturn table {status=, headers={lower-case name = value}, body=}; or nil, an error kind and a message
 function Client:http(method, path, options)
   options = options or {}
   local host, port = self.host, self.port
@@ -251,8 +251,8 @@ local function copy_items(items)
   return json.array(table.move(items, 1, #items, 1, {}))
 end
 
--- Sends a write. If there is a client_id, adds it and a seq to `body`, so that the cluster applies a repeated write
--- only once.
+-- Sends a write. If there is a client_id, adds it and a sequence number to `body`, so that the cluster applies a
+-- repeated write only once.
 local function write(self, method, path, body, options)
   options = options or {}
   body.client_id = options.client_id or self.client_id
@@ -268,7 +268,7 @@ end
 --- Returns the outcome of an asynchronous write. `ready` is true when the outcome is known. Then `result` is the
 -- response that a synchronous write would have received, but its `index` and `replay` are fields beside `result`.
 -- `err_code` is "not_found" if the node does not know the write, for example because the result has expired.
--- @tparam string op_id from the response to the write
+-- @tparam string op_id the id in the response to the write
 function Client:operation(op_id, options)
   return call(self, "GET", "/ops/" .. httpclient.percent_encode(op_id), nil, options)
 end
@@ -378,7 +378,7 @@ end
 -- @tparam table options key or prefix ("": all keys), after (default: from now on), wait_ms (default: 30000), and the
 -- options of every request; timeout_ms does not include `wait_ms`
 function Client:changes(options)
-  local number = 1 -- such a request has a separate connection, because it would delay other requests
+  local number = 1 -- a watch request gets its own connection, because it would delay other requests
   while self.watches[number] do number = number + 1 end
   self.watches[number] = true
   local wait_ms <const> = math.ceil(options.wait_ms or WAIT_MS)
@@ -395,7 +395,7 @@ function Client:changes(options)
 end
 
 -- Creates a client of the whole cluster for a background task. This client has its own client_id, because a client_id
--- can only have one request in flight. Returns nil, kind and text if no node responds.
+-- can only have one request in flight. Returns nil, an error kind and a message if no node responds.
 local function create_session(self)
   local id <const> = uv.random(8):gsub(".", function(byte) return ("%02x"):format(byte:byte()) end)
   local session <const> = M.connect({ host = self.host, port = self.port }, {
@@ -419,9 +419,9 @@ end
 --       local page = assert(c:scan { prefix = "config/" })
 --       load(page.entries)
 --       for event in c:watch { prefix = "config/", after = page.index } do update(event.changes) end
---     end -- the inner loop ends if the cluster no longer knows all changes: then read all keys again
+--     end -- the inner loop ends if changes are missing from the cluster's history: then read all keys again
 -- @tparam string|table what a prefix; or a table with `key` or `prefix`, and `after` (default: from now on)
--- @return a watch of kvserver.watch; or nil, kind and text
+-- @return a watch of kvserver.watch; or nil, an error kind and a message
 function Client:watch(what)
   local session <const>, kind, text = create_session(self)
   if not session then return nil, kind, text end
@@ -431,7 +431,7 @@ end
 --- Acquires a lock, and renews it until it is released. kvserver.lock describes locks.
 -- @tparam string name the key of the lock
 -- @tparam[opt] table options ttl ("10s"), wait (default: no limit), value, on_lost
--- @return the lock, a `<close>` value; or nil, a reason ("held": another client has it) and a text
+-- @return the lock, a `<close>` value; or nil, an error kind ("held": another client has the lock) and a message
 function Client:lock(name, options)
   local session <const>, kind, text = create_session(self)
   if not session then return nil, kind, text end
@@ -507,7 +507,7 @@ function Client:tokens(options)
   return call(self, "GET", "/tokens", nil, options)
 end
 
---- Creates an access token. `secret` is in this response only.
+--- Creates an access token. Only this response contains its `secret`.
 -- @tparam table token id, grants (prefix -> "r", "w" or "rw"), admin (true: all rights), expires_in_ms
 function Client:create_token(token, options)
   return call(self, "POST", "/tokens", token, options)

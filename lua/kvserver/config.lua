@@ -7,7 +7,8 @@ local texts = require "kvserver.texts"
 
 local M = {}
 
-local QUOTED_BYTES_MAX <const> = 100 -- messages cut a longer value to QUOTED_BYTES_KEPT
+-- Maximum length of a value in a message; a longer value is cut to QUOTED_BYTES_KEPT.
+local QUOTED_BYTES_MAX <const> = 100
 local QUOTED_BYTES_KEPT <const> = 80
 
 --- Returns a value as one short line of text, for messages.
@@ -71,7 +72,7 @@ function M.join(parent, key)
 end
 
 --- Checks one value.
--- @tparam table row of options.rows
+-- @tparam table row the row of the option in options.rows
 -- @param value the text of a flag, or a value from a configuration file
 -- @tparam string name the name of the option in messages: "--listen" or "listen"
 -- @return the parsed value, or nil and a message
@@ -92,12 +93,12 @@ end
 -- must be able to connect to this address.
 local function check_join(config)
   if not config.join then return true end
-  if config.peers then return nil, "--join: expected without --peers, which is only for a new cluster" end
+  if config.peers then return nil, "--join: cannot be used with --peers, which is only for a new cluster" end
   if config.fixed_leader then
-    return nil, "--join: expected without --fixed-leader, because the members of such a cluster cannot change"
+    return nil, "--join: cannot be used with --fixed-leader, because the members of such a cluster cannot change"
   end
   if config.advertise or not options.is_wildcard(config.listen) then return true end
-  return nil, ("--advertise: expected with --join, because other nodes cannot connect to %s"):format(config.listen)
+  return nil, ("--advertise: required with --join, because other nodes cannot connect to %s"):format(config.listen)
 end
 
 -- Checks --peers together with the other options. The address of this node in --peers can have another host than
@@ -153,12 +154,12 @@ end
 
 local function check_command_level(config)
   if config.enable_faults or not config.command_level then return true end
-  return nil, "--command-level: expected with --enable-faults, because it is only for tests"
+  return nil, "--command-level: requires --enable-faults, because it is only for tests"
 end
 
 local function check_data(config, given)
   if not config.memory then return true end
-  if given.data ~= nil then return nil, "--memory: expected without --data" end
+  if given.data ~= nil then return nil, "--memory: cannot be used with --data" end
   config.data = nil
   return true
 end
@@ -212,8 +213,8 @@ function M.complete(given)
 end
 
 --- Checks that a node which other machines can reach has --tls-required and --tokens, or --insecure.
--- @tparam table config as M.complete returns it
--- @treturn ?boolean true; or nil and what to do, in two lines
+-- @tparam table config the result of M.complete
+-- @treturn ?boolean true; or nil and a message of two lines that says what to do
 function M.check_protection(config)
   if options.is_loopback(config.listen) or config.insecure or config.tls_required and config.tokens then return true end
   local host <const> = options.is_wildcard(config.listen) and "HOST" or config.listen:match "^(.+):%d+$"
@@ -223,7 +224,7 @@ function M.check_protection(config)
 end
 
 --- Returns the options that kvserver.server accepts.
--- @tparam table config as M.complete returns it
+-- @tparam table config the result of M.complete
 -- @treturn table key -> value
 function M.of_node(config)
   local chosen = {}

@@ -13,9 +13,11 @@ local M = {}
 
 -- ---- running the file ----
 
-local STEPS_MAX <const> = 10000000 -- instructions of the Lua VM; a file can run for some tenths of a second
+-- Maximum number of Lua VM instructions for a file; they take a few tenths of a second.
+local STEPS_MAX <const> = 10000000
 local MEMORY_MIB_MAX <const> = 64
-local CHUNK <const> = "config" -- replaces the path of the file in messages of Lua, because Lua would cut a long path
+-- Chunk name in Lua's error messages; the path is not used, because Lua truncates long paths.
+local CHUNK <const> = "config"
 
 -- Library functions that files cannot use: random numbers differ between runs, `dump` returns bytecode, and a single
 -- call of `move` can run for a very long time.

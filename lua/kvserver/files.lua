@@ -8,7 +8,7 @@ local ENTRIES_PER_READ <const> = 100
 
 --- Creates a directory if it does not exist. Its parent must exist.
 -- @tparam string path
--- @treturn ?boolean true, or nil and why not
+-- @treturn ?boolean true, or nil and an error message
 function M.make_directory(path)
   local made, why, code = uv.fs_mkdir(path, MODE)
   if made or code == "EEXIST" then return true end
@@ -48,7 +48,7 @@ end
 
 --- Removes a file or link, or a directory with its contents. Does nothing if the path does not exist.
 -- @tparam string path
--- @treturn ?boolean true, or nil and why not
+-- @treturn ?boolean true, or nil and an error message
 function M.remove_tree(path)
   local status <const> = uv.fs_lstat(path)
   if not status then return true end

@@ -14,9 +14,9 @@ local M = {}
 local EXIT_REFUSED <const> = 4
 local FORMAT_VERSION <const> = 2
 local FORMAT_BYTES_MAX <const> = 65536
-local RECORDS_SHOWN <const> = 100 -- without --records, the report has this many of the last records
+local RECORDS_SHOWN <const> = 100 -- number of records from the end of the log that are shown without --records
 local ENOENT <const> = 2
-local TRIES <const> = 5 -- a running node can change the directory while this module reads it
+local TRIES <const> = 5 -- maximum number of attempts to read the directory, which a running node can change meanwhile
 local RETRY_MS <const> = 20
 local ADVICE <const> = "move the data directory away and start the node again: it gets all data from the other "
   .. "members. A cluster of one node must be restored from a backup"

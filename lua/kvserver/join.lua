@@ -8,14 +8,14 @@ local M = {}
 
 local REQUEST_MS <const> = 10000
 local RETRY_MS <const> = 500
-local FIRST_ENTRIES_MS <const> = 5000 -- timeout until the leader has sent the configuration to the new member
+local FIRST_ENTRIES_MS <const> = 5000 -- timeout for the new member to receive the configuration from the leader
 
 -- Errors after which a retry is useless.
 local FINAL <const> = {
   bad_request = true, forbidden = true, foreign = true, foreign_site = true, id_used = true, unauthorized = true,
   unsupported = true,
 }
--- What to do after an error.
+-- Advice that is appended to the error message, by error code.
 local ADVICE <const> = {
   unauthorized = "; set the environment variable KVSERVER_TOKEN to the secret of an admin token, or use --tls-cert",
 }
@@ -26,7 +26,7 @@ local function address_of(node, config)
   return (address:gsub(":0$", ":" .. node:port()))
 end
 
--- Asks one member to add the node. Returns true; or nil, the reason, and whether a retry is useless.
+-- Asks one member to add the node. Returns true; or nil, an error message, and whether a retry is useless.
 local function ask(member, node, config)
   local http <close> = client.connect(member, {
     timeout_ms = REQUEST_MS, ca = config.tls_ca, cert = config.tls_cert, key = config.tls_key,
@@ -42,11 +42,11 @@ local function ask(member, node, config)
 end
 
 --- Joins the cluster. Returns at once if the node already belongs to a cluster.
--- @param node of kvserver.server
--- @tparam table config as kvserver.config.complete returns it
+-- @param node the new node (see kvserver.server)
+-- @tparam table config the result of kvserver.config.complete
 -- @treturn ?boolean true; or nil and a message if the cluster does not accept the node
 function M.run(node, config)
-  local logged <const> = {} -- member -> the last logged reason, so that the same reason is logged only once
+  local logged <const> = {} -- member -> the last logged error, so that the same error is logged only once
   while not node:members() do
     for member in config.join:gmatch "[^,]+" do
       local added <const>, why, final = ask(member, node, config)

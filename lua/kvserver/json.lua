@@ -1,7 +1,7 @@
 --- Reads and writes JSON. In contrast to lua-cjson, on which this module is based, it reads whole numbers as integers,
 -- sorts the fields of objects, and writes fields with arbitrary bytes as base64.
 --
---     json.decode '{"a":[1,null]}'                    --> { a = { 1, json.null } }; or nil and why not
+--     json.decode '{"a":[1,null]}'                    --> { a = { 1, json.null } }; or nil and an error message
 --     json.encode { b = "\xff", a = json.array {} }   --> '{"a":[],"b_base64":"/w=="}'
 --
 -- A field whose value is not UTF-8 becomes NAME_base64, as in the HTTP API. Integers above 2^53 are written exactly,

@@ -41,7 +41,7 @@ local function text_of_lesson(name)
   end
 end
 
--- Replaces the session. After an error, the old scenario begins again.
+-- Replaces the session. If the new session cannot be opened, restarts the old scenario.
 local function open_session(self, source, seed)
   local old <const> = self.session
   if old then old:close() end
@@ -57,7 +57,7 @@ end
 --- Creates a laboratory.
 -- @tparam table source text and name of a file; lesson (the name of the lesson, if it is one)
 -- @tparam[opt] integer seed
--- @return the laboratory, a `<close>` value; or nil and the reason
+-- @return the laboratory, a `<close>` value; or nil and an error message
 function M.new(source, seed)
   local self = setmetatable({ revision = 0, file = not source.lesson and source or nil }, Lab)
   local ok <const>, why = open_session(self, source, seed)
@@ -141,7 +141,7 @@ local function first_comment(text)
   return table.concat(lines, "\n")
 end
 
--- Returns what the page shows beside the diagram.
+-- Returns the data that the page shows beside the diagram.
 local function state_of(self)
   local one <const> = self.session
   local result <const>, options <const> = one.result, one.declared.options
@@ -199,7 +199,7 @@ function M.run(path, seed)
   if path then
     local file <close>, why = io.open(path)
     local text
-    if file then text, why = file:read "a" end -- a directory can be opened, but not read
+    if file then text, why = file:read "a" end -- for a directory, opening succeeds and reading fails
     if not text then
       io.stderr:write("kvserver: --lab: ", file and path .. ": " or "", why, "\n")
       os.exit(EXIT_FAILED, true)

@@ -105,10 +105,10 @@ local function from_world(op)
 end
 
 --- Checks whether the history of a simulated world is linearizable.
--- @param world of kvserver.sim
--- @tparam[opt] integer steps as in check
+-- @param world the simulated world (see kvserver.sim)
+-- @tparam[opt] integer steps the limit of the search (see M.check)
 -- @treturn string "pass", "fail" or "undecided"
--- @treturn ?string as in check, with times in microseconds
+-- @treturn ?string after "fail": the description that M.check returns, with times in microseconds
 function M.check_world(world, steps)
   local verdict, report = world:check_history(steps)
   if verdict ~= "fail" then return verdict end

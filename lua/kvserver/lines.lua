@@ -37,7 +37,7 @@ function Lines:next()
 end
 
 -- @param stream a pipe or terminal of luv
--- @tparam[opt] integer bytes_max the longest valid line (default: no limit)
+-- @tparam[opt] integer bytes_max the maximum length of a line (default: no limit)
 -- @return an object with `next()` and `too_long` (true if the last line was longer than `bytes_max`)
 function M.open(stream, bytes_max)
   bytes_max = bytes_max or math.maxinteger - 1

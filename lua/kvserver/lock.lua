@@ -19,7 +19,7 @@ local M = {}
 
 local TTL <const> = "10s"
 local RENEWALS <const> = 3 -- how often the lease is renewed during its TTL
-local ATTEMPTS <const> = 6 -- how many requests can time out during the TTL
+local ATTEMPTS <const> = 6 -- number of request timeouts that must fit into the TTL
 local ATTEMPT_MS <const> = 1000 -- the longest timeout of a request; afterwards, the client asks another node
 
 local Lock = {}
@@ -65,8 +65,8 @@ end
 -- @tparam string options.wait the longest time to wait if another client has the lock (default: no limit)
 -- @tparam string options.value the value of the key, for example a description of the holder
 -- @tparam function options.on_lost called with the reason if the lock is lost before it is released
--- @return the lock: `name`, `token`, `lease`, `:is_held()`, `:release()`; or nil, a reason and a text. The reason is
--- "held" if another client has the lock
+-- @return the lock: `name`, `token`, `lease`, `:is_held()`, `:release()`; or nil, an error kind and a message. The kind
+-- is "held" if another client has the lock
 function M.acquire(client, name, options)
   options = options or {}
   local clock <const>, ttl_ms <const> = client.clock, math.ceil(texts.ms(options.ttl, TTL))
@@ -83,7 +83,7 @@ function M.acquire(client, name, options)
         client = client, name = name, token = taken.modified, lease = taken.lease, ttl_ms = ttl_ms,
         attempt_ms = attempt_ms, renewed_ms = start_ms, on_lost = options.on_lost,
       }, Lock)
-      if self:is_held() then -- otherwise, the lease has ended before the response arrived
+      if self:is_held() then -- the lease may have ended before the response arrived
         self.keeper = clock:spawn(keep, self)
         return self
       end

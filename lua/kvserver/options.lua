@@ -18,7 +18,7 @@ local M = {}
 local MIB <const> = 1024 * 1024
 local GIB <const> = 1024 * MIB
 local PATH_BYTES_MAX <const> = 4095
-local SOCKET_PATH_BYTES_MAX <const> = 107 -- the limit of Linux for the path of a Unix socket
+local SOCKET_PATH_BYTES_MAX <const> = 107 -- maximum length of the path of a Unix socket on Linux
 local ELECTION_MS_MAX <const> = 60000
 local MEMBERS_MAX <const> = 16
 local HOST_NAMES_BYTES_MAX <const> = 4095
@@ -229,7 +229,7 @@ M.rows = {
   { name = "tls-key", argument = "FILE", parse = path, completes = "file",
     help = "PEM file with the private key of --tls-cert" },
   { name = "tls-ca", argument = "FILE", parse = path, completes = "file",
-    help = "PEM file with the authorities that sign the certificates of members" },
+    help = "PEM file with the certificate authorities that sign the certificates of members" },
   { name = "tls-required", parse = flag, default = false,
     help = "Refuse connections without TLS. Members must have a certificate with their id" },
   { name = "tokens", parse = flag, default = false,
@@ -272,11 +272,13 @@ M.rows = {
   { name = "async-result-ttl", argument = "SECONDS", parse = M.integer(1, DAY_SECONDS), default = 60,
     help = "Time for which the node keeps the result of an asynchronous write" },
   { name = "max-body-bytes", argument = "N", parse = M.integer(1, 67108864), default = 8 * MIB,
-    help = "Largest request body" },
-  { name = "max-key-bytes", argument = "N", parse = M.integer(1, 65535), default = 4096, help = "Longest key" },
-  { name = "max-value-bytes", argument = "N", parse = M.integer(1, 16777215), default = MIB, help = "Largest value" },
+    help = "Maximum size of a request body" },
+  { name = "max-key-bytes", argument = "N", parse = M.integer(1, 65535), default = 4096,
+    help = "Maximum length of a key" },
+  { name = "max-value-bytes", argument = "N", parse = M.integer(1, 16777215), default = MIB,
+    help = "Maximum size of a value" },
   { name = "max-connections", argument = "N", parse = M.integer(1, 1000000), default = 10000,
-    help = "Largest number of client connections. At this limit, a new connection replaces an idle connection of a "
+    help = "Maximum number of client connections. At this limit, a new connection replaces an idle connection of a "
       .. "client that has more connections than the new client. If there is no such connection, the new one gets 503" },
   { name = "request-timeout-ms", argument = "MS", parse = M.integer(1, 3600000), default = 5000,
     help = "Timeout for a request to arrive, and then for the node to respond. A large body gets more time while it "
@@ -338,7 +340,7 @@ end
 M.of_node.async_ops_max = { parse = M.integer(1, 1000000), default = 1000000 } -- an option for specs only
 
 --- Describes an option: its help, with its default or the environment variable that also sets it.
--- @tparam table row of M.rows, or of another table for kvserver.arguments
+-- @tparam table row a row of M.rows, or of another table for kvserver.arguments
 -- @treturn string
 function M.describe(row)
   if row.environment then return ("%s (also: %s)"):format(row.help, row.environment) end

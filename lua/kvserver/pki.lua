@@ -1,8 +1,8 @@
 --- `kvserver --pki DIR n1=HOST n2=HOST ...`: makes the certificates of a cluster.
 --
--- An authority, whose certificate and key are DIR/ca.pem and DIR/ca.key, signs the certificates of the members. It is
--- created if DIR has none. So the same command can later add a member, or replace certificates before they expire. Each
--- member gets DIR/ID/cert.pem, DIR/ID/key.pem and a copy of ca.pem.
+-- A certificate authority (CA) signs the certificates of the members. Its certificate and key are DIR/ca.pem and
+-- DIR/ca.key. The CA is created if DIR has none. So the same command can later add a member, or replace certificates
+-- before they expire. Each member gets DIR/ID/cert.pem, DIR/ID/key.pem and a copy of ca.pem.
 local files = require "kvserver.files"
 local options = require "kvserver.options"
 local tls = require "kvserver.tls"
@@ -45,7 +45,7 @@ local function make_directory(path)
   if not made then fail(("cannot create %s: %s"):format(path, why)) end
 end
 
--- Returns the certificate and the key of the authority in the directory. Creates them if they do not exist.
+-- Returns the certificate and the key of the CA in the directory. Creates them if they do not exist.
 local function authority_in(directory)
   local cert_path <const>, key_path <const> = directory .. "/ca.pem", directory .. "/ca.key"
   local authority = { cert = read_file(cert_path), key = read_file(key_path) }

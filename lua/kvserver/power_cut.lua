@@ -58,8 +58,8 @@ end
 
 local is_name_change <const> = { create = true, rename = true, remove = true, make = true }
 
--- Marks the changes that survive: all changes that were synced and, in each directory, the first few of the other
--- changes of names (files that were created, renamed or removed). The number of these changes is random.
+-- Marks the changes that survive. All synced changes survive. In each directory, so do the first few unsynced changes
+-- of names (files that were created, renamed or removed); their number is random.
 local function mark_durable(records, random)
   local synced_files, synced_directories, waiting, order = {}, {}, {}, {}
   for _, record in ipairs(records) do
@@ -207,7 +207,7 @@ local function last_writes(records, file_of)
   return writes
 end
 
--- Repeats a part of the newest of these writes whose file still exists in the data directory. Such a file has several
+-- Repeats a part of the newest unsynced write whose file still exists in the data directory. Such a file has several
 -- links, because the directory of the journal also has one.
 local function tear(writes)
   for _, write in ipairs(writes) do

@@ -8,7 +8,7 @@
 --     local port = node:wait_line("ready on http://[^:]+:(%d+)", 5000)
 --
 -- A child is killed when its handle is closed. If this program ends without closing the handle, for example after a
--- SIGKILL, only children that run the same kvserver end.
+-- SIGKILL, its children keep running, except those that run the same kvserver program.
 local loop = require "kvserver.loop"
 local program = require "kvserver.program"
 local task = require "kvserver.task"
@@ -17,7 +17,7 @@ local uv = require "luv"
 local M = {}
 
 local TIMEOUT_MS_DEFAULT <const> = 30000
-local DESTROY_MS <const> = 5000 -- timeout until a killed process has ended, for busy machines
+local DESTROY_MS <const> = 5000 -- timeout for a killed process to end, which can take long on a busy machine
 local STDERR <const> = 2
 local LOG_MODE <const> = 420 -- rw-r--r--
 
@@ -177,7 +177,7 @@ function Process:__close()
 end
 
 --- Runs a program, and waits for its end. After a timeout, kills the program and raises an error.
--- @tparam table spec as in spawn, and `timeout_ms`
+-- @tparam table spec the options of M.spawn, and `timeout_ms`
 -- @treturn table code, signal, stdout, stderr
 function M.run(spec)
   local child <close> = M.spawn(spec)

@@ -63,7 +63,8 @@ end
 -- (only in child)
 -- @tparam boolean options.at_once true: f begins at once. Otherwise, it begins when all nodes are ready
 -- @tparam string options.text an introduction, which the laboratory shows
--- @tparam string options.task what the reader of a lesson must do in the laboratory. The scenario waits for it
+-- @tparam string options.task what the reader of a lesson must do in the laboratory. The scenario waits until this is
+-- done
 -- @tparam string options.timeout the longest duration of the scenario, on its own clock
 -- @tparam table options.needs a list of features. A world that lacks one of them skips the scenario. The features are
 -- "pause", "clock", "lose_unsynced", "wipe", "swap_disk", "http", "log", "raft_log", "transfer", "campaign", "net.cut",
@@ -79,7 +80,7 @@ function M.scenario(name, options, f)
   for key in pairs(options) do
     if not KNOWN_OPTIONS[key] then error(("kv.scenario: unknown option %s"):format(tostring(key)), 2) end
   end
-  texts.ms(options.timeout, "1s") -- raises an error if the timeout is no duration
+  texts.ms(options.timeout, "1s") -- raises an error if the timeout is not a duration
   M.list[#M.list + 1] = { name = name, options = options, f = f }
 end
 
@@ -88,7 +89,7 @@ end
 -- @verb kv.by_hand(name, seed, function(c) ... end)
 -- @tparam string name the name of the scenario
 -- @tparam integer seed the seed of the run, if the command line has none
--- @tparam function f its argument is the cluster. It must not wait, except in kv.at
+-- @tparam function f performs the actions; its argument is the cluster. The function must not wait, except in kv.at
 function M.by_hand(name, seed, f)
   for _, scenario in ipairs(M.list) do
     if scenario.name == name then

@@ -14,9 +14,10 @@ local uv = require "luv"
 local M = {}
 
 local GRACE_MS <const> = 1500 -- time to transfer the leadership and to answer requests before the node stops
-local END_MS <const> = 1900 -- timeout until the process ends after a signal, even if a disk hangs
-local OPEN_MS <const> = 1000000000 -- practically no timeout, because a large log on a slow disk takes long to read
-local LEADER_MS <const> = 60000 -- timeout until a single node leads; only a very slow disk needs so long
+local END_MS <const> = 1900 -- maximum time from a signal to the end of the process, even if a disk hangs
+-- Timeout for reading and applying the log; practically unlimited, because a large log on a slow disk takes long.
+local OPEN_MS <const> = 1000000000
+local LEADER_MS <const> = 60000 -- timeout for a single node to become leader; only a very slow disk needs so long
 local SEND_RETRY_MS <const> = 100
 local EXIT_FAILED <const> = 1
 local EXIT_REFUSED <const> = 4
@@ -125,8 +126,8 @@ local function ids_of(members)
   return table.concat(configuration.sorted_keys(members), ",")
 end
 
--- Writes a warning to the log if --peers differs from the members of the cluster. This is no error, because only a new
--- cluster uses --peers.
+-- Writes a warning to the log if --peers differs from the members of the cluster. This is not an error, because only a
+-- new cluster uses --peers.
 local function compare_peers(node, config)
   local known <const>, members = node:members(), {}
   if not known or not config.peers then return end
@@ -141,7 +142,7 @@ local function join_cluster(node, config, over)
   if not joined then over:set(why, "refused") end
 end
 
--- @tparam table config as kvserver.config.complete returns it
+-- @tparam table config the result of kvserver.config.complete
 -- @tparam string executable the path of the program that a restart runs
 -- @treturn ?boolean true if the caller must restart the program
 function M.run(config, executable)

@@ -65,8 +65,8 @@ end
 
 local MS <const> = { ms = 1, s = 1000, m = 60000, h = 3600000 }
 
---- Reads a duration such as "80ms", "1.5s", "2m" or "1h". If the text is no duration, raises an error with the position
--- at which the caller of this function was called.
+--- Reads a duration such as "80ms", "1.5s", "2m" or "1h". If the text is not a duration, raises an error. The error has
+-- the position of the caller's caller (level 3).
 -- @tparam ?string text
 -- @tparam[opt] string default used if `text` is nil
 -- @treturn number milliseconds

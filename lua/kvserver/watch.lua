@@ -2,7 +2,7 @@
 --
 --     local changes = assert(c:watch "config/")
 --     for event in changes do print(event.index, event.changes[1].key) end
---     print(changes.why)   --> "compacted": the cluster no longer knows all changes, so read the keys again
+--     print(changes.why)   --> "compacted": changes are missing from the cluster's history, so read the keys again
 --
 -- kvserver.client and the clients of scenarios use this module.
 local texts = require "kvserver.texts"
@@ -18,7 +18,7 @@ Watch.__index = Watch
 -- @param client a client that only this watch uses, and which the watch closes
 -- @tparam string|table what a prefix; or a table with `key` or `prefix`, and `after`: the watch reports changes after
 -- this log index (default: changes after this call)
--- @return the watch; or nil, the kind of the error and a text
+-- @return the watch; or nil, an error kind and a message
 function M.open(client, what)
   if type(what) ~= "table" then what = { prefix = what } end
   local after = what.after
@@ -55,7 +55,7 @@ end
 --- Waits for the next event.
 -- @tparam[opt] string within the longest time to wait, such as "5s" (default: no limit)
 -- @treturn ?table all changes of one command: index, changes = {{op="put", key=, value=, created=, modified=} or
--- {op="delete", key=, reason=}, ...}; or nil and the reason. After the reason "timeout", `next` can be called again
+-- {op="delete", key=, reason=}, ...}; or nil and an error. After the error "timeout", `next` can be called again
 function Watch:next(within)
   return self:next_before(within and self.client.clock:now() + texts.ms(within) or math.huge)
 end

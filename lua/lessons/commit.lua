@@ -32,7 +32,7 @@ entry, another node leads for a moment, and then the first node leads again.]],
   local index <const>, term <const> = status.last_index + 1, status.term
   kv.spawn(function() cluster:client { via = a, retry = "none", timeout = "100ms" }:put("x", "1") end)
   kv.eventually("a follower has the entry", "1s", function() return has_entry(b, index, term) end)
-  a:kill { last_work = "done" } -- its disk has the entry
+  a:kill { last_work = "done" } -- the entry reaches the disk of `a`
   kv.mark([[
 Only %s and %s have the entry at index %d. Now %s becomes the leader, with the votes of %s and %s.]],
     a, b, index, e, c, d)
@@ -51,7 +51,8 @@ Only %s and %s have the entry at index %d. Now %s becomes the leader, with the v
   kv.eventually("another follower has the entry", "1m", function()
     return cluster:leader() == a and has_entry(c, index, term)
   end)
-  for _, node in ipairs(cluster:others(e)) do cluster.world:release(e.id, node.id) end -- now the entries are too old
+  -- The held messages of e now have an old term, so the nodes refuse them.
+  for _, node in ipairs(cluster:others(e)) do cluster.world:release(e.id, node.id) end
   kv.mark([[
 %s leads again, and has sent the entry of term %d to %s. Now %s, %s and %s have it: a majority. But the leader does
 not commit it. To see why, kill %s, start %s, and run the cluster.]], a, term, c, a, b, c, a, e)

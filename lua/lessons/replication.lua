@@ -42,7 +42,7 @@ Two nodes of three are still a majority, so the write succeeded. Now kill the ot
     return op.outcome ~= "ok" and running(c) == 1 and kv.now() - op.called > 200
   end)
   kv.mark [[
-There is no response. The leader has the entry, but one node is no majority. If the leader answered now and its disk
+There is no response. The leader has the entry, but one node is not a majority. If the leader answered now and its disk
 was lost, the write would be lost, too. Start one of the other nodes, and write again if the client has given up.]]
 
   wait_put(c, "a write succeeds again", second.returned, function(op) return op.outcome == "ok" end)

@@ -12,7 +12,7 @@ local TIMEOUT_MS <const> = 30000
 --- Writes keys.
 -- @param address HOST:PORT of the leader
 -- @param count the number of keys
--- @param ttl_ms nil, or a function that returns the TTL of the next keys
+-- @param ttl_ms nil, or a function that is called for each request and returns the TTL of its keys
 -- @param token nil, or the secret of an access token
 function M.run(address, count, ttl_ms, token)
   local host <const>, port <const> = address:match("^(.*):(%d+)$")

@@ -16,8 +16,8 @@ end
 
 --- Prints a value that must be at least its goal.
 -- @param name the label
--- @param value a number
--- @param goal a number
+-- @param value the measured value
+-- @param goal the lowest acceptable value
 -- @param format the format of both numbers, such as "%.2fx"
 function M.at_least(name, value, goal, format)
   show(name, format:format(value), ">= " .. format:format(goal), value >= goal)
@@ -41,7 +41,7 @@ function M.all_met()
   return missed == 0
 end
 
---- Runs the parts of a benchmark that the arguments of the program name, or all parts, and ends the program.
+--- Runs the parts of a benchmark that are named on the command line (default: all parts), and ends the program.
 -- @param parts list of {name, function}
 function M.run_parts(parts)
   local by_name <const>, names <const> = {}, {}

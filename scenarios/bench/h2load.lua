@@ -10,7 +10,7 @@ local M = {}
 
 local KEY <const> = "key-000000000001"
 local US_PER_S <const> = 1000000
-local UNLOGGED_MAX <const> = 4 -- for each connection, etcd may apply this many puts that h2load does not log
+local UNLOGGED_MAX <const> = 4 -- maximum number of puts per connection that etcd applies but h2load does not log
 
 local function varint(number)
   local out = ""
@@ -68,8 +68,8 @@ local function run(url, body, log, options)
 end
 
 --- Measures puts, and checks that etcd has applied all of them.
--- @param url of etcd
--- @param options connections, seconds
+-- @param url the URL of etcd
+-- @param options a table with `connections` (their number) and `seconds` (the duration)
 -- @return the results in the format of wrk.run
 function M.puts(url, options)
   local body <const>, log <const> = os.tmpname(), os.tmpname()

@@ -40,7 +40,7 @@ end
 
 -- ---- memory ----
 
--- The bytes of one write in the log, which is also in memory: length and key, then length and value.
+-- Size of one write in the log, which is also in memory: the key and the value, each preceded by its length.
 local LOGGED_BYTES <const> = 4 + 16 + 4 + fill.VALUE_BYTES
 
 local function memory()

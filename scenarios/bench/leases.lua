@@ -7,7 +7,8 @@ local task = require "kvserver.task"
 local wrk = require "scenarios.bench.wrk"
 
 local EXPIRING <const> = 100000
-local EXPIRE_IN_MS <const> = 20000 -- enough to write these keys, and to measure without an expiry
+-- Time until the keys expire; long enough to write them and to measure PUTs before the expiry.
+local EXPIRE_IN_MS <const> = 20000
 local LATE_MS <const> = 5000
 local READY_MS <const> = 30000
 
@@ -22,7 +23,7 @@ local function expire_together()
   local client <close> = nodes:client(leader)
   local start_ms <const> = task.now_ms()
   fill.run(nodes.addresses[leader], EXPIRING, function() return start_ms + EXPIRE_IN_MS - task.now_ms() end)
-  load(url) -- the first load is slower
+  load(url) -- warm-up: the first run is slower
   local before <const> = load(url)
   task.sleep(math.max(0, start_ms + EXPIRE_IN_MS - 1000 - task.now_ms()))
   local late_ms, gone_ms = 0, nil

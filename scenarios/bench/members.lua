@@ -11,7 +11,8 @@ local wrk = require "scenarios.bench.wrk"
 
 local ALL_KEYS <const> = 1000000
 local CONNECTIONS <const> = 8
-local PAUSE_MS <const> = 3 -- between two requests on a connection; all clients together send about 2,000 requests/s
+-- Pause between two requests on a connection; all clients together send about 2,000 requests/s.
+local PAUSE_MS <const> = 3
 local LOAD_SECONDS <const> = 20
 local JOIN_MS <const> = 60000
 local MB <const> = 1e6
@@ -50,7 +51,8 @@ end
 local function restore()
   local path <const> = nodes.directory .. "/backup"
   back_up(path)
-  process.run { args = { "sync", "-f", path }, timeout_ms = JOIN_MS } -- the restore must not wait for this file
+  -- Sync the backup now, so that the restore does not wait for it to reach the disk.
+  process.run { args = { "sync", "-f", path }, timeout_ms = JOIN_MS }
   local restore_args <const> = { process.self(), "--restore", path, "--data", nodes.directory .. "/restored" }
   return speed_of(restore_args, uv.fs_stat(path).size)
 end

@@ -41,7 +41,7 @@ local DRAG <const> = [[
   };
   return drag();]]
 
-do -- so that the browser ends before this program
+do -- The end of this block closes the browser before the program exits.
   local home <close> = directory.new()
   home:write("long.lua", SCENARIO:format(EVENTS))
   process.run {

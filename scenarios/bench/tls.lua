@@ -14,7 +14,7 @@ local wrk = require "scenarios.bench.wrk"
 
 local ROUNDS <const> = 3
 local ROUND_SECONDS <const> = 5
-local THROUGHPUT_SECONDS <const> = 8 -- long enough that the handshakes at the start do not matter
+local THROUGHPUT_SECONDS <const> = 8 -- duration of a round; long enough to make the initial handshakes negligible
 local KEYS <const> = 100000
 local TIMEOUT_MS <const> = 30000
 
@@ -138,7 +138,7 @@ end
 local HANDSHAKES <const> = 1000
 local RECONNECTS <const> = 5000
 local AT_ONCE <const> = 20
-local HALF_HELLO <const> = "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" -- the beginning of 512 bytes
+local HALF_HELLO <const> = "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" -- start of a 512-byte ClientHello record
 
 local function handshakes()
   print(("%d clients that never finish their handshake, and %d new connections"):format(HANDSHAKES, RECONNECTS))

@@ -44,7 +44,7 @@ function M.of(pids, directory)
   return sum
 end
 
---- Returns the CPU time in seconds and the written bytes since an earlier call of `of`, whose result is `before`.
+--- Returns the CPU time in seconds and the number of bytes written since `before`, an earlier result of `of`.
 function M.since(before)
   local now = M.of(before.pids, before.directory)
   return { cpu_s = now.cpu_s - before.cpu_s, disk_bytes = now.disk_bytes - before.disk_bytes }

@@ -9,10 +9,10 @@ local uv = require "luv"
 local wrk = require "scenarios.bench.wrk"
 
 local WATCHED <const> = 1000
-local CLIENTS_PER_KEY <const> = 10 -- the last one of them never reads
+local CLIENTS_PER_KEY <const> = 10 -- watchers of each key; the last watcher never reads
 local KEYS <const> = 100 * WATCHED
-local AT_ONCE <const> = 200        -- connections that are opened at the same time
-local SAMPLES <const> = 20         -- keys whose changes are compared with the history
+local AT_ONCE <const> = 200        -- number of connections that are opened at the same time
+local SAMPLES <const> = 20         -- number of keys whose changes are compared with the history
 local FOLLOWER_WRITES <const> = 50
 local HEARTBEAT_MS <const> = 50
 local MEMORY_MB <const> = 256
@@ -79,11 +79,11 @@ local function resident_mb(address)
   return response.body:match "\nprocess_resident_memory_bytes (%d+)" / (1 << 20)
 end
 
--- Returns the number of watchers with missing, repeated or disordered changes. Ignores the watchers that never read.
+-- Returns the number of watchers with missing, repeated or reordered changes. Ignores the watchers that never read.
 local function count_wrong(client, watchers)
   local versions <const>, counts <const> = {}, {}
   for number, entry in ipairs(client:scan({ limit = WATCHED, keys_only = true }).entries) do
-    versions[number] = entry.modified > watchers.started and entry.modified or 0 -- 0: it was not changed
+    versions[number] = entry.modified > watchers.started and entry.modified or 0 -- 0: the key has not changed
   end
   task.wait_until(function()
     for _, watcher in ipairs(watchers) do
@@ -109,7 +109,8 @@ local function count_wrong(client, watchers)
   return wrong
 end
 
--- Returns the times from the response to a write until a watcher at a follower gets the change, sorted.
+-- Returns a sorted list of delays: each is the time from the response to a write until a watcher at a follower gets
+-- the change.
 local function delays_at_follower(nodes, leader)
   local follower <const> = leader == "n1" and "n2" or "n1"
   local client <close>, times <const> = nodes:client(leader), {}
@@ -138,7 +139,7 @@ local url <const> = "http://" .. nodes.addresses[leader]
 local client <close> = nodes:client(leader)
 fill.run(nodes.addresses[leader], KEYS)
 local times <const> = delays_at_follower(nodes, leader)
-load(url) -- the first load is slower
+load(url) -- warm-up: the first run is slower
 local before <const>, before_mb <const> = load(url), resident_mb(nodes.addresses[leader])
 local started <const> = client:status().last_applied
 local watchers <const> = watch_all(nodes.addresses[leader])
@@ -147,7 +148,7 @@ local during <const>, during_mb <const> = load(url), resident_mb(nodes.addresses
 wrk.show("PUT, without watchers", { before })
 wrk.show(("PUT, with %d watchers"):format(#watchers), { during })
 goals.at_least("PUT rate, relative to that without watchers", during.rate / before.rate, 0.8, "%.2fx")
-goals.at_most("watchers with missing, repeated or disordered changes", count_wrong(client, watchers), 0, "%d")
+goals.at_most("watchers with missing, repeated or reordered changes", count_wrong(client, watchers), 0, "%d")
 goals.at_most("additional memory of the leader", during_mb - before_mb, MEMORY_MB, "%.0f MB")
 goals.at_most("delay of a change at a follower, median", goals.median(times), HEARTBEAT_MS, "%.1f ms")
 goals.at_most("delay of a change at a follower, slowest", times[#times], 2 * HEARTBEAT_MS, "%.1f ms")

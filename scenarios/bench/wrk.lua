@@ -10,11 +10,11 @@ local peers = require "scenarios.bench.peers"
 local M = {}
 
 --- Sends requests for some seconds. Raises an error if a request fails.
--- @param url of the server
+-- @param url the URL of the server
 -- @param options method (PUT, GET or ETCD_PUT), connections, seconds, keys (each request uses a random one of this many
 -- keys), pause_ms (between two requests on a connection; default: 0), token (the secret of an access token)
 -- @param during a function to call while wrk runs, or nil. It gets the handle of wrk (kvserver.process)
--- @return table rate (requests per second), requests, p50_us, p99_us, max_us
+-- @return a table with the fields rate (requests per second), requests, p50_us, p99_us, max_us
 function M.run(url, options, during)
   local args <const> = {
     "wrk", "-t1", "-c" .. options.connections, "-d" .. options.seconds .. "s", "-s", "scenarios/bench/load.lua", url,
@@ -35,7 +35,7 @@ end
 --- Returns the median of a result of several rounds.
 -- @param rounds a list of the results of `run`
 -- @param name the name of the result, such as "rate"
--- @return number
+-- @return the median
 function M.median(rounds, name)
   local numbers = {}
   for i, results in ipairs(rounds) do numbers[i] = results[name] end

@@ -4,7 +4,7 @@ local seeded = require "spec.support.seeded"
 local types = require "kvserver.types"
 
 describe("base64", function()
-  local vectors <const> = { -- RFC 4648 section 10, and all 64 letters
+  local vectors <const> = { -- the test vectors of RFC 4648 section 10, and all 64 characters of the alphabet
     { "", "" }, { "f", "Zg==" }, { "fo", "Zm8=" }, { "foo", "Zm9v" }, { "foob", "Zm9vYg==" }, { "fooba", "Zm9vYmE=" },
     { "foobar", "Zm9vYmFy" }, { "\0", "AA==" }, { "\xff\xff\xff", "////" }, { "\xfb\xef\xbe", "++++" },
     { "\x00\x10\x83\x10\x51\x87\x20\x92\x8b\x30\xd3\x8f\x41\x14\x93\x51\x55\x97\x61\x96\x9b\x71\xd7\x9f" ..

@@ -35,7 +35,7 @@ describe("log", function()
     local line = run('log.write("info", "server", "ready", { port = 7000 })').stderr
     local date, rest = line:match("^ts=(%S+)%.%d%d%dZ (.*)$")
     assert.equal("level=info module=server event=ready port=7000\n", rest)
-    local at = os.time() -- timestamps are compared as text, which has the same order
+    local at = os.time() -- timestamps sort chronologically when they are compared as text
     assert.is_true(date >= os.date("!%Y-%m-%dT%H:%M:%S", before) and date <= os.date("!%Y-%m-%dT%H:%M:%S", at))
   end)
 
@@ -106,7 +106,8 @@ describe("log", function()
       "mkfifo $DIR/pipe; exec 3<>$DIR/pipe; $PROGRAM $SCRIPT 2>$DIR/pipe; code=$?;" ..
       "dd if=$DIR/pipe of=$DIR/rest bs=1M iflag=nonblock status=none 2>/dev/null; cat $DIR/first $DIR/rest; exit $code")
     local written_lines = lines(result.stdout)
-    assert.matches("event=then$", table.remove(written_lines)) -- only the line before it reports the dropped lines
+    -- Only the line before this last line reports the dropped lines.
+    assert.matches("event=then$", table.remove(written_lines))
     for i = 1, #written_lines - 1 do
       assert.equal(tostring(i), written_lines[i]:match(" i=(%d+)"), written_lines[i])
     end
@@ -240,6 +241,7 @@ describe("an event that is logged very often", function()
     assert.is_false(probe.pass("info", "a", "e", 5))
     assert.is_true(probe.pass("info", "b", "e", 5))
     assert.is_true(probe.pass("info", "a", "f", 5))
-    assert.is_true(probe.pass("info", ("x"):rep(100), ("y"):rep(100), 5)) -- longer than the table can store
+    -- These names are longer than the table of rate limits can store.
+    assert.is_true(probe.pass("info", ("x"):rep(100), ("y"):rep(100), 5))
   end)
 end)

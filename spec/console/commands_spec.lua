@@ -188,10 +188,10 @@ describe("commands of the console", function()
     assert.equal(math.maxinteger, c:run("sessions('spec-')")[1].last_seq)
   end)
 
-  it("raise an error that contains the reason when they fail", function()
+  it("raise an error that explains the cause when they fail", function()
     w:lead()
     local cases <const> = {
-      { other, "raft.transfer('n3')", "console:1: raft.transfer: this node does not lead; the leader is n1" },
+      { other, "raft.transfer('n3')", "console:1: raft.transfer: this node is not the leader; the leader is n1" },
       { c, "raft.transfer('n9')", "console:1: raft.transfer: expected the id of a voter" },
       { c, "raft.transfer('n1')", "console:1: raft.transfer: this node is already the leader" },
       { c, "raft.log(0)", "console:1: raft.log: expected 1 or more" },

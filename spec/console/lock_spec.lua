@@ -62,7 +62,7 @@ describe("lock.lua", function()
     local holder <const> = spawn(address, "--ttl", "1s", "b", "--", "sh", "-c", "echo $$; exec sleep 60")
     local command <const> = holder:wait_line "^(%d+)\n"
     local next_one <const> = spawn(address, "b", "--", "echo", "mine")
-    task.sleep(1500) -- longer than the TTL: the holder renews the lock
+    task.sleep(1500) -- waits for longer than the TTL, so the holder must renew the lock
     assert.equal("", next_one.stdout)
     local killed_ms <const> = task.now_ms()
     holder:kill()

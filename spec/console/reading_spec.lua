@@ -143,7 +143,7 @@ describe("the target of a console", function()
     assert.same({ n1 = node.pid, n7 = named.pid }, found)
   end)
 
-  it("is refused with the reason if a console cannot attach to it", function()
+  it("is refused with an error message if a console cannot attach to it", function()
     local dir <close> = directory.new()
     dir:write("file", "")
     local long <const> = dir.path .. "/" .. ("x"):rep(100)

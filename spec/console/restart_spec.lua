@@ -87,7 +87,8 @@ describe("node.restart", function()
     assert.equal(node.pid, again.node.about.pid)
     wait_until(function() return #descriptors(node.pid) <= #before[1] end)
     assert.same(before[2], read(about .. "cmdline"))
-    local environment <const> = before[3]:gsub("KVSERVER_PARENT_PID=[%d.]+%z", "") -- removed at program start
+    -- The program removes this variable when it starts.
+    local environment <const> = before[3]:gsub("KVSERVER_PARENT_PID=[%d.]+%z", "")
     assert.is_true(environment == read(about .. "environ"))
     node:kill("sigterm")
     assert.equal(0, assert(node:wait(WAIT_MS)).code)

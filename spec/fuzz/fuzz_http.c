@@ -205,12 +205,12 @@ struct world {
   struct http_connection *connection;
   uint32_t random;
   bool closed;               /* the connection is closed, and responses are discarded */
-  bool is_head[ANSWERS_MAX]; /* for each expected response: its request was HEAD */
-  size_t due_count;          /* responses that the client must receive */
+  bool is_head[ANSWERS_MAX]; /* for each expected response: whether its request was HEAD */
+  size_t due_count;          /* number of responses that the client must receive */
   struct http_exchange *waiting[HTTP_PIPELINE_MAX];
   enum http_effect effect; /* whether the requests in flight read or write */
   size_t waiting_count;
-  size_t streams_count; /* streamed responses that are not complete */
+  size_t streams_count; /* number of streamed responses that are not complete */
   uint32_t steps_left;  /* remaining steps of `read_in_steps`; 0: no request is handled in steps */
   struct http_exchange *read_in_steps;
   struct bytes body; /* the body of `read_in_steps` */
@@ -358,7 +358,7 @@ static void check_answers(struct world *world) {
         http_parser_feed(parser, bytes_make(world->sent.data + at, world->sent.len - at), &used);
     at += used;
     if (progress == HTTP_NEED_MORE)
-      progress = http_parser_finish(parser); /* the end of the connection can end the last body */
+      progress = http_parser_finish(parser); /* the last body can extend to the end of the connection */
     CHECK(progress == HTTP_MESSAGE);
     if (http_parser_message(parser)->status >= 200) answers_count++;
   }

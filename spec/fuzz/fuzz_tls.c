@@ -1,9 +1,9 @@
 /* libFuzzer target of TLS (src/tls/tls.h). The first byte of the input selects one of two tests:
  *
- *   - A server or a client receives the input. Its session ends with a reason, or waits for more bytes. It never
- *     opens, because the input has no valid key exchange.
+ *   - A server or a client receives the input. Its session fails with an error message, or waits for more bytes. The
+ *     session never opens, because the input has no valid key exchange.
  *   - A client sends a request to a server, and the input changes some of the bytes between them. The server never
- *     reads other data than the client has sent. Without changes, it reads the whole request.
+ *     reads data that the client has not sent. Without changes, it reads the whole request.
  *
  * All bytes arrive in pieces of random size. The first byte of the input is also the seed for these sizes. */
 #include <stdio.h>

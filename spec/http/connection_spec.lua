@@ -621,7 +621,7 @@ describe("a streamed response", function()
     assert.are.equal(1, world.ends)
   end)
 
-  --- Opens a connection whose responses wait: until the time 1000, or until the client has sent its FIN. Then the
+  --- Opens a connection whose responses wait until the time 1000, or until the client has sent its FIN. Then the
   -- response is "time" or "ended", with status 410.
   local function open_patient()
     local connection

@@ -9,7 +9,7 @@ local DEDUPED <const> = '{"client_id":"c","seq":1,"value":"1"}'
 local PLAIN <const> = '{"value":"1"}'
 local NO_HINT <const> = ',"leader_hint":{"leader_id":"","leader_addr":""}'
 local HINT <const> = ',"leader_hint":{"leader_id":"n2","leader_addr":"127.0.0.1:7002"}'
-local NOT_LEADER <const> = http.error_body("not_leader", "this node does not lead; send the request to the leader",
+local NOT_LEADER <const> = http.error_body("not_leader", "this node is not the leader; send the request to the leader",
   HINT)
 local NO_LEADER <const> = http.error_body("no_leader", "no leader is known; nothing was done, try again", NO_HINT)
 

@@ -97,7 +97,7 @@ describe("an asynchronous write", function()
 
   it("has the error not_leader as its result if the node lost its leadership and the write had no effect", function()
     local result, headers = ended(PUT, "not_leader")
-    local expected = http.error_body("not_leader", "this node does not lead; send the request to the leader", HINT)
+    local expected = http.error_body("not_leader", "this node is not the leader; send the request to the leader", HINT)
     assert.equal(expected, result)
     assert.is_nil(headers["x-raft-index"])
     assert.is_nil(headers.location)

@@ -51,7 +51,7 @@ function World:start(block, name)
   local job <const> = process.spawn {
     args = { "setpriv", "--pdeathsig", "KILL", "bash", "--norc", "-c", FUNCTION .. block }, cwd = self.home.path,
     env = { CURL_HOME = self.home.path, HOSTNAME = name or "host1" },
-    detached = true, -- so that `kill` can end the shell together with the programs that it has started
+    detached = true, -- lets `kill` end the shell together with the programs that it has started
   }
   self.jobs[#self.jobs + 1] = job
   return job

@@ -33,7 +33,8 @@ local CLIENT_WROTE <const> = { { "PUT /kv/a", '{"client_id":"c","seq":1,"value":
 local TWICE <const> = "%s: client_id and seq were sent in several ways; " ..
   "use either the body, X-Client-Id and X-Seq, or Idempotency-Key"
 
-local function value(text) return http.value_body(text, 3) end -- after one write to a new node
+-- Returns the expected response to a GET after one write to a new node.
+local function value(text) return http.value_body(text, 3) end
 local function deleted(n) return ('{"ok":true,"deleted":%d}'):format(n) end
 
 local function put(target, text) return { "PUT /kv/" .. target, ('{"value":"%s"}'):format(text) } end

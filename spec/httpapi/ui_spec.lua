@@ -1,4 +1,4 @@
---- The files of the web page (GET /ui/).
+--- Tests how a node serves the files of the web page (GET /ui/).
 local directory = require "spec.support.directory"
 local files = require "kvserver.files"
 local http = require "spec.support.http"

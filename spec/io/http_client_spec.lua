@@ -169,7 +169,7 @@ describe("HTTP client", function()
     assert.equal("closed", fails(c:request { target = "/" }))
   end)
 
-  it("fails with the error `closed` and the reason when the response is not HTTP", function()
+  it("fails with the error `closed` and an error message when the response is not HTTP", function()
     local fake <close> = fake_server.start(respond_to_each("SSH-2.0-OpenSSH_9.2\r\n"))
     local c <close> = httpclient.open { port = fake.port }
     local kind, text = fails(c:request { target = "/" })

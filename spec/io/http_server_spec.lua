@@ -21,7 +21,7 @@ local function connect(node)
   return rawsocket.open { port = node:port() }
 end
 
--- Receives one response with a Content-Length. Returns its head and its body, or nil and the reason for the failure.
+-- Receives one response with a Content-Length. Returns its head and its body, or nil and an error message.
 local function receive(socket, timeout_ms)
   local head, why = socket:receive { until_ = "\r\n\r\n", timeout_ms = timeout_ms }
   if why then return nil, why, head end
@@ -298,7 +298,7 @@ describe("HTTP server", function()
       refused = not head:find "^HTTP/1%.1 200 " and { i, head, body }
       if refused then break end
     end
-    assert.equal(179, refused[1]) -- 178 connections are more than 8 times the remaining 22
+    assert.equal(179, refused[1]) -- the address has 178 connections, more than 8 times the 22 free ones
     assert.matches("^HTTP/1%.1 429 Too Many Requests\r\n.*\r\nRetry%-After: 1\r\n", refused[2])
     assert.equal("too_many_requests", json.decode(refused[3]).err_code)
 

@@ -272,7 +272,8 @@ describe("kvsm", function()
           assert.equal(#list, #sm:scan { limit = 9999 })
           result, parts = sm:apply_part(index, command), parts + 1
         end
-        assert.is_true(parts > (command.op == "delete_prefix" and 7 or 10)) -- it has no items to validate first
+        -- delete_prefix takes fewer steps, because it has no items to validate first.
+        assert.is_true(parts > (command.op == "delete_prefix" and 7 or 10))
         assert.same(apply_whole(command), result)
         assert.same(other:stats(), sm:stats())
         assert.equal(other:snapshot(), sm:snapshot())

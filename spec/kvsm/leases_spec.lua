@@ -76,7 +76,7 @@ describe("a lease", function()
     assert.same(LEASE_NOT_FOUND, apply { op = "renew", lease = 1 })
   end)
 
-  it("is not released if it has a key that the given grants do not allow to write", function()
+  it("is not released if the given grants lack the right to write one of its keys", function()
     local READ <const>, WRITE <const> = 1, 2
     local function grant(rights, prefix) return ("<Bs2"):pack(rights, prefix) end
     local sm <close>, apply = machine()

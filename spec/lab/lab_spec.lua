@@ -1,4 +1,4 @@
--- The server of the laboratory: its files, its commands, and who can use it.
+-- Tests the server of the laboratory: its files, its commands, and who can use it.
 local client = require "kvserver.client"
 local directory = require "spec.support.directory"
 local json = require "kvserver.json"

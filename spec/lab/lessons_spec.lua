@@ -3,7 +3,7 @@ local laboratory = require "kvserver.lab"
 local saved_scenario = require "spec.support.saved_scenario"
 
 local RUN_MS <const> = 20
-local PATIENCE <const> = 3000 -- the largest number of commands until something happens
+local PATIENCE <const> = 3000 -- maximum number of `run` commands while the spec waits for a condition
 
 local Reader = {}
 Reader.__index = Reader

@@ -1,4 +1,4 @@
--- Sessions of the laboratory, without a browser: moving in time, actions by hand, and saved scenarios.
+-- Tests sessions of the laboratory, without a browser: moving in time, manual actions, and saved scenarios.
 local saved_scenario = require "spec.support.saved_scenario"
 local session = require "kvserver.lab.session"
 local sim = require "kvserver.sim"

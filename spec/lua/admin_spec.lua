@@ -13,7 +13,7 @@ local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
 local TIMEOUT_MS <const> = 10000
-local CONNECTIONS_MAX <const> = 64 -- the same as in lua/kvserver/admin.lua
+local CONNECTIONS_MAX <const> = 64 -- maximum number of connections, as in lua/kvserver/admin.lua
 
 -- Starts a node in this process, with an admin socket in a new directory and a client of that socket.
 local function world(options, take_ms)
@@ -246,7 +246,7 @@ describe("the admin socket", function()
     local asker <close> = assert(admin_client.connect(socket.path))
     wait_until(function() return asker:call("raft.transfer", followers[1]) end)
     wait_until(function() return c:leader() == followers[1] end)
-    assert.same({ nil, "this node does not lead; the leader is " .. followers[1] },
+    assert.same({ nil, "this node is not the leader; the leader is " .. followers[1] },
       { asker:call("raft.transfer", followers[2]) })
   end)
 end)

@@ -58,7 +58,7 @@ describe("a usage error", function()
     { { "--data", "" }, '--data: expected a path of up to 4095 bytes, got ""' },
     { { "--admin-socket", ("x"):rep(108) }, "--admin-socket: expected a path of up to 107 bytes, the limit for Unix" },
     { { "--admin-socket", "" }, "--admin-socket: expected a path of up to 107 bytes" },
-    { { "--data", "x", "--memory" }, "--memory: expected without --data" },
+    { { "--data", "x", "--memory" }, "--memory: cannot be used with --data" },
     { { "--segment-bytes", "4095" }, '--segment-bytes: expected an integer from 4096 to 1073741824, got "4095"' },
     { { "--segment-bytes", "1073741825" }, "--segment-bytes: expected an integer from 4096 to 1073741824" },
     { { "--snapshot-threshold", "-1" }, '--snapshot-threshold: expected an integer from 0 to' },

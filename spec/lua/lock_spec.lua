@@ -86,7 +86,7 @@ describe("a watch of the Lua client", function()
     assert.same({ { op = "delete", key = "a/1", reason = "deleted" } }, changes:next("5s").changes)
   end)
 
-  it("ends with \"compacted\" if the cluster no longer knows all changes", function()
+  it("ends with \"compacted\" if the cluster no longer has all changes in its history", function()
     local cluster <close> = nodes.cluster { watch_history_bytes = 4096 }
     local client <const> = cluster:client((cluster:wait_leader()))
     local after <const> = client:put("a", "1").index

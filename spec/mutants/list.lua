@@ -180,7 +180,7 @@ return {
     name = "delayed-timeout-now", seen = "the thesis, 3.10",
     bug = "a delayed TimeoutNow message replaces a leader that has abandoned the transfer",
     spec = "spec/raft/core/transfer_spec.lua",
-    expect = { "is not started by a delayed TimeoutNow message after it was abandoned" },
+    expect = { "is not started by a delayed TimeoutNow message after the transfer was abandoned" },
     edits = { { CORE .. "election.c", " || !raft_leader_is_alive(raft)) return;\n  if (!raft_may",
       ") return;\n  if (!raft_may" } },
   },

@@ -163,7 +163,8 @@ local function by_seeds(kvserver, scenario)
   return once.stdout, seed
 end
 
--- Runs the scenario with real nodes until it fails. These runs are not repeatable, so the bug can need several of them.
+-- Runs the scenario with real nodes until it fails. These runs are not repeatable, so several runs may be needed
+-- to find the bug.
 local function by_runs(kvserver, scenario)
   for seed = 1, SCENARIO_RUNS do
     local done = run_scenario(kvserver, scenario, "--seed", tostring(seed))

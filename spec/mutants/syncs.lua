@@ -16,7 +16,7 @@ local function without(name, bug, path, from, to)
   }
 end
 
--- Returns a bug that removes a sync from src/io/disk.c, which makes the system calls. The torture cannot find such a
+-- Returns a bug that removes a sync from src/io/disk.c, which makes the system calls. torture.lua cannot find such a
 -- bug, so a spec must find it.
 local function without_call(name, bug, from, to)
   return {

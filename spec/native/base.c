@@ -74,7 +74,7 @@ static int buffer_op_shrink(lua_State *L) {
   return 0;
 }
 
-/* Writes the last reserved byte, so that a sanitizer reports missing memory. */
+/* Writes the last reserved byte, so that a sanitizer reports an error if too little was reserved. */
 static int buffer_op_reserve(lua_State *L) {
   size_t extra = (size_t)lua_check_natural(L, 2);
   uint8_t *room = buffer_reserve(check_buffer(L), extra);

@@ -119,7 +119,7 @@ static int open_faulty(lua_State *L) {
   if (status != STATUS_OK) return lua_push_failure(L, status, &err);
   status = fault_disk_open(disk->system, root, &disk->faulty, &err);
   if (status != STATUS_OK) {
-    disk->base = disk->system; /* lua_disk_drop closes it */
+    disk->base = disk->system; /* lua_disk_drop then closes `system` */
     return lua_push_failure(L, status, &err);
   }
   disk->base = fault_disk_base(disk->faulty);

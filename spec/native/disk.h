@@ -12,8 +12,8 @@
  * any order, so the last user closes the disk. */
 struct lua_disk {
   struct disk *base;
-  struct simdisk *simulated; /* NULL unless the disk is simulated */
-  struct fault_disk *faulty; /* adds faults to `system`; or NULL */
+  struct simdisk *simulated; /* the simulated disk, or NULL for a real disk */
+  struct fault_disk *faulty; /* the wrapper that injects faults into `system`, or NULL */
   struct disk *system;       /* the disk below `faulty`, or NULL */
   size_t users;
 };

@@ -33,7 +33,7 @@ int luaopen_native_fake_node(lua_State *L);
 struct held {
   struct list link;
   struct raft_wait *wait;
-  const char *kind; /* "propose", "read_index", "wait_applied" */
+  const char *kind; /* the held operation: "propose", "read_index" or "wait_applied" */
   struct buffer command;
 };
 

@@ -26,7 +26,8 @@ void faulty_storage_fail_sync(struct faulty_storage *storage);
 /* Sets the results of `space`, `full` and `is_short` (raft/storage/storage.h). `is_short` still returns false if the
  * snapshot would free no entries. */
 void faulty_storage_set_space(struct faulty_storage *storage, uint64_t bytes, bool full, bool is_short);
-uint64_t faulty_storage_space_wanted(const struct faulty_storage *storage); /* last request; 0: none since set_space */
+/* Returns the amount of space that was last requested; 0 if there was no request since faulty_storage_set_space. */
+uint64_t faulty_storage_space_wanted(const struct faulty_storage *storage);
 /* Sets the maximum size of snapshots. Writing a larger one fails with STATUS_DISK_FULL. */
 void faulty_storage_set_snapshot_max(struct faulty_storage *storage, uint64_t bytes_max);
 

@@ -53,12 +53,12 @@ struct lua_connection {
   struct http_limits member_limits;
   lua_State *L;        /* state of the running method, whose first argument is the connection */
   uint64_t now_ms;     /* time of the latest call */
-  lua_Integer readies; /* calls of on_ready */
+  lua_Integer readies; /* number of calls of on_ready */
 };
 
 struct lua_exchange {
-  struct http_exchange *exchange; /* NULL after the response */
-  bool kept;                      /* the registry keeps it alive for a step or a stream */
+  struct http_exchange *exchange; /* the wrapped exchange; NULL after the response */
+  bool kept;                      /* whether the registry keeps this userdata alive for a step or a stream */
   struct lua_connection *connection;
 };
 
@@ -114,7 +114,7 @@ static int collect_exchange(lua_State *L) {
 struct call {
   struct lua_connection *connection;
   const struct http_message *request;
-  struct http_exchange *exchange; /* NULL when Lua owns the exchange */
+  struct http_exchange *exchange; /* the exchange to pass to the handler; NULL once Lua owns it */
   struct lua_exchange *waiting;   /* the exchange whose function is called from the registry */
   enum http_next next;            /* out */
   enum http_effect effect;        /* out */
@@ -345,7 +345,8 @@ static int stream(lua_State *L) {
   lua_setfield(L, 5, "content_type");
   lua_pushvalue(L, 5);
   lua_rawsetp(L, LUA_REGISTRYINDEX, exchange);
-  if (!http_exchange_alive(exchange->exchange)) { /* `finish` would run outside of a method of the connection */
+  /* On a closed connection, `finish` would run outside of a method of the connection. */
+  if (!http_exchange_alive(exchange->exchange)) {
     answer_500(exchange);
     return luaL_error(L, "the client has disconnected");
   }

@@ -41,7 +41,7 @@ struct probe {
   struct http_limits limits;
   struct http_limits member_limits;
   uint64_t now_us;
-  struct buffer trace; /* the paths, each followed by a line feed */
+  struct buffer trace; /* the paths of the handled requests, each followed by a line feed */
 };
 
 struct client {

@@ -15,7 +15,7 @@
  * any order. */
 struct shared_map {
   struct kvmap *map;
-  size_t users; /* userdata that point here */
+  size_t users; /* number of userdata that use the map */
   size_t snapshots;
   bool dismantled;
 };

@@ -38,7 +38,7 @@ int luaopen_native_kvsm(lua_State *L);
  * in any order. */
 struct shared_machine {
   struct kvsm *sm;
-  size_t users; /* userdata that point here */
+  size_t users; /* number of userdata that use the state machine */
 };
 
 struct machine_handle {

@@ -32,7 +32,7 @@ struct hammer {
   uint64_t swaps;
   uint64_t snapshots;
   uint64_t restores;
-  struct kvsm_snapshot *views[VIEWS_MAX]; /* taken, not yet written */
+  struct kvsm_snapshot *views[VIEWS_MAX]; /* snapshots that were taken but not written yet */
   const char *fault;                      /* the first failure; a static string */
 };
 

@@ -47,7 +47,7 @@ struct hook {
 };
 
 struct workers {
-  struct io_thread *thread; /* `thread` or `pool` is used; both are NULL after close */
+  struct io_thread *thread; /* the single worker thread, or NULL if `pool` is used; both are NULL after close */
   struct io_pool *pool;
   atomic_int ran;
 };

@@ -42,7 +42,7 @@ struct worker {
   struct hammer *hammer;
   struct prng prng;
   uint64_t operations;
-  uint64_t own[OWN_MAX]; /* numbers of its pending operations */
+  uint64_t own[OWN_MAX]; /* numbers of this worker's pending operations */
   size_t own_count;
 };
 

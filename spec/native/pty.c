@@ -29,7 +29,7 @@ static int spawn(lua_State *L) {
   struct winsize size = check_size(L, 2);
   for (lua_Integer i = 1; i <= count; i++) {
     lua_rawgeti(L, 1, i);
-    arguments[i - 1] = luaL_checkstring(L, -1); /* valid, because the string stays on the stack */
+    arguments[i - 1] = luaL_checkstring(L, -1); /* the pointer stays valid, because the string stays on the stack */
   }
   int fd;
   pid_t pid = forkpty(&fd, NULL, NULL, &size);

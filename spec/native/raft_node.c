@@ -77,8 +77,8 @@ struct node_wait {
 
 struct sent_head {
   struct raft_message message;
-  uint16_t port; /* of the receiver; 0: unknown */
-  bool nothing;  /* the node does not reply to the request */
+  uint16_t port; /* the port of the receiver; 0: unknown */
+  bool nothing;  /* true if the node does not reply to the request */
   size_t token;  /* 0: none */
   size_t entries_bytes;
 };
@@ -86,19 +86,19 @@ struct sent_head {
 struct node_handle {
   struct raft_transport transport;  /* first member */
   struct raft_node *node;           /* NULL once closed */
-  struct node_address fixed_leader; /* its id is "" if there are elections */
+  struct node_address fixed_leader; /* address of the fixed leader; its id is "" if leaders are elected */
   struct kvsm *sm;
   struct lua_raft_storage *storage;
   struct buffer sent;      /* a sequence of struct sent_head, each followed by its entries */
-  struct buffer applied;   /* struct log_entry without commands */
-  struct buffer installed; /* uint64_t */
-  struct buffer jobs;      /* struct raft_work *, oldest first */
+  struct buffer applied;   /* applied entries (struct log_entry), without their commands */
+  struct buffer installed; /* indices of the installed snapshots (uint64_t) */
+  struct buffer jobs;      /* background jobs that were not run yet (struct raft_work *), oldest first */
   struct node_wait **waits;
   size_t waits_count;
   size_t waits_capacity;
-  char tokens[TOKENS]; /* a token is the address of an element */
+  char tokens[TOKENS]; /* request tokens: each token is the address of one element */
   uint64_t now_ms;
-  uint64_t clock_us; /* advances by work_us and look_us */
+  uint64_t clock_us; /* the clock of the node; advances by work_us and look_us */
   uint64_t work_us;
   uint64_t look_us;
 };

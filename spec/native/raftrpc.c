@@ -4,7 +4,7 @@
  *   local raftrpc = require "native.raftrpc"
  *   local cluster = raftrpc.cluster({{id = "n1", port = 7001}, {id = "n2", port = 7002}}, "n1" [, cluster number])
  *   local body = raftrpc.encode("json", cluster, message [, entries])      or "binary"
- *   local message, entries = raftrpc.decode("json", cluster, "append", body)   or nil and the reason
+ *   local message, entries = raftrpc.decode("json", cluster, "append", body)   or nil and an error message
  *
  *   local transport <close> = raftrpc.transport(cluster, {json = false, timeout_ms = 1000, port = 0, seed = 1})
  *   transport:port()

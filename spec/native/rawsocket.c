@@ -21,36 +21,36 @@ int luaopen_native_rawsocket(lua_State *L);
 static const char *const raw_type = "kvserver.httpclient.raw";
 
 enum {
-  RECEIVED_BYTES_MAX = 67108864, /* limit of one receive, which returns "too_large" beyond it */
+  RECEIVED_BYTES_MAX = 67108864, /* maximum size of one receive; a larger one returns "too_large" */
   RECEIVE_TIMEOUT_MS = 5000      /* default */
 };
 
 /* The condition at which a receive ends. */
 struct goal {
-  struct script_pending *waiter; /* NULL if no receive is active */
-  bool to_end;                   /* until the end of the stream */
-  size_t bytes;                  /* until this number of bytes; valid if `text` is NULL */
-  uint8_t *text;                 /* owned; until this text was received */
+  struct script_pending *waiter; /* the waiting call of receive; NULL if no receive is active */
+  bool to_end;                   /* whether to receive until the end of the stream */
+  size_t bytes;                  /* the number of bytes to receive; valid if `text` is NULL */
+  uint8_t *text;                 /* the text that ends the receive; owned */
   size_t text_len;
-  size_t searched; /* the text does not begin before this offset */
+  size_t searched; /* offset in the received bytes at which the search for `text` continues */
 };
 
 /* A socket. It is a userdata, whose address the callbacks use until io_tcp_close. */
 struct raw {
   struct io_tcp *tcp;     /* NULL after close */
-  struct io_timer *timer; /* NULL after close; the deadline of a receive */
+  struct io_timer *timer; /* timer for the deadline of a receive; NULL after close */
   bool connected;
-  bool shutdown_after_out; /* half-close when `out` is empty */
+  bool shutdown_after_out; /* whether to close the sending side once `out` is empty */
   const char *over;        /* "end" or "closed" if no more data can arrive, else NULL */
   const char *over_text;
-  struct buffer in;  /* received, but not returned to Lua yet */
-  struct buffer out; /* queued by send, but not accepted by the kernel yet */
+  struct buffer in;  /* bytes that were received, but not returned to Lua yet */
+  struct buffer out; /* bytes that were queued by send, but not accepted by the kernel yet */
   struct goal goal;
 };
 
 /* The result of a receive. */
 struct received {
-  const char *reason; /* NULL: the goal was reached */
+  const char *reason; /* why the receive ended early; NULL if the goal was reached */
   const char *text;
   size_t len;
   uint8_t bytes[];
@@ -156,8 +156,8 @@ static struct raw *check_raw(lua_State *L) {
   return luaL_checkudata(L, 1, raw_type);
 }
 
-/* send(bytes) -> true; or nil, "closed" and a reason if the connection is closed; or nil and "closed" after `shutdown`.
- * Queues the bytes. */
+/* send(bytes) -> true; or nil, "closed" and an error message if the connection is closed; or nil and "closed" after
+ * `shutdown`. Queues the bytes. */
 static int raw_send(lua_State *L) {
   struct raw *raw = check_raw(L);
   size_t len;
@@ -193,8 +193,8 @@ static struct goal read_goal(lua_State *L, struct bytes *text) {
 }
 
 /* receive{until_ = text or number of bytes, timeout_ms =} -> all bytes up to the end of this text, or this number of
- * bytes. If receiving ends earlier, returns the bytes so far and "end" (the peer has sent FIN), "closed" (and a
- * reason), "timeout" or "too_large". Without until_, reads until the end of the stream. */
+ * bytes. If receiving ends earlier, returns the bytes so far and "end" (the peer has sent FIN), "closed" (and an
+ * error message), "timeout" or "too_large". Without until_, reads until the end of the stream. */
 static int raw_receive(lua_State *L) {
   struct raw *raw = check_raw(L);
   lua_settop(L, 2);

@@ -472,7 +472,7 @@ static void finds_unwritten_entry(struct fixture *fixture) {
 
 /* ---- members ---- */
 
-/* Returns a configuration. `roles` has a letter for each node: v for a voter, l for a learner, - for no member. */
+/* Returns a configuration. `roles` has a letter for each node: v for a voter, l for a learner, - for a non-member. */
 static struct members members_with(const char *roles) {
   struct members members = {.cluster = 1};
   for (uint8_t i = 0; roles[i] != '\0'; i++) {

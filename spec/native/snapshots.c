@@ -35,13 +35,13 @@ enum { READ_BYTES_MAX = 1 << 30 };
  * store, because Lua can finalize userdata in any order. */
 struct shared {
   size_t users;
-  struct snapshot_store *base; /* NULL if opening the store failed */
+  struct snapshot_store *base; /* the open store; NULL if opening it failed */
   struct snapshot_files *files;
   struct lua_disk *disk;        /* the disk of `files` */
-  struct mem_snapshots *memory; /* `files` or `memory` is NULL */
+  struct mem_snapshots *memory; /* the store in memory; NULL if `files` is used */
 };
 
-/* The content of userdata. All pointers are NULL after close. */
+/* The contents of the userdata of stores, writers and readers. All pointers are NULL after close. */
 struct store_handle {
   struct shared *shared;
 };

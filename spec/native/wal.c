@@ -11,7 +11,7 @@
  *   w:take_completed() -> number, last index | nil     the newest complete sync; nil if there is no new one
  *   w:make_space()  w:disk_full() -> boolean  w:space() -> bytes  w:want_space(bytes)
  *   w:reserve(bytes)  w:is_short(index) -> boolean
- *   w:failure() -> reason | nil
+ *   w:failure() -> error message | nil
  *   w:seal() -> true | nil, status, message      closes the log as a clean stop does
  *   w:close()                                    ends abruptly, as if the process was killed
  *   wal.scan(disk) -> the report of datadir.scan_log (script/lua_datadir.c) with the additional lists heads, batches
@@ -35,7 +35,7 @@ enum { SEGMENT_BYTES_DEFAULT = 65536, CACHE_BYTES_DEFAULT = 65536 };
 enum job_phase { JOB_NONE, JOB_SUBMITTED, JOB_RAN };
 
 struct wal_handle {
-  struct lua_disk *disk; /* NULL after close, like `wal` */
+  struct lua_disk *disk; /* the disk of the log; NULL after close, like `wal` */
   struct wal *wal;
   struct wal_job *job;
   enum job_phase job_phase;

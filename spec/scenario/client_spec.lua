@@ -320,7 +320,7 @@ describe("conditional writes, transactions and keys that expire", function()
       assert.is_nil(client:get("a").value)
       check.linearizable(c.history)
       check.no_acked_write_lost(c.history)
-      c.history[3].saw = true -- as if the node had written the key although its version was another one
+      c.history[3].saw = true -- pretends that the node wrote the key although the version did not match
       assert.error(function() check.linearizable(c.history) end)
     end)
   end)

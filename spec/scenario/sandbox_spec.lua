@@ -61,7 +61,7 @@ describe("iteration in the sandbox", function()
   for what, case in pairs(ORDERS) do
     local keys <const> = case[1]
     it("has a fixed order for " .. what, function()
-      for _, first in ipairs { 1, #keys } do -- inserted in both orders
+      for _, first in ipairs { 1, #keys } do -- inserts the keys forwards, then backwards
         local walked = {}
         for place = first, #keys + 1 - first, first == 1 and 1 or -1 do walked[keys[place]] = place end
         inside(function()
@@ -121,7 +121,7 @@ describe("iteration in the sandbox", function()
   it("has a fixed order for integer keys in the hash part of a table", function()
     for i = 1, 50 do
       local walked <const> = { ["a" .. i] = 0, ["b" .. i] = 0, ["c" .. i] = 0, ["d" .. i] = 0, ["e" .. i] = 0 }
-      walked[1], walked[2] = 0, 0 -- in the hash part, not in the array
+      walked[1], walked[2] = 0, 0 -- these keys go into the hash part of the table, not the array part
       assert.same({ 1, 2, "a" .. i, "b" .. i, "c" .. i, "d" .. i, "e" .. i },
         inside(function() return keys_by_pairs(walked) end))
     end

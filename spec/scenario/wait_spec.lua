@@ -171,7 +171,7 @@ describe("a function that waits for nodes", function()
 end)
 
 describe("n:try_start", function()
-  it("returns the reason if a node does not start, whereas n:start makes the scenario fail", function()
+  it("returns an error message if a node does not start, whereas n:start makes the scenario fail", function()
     local function rot(c)
       local node, load = c:node(1), c:load { clients = 2 }
       kv.sleep "1s"

@@ -221,7 +221,7 @@ describe("os.exit", function()
     local result = child.run_script [[
       local uv, task, server = require "luv", require "kvserver.task", require "kvserver.server"
       local process = require "kvserver.process"
-      require("kvserver.log").configure("error", "logfmt") -- no warning about a slow turn of the loop
+      require("kvserver.log").configure("error", "logfmt") -- suppresses warnings about slow turns of the loop
       Node = server.start { listen = "127.0.0.1:0" }
       uv.new_timer():start(60000, 0, print)
       uv.new_tcp():connect("127.0.0.1", Node:port())

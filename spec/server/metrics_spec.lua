@@ -162,7 +162,7 @@ describe("GET /metrics", function()
     assert.is_true(page:value "process_open_fds" > 3)
     assert.is_true(page:value "process_max_fds" >= page:value "process_open_fds")
     local started = page:value "process_start_time_seconds"
-    assert.is_true(started < os.time() + 1 and started > os.time() - 3600) -- os.time() has no fractions
+    assert.is_true(started < os.time() + 1 and started > os.time() - 3600) -- os.time() returns whole seconds
   end)
 
   it("counts elections, and on the leader reports how far each follower has replicated the log", function()

@@ -204,7 +204,7 @@ describe("a restore from the data directory of a node", function()
       for i = 1, 20 do node:put("k" .. i, ("1"):rep(500)) end
       assert.is_true(node.server:snapshot())
       wait_until(function() return node.server:status().snapshot_index > 0 end)
-      node:put("last", "1") -- succeeds only after the record of the snapshot is durable
+      node:put("last", "1") -- this write succeeds only after the record of the snapshot is durable
     end
     local snapshot <const> = "old/snap/" .. dir:names("old/snap")[1]
     local whole <const> = dir:read(snapshot)

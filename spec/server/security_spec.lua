@@ -93,7 +93,7 @@ describe("src/server/SECURITY.md", function()
     local shell <close> = examples.shell()
     shell:run((blocks[1]:gsub("%-%-tokens", "%0 --log-level debug")))
     shell:run(blocks[2])
-    assert.equal(4 * 3 + 3, tonumber(shell:run(USE_SECRETS))) -- a key has three lines
+    assert.equal(4 * 3 + 3, tonumber(shell:run(USE_SECRETS))) -- each private key takes three lines
     shell.home:write("log", shell.process.stderr)
     local function search(options) return shell:run("grep -rl " .. options .. " kvdata-n* responses log") end
     for _, name in ipairs { "kvdata%-n1/wal/", "kvdata%-n2/snap/", "responses", "log" } do

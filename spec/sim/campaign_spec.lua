@@ -11,7 +11,8 @@ end
 
 describe("the campaign of random faults", function()
   it("passes with forty seeds; all their runs together have every kind of fault and load", function()
-    if sanitizer.name() == "tsan" then return end -- it would take minutes, and a simulated cluster has only one thread
+    -- ThreadSanitizer would need minutes and find nothing, because a simulated cluster has only one thread.
+    if sanitizer.name() == "tsan" then return end
     local done <const> = campaign("--seeds", "1..40")
     assert.equal(0, done.code, done.stdout)
     assert.matches("\n40 seeds in", done.stdout)

@@ -101,7 +101,7 @@ describe("a connection between simulated nodes", function()
     local world <close>, leader, follower = make_world {}
     local seen <const> = watch(world)
     world:kill(follower)
-    world:run(60) -- longer than the heartbeat interval
+    world:run(60) -- waits longer than the heartbeat interval
     assert.equal(1, #seen(leader, follower, "peer_down"))
   end)
 

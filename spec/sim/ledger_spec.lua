@@ -1,6 +1,7 @@
 local cases = require "native.sim_ledger"
 
--- Maps what a node finds on its disk when it starts to whether a correct disk can have this content after a crash.
+-- Each key describes the content of a disk at the start of a node. The value says whether a correct disk can have this
+-- content after a crash.
 local possible <const> = {
   ["exactly the durable entries"] = true,
   ["the durable entries and a complete batch"] = true,

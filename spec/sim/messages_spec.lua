@@ -10,7 +10,7 @@ end
 local function quiet_world(net)
   local world = sim.world { nodes = 3, seed = 21, net = net }
   local leader <const> = sim_worlds.await_start(world)
-  world:run(1500) -- until the nodes send no more `hello` messages
+  world:run(1500) -- waits until the nodes send no more `hello` messages
   return world, leader, leader % 3 + 1
 end
 
@@ -114,7 +114,7 @@ describe("world:campaign", function()
   it("makes a follower the leader if there is none", function()
     local world <close>, leader, follower = quiet_world()
     world:kill(leader)
-    world:run(305) -- so that the others no longer refuse their votes
+    world:run(305) -- after this time, the other nodes no longer refuse their votes
     assert.is_nil(world:leader())
     world:campaign(follower)
     world:run(40)
@@ -129,7 +129,7 @@ describe("messages that world:hold holds", function()
     for i = 1, 5 do put(world, leader, "v" .. i) end
     local seen <const>, held <const> = arrived(world, leader, follower, "append"), world:stats().faults.held
     assert.is_true(held >= 5)
-    world:pause(leader) -- so that the leader sends no new messages
+    world:pause(leader) -- keeps the leader from sending new messages
     world:release(leader, follower)
     world:run(100)
     local after <const> = lines(world, ("n%d <%%- n%d append "):format(follower, leader))

@@ -62,7 +62,7 @@ describe("the recording of a simulated world", function()
     end
   end)
 
-  it("says of each message whether it has arrived, was duplicated or was lost", function()
+  it("records whether each message has arrived, was duplicated or was lost", function()
     local world <close> = troubled_world(true)
     local sent, arrivals, reasons, duplicates = {}, {}, {}, 0
     for _, record in ipairs(records_of(world:recording())) do

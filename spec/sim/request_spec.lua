@@ -333,7 +333,7 @@ describe("the response to a request in a simulated world", function()
     end
   end)
 
-  it("contains the reason if the request is invalid", function()
+  it("contains an error message if the request is invalid", function()
     local world <close>, leader = make_world()
     local wrong <const> = {
       ["key: must not be empty"] = put("", "1"), ["prefix, after: expected UTF-8 without NUL"] = {

@@ -60,7 +60,7 @@ describe("world:step", function()
       local world <close> = busy_world()
       world:run(1000)
       world:stop_load()
-      world:run(1000) -- until the last operations have ended
+      world:run(1000) -- waits until the last operations have ended
       for node = 1, 3 do world[fault](world, node) end
       local now <const> = world:now()
       assert.is_true(world:step(1000) < 1000)

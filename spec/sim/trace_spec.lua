@@ -101,7 +101,7 @@ describe("the leaders of a simulated world", function()
       segment_bytes = 4096, snapshot_threshold = 1, snapshot_tail = 1 }
     for _ = 1, 1010 do
       assert(world:run(1000, function() return world:leader() ~= nil end))
-      world:run(5) -- until its vote is on disk
+      world:run(5) -- waits until the node's vote is on disk
       world:kill(1)
       world:restart(1)
     end

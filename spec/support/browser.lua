@@ -21,7 +21,8 @@ local M = {}
 
 local TIMEOUT_MS <const> = 10000
 local START_MS <const> = 60000
-local ELEMENT <const> = "element-6066-11e4-a52e-4f735466cecf" -- the name of an element's id: WebDriver, section 12
+-- The name of the JSON field that contains the id of an element (WebDriver, section 12).
+local ELEMENT <const> = "element-6066-11e4-a52e-4f735466cecf"
 local RESPONSE_BYTES_MAX <const> = 1 << 26
 
 -- Finds an element that a person can see: `what` is "text" (a button, link, tab or option with this text or label),

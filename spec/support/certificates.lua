@@ -20,8 +20,8 @@ local function write(path, text)
 end
 
 --- Makes a certificate for a member. Replaces the files of an earlier certificate.
--- @tparam string id
--- @tparam[opt] table authority signs the certificate (default: the authority that `new` has made)
+-- @tparam string id the id of the member
+-- @tparam[opt] table authority the certificate authority that signs the certificate (default: the one from `new`)
 function Pki:issue(id, authority)
   local made <const> = assert(tls.certificate(authority or self.authority, id, self.host))
   write(self:path(id .. ".pem"), made.cert)
@@ -33,7 +33,7 @@ function Pki:path(name)
   return self.directory.path .. "/" .. name
 end
 
---- Replaces the content of ca.pem with the certificates of these authorities.
+--- Replaces the content of ca.pem with the certificates of these certificate authorities.
 function Pki:trust(...)
   local texts <const> = {}
   for i, authority in ipairs { ... } do texts[i] = authority.cert end
@@ -41,9 +41,9 @@ function Pki:trust(...)
 end
 
 --- Returns the options of a node that uses TLS.
--- @tparam string id
+-- @tparam string id the id of the node
 -- @tparam[opt] table more further options
--- @treturn table
+-- @treturn table the options
 function Pki:options(id, more)
   local options <const> = {
     id = id, tls_cert = self:path(id .. ".pem"), tls_key = self:path(id .. ".key"), tls_ca = self:path "ca.pem",
@@ -52,9 +52,9 @@ function Pki:options(id, more)
   return options
 end
 
---- Makes an authority, and certificates for members with these ids.
--- @tparam {string,...} ids
--- @tparam[opt="127.0.0.1"] string host of the members
+--- Makes a certificate authority, and certificates for members with these ids.
+-- @tparam {string,...} ids the ids of the members
+-- @tparam[opt="127.0.0.1"] string host the host name or address of the members
 function M.new(ids, host)
   local self <const> = setmetatable({
     directory = directory.new(), authority = tls.authority(), host = host or "127.0.0.1",

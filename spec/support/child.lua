@@ -33,8 +33,8 @@ end
 
 --- Starts a node in a separate process on a free port of 127.0.0.1, and waits until it is ready.
 -- @tparam {string,...} arguments options of kvserver, except `--listen`
--- @tparam[opt] table settings `prefix`: shell code before the command, such as "ulimit -n 64; exec"; `cwd` and `env` of
--- kvserver.process
+-- @tparam[opt] table settings `prefix`: shell code before the command, such as "ulimit -n 64; exec"; `cwd` and `env`:
+-- as in kvserver.process
 -- @treturn table a handle of kvserver.process, with the additional field `port`
 function M.node(arguments, settings)
   settings = settings or {}
@@ -45,7 +45,7 @@ function M.node(arguments, settings)
   return node
 end
 
---- Removes from the output of a scenario what differs between two runs with the same seed: the time that the run took,
+--- Removes the parts of a scenario's output that differ between two runs with the same seed: the duration of the run,
 -- and the path of the temporary folder with the report. Also deletes this folder.
 function M.repeatable(output)
   return (output:gsub("ran in [%d.]+ m?s", "ran in T"):gsub("\n  report: (/tmp/[^\n]+)/report%.html", function(path)

@@ -63,8 +63,8 @@ local World = {}
 World.__index = World
 
 --- Starts a node in this process, with an admin socket.
--- @tparam[opt] table options of kvserver.server
--- @tparam[opt] table socket_options of kvserver.admin
+-- @tparam[opt] table options options for the node (see kvserver.server)
+-- @tparam[opt] table socket_options options for the admin socket (see kvserver.admin)
 -- @return a `<close>` value with `node`, `socket`, `path` (of the socket) and `console()`
 function M.world(options, socket_options)
   local all <const> = { listen = "127.0.0.1:0" }

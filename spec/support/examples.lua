@@ -18,13 +18,13 @@ local Page = {}
 Page.__index = Page
 
 --- Reads a document.
--- @treturn table with `path` and `text`
+-- @treturn table the document, with the fields `path` and `text`
 function M.open(path)
   local file <close> = assert(io.open(path))
   return setmetatable({ path = path, text = file:read "a" }, Page)
 end
 
---- Returns the text below a second-level heading, up to the next one.
+--- Returns the text below a second-level heading, up to the next such heading.
 function Page:section(title)
   local _, start = ("\n" .. self.text):find("\n## " .. title .. "\n", 1, true)
   assert(start, ("%s: expected a section with the title %q"):format(self.path, title))
@@ -32,7 +32,7 @@ function Page:section(title)
 end
 
 --- Returns the commands of all ```console blocks, in order.
--- @treturn {table,...} `line`, `command` and `output` (as the document shows it)
+-- @treturn {table,...} one table per command, with `line`, `command` and `output` (as the document shows it)
 function Page:commands()
   local list, inside, number = {}, false, 0
   for line in self.text:gmatch "([^\n]*)\n" do
@@ -89,7 +89,7 @@ end
 
 -- ---- commands in a shell ----
 
--- One shell runs the files 1.sh, 2.sh, ... as soon as they exist. So they share their variables and jobs.
+-- One shell runs the files 1.sh, 2.sh, ... as soon as they exist. So all files share their variables and jobs.
 local SHELL <const> = [[
 set -m
 for ((STEP = 1; ; STEP++)); do
@@ -102,7 +102,7 @@ local Shell = {}
 Shell.__index = Shell
 
 function Shell:__close()
-  self.process:kill() -- the nodes that it has started end, too
+  self.process:kill() -- the nodes that the shell has started end, too
   self.home:__close()
 end
 
@@ -120,7 +120,8 @@ end
 
 --- Starts a shell in a new directory, in which build/kvserver is this program. `run` replaces 127.0.0.1 in the commands
 -- with an address that no other cluster uses.
--- @treturn table a `<close>` value: `process` (of kvserver.process), `home` (of spec.support.directory), `host`
+-- @treturn table the shell, a `<close>` value with the fields `process` (see kvserver.process), `home` (see
+-- spec.support.directory) and `host`
 function M.shell()
   local home <const> = directory.new()
   assert(uv.fs_mkdir(home.path .. "/build", 448))
@@ -142,7 +143,7 @@ local function wait_ready(url)
 end
 
 --- Returns the ```sh blocks of a section.
--- @treturn {string,...}
+-- @treturn {string,...} the text of each block
 function Page:blocks(title)
   local blocks <const> = {}
   for block in self:section(title):gmatch "\n```sh\n(.-)```" do blocks[#blocks + 1] = block end

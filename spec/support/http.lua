@@ -14,8 +14,8 @@ local TIMEOUT_MS <const> = 10000
 
 --- Returns the bytes of a request.
 -- @tparam string line method and target: "PUT /kv/a"
--- @tparam[opt] string body adds the header Content-Length, too
--- @tparam[opt] {string,...} headers lines without CRLF
+-- @tparam[opt] string body the request body; with a body, the request also gets a Content-Length header
+-- @tparam[opt] {string,...} headers additional header lines, without CRLF
 function M.request(line, body, headers)
   local lines = { line .. " HTTP/1.1", "Host: kv" }
   table.move(headers or {}, 1, #(headers or {}), 3, lines)
@@ -31,8 +31,8 @@ function M.error_body(code, message, more)
 end
 
 --- Returns the body of the response to `GET /kv/{key}`.
--- @tparam string value as JSON, without quotes
--- @tparam[opt] integer modified default: `created`
+-- @tparam string value the value of the key as a JSON string, without the quotes
+-- @tparam[opt] integer modified the index of the last write to the key (default: `created`)
 function M.value_body(value, created, modified)
   return ('{"ok":true,"value":"%s","created":%d,"modified":%d}'):format(value, created, modified or created)
 end
@@ -99,7 +99,7 @@ function Connection:receive(head)
 end
 
 --- Receives until the peer closes the connection or the timeout expires.
--- @treturn string bytes
+-- @treturn string the received bytes
 -- @treturn string "end" (the peer has sent FIN), "closed" (the connection has failed) or "timeout"
 function Connection:rest(timeout_ms)
   return self.socket:receive { timeout_ms = timeout_ms or TIMEOUT_MS }

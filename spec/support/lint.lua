@@ -9,7 +9,7 @@ local M = {}
 
 --- Writes the files to a temporary directory and runs the lint script on this directory.
 -- @param script path of the lint script
--- @param files table: path in the tree -> text of the file
+-- @param files a table that maps a path in the tree to the text of the file
 -- @return the output of the script, with paths relative to the directory
 -- @return its exit code
 function M.run(script, files)

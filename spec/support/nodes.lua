@@ -94,8 +94,8 @@ function Cluster:__close()
 end
 
 --- Starts the nodes n1, n2 and n3. Their election timeouts are shorter than the defaults, to keep specs fast.
--- @tparam[opt] table options for all nodes
--- @tparam[opt] table own_options id -> further options for this node
+-- @tparam[opt] table options options for all nodes
+-- @tparam[opt] table own_options a table that maps the id of a node to further options for this node
 -- @tparam[opt] string host the address of all nodes; default: an address that no other cluster uses
 -- @return the cluster, a `<close>` value: `peers` (id -> HOST:PORT), `servers` (id -> kvserver.server)
 function M.cluster(options, own_options, host)

@@ -4,9 +4,9 @@ local busted = require "busted"
 local compatibility = require "busted.compatibility"
 local luassert = require "luassert"
 
--- ---- assertions: luassert needs much time for each, so it only gets those that may be false ----
+-- ---- assertions: luassert is slow, so it only gets the assertions that may be false ----
 
-local DEPTH_MAX <const> = 20 -- a table with a cycle is deeper
+local DEPTH_MAX <const> = 20 -- maximum depth of a comparison; stops the recursion in a table with a cycle
 
 local function are_same(a, b, depth)
   if type(a) ~= "table" or type(b) ~= "table" then return a == b end

@@ -314,7 +314,7 @@ local function check_commit(self, number, output, state)
   self.committed[node.cluster] = committed
   local newest = self.newest[node.cluster]
   if node.base > node.commit then node.commit = node.base - 1 end -- the snapshot covers the earlier entries
-  for offset = 1, output.commit_index - node.commit do -- an offset, because an index can exceed a Lua integer
+  for offset = 1, output.commit_index - node.commit do -- counts offsets, because an index can exceed a Lua integer
     local index = node.commit + offset
     local term = node.core:term_at(index)
     if committed[index] == nil then
@@ -574,7 +574,7 @@ function Cluster:lose(number, founders)
   return new
 end
 
---- Returns whether the cluster must survive if a node loses its disk now. This is so if only a minority of the voters
+--- Returns whether the cluster must survive if a node loses its disk now. It must if only a minority of the voters
 -- would be lost, in the newest committed configuration and in all later ones. Before the cluster is founded, the
 -- founders count as its voters. `id` is the number of the node's first disk.
 function Cluster:tolerates_loss(id)

@@ -11,7 +11,7 @@ local process = require "kvserver.process"
 local task = require "kvserver.task"
 local uv = require "luv"
 
-local ENDLESS_MS <const> = 1000000000 -- no limit, because the caller of this script has its own timeout
+local ENDLESS_MS <const> = 1000000000 -- a timeout that never expires; the caller of this script has its own timeout
 -- Spec files that take 5 seconds or more. Files that mostly wait alternate with files that mostly compute.
 local LONGEST <const> = {
   "spec/httpapi/recipes_spec.lua", "spec/scenario/shipped_spec.lua",

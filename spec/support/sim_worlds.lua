@@ -14,7 +14,7 @@ function M.await_start(world)
   return world:leader()
 end
 
---- Returns the next node after this one; after the last node, it returns the first.
+--- Returns the number of the next node. The first node follows the last node.
 function M.other_than(world, node)
   return node % world:stats().nodes + 1
 end

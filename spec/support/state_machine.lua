@@ -6,7 +6,7 @@ local kvsm = require "native.kvsm"
 local M = {}
 
 --- Creates a real state machine.
--- @tparam[opt] table options of native.kvsm
+-- @tparam[opt] table options options for the state machine (see native.kvsm)
 -- @return the state machine
 -- @return a function that applies a command at the next index and returns its result
 function M.open(options)
@@ -95,7 +95,7 @@ local function end_empty_leases(model)
   end
 end
 
--- Returns whether a condition of a transaction is true, and `modified` of its key.
+-- Returns whether a condition of a transaction is true, and the `modified` index of its key.
 local function is_true(entries, condition)
   local entry <const> = entries[condition.key]
   local modified <const>, created <const> = entry and entry.modified or 0, entry and entry.created or 0

@@ -23,8 +23,9 @@ local function visible(text)
 end
 
 --- Starts a program.
--- @tparam {string,...} arguments the first is its path
--- @tparam[opt] table env name -> value, added to the environment of this process
+-- @tparam {string,...} arguments the path of the program, followed by its arguments
+-- @tparam[opt] table env environment variables (name -> value) that the program gets in addition to those of this
+-- process
 -- @return a `<close>` value: `raw` is its whole output
 function M.start(arguments, env)
   local all <const> = { ENV, "TERM=xterm-256color", "LC_ALL=C.UTF-8" }

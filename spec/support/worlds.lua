@@ -88,7 +88,7 @@ function M.others(world, but)
 end
 
 --- Writes a key at a node.
--- @return the response, or nil and the reason
+-- @return the response, or nil and the kind of error: "connect", "timeout" or "closed"
 function M.put(world, id, key, value, timeout_ms)
   return world:operate(id, { op = "put", key = key, value = value }, timeout_ms or M.WITHIN_MS)
 end

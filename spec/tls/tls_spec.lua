@@ -50,7 +50,7 @@ describe("a node with a certificate", function()
     assert.matches("expected TLS", response.body)
   end)
 
-  it("is refused by a client that trusts another authority", function()
+  it("is refused by a client that trusts another certificate authority", function()
     local pki <close> = certificates.new { "n1" }
     local other <close> = certificates.new {}
     local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0" })))
@@ -66,7 +66,7 @@ describe("a node with a certificate", function()
     local options <const> = pki:options("n1", { listen = "127.0.0.1:0", request_timeout_ms = 100 })
     local node <close> = assert(server.start(options))
     local connection <close> = http.connect(node:port())
-    connection:send "\x16\x03\x01\x02\x00" -- the beginning of a first message of 512 bytes
+    connection:send "\x16\x03\x01\x02\x00" -- the header of a handshake record of 512 bytes
     local bytes <const>, why = connection:rest()
     assert.same({ "", "end" }, { bytes, why })
   end)
@@ -145,7 +145,7 @@ describe("members with certificates", function()
     assert.equal("leader", c.servers[leader]:status().role)
   end)
 
-  it("also talk to members that do not use TLS yet", function()
+  it("also communicate with members that do not use TLS yet", function()
     local pki <close> = certificates.new { "n1", "n2", "n3" }
     local own <const> = members_with_tls(pki)
     own.n2 = nil
@@ -188,7 +188,7 @@ describe("members with certificates", function()
     assert.matches("the message is from member n3, but the certificate is for n2", refused.body)
   end)
 
-  it("connect to each other again after their authority was replaced", function()
+  it("connect to each other again after their certificate authority was replaced", function()
     local pki <close> = certificates.new { "n1", "n2", "n3" }
     local c <close> = nodes.cluster(nil, members_with_tls(pki, { tls_required = true }))
     c:wait_leader()

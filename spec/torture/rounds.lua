@@ -232,7 +232,7 @@ end
 
 --- Runs all rounds.
 -- @tparam table spec `size`: the number of nodes, 1 or 3; `rounds`: the number of rounds; `lossy`: whether most
--- kills are also power cuts; `seed`: of the random numbers; `folder`: the parent directory of the data (default:
+-- kills are also power cuts; `seed`: the random seed; `folder`: the parent directory of the data (default:
 -- $TMPDIR or /tmp)
 -- @treturn table the numbers of `operations`, of `kills`, of `acknowledged` writes to keys that are written only once,
 -- and of disk changes that power cuts have undone (`lost`)

@@ -31,14 +31,14 @@ local M = {}
 local START_MS <const> = 20000
 local REQUEST_MS <const> = 10000
 local END_MS <const> = 10000
-local WRITES_MAX <const> = 150 -- stop after this number of writes if the node never reaches the call
+local WRITES_MAX <const> = 150 -- maximum number of writes, in case the node never reaches the call
 local WRITES_MANY <const> = 30 -- enough for a snapshot
 local WRITES_FEW <const> = 5
 local KEYS <const> = 5
 local VALUE <const> = ("v"):rep(300)
 local SEGMENT_BYTES <const> = 4096
 local SNAPSHOT_THRESHOLD <const> = 20
-local LARGE_VALUE <const> = ("v"):rep(12500) -- larger than 3 * SEGMENT_BYTES
+local LARGE_VALUE <const> = ("v"):rep(12500) -- the value of a large write: more than 3 * SEGMENT_BYTES
 local IS_LARGE <const> = { [2] = true, [SNAPSHOT_THRESHOLD + 1] = true }
 local LARGE_SEGMENT <const> = "/wal/0000000000000003.wal"
 

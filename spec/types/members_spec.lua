@@ -136,7 +136,7 @@ describe("an address", function()
 end)
 
 describe("the start number of a node", function()
-  it("shows an older copy of the disk if its count is lower, or if only the random bits differ", function()
+  it("indicates an older copy of the disk if its count is lower, or if only the random bits differ", function()
     local known <const> = members.start(5, 700)
     assert.is_false(members.start_is_older(known, known))
     assert.is_true(members.start_is_older(members.start(4, 900), known))

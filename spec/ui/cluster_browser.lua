@@ -1,4 +1,4 @@
---- Clicks on the page of a live cluster, as an operator would, and compares what it shows with what the nodes say.
+--- Uses the page of a live cluster as an operator would, and compares the page with the responses of the nodes.
 local browser = require "spec.support.browser"
 local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
@@ -8,7 +8,7 @@ local server = require "kvserver.server"
 local task = require "kvserver.task"
 local wait_until = require "spec.support.wait_until"
 
-local NOTICED_MS <const> = 2000 -- a new leader must be on the page after this time
+local NOTICED_MS <const> = 2000 -- maximum time until the page shows a new leader
 local ATTEMPTS <const> = 3
 local HTML <const> = "<img src=x onerror=\"document.title='hacked'\">"
 

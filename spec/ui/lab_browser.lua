@@ -101,7 +101,7 @@ describe("the laboratory", function()
       process.self(), "--script", dir.path .. "/saved.lua", "--quiet", "--report", dir.path,
     } }
     assert.equal(0, result.code, result.stdout .. result.stderr)
-    local shown <const> = events_of(records:match "\n(.*)") -- without the state of the session
+    local shown <const> = events_of(records:match "\n(.*)") -- skips the first line, the state of the session
     assert.is_true(#shown > 10000)
     assert.equal(shown, events_of(directory.read_file(dir.path .. "/latest/trace.jsonl")))
     assert.same({}, b:errors())

@@ -1,4 +1,4 @@
---- Takes the pictures of the web pages for the documents, and further ones to look at while you change a page:
+--- Takes screenshots of the web pages. Some are for the documents; the others help you to check a change to a page:
 --
 --     kvserver spec/ui/pictures.lua SECONDS    (make ui-pictures)
 --
@@ -14,7 +14,7 @@ local json = require "kvserver.json"
 local process = require "kvserver.process"
 local task = require "kvserver.task"
 
-local SHOWN <const> = { -- the picture in build/ui -> the one in the documents
+local SHOWN <const> = { -- maps the name of a picture in build/ui to its name in the documents
   ["cluster-1280-light"] = "cluster", ["data-1280-light"] = "data", ["lab-1280-light"] = "lab",
   ["report-1280-light"] = "report",
 }

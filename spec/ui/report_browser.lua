@@ -1,4 +1,4 @@
--- Opens the reports of runs in a browser, as somebody who looks for the reason of a failure would.
+-- Opens the reports of runs in a browser, as a user would to find the cause of a failure.
 local browser = require "spec.support.browser"
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"

@@ -56,7 +56,8 @@ describe(("in the world %s,"):format(name), function()
   it("a node stops by itself when a sync fails, and can start again after the fault", function()
     local world <close> = open()
     worlds.start(world)
-    log.configure("none", "logfmt") -- until the next world is opened, because this failure is intended
+    -- This failure is intended, so logging is off until the next world is opened.
+    log.configure("none", "logfmt")
     world:disk("n1", { fail_sync = true })
     worlds.put(world, "n1", "k", "v", SHORT_MS)
     worlds.wait(world, function() return world:state "n1" == "dead" end)

@@ -135,7 +135,7 @@ describe("the world " .. name, function()
     assert.is_true(worlds.put(world, leader, "k", "v").ok)
     worlds.wait(world, function()
       if worlds.leader(world, { others[1] }) then return true end
-      world:transfer(leader, others[1]) -- rejected until that member has replied to the leader
+      world:transfer(leader, others[1]) -- the transfer is rejected until the target has replied to the leader
     end)
   end)
 
@@ -156,7 +156,7 @@ describe("the world " .. name, function()
     for i = 1, 20 do assert.is_true(worlds.put(world, "n1", "k", "v" .. i).ok) end
     assert.is_nil(world:flip("n1", "wal/%x+%.wal"))
     local ok, why = true, nil
-    for _ = 1, 10 do -- several attempts, because a flip of an unused bit has no effect
+    for _ = 1, 10 do -- tries several times, because a flip of an unused bit has no effect
       world:stop "n1"
       assert.matches("^wal/%x+%.wal$", world:flip("n1", "^wal/%x+%.wal"))
       ok, why = world:start "n1"

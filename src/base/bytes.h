@@ -9,7 +9,7 @@
 
 /* A view of bytes that another object owns. The bytes can contain NUL, and need no NUL at the end. */
 struct bytes {
-  const uint8_t *data; /* may be NULL only when len is 0 */
+  const uint8_t *data; /* the first byte; may be NULL only when len is 0 */
   size_t len;
 };
 

@@ -23,6 +23,8 @@ size_t memory_size_of(const void *block);
 /* Makes the kernel map the next MEMORY_WARM_BYTES of the heap in one step, which is faster than one page fault for
  * every 4 KiB. Call this before many small allocations, and again whenever they have used MEMORY_WARM_BYTES. */
 void memory_warm(void);
-enum { MEMORY_WARM_BYTES = 122880 }; /* malloc maps blocks from 128 KiB on separately, outside the heap */
+/* The number of bytes that memory_warm maps. It is below 128 KiB, because malloc puts blocks of that size or more
+ * outside the heap. */
+enum { MEMORY_WARM_BYTES = 122880 };
 
 #endif

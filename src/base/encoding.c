@@ -30,7 +30,7 @@ void base64_encode(struct bytes view, struct buffer *out) {
   to[3] = '=';
 }
 
-/* letters[c] is the value of the Base64 letter `c`, from 0 to 63, plus IS_LETTER; 0 if `c` is no Base64 letter. */
+/* letters[c] is the value of the Base64 letter `c`, from 0 to 63, plus IS_LETTER; 0 if `c` is not a Base64 letter. */
 enum { IS_LETTER = 64 };
 
 static const uint8_t letters[256] = {

@@ -20,10 +20,10 @@
 
 enum {
   LINE_BYTES_MAX = 4096,  /* longest line, with the newline */
-  TAIL_BYTES = 64,        /* reserved at the end of a line for the count of dropped lines and the closing brace */
-  VALUE_BYTES_MAX = 1024, /* longer values are cut */
+  TAIL_BYTES = 64,        /* space at the end of a line for the count of dropped lines and the closing brace */
+  VALUE_BYTES_MAX = 1024, /* maximum length of a field's value; longer values are truncated */
   LIMIT_EVENTS = 256,
-  LIMIT_NAME_CHARS = 48, /* longer names are cut */
+  LIMIT_NAME_CHARS = 48, /* size of a module or event name in a rate limit; longer names are truncated */
 };
 
 _Static_assert(LINE_BYTES_MAX <= PIPE_BUF, "a write to a pipe is atomic only up to PIPE_BUF bytes");
@@ -48,12 +48,12 @@ struct sink {
   dev_t device;
   ino_t inode;
   int own;   /* a second descriptor of the file, which does not block; -1: none */
-  bool torn; /* only a part of the last line was written; the next one starts on a new line */
+  bool torn; /* only a part of the last line was written; the next write begins with a newline */
 };
 
 enum sink_result {
   SINK_TAKEN,
-  SINK_FULL,  /* a part of the line was written, or nothing */
+  SINK_FULL,  /* the line was written only in part, or not at all */
   SINK_BROKEN /* `fd` is closed, or nobody reads from the pipe or socket */
 };
 
@@ -189,7 +189,7 @@ static bool limit_pass(enum log_level level, const char *module, const char *eve
 struct line {
   char data[LINE_BYTES_MAX];
   size_t len;
-  size_t len_max; /* text after this length is left out, and `full` is set */
+  size_t len_max; /* maximum of `len`; further text is left out, and `full` is set */
   bool full;
   bool json;
 };
@@ -343,7 +343,7 @@ uint64_t log_suppressed_total(void) {
 void log_write(enum log_level level, const char *module, const char *event, const struct log_field *fields,
                size_t fields_count) {
   if (level < atomic_load_explicit(&level_min, memory_order_relaxed)) return;
-  int errno_before = errno; /* the caller may need it after logging a failure */
+  int errno_before = errno; /* the caller may need errno after logging a failure */
   pthread_mutex_lock(&lock);
   bool passes = pass(level, module, event);
   pthread_mutex_unlock(&lock);

@@ -14,14 +14,14 @@ enum status {
   STATUS_NO_QUORUM,  /* the leader cannot reach enough members */
   STATUS_OVERLOADED, /* a queue is full; nothing was done */
   STATUS_TIMEOUT,    /* the deadline passed; for a write the outcome is unknown */
-  STATUS_DISK_FULL,  /* for a write of a client: nothing was done */
+  STATUS_DISK_FULL,  /* the disk has no space; for a write of a client, nothing was done */
   STATUS_CORRUPT,
-  STATUS_UNSUPPORTED, /* data of a newer version of the program */
+  STATUS_UNSUPPORTED, /* the data needs a newer version of the program */
   STATUS_IO,          /* an error of the operating system */
   STATUS_CLOSED       /* the connection or the node was closed */
 };
 
-const char *status_name(enum status status); /* such as "not_leader" */
+const char *status_name(enum status status); /* returns a name such as "not_leader" */
 
 enum { ERROR_TEXT_MAX = 512 };
 struct error {

@@ -14,15 +14,15 @@
 #include "types/result.h"
 
 struct leader_hint {
-  char leader_id[NODE_ID_BYTES_MAX + 1]; /* empty if no leader is known */
-  char leader_addr[264];                 /* HOST:PORT; empty if no leader is known */
+  char leader_id[NODE_ID_BYTES_MAX + 1]; /* id of the leader; empty if no leader is known */
+  char leader_addr[264];                 /* HOST:PORT of the leader; empty if no leader is known */
 };
 
 /* A write or read that has not ended. The caller owns the memory, and keeps it until `done` or `cancel` was called. */
 struct raft_wait {
   struct list link;
-  uint64_t deadline_ms; /* in: at this time, the request ends with STATUS_TIMEOUT */
-  uint64_t index;       /* out: log index of the write, or the read index; 0: none. For wait_applied: in */
+  uint64_t deadline_ms; /* in: time at which the request ends with STATUS_TIMEOUT */
+  uint64_t index;       /* out: log index of the write, or the read index; 0: none. An input of wait_applied */
   /* Only a write with STATUS_OK has a `result`. A write with STATUS_TIMEOUT or STATUS_CLOSED can still be applied. */
   void (*done)(struct raft_wait *wait, enum status status, const struct apply_result *result);
 
@@ -46,8 +46,8 @@ enum { RAFT_PEERS_MAX = 16 };
 
 /* The reason why a node is not ready. The texts are static. */
 struct raft_unready {
-  const char *code;   /* for programs, like "no_leader" */
-  const char *text;   /* for people */
+  const char *code;   /* identifier for programs, such as "no_leader" */
+  const char *text;   /* explanation for people */
   const char *action; /* what the user should do */
 };
 
@@ -62,9 +62,9 @@ struct raft_status {
   uint64_t last_term;
   uint64_t snapshot_index;
   uint64_t snapshot_term;
-  uint32_t peers_count; /* the other members; only a leader sets this */
+  uint32_t peers_count; /* number of other members; only a leader sets this */
   struct raft_peer_status peers[RAFT_PEERS_MAX];
-  const struct raft_unready *unready; /* NULL: the node is ready */
+  const struct raft_unready *unready; /* why the node is not ready; NULL: the node is ready */
   uint64_t lag;                       /* number of entries to apply while the node is catching up; otherwise 0 */
   uint64_t leader_silent_ms;          /* follower: time since the last message of the leader; 0: no leader is known */
   uint64_t campaign_in_ms;            /* follower: time until the election timeout */
@@ -77,7 +77,7 @@ enum member_change_kind { MEMBER_ADD, MEMBER_UPDATE, MEMBER_REMOVE };
 struct member_change {
   enum member_change_kind kind;
   struct node_address at; /* the id of the member, and its new address; UPDATE: port 0 keeps the old address */
-  enum member_role role;  /* ADD: VOTER or READER. UPDATE: the new role; 0: no change */
+  enum member_role role;  /* the new role. ADD: VOTER or READER; UPDATE: 0 keeps the old role */
 };
 
 struct consensus;

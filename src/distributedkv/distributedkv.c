@@ -23,7 +23,7 @@ static struct apply_result failure(enum err_code code, const char *text) {
 struct apply_result dkv_write_failure(enum status status, bool deduped) {
   switch (status) {
   case STATUS_NOT_LEADER:
-    return failure(ERR_NOT_LEADER, "this node does not lead; send the request to the leader");
+    return failure(ERR_NOT_LEADER, "this node is not the leader; send the request to the leader");
   case STATUS_NO_LEADER:
     return failure(ERR_NO_LEADER, "no leader is known; nothing was done, try again");
   case STATUS_NO_QUORUM:
@@ -61,7 +61,7 @@ struct async_write {
   struct raft_wait wait; /* must be the first member */
   struct list link;      /* element of distributedkv.async_pending */
   struct distributedkv *dkv;
-  uint64_t number; /* number in the cache */
+  uint64_t number; /* number of this write in the cache of results */
   bool deduped;
 };
 

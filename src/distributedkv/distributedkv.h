@@ -20,8 +20,8 @@ struct dkv_options {
   enum write_mode write_mode;
   uint32_t async_result_ttl_seconds; /* how long results of asynchronous writes are kept; at least 1 */
   uint32_t async_ops_max;            /* limit for pending asynchronous writes and kept results; 1 .. ASYNC_OPS_MAX */
-  const char *id;                    /* keeps; id of this node */
-  uint64_t start;                    /* part of the ids of asynchronous writes; differs at each start */
+  const char *id;                    /* id of this node; DistributedKV keeps the string */
+  uint64_t start;                    /* identifies this start of the node in the ids of asynchronous writes */
   uint64_t (*now_ms)(void *context); /* time of the event loop */
   void *now_context;
 };
@@ -45,7 +45,7 @@ void dkv_deinit(struct distributedkv *dkv);
 struct dkv_request {
   struct raft_wait wait;     /* in: wait.deadline_ms */
   struct distributedkv *dkv; /* private */
-  uint64_t min_index;        /* in, reads: wait until this node has applied this index; 0: do not wait */
+  uint64_t min_index;        /* in, reads: index that this node must apply before the read; 0: do not wait */
   bool follows_async;        /* private: asynchronous writes were pending when the read began */
   enum write_mode mode;      /* in, writes */
   uint32_t client;           /* in, writes: number of the client (http_exchange_client) */

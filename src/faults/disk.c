@@ -60,7 +60,8 @@ struct fault_disk {
   struct fault_disk_view view;
   bool hurried;
   uint64_t records;
-  unsigned syncing; /* running syncs; they refer to positions in the journal, so it is not emptied meanwhile */
+  /* The number of running syncs. They refer to positions in the journal, so the journal is not emptied meanwhile. */
+  unsigned syncing;
   uint64_t journal_bytes;
   struct list dirty;
   struct buffer kept; /* the files in FAULT_DISK_DIRECTORY, as uint64_t inodes */

@@ -30,7 +30,7 @@
 
 struct fault_disk;
 
-#define FAULT_DISK_DIRECTORY "faults" /* in the root of the disk */
+#define FAULT_DISK_DIRECTORY "faults" /* directory of the journal and of removed files, in the root of the disk */
 
 enum { FAULT_SLOW_MS_MAX = 60000 };
 
@@ -45,17 +45,17 @@ struct fault_disk_state {
 struct fault_disk_view {
   struct fault_disk_state state;
   bool lost;             /* the power was cut */
-  uint64_t unsynced;     /* files and directories with changes that are not durable */
-  uint64_t refused_full; /* calls that failed because of `full`, since the disk was opened */
+  uint64_t unsynced;     /* number of files and directories with changes that are not durable */
+  uint64_t refused_full; /* number of calls that failed because of `full`, since the disk was opened */
   uint64_t slow_syncs;
   uint64_t failed_syncs;
 };
 
 /* Opens a disk with faults. Keeps `inner`, a disk of io/disk.h whose root is `directory`. Returns owned in *out. */
 enum status fault_disk_open(struct disk *inner, const char *directory, struct fault_disk **out, struct error *err);
-void fault_disk_close(struct fault_disk *disk); /* takes; all files must be closed */
+void fault_disk_close(struct fault_disk *disk); /* takes `disk`; all its files must be closed */
 struct disk *fault_disk_base(struct fault_disk *disk);
-const char *fault_disk_directory(const struct fault_disk *disk); /* the argument of fault_disk_open */
+const char *fault_disk_directory(const struct fault_disk *disk); /* the path that was passed to fault_disk_open */
 
 void fault_disk_set(struct fault_disk *disk, const struct fault_disk_state *state);
 /* Ends the delay of all syncs, also of those that wait now. */

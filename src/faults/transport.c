@@ -32,8 +32,8 @@ struct direction {
   struct fault_link link;
   bool held;
   uint32_t drop_next[FAULT_TYPES + 1];
-  uint64_t ordered_ms; /* messages that keep their order are sent no earlier than this */
-  struct list waiting; /* struct parcel, by due_ms */
+  uint64_t ordered_ms; /* earliest time to send the next message that must keep its order */
+  struct list waiting; /* struct parcel: delayed or held messages, ordered by due_ms */
   uint32_t waiting_count;
   uint64_t waiting_bytes;
   struct list withheld; /* struct withheld, oldest first */
@@ -273,7 +273,7 @@ static void transport_reply(struct raft_transport *base, const struct node_addre
 
 /* ---- setting faults ---- */
 
-/* Makes all waiting messages leave at `latest_ms` at the latest. Keeps their order. */
+/* Limits the due time of all waiting messages to `latest_ms`. Keeps their order. */
 static void limit_delay(struct direction *direction, uint64_t latest_ms) {
   for (struct list *at = direction->waiting.next; at != &direction->waiting; at = at->next) {
     struct parcel *parcel = (struct parcel *)(void *)at;

@@ -18,19 +18,22 @@ struct io_loop;
 struct fault_transport;
 
 enum {
-  FAULT_MILLION = 1000000,           /* probabilities are given in parts per million */
-  FAULT_DELAY_MS_MAX = 60000,        /* maximum of the delay, and of the jitter */
-  FAULT_WAITING_MAX = 1024,          /* delayed or held messages per direction; one more drops the oldest message */
-  FAULT_WAITING_BYTES_MAX = 1 << 26, /* bytes of the entries in these messages; one message always fits */
-  FAULT_WITHHELD_MAX = 256, /* withheld replies per direction: more than the peer's open connections can wait for */
-  FAULT_TYPES = RAFT_IDENTITY + 1,  /* the number of message types; as a type, it means any */
+  FAULT_MILLION = 1000000,    /* a probability of 100 %, in parts per million */
+  FAULT_DELAY_MS_MAX = 60000, /* maximum of the delay, and of the jitter */
+  /* The maximum number of delayed or held messages per direction. If there are more, the oldest message is dropped. */
+  FAULT_WAITING_MAX = 1024,
+  /* The maximum size of the entries in these messages. A single message can exceed it. */
+  FAULT_WAITING_BYTES_MAX = 1 << 26,
+  /* The maximum number of withheld replies per direction. The peer's open connections cannot wait for so many. */
+  FAULT_WITHHELD_MAX = 256,
+  FAULT_TYPES = RAFT_IDENTITY + 1,  /* number of message types; used as a type, it means "any type" */
   FAULT_PEERS_MAX = 2 * MEMBERS_MAX /* number of nodes that can have their own faults */
 };
 
 /* The faults of the messages to one peer. If all members are zero, there are no faults. */
 struct fault_link {
-  bool cut;             /* all messages are lost, also waiting ones when they are due */
-  uint32_t delay_ms;    /* up to FAULT_DELAY_MS_MAX */
+  bool cut;             /* all messages are lost; a waiting message is lost when it is due */
+  uint32_t delay_ms;    /* delay of each message; up to FAULT_DELAY_MS_MAX */
   uint32_t jitter_ms;   /* the largest random addition to the delay; up to FAULT_DELAY_MS_MAX */
   uint32_t drop_ppm;    /* share of lost messages; up to FAULT_MILLION, like the next two numbers */
   uint32_t dup_ppm;     /* share of requests that are sent twice */
@@ -41,8 +44,8 @@ struct fault_link_view {
   struct fault_link link;
   bool held;
   uint32_t waiting;                    /* number of delayed or held messages */
-  uint32_t withheld;                   /* number of replies that a cut keeps back */
-  uint32_t drop_next[FAULT_TYPES + 1]; /* number of messages to lose, by type; last element: any type */
+  uint32_t withheld;                   /* number of replies that are withheld because of a cut */
+  uint32_t drop_next[FAULT_TYPES + 1]; /* number of messages to drop, by type; last element: any type */
 };
 
 /* Numbers of messages to all peers since the node started. */
@@ -67,7 +70,7 @@ struct raft_transport *fault_transport_base(struct fault_transport *transport);
 /* Replaces the faults of the messages to `peer`. Messages that are already waiting get at most the new delay, counted
  * from now. With NULL, all faults end, including those of fault_transport_hold and fault_transport_drop_next. */
 void fault_transport_link(struct fault_transport *transport, const char *peer, const struct fault_link *link);
-/* Loses the next `count` messages of this type (FAULT_TYPES: of any type). */
+/* Drops the next `count` messages of this type (FAULT_TYPES: of any type). */
 void fault_transport_drop_next(struct fault_transport *transport, const char *peer, unsigned type, uint32_t count);
 /* Holds all messages until fault_transport_release. If too many messages wait, the oldest ones are lost. */
 void fault_transport_hold(struct fault_transport *transport, const char *peer);

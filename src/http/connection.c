@@ -38,25 +38,25 @@ struct stream {
   bool begun;           /* the head was written to `output` */
   bool chunked;
   bool is_paused;      /* there is nothing to send until http_exchange_wake or `wake_at_ms` */
-  uint64_t wake_at_ms; /* loop time; UINT64_MAX: none */
+  uint64_t wake_at_ms; /* loop time at which a paused response continues; UINT64_MAX: none */
 };
 
 struct http_exchange {
   struct list link;                   /* in connection->exchanges; must be the first member */
-  struct http_connection *connection; /* NULL: the connection is closed */
+  struct http_connection *connection; /* the connection of the request; NULL: it is closed */
   enum http_effect effect;
   uint32_t route;
-  uint32_t token;      /* see http_exchange_set_token; 0: none */
-  uint64_t started_us; /* when the handler was called, by its clock */
+  uint32_t token;      /* hash of the access token (http_exchange_set_token); 0: none */
+  uint64_t started_us; /* time of the call of the handler, from http_handler.clock_us */
   bool answered;
   bool head_only;
   bool close; /* the connection closes after this response */
   bool http_1_0;
   struct buffer held;            /* the complete response, kept until all earlier responses are complete */
   struct list space_link;        /* in connection->space_queue */
-  void (*answer)(void *context); /* runs once, when there is space or the connection is closed; must reply */
+  void (*answer)(void *context); /* callback that must reply; runs once, when there is space or the connection closes */
   void *answer_context;
-  struct stream *stream; /* owned; NULL: the response is sent as a whole */
+  struct stream *stream; /* state of a response in pieces, owned; NULL: the response is sent as a whole */
   http_step *step;       /* reads the next part of the request; see http_exchange_yield */
   void *step_context;
 };
@@ -74,21 +74,21 @@ struct http_connection {
   const struct http_limits *request_limits; /* the limits of the current or last request */
   struct bytes address;
   uint32_t client;
-  const char *member; /* see http_exchange_member */
+  const char *member; /* id of the cluster member at the other end; see http_exchange_member */
   bool encrypted;
   int refusal;      /* 0, or the status for requests that do not come from a member */
   bool must_refuse; /* `refusal` is set, and the current request does not come from a member */
   struct http_parser *parser;
 
-  struct list exchanges; /* oldest first; their responses are not in `output` yet */
+  struct list exchanges; /* exchanges whose responses are not in `output` yet, oldest first */
   size_t exchanges_count;
   size_t inflight[HTTP_EFFECTS_COUNT]; /* number of unanswered requests by effect; at most one number is above 0 */
   size_t held_bytes;                   /* bytes in http_exchange.held of all exchanges */
   struct list space_queue;             /* exchanges whose response needs space in `output`, oldest first */
 
-  struct http_memory *memory;       /* request_limits->memory; NULL: no limit */
-  struct http_share memory_share;   /* what `memory` counts for this connection */
-  struct http_claim body_claim;     /* for the body of the current request; while the claim waits, nothing is parsed */
+  struct http_memory *memory;       /* the shared memory budget, request_limits->memory; NULL: no limit */
+  struct http_share memory_share;   /* the bytes that `memory` counts for this connection */
+  struct http_claim body_claim;     /* memory for the current body; while the claim waits, nothing is parsed */
   struct http_claim response_claim; /* HTTP_STEP_BYTES for responses; while the claim waits, no response is made */
   bool response_granted;
 
@@ -162,7 +162,8 @@ static void count_request(struct http_connection *connection, const struct http_
   if (requests == NULL) return;
   requests->count += begins ? 1 : (size_t)-1;
   requests->clients[connection->client] += begins ? 1 : (uint32_t)-1;
-  if (exchange->token != 0) requests->tokens[exchange->token]--; /* only at the end: a new request has no token yet */
+  /* A new request has no token yet, so this line runs only when a request ends. */
+  if (exchange->token != 0) requests->tokens[exchange->token]--;
 }
 
 static struct http_exchange *exchange_create(struct http_connection *connection, enum http_effect effect) {
@@ -431,7 +432,7 @@ static void append_piece(struct http_exchange *exchange, bool is_last) {
 static bool make_piece(struct http_exchange *exchange) {
   struct http_connection *connection = exchange->connection;
   struct stream *stream = exchange->stream;
-  stream->is_paused = true; /* so that http_exchange_wake has an effect inside `next` */
+  stream->is_paused = true; /* lets http_exchange_wake take effect inside `next` */
   stream->wake_at_ms = UINT64_MAX;
   enum http_next next = stream->source->next(stream->context, &stream->piece);
   if (next != HTTP_NEXT_LATER) stream->is_paused = false;

@@ -63,15 +63,15 @@ struct http_handler {
 /* The requests in flight on all connections with the same limits. */
 struct http_requests {
   size_t count;
-  uint32_t clients[CLIENT_HASHES]; /* the requests of each client, by the hash of its address */
-  uint32_t tokens[CLIENT_HASHES];  /* the requests with each access token; see http_exchange_set_token */
+  uint32_t clients[CLIENT_HASHES]; /* number of requests of each client, by the hash of its address */
+  uint32_t tokens[CLIENT_HASHES];  /* number of requests with each access token; see http_exchange_set_token */
 };
 
 /* Returns whether one client has too many connections (or requests in flight): more than CLIENT_ALWAYS, and also more
- * than CLIENT_SHARE times the number that is still free. `of_client` is the number of this client, `used` that of all
- * clients, and `max` the limit for all clients. So one client can use most of the connections while other clients need
- * few. When few are free, a client that has many gets no more. The same limit applies to the requests in flight with
- * one access token. */
+ * than CLIENT_SHARE times the number that is still free. `of_client` is the count for this client, `used` is the count
+ * for all clients, and `max` is the limit for all clients. So one client can use most of the connections while other
+ * clients need few. When few connections are free, a client that has many gets no more. The same limit applies to the
+ * requests in flight with one access token. */
 static inline bool http_exceeds_share(size_t of_client, size_t used, size_t max) {
   size_t left = used < max ? max - used : 0;
   return of_client > CLIENT_ALWAYS && of_client > CLIENT_SHARE * left;
@@ -84,8 +84,8 @@ struct http_limits {
   uint32_t idle_timeout_ms;   /* longest time between two requests, or between two parts of a body */
   bool is_member;             /* the request can use a connection that is for members only */
   const char *refusal;        /* NULL, or the message of the 403 that these requests get before their body is read */
-  struct http_memory *memory; /* shared by all connections with these limits; NULL: no limit */
-  struct http_requests *requests; /* shared by all connections with these limits; NULL: no limit */
+  struct http_memory *memory; /* memory budget of all connections with these limits; NULL: no limit */
+  struct http_requests *requests; /* request counters of all connections with these limits; NULL: no limit */
 };
 
 /* Creates a connection. Keeps `handler` and `limits`. The caller owns the result. Set `refusal` to 503 if there are too

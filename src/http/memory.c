@@ -3,7 +3,7 @@
 #include "base/check.h"
 
 enum {
-  SMALL_SHARE = 8, /* only small claims can use the last 1/SMALL_SHARE of the memory */
+  SMALL_SHARE = 8, /* 1/SMALL_SHARE of the memory is reserved for small claims */
   CLIENT_PART = 2  /* one client can use 1/CLIENT_PART of the memory */
 };
 

@@ -33,22 +33,22 @@ struct http_memory {
   struct list small;             /* struct http_claim: waiting claims of up to HTTP_STEP_BYTES, oldest first */
   struct list large;             /* struct http_claim: larger waiting claims, oldest first */
   struct list above_part;        /* struct http_claim: large claims that wait until their client has freed memory */
-  size_t clients[CLIENT_HASHES]; /* bytes of each client, by the hash of its address, with its claims in the two lists
+  size_t clients[CLIENT_HASHES]; /* bytes of each client, by the hash of its address, including its waiting claims in
                                   * `small` and `large` */
 };
 
 /* The counted memory of a connection. */
 struct http_share {
   size_t bytes;
-  uint32_t client; /* the hash of its address; must not change while `bytes` is not 0 */
+  uint32_t client; /* the hash of the client's address; must not change while `bytes` is not 0 */
 };
 
 struct http_claim {
   struct list link;                          /* first member; links to itself while the claim does not wait */
-  struct http_share *share;                  /* of the connection */
-  void (*granted)(struct http_claim *claim); /* must not call functions of this file */
+  struct http_share *share;                  /* the counted memory of the claiming connection */
+  void (*granted)(struct http_claim *claim); /* runs when a waiting claim is granted; must not call this module */
   size_t bytes;
-  bool above_part; /* while the claim waits: it is in http_memory.above_part */
+  bool above_part; /* whether the waiting claim is in the list http_memory.above_part */
 };
 
 void http_memory_init(struct http_memory *memory, size_t bytes_max); /* bytes_max: at least HTTP_STEP_BYTES */

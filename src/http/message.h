@@ -14,21 +14,21 @@ enum http_method {
 };
 
 struct http_header {
-  struct bytes name;  /* as sent; compare with http_header_find, which ignores case */
-  struct bytes value; /* without surrounding spaces */
+  struct bytes name;  /* the name as sent; compare with http_header_find, which ignores case */
+  struct bytes value; /* the value, without surrounding spaces */
 };
 
 /* A parsed message. Its views are valid until the next call of http_parser_feed. */
 struct http_message {
   enum http_method method;  /* requests */
-  struct bytes method_name; /* requests: as sent */
-  struct bytes path;        /* requests: raw, still percent-encoded, without query */
+  struct bytes method_name; /* requests: the method as sent */
+  struct bytes path;        /* requests: the path, still percent-encoded, without the query */
   struct bytes query;       /* requests: the raw text after the '?'; empty when absent */
   struct bytes host; /* requests: host and port, from an absolute target or the Host header (RFC 9112, section 3.2.2) */
   int status;        /* responses: 100 to 599 */
   const struct http_header *headers;
   size_t headers_count;
-  struct bytes body; /* without the framing of chunks */
+  struct bytes body; /* the body, without the framing of chunks */
   bool keep_alive;   /* another message can follow on the connection */
   bool http_1_0;
 };

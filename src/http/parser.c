@@ -18,7 +18,7 @@ enum {
   HEADERS_INITIAL = 16,
   FAIL_TEXT_MAX = 128,
   CHUNK_SIZE_DIGITS_MAX = 16,
-  CONTENT_LENGTH_DIGITS_MAX = 19 /* such numbers always fit in 64 bits */
+  CONTENT_LENGTH_DIGITS_MAX = 19 /* maximum digits of a Content-Length; such numbers always fit in 64 bits */
 };
 
 enum state {
@@ -37,9 +37,9 @@ struct http_parser {
   enum http_kind kind;
   enum state state;
   uint64_t body_bytes_max;
-  http_body_limit *limit; /* NULL: body_bytes_max applies to all paths */
+  http_body_limit *limit; /* returns the body size limit for a path; NULL: body_bytes_max applies to all paths */
   void *limit_context;
-  uint64_t message_bytes_max; /* limit for the current body */
+  uint64_t message_bytes_max; /* size limit for the current body */
 
   struct buffer head;
   struct buffer framing; /* the current line of a chunked body */

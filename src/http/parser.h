@@ -26,7 +26,7 @@ enum http_progress {
   HTTP_NEED_MORE,     /* all bytes were consumed, the message is not complete */
   HTTP_MESSAGE,       /* a message is complete; the bytes after it were not consumed */
   HTTP_HEAD_COMPLETE, /* requests only: a large body follows, or the client waits for a 100 Continue */
-  HTTP_FAILED         /* the input is invalid, and the parser cannot continue; http_parser_fail_text gives the reason */
+  HTTP_FAILED         /* the input is invalid, and the parser cannot continue; see http_parser_fail_text */
 };
 
 struct http_parser;
@@ -51,7 +51,7 @@ const struct http_message *http_parser_message(const struct http_parser *parser)
 /* After HTTP_HEAD_COMPLETE, returns whether the client waits for a 100 Continue. */
 bool http_parser_expects_continue(const struct http_parser *parser);
 /* After HTTP_FAILED, these functions return the status of the error response (400, 413, 417, 431, 501 or 505) and
- * the reason. */
+ * the error message. */
 int http_parser_fail_status(const struct http_parser *parser);
 const char *http_parser_fail_text(const struct http_parser *parser);
 

@@ -9,11 +9,11 @@
 
 enum {
   KNOWN_MAX = 256,           /* number of remembered secrets */
-  KEY_SHOWN_BYTES_MAX = 128, /* longest part of a key in error messages and log lines */
+  KEY_SHOWN_BYTES_MAX = 128, /* maximum number of bytes of a key in error messages and log lines */
   ADDRESS_CHARS = 64
 };
 
-/* A secret that a client has used. It is remembered, because its hash takes longer to compute than all other checks. */
+/* A cached secret that a client has used. Hashing a secret takes longer than all other checks together. */
 struct known {
   char secret[SECRET_CHARS];
   bool is_used;
@@ -22,13 +22,13 @@ struct known {
 };
 
 struct access_list {
-  uint64_t index; /* result of kvsm_tokens */
+  uint64_t index; /* log index of the command that set the tokens (see kvsm_tokens) */
   struct buffer encoded;
   char console_secret[SECRET_CHARS + 1];
-  uint64_t seed;                      /* for the place of a secret in `known` */
+  uint64_t seed;                      /* seed of the hash that selects the slot of a secret in `known` */
   struct known known[KNOWN_MAX];      /* found in `encoded` */
   const struct http_message *request; /* the request that is being handled; NULL: none */
-  const struct token *identity;       /* its result of access_identify */
+  const struct token *identity;       /* the result of access_identify for `request` */
 };
 
 static const struct token everything = {.admin = true};
@@ -155,7 +155,7 @@ static const char *token_name(const struct token *token, char out[NODE_ID_BYTES_
   return out;
 }
 
-/* Writes the address of a client. Of an IPv6 address, only the network part is known (io/tcp.h). */
+/* Formats the address of a client as text. For an IPv6 address, only the network prefix is available (io/tcp.h). */
 static const char *address_text(const struct http_exchange *exchange, char out[ADDRESS_CHARS]) {
   struct bytes address = http_exchange_address(exchange);
   const uint8_t *at = address.data;
@@ -303,7 +303,7 @@ bool access_check_items(struct call *call, const struct http_message *request, e
                         struct bytes items, struct fault *fault) {
   const struct token *token = identify(call, request);
   struct bytes rest = items, key, value;
-  struct kvmap *leases = NULL; /* those that were checked */
+  struct kvmap *leases = NULL; /* the leases that were already checked */
   bool allowed = true;
   if (token->admin) return true;
   while (allowed && rest.len > 0) {

@@ -26,13 +26,13 @@ bool access_refresh(struct httpapi *api);
 
 /* Finds the secret that a client has sent. Returns false if there is none. */
 bool access_find_secret(const struct http_message *request, struct bytes *out);
-/* Returns the identity of a request, which is valid until access_refresh; NULL: it has none. `member` is as in
- * http_exchange_member. */
+/* Returns the identity of a request, which is valid until access_refresh; NULL if the request has no identity. `member`
+ * is the result of http_exchange_member. */
 const struct token *access_identify(struct httpapi *api, const struct http_message *request, const char *member);
 /* Returns whether this node may forward the request. Otherwise, the client must be redirected, because the leader needs
  * to see its certificate. */
 bool access_can_forward(const struct httpapi *api, const struct http_message *request);
-/* Must be called after a request was handled: access_check_route keeps its identity until then. */
+/* Call this after a request was handled. Until then, access_check_route keeps the identity of the request. */
 void access_end_request(struct httpapi *api);
 /* Returns false if the request will be refused because it has no identity. */
 bool access_is_identified(struct httpapi *api, enum access access, const struct http_message *request,

@@ -3,8 +3,8 @@
  * httpapi.c finds the route of a request in the table `routes` and calls the route's function. This function responds
  * at once with one of the api_write_* functions, or creates a struct call, which keeps the exchange until the
  * response is known:
- *   - A write: the route decodes the body (body_decode), and passes a command to call_write. The response follows when
- *     the write was applied.
+ *   - A write: the route decodes the body (body_decode), calls prepare_write, and passes a command to call_write. The
+ *     response follows when the write was applied.
  *   - A read: the route checks the right to read (access.h), and calls call_start_read. Its argument `finish` runs when
  *     the state is up to date, and responds.
  *   - An invalid request: the route calls call_refuse.
@@ -54,15 +54,15 @@ struct body {
   struct bytes id;
   struct bytes address;
   struct bytes role;
-  struct condition condition; /* from If-Match or If-None-Match */
+  struct condition condition; /* the condition from If-Match or If-None-Match */
   struct buffer items;        /* the encoded `keys` or `entries`; see command_append_item */
   uint32_t items_count;
   struct body_txn {
-    struct buffer items; /* see txn_append_item */
+    struct buffer items; /* the encoded items; see txn_append_item */
     uint32_t count;
     struct kvmap *written; /* owned; the keys that the operations write; NULL: none */
   } txn[TXN_PARTS];        /* `if`, `then` and `else`, which can be in any order in the body */
-  bool is_leased;          /* `items` are those of OP_BATCH_PUT_LEASED */
+  bool is_leased;          /* `items` has the encoding of OP_BATCH_PUT_LEASED */
   bool grants_leases;      /* a transaction: an operation has a TTL */
   uint64_t ttl_ms;
   uint64_t lease;
@@ -72,7 +72,7 @@ struct body {
   bool entry_exists;
   uint64_t entry_ttl_ms;
   uint64_t entry_lease;
-  struct buffer grants; /* encoded; see token_append_grant (types/tokens.h) */
+  struct buffer grants; /* the encoded grants; see token_append_grant (types/tokens.h) */
   uint16_t grants_count;
   bool admin;
   uint64_t expires_in_ms;
@@ -92,6 +92,7 @@ enum access {
 typedef void api_route(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange);
 
 /* A row of the table of routes (httpapi.c). `summary`, `parameters` and `answer` are only for GET /openapi.json.
+ * Each name in `parameters` needs a row in the table `parameters` in openapi.c.
  * `required` and `optional` also decide which fields of a JSON body must be present, and which are read. */
 struct route {
   enum http_effect effect;
@@ -116,10 +117,10 @@ struct httpapi {
   struct distributedkv *dkv;
   const struct config *config;
   struct httpapi_options options;
-  struct http_limits stranger_limits; /* for requests to the paths of members that do not come from a member */
+  struct http_limits stranger_limits; /* limits for requests that non-members send to the paths for members */
   uint64_t started_ms;
   struct http_handler handler;
-  const struct route *route; /* while its function runs */
+  const struct route *route; /* the route whose function is running */
   bool stopping;
   struct httpapi_metrics metrics;
   struct list inflight; /* struct call, by `link`: calls that DistributedKV has not completed yet */
@@ -129,7 +130,7 @@ struct httpapi {
   struct list backups; /* struct backup: backups that are being sent, oldest first; see routes_backup.c */
   uint32_t backups_count;
   struct list watchers;       /* struct watcher: see routes_watch.c */
-  struct filters *filters;    /* owned; what the watchers watch */
+  struct filters *filters;    /* owned; the watched keys and prefixes */
   uint64_t watched_index;     /* the last index whose changes have woken their watchers */
   struct access_list *access; /* owned; NULL without --tokens */
 
@@ -146,12 +147,12 @@ struct fault {
   enum err_code code;
   struct error why;
 };
-/* Returns false, so that callers can `return fault_set(...)`. */
+/* Sets the code and the message of `fault`. Returns false, so that callers can `return fault_set(...)`. */
 bool fault_set(struct fault *fault, enum err_code code, const char *format, ...) __attribute__((format(printf, 3, 4)));
 
 /* Identifies the token of a client whose rights are checked again later; see access.h. */
 struct access_pass {
-  bool has_token; /* otherwise, the client has all rights */
+  bool has_token; /* the client uses a token; false: the client has all rights */
   char secret[SECRET_CHARS];
 };
 
@@ -174,7 +175,7 @@ struct call {
   /* Parts of the request, depending on its kind. A get: the key and the ETags of If-None-Match. A scan: `prefix` and
    * `after`. An mget: the keys. A write: its raw path and query. */
   struct buffer text;
-  size_t first_bytes; /* the part of `text` that is the key of a get, or the prefix of a scan */
+  size_t first_bytes; /* length of the key of a get, or of the prefix of a scan, at the start of `text` */
   size_t limit;       /* a scan: the largest number of entries */
   uint64_t lease;     /* GET /leases/{lease} */
   bool keys_only;     /* a scan: the response has no values */
@@ -183,7 +184,7 @@ struct call {
   bool forwards;      /* a write: the client does not want to be redirected; see params_forward */
   struct buffer body; /* a write: the body of a successful response; empty: the usual one (api_write_result) */
   struct watch_params watch;
-  struct access_pass pass; /* a watch, or GET /leases/{lease} */
+  struct access_pass pass; /* the client's token, for a watch or GET /leases/{lease} */
 };
 
 /* ---- httpapi.c ---- */

@@ -10,7 +10,7 @@ struct filters;
 
 /* A watched key or prefix. All clients that watch it share one filter. */
 struct filter {
-  struct filter *next; /* in the same bucket */
+  struct filter *next; /* the next filter in the same bucket */
   uint64_t hash;
   size_t users;
   struct list waiting; /* used by the caller: the watchers that wait for changes */
@@ -20,7 +20,7 @@ struct filter {
 };
 
 struct filters *filters_create(uint64_t seed);
-void filters_destroy(struct filters *filters); /* no key or prefix may be watched any more */
+void filters_destroy(struct filters *filters); /* release all filters first */
 
 /* Finds or makes the filter for a key or a prefix. Release it after use. */
 struct filter *filters_use(struct filters *filters, struct bytes text, bool is_prefix);

@@ -10,8 +10,8 @@
 
 enum {
   CALLS_IDLE_MAX = 1024,
-  CALL_TEXT_KEEP_BYTES = 4096, /* memory that an idle call keeps */
-  SCRATCH_KEEP_BYTES = 1 << 20 /* memory that a scratch buffer keeps */
+  CALL_TEXT_KEEP_BYTES = 4096, /* maximum capacity that the `text` buffer of an idle call keeps */
+  SCRATCH_KEEP_BYTES = 1 << 20 /* maximum capacity that a scratch buffer keeps after use */
 };
 
 /* ---- calls ---- */
@@ -201,6 +201,7 @@ void call_proposed(struct call *call, enum status status, const char *why) {
 #define HEALTH     "id role term# leader_id"
 
 /* If several rows match a path, the first one with the right method applies. A route for GET also serves HEAD.
+ * A row with a parameter matches every path that begins with `path`. Its function checks the rest, such as "/renew".
  * Followers forward a request with the effect WRITE to the leader, or redirect its client, so a route that every node
  * executes itself needs READ. The effect also decides which requests of a connection run at the same time; see
  * http/connection.h. */

@@ -23,16 +23,16 @@ static const struct parameter {
     {"wait", "string", "How long to wait for a change, such as 30s"},
     {"read", "string", "readindex (linearizable) or stale"},
     {"min_index", "integer", "Waits until the node has applied this log index"},
-    {"mode", "string", "sync, or async: responds before the write is durable"},
+    {"mode", "string", "sync or async; with async, the node responds before the write is durable"},
     {"raw", "boolean", "The body is the value itself, without JSON"},
     {"ttl", "string", "Deletes the key after this time, such as 60s"},
     {"If-Match", "string", "The write fails if the key has another version; see ETag"},
     {"If-None-Match", "string",
      "For a read: responds with 304 if the key still has this version. For a write: *, which fails if the key exists"},
     {"Last-Event-ID", "string", "For server-sent events: continues after this log index"},
-    {"X-Client-Id", "string", "client_id, if the body does not have it"},
-    {"X-Seq", "integer", "seq, if the body does not have it"},
-    {"Idempotency-Key", "string", "A random text, which a retry repeats"},
+    {"X-Client-Id", "string", "The client_id of a write, if the body has none"},
+    {"X-Seq", "integer", "The sequence number (seq) of a write, if the body has none"},
+    {"Idempotency-Key", "string", "A random text that identifies a write; send the same text with each retry"},
 };
 
 static const struct parameter *find_parameter(struct bytes name) {

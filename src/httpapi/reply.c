@@ -9,7 +9,7 @@
 enum {
   UNREADY_TEXT_MAX = 256,
   BEHIND_TEXT_MAX = 48,
-  VALUE_PART_BYTES = 12288 /* a multiple of 3, for Base64 */
+  VALUE_PART_BYTES = 12288 /* size of one part of a long value; a multiple of 3, for Base64 */
 };
 
 bool fault_set(struct fault *fault, enum err_code code, const char *format, ...) {

@@ -319,7 +319,7 @@ void body_write_schema(uint32_t required, uint32_t optional, struct buffer *out)
 
 /* ---- bodies ---- */
 
-enum { TXN_KEEP_BYTES = 65536 }; /* larger buffers of a transaction are freed */
+enum { TXN_KEEP_BYTES = 65536 }; /* maximum capacity that the item buffer of a transaction keeps after use */
 
 static void clear_txn(struct body_txn *part) {
   if (part->written != NULL) kvmap_destroy(part->written);
@@ -374,7 +374,7 @@ static bool end_decoding(struct decoder *decoder, const struct error *why, struc
   body->present = object->present;
   if (object->message[0] != '\0') return fault_set(fault, decoder->code, "%s", object->message);
   if (why->text[0] == '\0') return true;
-  /* A body that is no JSON object at all is usually a plain value (`curl -T photo.jpg`), so the message says how to
+  /* A body that is not a JSON object at all is usually a plain value (`curl -T photo.jpg`), so the message says how to
    * store it. */
   bool is_no_json = object->depth == 0 && object->present == 0 && decoder->shape.required == BODY_BIT(BODY_VALUE);
   return fault_set(fault, ERR_BAD_REQUEST, "body: %s%s", why->text,
@@ -436,9 +436,10 @@ void body_decode(struct call *call, const struct http_message *request, body_dec
 /* ---- query parameters and headers ---- */
 
 enum {
-  KEY_PATH_BYTES = sizeof "/kv/" - 1, /* the part of the path before the key */
+  KEY_PATH_BYTES = sizeof "/kv/" - 1, /* length of the path before the key */
   WATCH_MS_DEFAULT = 30000,
-  PROGRESS_MS_DEFAULT = 15000, /* some proxies close connections that are silent for 30 seconds */
+  /* Default interval of progress events; some proxies close connections that are silent for 30 seconds. */
+  PROGRESS_MS_DEFAULT = 15000,
   WATCH_MS_MAX = 600000
 };
 
@@ -641,7 +642,7 @@ bool params_wants_raw(const struct http_message *request) {
 
 /* ---- ETags ---- */
 
-enum { ETAG_CHARS_MAX = 24 }; /* an index in quotes */
+enum { ETAG_CHARS_MAX = 24 }; /* size of a buffer for an ETag, which is a log index in quotes */
 
 void params_etags(const struct http_message *request, const char *name, struct buffer *out) {
   for (size_t i = 0; i < request->headers_count; i++) {
@@ -651,8 +652,7 @@ void params_etags(const struct http_message *request, const char *name, struct b
   }
 }
 
-/* Reads one ETag. An ETag that no version of a key has, such as "x" or W/"17", becomes a condition that is never
- * true. */
+/* Reads one ETag. If no version of a key can have this ETag (such as "x" or W/"17"), the condition is never true. */
 static bool read_etag(struct bytes text, struct condition *out) {
   bool is_weak = text.len > 2 && memcmp(text.data, "W/", 2) == 0;
   if (is_weak) text = bytes_make(text.data + 2, text.len - 2);

@@ -14,8 +14,8 @@
 #define API_LINES "application/x-ndjson"
 
 enum {
-  BACKUPS_MAX = 4,         /* backups at the same time; one more gets a 503 */
-  KEPT_BYTES_MIN = 1 << 26 /* overwritten bytes that a backup can always keep */
+  BACKUPS_MAX = 4,         /* maximum number of concurrent backups; further requests get a 503 */
+  KEPT_BYTES_MIN = 1 << 26 /* size of the overwritten data that a backup may always keep in memory */
 };
 
 struct backup {

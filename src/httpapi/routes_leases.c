@@ -8,7 +8,8 @@ static const char lease_is_missing[] = "lease: does not exist; it may have expir
 
 static const char renew_end[] = "/renew";
 
-/* Reads the lease in the path, which ends with `end`. Returns false if no lease can have this number. */
+/* Reads the lease number from the path, where the suffix `end` follows it. Returns false if no lease can have this
+ * number. */
 static bool read_path(const struct http_message *request, const char *end, uint64_t *lease) {
   size_t before = sizeof "/leases/" - 1, after = strlen(end);
   if (request->path.len < before + after) return false;
@@ -104,7 +105,7 @@ static void finish_get(struct call *call) {
     api_write_error(api, call->exchange, ERR_LEASE_NOT_FOUND, lease_is_missing);
     return;
   }
-  if (!access_allows_lease(api, &call->pass, RIGHT_READ, call->lease)) { /* it has got further keys meanwhile */
+  if (!access_allows_lease(api, &call->pass, RIGHT_READ, call->lease)) { /* keys were added meanwhile */
     api_write_error(api, call->exchange, ERR_FORBIDDEN, "lease: has keys that the token has no right to read");
     return;
   }

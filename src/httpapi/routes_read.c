@@ -16,10 +16,10 @@
 #include <stdlib.h>
 
 enum {
-  VIEW_BYTES_MAX = 1 << 26, /* bytes of overwritten values that all views together can keep in memory */
-  VIEWS_RELEASED_MAX = 16,  /* the most views that are released in one turn of the loop */
+  VIEW_BYTES_MAX = 1 << 26, /* maximum size of the overwritten values that all views together keep */
+  VIEWS_RELEASED_MAX = 16,  /* maximum number of views that are released in one turn of the loop */
   KEY_WORK_BYTES = 128,     /* the cost of looking up a key, as a number of bytes read */
-  RUN_KEYS = 2048,          /* keys of an mget that are sorted at a time */
+  RUN_KEYS = 2048,          /* number of keys of an mget that are sorted at a time */
   RUNS_MAX = BATCH_ITEMS_MAX / RUN_KEYS + 1
 };
 
@@ -27,7 +27,7 @@ enum {
 struct pieces {
   struct list link; /* in httpapi.pieces while there is a view; first member */
   struct httpapi *api;
-  struct kvsm_view *view; /* NULL after lose_view */
+  struct kvsm_view *view; /* the state that the response shows; NULL after lose_view */
   struct buffer text;     /* the text of the call: the requested key, keys or prefix */
   const char *start;      /* the text at the beginning of the body; NULL after it was written */
   /* Appends the text before the next value and calls begin_value. After the last value, appends the end of the body
@@ -37,7 +37,7 @@ struct pieces {
   size_t work_bytes; /* the cost of this piece so far, as a number of bytes read */
 
   bool in_value;
-  bool is_text;                 /* otherwise the value is written in Base64 */
+  bool is_text;                 /* the current value is written as text; false: in Base64 */
   struct bytes value;           /* the part of the value that is not written yet */
   struct key_versions versions; /* versions of the key, written after the value; `created` is 0: they are not written */
   struct buffer kept;           /* after lose_view: a copy of the bytes that `value` points to */
@@ -251,7 +251,7 @@ void route_kv_get(struct httpapi *api, const struct http_message *request, struc
   call->raw = params_wants_raw(request);
   const char *message = NULL;
   bool is_valid = params_key(api, request, &call->text, &fault);
-  if (is_valid && (message = key_validate(buffer_view(&call->text))) != NULL) /* dkv_get does not validate it */
+  if (is_valid && (message = key_validate(buffer_view(&call->text))) != NULL) /* dkv_get does not validate keys */
     is_valid = fault_set(&fault, ERR_BAD_REQUEST, "%s", message);
   if (!is_valid || !access_check(call, request, RIGHT_READ, buffer_view(&call->text), &fault)) {
     call_refuse(call, &fault);

@@ -82,7 +82,7 @@ void route_session_begin(struct httpapi *api, const struct http_message *request
   buffer_clear(&api->value);
   if (api->access != NULL && access_find_secret(request, &secret)) {
     buffer_append_text(&api->value, "Set-Cookie: " SESSION_COOKIE "=");
-    buffer_append_bytes(&api->value, secret); /* a valid one, because the request has passed access_check_route */
+    buffer_append_bytes(&api->value, secret); /* the secret is valid: access_check_route has checked it */
     buffer_append_text(&api->value, is_encrypted ? COOKIE_RULES "; Secure\r\n" : COOKIE_RULES "\r\n");
   }
   http_exchange_reply(exchange, 200, API_JSON, buffer_view(&api->value), bytes_of("{\"ok\":true}"));
@@ -123,7 +123,7 @@ static void change(struct call *call, const struct http_message *request, const 
   bool valid =
       node_id_valid(id) || fault_set(&fault, ERR_BAD_REQUEST, "id: expected 1 to 63 characters: a-z A-Z 0-9 . _ -");
   valid = valid && apply(call, body, found, &token, &fault);
-  if (body->remove_others) list.len = 0; /* `token` still uses the memory */
+  if (body->remove_others) list.len = 0; /* the list is not freed, because `token` points into it */
   if (valid && token.secrets_count > 0)
     tokens_put(buffer_view(&list), &token, &new_list);
   else if (valid)
@@ -149,7 +149,7 @@ static uint64_t expiry(const struct call *call, const struct body *body) {
 
 static bool create(struct call *call, const struct body *body, bool found, struct token *token, struct fault *fault) {
   if (found && !body->remove_others)
-    return fault_set(fault, ERR_ID_USED, "id: a token has this id; remove it first, or rotate its secret");
+    return fault_set(fault, ERR_ID_USED, "id: another token has this id; remove it first, or rotate its secret");
   if (body->grants_count == 0 && !body->admin)
     return fault_set(fault, ERR_BAD_REQUEST, "grants: expected a prefix with its rights, or \"admin\":true");
   token->admin = body->admin;
@@ -192,7 +192,7 @@ static bool remove_token(struct call *call, const struct body *body, bool found,
 
 static const char rotate_end[] = "/rotate";
 
-/* Returns the id in the path, which ends with `end`. */
+/* Returns the token id from the path, where the suffix `end` follows it. */
 static struct bytes path_id(const struct http_message *request, const char *end) {
   size_t before = sizeof "/tokens/" - 1, after = strlen(end);
   if (request->path.len < before + after) return bytes_make(NULL, 0);

@@ -24,7 +24,7 @@
 #define API_EVENTS "text/event-stream"
 
 enum {
-  DEADLINE_STEP_MS = 250, /* deadlines are rounded up to multiples of this, to save scans of all connections */
+  DEADLINE_STEP_MS = 250, /* granularity of deadlines; rounding them up saves scans of all connections */
   CHANGE_WORK_BYTES = 16  /* the cost of comparing a change with the filter, as a number of bytes written */
 };
 
@@ -33,7 +33,7 @@ struct place {
   size_t at;      /* offset of the current change */
   size_t written; /* number of changes */
   bool in_value;  /* a part of the value of the current change was written */
-  bool is_text;   /* otherwise this value is written in Base64 */
+  bool is_text;   /* the current value is written as text; false: in Base64 */
   size_t value_at;
 };
 
@@ -45,7 +45,7 @@ struct watcher {
   struct filter *filter;
   struct watch_params params;
   struct access_pass pass;
-  uint64_t seen;        /* all changes up to this index were written */
+  uint64_t seen;        /* log index up to which all changes were written */
   struct place place;   /* position in the next record */
   uint64_t events;      /* number of records that were written */
   uint64_t bytes;       /* size of the body so far */

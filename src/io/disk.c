@@ -96,7 +96,7 @@ static enum status open_file(struct disk *disk, const char *name, enum disk_open
   int flags = O_RDONLY;
   if (how == DISK_OPEN_WRITE) flags = O_RDWR;
   if (how == DISK_CREATE) flags = O_RDWR | O_CREAT | O_EXCL;
-  int fd = open_inside(root_of(disk), name, flags | O_NONBLOCK); /* so that opening a pipe does not block */
+  int fd = open_inside(root_of(disk), name, flags | O_NONBLOCK); /* O_NONBLOCK: opening a pipe must not block */
   if (fd < 0) return failed(err, how == DISK_CREATE ? "create" : "open", name);
   return take_file(fd, name, out, err);
 }
@@ -278,7 +278,7 @@ enum status io_disk_open(const char *root, enum io_disk_root how, struct disk **
       .list = list_directory,
       .free_bytes = get_free_bytes,
   };
-  signal(SIGXFSZ, SIG_IGN); /* so that a write beyond the limit of file sizes returns an error */
+  signal(SIGXFSZ, SIG_IGN); /* makes a write beyond the file size limit return an error */
   int fd = -1;
   enum status status = open_root(root, how, &fd, err);
   if (status != STATUS_OK) return status;

@@ -11,7 +11,7 @@
 
 enum {
   FAIL_TEXT_MAX = 160,
-  OUT_BYTES_KEPT = 65536 /* memory that the empty output buffer keeps */
+  OUT_BYTES_KEPT = 65536 /* maximum capacity that the empty output buffer keeps */
 };
 
 struct http_client {
@@ -20,11 +20,11 @@ struct http_client {
   uint16_t port;
   char host_header[288]; /* HOST:PORT */
   uint64_t body_bytes_max;
-  struct tls *tls; /* NULL: connections are not encrypted */
+  struct tls *tls; /* the TLS configuration; NULL: connections are not encrypted */
   char member[NODE_ID_BYTES_MAX + 1];
   bool tls_required;
   struct io_tcp *tcp;
-  bool connected;             /* false: `tcp` is still connecting */
+  bool connected;             /* `tcp` is open; false while it is still connecting */
   bool answered;              /* `tcp` has received a response */
   struct http_parser *parser; /* owned; the parser of the current or last connection; NULL before the first one */
   struct buffer out;          /* encoded requests that are not sent completely */
@@ -32,7 +32,7 @@ struct http_client {
   struct list requests; /* struct request, oldest first, owned */
   size_t requests_count;
   size_t requests_bytes;  /* encoded bytes of all `requests`; equal to out.len when nothing was sent */
-  struct io_hook flush;   /* deferred while new requests are in `out` */
+  struct io_hook flush;   /* sends new requests; deferred while `out` has some */
   struct io_timer *timer; /* owned; armed for the nearest deadline */
   bool *destroyed;        /* a flag for http_client_destroy to set; NULL unless a `done` runs */
 };

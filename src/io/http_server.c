@@ -20,13 +20,13 @@
 #include <sys/resource.h>
 
 enum {
-  DRAIN_TURNS = 4,       /* turns before idle connections close, so that requests in the network are still answered */
+  DRAIN_TURNS = 4,       /* turns of a drain before idle connections close; requests in transit still get a response */
   SCAN_DISTANCE_MS = 50, /* the shortest time between two scans for passed deadlines */
   SHORT_SCAN_MS = 500,
-  CANDIDATES = 64,      /* connections that are compared to find one to disconnect */
+  CANDIDATES = 64,      /* number of connections that are compared to find one to disconnect */
   OTHER_FILES = 256,    /* descriptors that the process needs in addition to those of clients */
-  SHORT_STEPS = 8,      /* the clock is read after this number of steps that only send */
-  LONG_STEP_US = 150,   /* a connection with a longer step moves to READY_LONG */
+  SHORT_STEPS = 8,      /* number of send-only steps between two readings of the clock */
+  LONG_STEP_US = 150,   /* duration of a step above which its connection moves to READY_LONG */
   LONG_STAY_US = 100000 /* the time that a connection stays on READY_LONG */
 };
 
@@ -39,7 +39,7 @@ struct http_server {
   uint16_t port;
   const struct http_handler *handler;
   const struct http_limits *limits;
-  struct tls *tls; /* NULL: connections are not encrypted */
+  struct tls *tls; /* the TLS configuration; NULL: connections are not encrypted */
   bool tls_required;
   struct list connections;        /* struct connection by `link`, owned */
   struct list ready[READY_LISTS]; /* struct connection by `ready`: to be served at the end of the turn */
@@ -48,12 +48,12 @@ struct http_server {
   uint64_t served_us;          /* when serve_ready or serve last read the clock */
   uint32_t short_steps;        /* steps that only sent, since `served_us` */
   struct list arrived;         /* struct connection by `arrived`: there was no time to read from them */
-  struct io_hook read_arrived; /* deferred while `arrived` is not empty */
+  struct io_hook read_arrived; /* reads from `arrived`; deferred while that list is not empty */
   uint64_t reading_since_us;   /* when this turn began to read from clients; 0: not yet */
   size_t connections_count;
   size_t connections_max;
   size_t member_connections;       /* additional connections, for members of the cluster only */
-  size_t reserved_count;           /* the additional connections that are open */
+  size_t reserved_count;           /* number of open connections that are reserved for members */
   uint32_t clients[CLIENT_HASHES]; /* number of connections, by hash of the client's address */
   uint64_t seed;
   uint64_t accepted;
@@ -66,26 +66,27 @@ struct http_server {
   uint64_t scanned_at_ms;
   struct io_timer *drain_timer;   /* owned; closes the remaining connections */
   int drain_turns;                /* turns until idle connections close; 0: not draining, or they have closed */
-  void (*drained)(void *context); /* NULL: not draining, or it has run */
+  void (*drained)(void *context); /* runs when the drain ends; NULL: not draining, or it has run */
   void *drained_context;
 };
 
 struct connection {
   struct list link;    /* first member, so that it can be cast to connection */
-  struct list ready;   /* self-linked when not on a ready list */
-  struct list arrived; /* self-linked when not in server->arrived */
+  struct list ready;   /* link in a ready list; self-linked when on none */
+  struct list arrived; /* link in server->arrived; self-linked when not on this list */
   uint64_t served_turn;
-  uint64_t long_until_us;      /* the connection is on READY_LONG until this time (clock_us) */
+  uint64_t long_until_us;      /* time (clock_us) until which the connection is on READY_LONG */
   bool was_read;               /* bytes of a request were read */
-  bool is_reserved;            /* only a member can use it, because there were too many connections */
+  bool is_reserved;            /* reserved for a member, because all connections for clients were in use */
   uint64_t handshake_until_ms; /* the deadline of a TLS handshake; UINT64_MAX: it was checked, or nothing has arrived */
   uint32_t client;
   struct http_server *server;
   struct io_tcp *tcp;
   struct http_connection *http;
-  uint64_t unsent_since_ms; /* the client must read something within read_timeout_ms; UINT64_MAX: all is sent */
-  uint64_t written_bytes;   /* total number of bytes that the kernel has taken */
-  uint64_t taken_bytes;     /* number of bytes that the client had acknowledged at unsent_since_ms */
+  /* Start of the period (read_timeout_ms) in which the client must read something; UINT64_MAX: all output is sent. */
+  uint64_t unsent_since_ms;
+  uint64_t written_bytes; /* total number of bytes that the kernel has taken */
+  uint64_t taken_bytes;   /* number of bytes that the client had acknowledged at unsent_since_ms */
 };
 
 static struct connection *connection_of_ready(struct list *ready) {
@@ -460,7 +461,7 @@ static void close_idle_for(struct http_server *server, uint32_t client) {
   if (heaviest != NULL && weigh_client(heaviest) > server->clients[client] + 1) connection_cut(heaviest);
 }
 
-/* Returns 0 if `client` can have another connection, otherwise the status that it gets. */
+/* Returns 0 if `client` can have another connection, otherwise the HTTP status of the refusal. */
 static int find_refusal(struct http_server *server, uint32_t client) {
   size_t max = server->connections_max;
   if (server->connections_count - server->reserved_count >= max) close_idle_for(server, client);
@@ -526,7 +527,7 @@ enum status http_server_open(struct io_loop *loop, const char *host, uint16_t po
   raise_file_limit(connections_max + server->member_connections);
   server->loop = loop;
   server->port = io_listener_port(server->listener);
-  server->seed = io_clock_ns(); /* so that nobody can choose addresses with equal hashes */
+  server->seed = io_clock_ns(); /* prevents clients from choosing addresses with equal hashes */
   server->handler = handler;
   server->limits = limits;
   server->connections_max = connections_max;

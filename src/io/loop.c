@@ -23,7 +23,7 @@ struct io_loop *io_loop_create(void) {
   loop->read_buffer = xmalloc(IO_READ_BYTES);
   loop->names = io_names_create(loop);
   io_lingering_init(loop);
-  signal(SIGPIPE, SIG_IGN); /* so that a write to a closed connection returns an error */
+  signal(SIGPIPE, SIG_IGN); /* makes a write to a closed connection return an error */
   return loop;
 }
 

@@ -6,7 +6,7 @@
 
 #include <uv.h>
 
-enum { IO_READ_BYTES = 65536 }; /* the largest read from a socket */
+enum { IO_READ_BYTES = 65536 }; /* maximum size of one read from a socket */
 
 struct io_loop {
   uv_loop_t *uv;        /* owned */
@@ -21,12 +21,12 @@ struct io_loop {
   uint64_t turn_ns;
   uint64_t longest_ns;
   const char *longest;
-  uint32_t slow_ms; /* 0: slow turns are not logged */
+  uint32_t slow_ms; /* minimum duration of a turn that is logged as slow; 0: none are logged */
   struct histogram turns;
 
   struct io_names *names; /* owned; see names.c */
   uint8_t *read_buffer;   /* IO_READ_BYTES, owned; all connections share it, and on_data borrows it */
-  uint8_t *plain_buffer;  /* the same, for decrypted bytes; NULL until a connection uses TLS */
+  uint8_t *plain_buffer;  /* like read_buffer, for decrypted bytes; NULL until a connection uses TLS */
 
   /* Connections that only wait for the peer's FIN; see io_tcp_close_lingering. */
   struct list lingering; /* struct io_tcp, oldest first */

@@ -15,7 +15,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { SILENT_MS = 1000 }; /* after this time without a result, a warning is logged */
+enum { SILENT_MS = 1000 }; /* how long a lookup waits for a result before a warning is logged */
 
 struct mailbox {
   pthread_mutex_t mutex; /* guards the members below */
@@ -27,14 +27,14 @@ struct mailbox {
 struct question {
   struct list link;
   struct mailbox *mailbox;
-  struct name *name; /* only the loop uses it */
+  struct name *name; /* the name to look up; only the loop thread uses it */
   int status;
   struct io_addresses found;
   char host[];
 };
 
 struct name {
-  struct list link; /* first member; ordered by the last use */
+  struct list link; /* first member; in the list of names, ordered by the last use */
   struct io_loop *loop;
   struct list waiting;
   struct io_timer *timer; /* armed while lookups wait */

@@ -12,9 +12,9 @@
 #include <sys/socket.h>
 
 enum {
-  IO_ADDRESSES_MAX = 8,     /* addresses of one name; further addresses are ignored */
-  IO_NAMES_MAX = 64,        /* names that a loop keeps; also the largest number of threads that look up names */
-  IO_NAME_PATIENCE_MS = 200 /* after this time without a result, the last known addresses are used */
+  IO_ADDRESSES_MAX = 8,     /* maximum number of addresses per name; further addresses are ignored */
+  IO_NAMES_MAX = 64,        /* maximum number of cached names per loop, and of lookup threads */
+  IO_NAME_PATIENCE_MS = 200 /* how long a lookup waits before it uses the last known addresses */
 };
 
 /* The addresses of a host, in the order in which they should be tried. Their port is 0. */
@@ -36,7 +36,8 @@ const char *io_address_text(const struct sockaddr_storage *address, char out[IO_
 bool io_addresses_are_loopback(const struct io_addresses *addresses);
 
 struct io_lookup;
-/* Runs exactly once, never during io_lookup_start. Gets the addresses (borrowed), or NULL and a reason (static). */
+/* Runs exactly once, never during io_lookup_start. Gets the addresses (borrowed), or NULL and a static error
+ * message. */
 typedef void io_lookup_done(void *context, const struct io_addresses *addresses, const char *why);
 /* Looks up the addresses of a name. Keeps the context until `done` runs or the lookup is cancelled. */
 struct io_lookup *io_lookup_start(struct io_loop *loop, const char *host, io_lookup_done *done, void *context);

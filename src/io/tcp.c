@@ -24,13 +24,13 @@
 #include <unistd.h>
 
 enum {
-  ACCEPTS_PER_TURN_MAX = 128, /* so that many new connections leave time for the existing ones */
-  KEPT_FILES = 64,            /* descriptors that are reserved for files */
+  ACCEPTS_PER_TURN_MAX = 128, /* maximum number of accepts per turn; leaves time for existing connections */
+  KEPT_FILES = 64,            /* number of descriptors that are reserved for files */
   KEPT_FRACTION = 3,          /* if the process has few descriptors, only 1/KEPT_FRACTION of them are reserved */
   ATTEMPT_MS = 1000,          /* time to connect to an address before the next one is tried */
-  REST_READS_MAX = 16,        /* the most reads after a failed write, of IO_READ_BYTES each */
-  SEALED_BYTES_MAX = 65536,   /* bytes that are encrypted before they are sent together */
-  UNREAD_BYTES_MAX = 1 << 18  /* encrypted bytes that wait for a peer that does not read */
+  REST_READS_MAX = 16,        /* maximum number of reads after a failed write, of IO_READ_BYTES each */
+  SEALED_BYTES_MAX = 65536,   /* number of bytes that are encrypted before they are sent together */
+  UNREAD_BYTES_MAX = 1 << 18  /* limit of the encrypted bytes that wait for a peer that does not read */
 };
 
 enum tcp_state { TCP_CONNECTING, TCP_OPEN, TCP_FAILED, TCP_LINGERING, TCP_CLOSED };
@@ -47,11 +47,12 @@ struct io_tcp {
   bool reading;   /* the owner wants on_data */
   bool postponed; /* on_readable has returned 0; reading pauses until io_tcp_receive */
   bool ended;
-  bool short_write;        /* the kernel's buffer is full; on_writable runs when there is space */
-  struct io_hook failed;   /* deferred from a failure until on_closed runs */
-  const char *why;         /* TCP_FAILED: the reason */
-  struct tls *offer;       /* the peer can choose TLS with its first byte; NULL: it has chosen, or cannot */
-  struct tls_session *tls; /* owned; NULL: not encrypted */
+  bool short_write;      /* the kernel's buffer is full; on_writable runs when there is space */
+  struct io_hook failed; /* calls on_closed; deferred after a failure */
+  const char *why;       /* TCP_FAILED: the error message */
+  /* TLS configuration that the peer can choose with its first byte; NULL: it has chosen, or cannot. */
+  struct tls *offer;
+  struct tls_session *tls; /* the TLS session, owned; NULL: not encrypted */
   bool shaking;            /* this side has started a TLS handshake, and on_writable runs when it is complete */
   size_t sealed_bytes;     /* how many bytes of the next write are encrypted already, but not reported as taken */
   struct dial *dial;       /* TCP_CONNECTING: owned */
@@ -149,7 +150,7 @@ static bool send_sealed(struct io_tcp *tcp) {
 }
 
 static void fail_tls(struct io_tcp *tcp) {
-  send_sealed(tcp); /* the alert, which tells the peer the reason */
+  send_sealed(tcp); /* sends the TLS alert, which tells the peer the reason */
   fail(tcp, 0);
   tcp->why = tls_failure(tcp->tls);
 }
@@ -356,8 +357,8 @@ void io_tcp_shutdown(struct io_tcp *tcp) {
 
 /* An attempt to connect to a host. Its addresses are tried one after the other until one accepts. */
 struct dial {
-  struct io_lookup *lookup; /* NULL: the addresses are known */
-  struct io_timer *timer;   /* NULL: there is only one address, or none yet */
+  struct io_lookup *lookup; /* the running name lookup; NULL: the addresses are known */
+  struct io_timer *timer;   /* time limit for one address; NULL: there is only one address, or none yet */
   struct io_addresses addresses;
   size_t next;
   uint16_t port;
@@ -428,7 +429,7 @@ static void on_connecting_event(struct io_tcp *tcp) {
   tcp->reading = true;
   update_interest(tcp);
   if (tcp->tls != NULL)
-    send_sealed(tcp); /* the first message of the handshake */
+    send_sealed(tcp); /* sends the first message of the handshake */
   else
     tcp->events->on_writable(tcp->context);
 }
@@ -482,7 +483,7 @@ void io_tcp_close(struct io_tcp *tcp) {
 
 void io_tcp_reset(struct io_tcp *tcp) {
   struct linger at_once = {.l_onoff = 1, .l_linger = 0};
-  tls_close(tcp->tls); /* without a message that could make the response look complete */
+  tls_close(tcp->tls); /* sends no close_notify, which could make the response look complete */
   tcp->tls = NULL;
   if (tcp->fd >= 0) setsockopt(tcp->fd, SOL_SOCKET, SO_LINGER, &at_once, sizeof at_once);
   io_tcp_close(tcp);

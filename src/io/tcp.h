@@ -25,16 +25,16 @@ struct io_tcp_events {
   void (*on_data)(void *context, struct bytes data); /* borrowed until return */
   void (*on_end)(void *context);
   void (*on_closed)(void *context, const char *why); /* `why` is valid until the connection is closed */
-  void (*on_writable)(void *context);                /* after a short write, or when connected */
+  void (*on_writable)(void *context);                /* runs after a short write, or when connected */
 };
 
 enum {
   LISTEN_BACKLOG = 1024,
-  ACCEPTED_UNSENT_BYTES = 262144,    /* unsent bytes that the kernel buffers for an accepted connection */
+  ACCEPTED_UNSENT_BYTES = 262144,    /* limit of unsent bytes in the kernel, per accepted connection */
   ACCEPT_RETRY_MS = 100,             /* pause after a failure to accept, for example without free descriptors */
   LINGER_MS = 2000,                  /* the longest time that io_tcp_close_lingering reads */
-  LINGER_BYTES_MAX = BODY_BYTES_CAP, /* the most bytes that io_tcp_close_lingering reads, for example of a body */
-  LINGERING_MAX = 1024               /* lingering connections per loop; one more closes the oldest one */
+  LINGER_BYTES_MAX = BODY_BYTES_CAP, /* maximum number of bytes that io_tcp_close_lingering reads */
+  LINGERING_MAX = 1024 /* maximum number of lingering connections per loop; one more closes the oldest one */
 };
 
 /* Binds and listens. Does not block, so `host` must be an address, or a name that io_lookup_start (names.h) has

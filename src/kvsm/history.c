@@ -5,8 +5,10 @@
 #include "base/check.h"
 
 enum {
-  RECORDS_MIN = 64,      /* a power of two */
-  CHANGE_HEAD_BYTES = 17 /* u8 kind, u64 created, u32 bytes of the key, u32 bytes of the value; key and value follow */
+  RECORDS_MIN = 64, /* a power of two */
+  /* Size of the head of a change, which precedes key and value: u8 kind, u64 created, u32 key length, u32 value
+   * length. */
+  CHANGE_HEAD_BYTES = 17
 };
 
 struct record {
@@ -20,7 +22,7 @@ struct record {
 struct history {
   uint64_t bytes_max;
   uint64_t bytes; /* size of all records */
-  uint64_t start; /* see history_start; there may still be older records */
+  uint64_t start; /* the result of history_start; there may still be older records */
   uint64_t last;
   uint8_t *memory; /* owned; bytes_max bytes, whose pages the system provides when they are used */
   struct record *records;

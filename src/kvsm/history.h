@@ -23,7 +23,7 @@ struct change {
 /* All changes of one command, in their order. */
 struct history_record {
   uint64_t index;
-  struct bytes changes; /* read them with change_next */
+  struct bytes changes; /* the encoded changes; read them with change_next */
 };
 
 struct history *history_create(uint64_t bytes_max); /* returns owned */

@@ -29,10 +29,10 @@
 #include "types/limits.h"
 
 enum {
-  NODE_SLOTS = 64,      /* entries of a leaf, children of an inner node */
-  NODE_SLOTS_LOW = 16,  /* a node with fewer slots after a delete is merged or refilled */
-  NODE_MERGED_MAX = 48, /* neighbours are merged up to this size, which leaves room for inserts */
-  LENGTH_VARINT_MAX = 5 /* a length has up to 32 bits, 7 in each byte */
+  NODE_SLOTS = 64,      /* maximum number of entries in a leaf, or of children of an inner node */
+  NODE_SLOTS_LOW = 16,  /* number of slots below which a delete merges or refills a node */
+  NODE_MERGED_MAX = 48, /* maximum number of slots in a merged node; leaves room for inserts */
+  LENGTH_VARINT_MAX = 5 /* maximum size of an encoded length: 32 bits, 7 in each byte */
 };
 
 struct kvmap_entry {
@@ -64,8 +64,8 @@ struct kvmap_snapshot {
   struct list link;              /* in kvmap.snapshots or kvmap.released */
   const struct kvmap_node *root; /* NULL when empty */
   uint64_t count;
-  uint32_t generation;     /* the snapshot needs nodes and entries up to this generation */
-  struct dead_chunk *dead; /* only the thread that owns the map may use it */
+  uint32_t generation;     /* the newest generation of nodes and entries that the snapshot needs */
+  struct dead_chunk *dead; /* see Garbage above; only the thread that owns the map may use this list */
 };
 
 struct kvmap {
@@ -73,7 +73,7 @@ struct kvmap {
   uint64_t count;
   uint64_t bytes;
   uint32_t generation;
-  uint32_t shared; /* everything up to this generation is shared with a snapshot; 0: nothing */
+  uint32_t shared; /* the newest generation that is shared with a snapshot; 0: none */
   bool changed;
   uint64_t kept_bytes;
   struct list snapshots; /* oldest first */
@@ -620,7 +620,7 @@ static void kvmap_remove_at(struct kvmap *map, struct kvmap_cursor *cursor) {
 
 struct kvmap *kvmap_create(void) {
   struct kvmap *map = xmalloc(sizeof(*map));
-  *map = (struct kvmap){.generation = 1}; /* `shared` is 0 if there is no snapshot */
+  *map = (struct kvmap){.generation = 1}; /* begins at 1, because 0 in `shared` means no snapshot */
   list_init(&map->snapshots);
   list_init(&map->released);
   return map;

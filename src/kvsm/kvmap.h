@@ -54,7 +54,7 @@ enum { KVMAP_DEPTH_MAX = 12 };
 struct kvmap_cursor {
   const void *node[KVMAP_DEPTH_MAX];
   uint32_t slot[KVMAP_DEPTH_MAX];
-  uint32_t depth; /* 0: after the last entry */
+  uint32_t depth; /* number of levels in `node` and `slot`; 0: the cursor is after the last entry */
   bool found;     /* the key exists */
 };
 /* Moves the cursor to the first key >= `key`. */

@@ -228,14 +228,14 @@ struct bytes kvsm_index_key(uint64_t index, uint8_t out[INDEX_KEY_BYTES]) {
 /* ---- the machine ---- */
 
 enum {
-  PART_ITEMS = 512,          /* items of a batch that are handled in one part */
-  RESULTS_KEEP_BYTES = 65536 /* a larger buffer of results is freed after use */
+  PART_ITEMS = 512,          /* maximum number of items of a batch that are handled in one part */
+  RESULTS_KEEP_BYTES = 65536 /* maximum capacity that the buffer of results keeps after use */
 };
 
 /* The progress of a command that is applied in parts. A batch or a transaction has three phases: all items are
  * validated, the conditions of a transaction are checked, and the items are executed. */
 struct parts {
-  uint64_t index;        /* 0: no command is being applied */
+  uint64_t index;        /* log index of the command; 0: no command is being applied */
   size_t checked_bytes;  /* bytes of the items that were validated */
   size_t decided_bytes;  /* bytes of the items whose conditions were checked */
   size_t executed_bytes; /* bytes of the items that were executed */
@@ -869,7 +869,7 @@ static uint64_t count_prefix(struct kvsm_state *state, struct bytes prefix, uint
 static bool delete_prefix_part(struct kvsm *sm, const struct command *command, struct apply_result *result) {
   struct kvsm_state *state = sm->state;
   struct parts *parts = &sm->parts;
-  struct buffer copy = {0}; /* because the found key is deleted, too */
+  struct buffer copy = {0}; /* a copy of the found key, because delete_key frees the original */
   struct kvmap_cursor cursor;
   struct bytes key, value;
   uint64_t rest = command->limit - parts->deleted;

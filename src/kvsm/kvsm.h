@@ -184,7 +184,7 @@ struct kvsm_writer {
   enum { KVSM_WRITE_HEADER, KVSM_WRITE_LEASES, KVSM_WRITE_ENTRIES, KVSM_WRITE_CLIENTS, KVSM_WRITE_NOTHING } next;
   struct kvmap_cursor cursor;
   struct bytes value;           /* the part of a long value that is not written yet */
-  bool is_text;                 /* otherwise this value is written in Base64 */
+  bool is_text;                 /* `value` is written as text; false: in Base64 */
   struct key_versions versions; /* the versions and the lease of the key with this value */
 };
 void kvsm_writer_begin(struct kvsm_writer *writer, const struct kvsm_snapshot *snapshot);

@@ -34,7 +34,7 @@
 
 enum {
   SNAPSHOT_CHUNK_BYTES = 262144,
-  VALUE_STEP_BYTES = 49152, /* a longer value is written in parts of this size; a multiple of 3, for Base64 */
+  VALUE_STEP_BYTES = 49152, /* size of the parts in which a long value is written; a multiple of 3, for Base64 */
   HEX_CHARS = 16
 };
 
@@ -281,7 +281,7 @@ struct line {
   const uint8_t *end; /* without the newline */
 };
 
-enum { CONTROL_END = 0x20 }; /* bytes below this value are escaped */
+enum { CONTROL_END = 0x20 }; /* the first byte after the control characters, which are escaped */
 
 /* Skips `text`. If the line does not continue with it, the position does not change. */
 static bool line_take_text(struct line *line, const char *text) {
@@ -424,9 +424,9 @@ static bool line_take_base64(struct line *line, struct buffer *scratch, struct b
 enum {
   SNAPSHOT_VERSION = 2,
   ESCAPED_BYTES_MAX = 6,  /* \u0000 */
-  LINE_FRAME_BYTES = 128, /* the JSON around the key and the value */
+  LINE_FRAME_BYTES = 128, /* upper limit for the size of the JSON around the key and the value */
   LINE_BYTES_MAX = ESCAPED_BYTES_MAX * (KEY_BYTES_CAP + VALUE_BYTES_CAP) + LINE_FRAME_BYTES,
-  KEEP_BYTES = 1048576, /* a scratch buffer shrinks to this size after a long line */
+  KEEP_BYTES = 1048576, /* maximum capacity that a scratch buffer keeps after a long line */
 };
 
 enum phase { PHASE_HEADER, PHASE_TOKENS, PHASE_TIME, PHASE_LEASES, PHASE_ENTRIES, PHASE_CLIENTS, PHASE_COMPLETE };
@@ -438,7 +438,7 @@ struct kvsm_restore {
   uint64_t line_number;
   uint64_t last_lease;   /* the lease in the previous line; 0: none */
   size_t cold_bytes;     /* bytes read since the last call of memory_warm */
-  struct buffer partial; /* the beginning of a line */
+  struct buffer partial; /* the beginning of a line that continues in the next chunk */
   struct buffer key;     /* scratch, for escapes */
   struct buffer value;   /* scratch, for escapes and base64 */
 };

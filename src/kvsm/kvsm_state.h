@@ -59,7 +59,8 @@ void key_versions_encode(struct key_versions versions, uint8_t out[KEY_VERSIONS_
 /* Splits a value of the map into the versions and the value of the key. `versions` may be NULL. */
 struct bytes key_versions_split(struct bytes stored, struct key_versions *versions);
 
-enum state_table { STATE_ENTRIES = 1, STATE_CLIENTS = 2 }; /* also the upper half of the digest's seed */
+/* The tables of the state. Each value is also the upper half of the seed for that table's digest. */
+enum state_table { STATE_ENTRIES = 1, STATE_CLIENTS = 2 };
 
 struct kvsm_state {
   struct list link;       /* in kvsm.retired, after it was replaced */
@@ -94,7 +95,7 @@ enum { INDEX_KEY_BYTES = 8 };
 struct bytes kvsm_index_key(uint64_t index, uint8_t out[INDEX_KEY_BYTES]);
 
 struct kvsm_snapshot {
-  struct kvsm_state *state; /* for kvsm_snapshot_release; other threads must not use it */
+  struct kvsm_state *state; /* the source state, for kvsm_snapshot_release; other threads must not use it */
   struct kvmap_snapshot *entries;
   struct kvmap_snapshot *clients;
   struct leases_snapshot leases;

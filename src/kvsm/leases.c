@@ -4,12 +4,13 @@
 
 enum {
   ID_BYTES = 8,
-  RECORD_BYTES = 25, /* u64 deadline_ms, u64 ttl_ms, u64 keys, u8 ends_with_keys; little endian */
+  RECORD_BYTES = 25, /* size of a record: u64 deadline_ms, u64 ttl_ms, u64 keys, u8 ends_with_keys; little endian */
   SEED_TIME = 7,
   EMPTIED_KEEP_BYTES = 4096
 };
 
-static const uint64_t seeds[LEASE_MAPS] = {[LEASES_BY_ID] = 5, [LEASES_OF_KEYS] = 6}; /* 0: not in the digest */
+/* The digest seed of each map; 0: the map is not part of the digest. */
+static const uint64_t seeds[LEASE_MAPS] = {[LEASES_BY_ID] = 5, [LEASES_OF_KEYS] = 6};
 static const struct bytes no_bytes;
 
 static uint8_t *store_big(uint8_t *out, uint64_t number) {
@@ -248,7 +249,8 @@ bool leases_find_denied(struct leases *leases, uint64_t id, struct bytes grants,
 
 struct leases_snapshot leases_snapshot_take(struct leases *leases) {
   struct leases_snapshot snapshot = {.time_ms = leases->time_ms};
-  if (kvmap_count(leases->maps[LEASES_BY_ID]) == 0) return snapshot; /* so that later changes copy nothing */
+  /* Without leases, the maps get no snapshot, so that later changes need not copy nodes. */
+  if (kvmap_count(leases->maps[LEASES_BY_ID]) == 0) return snapshot;
   snapshot.by_id = kvmap_snapshot_take(leases->maps[LEASES_BY_ID]);
   snapshot.of_keys = kvmap_snapshot_take(leases->maps[LEASES_OF_KEYS]);
   return snapshot;

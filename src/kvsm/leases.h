@@ -19,8 +19,8 @@
 #include "kvsm/kvmap.h"
 #include "types/tokens.h"
 
-/* A lease with this many keys accepts no more keys. A batch can exceed this limit once, because the number of keys
- * is only checked before the batch. */
+/* The maximum number of keys of a lease. A batch can exceed this limit once, because the number of keys is only checked
+ * before the batch. */
 enum { LEASE_KEYS_MAX = 100000 };
 
 enum lease_map {
@@ -43,7 +43,7 @@ struct lease {
   uint64_t deadline_ms; /* in cluster time */
   uint64_t ttl_ms;
   uint64_t keys;       /* number of its keys */
-  bool ends_with_keys; /* a write has granted it, with `ttl_ms` */
+  bool ends_with_keys; /* the lease ends with its last key; set if a write with `ttl_ms` granted it */
 };
 
 void leases_init(struct leases *leases);
@@ -56,7 +56,7 @@ bool leases_find(const struct leases *leases, uint64_t lease, struct lease *out)
 void leases_add(struct leases *leases, uint64_t id, const struct lease *lease);
 /* Grants a lease that ends `ttl_ms` from now. */
 void leases_grant(struct leases *leases, uint64_t id, uint64_t ttl_ms, bool ends_with_keys);
-/* Returns false if the lease does not exist. */
+/* Restarts the TTL of a lease. Returns false if the lease does not exist. */
 bool leases_renew(struct leases *leases, uint64_t id);
 /* Removes a lease without keys. Does nothing if the lease does not exist. */
 void leases_remove(struct leases *leases, uint64_t id);

@@ -11,7 +11,8 @@
 
 enum {
   BUCKETS_MIN = 64,
-  EXPIRED_PER_RESERVE = 2 /* expired results that opcache_reserve frees; above 1, so that they do not accumulate */
+  /* Number of expired results that opcache_reserve frees; above 1, so that they do not accumulate. */
+  EXPIRED_PER_RESERVE = 2
 };
 
 struct operation {

@@ -11,7 +11,7 @@
 #include "types/result.h"
 
 struct opcache_limits {
-  uint64_t ops_max; /* pending operations and kept results; at least 1 */
+  uint64_t ops_max; /* maximum number of pending operations and kept results together; at least 1 */
   uint64_t bytes_max;
   uint64_t ttl_ms; /* how long results are kept; at least 1 */
 };

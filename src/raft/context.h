@@ -13,22 +13,23 @@
 #include <stdatomic.h>
 
 enum {
-  NODE_PROPOSALS_MAX = 65536,                      /* waiting writes; further ones get STATUS_OVERLOADED */
-  NODE_PROPOSAL_BYTES_MAX = 67108864,              /* size of the queued commands; a single command can be larger */
-  NODE_UNCOMMITTED_BYTES_MAX = 2 * BODY_BYTES_CAP, /* size of the entries that a leader has not committed yet */
-  NODE_ENTRY_BYTES = 64,                           /* added to the size of each uncommitted entry */
-  NODE_READS_MAX = 65536,                          /* waiting reads; further ones get STATUS_OVERLOADED */
-  NODE_REMOTE_READS_MAX = 1024,   /* read requests of followers that wait at the leader; further ones are refused */
-  NODE_HELD_MAX = 4096,           /* messages that wait for the disk; further ones are dropped */
-  NODE_APPLY_BYTES_MAX = 1 << 20, /* size of the entries that are copied from the log at once to be applied */
+  NODE_PROPOSALS_MAX = 65536,         /* maximum number of waiting writes; further ones get STATUS_OVERLOADED */
+  NODE_PROPOSAL_BYTES_MAX = 67108864, /* maximum size of the queued commands; a single command can be larger */
+  NODE_UNCOMMITTED_BYTES_MAX = 2 * BODY_BYTES_CAP, /* maximum size of a leader's uncommitted entries */
+  NODE_ENTRY_BYTES = 64,                           /* overhead that is added to the size of each uncommitted entry */
+  NODE_READS_MAX = 65536, /* maximum number of waiting reads; further ones get STATUS_OVERLOADED */
+  /* Maximum number of followers' read requests that wait at the leader; further ones are refused. */
+  NODE_REMOTE_READS_MAX = 1024,
+  NODE_HELD_MAX = 4096,           /* maximum number of messages that wait for the disk; further ones are dropped */
+  NODE_APPLY_BYTES_MAX = 1 << 20, /* maximum size of the entries that the applier copies from the log at once */
   NODE_SLICE_US = 2000,           /* time limit per turn for applying entries; completing reads has the same limit */
   NODE_SWEEP_MS = 20,             /* interval between two searches for requests whose deadline has passed */
   NODE_RETRY_MS_MIN = 1000,       /* the shortest wait before a failed snapshot is taken or received again */
   NODE_RETRY_MS_MAX = 600000,     /* the longest wait before a failed snapshot is taken or received again */
-  NODE_RETRY_BYTES_PER_MS = 1024, /* limits how much failing snapshots write to the disk on average */
-  NODE_SPACE_MIN = 1 << 20, /* if the disk is full and the log has less space than this, the node accepts no entries */
-  NODE_TIMED_BATCHES_MAX = 1024, /* uncommitted batches whose duration is measured */
-  NODE_READY_LAG_MAX = 4096      /* a node that lags by more entries than this is not ready */
+  NODE_RETRY_BYTES_PER_MS = 1024, /* maximum average rate at which failing snapshots write to the disk */
+  NODE_SPACE_MIN = 1 << 20,       /* minimum space in the log that a node with a full disk needs to accept entries */
+  NODE_TIMED_BATCHES_MAX = 1024,  /* maximum number of uncommitted batches whose duration is measured */
+  NODE_READY_LAG_MAX = 4096       /* maximum number of entries by which a ready node may lag */
 };
 
 struct raft_context {
@@ -36,12 +37,12 @@ struct raft_context {
   struct raft_storage *storage;
   struct raft_transport *transport;
   struct kvsm *sm;
-  struct raft core; /* only functions of node.c change it */
+  struct raft core; /* the Raft core; only functions of node.c change it */
   /* The configuration in force, in the order of core.members; the founders until the log belongs to a cluster. */
   struct members members;
   struct node_address addresses[MEMBERS_MAX]; /* where to reach `members`, in their order (membership.c) */
   uint64_t now_ms;
-  uint64_t last_applied;         /* the applier sets it */
+  uint64_t last_applied;         /* index of the last applied entry; the applier sets it */
   uint64_t level;                /* leader: the level of commands that its log may contain (membership.c) */
   struct snapshot_mark snapshot; /* the newest snapshot that the storage has recorded; the snapshot taker sets it */
   uint64_t snapshot_bytes;       /* the size of the newest snapshot; 0: unknown */
@@ -50,7 +51,7 @@ struct raft_context {
   struct error refused;          /* why the node must not use its data directory; "": it can use it */
   bool is_outdated;              /* `refused` is set because the data directory is an older copy */
   bool has_work;                 /* the next turn must come at once */
-  atomic_bool stopping;          /* the node ends; work on other threads checks this, too */
+  atomic_bool stopping;          /* the node is stopping; work on other threads checks this, too */
   uint64_t slice_end_us;
   struct raft_node_metrics metrics;
 };

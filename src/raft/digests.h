@@ -22,7 +22,7 @@ struct digests {
   struct {
     uint64_t number; /* the number of the member's disk */
     struct state_digest newest;
-    bool differs;         /* its digest differs from that of a majority, so it must stop */
+    bool differs;         /* the member's digest differs from that of a majority, so it must stop */
   } members[MEMBERS_MAX]; /* leader only; in the order of the configuration */
   uint64_t logged_index;  /* the newest index with a logged difference */
 };

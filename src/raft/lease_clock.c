@@ -2,7 +2,7 @@
 
 #include "types/command.h"
 
-enum { ENTRY_BYTES_MAX = 64 }; /* more than the size of an encoded OP_TIME */
+enum { ENTRY_BYTES_MAX = 64 }; /* upper limit for the size of an encoded OP_TIME */
 
 /* Starts to count the time when this node has become the leader. Returns whether it leads. */
 static bool begin_term(struct lease_clock *clock) {
@@ -44,7 +44,7 @@ uint64_t lease_clock_deadline_ms(const struct lease_clock *clock) {
   kvsm_lease_stats(context->sm, &stats);
   if (stats.leases == 0 || !accepts_writes(context)) return UINT64_MAX;
   uint64_t deadline_ms = clock->counted_ms + LEASE_CLOCK_MS;
-  if (context->last_applied < clock->index) return deadline_ms; /* the previous entry can still end leases */
+  if (context->last_applied < clock->index) return deadline_ms; /* the previous OP_TIME can still end leases */
   uint64_t rest_ms = stats.first_deadline_ms >= stats.time_ms ? stats.first_deadline_ms - stats.time_ms + 1 : 0;
   return clock->counted_ms + rest_ms < deadline_ms ? clock->counted_ms + rest_ms : deadline_ms;
 }

@@ -15,13 +15,15 @@
 
 #include "raft/context.h"
 
-enum { LEASE_CLOCK_MS = 500 }; /* less than ELAPSED_MS_MAX, so that no time is lost when a turn is late */
+/* The longest interval between two OP_TIME entries while leases exist. It is less than ELAPSED_MS_MAX, so that no time
+ * is lost when a turn is late. */
+enum { LEASE_CLOCK_MS = 500 };
 
 struct lease_clock {
   struct raft_context *context;
-  uint64_t term;       /* the term in which this node counts; 0: none */
+  uint64_t term;       /* the term in which this node counts time; 0: none */
   uint64_t counted_ms; /* the time of this node's clock up to which the cluster time was advanced */
-  uint64_t index;      /* the last OP_TIME of this term; 0: none */
+  uint64_t index;      /* log index of the last OP_TIME of this term; 0: none */
 };
 
 /* Call this in each turn. Writes OP_TIME if it is due. */

@@ -21,7 +21,7 @@ struct member_request {
   struct member_change change;
   struct member joining; /* ADD: the new member, as it has described itself; number 0: not known yet */
   uint64_t round;        /* a read round that began after the request; 0: none yet */
-  uint64_t deadline_ms;  /* the request fails if other nodes have not replied by this time */
+  uint64_t deadline_ms;  /* time at which the request fails if other nodes have not replied */
 };
 
 void member_request_init(struct member_request *request, struct raft_context *context, struct proposals *proposals);

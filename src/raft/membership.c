@@ -299,7 +299,7 @@ void membership_found(struct membership *membership, struct buffer *out) {
   struct buffer encoded = {0};
   struct members members = context->members;
   members.cluster =
-      hash64_mix(context->options.new_cluster, context->core.hard_state.term) | 1; /* another number for each attempt */
+      hash64_mix(context->options.new_cluster, context->core.hard_state.term) | 1; /* differs for each attempt */
   members_encode(&members, &encoded);
   command_encode(&(struct command){.op = OP_MEMBERS, .value = buffer_view(&encoded)}, out);
   buffer_deinit(&encoded);
@@ -480,7 +480,8 @@ void membership_init(struct membership *membership, struct raft_context *context
   membership->context = context;
   membership_reset(membership);
   const struct seen_node own = self(context);
-  for (uint8_t i = 0; i < options->founders_count; i++) /* a sum, because the order does not matter */
+  /* The hashes are added, so the order of the founders does not matter. */
+  for (uint8_t i = 0; i < options->founders_count; i++)
     membership->founders_hash += hash128_of(bytes_of(options->founders[i].id), 0).low | 1;
   note(membership, &own);
 }

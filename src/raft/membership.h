@@ -33,7 +33,7 @@ struct seen_node {
   uint64_t number; /* the number of its disk; 0: unknown */
   uint64_t cluster;
   uint64_t start;
-  struct program program; /* level 0: it has not reported its program since this start */
+  struct program program; /* the version that the node runs; level 0: not reported since this start */
   uint64_t replied_ms;    /* time of the last reply from this disk; 0: it has never replied */
 };
 
@@ -46,15 +46,15 @@ struct catch_up {
 
 struct membership {
   struct raft_context *context;
-  struct members in_force; /* cluster 0: there is no configuration yet */
+  struct members in_force; /* the configuration in force; cluster 0: there is none yet */
   uint64_t index;          /* index of the entry with this configuration, even if the log no longer has it */
   bool changed;            /* the core does not have the newest configuration yet */
 
   struct seen_node seen[2 * MEMBERS_MAX]; /* the founders and members that have sent a message */
   uint32_t seen_count;
-  uint64_t founders_hash; /* 0: this node founds no cluster */
+  uint64_t founders_hash; /* hash of the ids of the founders; 0: this node founds no cluster */
   uint64_t hello_ms;      /* when to send the next RAFT_HELLO */
-  /* From this time on, the node trusts its data directory (is_trusted in membership.c). 0: unknown. */
+  /* The time from which the node trusts its data directory (is_trusted in membership.c); 0: unknown. */
   uint64_t trusted_ms;
   struct catch_up learners[MEMBERS_MAX]; /* leader only; in the order of the configuration */
 };

@@ -43,13 +43,13 @@ struct raft_node {
   struct raft_output members_out; /* the output of the last RAFT_EVENT_MEMBERS */
   uint64_t core_deadline_ms;
   uint64_t sync_wanted;   /* number of the newest sync that the core needs and that was not requested yet; 0: none */
-  uint64_t space_wanted;  /* after the disk was full, the node accepts entries again when this many bytes are free */
+  uint64_t space_wanted;  /* free space that the node needs to accept entries again after the disk was full */
   struct buffer terms;    /* uint64_t: terms of the entries in an incoming message */
   struct buffer batch;    /* struct log_entry: the entries that are being appended */
   struct list works_done; /* struct raft_work */
-  struct list late;       /* struct raft_wait: their deadline has passed */
+  struct list late;       /* struct raft_wait: requests whose deadline has passed */
   uint64_t sweep_ms;
-  bool unsupported_logged; /* the leader has sent a command that this version does not understand */
+  bool unsupported_logged; /* a command from the leader that this version does not understand was logged */
   uint64_t last_leader;    /* the last known leader, for the metrics; RAFT_NONE: there was none yet */
   struct node_address founders[MEMBERS_MAX];
 };
@@ -161,7 +161,7 @@ static void append_entries(struct raft_node *node, struct bytes entries) {
   struct log_entry entry = {.index = out->append_index, .term = out->append_term, .command = buffer_view(&own)};
   for (uint32_t i = 0; i < out->append_skip + out->append_count; i++) {
     bool given = out->append == RAFT_APPEND_PROPOSED || out->append == RAFT_APPEND_RECEIVED;
-    if (given) CHECK(log_entry_next(&entries, &entry)); /* checked before the step */
+    if (given) CHECK(log_entry_next(&entries, &entry)); /* the entries were checked before the step */
     if (out->append == RAFT_APPEND_PROPOSED) entry.term = out->append_term;
     if (i < out->append_skip) continue;
     buffer_append(&node->batch, &entry, sizeof entry);
@@ -680,7 +680,7 @@ void raft_node_set_port(struct raft_node *node, uint16_t port) {
   options->self.port = port;
   for (uint8_t i = 0; i < options->founders_count; i++)
     if (strcmp(options->founders[i].id, options->self.id) == 0) node->founders[i].port = port;
-  node->membership.changed = true; /* because the address of a founder has changed */
+  node->membership.changed = true; /* the address of a founder has changed */
   update_members(node);
 }
 

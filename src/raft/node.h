@@ -47,7 +47,7 @@ struct raft_node_snapshots {
   uint64_t tail_bytes;     /* the maximum size of these entries */
   uint64_t catch_up_bytes; /* how much of the log a leader keeps for members that are catching up */
   uint32_t install_bytes;  /* the size of one piece of a snapshot that is sent to another member */
-  uint32_t install_window; /* the next piece is sent while fewer bytes than this are unacknowledged */
+  uint32_t install_window; /* number of unacknowledged bytes at which sending of pieces pauses */
 };
 
 /* Callbacks for specs and for the checks of the simulator. Both may be NULL. */
@@ -60,11 +60,11 @@ struct raft_observer {
 struct raft_node_options {
   struct node_address self; /* the id of this node, and its address for the other nodes */
   uint64_t number;          /* the number of its disk, not 0 */
-  uint64_t start;           /* later than all earlier starts with this disk (types/members.h) */
+  uint64_t start;           /* identifies this start; later than all earlier starts with this disk (types/members.h) */
   struct program program;
   uint64_t new_cluster;                /* a random number; used if this node founds a cluster */
   const struct node_address *founders; /* the founders of a new cluster, including this node; copied */
-  uint8_t founders_count;              /* 0: this node founds no cluster */
+  uint8_t founders_count;              /* number of `founders`; 0: this node founds no cluster */
   const char *fixed_leader;            /* the id of the fixed leader; "": there are elections; kept */
   uint32_t heartbeat_ms;
   uint32_t election_min_ms;

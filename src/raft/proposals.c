@@ -59,7 +59,7 @@ static bool is_understood(const struct raft_context *context, struct bytes comma
   struct kvsm_stats stats;
   uint64_t level = command_level(command);
   if (level <= context->level) return true;
-  kvsm_stats(context->sm, &stats); /* this node may have applied a level of an earlier leader */
+  kvsm_stats(context->sm, &stats); /* this node may have applied an OP_LEVEL of an earlier leader */
   return level <= stats.level;
 }
 

@@ -25,7 +25,8 @@ static enum status publish(struct snapshot_receiver *receiver) {
     return error_set(&receiver->err, STATUS_CORRUPT, "the snapshot is incomplete: its trailer is missing");
   uint64_t index = kvsm_restore_index(receiver->restore);
   if (index != receiver->mark.index)
-    return error_set(&receiver->err, STATUS_CORRUPT, "the content of the snapshot belongs to index %" PRIu64, index);
+    return error_set(&receiver->err, STATUS_CORRUPT, "the snapshot has the index %" PRIu64 ", expected %" PRIu64, index,
+                     receiver->mark.index);
   receiver->writer = NULL; /* publish takes the writer, even if it fails */
   enum status status = store->ops->publish(store, writer, receiver->mark, &receiver->err);
   return status == STATUS_OK ? store->ops->remove_before(store, receiver->mark.index, &receiver->err) : status;

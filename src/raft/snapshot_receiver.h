@@ -21,7 +21,7 @@
 #include "raft/snapshot_taker.h"
 
 enum {
-  QUEUE_BYTES_MAX = 2 * RAFT_PIECE_BYTES_MAX, /* always enough for one piece of any size */
+  QUEUE_BYTES_MAX = 2 * RAFT_PIECE_BYTES_MAX, /* maximum size of the queue; always fits one piece of any size */
   QUEUE_PIECES_MAX = 64                       /* pieces without a reply */
 };
 
@@ -44,7 +44,7 @@ struct snapshot_receiver {
   bool drop_first;                /* drop the bytes of the previous transfer before `taking` is processed */
   bool only_drop;                 /* drop the received bytes, and process no new ones */
   struct snapshot_mark mark;      /* the snapshot that is being received; index 0: none */
-  struct snapshot_writer *writer; /* NULL: nothing was written, or the file is complete */
+  struct snapshot_writer *writer; /* writes the file; NULL: nothing was written, or the file is complete */
   struct kvsm_restore *restore;   /* the new state; NULL: no bytes were processed */
   struct buffer taking;           /* the bytes that are being processed */
   bool taking_last;               /* `taking` has the end of the snapshot */
@@ -58,7 +58,7 @@ struct snapshot_receiver {
   bool queue_last;                              /* `queue` has the end of the snapshot */
   struct queued_piece pieces[QUEUE_PIECES_MAX]; /* sorted by `end` */
   size_t pieces_count;
-  uint64_t retry_ms; /* no piece is accepted before this time */
+  uint64_t retry_ms; /* the earliest time at which a piece is accepted again */
   uint32_t failures; /* failed transfers since the last success */
 };
 

@@ -17,9 +17,9 @@ struct transfer {
   struct list link;      /* in snapshot_sender.transfers */
   struct snapshot_sender *sender;
   struct snapshot_mark mark;
-  struct snapshot_reader *reader; /* NULL: not open yet */
+  struct snapshot_reader *reader; /* reads the snapshot; NULL: not open yet */
   uint64_t bytes;
-  uint8_t *piece; /* owned; install_bytes of the options */
+  uint8_t *piece; /* owned; a buffer of install_bytes (see the options) */
   size_t piece_bytes;
   uint64_t piece_offset;
   enum status status;
@@ -27,7 +27,7 @@ struct transfer {
   bool reading; /* the worker thread uses the members above */
   bool opened;  /* `reader` and `bytes` are set */
 
-  uint64_t to;       /* the number of the member */
+  uint64_t to;       /* the disk number of the receiving member */
   uint64_t start;    /* raft_message.start of the member's last reply; 0: none yet */
   uint64_t held;     /* how many bytes the member has received */
   uint64_t next;     /* offset of the next piece; the bytes from `held` to `next` were sent, and have no reply yet */
@@ -36,7 +36,7 @@ struct transfer {
   uint32_t stalls;   /* how often the transfer went back to `replied` since the last progress */
   uint64_t retry_ms; /* when the transfer goes back to `replied` */
 
-  uint64_t pause_ms;   /* no piece is sent before this time */
+  uint64_t pause_ms;   /* the earliest time for sending the next piece */
   uint64_t last_index; /* the last index of the log when the previous piece was sent */
   uint64_t log_bytes;  /* size of the log entries after the snapshot when the transfer began */
 };

@@ -18,14 +18,14 @@ struct snapshot_taker {
   const struct snapshot_sender *sender;
 
   uint64_t recorded_state_bytes; /* size of the state at the newest snapshot; 0: unknown */
-  uint64_t reserved_index;       /* the storage has reserved space for a snapshot of this index */
-  uint64_t kept_until;           /* entries up to this index are kept only for members that are catching up; 0: none */
-  uint64_t retry_ms;             /* no snapshot is taken before this time */
+  uint64_t reserved_index;       /* index of the snapshot for which the storage has reserved space */
+  uint64_t kept_until;           /* the last entry that is kept only for members that are catching up; 0: none */
+  uint64_t retry_ms;             /* the earliest time for the next snapshot */
   uint32_t failures;             /* failed snapshots since the last success */
   bool failure_logged;           /* a failure was logged since the last success */
 
   /* The snapshot that is being taken. The worker thread uses these members while `view` is set. */
-  struct kvsm_snapshot *view; /* NULL: no snapshot is being taken */
+  struct kvsm_snapshot *view; /* the state to write; NULL: no snapshot is being taken */
   struct snapshot_mark mark;
   uint64_t start_us;
   uint64_t expected_bytes;

@@ -89,7 +89,7 @@ void raft_status_fill(const struct raft_context *context, const struct readiness
   const struct raft *core = &context->core;
   const struct members *members = &context->members;
   struct log_store *log = context->storage->log;
-  bool founds = core->role == RAFT_LEADER && !raft_leads(core); /* clients cannot use it as their leader yet */
+  bool founds = core->role == RAFT_LEADER && !raft_leads(core); /* clients cannot use a founding leader yet */
   *out = (struct raft_status){.role = raft_role_name(founds ? RAFT_CANDIDATE : core->role),
                               .term = core->hard_state.term,
                               .commit_index = core->commit_index,

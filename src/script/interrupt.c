@@ -99,7 +99,8 @@ static void on_wake_up(uv_async_t *async) {
 
 void interrupt_open(struct script_vm *vm) {
   struct sigaction inherited;
-  if (sigaction(SIGINT, NULL, &inherited) == 0 && inherited.sa_handler == SIG_IGN) return; /* disabled by the parent */
+  /* The parent process has disabled SIGINT. */
+  if (sigaction(SIGINT, NULL, &inherited) == 0 && inherited.sa_handler == SIG_IGN) return;
   wake_up = xmalloc(sizeof *wake_up);
   CHECK(uv_async_init(io_loop_uv(vm->loop), wake_up, on_wake_up) == 0);
   wake_up->data = vm;

@@ -27,7 +27,7 @@ enum {
 static const char paste_on[] = "\033[?2004h";
 static const char paste_off[] = "\033[?2004l";
 static const wchar_t paste_end[] = L"\033[201~";
-static const wchar_t escape_mark = L'\1'; /* encloses sequences without width in a prompt */
+static const wchar_t escape_mark = L'\1'; /* encloses the zero-width escape sequences in a prompt */
 
 struct line_editor {
   const struct line_editor_host *host; /* kept */

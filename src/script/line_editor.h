@@ -18,7 +18,7 @@ struct line_editor;
 /* The result of a completion (Tab), which host->complete fills in. */
 struct line_completion {
   size_t erase_chars;   /* number of characters to delete before the cursor */
-  struct buffer insert; /* UTF-8, inserted in their place */
+  struct buffer insert; /* UTF-8 text that replaces the deleted characters */
   struct buffer list;   /* UTF-8, lines to show below the input line; empty: none */
 };
 
@@ -26,7 +26,7 @@ struct line_editor_host {
   void *context;
   /* Runs the loop until line_editor_feed or line_editor_end_input is called. Returns false if this can never happen. */
   bool (*wait)(void *context);
-  /* Completes `before`, the text before the cursor, when Tab is pressed. Borrows it. */
+  /* Called when Tab is pressed, to complete `before`, the text before the cursor. Borrows `before`. */
   void (*complete)(void *context, struct bytes before, struct line_completion *out);
   /* Appends to `out` the hint to show in grey after `text`, if any. The cursor is at the end of the text. */
   void (*hint)(void *context, struct bytes text, struct buffer *out);

@@ -51,7 +51,7 @@ static struct bytes push_client_id(lua_State *L, int table) {
 static uint64_t check_seq(lua_State *L, int table) {
   if (lua_getfield(L, table, "seq") == LUA_TNIL) return 0;
   if (!lua_isinteger(L, -1)) raise_type(L, (struct field_name){.field = "seq"}, "an integer");
-  return (uint64_t)lua_tointeger(L, -1); /* command_validate rejects a negative number, which becomes too large */
+  return (uint64_t)lua_tointeger(L, -1); /* a negative number wraps around, and command_validate rejects it */
 }
 
 /* Reads an integer; 0 if the field is absent. */

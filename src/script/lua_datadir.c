@@ -14,7 +14,7 @@
  *               spares = {number, ...},                   unused segment files, which the log will use later
  *               fillings = {number, ...},                 spares that were not completely written
  *               file =, offset =, cut_bytes =, what =,    if the log is torn or damaged: the position and the reason
- *               error =}                                  if the log is damaged: the message of a node that starts
+ *               error =}                                  if the log is damaged: the error message of a starting node
  *     state = {last_index =, last_term =, snapshot_index =, snapshot_term =,
  *              hard_state = {term =, voted_for = 16 hex digits}}
  *
@@ -22,7 +22,7 @@
  *
  *   datadir.check_snapshot(path, name) -> {bytes =, index =, keys =, clients =, digest =, keys_digest =, cluster =,
  *                                          members =}
- *     restores the snapshot or backup as a node does when it starts; returns {bytes =, what = reason} if it is invalid
+ *     restores the snapshot or backup as a node does when it starts; returns {bytes =, what = message} if it is invalid
  *
  *   datadir.restore(options, source) -> {source_index =, log_entries =, cluster =, index =, keys =, clients =,
  *                                        digest =, keys_digest =}
@@ -122,8 +122,8 @@ static int call_visitor(lua_State *L) {
 
 struct visit {
   lua_State *L;
-  int visitor; /* stack index of the function */
-  bool raised; /* the function raised the error at the top of the stack; it is not called again */
+  int visitor; /* stack index of the visitor function */
+  bool raised; /* the visitor raised an error, which is at the top of the stack; it is not called again */
 };
 
 /* Calls the visitor. An error must not jump over the C frames of the scan, so it is only raised after the scan. */
@@ -212,7 +212,7 @@ int lua_datadir_scan_log(lua_State *L, struct disk *disk, int visitor) {
 /* ---- snapshots ---- */
 
 static int parse_snapshot_name(lua_State *L) {
-  static const char *const names[] = {"whole", "writing", "foreign"}; /* as enum snapshot_file_kind */
+  static const char *const names[] = {"whole", "writing", "foreign"}; /* indexed by enum snapshot_file_kind */
   struct snapshot_mark mark;
   enum snapshot_file_kind kind = snapshot_name_parse(luaL_checkstring(L, 1), &mark);
   lua_pushstring(L, names[kind]);

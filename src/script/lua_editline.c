@@ -50,7 +50,8 @@ static bool wait_for_input(void *context) {
   return script_run_until(editor->L, &editor->fed);
 }
 
-/* Calls the function in a user value with a text. Returns true and leaves the results on the stack if it succeeds. */
+/* Calls the Lua function in the editor's user value `slot` with `text`. If the call succeeds, returns true and leaves
+ * the results on the stack. */
 static bool call_slot(struct editor *editor, int slot, struct bytes text, int results_count) {
   lua_State *L = editor->L;
   if (!lua_checkstack(L, CALL_STACK_SLOTS)) return false;

@@ -257,7 +257,7 @@ static int httpclient_open(lua_State *L) {
   client->http = NULL;
   luaL_setmetatable(L, client_type);
   lua_pushvalue(L, -2);
-  lua_setiuservalue(L, -2, 1); /* keeps the certificates as long as the client */
+  lua_setiuservalue(L, -2, 1); /* keeps the certificates alive as long as the client */
   client->http = http_client_create(script_loop(L), host, (uint16_t)port, (uint64_t)max_body);
   if (tls != NULL) http_client_use_tls(client->http, tls, "", true);
   return 1;

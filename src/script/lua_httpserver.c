@@ -31,12 +31,12 @@ struct server {
   struct http_limits limits;
   struct config config;            /* the names of this server, for site_check */
   struct list requests;            /* requests that accept has not returned yet */
-  struct script_pending *accepted; /* the task that waits in accept; NULL: none */
+  struct script_pending *accepted; /* the operation that accept waits for; NULL: none */
 };
 
 struct request {
   struct list link;               /* must be the first member */
-  struct http_exchange *exchange; /* NULL: the program has taken it */
+  struct http_exchange *exchange; /* NULL after the Lua program has taken the exchange */
   struct buffer method, path, body;
 };
 

@@ -16,11 +16,11 @@
 
 enum { FIELDS_MAX = 8 };
 
-static const char *const level_names[] = {"debug", "info", "warn", "error", NULL}; /* as enum log_level */
-static const char *const format_names[] = {"logfmt", "json", NULL};                /* as enum log_format */
+static const char *const level_names[] = {"debug", "info", "warn", "error", NULL}; /* indexed by enum log_level */
+static const char *const format_names[] = {"logfmt", "json", NULL};                /* indexed by enum log_format */
 
 static int configure(lua_State *L) {
-  static const char *const names[] = {"debug", "info", "warn", "error", "none", NULL}; /* as enum log_level */
+  static const char *const names[] = {"debug", "info", "warn", "error", "none", NULL}; /* indexed by enum log_level */
   enum log_level level = (enum log_level)luaL_checkoption(L, 1, NULL, names);
   enum log_format format = (enum log_format)luaL_checkoption(L, 2, NULL, format_names);
   log_configure(level, format);

@@ -18,7 +18,7 @@ enum { TIMEOUT_MS_MAX = 1000000000 }; /* eleven days */
 /* A wait that ends when Lua calls wake() or when its timeout is over. */
 struct waker {
   struct io_timer *timer;         /* NULL without a timeout, or once closed */
-  struct script_pending *pending; /* the waiter, or NULL */
+  struct script_pending *pending; /* the operation that await() waits for, or NULL */
   bool woken;
   bool timed_out;
 };

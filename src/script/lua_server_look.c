@@ -8,9 +8,9 @@
  *                                       the configuration in force at this node; nil if it belongs to no cluster yet.
  *                                       `role` is "voter", "learner" or "reader"; `number` identifies the disk
  *   node:clients([prefix [, limit]]) -> {{client_id =, last_seq =, last_index =, reply =, deleted =}, ...}, more
- *                                       the clients in the dedupe table whose id begins with `prefix`, sorted by id, at
- *                                       most `limit` (default and maximum: CLIENTS_MAX). `reply` is "ok" or an error
- *                                       code. `more` is true if the table has more such clients */
+ *                                       the clients in the deduplication table whose id begins with `prefix`, sorted by
+ *                                       id, at most `limit` (default and maximum: CLIENTS_MAX). `reply` is "ok" or an
+ *                                       error code. `more` is true if the table has more such clients */
 #include <lauxlib.h>
 #include <lua.h>
 #include <string.h>

@@ -332,7 +332,7 @@ static int world_status(lua_State *L) {
 }
 
 static int world_membership(lua_State *L) {
-  static const char *const names[] = {NULL, "voter", "learner", "reader", "lost"}; /* as enum sim_membership */
+  static const char *const names[] = {NULL, "voter", "learner", "reader", "lost"}; /* indexed by enum sim_membership */
   struct sim_world *world = lua_sim_check(L);
   lua_pushstring(L, names[sim_world_membership(world, lua_sim_check_node(L, 2))]); /* nil when NULL */
   return 1;
@@ -347,7 +347,7 @@ static int world_entry_bytes(lua_State *L) {
 static int world_state(lua_State *L) {
   struct sim_world *world = lua_sim_check(L);
   enum sim_state state = sim_world_state(world, lua_sim_check_node(L, 2));
-  static const char *const names[] = {"down", "up", "paused", "failed"}; /* as enum sim_state */
+  static const char *const names[] = {"down", "up", "paused", "failed"}; /* indexed by enum sim_state */
   lua_pushstring(L, names[state]);
   return 1;
 }

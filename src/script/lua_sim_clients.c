@@ -2,7 +2,7 @@
  *
  *   world:load{clients =, nameless =, keys =, think_ms =, timeout_ms =, async =, value_bytes_max =, mix = {put =, ...}}
  *                                        starts clients that send random requests. `nameless` is the number of clients
- *                                        without a client_id; `async` is the share of asynchronous writes, 0 to 1;
+ *                                        without a client_id; `async` is the fraction of asynchronous writes, 0 to 1;
  *                                        `mix` has the relative frequency of each kind of request
  *   world:stop_load()
  *   world:history() -> {{client =, key =, kind =, outcome =, ...}, ...}
@@ -22,7 +22,7 @@
  *                                          {op = "operation", op_id =}
  *                                          {op = "add", node =, role = "voter" | "reader"}      changes of the members
  *                                          {op = "update", node =, role =}  {op = "remove", node =}
- *   world:ended() -> {number, ...}       the requests that have ended since the last call, in the order of their ends
+ *   world:ended() -> {number, ...}       the requests that have ended since the last call, in the order of completion
  *   world:forget(number)                 frees a request; otherwise it is kept until the world is closed
  *   world:outcome(number [, forget])     -> nil while the request is in flight; otherwise a table:
  *       status       "ok", "not_leader", ...
@@ -51,9 +51,9 @@
 
 enum { US_PER_MS = 1000, DEADLINE_MS = 5000, LENGTH_BYTES = 4 };
 
-static const char *const kind_names[] = {"get", "put", "cas", "delete", NULL}; /* as enum linear_kind */
-static const char *const outcome_names[] = {"ok", "fail", "unknown", NULL};    /* as enum linear_outcome */
-static const char *const verdict_names[] = {"pass", "fail", "undecided"};      /* as enum linear_verdict */
+static const char *const kind_names[] = {"get", "put", "cas", "delete", NULL}; /* indexed by enum linear_kind */
+static const char *const outcome_names[] = {"ok", "fail", "unknown", NULL};    /* indexed by enum linear_outcome */
+static const char *const verdict_names[] = {"pass", "fail", "undecided"};      /* indexed by enum linear_verdict */
 
 /* ---- the load ---- */
 
@@ -306,7 +306,7 @@ static void read_write(lua_State *L, struct sim_request *request) {
 }
 
 static bool read_change(lua_State *L, const char *op, struct sim_request *request) {
-  static const char *const names[] = {"add", "update", "remove"}; /* as enum member_change_kind */
+  static const char *const names[] = {"add", "update", "remove"}; /* indexed by enum member_change_kind */
   for (int i = 0; i < 3; i++) {
     if (strcmp(op, names[i]) != 0) continue;
     request->kind = SIM_CHANGE;
@@ -592,7 +592,7 @@ static void set_refusal(lua_State *L, const struct sim_outcome *outcome) {
 }
 
 static void push_outcome(lua_State *L, const struct sim_outcome *outcome) {
-  static const char *const failures[] = {NULL, "connect", "closed", "timeout"}; /* as enum sim_failure */
+  static const char *const failures[] = {NULL, "connect", "closed", "timeout"}; /* indexed by enum sim_failure */
   lua_createtable(L, 0, 6);
   lua_set_string(L, "status", status_name(outcome->status));
   lua_set_integer(L, "index", outcome->index);

@@ -10,8 +10,8 @@
  *   world:wipe(n [, "always"])   deletes all data on the disk if the cluster keeps its data without this disk. With
  *                                "always", one other disk of the cluster is enough
  *   world:use_copy(n)            replaces the disk with an older copy, if the other nodes can recognize it
- *   world:rot(n)                 flips some bits on the disk and starts the node; if the start fails, wipes the disk and
- *                                starts the node again
+ *   world:rot(n)                 flips some bits on the disk and starts the node; if the start fails, wipes the disk
+ *                                and starts the node again
  *   world:pause(n)  world:resume(n)
  *   world:transfer(n, to)        starts a transfer of leadership from node n
  *   world:campaign(n)            moves the clock of node n to the end of its election timeout
@@ -53,7 +53,7 @@ static int push_happened(lua_State *L, bool happened) {
 }
 
 static int go_down(lua_State *L, bool power) {
-  static const char *const names[] = {"not_begun", "done", "cut_short", NULL}; /* as enum sim_last_work */
+  static const char *const names[] = {"not_begun", "done", "cut_short", NULL}; /* indexed by enum sim_last_work */
   enum sim_last_work last = (enum sim_last_work)luaL_checkoption(L, 3, names[0], names);
   return push_happened(L, sim_world_crash(lua_sim_check(L), lua_sim_check_node(L, 2), last, power));
 }
@@ -102,7 +102,8 @@ static int world_campaign(lua_State *L) {
 }
 
 static int world_expect(lua_State *L) {
-  static const char *const names[] = {"nothing", "persistence", "no_election", NULL}; /* as enum sim_expectation */
+  /* indexed by enum sim_expectation */
+  static const char *const names[] = {"nothing", "persistence", "no_election", NULL};
   sim_world_expect(lua_sim_check(L), (enum sim_expectation)luaL_checkoption(L, 2, NULL, names));
   return 0;
 }

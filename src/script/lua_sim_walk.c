@@ -19,10 +19,10 @@ struct key {
 };
 
 struct keys {
-  lua_Integer count; /* n: the keys 1 .. n were found in order */
+  lua_Integer count; /* length of the sequence: the keys 1 .. count were found in order */
   struct key rest[REST_MAX];
   int rest_count;
-  bool moved; /* `next` has a different order */
+  bool moved; /* the sorted order differs from the order of `next` */
 };
 
 static bool is_before(const struct key *a, const struct key *b) {

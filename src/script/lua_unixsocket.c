@@ -5,8 +5,8 @@
  *   send(address, text) -> true  sends the text as one datagram. `address` is a path, or "@name" for an abstract
  *                                socket. Returns false if the queue of the receiver is full; nil and a message on
  *                                failure
- *   check_peer(fd, path) -> true checks who listens on the other end of a connected socket; nil and a message if this
- *                                user must not trust that process */
+ *   check_peer(fd, path) -> true checks which process listens on the other end of a connected socket. Returns nil and
+ *                                a message if this user must not trust that process */
 #include <lauxlib.h>
 #include <string.h>
 

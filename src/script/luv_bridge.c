@@ -5,7 +5,9 @@
 #include <signal.h>
 #include <string.h>
 
-enum { CLOSE_TIMEOUT_MS = 2000 }; /* so that a file operation that hangs cannot block the exit */
+/* Maximum time to wait for the handles and requests of luv at exit. A file operation that hangs must not block the
+ * exit. */
+enum { CLOSE_TIMEOUT_MS = 2000 };
 
 static const char close_function_key; /* registry key of uv.close */
 static const char module_key;         /* registry key of the table uv */

@@ -12,7 +12,7 @@
 /* The Lua modules that the build embeds in the program (lua_modules.S in the Makefile). The last row has a NULL
  * name. */
 struct embedded_lua_module {
-  const char *name; /* as in require: "kvserver.cli" */
+  const char *name; /* the argument of require, such as "kvserver.cli" */
   const char *source;
   size_t bytes;
 };

@@ -18,18 +18,19 @@ enum { SLOT_COROUTINE = 1, SLOT_TRACEBACK = 2, SLOTS_COUNT = 2 }; /* user values
 /* A task. This struct is a Lua userdata, which scripts use as the handle of the task. The registry refers to the
  * userdata until the task has ended, so that it is not collected earlier. */
 struct task {
-  struct list link; /* in vm->ready or vm->unclaimed */
-  struct list all;  /* in vm->tasks until the task has ended */
+  struct list link; /* list node in vm->ready or vm->unclaimed */
+  struct list all;  /* list node in vm->tasks, until the task has ended */
   struct script_vm *vm;
-  lua_State *co; /* kept alive by the handle */
+  lua_State *co; /* the task's coroutine; the handle keeps it alive */
   enum task_phase phase;
   bool ended;
-  bool claimed;                   /* join was called, so its error is not reported */
-  bool cancel_requested;          /* cancelled while its wait runs other tasks: ends at its next yield */
-  int args_count;                 /* on co's stack for the first resume */
-  int results_count;              /* on co's stack when done */
+  bool claimed; /* join was called, so the task's error is not reported */
+  /* The task was cancelled while its wait was running other tasks. It ends at its next yield. */
+  bool cancel_requested;
+  int args_count;                 /* number of arguments on co's stack for the first resume */
+  int results_count;              /* number of results on co's stack when the task is done */
   uint64_t ready_pass;            /* vm->pass at the time when the task became ready */
-  struct script_pending *waiting; /* the operation that it waits for */
+  struct script_pending *waiting; /* the operation that the task waits for */
   struct list joiners;            /* struct joiner */
 };
 
@@ -43,7 +44,7 @@ struct joiner {
 struct script_pending {
   struct list link; /* in vm->pendings */
   struct script_vm *vm;
-  struct task *waiter; /* the task that waits for it, or NULL */
+  struct task *waiter; /* the task that waits for this operation, or NULL */
   bool completed;      /* the operation does not use this struct any more */
   bool collected;      /* the userdata does not use this struct any more */
   bool has_results;    /* `push` and `release` were not called yet */
@@ -57,7 +58,7 @@ static const char *const pending_type = "kvserver.pending";
 
 /* ---- slices ---- */
 
-enum { HOOK_INSTRUCTIONS = 10000 }; /* between two checks of the clock: about 0.1 ms */
+enum { HOOK_INSTRUCTIONS = 10000 }; /* Lua instructions between two checks of the clock: about 0.1 ms */
 
 /* Returns the CPU time of this thread, which does not depend on other processes. */
 static uint64_t cpu_now_ns(void) {
@@ -257,7 +258,8 @@ static void end_failed(struct task *task) {
   lua_pushvalue(task->co, -1);
   lua_xmove(task->co, L, 1);
   if (lua_pcall(L, 2, 0, 0) != LUA_OK) lua_pop(L, 1);
-  if (lua_status(task->co) != LUA_OK) lua_resetthread(task->co); /* else a close handler failed after the others ran */
+  /* If the status is LUA_OK, the close handlers have already run, and the error comes from one of them. */
+  if (lua_status(task->co) != LUA_OK) lua_resetthread(task->co);
   end(task, TASK_FAILED);
 }
 
@@ -280,7 +282,7 @@ static void after_yield(struct task *task, int values_count) {
   } else if (task->waiting != NULL) {
     task->phase = TASK_WAITING;
   } else {
-    make_ready(task); /* end of its slice, task.yield or coroutine.yield */
+    make_ready(task); /* the slice has ended, or the task called task.yield or coroutine.yield */
   }
 }
 

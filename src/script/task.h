@@ -25,7 +25,8 @@
 
 enum {
   SLICE_MS = 4,
-  WAIT_NESTING_MAX = 16 /* each level uses several of the 200 nested C calls that Lua allows */
+  /* Maximum depth of nested waits. Each level uses several of the 200 nested C calls that Lua allows. */
+  WAIT_NESTING_MAX = 16
 };
 
 /* ---- waits ---- */

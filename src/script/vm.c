@@ -12,7 +12,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-enum { CLOSING_TURNS_MAX = 8 }; /* turns of the loop that run close callbacks after lua_close */
+enum { CLOSING_TURNS_MAX = 8 }; /* maximum number of loop turns for close callbacks after lua_close */
 
 const char *script_error_text(lua_State *L, int index) {
   index = lua_absindex(L, index);

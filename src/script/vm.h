@@ -34,7 +34,7 @@ struct script_vm {
   uint64_t slice_start_ns; /* CPU time of this thread when the current slice began */
 
   /* interrupt.c */
-  struct script_pending *interrupt_awaited; /* SIGINT completes this operation; NULL: it ends the program */
+  struct script_pending *interrupt_awaited; /* the operation that waits for SIGINT; NULL: SIGINT ends the program */
 
   /* vm.c */
   bool exiting;    /* the program ends after this turn: os.exit, a failed callback or SIGINT */

@@ -11,25 +11,25 @@
 #include "types/result.h"
 
 enum {
-  RESPONSE_BYTES_MAX = 1 << 27, /* more than the largest response to a transaction */
-  LATE_MS = 1000, /* after the request timeout, a member has this time to respond with its own timeout error */
+  RESPONSE_BYTES_MAX = 1 << 27, /* maximum size of a response; exceeds the largest response to a transaction */
+  LATE_MS = 1000, /* extra time after the request timeout, in which a member can respond with its own timeout error */
   WHY_BYTES_MAX = 256,
-  OWN_HEADERS = 3,      /* FORWARDED_HEADER, Host and Content-Length */
-  OWN_HEAD_BYTES = 1024 /* more than the request line and these headers have in addition to the path */
+  OWN_HEADERS = 3,      /* number of headers that this node adds: FORWARDED_HEADER, Host and Content-Length */
+  OWN_HEAD_BYTES = 1024 /* upper bound for the size of these headers and the request line, without the path */
 };
 
 /* The connections to one member. */
 struct target {
   struct node_address at;
   size_t inflight;
-  struct http_client *links[FORWARDER_LINKS]; /* the first one is for reads; NULL: not used yet */
+  struct http_client *links[FORWARDER_LINKS]; /* links[0] is for reads; NULL: not used yet */
 };
 
 struct forwarder {
   struct io_loop *loop;
   struct tls *tls;
   const struct config *config;
-  size_t bytes; /* of all requests in flight */
+  size_t bytes; /* total size of the requests in flight */
   struct target targets[MEMBERS_MAX];
   struct buffer path;    /* the path and query of a request */
   struct buffer headers; /* the header lines of a request or response */
@@ -77,7 +77,7 @@ static bool is_local_header(const struct http_message *message, struct bytes nam
   for (size_t i = 0; i < sizeof local / sizeof *local; i++)
     if (http_text_equal(name, local[i])) return true;
   if (!http_header_find(message, "Connection", &options)) return false;
-  while (options.len > 0) { /* Connection lists further headers of this connection: RFC 9110, section 7.6.1 */
+  while (options.len > 0) { /* Connection names further hop-by-hop headers: RFC 9110, section 7.6.1 */
     size_t separators = 0;
     while (separators < options.len && strchr(", \t", options.data[separators]) != NULL)
       separators++;
@@ -137,8 +137,8 @@ static void on_response(void *context, enum status status, const struct http_mes
   free(request);
 }
 
-/* Returns the element of `targets` for a member. If the member has none yet, it gets one without requests in flight;
- * returns NULL if all elements have requests in flight. */
+/* Returns the element of `targets` for a member. A member that has no element yet takes over one without requests in
+ * flight. Returns NULL if there is no such element. */
 static struct target *find_target(struct forwarder *forwarder, const struct node_address *at) {
   struct target *unused = NULL;
   for (size_t i = 0; i < MEMBERS_MAX; i++) {

@@ -14,9 +14,10 @@ struct tls;
 
 enum { FORWARDER_LINKS = 32 };
 
-/* Keeps all arguments. `tls` NULL: connections to members are not encrypted. Returns owned. */
+/* Creates a forwarder. Keeps all arguments. If `tls` is NULL, connections to members are not encrypted. Returns
+ * owned. */
 struct forwarder *forwarder_create(struct io_loop *loop, struct tls *tls, const struct config *config);
-/* Responds to the requests in flight with an error. */
+/* Destroys the forwarder, and responds to the requests in flight with an error. */
 void forwarder_destroy(struct forwarder *forwarder);
 /* Sends the request to the member at `to`, and its response to the client. The client gets one of these errors instead:
  *   431 too_large    the headers are too large to be forwarded

@@ -55,7 +55,7 @@ static void write_leases(struct kvsm *sm, struct buffer *out) {
   struct kvsm_lease_stats leases;
   kvsm_lease_stats(sm, &leases);
   metrics_gauge(out, "kvserver_leases", "Leases, including those of keys with a TTL.", leases.leases);
-  metrics_counter(out, "kvserver_leases_expired_total", "Leases whose time has passed.", leases.ended);
+  metrics_counter(out, "kvserver_leases_expired_total", "Leases that have expired.", leases.ended);
   metrics_family(out, "kvserver_leases_late_seconds", METRIC_GAUGE,
                  "Time since the earliest deadline of a lease that has not ended yet; 0 if no lease is late.");
   metrics_seconds(out, "kvserver_leases_late_seconds", NULL, leases.late_ms * US_PER_MS);
@@ -234,7 +234,7 @@ static uint64_t count_open_files(void) {
   for (const struct dirent *entry; (entry = readdir(directory)) != NULL;)
     count += entry->d_name[0] != '.';
   closedir(directory);
-  return count > 0 ? count - 1 : 0; /* without the file descriptor of `directory` */
+  return count > 0 ? count - 1 : 0; /* does not count the file descriptor of `directory` */
 }
 
 static uint64_t clock_us(clockid_t clock) {

@@ -37,8 +37,8 @@ enum status restore_read_backup(struct disk *disk, const char *name, struct kvsm
 
 /* ---- reading a data directory ----
  *
- * A record of the log can replace entries of earlier records. So the log is read twice. The first scan notes from
- * which index on each record replaces earlier entries. The second scan applies only the entries that no later record
+ * A record of the log can replace entries of earlier records. So the log is read twice. For each record, the first
+ * scan notes the first index that the record replaces. The second scan applies only the entries that no later record
  * replaces. */
 
 struct survivor {
@@ -48,7 +48,7 @@ struct survivor {
   char newest_name[DISK_NAME_BYTES_MAX + 1];
   bool is_ambiguous;  /* there are two newest snapshots, with different terms */
   bool follows;       /* the log continues the newest snapshot */
-  struct buffer ends; /* uint64_t, for each record that changes the entries: see note_record and find_ends */
+  struct buffer ends; /* one uint64_t index per record that changes the entries: see note_record and find_ends */
   size_t record;      /* position of the next record in `ends` */
   uint64_t applied;   /* number of applied entries */
   enum status status;
@@ -101,7 +101,7 @@ static enum status apply_entry(struct survivor *survivor, const struct log_entry
       command_explain_unsupported(entry->command, COMMAND_LEVEL, why);
       return error_set(survivor->err, status, "%s", why);
     }
-    CHECK(status == STATUS_OK); /* checked before it entered the log */
+    CHECK(status == STATUS_OK); /* the command was checked before it entered the log */
     kvsm_apply(survivor->sm, entry->index, &command);
   }
   survivor->applied++;
@@ -190,7 +190,7 @@ static enum status read_source(const char *source, struct kvsm *sm, struct resto
     io_disk_close(survivor.disk);
     return status;
   }
-  char *target = realpath(source, NULL); /* a disk does not follow links to files */
+  char *target = realpath(source, NULL); /* struct disk does not follow symbolic links to files */
   if (target != NULL) source = target;
   const char *slash = strrchr(source, '/');
   char directory[DATA_PATH_BYTES_MAX + 1] = ".";
@@ -299,7 +299,7 @@ enum status restore_run(const struct config *config, const char *source, struct 
   if (status == STATUS_OK && members.cluster == 0)
     status = error_set(err, STATUS_INVALID, "it has no data, because its node belonged to no cluster yet");
   if (status == STATUS_OK && report->source_index > INT64_MAX - RESTORE_INDEX_STEP)
-    status = error_set(err, STATUS_INVALID, "its index is too high");
+    status = error_set(err, STATUS_INVALID, "its index is too close to the highest possible index, 2^63 - 1");
   if (status != STATUS_OK) {
     failed(status, source, err);
   } else {

@@ -21,19 +21,19 @@
 #include <time.h>
 
 enum {
-  /* Pieces of unused memory that are freed per turn. */
+  /* Maximum number of pieces of unused memory that are freed per turn. */
   RECLAIM_STEPS_PER_TURN = 512,
   EXPIRY_WARNING_DAYS = 30,
   DAY_SECONDS = 86400,
-  SLOW_TURN_MS = 50, /* a longer turn is logged, because it delays all requests and heartbeats */
+  SLOW_TURN_MS = 50, /* threshold for logging a turn as slow; a slow turn delays all requests and heartbeats */
 
-  INFLIGHT_MAX = HTTP_PIPELINE_MAX / 2,    /* AppendEntries in flight per member */
-  MESSAGE_BYTES_MAX = 1 << 20,             /* bytes of the entries in one AppendEntries */
-  INSTALL_BYTES = 1 << 18,                 /* one piece of a snapshot that is sent to another member */
-  INSTALL_WINDOW = 1 << 22,                /* bytes of these pieces in flight: 50 MB/s at a round trip of 80 ms */
-  SNAPSHOT_LOG_BYTES = 1 << 26,            /* a log of this size leads to a snapshot, however few entries it has */
-  SNAPSHOT_TAIL_SHARE = 10,                /* after a snapshot, 1/10 of the log that it covers stays */
-  CATCH_UP_BYTES = 2 * SNAPSHOT_LOG_BYTES, /* part of the log that a leader keeps for members that catch up */
+  INFLIGHT_MAX = HTTP_PIPELINE_MAX / 2,    /* maximum number of AppendEntries in flight per member */
+  MESSAGE_BYTES_MAX = 1 << 20,             /* maximum size of the entries in one AppendEntries */
+  INSTALL_BYTES = 1 << 18,                 /* size of the pieces in which a snapshot is sent to another member */
+  INSTALL_WINDOW = 1 << 22,                /* limit for snapshot bytes in flight: 50 MB/s at a round trip of 80 ms */
+  SNAPSHOT_LOG_BYTES = 1 << 26,            /* log size that triggers a snapshot, whatever the number of entries */
+  SNAPSHOT_TAIL_SHARE = 10,                /* the log tail kept after a snapshot is 1/10 of the snapshot thresholds */
+  CATCH_UP_BYTES = 2 * SNAPSHOT_LOG_BYTES, /* bytes of log that a leader keeps for members that catch up */
   LINK_TIMEOUT_ELECTIONS = 5               /* the timeout of a message to another member, in election timeouts */
 };
 
@@ -56,15 +56,15 @@ struct server {
   struct fault_transport *faults; /* NULL: not enabled */
   struct raft_node *raft;
   struct io_hook raft_hook;
-  struct io_timer *raft_timer;               /* does nothing itself: it only makes a turn begin */
-  uint64_t raft_timer_ms;                    /* the deadline that it is armed for; UINT64_MAX: none */
+  struct io_timer *raft_timer;               /* wakes the loop for a turn; its callback does nothing */
+  uint64_t raft_timer_ms;                    /* the deadline of raft_timer; UINT64_MAX: none */
   char logged_leader[NODE_ID_BYTES_MAX + 1]; /* the id in the last log line about leaders; "": none */
 
   struct distributedkv dkv;
   struct httpapi *api;
   struct forwarder *forwarder;
   struct http_limits limits; /* the limits for clients */
-  struct http_memory memory; /* for the requests and responses of clients */
+  struct http_memory memory; /* memory for the requests and responses of clients */
   struct http_requests requests;
   struct http_limits member_limits;
   struct http_memory member_memory;
@@ -72,11 +72,11 @@ struct server {
   struct member_lookup lookups[MEMBERS_MAX];
   struct io_hook end_hook;
 
-  void (*failed)(void *context); /* NULL: none, or it has run */
+  void (*failed)(void *context); /* callback for a failure of the node; NULL: not set, or already called */
   void *failed_context;
   void (*stopped)(void *context); /* runs when the server has stopped; set while it is stopping */
   void *stopped_context;
-  uint64_t stop_deadline_ms; /* connections that are still open at this time are closed */
+  uint64_t stop_deadline_ms; /* end of the grace period; then all connections are closed */
   bool is_transferring;
   uint64_t transfer_deadline_ms;
   bool clean; /* the server has stopped as intended, so the log is sealed */
@@ -161,7 +161,8 @@ void server_stop(struct server *server, uint32_t grace_ms, void (*stopped)(void 
   server->stopped = stopped;
   server->stopped_context = context;
   server->stop_deadline_ms = now_ms + grace_ms;
-  httpapi_set_stopping(server->api); /* first, so that load balancers have time to choose another node */
+  /* This comes first, so that load balancers have time to choose another node. */
+  httpapi_set_stopping(server->api);
   server->is_transferring = transfer_leadership(server, now_ms);
   if (!server->is_transferring) {
     drain(server);

@@ -48,7 +48,8 @@ void server_stop(struct server *server, uint32_t grace_ms, void (*stopped)(void 
  * server_stop was called, `stopped` runs inside this call. Do not call this function while server_open runs. */
 void server_destroy(struct server *server);
 
-const struct config *server_config(const struct server *server); /* listen_port: the bound port once it serves */
+/* Returns the configuration. Once the server serves, listen_port is the port that it has bound. */
+const struct config *server_config(const struct server *server);
 struct kvsm *server_kvsm(struct server *server);
 /* Returns the secret that gives the console of this node all rights (httpapi/access.h); "" without --tokens. Borrowed.
  * Call this only while the server serves. */
@@ -79,10 +80,10 @@ const struct httpapi_metrics *server_http_metrics(const struct server *server); 
 
 /* Durations since the server started. The histograms are borrowed. A histogram is empty if nothing was measured. */
 struct server_durations {
-  const struct histogram *fsync;  /* the syncs of the log */
-  const struct histogram *commit; /* leader: from the append of an entry to its commit */
-  const struct histogram *apply;  /* a batch of committed entries */
-  const struct histogram *turn;   /* the turns of the loop, since the loop was created */
+  const struct histogram *fsync;  /* time of one sync of the log */
+  const struct histogram *commit; /* leader: time from appending an entry to committing it */
+  const struct histogram *apply;  /* time to apply a batch of committed entries */
+  const struct histogram *turn;   /* time of one turn of the loop; counted since the loop was created */
 };
 void server_durations(const struct server *server, struct server_durations *out);
 

@@ -14,13 +14,13 @@
 #include <stdlib.h>
 
 enum {
-  CACHE_BYTES_MAX = 64 << 20, /* size of the durable entries in memory; older entries are read from the disk */
+  CACHE_BYTES_MAX = 64 << 20, /* maximum size of the durable entries in memory; older ones are read from the disk */
   SPACE_RETRY_MS = 200        /* the time between two attempts to create a segment on a full disk */
 };
 
 struct storage {
   struct datadir_identity identity;
-  struct mem_storage *memory; /* NULL: there is a data directory */
+  struct mem_storage *memory; /* the storage in memory; NULL if there is a data directory */
 
   /* storage_open sets the following members. */
   struct io_disk_watch watch;

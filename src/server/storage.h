@@ -17,7 +17,7 @@ struct storage;
 struct storage *storage_create(const struct config *config);
 
 /* Opens the data directory, recovers the log, and loads the newest snapshot into `sm`, which must be empty. Blocks. Can
- * run on any thread. No other thread must use `storage` and `sm` meanwhile. STATUS_INVALID: the directory cannot be
+ * run on any thread. No other thread may use `storage` or `sm` meanwhile. STATUS_INVALID: the directory cannot be
  * used. STATUS_CORRUPT: it is damaged. STATUS_UNSUPPORTED: a newer version has written it. STATUS_CLOSED:
  * storage_stop_opening was called. Other errors come from the disk. `err` names the file and says what to do.
  * Afterwards, call storage_start or storage_close. */
@@ -39,7 +39,7 @@ struct raft_storage *storage_base(struct storage *storage);
 /* Sets the number and the last index of the next completed sync. Returns false if there is none. At the end of each
  * turn, call this function until it returns false. */
 bool storage_take_completed(struct storage *storage, uint64_t *number, uint64_t *last_index);
-/* Returns the disk with faults. NULL if faults are not enabled, or the storage is in memory. */
+/* Returns the disk that injects faults; NULL if faults are not enabled, or the storage is in memory. */
 struct fault_disk *storage_fault_disk(struct storage *storage);
 const struct wal_metrics *storage_metrics(const struct storage *storage); /* NULL in memory */
 /* Returns why the storage has failed permanently; NULL while it works. */

@@ -11,7 +11,7 @@
 enum {
   TABLE_CAPACITY_MIN = 256,
   COMMITTED_CAPACITY_MIN = 1024,
-  CLOCK_SLACK_MS = 20 /* a node reads its clock once per turn */
+  CLOCK_SLACK_MS = 20 /* tolerance for the cluster time, because a node reads its clock only once per turn */
 };
 
 /* ---- tables ---- */

@@ -63,7 +63,7 @@ enum sim_expectation {
 struct sim_committed {
   struct sim_link link;
   uint64_t in_term; /* term of the leader that committed the entry */
-  uint64_t result;  /* packed; `result` and `state` are valid up to applied_last */
+  uint64_t result;  /* the packed apply_result; `result` and `state` are valid up to applied_last */
   struct hash128 state;
   uint64_t changes; /* hash of the changes of keys; valid up to followed_last */
 };
@@ -78,9 +78,9 @@ struct sim_checked_node {
   uint64_t applied;
   uint64_t applied_chain;
   uint64_t said_term;
-  uint64_t clock_term; /* the newest term in which it has appended OP_TIME as leader */
-  uint64_t clock_ms;   /* its clock at the first OP_TIME of this term */
-  uint64_t counted_ms; /* the sum of the times in its later OP_TIMEs of this term */
+  uint64_t clock_term; /* the newest term in which the node has appended OP_TIME as leader */
+  uint64_t clock_ms;   /* the node's clock at the first OP_TIME of this term */
+  uint64_t counted_ms; /* the sum of elapsed_ms in the later OP_TIMEs of this term */
   struct sim_checked_peer {
     uint64_t number; /* number of the disk; 0: this element is free */
     uint64_t match_index;
@@ -90,7 +90,7 @@ struct sim_checked_node {
 struct sim_check {
   char violation[SIM_VIOLATION_BYTES_MAX]; /* "": none */
   enum sim_rule violated_rule;             /* this and the next member are only valid after a violation */
-  uint8_t violated_by;                     /* SIM_NO_NODE: the violation does not concern a single node */
+  uint8_t violated_by;                     /* the node that broke the rule; SIM_NO_NODE: no single node */
   uint64_t now_us;
   uint8_t nodes_count;
   struct sim_checked_node nodes[SIM_NODES_MAX];
@@ -137,10 +137,10 @@ void sim_check_started(struct sim_check *check, uint8_t node);
 
 /* ---- members ---- */
 
-/* Returns the configuration in force in a log; NULL if there is none. Borrowed until the next entry. */
+/* Returns the configuration in force in a log; NULL if there is none. Borrowed until the next entry is checked. */
 const struct sim_configuration *sim_check_members(struct sim_check *check, const struct sim_chain *log);
 /* Returns the configuration in the entry with this index and term; NULL if the entry contains none. Borrowed until the
- * next entry. */
+ * next entry is checked. */
 const struct sim_configuration *sim_check_members_in(struct sim_check *check, uint64_t index, uint64_t term);
 /* Returns true if this configuration and a later one are committed. */
 bool sim_check_is_replaced(const struct sim_check *check, const struct sim_configuration *configuration);

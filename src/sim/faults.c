@@ -17,7 +17,8 @@ void sim_fault_count(struct sim_world *world, enum sim_fault fault, uint8_t node
   sim_trace(world,
             (struct sim_trace_record){
                 .kind = SIM_TRACE_FAULT, .what = (uint8_t)fault, .node = node, .peer = peer, .numbers = {value}});
-  if (fault == SIM_FAULT_DROPPED || fault == SIM_FAULT_HELD) return; /* the records of the message show it */
+  /* The records of the affected message already show these faults. */
+  if (fault == SIM_FAULT_DROPPED || fault == SIM_FAULT_HELD) return;
   sim_record_fault(world, sim_fault_name(fault), node, peer, value);
   if (node != SIM_NO_NODE) sim_record_node(world, node);
 }

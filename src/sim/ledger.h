@@ -18,7 +18,7 @@ struct sim_link {
   uint64_t term;
   uint64_t members; /* index of the newest configuration up to this entry; 0: none. sim_ledger_append sets it */
   uint64_t command; /* hash of the encoded command */
-  uint64_t chain;   /* hash of this entry and the previous link; odd */
+  uint64_t chain;   /* hash of this entry and the previous link; always odd */
 };
 
 /* Returns the link of an entry, without `members`. `chain` is the hash of the previous link; 0 for the first entry. */
@@ -96,7 +96,7 @@ struct sim_found {
   struct snapshot_mark snapshot;
   uint64_t first_index, last_index;
   uint64_t base_term;           /* the term of the entry before the first one */
-  const struct sim_link *links; /* only term and command are set; links[0] is for first_index */
+  const struct sim_link *links; /* the entries, from first_index on; only term and command are set */
 };
 /* Compares the log that a start found with the ledger. The log must contain all durable changes, and can contain later
  * changes up to a boundary. Returns true if the ledger agrees with this log, and sets *more to true if there were later

@@ -51,7 +51,7 @@ struct search {
   uint32_t pending_point;
   struct branch *branches; /* owned stack */
   size_t branches_count, branches_capacity;
-  struct position *dead; /* owned hash set of remembered positions; `point` UINT32_MAX: free */
+  struct position *dead; /* owned; hash set of remembered positions; a free slot has `point` UINT32_MAX */
   size_t dead_count, dead_capacity;
   uint64_t steps_left;
   uint32_t furthest;

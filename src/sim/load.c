@@ -13,16 +13,16 @@
 #include "sim/recorder.h"
 
 enum {
-  REQUEST_US = 400, /* a request takes 0 .. REQUEST_US - 1 to arrive */
+  REQUEST_US = 400, /* upper bound for the random time that a request takes to arrive */
   ANSWER_US = 300,
-  LATE_PPM = 4000, /* share of requests that take up to LATE_US longer */
+  LATE_PPM = 4000, /* fraction of requests that take up to LATE_US longer */
   LATE_US = 1500000,
   BACKOFF_MIN_US = 5000,
   BACKOFF_US = 60000,
   FOLLOW_HINT_PPM = 800000,
   FOLLOWED_AFTER_US = 2000,
   ASK_US = 20000,         /* longest pause before a client asks for the result of an asynchronous write */
-  BLIND_CAS_PPM = 100000, /* share of cas operations that expect no value, although the client has seen one */
+  BLIND_CAS_PPM = 100000, /* fraction of cas operations that expect no value, although the client has seen one */
   HISTORY_CAPACITY_MIN = 1024,
   NAME_BYTES_MAX = 16,
   VALUE_ID_BYTES = 8,
@@ -30,7 +30,7 @@ enum {
   SMALL_BYTES = 64,
   EXPIRING_KEYS = 32,
   EXPIRING_STEP_MS = 37,
-  EXPIRING_MS = 5000, /* an expiring key exists for up to this time longer than the shortest TTL */
+  EXPIRING_MS = 5000, /* range of the TTLs, which begins at LEASE_TTL_MS_MIN */
   LEASE_ONE_IN = 8    /* every eighth write of a client uses its lease */
 };
 
@@ -70,7 +70,7 @@ struct sim_client {
   bool busy;
   bool waiting;  /* the client waits for a response; false: it pauses */
   bool asking;   /* the client asks for the result of its asynchronous write */
-  uint64_t wake; /* sequence of the event that wakes the client; older events are ignored */
+  uint64_t wake; /* sequence number of the event that wakes the client; older events are ignored */
   uint64_t attempt;
   uint64_t next_seq;
   uint8_t leader; /* node for the next write; SIM_NO_NODE: any node */

@@ -21,12 +21,12 @@ struct sim_mix_weights {
 
 struct sim_load_options {
   uint32_t clients_count;  /* 1 .. SIM_CLIENTS_MAX */
-  uint32_t nameless_count; /* clients without an id */
+  uint32_t nameless_count; /* number of clients without an id */
   uint32_t keys_count;     /* 1 .. SIM_KEYS_MAX */
-  uint32_t think_us;       /* pause between operations: 0 .. 2 * think_us */
+  uint32_t think_us;       /* average pause between operations; a pause takes 0 .. 2 * think_us */
   uint32_t timeout_ms;     /* deadline of one attempt at the node; the client waits 0.5 to 2 times as long */
   uint32_t async_ppm;
-  uint32_t value_bytes_max; /* 8 .. SIM_VALUE_BYTES_MAX */
+  uint32_t value_bytes_max; /* maximum size of a value: 8 .. SIM_VALUE_BYTES_MAX */
   struct sim_mix_weights mix;
 };
 

@@ -25,10 +25,10 @@ enum {
   TIMEOUT_ELECTIONS = 5,      /* timeout of a response, in election timeouts (as in server/server.c) */
   BACKOFF_MIN_US = 10000,     /* as in transporthttp.c */
   BACKOFF_MAX_US = 320000,    /* as in transporthttp.c */
-  LARGE_MESSAGES_MAX = 32,    /* limit of the entry bytes on their way: this many messages of the largest size */
+  LARGE_MESSAGES_MAX = 32,    /* limit for the entry bytes in flight, in messages of the largest size */
   RESET_NOTICED_US = 2000,    /* longest time until a node notices a reset */
   RETRANSMITTED_US = 1000000, /* longest time until packets continue after a cut */
-  ARRIVES_STILL_PPM = 500000  /* share of requests on a broken connection that still arrive */
+  ARRIVES_STILL_PPM = 500000  /* fraction of requests on a broken connection that still arrive */
 };
 
 /* ---- packets ---- */

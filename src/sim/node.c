@@ -16,14 +16,14 @@
 
 enum {
   TURN_US = 20,
-  WORK_US = 10,      /* added for each message, request, entry and response, in addition to the time for its bytes */
-  BINARY_FASTER = 4, /* binary entries are processed this many times faster than JSON */
-  CLIENTS_US = 2000, /* time for client requests in one turn; other requests wait for the next turn */
-  SPARE_SLOWER = 3,  /* longest time to prepare a segment, relative to a sync */
-  WORK_SLOWER = 2,   /* longest time for a snapshot job, relative to a sync */
-  SPACE_US = 300000, /* interval between checks for free space while the disk is full */
-  HISTORY_BYTES = 1 << 20, /* the latest changes, for watches */
-  CUT_SHORT_CALLS = 16,    /* an interrupted job makes fewer disk calls than this */
+  WORK_US = 10,            /* fixed time per message, request, entry and response; the time for its bytes is added */
+  BINARY_FASTER = 4,       /* binary entries are processed this many times faster than JSON */
+  CLIENTS_US = 2000,       /* time for client requests in one turn; other requests wait for the next turn */
+  SPARE_SLOWER = 3,        /* longest time to prepare a segment, as a multiple of the sync time */
+  WORK_SLOWER = 2,         /* longest time for a snapshot job, as a multiple of the sync time */
+  SPACE_US = 300000,       /* interval between checks for free space while the disk is full */
+  HISTORY_BYTES = 1 << 20, /* memory for the latest changes, which watches read */
+  CUT_SHORT_CALLS = 16,    /* exclusive upper bound for the disk calls of an interrupted job */
   WAITING_CAPACITY_MIN = 64,
   COPY_PPM = 300000, /* the probability that a start keeps a copy of the disk, for sim_world_use_copy */
   SLOWEST_PPM = SIM_MILLION / 2

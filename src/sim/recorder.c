@@ -41,7 +41,7 @@ static void add_node(struct buffer *out, const char *name, uint8_t node) {
   append_node(out, node);
 }
 
-/* Adds the node with this disk, or null. */
+/* Adds the id of the node that has this disk, or null if there is none. */
 static void add_disk(struct buffer *out, const char *name, uint64_t disk) {
   if (disk != RAFT_NONE) {
     add_node(out, name, sim_disk_node(disk));
@@ -141,8 +141,8 @@ static void add_value(struct buffer *out, const char *name, uint64_t value) {
 
 void sim_record_operation(struct sim_world *world, uint64_t id, uint64_t seq, const struct linear_op *op,
                           bool has_ended, uint8_t node) {
-  static const char *const kinds[] = {"get", "put", "cas", "delete"}; /* as enum linear_kind */
-  static const char *const outcomes[] = {"ok", "fail", "unknown"};    /* as enum linear_outcome */
+  static const char *const kinds[] = {"get", "put", "cas", "delete"}; /* indexed by enum linear_kind */
+  static const char *const outcomes[] = {"ok", "fail", "unknown"};    /* indexed by enum linear_outcome */
   if (!is_on(world)) return;
   struct buffer *out = begin(world, "operation");
   buffer_append_format(out, ",\"operation\":{\"id\":\"load-%llu\",\"client\":\"c%u\",\"key\":\"k%u\"",
@@ -252,7 +252,7 @@ static void read_fields(struct sim_world *world, uint8_t number, uint64_t fields
 }
 
 static void add_field(struct buffer *out, enum sim_recorded_field field, uint64_t value) {
-  static const char *const states[] = {"down", "up", "paused", "failed"}; /* as enum sim_state */
+  static const char *const states[] = {"down", "up", "paused", "failed"}; /* indexed by enum sim_state */
   const char *name = field_names[field];
   if (field == SIM_RECORDED_STATE)
     add_text(out, name, states[value]);

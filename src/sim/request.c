@@ -49,7 +49,7 @@ void sim_call_send(struct sim_call *call, const struct sim_request *request, uin
 /* Starts a read. Validates the arguments first, as the HTTP API does before it calls DistributedKV. */
 static enum status begin_read(struct distributedkv *dkv, struct sim_call *call) {
   const char **why = &call->outcome.why;
-  if (call->has_after) { /* as route_watch of the HTTP API */
+  if (call->has_after) { /* chooses the read policy as route_watch of the HTTP API does */
     bool is_reached = call->after <= history_last(kvsm_history(dkv->sm));
     call->policy = is_reached ? READ_POLICY_STALE : READ_POLICY_READINDEX;
   }

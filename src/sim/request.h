@@ -25,7 +25,7 @@ struct sim_request {
   bool has_after;       /* WATCH: returns the changes after the index `after`; otherwise only the current index */
   uint64_t after;       /* WATCH */
   size_t limit;         /* SCAN: 1 .. SCAN_LIMIT_MAX */
-  uint64_t deadline_ms; /* time after the arrival of the request, by the node's clock */
+  uint64_t deadline_ms; /* timeout, counted from the arrival of the request by the node's clock */
 };
 
 enum sim_failure {
@@ -40,7 +40,7 @@ struct sim_outcome {
   enum write_mode mode; /* WRITE */
   enum sim_failure failure;
   enum status status;           /* from DistributedKV; without a response: STATUS_CLOSED, or STATUS_TIMEOUT if late */
-  const char *why;              /* STATUS_INVALID: the reason; static */
+  const char *why;              /* STATUS_INVALID: the error message; static */
   struct leader_hint hint;      /* STATUS_NOT_LEADER */
   struct apply_result result;   /* the result of a synchronous write, a CHANGE or a WATCH */
   struct op_id op_id;           /* the id of an asynchronous write, or of the OPERATION */

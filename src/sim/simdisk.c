@@ -32,7 +32,7 @@ enum change_kind { CHANGE_ADD, CHANGE_RENAME, CHANGE_REMOVE };
 
 struct simname_change {
   enum change_kind kind;
-  struct simfile *file; /* one reference; CHANGE_ADD */
+  struct simfile *file; /* CHANGE_ADD: the added file; holds one reference */
   char name[DISK_NAME_BYTES_MAX + 1];
   char to[DISK_NAME_BYTES_MAX + 1]; /* CHANGE_RENAME */
 };
@@ -238,7 +238,7 @@ static void simnames_crash(struct simnames *names, struct prng *prng) {
 }
 
 struct disk_file {
-  struct simfile *content; /* one reference; NULL after a crash */
+  struct simfile *content; /* holds one reference; NULL after a crash */
   bool writable;
   struct disk_file *next;
   char name[DISK_NAME_BYTES_MAX + 1];
@@ -301,7 +301,7 @@ static void append_about(struct buffer *out, const struct call *call) {
     buffer_append_format(out, " %llu", (unsigned long long)call->numbers[i]);
 }
 
-/* Traces the call, sets `err` after a failure, and unlocks the disk. `why` is the reason of the failure. */
+/* Traces the call and unlocks the disk. After a failure, sets `err` with the error message `why`. */
 static enum status call_end(const struct call *call, enum status status, const char *why) {
   struct simdisk *disk = call->disk;
   if (disk->tracing) {

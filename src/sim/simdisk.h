@@ -14,15 +14,16 @@ struct simdisk;
 
 enum {
   SIMDISK_TORN_PPM = 125000,         /* recommended value of simdisk_config.torn_ppm */
-  SIMDISK_TRACE_BYTES_MAX = 1 << 20, /* the trace stops at this size */
+  SIMDISK_TRACE_BYTES_MAX = 1 << 20, /* maximum size of the trace; later calls are not traced */
 };
-#define SIMDISK_FILE_BYTES_MAX (UINT64_C(1) << 32) /* a write beyond this size fails with STATUS_DISK_FULL */
+/* Maximum size of a file. A write beyond it fails with STATUS_DISK_FULL. */
+#define SIMDISK_FILE_BYTES_MAX (UINT64_C(1) << 32)
 #define SIMDISK_UNLIMITED      UINT64_MAX
 
 struct simdisk_config {
-  uint64_t seed;           /* for the random effects of failed calls */
+  uint64_t seed;           /* seed for the random effects of failed calls */
   uint64_t capacity_bytes; /* limit for the size of all files together; or SIMDISK_UNLIMITED */
-  uint32_t torn_ppm;       /* share of torn sectors among the surviving unsynced sectors; 0: sectors are atomic */
+  uint32_t torn_ppm;       /* fraction of the surviving unsynced sectors that are torn; 0: sectors are atomic */
 };
 
 /* The operations that can fail. Closing a file never fails. */
@@ -45,7 +46,7 @@ enum simdisk_call {
 const char *simdisk_call_name(enum simdisk_call call); /* "open", "sync_directory", ...; static */
 
 struct simdisk *simdisk_create(const struct simdisk_config *config); /* returns owned */
-void simdisk_destroy(struct simdisk *disk);                          /* every file must be closed */
+void simdisk_destroy(struct simdisk *disk);                          /* all files must be closed first */
 /* Copies all files to a new disk, where they are durable. Returns owned. */
 struct simdisk *simdisk_clone(const struct simdisk *disk);
 struct disk *simdisk_base(struct simdisk *disk);
@@ -63,7 +64,7 @@ struct simdisk_fault {
   bool once;              /* true: only one call fails; false: all later calls fail, too */
 };
 
-/* Makes calls fail, and replaces the previous fault. A failed write writes a random first part of its data. A failed
+/* Makes calls fail, and replaces the previous fault. A failed write writes a random prefix of its data. A failed
  * sync makes random unsynced sectors durable; later syncs of the file return STATUS_OK, but have no effect until a
  * crash. A failed directory sync makes a random number of the oldest changes durable. Other failed calls have no
  * effect. */

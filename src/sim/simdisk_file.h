@@ -26,14 +26,14 @@ void simfile_write(struct simfile *file, uint64_t offset, struct bytes data);
 void simfile_truncate(struct simfile *file, uint64_t size); /* truncates or extends the file */
 void simfile_sync(struct simfile *file);
 
-/* Simulates a failed sync. A random part of the unsynced sectors becomes durable; some of these sectors are torn,
+/* Simulates a failed sync. A random subset of the unsynced sectors becomes durable; some of these sectors are torn,
  * with probability `torn_ppm`. The durable size becomes any size that the file has had since the last sync. Later
  * syncs of this file have no effect until a crash. Readers still see all changes. */
 void simfile_fail_sync(struct simfile *file, struct prng *prng, uint32_t torn_ppm);
 /* Simulates a power cut. Unsynced changes survive at random. Afterwards, readers see only durable content. */
 void simfile_crash(struct simfile *file, struct prng *prng, uint32_t torn_ppm);
 
-bool simfile_flip(struct simfile *file, uint64_t offset, uint8_t bit); /* false: the file is too short */
-void simfile_cut(struct simfile *file, uint64_t size);                 /* truncates and syncs it */
+bool simfile_flip(struct simfile *file, uint64_t offset, uint8_t bit); /* returns false if the file is too short */
+void simfile_cut(struct simfile *file, uint64_t size);                 /* truncates and syncs the file */
 
 #endif

@@ -7,7 +7,7 @@
 #include "raft/core/message.h"
 
 enum { SIM_TRACE_RECORDS = 4096 };
-enum { SIM_MESSAGE_TYPES = RAFT_IDENTITY + 1 }; /* used as a type: any message */
+enum { SIM_MESSAGE_TYPES = RAFT_IDENTITY + 1 }; /* number of message types; as a type, it means any message */
 
 /* Faults, and some of their effects. The simulator counts each of them. */
 enum sim_fault {
@@ -67,7 +67,7 @@ struct sim_trace_record {
   uint8_t what;
   uint8_t node;
   uint8_t peer;        /* SIM_NO_NODE: none */
-  uint64_t numbers[4]; /* their meaning depends on the kind; see trace.c */
+  uint64_t numbers[4]; /* details, whose meaning depends on the kind; see trace.c */
 };
 
 struct sim_trace {
@@ -83,7 +83,8 @@ uint64_t sim_trace_kept(const struct sim_trace *trace);
 void sim_trace_add(struct sim_trace *trace, const struct sim_trace_record *record);
 /* Adds two numbers to the digest, without a record. */
 void sim_trace_fold(struct sim_trace *trace, uint64_t a, uint64_t b);
-const char *sim_message_name(uint32_t type); /* an enum raft_message_type: "append", "vote_reply", ...; static */
+/* Returns the name of an enum raft_message_type: "append", "vote_reply", ... The text is static. */
+const char *sim_message_name(uint32_t type);
 struct sim_trace_record sim_trace_message(uint8_t from, uint8_t to,
                                           const struct raft_message *message); /* for a received message */
 /* Returns record `number`, counted from 1, borrowed until the next record. Returns NULL if it is no longer kept, or

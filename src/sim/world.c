@@ -9,7 +9,7 @@
 
 enum {
   EVENTS_CAPACITY_MIN = 256,
-  QUIET_US = 60000000 /* sim_world_step returns if no event comes in this time */
+  QUIET_US = 60000000 /* virtual time without an event after which sim_world_step returns */
 };
 
 static bool is_before(const struct sim_event *a, const struct sim_event *b) {
@@ -101,7 +101,8 @@ struct sim_world *sim_world_create(const struct sim_config *config) {
 }
 
 void sim_world_destroy(struct sim_world *world) {
-  world->recorder.is_on = false; /* otherwise it could read nodes that are already destroyed */
+  /* The recorder must not read nodes that are already destroyed. */
+  world->recorder.is_on = false;
   for (uint8_t i = 0; i < world->config.nodes_count; i++)
     sim_node_deinit(&world->nodes[i]);
   sim_load_destroy(world->clients);

@@ -6,7 +6,7 @@
  * Time only passes inside sim_world_run and its variants. Between two runs, functions of this header inject faults;
  * usually a Lua script decides when. After a violation, no more events are handled.
  *
- * The simulator cannot find bugs in the parts that it replaces (HTTP, sockets, the event loop), and no races between
+ * The simulator finds neither bugs in the parts that it replaces (HTTP, sockets, the event loop) nor races between
  * threads.
  *
  * Only one thread can use a world. */
@@ -33,7 +33,7 @@ struct sim_net {
   uint32_t tail_ppm;
   uint32_t loss_ppm;
   uint32_t duplicate_ppm;
-  uint32_t reorder_ppm; /* share of messages that can overtake others; ignored with connections */
+  uint32_t reorder_ppm; /* fraction of messages that can overtake others; ignored with connections */
 };
 
 struct sim_config {
@@ -41,7 +41,7 @@ struct sim_config {
   uint8_t founders_count; /* number of nodes that found the cluster, from n1 on; 0: all nodes */
   bool is_down;           /* no node runs at the beginning */
   uint64_t seed;
-  uint8_t fixed_leader; /* SIM_NO_NODE: elections */
+  uint8_t fixed_leader; /* the only node that can lead; SIM_NO_NODE: the nodes elect a leader */
   /* The level of commands that a node understands before its first restart. After that, it runs the current version. */
   uint8_t command_level;
   uint32_t heartbeat_ms;
@@ -49,11 +49,11 @@ struct sim_config {
   uint32_t election_max_ms;
   uint32_t inflight_max;
   uint64_t message_bytes_max;
-  uint32_t turn_us; /* a turn takes 0 .. turn_us - 1, plus the time for the events that it handles */
+  uint32_t turn_us; /* upper bound for the random time of a turn; the time for its events is added */
   /* Time to read or write a byte of JSON; a byte of a log entry takes a quarter of it. The default is 256 times the
    * real time, because values are small in simulations: 4 kB take as long as a value of 1 MiB in production. */
   uint32_t byte_ns;
-  uint32_t sync_us;       /* a sync takes 0 .. sync_us - 1; other jobs of the disk take longer */
+  uint32_t sync_us;       /* upper bound for the random time of a sync; other disk jobs take longer */
   uint32_t segment_bytes; /* size of a log segment: WAL_SEGMENT_BYTES_MIN .. WAL_SEGMENT_BYTES_MAX */
   uint32_t cache_bytes;   /* maximum size of the durable log entries in memory */
   struct raft_node_snapshots snapshots;
@@ -75,7 +75,7 @@ struct sim_stats {
   uint64_t answered_reads;
   uint64_t operations;     /* ended operations, with any outcome */
   uint64_t unanswered;     /* requests without a response yet */
-  uint64_t leases_expired; /* the highest number that a running node has counted */
+  uint64_t leases_expired; /* expired leases: the highest count among the running nodes */
   struct raft_snapshot_metrics snapshots;
   uint64_t faults[SIM_FAULTS];
 };
@@ -87,9 +87,9 @@ void sim_world_destroy(struct sim_world *world);
 
 /* Runs for `us` of virtual time, or until the event of sim_world_stop_at. Returns false after a violation. */
 bool sim_world_run(struct sim_world *world, uint64_t us);
-/* Like sim_world_run, but also stops when a submitted request has ended, and then sets *ended to true. If a request has
- * ended between two runs, because its node was stopped, the second run stops at once, unless sim_world_next_ended has
- * returned 0 in between. */
+/* Like sim_world_run, but also stops when a submitted request has ended, and then sets *ended to true. A request can
+ * also end between two runs, because its node was stopped. Then the second run stops at once, unless
+ * sim_world_next_ended has returned 0 in between. */
 bool sim_world_run_until_ended(struct sim_world *world, uint64_t us, bool *ended);
 /* Makes runs stop before this event, counted from 1 as in sim_stats.events. 0: runs do not stop at an event. */
 void sim_world_stop_at(struct sim_world *world, uint64_t event);
@@ -141,7 +141,8 @@ uint8_t sim_world_leader(const struct sim_world *world);
 void sim_world_log(struct sim_world *world, uint8_t number, uint64_t lo, uint64_t hi, log_visit *visit, void *context);
 /* Calls `visit` for each file of a node, which can be up or down. The files have no particular order. */
 void sim_world_files(const struct sim_world *world, uint8_t number, simdisk_visit *visit, void *context);
-uint64_t sim_world_entry_bytes(const struct sim_world *world, uint8_t from, uint8_t to); /* bytes sent so far */
+/* Returns the bytes of log entries that node `from` has sent to node `to` so far. */
+uint64_t sim_world_entry_bytes(const struct sim_world *world, uint8_t from, uint8_t to);
 void sim_world_stats(const struct sim_world *world, struct sim_stats *out);
 struct sim_trace *sim_world_trace(struct sim_world *world); /* borrowed */
 /* Starts to record the run as JSON Lines. src/ui/README.md describes the records. */
@@ -209,8 +210,8 @@ void sim_world_reconnect(struct sim_world *world, uint8_t from, uint8_t to);
 /* Drops the next message of this type (SIM_MESSAGE_TYPES: of any type). Each call drops one more message. Without
  * connections, messages that a cut blocks do not count. */
 void sim_world_drop_next(struct sim_world *world, uint8_t from, uint8_t to, uint32_t type);
-/* Delays the next message of this type (SIM_MESSAGE_TYPES: of any type) by `us`. With connections, later messages on the
- * same connection wait for it. */
+/* Delays the next message of this type (SIM_MESSAGE_TYPES: of any type) by `us`. With connections, later messages on
+ * the same connection wait for it. */
 void sim_world_delay_next(struct sim_world *world, uint8_t from, uint8_t to, uint32_t type, uint64_t us);
 /* Holds messages of this type (SIM_MESSAGE_TYPES: of any type) until sim_world_release. Other types pass. */
 void sim_world_hold(struct sim_world *world, uint8_t from, uint8_t to, uint32_t type);

@@ -30,14 +30,14 @@ enum sim_event_kind {
 
 struct sim_event {
   uint64_t at_us;
-  uint64_t sequence; /* set by sim_events_push; no two events have the same */
+  uint64_t sequence; /* unique sequence number, set by sim_events_push */
   enum sim_event_kind kind;
   uint32_t node;
-  uint64_t number; /* SIM_LOG_JOB to SIM_TURN: the start of `node`; other kinds: see above */
+  uint64_t number; /* SIM_LOG_JOB to SIM_TURN: the start number of `node`; other kinds: see above */
   void *data;
 };
 
-/* A binary heap, ordered by time. Events at the same time are ordered by their sequence. */
+/* A binary heap, ordered by time. Events at the same time are ordered by their sequence numbers. */
 struct sim_events {
   struct sim_event *heap; /* owned */
   size_t count;
@@ -45,7 +45,8 @@ struct sim_events {
   uint64_t sequence;
 };
 
-uint64_t sim_events_push(struct sim_events *events, const struct sim_event *event); /* returns the event's sequence */
+/* Adds an event, and returns its sequence number. */
+uint64_t sim_events_push(struct sim_events *events, const struct sim_event *event);
 void sim_push(struct sim_world *world, uint64_t at_us, enum sim_event_kind kind, uint8_t node, uint64_t number,
               void *data);
 
@@ -60,7 +61,7 @@ struct sim_packet {
   bool is_free;
   bool is_empty;      /* a response without a Raft message */
   uint64_t late_us;   /* an additional delay, from sim_world_delay_next */
-  uint64_t record_id; /* its number in the recording (sim/recorder.h); 0: it has arrived, or is empty */
+  uint64_t record_id; /* id of the packet in the recording (sim/recorder.h); 0: it has arrived, or is empty */
   struct raft_message message;
   struct buffer entries;
 };
@@ -96,8 +97,8 @@ struct sim_connection {
   uint32_t returning; /* number of responses on their way; their exchanges are the first of the ring */
   size_t bytes;
   uint64_t newest_us[2]; /* arrival times of the newest request and of the newest response */
-  uint64_t peer_start;   /* start of `to` when the first request arrived; 0: none has arrived */
-  uint64_t look;         /* sequence of the SIM_CONNECTION event that checks for a late response; 0: none */
+  uint64_t peer_start;   /* start number of `to` when the first request arrived; 0: none has arrived */
+  uint64_t look;         /* sequence number of the SIM_CONNECTION event that checks for a late response; 0: none */
   bool is_reset;         /* `to` has reset the connection; `from` notices this at the next SIM_CONNECTION event */
   uint32_t failures;
   uint64_t retry_us;
@@ -112,7 +113,8 @@ struct sim_direction {
   struct sim_packets stopped;                    /* with connections: packets that the cut stops */
   uint32_t drop_next[SIM_MESSAGE_TYPES + 1];     /* number of messages to drop, by type; the last element: any type */
   uint64_t delay_next_us[SIM_MESSAGE_TYPES + 1]; /* delay of the next message, by type, as in drop_next; 0: none */
-  uint32_t held_types;                           /* a set of 1 << type; 1 << SIM_MESSAGE_TYPES: all types */
+  /* bit mask of the held message types (1 << type); bit SIM_MESSAGE_TYPES means all types */
+  uint32_t held_types;
   struct sim_packets held;
   uint64_t ordered_at_us; /* latest arrival of the messages that must not overtake others */
   uint64_t newest_at_us;
@@ -144,7 +146,7 @@ struct sim_copy {
 /* A node's monotonic clock. It begins at a random time. Its speed is `rate_ppm` parts per million of virtual time. */
 struct sim_clock {
   uint64_t base_us;
-  uint64_t base_local_us; /* what the clock showed at this virtual time */
+  uint64_t base_local_us; /* the time that the clock showed at the virtual time base_us */
   uint64_t rate_ppm;
 };
 
@@ -154,7 +156,8 @@ struct sim_node {
   struct sim_world *world;
   uint8_t number;
   bool up;
-  bool has_power; /* without power, the machine of a stopped node cannot refuse connections */
+  /* The machine has power. Without power, the machine of a stopped node cannot refuse connections. */
+  bool has_power;
   bool paused;
   uint64_t start; /* number of the current start, from 1; counts the starts with all disks */
   struct sim_clock clock;
@@ -174,7 +177,7 @@ struct sim_node {
   struct kvsm *sm;
   struct raft_node *raft;
   struct distributedkv dkv;
-  uint64_t timer_at_us; /* the next SIM_TIMER; UINT64_MAX: none */
+  uint64_t timer_at_us; /* time of the next SIM_TIMER; UINT64_MAX: none */
   uint64_t timer_sequence;
   uint64_t tokens; /* number of requests from other members without a reply */
   struct raft_work *works[SIM_WORKS_MAX];
@@ -182,9 +185,9 @@ struct sim_node {
   bool looks_for_space;
   uint64_t busy_until_us;
   uint64_t spent_us;         /* processing time in the current turn */
-  struct sim_event *waiting; /* owned; events that arrived while it was busy or paused */
+  struct sim_event *waiting; /* owned; events that arrived while the node was busy or paused */
   size_t waiting_count, waiting_capacity;
-  uint64_t wake;       /* sequence of the next SIM_WAKE; 0: none */
+  uint64_t wake;       /* sequence number of the next SIM_WAKE; 0: none */
   bool time_first;     /* after a pause: handle the timers before the waiting events */
   uint64_t seen_state; /* role, term and leader in the newest trace record */
 };
@@ -202,7 +205,8 @@ void sim_node_spend(struct sim_node *node, uint64_t bytes);
 void sim_node_submit_job(struct sim_node *node, enum sim_job job);
 void sim_node_resume(struct sim_node *node, bool time_first);
 void sim_node_set_rate(struct sim_node *node, uint64_t rate_ppm);
-void sim_node_set_clock(struct sim_node *node, uint64_t local_ms); /* an earlier time has no effect */
+/* Advances the node's clock to `local_ms`. Has no effect if the clock already shows a later time. */
+void sim_node_set_clock(struct sim_node *node, uint64_t local_ms);
 
 /* ---- loss.c ---- */
 
@@ -222,7 +226,7 @@ struct sim_call {
   struct dkv_request request; /* must be the first member */
   struct sim_world *world;
   uint8_t node;
-  uint64_t start;     /* the only start that may receive the request; 0: any */
+  uint64_t start;     /* start number that the node must have to receive the request; 0: any */
   uint64_t labels[4]; /* client, seq, key and attempt, for the trace; attempt 0: not traced */
   uint64_t command;   /* SIM_OPERATION: hash of the write's command; 0: unknown */
   struct member_change change;
@@ -232,9 +236,9 @@ struct sim_call {
   bool has_after;
   uint64_t after;
   uint64_t deadline_ms;
-  uint64_t acked_index; /* the newest acknowledged write when the request arrived */
+  uint64_t acked_index; /* index of the newest acknowledged write when the request arrived */
   struct buffer body;   /* owned: the encoded command, or the keys, each after its length */
-  struct buffer found;  /* owned: encoded like sim_outcome.found */
+  struct buffer found;  /* owned: the result of a read, encoded like sim_outcome.found */
   struct sim_outcome outcome;
   void (*done)(struct sim_call *call);
 };
@@ -280,7 +284,7 @@ enum sim_recorded_field {
 
 /* What the newest records say about a node. */
 struct sim_recorded_node {
-  bool is_known; /* false: the next record must be complete */
+  bool is_known; /* the node has been recorded; if false, the next record must be complete */
   uint64_t fields[SIM_RECORDED_FIELDS];
   uint64_t *terms; /* owned; the terms of the log entries 1 .. terms_count */
   uint64_t terms_count, terms_capacity;
@@ -291,7 +295,7 @@ struct sim_recorded_node {
 struct sim_recorder {
   bool is_on;
   bool has_violation;
-  uint64_t messages_count; /* also counts messages while the recorder is off */
+  uint64_t messages_count; /* number of messages, including those sent while the recorder is off */
   struct buffer older, newer;
   uint64_t removed_bytes;
   struct sim_recorded_node nodes[SIM_NODES_MAX];
@@ -314,7 +318,7 @@ struct sim_world {
   struct sim_packet *packets_free;
   struct sim_packet *packets_all; /* owned */
   uint64_t events_count;
-  uint64_t stop_at; /* runs stop before this event; 0: never */
+  uint64_t stop_at; /* number of the event before which runs stop; 0: none */
   uint64_t messages_count;
   uint64_t faults[SIM_FAULTS];
   struct raft_snapshot_metrics snapshots; /* sum over the earlier starts of all nodes */

@@ -10,7 +10,8 @@
 
 enum {
   SERIAL_BYTES = 16,
-  BACKDATED_SECONDS = 86400, /* so that machines whose clock is behind accept a new certificate */
+  /* Time by which a new certificate is backdated, so that machines whose clock is behind accept it. */
+  BACKDATED_SECONDS = 86400,
   NAMES_BYTES_MAX = 512
 };
 
@@ -32,7 +33,7 @@ static X509 *start_certificate(EVP_PKEY *key, const char *name, int days) {
   uint8_t serial[SERIAL_BYTES];
   X509 *cert = X509_new();
   CHECK(cert != NULL && RAND_bytes(serial, sizeof serial) == 1);
-  serial[0] = (serial[0] & 0x7f) | 0x40; /* positive, and always of the same length */
+  serial[0] = (serial[0] & 0x7f) | 0x40; /* makes the serial number positive, and always of the same length */
   BIGNUM *number = BN_bin2bn(serial, sizeof serial, NULL);
   CHECK(number != NULL && BN_to_ASN1_INTEGER(number, X509_get_serialNumber(cert)) != NULL);
   BN_free(number);

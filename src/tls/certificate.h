@@ -1,5 +1,5 @@
-/* Makes certificates for `kvserver --pki`: an authority, and certificates for the members of a cluster. Keys are
- * elliptic (P-256). All texts are PEM. Any thread can call these functions. */
+/* Makes certificates for `kvserver --pki`: one for a certificate authority (CA), and those for the members of a
+ * cluster. Keys use the elliptic curve P-256. All texts are PEM. Any thread can call these functions. */
 #ifndef KV_TLS_CERTIFICATE_H
 #define KV_TLS_CERTIFICATE_H
 
@@ -14,7 +14,7 @@ struct certificate {
 };
 void certificate_deinit(struct certificate *certificate);
 
-/* Makes the certificate of a new authority. The caller owns *out. */
+/* Makes the certificate of a new certificate authority. The caller owns *out. */
 void certificate_create_authority(struct certificate *out);
 /* Makes a certificate with the common name `id`. It is valid for the address or name `host`, and for connections on the
  * same machine. STATUS_CORRUPT: `authority` is not a CA certificate with its private key. STATUS_INVALID: `host` is not

@@ -13,7 +13,7 @@ void secret_create(char out[SECRET_CHARS + 1]) {
   struct buffer text = {0};
   CHECK(RAND_priv_bytes(random, sizeof random) == 1);
   base64_encode(bytes_make(random, sizeof random), &text);
-  CHECK(text.len == SECRET_CHARS + 1); /* with one character of padding */
+  CHECK(text.len == SECRET_CHARS + 1); /* the Base64 text ends with one padding character */
   for (size_t i = 0; i < SECRET_CHARS; i++) {
     char letter = (char)text.data[i];
     out[i] = letter == '+' ? '-' : letter;

@@ -11,17 +11,17 @@
 
 #include "base/check.h"
 
-enum { OUTPUT_KEEP_BYTES = 4096 }; /* memory that an idle session keeps */
+enum { OUTPUT_KEEP_BYTES = 4096 }; /* capacity of the output buffer that an idle session keeps */
 
 struct tls {
-  SSL_CTX *context; /* sessions keep a reference, so it can be replaced */
+  SSL_CTX *context; /* can be replaced, because each session keeps its own reference */
   BIO_METHOD *bio;
   int64_t expires_at;
 };
 
 struct tls_session {
   SSL *ssl;
-  struct bytes input; /* borrowed while tls_read runs */
+  struct bytes input; /* the received bytes; borrowed while tls_read runs */
   struct buffer output;
   size_t output_sent;
   enum tls_state state;
@@ -83,7 +83,7 @@ static int refuse_password(char *out, int size, int writes, void *context) { // 
 }
 
 static const char *last_error(void) {
-  unsigned long error = ERR_peek_error(); /* the first one is the cause of the others */
+  unsigned long error = ERR_peek_error(); /* the first queued error is the cause of the others */
   if (ERR_SYSTEM_ERROR(error)) return strerror(ERR_GET_REASON(error));
   const char *why = ERR_reason_error_string(error);
   return why != NULL ? why : "unknown error";
@@ -308,7 +308,8 @@ struct bytes tls_output(const struct tls_session *session) {
 
 void tls_sent(struct tls_session *session, size_t len) {
   session->output_sent += len;
-  if (session->output_sent <= session->output.len / 2) return; /* so that fewer bytes are moved than were sent */
+  /* Compacts the buffer only if this moves fewer bytes than were sent. */
+  if (session->output_sent <= session->output.len / 2) return;
   buffer_consume(&session->output, session->output_sent);
   session->output_sent = 0;
   if (session->output.len == 0) buffer_shrink(&session->output, OUTPUT_KEEP_BYTES);

@@ -3,7 +3,7 @@
  * sessions.
  *
  * A member proves its id with a certificate whose common name is this id. Other clients need no certificate. A
- * certificate that no authority in --tls-ca has signed ends the handshake. */
+ * certificate that no certificate authority (CA) in --tls-ca has signed ends the handshake. */
 #ifndef KV_TLS_TLS_H
 #define KV_TLS_TLS_H
 
@@ -17,13 +17,13 @@ struct tls_session;
 
 /* Paths of PEM files. A process that is only a client needs no certificate: then `cert` and `key` are "". */
 struct tls_files {
-  const char *cert; /* --tls-cert: the certificate of this node, then those of intermediate authorities */
+  const char *cert; /* --tls-cert: the certificate of this node, then those of intermediate CAs */
   const char *key;  /* --tls-key: its private key, not encrypted */
-  const char *ca;   /* --tls-ca: the authorities that sign the certificates of members */
+  const char *ca;   /* --tls-ca: the certificate authorities that sign the certificates of members */
 };
 
 enum {
-  TLS_RECORD_BYTES = 16384, /* the most bytes that one call of tls_write encrypts */
+  TLS_RECORD_BYTES = 16384, /* maximum number of bytes that one call of tls_write encrypts */
   TLS_FIRST_BYTE = 0x16     /* the first byte of a TLS connection; no HTTP request begins with it */
 };
 
@@ -41,7 +41,7 @@ struct tls_session *tls_accept(struct tls *tls);
 /* Starts the client side. The server must have a certificate for the member `id`; if `id` is "", for the address or
  * name `host`. Returns owned. */
 struct tls_session *tls_connect(struct tls *tls, const char *host, const char *id);
-void tls_close(struct tls_session *session); /* takes; NULL is allowed */
+void tls_close(struct tls_session *session); /* takes `session`, which can be NULL */
 
 enum tls_state {
   TLS_HANDSHAKE,

@@ -10,15 +10,15 @@
 
 enum {
   COMMAND_VERSION = 1,
-  COMMAND_HEAD_BYTES = 12, /* version, op, client_id bytes, seq */
-  OP_CONDITIONAL = 8,      /* in the head: the operation follows after its condition */
-  OP_PUT_LEASED = 15,      /* in the head: a put with a lease */
-  CONDITION_BYTES = 10,    /* type, index, op */
-  LEASED_BYTES = 25,       /* type, index, lease, ttl_ms */
+  COMMAND_HEAD_BYTES = 12, /* size of version, op, length of client_id, and seq */
+  OP_CONDITIONAL = 8,      /* op code of a put or delete with a condition; the real op follows the condition */
+  OP_PUT_LEASED = 15,      /* op code of a put with a lease */
+  CONDITION_BYTES = 10,    /* size of the condition's type, index and op */
+  LEASED_BYTES = 25,       /* size of the condition's type, index, lease and ttl_ms */
   HAS_ELSE = 1,            /* flags of a transaction */
   GRANTS_LEASES = 2,
-  TXN_ITEM_HEAD_BYTES = 10,  /* part, condition or operation, index or lease */
-  TXN_RESULT_HEAD_BYTES = 26 /* operation, is_omitted, number, lease, expires_in_ms */
+  TXN_ITEM_HEAD_BYTES = 10,  /* size of part, condition or operation, and index or lease */
+  TXN_RESULT_HEAD_BYTES = 26 /* size of operation, is_omitted, number, lease and expires_in_ms */
 };
 
 static bool is_known(enum op_type op) {

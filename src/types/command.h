@@ -75,7 +75,7 @@ enum condition_type {
 };
 struct condition {
   enum condition_type type;
-  uint64_t index; /* CONDITION_MODIFIED, CONDITION_CREATED; otherwise 0 */
+  uint64_t index; /* CONDITION_MODIFIED, CONDITION_CREATED: the expected log index; otherwise 0 */
 };
 
 /* A lease is identified by the log index of the command that granted it. If the command grants several leases, because
@@ -85,7 +85,7 @@ struct condition {
 #define LEASE_STEP (UINT64_C(1) << 46)
 enum { LEASE_TTL_MS_MIN = 500, ELAPSED_MS_MAX = 1000 };
 #define LEASE_TTL_MS_MAX     (UINT64_C(10) * 365 * 24 * 3600 * 1000)
-#define LEASED_KEY_BYTES_MAX (KEY_BYTES_CAP - 8) /* a key with a lease; see kvsm/leases.h */
+#define LEASED_KEY_BYTES_MAX (KEY_BYTES_CAP - 8) /* maximum size of a key with a lease; see kvsm/leases.h */
 
 struct command {
   struct bytes client_id; /* at most CLIENT_ID_BYTES_MAX; empty: no deduplication */
@@ -93,7 +93,7 @@ struct command {
   enum op_type op;
   struct condition condition; /* put, delete; tokens: CONDITION_MODIFIED with the index of the current list */
   struct bytes key;           /* put, delete, cas; delete_prefix: the prefix, which can be empty */
-  struct bytes value;         /* put, cas; the encoded configuration, list of tokens, or grants */
+  struct bytes value;         /* put, cas: the new value; other ops: the encoded configuration, tokens or grants */
   struct bytes expected;
   uint32_t items_count; /* mput, mdelete, txn */
   struct bytes items;   /* mput, mdelete, txn: the encoded items; read them with command_next_item or txn_next_item */
@@ -101,9 +101,9 @@ struct command {
   bool grants_leases;   /* txn: at least one item has a TTL */
   uint64_t level;       /* level: 1 to COMMAND_LEVEL */
   uint64_t lease;       /* renew, release, release_within; put: the lease of the key, 0: none */
-  uint64_t ttl_ms;      /* lease; put: the TTL of a new lease for the key, 0: no new lease */
-  uint64_t elapsed_ms;  /* time: at most ELAPSED_MS_MAX */
-  uint64_t limit;       /* delete_prefix: the largest number of keys, 1 to SCAN_LIMIT_MAX */
+  uint64_t ttl_ms;      /* lease: its TTL; put: the TTL of a new lease for the key, 0: no new lease */
+  uint64_t elapsed_ms;  /* time: the advance of the cluster time, at most ELAPSED_MS_MAX */
+  uint64_t limit;       /* delete_prefix: maximum number of keys to delete, 1 to SCAN_LIMIT_MAX */
 };
 
 /* Appends the encoding of `command`. The items of a batch must already be encoded in command->items. */

@@ -21,11 +21,11 @@ struct config {
   char id[NODE_ID_BYTES_MAX + 1];
   char version[VERSION_BYTES_MAX + 1];       /* version of the program, as /status reports it */
   char listen_host[HOST_BYTES_MAX + 1];      /* an IP address or a name */
-  uint16_t listen_port;                      /* 0: the system picks a free one */
+  uint16_t listen_port;                      /* 0: the system picks a free port */
   struct node_address peers[MEMBERS_MAX];    /* --peers: the founders of a new cluster, in any order */
   uint8_t peers_count;                       /* 1: a cluster of one node; then peers[0].port is 0 if listen_port is 0 */
   struct node_address self;                  /* the id of this node, and its address for other nodes */
-  bool joins;                                /* --join: this node joins a cluster, and founds none */
+  bool joins;                                /* --join: this node joins a cluster instead of founding one */
   char host_names[HOST_NAMES_BYTES_MAX + 1]; /* --host-names: separated by commas; "": none */
   char fixed_leader[NODE_ID_BYTES_MAX + 1];  /* --fixed-leader; "": the members elect a leader */
   char data[DATA_PATH_BYTES_MAX + 1];        /* --data; "": everything in memory */
@@ -35,7 +35,7 @@ struct config {
   bool tls_required;           /* --tls-required: connections without TLS are refused */
   bool tokens;                 /* --tokens: requests need an access token */
   uint64_t segment_bytes;      /* --segment-bytes */
-  uint64_t snapshot_threshold; /* --snapshot-threshold: entries; 0: never */
+  uint64_t snapshot_threshold; /* --snapshot-threshold, in log entries; 0: snapshots are only taken on request */
   uint32_t heartbeat_ms;       /* --heartbeat-ms */
   uint32_t election_min_ms;    /* --election-ms: timeouts are drawn from this range */
   uint32_t election_max_ms;
@@ -52,8 +52,8 @@ struct config {
   uint64_t key_bytes_max;            /* --max-key-bytes */
   uint64_t value_bytes_max;          /* --max-value-bytes */
   uint32_t connections_max;          /* --max-connections */
-  uint32_t request_timeout_ms;       /* --request-timeout-ms: time for a request to arrive, and for its response */
-  uint32_t idle_timeout_ms;          /* --idle-timeout-ms: time without a request on a connection */
+  uint32_t request_timeout_ms;       /* --request-timeout-ms: limit for a request to arrive, and for its response */
+  uint32_t idle_timeout_ms;          /* --idle-timeout-ms: how long a connection can stay without a request */
   uint64_t connections_bytes;        /* --connections-bytes: memory for requests and responses of all clients */
   uint64_t watch_history_bytes;      /* --watch-history-bytes: memory for the latest changes */
 };

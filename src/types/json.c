@@ -17,8 +17,8 @@
 #include "types/limits.h"
 
 enum {
-  NAMES_COMPARED_MAX = 16,   /* in objects with up to this many fields, each name is compared with all others */
-  NAMES_CHECKED_MAX = 4096,  /* names of a larger object that are checked in one step */
+  NAMES_COMPARED_MAX = 16,   /* maximum number of fields for which names are compared pairwise */
+  NAMES_CHECKED_MAX = 4096,  /* maximum number of names of a larger object that one step checks */
   PROBES_PER_NAME_MAX = 8,   /* allowed average number of probes in the hash table; normal names need less than 2 */
   NAME_SHOWN_BYTES_MAX = 64, /* longest part of a duplicate name that an error message shows */
   NUMBER_CHARS_MAX = 4096,
@@ -29,7 +29,7 @@ enum expected { VALUE, VALUE_OR_END, NAME, NAME_OR_END, COLON, COMMA_OR_END, NOT
 
 /* The name of a field: in the text, or in `unescaped` if it was copied there. */
 struct name {
-  size_t at; /* offset in the text; in `unescaped`: offset plus the length of the text */
+  size_t at; /* offset in the text; for a copied name: offset in `unescaped` plus the length of the text */
   size_t len;
 };
 
@@ -53,7 +53,7 @@ struct json_reader {
   struct {
     size_t names_count;
     size_t unescaped_bytes;
-  } before[JSON_DEPTH_MAX]; /* for each open object or array: the values before it began */
+  } before[JSON_DEPTH_MAX]; /* for each open object or array: the sizes of `names` and `unescaped` when it began */
   struct name few[NAMES_COMPARED_MAX];
 
   uint32_t *slots; /* owned; hash table for the duplicate check: index of a name plus 1, or 0 if free */
@@ -61,7 +61,7 @@ struct json_reader {
   size_t slots_used;
   size_t probes_left;
 
-  size_t counted; /* the offset of `line` and `column` */
+  size_t counted; /* `line` and `column` have been counted up to this offset in `text` */
   size_t line;
   size_t column;
   struct error *err;

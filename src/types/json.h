@@ -1,7 +1,7 @@
 /* Reads and writes JSON (RFC 8259). Any thread may call these functions.
  *
  * The reader reports events for a text that is completely in memory. It can stop after some bytes and continue later,
- * so that a large text does not block the thread for long. It refuses more than the RFC demands, for example invalid
+ * so that a large text does not block the thread for long. It is stricter than the RFC: for example, it refuses invalid
  * UTF-8, lone surrogates, duplicate fields in an object, and nesting deeper than JSON_DEPTH_MAX. Numbers are reported
  * as text, so that integers stay exact.
  *
@@ -23,8 +23,8 @@ const char *json_kind_name(enum json_kind kind); /* "a number", "an object", ...
 struct json_events {
   /* Reports null, a boolean ("true" or "false"), a number (as written) or a string (unescaped, can contain NUL). */
   const char *(*scalar)(void *context, enum json_kind kind, struct bytes text);
-  const char *(*begin)(void *context, enum json_kind kind); /* an object or an array */
-  const char *(*field)(void *context, struct bytes name);   /* unescaped; its value follows */
+  const char *(*begin)(void *context, enum json_kind kind); /* begins an object or an array */
+  const char *(*field)(void *context, struct bytes name);   /* reports an unescaped field name; its value follows */
   const char *(*end)(void *context);                        /* ends the innermost object or array */
 };
 

@@ -198,7 +198,7 @@ static const char *on_end(void *context) {
   if (shape != NULL) message = json_object_missing(object, shape, shape->required, level->present);
   if (shape != NULL && message == NULL && shape->end != NULL) message = shape->end(object, level->present);
   object->depth--;
-  if (object->depth == 0) { /* the caller still needs its strings */
+  if (object->depth == 0) { /* the caller still needs the strings of the outermost object */
     object->present = level->present;
     return message;
   }

@@ -21,7 +21,9 @@ struct json_object;
 struct json_shape;
 
 struct json_field {
-  const char *name; /* NULL: any name that contains no NUL; only for strings, and only as the last field of a table */
+  /* Name of the field. NULL matches any name without NUL; this is only allowed for a string in the last field of a
+   * table. */
+  const char *name;
   enum json_kind kind;
   /* The offset of the member that gets the value: a bool, a uint64_t or a struct bytes. The bytes are valid until the
    * surrounding object ends. Not used for objects and arrays. */
@@ -29,8 +31,9 @@ struct json_field {
   /* Called with the text of a string, or of each string in an array. Returns NULL or an error message, which
    * json_object_refuse can make from `name`. */
   const char *(*check)(struct json_object *object, const char *name, struct bytes text);
-  uint64_t max;                    /* JSON_NUMBER: the largest valid value */
-  const char *base64_name;         /* the name of the field if its string is in Base64; the string is then decoded */
+  uint64_t max; /* JSON_NUMBER: the largest valid value */
+  /* alternative name of the field, under which its string is in Base64 and gets decoded */
+  const char *base64_name;
   const struct json_shape *inside; /* fields of an object, or of the objects in an array; NULL: an array of strings */
   bool nullable;                   /* null is accepted; an array that is null counts as absent */
 };

@@ -38,7 +38,7 @@ struct member {
 };
 
 struct members {
-  uint64_t cluster; /* random, not 0, and the same in all configurations of a cluster */
+  uint64_t cluster; /* id of the cluster: random, not 0, and the same in all its configurations */
   uint8_t count;
   struct member list[MEMBERS_MAX]; /* sorted by id, each id once */
 };

@@ -58,14 +58,14 @@ struct apply_result {
    * write to the key, or 0 if the key does not exist. Otherwise 0. */
   uint64_t modified;
   uint64_t lease;         /* the lease that was granted or renewed, or that the written key has; 0: none */
-  uint64_t ttl_ms;        /* after a lease was granted or renewed; otherwise 0 */
+  uint64_t ttl_ms;        /* the TTL of a lease that was granted or renewed; otherwise 0 */
   uint64_t expires_in_ms; /* the time until `lease` ends, after a put; 0 after a repeated request */
   enum replay replay;
   bool is_txn;          /* the members below belong to a transaction */
   bool succeeded;       /* all conditions were true */
   uint32_t condition;   /* after condition_failed: the number of the first false condition, from 0 */
   bool has_results;     /* false for a repeated transaction, because results are not stored */
-  struct bytes results; /* see txn_next_result; borrowed until the next command is applied */
+  struct bytes results; /* the encoded results (txn_next_result); borrowed until the next command is applied */
 };
 
 /* ---- asynchronous writes ---- */

@@ -10,9 +10,9 @@
 
 enum {
   TOKENS_MAX = 1000,
-  TOKENS_BYTES_MAX = 1 << 20, /* size of the encoded list */
+  TOKENS_BYTES_MAX = 1 << 20, /* maximum size of the encoded list */
   TOKEN_GRANTS_MAX = 100,
-  TOKEN_SECRETS_MAX = 2, /* the second one is the old secret, for a while after it was replaced */
+  TOKEN_SECRETS_MAX = 2, /* secrets per token: the current one and, for a while, the one that it replaced */
   SECRET_HASH_BYTES = 32
 };
 
@@ -22,11 +22,11 @@ enum token_right { RIGHT_READ = 1, RIGHT_WRITE = 2 };
 
 struct token_secret {
   uint8_t hash[SECRET_HASH_BYTES];
-  uint64_t expires_ms; /* wall-clock time, in milliseconds since 1970; 0: never */
+  uint64_t expires_ms; /* expiry time by the wall clock, in milliseconds since 1970; 0: never */
 };
 
 struct token {
-  struct bytes id; /* same characters as in the id of a node */
+  struct bytes id; /* can contain the same characters as the id of a node */
   bool admin;      /* the token allows everything */
   uint8_t secrets_count;
   struct token_secret secrets[TOKEN_SECRETS_MAX];
@@ -34,8 +34,8 @@ struct token {
   struct bytes grants; /* encoded; see token_next_grant */
 };
 
-/* Appends a grant to `grants`, the buffer for token.grants. `rights` is a sum of token_right. The grant applies to all
- * keys with this prefix. */
+/* Appends a grant to `grants`, the buffer for token.grants. `rights` is a bit mask of enum token_right. The grant
+ * applies to all keys with this prefix. */
 void token_append_grant(struct buffer *grants, uint8_t rights, struct bytes prefix);
 /* Reads the next grant. `cursor` starts as token->grants and shrinks. Returns false at the end. */
 bool token_next_grant(struct bytes *cursor, uint8_t *rights, struct bytes *prefix);

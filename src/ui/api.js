@@ -102,7 +102,7 @@ export function remove(key, version) {
 
 // ---- the access token ----
 
-// What the page may do. Without access tokens, everything is allowed.
+// The rights of this page. Without access tokens, everything is allowed.
 export const session = { id: "", admin: true, grants: {} };
 
 // Reads the rights from the node. Throws an ApiError with the status 401 if the page must sign in first.

@@ -16,7 +16,7 @@ const samples = []; // {at, metrics, values}, oldest first
 
 const LINE = /^(kvserver_(?:http_request|raft|state|wal_fsync)\w*)(?:\{(.*)\})? (\S+)$/gm; // only what the charts need
 
-// Returns name -> labels -> number.
+// Parses the text of /metrics. Returns nested objects: metric name -> labels -> value.
 function parse(text) {
   const metrics = {};
   for (const [, name, labels, value] of text.matchAll(LINE)) {
@@ -36,8 +36,8 @@ function increase(now, before, name, filter = () => true) {
   return sum;
 }
 
-// Returns the duration in seconds that this part of the new observations of a histogram does not exceed; null if there
-// are no new observations. Assumes that the observations in a bucket are spread evenly.
+// Returns the quantile `part` (0 to 1) of the new observations of a histogram, in seconds; null if there are no new
+// observations. Assumes that the observations in a bucket are spread evenly.
 function quantile(now, before, name, part, filter) {
   const buckets = new Map(); // upper bound -> number of observations up to it
   for (const [labels, value] of Object.entries(now[name + "_bucket"] ?? {})) {
@@ -158,7 +158,7 @@ function create(chart) {
   return h("figure", { className: "panel" }, h("figcaption", {}, chart.title), chart.legend, chart.picture);
 }
 
-// Returns the path of a line. It has a gap where there is no value.
+// Returns the SVG path of a line. The line has a gap where there is no value.
 function pathOf(name, x, y) {
   let path = "", pen = "M";
   for (const { at, values } of samples) {

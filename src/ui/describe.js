@@ -102,7 +102,7 @@ function stateChangeText(record) {
   return record.node + " " + parts.join(", ");
 }
 
-// The text of a violation, without the time and the node that the simulator writes before it.
+// Returns the text of a violation, without the time and the node that the simulator writes before it.
 export function violationText(violation) {
   return violation.text.replace(/^at [\d.]+ s: (n\d+: )?/, "");
 }

@@ -121,7 +121,7 @@ export class Diagram {
     this.#resize();
   }
 
-  // Gives each operation an end and a row, so that operations of the same time do not cover each other. An operation
+  // Gives each operation an end and a row, so that concurrent operations do not cover each other. An operation
   // without a response ends when its client begins the next one.
   #placeOperations() {
     const newest = new Map(), ends = [];
@@ -176,7 +176,7 @@ export class Diagram {
     this.show(-Infinity, Infinity);
   }
 
-  // Changes the scale around a time, which keeps its place.
+  // Zooms around a point in time, which keeps its position on the screen.
   zoom(factor, around = this.at >= this.from && this.at <= this.to ? this.at : (this.from + this.to) / 2) {
     const span = Math.max(SPAN_MIN, (this.to - this.from) * factor);
     const from = around - span * (around - this.from) / (this.to - this.from);
@@ -328,7 +328,8 @@ export class Diagram {
     context.stroke();
   }
 
-  // A leader has a thick bar, a candidate a striped one, a follower a thin line, and a node that is down dots.
+  // Draws the lane of a node: a thick bar for a leader, a striped bar for a candidate, a thin line for a follower, and
+  // a dotted line while the node is down.
   #drawLane(context, id, lane, texts) {
     const { colours } = this;
     const { periods } = this.run.histories.get(id);
@@ -660,7 +661,7 @@ export class Diagram {
     }
   }
 
-  // The whole run, with the leaders, the faults and the part in view.
+  // Draws an overview of the whole run, with the leaders, the faults and the visible time range.
   #drawOverview() {
     const { run, colours, ratio, width } = this;
     const context = this.overview.getContext("2d");
@@ -697,7 +698,8 @@ export class Diagram {
     context.strokeRect(left, 0.75, right - left, OVERVIEW_HEIGHT - 1.5);
   }
 
-  // The labels show the nodes at the chosen moment; if it is not visible, at the end of the time in view.
+  // The labels show the state of the nodes at the chosen moment. If this moment is not visible, they show the state at
+  // the end of the visible time range.
   #writeLabels() {
     const at = this.at >= this.from && this.at <= this.to ? this.at : Math.min(this.to, this.run.end);
     if (this.labelsAt === at && this.labelsCount === this.run.records.length) return;
@@ -714,7 +716,7 @@ export class Diagram {
 
   // ---- the pointer and the keyboard ----
 
-  // Returns the record or operation at a place, and its time; or null.
+  // Returns the record or operation at a position, and its time; or null.
   #find(x, y) {
     let best = null, distance = NEAR;
     const take = (item, at, far) => {

@@ -16,7 +16,7 @@ export function h(name, properties = {}, ...children) {
   return fill(document.createElement(name), properties, children);
 }
 
-// The same for SVG elements.
+// Like h, but returns an SVG element.
 export function svg(name, attributes = {}, ...children) {
   return fill(document.createElementNS("http://www.w3.org/2000/svg", name), attributes, children);
 }
@@ -78,7 +78,7 @@ export function ask({ title, explanation, fields = [], button, danger = false, r
   (form.querySelector("input, textarea") ?? start).focus();
 }
 
-// Returns a field of a dialog with its label: an input, or a textarea if `tag` says so.
+// Returns a field of a dialog with its label: an input, or a textarea if `tag` is "textarea".
 export function field(label, name, { tag = "input", ...properties } = {}) {
   const input = h(tag, { name, required: tag === "input", autocomplete: "off", ...properties });
   return h("label", {}, h("span", {}, label), input);

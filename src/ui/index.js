@@ -1,5 +1,5 @@
-// The page of a live cluster: signs in, asks the node for its state twice a second, and shows the place that the
-// address names: #cluster, #data, or #key=KEY.
+// The page of a live cluster: signs in, asks the node for its state twice a second, and shows the view that the
+// URL names: #cluster, #data, or #key=KEY.
 import { get, readSession, session, signIn, signOut } from "./api.js";
 import { h, setText } from "./dom.js";
 import { showCharts, takeSample } from "./charts.js";
@@ -10,7 +10,7 @@ const INTERVAL_MS = 500;
 const TIMEOUT_MS = 1500;
 const find = id => document.getElementById(id);
 
-// What the node has said last. `cluster` stays when the leader does not answer.
+// The latest responses of the node. `cluster` keeps its value when the leader does not answer.
 const state = { node: null, ready: null, cluster: null, silentSince: 0 };
 let timer;
 

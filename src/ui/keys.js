@@ -25,7 +25,7 @@ let opened = 0; // grows when the list is opened or closed
 let isOpen = false;
 let openKey = null;
 
-// Returns the place of a UTF-16 code unit in the order of code points, in which surrogates are last.
+// Returns a sort key for a UTF-16 code unit. Surrogates sort last, as in the order of code points.
 const rank = unit => unit >= 0xe000 ? unit - 0x800 : unit >= 0xd800 ? unit + 0x2000 : unit;
 
 // Compares keys like the cluster: by their bytes in UTF-8, which is the order of their code points.

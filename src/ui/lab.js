@@ -242,7 +242,7 @@ function showOperations() {
   for (const text of texts) add(list, "li", text);
 }
 
-// ---- what the program says ----
+// ---- messages from the program ----
 
 function showMessage(text) {
   byId("message").hidden = !text;

@@ -109,7 +109,7 @@ function askRemove(id, state) {
   });
 }
 
-// Returns the fields for a new member, and the command that starts it, which follows the fields.
+// Returns the input fields for a new member, and the command that starts it. The command is updated as the user types.
 function newMember(cluster) {
   const numbers = cluster.members.map(member => Number(member.id.match(/\d+$/)?.[0] ?? 0));
   const known = cluster.members.find(member => member.reachable) ?? cluster.members[0];

@@ -28,7 +28,7 @@ function add(parent, name, text, className) {
 }
 
 export class MomentTable {
-  // onentry(record) is called when the reader chooses a log entry.
+  // onentry(record) is called when the user chooses a log entry.
   constructor(parent, run, onentry) {
     this.run = run;
     this.onentry = onentry;

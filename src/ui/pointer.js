@@ -5,7 +5,7 @@ const MOVED = 4; // a pointer that moves less than this many pixels clicks
 // Watches an element. `on` has these functions; x and y are pixels inside the element:
 //
 //   pan(pixels)                 dragged to the right by this many pixels, or scrolled sideways
-//   zoom(factor, x)             the time in view becomes longer by this factor; x keeps its place
+//   zoom(factor, x)             the visible time range grows by this factor; the time at x does not move
 //   tap(x, y)                   clicked
 //   point(x, y), leave()        the mouse moves over the element, or leaves it
 //   connect(from, to, event)    dragged from one button in the element to another one

@@ -202,18 +202,18 @@ export class Run {
     this.append(kept);
   }
 
-  // The state of a node at a time: {state, role, term, vote, leader, commit, applied, durable, first, snapshot, log,
-  // members}.
+  // Returns the state of a node at the time `at`: {state, role, term, vote, leader, commit, applied, durable, first,
+  // snapshot, log, members}.
   node(id, at) {
     return this.histories.get(id).at(at);
   }
 
-  // The log entry with this index and term, if a leader has created it during the recording.
+  // Returns the log entry with this index and term, if a leader has created it during the recording.
   entry(index, term) {
     return this.entries.get(index + ":" + term);
   }
 
-  // The links that are cut at a time, as "FROM>TO".
+  // Returns the links that are cut at the time `at`, as "FROM>TO".
   cuts(at) {
     const cuts = new Set();
     for (const { at: begun, fault, node, peer } of this.faults) {

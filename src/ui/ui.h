@@ -6,12 +6,12 @@
 #include "base/bytes.h"
 
 struct ui_file {
-  const char *name; /* without folder: "index.html" */
+  const char *name; /* file name without its directory, such as "index.html" */
   const uint8_t *gzip;
   size_t gzip_bytes;
 };
 
-/* Returns the file of the web page that has this name, or NULL if no file has it. The program contains these files. */
+/* Returns the embedded file with this name, or NULL if there is none. */
 const struct ui_file *ui_file_find(struct bytes name);
 /* Returns the media type of a file. The text is static. */
 const char *ui_file_type(const struct ui_file *file);

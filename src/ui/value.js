@@ -210,7 +210,7 @@ async function save(version) {
   for (const element of elements) element.disabled = false;
 }
 
-// Shows the value that somebody else has saved, above the reader's own value, so that the reader can choose.
+// Shows the value that somebody else has saved, above the user's own value, so that the user can choose.
 async function showConflict(version) {
   const theirs = version === 0 ? null : await get(pathOf(key)).catch(() => null);
   const overwrite = h("button", {

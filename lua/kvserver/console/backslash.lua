@@ -36,7 +36,7 @@ end
 local function set_width(session, text)
   local number <const> = math.tointeger(tonumber(text))
   if not number or number ~= 0 and number < CELL_MIN then
-    error(("\\w: expected a number of columns from %d, or 0 for no limit"):format(CELL_MIN), 0)
+    error(("\\w: expected a width of at least %d columns, or 0 for no limit"):format(CELL_MIN), 0)
   end
   session.style.cell_max = number ~= 0 and number or nil
 end
@@ -127,11 +127,11 @@ local function find(line)
 end
 
 --- Runs a line that the user has typed: a command of M.rows, or a Lua statement.
--- @param session of kvserver.console.session
+-- @param session the session of the console (see kvserver.console.session)
 -- @tparam string text
--- @tparam string name as in Session:evaluate
--- @tparam integer line as in Session:evaluate
--- @treturn string as Session:evaluate
+-- @tparam string name the chunk name for error messages
+-- @tparam integer line the number of the first line of the text
+-- @treturn string the outcome (see Session:evaluate)
 function M.run(session, text, name, line)
   if not statement.is_backslash(text) then
     session.latest = text

@@ -16,7 +16,7 @@ local M = {}
 
 --- The error of a writing command in a read-only console.
 M.READ_ONLY = "this console is read-only: start it with --rw, or type \\rw, to allow writes"
-local RESPONSE_MS <const> = 1000 -- timeout for the status of a member
+local RESPONSE_MS <const> = 1000 -- timeout of a status request to a member
 local SNAPSHOT_MS <const>, TRANSFER_MS <const>, POLL_MS <const> = 30000, 5000, 20
 local COUNT_PAGE <const>, LOG_ENTRIES_MAX <const> = 1000, 1000
 -- Options for requests. They override the options --write-mode async and --read-policy stale of the node.
@@ -175,7 +175,7 @@ own["kv.watch"] = function(node, session, what)
     local left_ms <const> = deadline_ms - task.now_ms()
     local event <const>, why = changes:next(left_ms < math.huge and ("%dms"):format(math.max(0, left_ms)) or nil)
     if why == "timeout" then return end
-    if why == "compacted" then why = "the cluster no longer knows all changes; read the keys again" end
+    if why == "compacted" then why = "some changes are no longer in the cluster's history; read the keys again" end
     if not event then error("the watch has ended: " .. why, 0) end
     for _, change in ipairs(event.changes) do
       change.index, change.created, change.modified = event.index, nil, nil
@@ -434,7 +434,7 @@ local function bind(node, session, row)
 end
 
 --- Returns the commands of a node.
--- @param node of kvserver.console.node
+-- @param node the connection to the node (see kvserver.console.node)
 -- @tparam table session `rw` (true: commands that write are allowed), `waited_ms` (the total time of all commands,
 -- which this module increases), `print`, `show`, `style`
 -- @treturn table name -> function. A command such as "raft.log" is the function `log` in the table `raft`

@@ -23,7 +23,7 @@ then true until while]]
 local function paths(text)
   local quote <const>, path = text:match "([\"'])([^\"']*)$"
   if not quote or not path:find "^~?%.?%.?/" then return nil end
-  if select(2, text:gsub(quote, "")) % 2 == 0 then return nil end -- the quote ends a string, and "/" divides
+  if select(2, text:gsub(quote, "")) % 2 == 0 then return nil end -- the quote closes a string, so "/" is a division
   local folder <const>, word = path:match "^(.*/)([^/]*)$"
   local real <const>, found = folder:gsub("^~/", (os.getenv "HOME" or "") .. "/", 1), {}
   for _, name in ipairs(files.names(real)) do
@@ -79,7 +79,8 @@ end
 
 local function names(text, session)
   local typed <const> = text:match "[%a_][%w_.:]*$" or ""
-  if text:sub(1, #text - #typed):find "[%w_)%]\"'][.:]$" then return {}, 1 end -- a field of an unknown value
+  -- The word is a field of an unknown value.
+  if text:sub(1, #text - #typed):find "[%w_)%]\"'][.:]$" then return {}, 1 end
   local path <const>, separator, word = typed:match "^(.*)([.:])([%w_]*)$"
   local subject = session.environment
   for name in (path or ""):gmatch "[^.:]+" do
@@ -113,9 +114,9 @@ local function list_text(found, columns)
 end
 
 --- Completes the text before the cursor.
--- @param session of kvserver.console.session
+-- @param session the session of the console (see kvserver.console.session)
 -- @tparam string before the text before the cursor
--- @tparam integer columns of the terminal
+-- @tparam integer columns the width of the terminal
 -- @treturn integer the number of characters before the cursor to replace
 -- @treturn string the text that replaces them
 -- @treturn ?string the list of candidates to show, if the text cannot be completed further
@@ -133,7 +134,8 @@ function M.complete(session, before, columns)
   end
   if #fitting == 0 then return 0, "" end
   table.sort(fitting)
-  local prefix, last <const> = fitting[1], fitting[#fitting] -- in a sorted list, all items have their common prefix
+  -- The list is sorted, so the common prefix of its first and last item is the common prefix of all items.
+  local prefix, last <const> = fitting[1], fitting[#fitting]
   while last:sub(1, #prefix) ~= prefix do prefix = prefix:sub(1, (utf8.offset(prefix, -1) or 1) - 1) end
   if #fitting > 1 and #prefix <= #word then return 0, "", list_text(fitting, columns) end
   return utf8.len(word) or 0, prefix
@@ -151,7 +153,7 @@ function M.hint(commands, text)
       end
     end
   end
-  if text:find "[\"'][%w_.]*$" then return nil end -- the name is in a string, so it is no command
+  if text:find "[\"'][%w_.]*$" then return nil end -- the name is in a string, so it is not a command
   local name <const>, open = text:match "([%a_][%w_.]*)(%(?)$"
   for _, row in ipairs(commands) do
     if row.name == name then return (open == "" and "(" or "") .. row.arguments .. ")" end

@@ -13,10 +13,10 @@ local uv = require "luv"
 local M = {}
 
 M.ENTRIES_MAX = 2000 -- the number of the newest entries that remain when the file is shortened
-local ENTRIES_SLACK <const> = 500 -- the file is shortened when it has this many entries more than ENTRIES_MAX
-local ENTRY_BYTES_MAX <const> = 16384 -- longer entries are not stored
+local ENTRIES_SLACK <const> = 500 -- number of entries by which the file may exceed ENTRIES_MAX before it is shortened
+local ENTRY_BYTES_MAX <const> = 16384 -- maximum length of an entry; longer entries are not stored
 local MODE <const> = 384 -- rw-------
-local LOCK_MS <const> = 1000 -- timeout for the lock; afterwards, this console does not use the file
+local LOCK_MS <const> = 1000 -- timeout for locking the file; after a timeout, the file is not read or written
 
 local History = {}
 History.__index = History

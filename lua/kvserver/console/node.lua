@@ -29,7 +29,7 @@ end
 --- Connects to the node, for the first time or again after the connection was lost.
 -- @tparam[opt=5000] number timeout_ms
 -- @treturn boolean whether the console is connected
--- @treturn ?string why not
+-- @treturn ?string the error message
 function Node:connect(timeout_ms)
   timeout_ms = timeout_ms or ATTACH_MS
   local admin <const>, why = admin_client.connect(self.path, timeout_ms)
@@ -50,11 +50,12 @@ function Node:connect(timeout_ms)
 end
 
 --- Connects to a node.
--- @tparam string path of the admin socket, or the URL of the node
+-- @tparam string path the path of the admin socket, or the URL of the node
 -- @tparam[opt=5000] number timeout_ms
--- @tparam[opt] string ca for https: see kvserver.console.remote
+-- @tparam[opt] string ca the file with the certificate authorities for https (see kvserver.console.remote)
 -- @return the node, a `<close>` value: `about` (`id`, `role`, `term`, `leader_id`, `address`, ...), `commands` (rows of
--- kvserver.admin_commands), `path`, `access` (options of kvserver.client that give all rights); or nil and why not
+-- kvserver.admin_commands), `path`, `access` (options of kvserver.client that give all rights); or nil and an error
+-- message
 function M.attach(path, timeout_ms, ca)
   if remote.is_url(path) then return remote.attach(path, timeout_ms, ca) end
   local self <const> = setmetatable({ path = path }, Node)
@@ -91,10 +92,10 @@ end
 Node.__close = Node.close
 
 local EXIT_USAGE <const>, EXIT_NO_NODE <const> = 2, 3
-local PATH_BYTES_MAX <const> = 107 -- the limit of Linux for the path of a Unix socket
+local PATH_BYTES_MAX <const> = 107 -- maximum length of the path of a Unix socket on Linux
 local PING_MS <const> = 1000
 local PROGRAM <const> = "kvserver" -- the name of kvserver processes in /proc/PID/comm
-local LISTENING <const> = 0x10000 -- a flag in /proc/net/unix
+local LISTENING <const> = 0x10000 -- the flag that marks a listening socket in /proc/net/unix
 
 local function kind_of(path)
   local status <const> = uv.fs_stat(path)

@@ -33,7 +33,7 @@ M.rows = {
   { flag = "--timeout", key = "timeout_s", argument = "SECONDS", parse = seconds, environment = "KVSERVER_TIMEOUT",
     help = "Cancel a statement after this time (default: never)" },
   { flag = "--ca", key = "ca", argument = "FILE", environment = "KVSERVER_CA",
-    help = "Trust the authorities in this PEM file, if TARGET is a URL with https" },
+    help = "Trust the certificate authorities in this PEM file, if TARGET is a URL with https" },
   { flag = "--keep-going", key = "keep_going", help = "Continue after a failed statement; the exit code is still 1" },
   { flag = "--help", key = "help", help = "Print this text and exit" },
 }

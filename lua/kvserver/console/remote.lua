@@ -14,8 +14,8 @@ local M = {}
 local Remote = {}
 Remote.__index = Remote
 
--- Takes the results of a function of kvserver.client. Returns the response; or nil and the reason if there is none, or
--- if it is an error.
+-- Takes the results of a function of kvserver.client. Returns the response; or nil and an error message if there is no
+-- response, or if the response is an error.
 local function check(response, kind, text)
   if not response then return nil, ("%s: %s"):format(kind, text) end
   if response.err_code then return nil, ("%s: %s"):format(response.err_code, response.err_msg) end
@@ -78,7 +78,7 @@ end
 -- ---- the connection ----
 
 --- Executes a command.
--- @return the result; or nil and the reason
+-- @return the result; or nil and an error message
 function Remote:call(name, ...)
   return calls[name](self, ...)
 end
@@ -90,7 +90,7 @@ end
 
 --- Connects to the node, for the first time or again after the connection was lost.
 -- @treturn boolean whether the node responds
--- @treturn ?string why not
+-- @treturn ?string the error message
 function Remote:connect()
   local about <const>, why = calls.ping(self)
   if not about then
@@ -127,9 +127,9 @@ end
 
 --- Connects to a node.
 -- @tparam string url "https://HOST:PORT" or "http://HOST:PORT"
--- @tparam[opt=5000] number timeout_ms for each request
--- @tparam[opt] string ca for https: the path of a PEM file with the authorities that the console trusts
--- @return the node, a `<close>` value, as kvserver.console.node returns it; or nil and why not
+-- @tparam[opt=5000] number timeout_ms the timeout of each request
+-- @tparam[opt] string ca the path of a PEM file with the certificate authorities that the console trusts for https
+-- @return the node, a `<close>` value, as kvserver.console.node returns it; or nil and an error message
 function M.attach(url, timeout_ms, ca)
   if url:find "^https" and not ca then
     return nil, url .. ": expected --ca, the file ca.pem of the cluster, for a connection with TLS"

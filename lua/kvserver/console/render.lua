@@ -74,7 +74,8 @@ end
 -- ---- tables: a list of records as an aligned table, a record as `key = value`, nested values as YAML ----
 
 local COLUMNS_DEFAULT <const> = 80
-local NAMES <const> = { pid = true, port = true } -- fields that identify something, so their numbers get no commas
+-- Fields whose numbers are identifiers, and get no thousands separators.
+local NAMES <const> = { pid = true, port = true }
 local BOLD <const>, NORMAL <const> = "\27[1m", "\27[0m"
 
 local function pad(text, width, right)
@@ -184,7 +185,7 @@ end
 --   terminal   true: a table that is wider than `columns` gets narrow headings, or is shown field by field
 --   expanded   true: records are always shown field by field
 --   cell_max   the width of a table cell, after which its text is wrapped
---   thousands  true: integers get commas
+--   thousands  true: integers get thousands separators
 --   colour     true: headings are bold
 local function table_text(view, style)
   if views.is_rows(view) then
@@ -323,7 +324,8 @@ function formats.lua(view, _, indent)
   indent = indent or ""
   if view == json.null then return "nil" end
   if type(view) == "string" then return lua_string(view) end
-  if math.type(view) == "float" then -- the short form if it is exact, otherwise %q, which also writes inf as valid Lua
+  -- Uses the short form if it is exact; otherwise %q, which also writes inf as valid Lua.
+  if math.type(view) == "float" then
     local short <const> = ("%.14g"):format(view)
     return tonumber(short) == view and tostring(view) or ("%q"):format(view)
   end

@@ -145,8 +145,8 @@ end
 
 --- Runs a statement and prints its results.
 -- @tparam string code
--- @tparam string name of the chunk in messages, as in load
--- @tparam integer line the number of its first line
+-- @tparam string name the chunk name for error messages, as in load
+-- @tparam integer line the number of the first line of the code
 -- @treturn string "done", "failed", "cancelled", or "disconnected" (it failed, and the connection to the node is lost)
 function Session:evaluate(code, name, line)
   local chunk <const>, why = statement.compile(code, name, line, self.environment)
@@ -215,14 +215,14 @@ local function make_environment(self, words)
 end
 
 --- Creates a session.
--- @param node of kvserver.console.node
+-- @param node the node that the console is attached to (see kvserver.console.node)
 -- @tparam table settings
--- @tparam string settings.format of kvserver.console.options
+-- @tparam string settings.format the format of results (see kvserver.console.options)
 -- @tparam boolean settings.terminal true: results go to a terminal
 -- @tparam boolean settings.colour true: the terminal shows colours
 -- @tparam integer settings.columns the width of the terminal
 -- @tparam boolean settings.stderr_terminal true: standard error is a terminal
--- @tparam number settings.timeout_s limits each statement
+-- @tparam number settings.timeout_s the timeout of each statement
 -- @tparam boolean settings.rw true: commands that write are allowed
 -- @tparam boolean settings.yes true: `confirm` asks no questions
 -- @tparam table settings.words the global `arg`

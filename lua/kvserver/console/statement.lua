@@ -56,8 +56,8 @@ end
 
 --- Compiles a statement or an expression. An expression can begin with `=`.
 -- @tparam string code
--- @tparam string name of the chunk in messages, as in load
--- @tparam integer line the number of its first line
+-- @tparam string name the chunk name for error messages, as in load
+-- @tparam integer line the number of the first line of the code
 -- @tparam table environment
 -- @treturn ?function runs the code and returns its values; or nil and the error
 function M.compile(code, name, line, environment)
@@ -125,7 +125,7 @@ function M.hint(message, code, environment)
   local near
   if kind == "global" then
     near = config.nearest(name, names_of(environment))
-  elseif kind then -- the message has the name of the field, but not of its table, which is in the code
+  elseif kind then -- the message names only the field, so the name of its table must be found in the code
     for owner in code:gmatch("([%a_][%w_]*)%s*[.:]%s*" .. name:gsub("%W", "%%%0") .. "%f[^%w_]") do
       local field <const> = config.nearest(name, names_of(environment[owner]))
       near = near or field and owner .. "." .. field

@@ -14,7 +14,7 @@ local M = {}
 local STDIN <const>, STDOUT <const>, STDERR <const> = 0, 1, 2
 local FOLLOW_MS <const> = 250 -- time between two updates of the prompt, which shows the role of the node
 local RECONNECT_MS_MAX <const> = 3000
-local MARK <const> = "\1" -- surrounds the control sequences of a prompt, which have no width on the screen
+local MARK <const> = "\1" -- delimiter around the control sequences of a prompt, which have no width on the screen
 local COLOURS <const> = { leader = "\27[32m", follower = "\27[36m", candidate = "\27[33m", disconnected = "\27[31m" }
 local NORMAL <const> = "\27[0m"
 
@@ -132,7 +132,7 @@ local function greet(about)
 end
 
 --- Runs the prompt until the user leaves the console.
--- @param session of kvserver.console.session
+-- @param session the session of the console (see kvserver.console.session)
 -- @tparam[opt=false] boolean no_startup true: does not run the start-up file
 function M.run(session, no_startup)
   local self <const>, home <const> = { session = session }, os.getenv "HOME"

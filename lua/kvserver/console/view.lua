@@ -120,7 +120,8 @@ end
 
 --- Writes a view as one line of text.
 -- @param view
--- @tparam[opt] table style `thousands` (true: integers with commas), `keep_lines` (true: strings keep their line ends)
+-- @tparam[opt] table style `thousands` (true: adds thousands separators), `keep_lines` (true: strings keep their line
+-- ends)
 -- @treturn string text that is safe on a terminal
 function M.text(view, style)
   style = style or {}

@@ -1,5 +1,5 @@
---- What a reader can do by hand in the laboratory. An action becomes a line of Lua. The laboratory executes this line,
--- and writes it into the saved scenario, so both do the same.
+--- The actions that a reader can perform by hand in the laboratory. An action becomes a line of Lua. The laboratory
+-- executes this line, and writes it into the saved scenario, so the saved scenario does the same as the session.
 local kv = require "kvserver.scenario"
 
 local M = {}
@@ -121,7 +121,7 @@ local function check_state(action, cluster)
   if action.act == "transfer" and not leads then refuse("%s is not the leader.", id) end
 end
 
---- Returns the reason of an error that an action has raised.
+--- Returns the message of an error that an action has raised.
 function M.reason(failure)
   if type(failure) == "table" then return failure.refused or failure.failed or failure.skipped end
   return (tostring(failure):gsub("^%[?[^:]*:%d+: ", ""))
@@ -179,7 +179,7 @@ end
 --- Splits a saved scenario into the original text and the actions.
 -- @tparam string saved
 -- @treturn ?string the original text; or nil
--- @treturn table the actions; or the reason
+-- @treturn table the actions; or an error message
 -- @treturn ?string the name of the scenario
 -- @treturn ?integer the seed
 function M.read_scenario(saved)

@@ -20,9 +20,9 @@ local uv = require "luv"
 
 local M = {}
 
-local BUSY_NS <const> = 40e6 -- after this real time, `run_for` returns before the next event
-local JUMP_MS <const> = 60000 -- a jump searches in this virtual time
-local JUMP_NS <const> = 5e9 -- and stops after this real time
+local BUSY_NS <const> = 40e6 -- maximum real time of `run_for`; afterwards, it returns before the next event
+local JUMP_MS <const> = 60000 -- maximum virtual time for which `jump` searches for an event
+local JUMP_NS <const> = 5e9 -- maximum real time for which `jump` searches for an event
 
 local Session = {}
 Session.__index = Session
@@ -118,7 +118,7 @@ end
 -- @tparam string options.name the name of the file
 -- @tparam[opt] string options.only the name of the scenario, if the file declares several (default: the first one)
 -- @tparam integer options.seed
--- @return the session, a `<close>` value; or nil and the reason
+-- @return the session, a `<close>` value; or nil and an error message
 function M.open(options)
   local text <const>, list, only, seed = actions.read_scenario(options.text)
   if not text then return nil, ("%s: %s"):format(options.name, list) end
@@ -170,7 +170,7 @@ end
 
 --- Runs the next events.
 -- @tparam[opt] integer count default: 1
--- @treturn ?boolean true; or nil and the reason why nothing happens any more
+-- @treturn ?boolean true; or nil and a message that says why no further event can happen
 function Session:step(count)
   return run_until(self, function() return true end, self.event + (count or 1))
 end
@@ -194,7 +194,7 @@ function Session:take_records(all)
   return text, truncated
 end
 
--- Runs the scenario again until an event. The page keeps the records of the earlier events, so they are not sent again.
+-- Replays the scenario up to an event. The page keeps the records of the earlier events, so they are not sent again.
 local function repeat_until(self, event)
   local ok, why = begin_run(self)
   if ok and event > 1 then ok, why = self:step(event - 1) end
@@ -235,7 +235,7 @@ local COUNTS <const> = {
 }
 
 --- Runs events until one of this kind has happened: a node has won an election, an entry was committed, or there was a
--- fault. Returns earlier after a long time, or when the scenario calls kv.mark.
+-- fault. Returns earlier after JUMP_MS or JUMP_NS, or when the scenario calls kv.mark.
 -- @tparam string kind "election", "commit" or "fault"
 function Session:jump(kind)
   local count <const>, world <const> = COUNTS[kind], self.cluster.world
@@ -256,7 +256,7 @@ end
 
 --- Executes an action of the reader now. If the reader has gone back, forgets the actions after later events.
 -- @tparam table action see kvserver.lab.actions
--- @treturn ?boolean true; or nil and the reason why this is impossible
+-- @treturn ?boolean true; or nil and an error message
 function Session:act(action)
   if self:is_over() then return nil, "The scenario has ended. Go back first." end
   local text <const>, why = actions.text(action, self.cluster)

@@ -12,15 +12,17 @@ local M = {}
 
 local PIECE_SEEDS <const> = 10 -- the number of seeds for each child process
 local PIECE_TIMEOUT_MS <const> = 600000
-local SEEDS_SOMETIMES <const> = 50 -- with this many seeds, each event of kv.sometimes must happen at least once
+-- Minimum number of seeds for which each event of kv.sometimes must happen at least once.
+local SEEDS_SOMETIMES <const> = 50
 local PROGRESS_MS <const> = 1000
-local LINE_MARK <const> = "\1seed " -- precedes each line of JSON, because a scenario can print other lines
+-- Prefix that distinguishes the lines of JSON from other lines that a scenario prints.
+local LINE_MARK <const> = "\1seed "
 
 -- ---- the children ----
 
 --- Runs a scenario in a child process of a campaign.
--- @tparam table list contains only the scenario
--- @tparam table options of the runner, with `seeds`
+-- @tparam table list a list with the scenario as its only item
+-- @tparam table options the options of the runner, including `seeds`
 -- @tparam function run_once (scenario, options, seed) -> result
 -- @treturn integer the exit code
 function M.work(list, options, run_once)
@@ -79,7 +81,7 @@ function Campaign:fail(one)
   if not self.failure or one.seed < self.failure.seed then self.failure = one end
 end
 
--- Returns the reason if a child process failed without reporting the failure of a seed.
+-- Returns the error message for a child process that failed without reporting the failure of a seed.
 local function why_it_ended(ended, stdout)
   if not ended then return ("timeout: the program did not end within %d s"):format(PIECE_TIMEOUT_MS // 1000) end
   local said <const> = stdout:gsub(LINE_MARK .. "[^\n]*\n", "")
@@ -160,7 +162,7 @@ end
 
 --- Runs a scenario with many seeds. Prints the totals.
 -- @tparam table scenario
--- @tparam table options of the runner, with `seeds`
+-- @tparam table options the options of the runner, including `seeds`
 -- @tparam function replay seed -> the command line that repeats the run with this seed
 -- @treturn table name, world, verdict, why, wall_ms
 function M.run(scenario, options, replay)

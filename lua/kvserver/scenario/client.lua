@@ -25,8 +25,8 @@ local RETRY <const> = { none = true, same_seq = true }
 -- @tparam node options.via the node to which the client sends each request first (default: the node that answered last)
 -- @tparam string options.read "readindex" or "stale"
 -- @tparam string options.timeout the longest duration of an operation, including retries
--- @tparam string options.retry "same_seq": the client repeats a request whose outcome is unknown, with the same seq.
--- "none": the client only repeats a request that a follower refuses
+-- @tparam string options.retry "same_seq": the client repeats a request whose outcome is unknown, with the same
+-- sequence number. "none": the client only repeats a request that a follower refuses
 -- @tparam boolean options.record false: the history does not record the operations of this client, which saves memory
 -- @return the client
 function M.new(cluster, options)
@@ -40,7 +40,7 @@ function M.new(cluster, options)
     client_id = options.id ~= false and name or nil, via = options.via, read = options.read,
     timeout_ms = texts.ms(options.timeout, TIMEOUT), retry = retry, seq = 0, sent = {},
     is_recorded = options.record ~= false,
-    accepted = setmetatable({}, { __mode = "k" }), -- result of an asynchronous write -> what client:outcome needs
+    accepted = setmetatable({}, { __mode = "k" }), -- result of an asynchronous write -> data for client:outcome
     next_node = cluster.clients_count,
   }, Client)
 end
@@ -80,7 +80,7 @@ local function attempt_timeout_ms(attempts)
 end
 
 -- Sends the request to one node. Returns "done", "not_done" (the request had no effect) or "unknown"; the response; and
--- the node that answered, or the reason why there is no response.
+-- the node that answered, or the error if there is no response.
 local function attempt(self, request, deadline, attempts)
   local node <const> = choose_node(self)
   local left <const> = deadline - self.world:now()
@@ -110,7 +110,7 @@ local function may_retry(self, state, response, redirected)
 end
 
 -- Sends a request until a node answers it, the operation times out, or `may_retry` returns false. Returns the outcome
--- ("ok", "fail" or "unknown"), the response, all attempts, the node that answered, the reason if there is no response,
+-- ("ok", "fail" or "unknown"), the response, all attempts, the node that answered, the error if there is no response,
 -- and whether an earlier attempt may have taken effect.
 local function ask(self, request)
   local deadline <const> = self.world:now() + (request.retry_ms or self.timeout_ms) + (request.wait_ms or 0)
@@ -419,7 +419,7 @@ end
 -- @tparam string|table what a prefix; or a table with key or prefix, and after (an index; default: now)
 -- @return the watch. `watch:next(within)` waits for the next event: a table with index and changes, a list of
 -- {op="put", key=, value=, created=, modified=} and {op="delete", key=, reason=}. If there is no event, it returns nil
--- and "timeout", or nil and "compacted" if the cluster no longer knows all changes
+-- and "timeout", or nil and "compacted" if some changes are no longer in the cluster's history
 function Client:watch(what)
   return watches.open(create_session(self), what)
 end
@@ -439,7 +439,7 @@ end
 -- ---- outcomes and retries ----
 
 -- Asks the node that accepted an asynchronous write for the outcome, until the node returns a final response. Returns
--- this response; or nil and the reason after a timeout.
+-- this response; or nil and the last error after a timeout.
 local function await_outcome(self, result, deadline)
   local request <const> = { op = "operation", op_id = result.op_id, is_read = true }
   local why
@@ -466,8 +466,8 @@ end
 -- @tparam table written the result of client:put, client:cas, ...
 -- @tparam[opt] table options within (the longest time to wait)
 -- @treturn table the result that a synchronous write would have returned. If the outcome is still unknown, err_code is
--- the reason: "timeout" (the node cannot know the outcome), "not_found" (the node does not know the write, or not any
--- more), "pending", "connect" or "closed"
+-- the reason: "timeout" (the node cannot determine the outcome), "not_found" (the node has no record of the write, or
+-- no longer has one), "pending", "connect" or "closed"
 function Client:outcome(written, options)
   local entry <const> = self.accepted[written]
     or error("client:outcome: expected the result of an asynchronous write", 2)
@@ -482,10 +482,11 @@ function Client:outcome(written, options)
   return result
 end
 
---- Repeats a write of this client with the same seq, as after a timeout. The history gets no new operation. If the
--- outcome of the write was unknown, the history gets the outcome from the new response.
+--- Repeats a write of this client with the same sequence number, as after a timeout. The history gets no new operation.
+-- If the outcome of the write was unknown, the history gets the outcome from the new response.
 -- @verb client:again(seq)
--- @tparam[opt] integer seq the seq of the write; the first write of a client has 1 (default: the last write)
+-- @tparam[opt] integer seq the sequence number of the write; the first write of a client has 1 (default: the last
+-- write)
 -- @treturn table as for client:get, and replay: "same" if the cluster had already applied the write; "older" if the
 -- cluster had already applied a later write of this client, to which the response belongs
 function Client:again(seq)

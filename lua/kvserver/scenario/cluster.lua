@@ -43,7 +43,7 @@ end
 -- features.
 -- @verb c:can(feature)
 -- @treturn boolean
--- @treturn ?string why not
+-- @treturn ?string the reason if the feature is missing
 function Cluster:can(feature)
   return self.world:can(feature)
 end
@@ -75,7 +75,7 @@ end
 
 --- Starts all members that do not run, and waits until all members are ready, as c:wait_ready does.
 -- @verb c:start{within="10s", wait=true}
--- @tparam[opt] table options within; wait (false: do not wait)
+-- @tparam[opt] table options within (the longest time to wait), wait (false: do not wait)
 function Cluster:start(options)
   for _, member in ipairs(self.list) do
     if member.is_member and member:state() == "down" then member:start() end

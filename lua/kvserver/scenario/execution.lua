@@ -8,7 +8,8 @@ local texts = require "kvserver.texts"
 local M = {}
 
 local WATCH_MS <const> = { sim = 10, inproc = 20, child = 50 }
-local IDLE_WATCH_MS <const> = 200 -- without conditions, the task `watch` only prints new leaders
+-- Polling interval of the task `watch` if there are no conditions. The task then only prints new leaders.
+local IDLE_WATCH_MS <const> = 200
 local NODES <const> = 3
 local TIMEOUT <const> = "120s"
 
@@ -121,7 +122,7 @@ local function play(self, f)
   f(self.cluster)
   local why <const> = broken(self)
   if why then error({ failed = why }, 0) end
-  if not self.by_hand then undo(self) end -- otherwise, a saved session would end with other events
+  if not self.by_hand then undo(self) end -- ending the faults would change the last events of a saved session
 end
 
 local function abandon(self)
@@ -132,8 +133,8 @@ end
 
 --- Runs a scenario once.
 -- @tparam string name
--- @tparam table options of kv.scenario
--- @tparam function f gets the cluster
+-- @tparam table options the options of kv.scenario
+-- @tparam function f runs the scenario; its argument is the cluster
 -- @tparam table how
 -- @tparam string how.world the name of the world
 -- @tparam integer how.seed

@@ -53,7 +53,7 @@ local FIELDS <const> = {
 
 --- Returns the fields of an operation that reports contain.
 -- @tparam table op
--- @treturn table can be written as JSON
+-- @treturn table a record that can be written as JSON
 function M.fields(op)
   local fields, attempts = {}, {}
   for _, name in ipairs(FIELDS) do fields[name] = op[name] end
@@ -80,9 +80,9 @@ end
 
 --- Returns the longest time between two successive responses.
 -- @tparam table list operations of a history
--- @tparam[opt] string kind such as "put": ignores all other operations
+-- @tparam[opt] string kind the kind of operations to consider, such as "put" (default: all)
 -- @treturn ?number milliseconds; nil if there are fewer than two responses
--- @treturn ?number when this time began
+-- @treturn ?number the start of this interval
 function M.longest_gap(list, kind)
   local moments = {}
   for _, op in ipairs(list) do
@@ -111,9 +111,9 @@ end
 -- ---- operations as text ----
 
 local WIDTH <const> = 44
-local VALUE_BYTES_MAX <const> = 24 -- longer values are shortened
+local VALUE_BYTES_MAX <const> = 24 -- maximum length of a value in a description; longer values are shortened
 local OPERATIONS_MAX <const> = 14
-local MARGIN <const> = 0.15 -- the space before and after the chosen operations, as a part of their duration
+local MARGIN <const> = 0.15 -- the space before and after the chosen operations, as a fraction of their duration
 
 local function shown(value)
   if value == nil then return "nothing" end
@@ -128,7 +128,7 @@ local function condition_text(condition)
 end
 
 --- Describes an operation.
--- @treturn string such as "put k3 = c1-7"
+-- @treturn string a text such as "put k3 = c1-7"
 function M.what(op)
   if op.kind == "put" then return ("put %s = %s%s"):format(op.key, shown(op.value), condition_text(op.condition)) end
   if op.kind == "cas" then return ("cas %s: %s -> %s"):format(op.key, shown(op.expected), shown(op.value)) end
@@ -136,7 +136,7 @@ function M.what(op)
 end
 
 --- Describes the outcome of an operation.
--- @treturn string such as "saw c1-7 at n2", "not applied", "unknown outcome"
+-- @treturn string a text such as "saw c1-7 at n2", "not applied", "unknown outcome"
 function M.outcome(op)
   local at <const> = op.node and " at " .. op.node or ""
   if op.outcome == "fail" then return "not applied" end
@@ -148,7 +148,7 @@ function M.outcome(op)
 end
 
 --- Describes when an operation began and ended.
--- @treturn string such as "1201.3 to 1204.0 ms"
+-- @treturn string a text such as "1201.3 to 1204.0 ms"
 function M.when(op)
   if not op.returned then return ("from %.1f ms on"):format(op.called) end
   return ("%.1f to %.1f ms"):format(op.called, op.returned)

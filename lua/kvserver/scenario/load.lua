@@ -153,7 +153,7 @@ end
 -- @tparam integer options.keys the number of keys
 -- @tparam table options.mix the relative frequency of put, get, cas, delete, mput, mget, update (a put with if_match),
 -- txn and expire (a put with ttl_ms)
--- @tparam number options.async the part of the put, cas, delete and mput operations that is asynchronous, from 0 to 1
+-- @tparam number options.async the fraction of put, cas, delete and mput operations that are asynchronous, from 0 to 1
 -- @tparam string options.think the average pause of a client after an operation
 -- @return the load: `history` (of the cluster), `:stop()`, `:stats()`
 function M.start(cluster, options)

@@ -12,7 +12,7 @@ local Nemesis = {}
 Nemesis.__index = Nemesis
 
 local CALM_WITHIN <const> = "30s"
-local CHANGE_MS <const> = 1000 -- time in which the leader commits a change of the members
+local CHANGE_MS <const> = 1000 -- time to wait for the leader to commit a change of the members
 local EVERY <const> = "2s"
 local LASTS <const> = "1s"
 local RETRANSMIT_US <const> = 400000
@@ -52,7 +52,7 @@ end
 -- Chooses a node for a fault, and marks the node as disturbed. Returns nil if the undisturbed nodes would no longer be
 -- a majority; with the faults of `mixed`, this rule has random exceptions.
 local function claim(self)
-  local leader <const> = draw_leader(self) -- can wait, so the states of the nodes must be read afterwards
+  local leader <const> = draw_leader(self) -- this call can wait, so the node states must be read after it
   local nodes <const>, healthy = self.cluster:nodes(), {}
   for _, node in ipairs(nodes) do
     if node:state() == "up" and not self.disturbed[node] then healthy[#healthy + 1] = node end
@@ -293,7 +293,7 @@ function faults.full_disk(self)
     self.sim:set_free_space(node.number, bytes)
     later(self, self.random(300, (is_small or #nodes > 1) and 15000 or 5000), function()
       self.sim:set_free_space(node.number)
-      restart(self, node) -- if the node did not start because its disk was full
+      restart(self, node) -- the full disk may have kept the node from starting
     end)
   end
 end

@@ -40,7 +40,7 @@ end
 --- Tries to start the node.
 -- @verb n:try_start()
 -- @treturn boolean whether the node serves
--- @treturn ?string why not
+-- @treturn ?string the error message
 function Node:try_start()
   self.may_die = nil
   local ok, why = self.world:start(self.id)
@@ -83,7 +83,7 @@ function Node:pause()
   self.world:pause(self.id)
 end
 
---- Continues a paused node.
+--- Resumes a paused node.
 -- @verb n:resume()
 function Node:resume()
   self.cluster.log("%s resumes", self.id)
@@ -195,7 +195,7 @@ end
 -- @tparam string method
 -- @tparam string path the path with the query
 -- @tparam[opt] table options headers, body, timeout_ms
--- @treturn ?table status, headers, body; or nil, kind and text
+-- @treturn ?table status, headers, body; or nil, an error kind and a message
 function Node:http(method, path, options)
   self.cluster:need "http"
   return self.world:http(self.id, method, path, options)
@@ -276,8 +276,8 @@ function Node:transfer(to)
   return self.world:transfer(self.id, to.id)
 end
 
---- Makes the election timeout of the node end now (only in sim). So the node asks the others for their votes. They
--- refuse while they hear from a leader.
+--- Makes the election timeout of the node end now (only in sim). The node then asks the other nodes for their votes.
+-- They refuse as long as they receive messages from a leader.
 -- @verb n:campaign()
 -- @treturn boolean false if the node leads, or is not running
 function Node:campaign()
@@ -356,7 +356,7 @@ M.Clock = Clock
 
 --- Makes the node's clock run faster or slower.
 -- @verb n.clock:rate(0.5)
--- @tparam number rate from 0.5 (half the speed) to 2; 1 is the normal speed
+-- @tparam number rate the speed of the clock, from 0.5 (half the speed) to 2; 1 is the normal speed
 function Clock:rate(rate)
   self.node.cluster:need "clock"
   self.node.cluster.log("the clock of %s runs at %g times the normal speed", self.node.id, rate)

@@ -21,7 +21,7 @@ local uv = require "luv"
 local M = {}
 
 local SLUG_MAX <const> = 60
-local needs_report <const> = { fail = true, undecided = true } -- verdicts with a report even without --report
+local needs_report <const> = { fail = true, undecided = true } -- verdicts that get a report even without --report
 
 local function slug(name)
   return (name:lower():gsub("[^%w]+", "-"):gsub("^-", ""):gsub("-$", ""):sub(1, SLUG_MAX))
@@ -108,7 +108,7 @@ end
 
 --- Writes the files of the report. The caller must not have closed the world yet.
 -- @tparam ?table folder the result of `open`
--- @tparam table result of kvserver.scenario.execution
+-- @tparam table result the result of the run (see kvserver.scenario.execution)
 function M.write(folder, result)
   if not folder or folder.temporary and not needs_report[result.verdict] then return end
   write_lines(folder.path .. "/verdict.json", { json.encode {

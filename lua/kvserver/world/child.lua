@@ -94,8 +94,8 @@ end
 
 -- ---- admin sockets ----
 
--- Sends a command to the admin socket of a node. Returns nil and the reason if the command fails, or if the node ends.
--- If there is no connection to a running node, the scenario fails.
+-- Sends a command to the admin socket of a node. Returns nil and an error message if the command fails, or if the node
+-- ends. If there is no connection to a running node, the scenario fails.
 local function ask(self, id, ...)
   local client, why = self.admins[id], nil
   if not client then
@@ -158,7 +158,7 @@ end
 
 function World:halt(id)
   local child <const> = self.cluster.processes[id]
-  self.serves[id] = nil -- so that state() does not return "dead" when the process ends
+  self.serves[id] = nil -- keeps state() from returning "dead" when the process ends
   child:kill "sigterm"
   local ended <const> = child:wait(END_MS)
   if not ended then
@@ -207,7 +207,7 @@ end
 
 function World:close()
   self:close_shared()
-  for _, child in pairs(self.cluster.processes) do child:kill() end -- kills all before it waits for the first one
+  for _, child in pairs(self.cluster.processes) do child:kill() end -- kills all children before waiting for any of them
   for id, child in pairs(self.cluster.processes) do
     child:destroy()
     forget(self, id)

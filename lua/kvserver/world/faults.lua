@@ -64,7 +64,7 @@ end
 -- start.
 -- @tparam string from
 -- @tparam string to
--- @tparam ?string kind such as "append"; nil: any message
+-- @tparam ?string kind the type of the message, such as "append"; nil: any message
 -- @tparam boolean runs whether `from` runs
 function Faults:drop_next(from, to, kind, runs)
   if runs then return self.send(from, "drop_next", to, kind or "any", 1) end
@@ -142,7 +142,7 @@ end
 --- Flips a random bit in a file of a data directory, except in preallocated space.
 -- @tparam string directory
 -- @tparam ?string pattern a Lua pattern that matches the path of the file, relative to the directory; nil: any file
--- @tparam function random of kvserver.sim.prng
+-- @tparam function random a random number generator (see kvserver.sim.prng)
 -- @treturn ?string the relative path of the file; nil if no file matches
 function M.flip(directory, pattern, random)
   local candidates = {}

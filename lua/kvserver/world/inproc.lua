@@ -16,7 +16,7 @@ local FIRST_PORT <const> = 7001
 local POLL_MS <const> = 5
 local GRACE_MS <const> = 2000 -- time for a node to answer requests before it stops
 local STOP_MS <const> = 10000
-local LOG_LEVEL <const> = "error" -- other log lines of the nodes would mix with the output of the scenario
+local LOG_LEVEL <const> = "error" -- log level of the nodes; lines of lower levels would mix with the scenario's output
 
 local MISSING <const> = {
   pause = "the nodes share a process", log = "the nodes share one log", clock = "the nodes share a clock",

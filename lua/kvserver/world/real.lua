@@ -15,9 +15,10 @@ local uv = require "luv"
 
 local M = {}
 
-local SEGMENT_BYTES <const> = 4 << 20 -- smaller than the default of nodes, because each node preallocates a segment
+-- Size of a log segment; smaller than the default, because each node preallocates a segment.
+local SEGMENT_BYTES <const> = 4 << 20
 local READY_MS <const> = 1000 -- timeout of GET /readyz
-local FLIP_SEED <const> = 11 -- added to the seed of the world, so that `flip` has its own random numbers
+local FLIP_SEED <const> = 11 -- offset from the seed of the world, so that `flip` has its own random numbers
 local GIVEN_BY_WORLD <const> = {
   id = true, listen = true, peers = true, data = true, enable_faults = true, admin_socket = true,
 }
@@ -81,7 +82,7 @@ end
 
 --- Returns whether this world supports a feature.
 -- @treturn boolean
--- @treturn ?string why not
+-- @treturn ?string the reason if the feature is missing
 function World:can(feature)
   local why = self.missing[feature] or not FEATURES[feature] and "real nodes do not have this feature"
   if self.config.memory and NEEDS_DISK[feature] then why = "the nodes have no disk" end
@@ -199,7 +200,7 @@ function World:ready(id)
   return response ~= nil and response.status == 200
 end
 
---- Returns the members that the leader knows.
+--- Returns the members according to the leader.
 -- @treturn ?table id -> "voter", "learner" or "reader"; nil if no leader responds
 function World:members()
   for _, id in ipairs(self.ids) do
@@ -267,7 +268,7 @@ function World:close_shared()
   self.requests:close()
 end
 
---- Removes the temporary directory. No node may run any more.
+--- Removes the temporary directory. All nodes must have ended.
 function World:remove_temporary()
   if self.is_temporary then files.remove_tree(self.directory) end
 end

@@ -159,7 +159,7 @@ end
 -- @tparam string method
 -- @tparam string path
 -- @tparam[opt] table options headers, body, timeout_ms
--- @treturn ?table status, headers, body; or nil, kind and text
+-- @treturn ?table status, headers, body; or nil, an error kind and a message
 function Requests:http(id, method, path, options)
   local given = {}
   for name, value in pairs(options or {}) do given[name] = value end

@@ -21,7 +21,8 @@ local POLL_MS <const> = 1
 local WATCH_MS <const> = 10 -- time between two requests for the changes of keys
 local TRACE_RECORDS <const> = 4096
 local TRANSFER_MS <const> = 600 -- timeout for transferring the leadership: the longest election timeout
-local TAIL_SHARE <const> = 10 -- after a snapshot, the log keeps 1/10 of the snapshot threshold, as in real nodes
+-- The snapshot threshold divided by this number is how many entries the log keeps after a snapshot, as in real nodes.
+local TAIL_SHARE <const> = 10
 
 local SUPPORTED <const> = {
   lose_unsynced = true, pause = true, wipe = true, clock = true, ["net.cut"] = true, ["net.link"] = true,
@@ -61,7 +62,7 @@ end
 -- @tparam table spec the argument of kvserver.world.open
 -- @return the world
 function M.open(spec)
-  log.configure("none", "logfmt") -- no log, because its lines would have the real time
+  log.configure("none", "logfmt") -- turns the log off, because its timestamps would be real time
   local config <const> = spec.sim or world_config(spec)
   local self = setmetatable({
     name = "sim", virtual = true, seed = spec.seed, ids = {}, numbers = {}, torn = {}, starts = {}, stops = {},
@@ -88,7 +89,7 @@ end
 
 --- Returns whether this world supports a feature.
 -- @treturn boolean
--- @treturn ?string why not
+-- @treturn ?string the reason if the feature is missing
 function World.can(_, feature)
   return SUPPORTED[feature] == true, MISSING[feature] or "simulated nodes do not have this feature"
 end
@@ -255,7 +256,7 @@ end
 
 --- Returns whether a real node would respond to `GET /readyz` with 200: it has caught up, and knows a leader.
 function World:ready(id)
-  if not self.inner:leader() then return false end -- avoids the slower check until the first election
+  if not self.inner:leader() then return false end -- skips the slower check until the first election
   local status <const> = self:status(id)
   return status ~= nil and not status.not_ready and status.leader_hint.leader_id ~= ""
 end

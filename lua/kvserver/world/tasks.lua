@@ -8,7 +8,7 @@ local uv = require "luv"
 local M = {}
 
 local NS_PER_MS <const> = 1e6
-local UNWIND_MS <const> = 1000 -- timeout until a cancelled main task has ended, if it waits in another coroutine
+local UNWIND_MS <const> = 1000 -- timeout for a cancelled main task to end if it is waiting in another coroutine
 
 local Tasks = {}
 Tasks.__index = Tasks

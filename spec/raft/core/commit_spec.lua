@@ -1,4 +1,4 @@
--- The conditions under which an entry is committed (thesis 3.5, 3.6.2).
+-- Tests the conditions under which an entry is committed (thesis 3.5, 3.6.2).
 
 local raft = require "native.raft"
 local cluster = require "spec.support.raft_cluster"

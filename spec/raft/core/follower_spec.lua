@@ -1,4 +1,4 @@
--- How a follower handles AppendEntries (thesis 3.5).
+-- Tests how a follower handles AppendEntries (thesis 3.5).
 
 local cluster = require "spec.support.raft_cluster"
 

@@ -15,7 +15,7 @@ local function founded(voters, options)
   return c
 end
 
--- Makes a change, and waits until all members know that it is committed.
+-- Changes the configuration, and waits until all members know that the change is committed.
 local function change(c, changes)
   assert.is_true(c:change(1, changes))
   c:deliver()

@@ -48,7 +48,7 @@ local function add_or_remove(c, random, number)
   if not leader or leader == number then return end
   if not c:state(leader).peers[number] then
     for _, member in ipairs(c.nodes[leader].members.list) do
-      if c.nodes[member.number].id == c.nodes[number].id then return end -- `maintain` replaces old disks
+      if c.nodes[member.number].id == c.nodes[number].id then return end -- `maintain` replaces this member's old disk
     end
     c:change(leader, { [number] = random(5) == 1 and "reader" or "learner" })
   elseif can_remove(c, leader, number) then

@@ -28,7 +28,7 @@ describe("a leader", function()
         { 1, 1, 1, 4, 4, 4, 4 },
         { 1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3 },
       }, hard_states = { { term = 7 } } }
-      c:crash(5) -- its log is more up to date than node 1's, so it would not vote for node 1
+      c:crash(5) -- node 5 would not vote for node 1, because its log is more up to date
       assert.equal(8, c:elect(1))
       c:restart(5)
       c:heartbeat(1)

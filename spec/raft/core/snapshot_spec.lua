@@ -224,7 +224,7 @@ describe("a follower that receives a snapshot", function()
     assert.is_false(out.messages[1].done)
   end)
 
-  it("ignores a snapshot that no leader can have", function()
+  it("ignores a snapshot with an impossible index or term", function()
     local core = new_follower { 1, 1 }
     assert.is_nil(piece(core, 9, 3).install)
     assert.is_nil(piece(core, 0, 1).install)

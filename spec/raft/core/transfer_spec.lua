@@ -102,7 +102,7 @@ describe("a leadership transfer", function()
     assert.equal(2, c:state(2).term)
   end)
 
-  it("is not started by a delayed TimeoutNow message after it was abandoned", function()
+  it("is not started by a delayed TimeoutNow message after the transfer was abandoned", function()
     c:transfer(1, 2)
     local delayed = c:take({ type = "timeout_now" })[1]
     c:isolate(2)
@@ -112,7 +112,7 @@ describe("a leadership transfer", function()
     assert.equal(1, c:state(2).term)
   end)
 
-  it("starts no election at a node that is no member according to its own log", function()
+  it("starts no election at a node that is not a member according to its own log", function()
     c = cluster.new { nodes = 4, founders = { 1, 2, 3 } }
     c:elect(1)
     c:change(1, { [4] = "learner" })

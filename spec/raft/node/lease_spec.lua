@@ -3,7 +3,7 @@
 local nodes = require "spec.raft.node.nodes"
 local seeded = require "spec.support.seeded"
 
-local TURN_MS <const> = 50 -- how far the clocks advance in one step
+local TURN_MS <const> = 50 -- time by which the clocks advance in one step
 local COUNT_MS <const> = 500 -- LEASE_CLOCK_MS: while leases exist, the leader writes the time at this interval
 
 -- Proposes a command at the leader, waits for its outcome, and returns its index and its result.
@@ -51,7 +51,7 @@ describe("a lease", function()
     for count, command in ipairs(writes) do
       local n <close> = nodes.new(count)
       n:elect(1)
-      n:run(5000) -- a long time without leases
+      n:run(5000) -- a long time passes without leases
       write(n, 1, command)
       assert_between(3000 - TURN_MS, 3000 + TURN_MS, time_to_end(n, 1, "k"))
       n:run(100)

@@ -12,7 +12,7 @@ local function levels(n)
   return found
 end
 
--- Starts nodes of which the last one understands only level 1.
+-- Starts `count` nodes. The last node understands only level 1.
 local function mixed(count)
   return nodes.new(count, {}, { [count] = { level = 1 } })
 end

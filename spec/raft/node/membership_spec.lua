@@ -390,7 +390,7 @@ describe("the configuration of a node", function()
 
   it("comes from the snapshot if no entry in the log contains a configuration", function()
     n.down[2] = true
-    for _ = 1, 14 do n:heartbeat(1) end -- until the leader no longer keeps entries for node 2
+    for _ = 1, 14 do n:heartbeat(1) end -- waits until the leader no longer keeps entries for node 2
     n[1]:change("update", 3, "", 3)
     n:run(500)
     for number = 1, 30 do n[1]:propose { op = "put", key = "k" .. number, value = "v" } end
@@ -436,7 +436,7 @@ describe("a data directory", function()
     n:run(500)
     n[3]:close()
     n.storage[3]:close()
-    n.storage[3] = raft.storage() -- like a copy that was made while the node ran for the first time
+    n.storage[3] = raft.storage() -- simulates a copy that was made during the first run of the node
     n:restart(3)
     n:run(500)
     assert.is_true(n[3]:failed())

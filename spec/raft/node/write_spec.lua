@@ -197,7 +197,7 @@ describe("a proposal", function()
       n:turn(1) -- the clients time out
     end
     n.down[2], n.down[3] = true, true
-    local count, why = fill() -- as many as the node accepts in one turn
+    local count, why = fill() -- proposes as many commands as the node accepts in one turn
     turn()
     count = count + fill()
     turn()

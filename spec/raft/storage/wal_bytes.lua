@@ -17,7 +17,7 @@ function M.overwrite(on, name, offset, bytes)
 end
 
 --- Opens a damaged log. Raises an error if the log opens with a state that is not in `models`.
--- @param on the disk
+-- @param on the disk that contains the log
 -- @param options options of the log, or nil
 -- @tparam table models a list of allowed states (see wal_world.model)
 -- @tparam string where a description of the damage, for the error message

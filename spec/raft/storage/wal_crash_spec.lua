@@ -235,7 +235,7 @@ describe("a write-ahead log", function()
       world.w:run_spare_job() -- renames the segment; the process ends before the new name is durable
       world:kill()
       world.disk:heal()
-      assert(world.disk:remove("wal/spare-2.wal")) -- so that the next start uses the reused segment
+      assert(world.disk:remove("wal/spare-2.wal")) -- makes the next start use the reused segment
       world.disk:fail { call = "rename", status = "io" }
       assert.is_nil(world:open()) -- the next process fails during its start
       assert.same({ true }, { world:crash(seed) }, ("seed %d"):format(seed))

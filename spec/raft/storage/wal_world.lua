@@ -19,7 +19,7 @@ local OPTIONS <const> = { segment_bytes = 4096, cache_bytes = 2000, seed = 1 }
 
 --- Returns the model of an empty log. `entries[index]` is `{ term =, command = }`, for each index from `base` + 1 to
 -- `last`. Entries up to `base` were removed, and `base_term` is the term of the last removed entry.
--- @return model
+-- @return the model
 function M.model()
   return {
     base = 0, base_term = 0, last = 0, entries = {},
@@ -62,8 +62,8 @@ end
 
 --- Compares a log with a model. The log can have more entries at its beginning, because removed entries can come
 -- back after a restart.
--- @param w log
--- @param model
+-- @param w the open log
+-- @param model the expected content of the log (see M.model)
 -- @return true; or false and a message about the difference
 function M.same(w, model)
   if w:last_index() ~= model.last then
@@ -84,7 +84,7 @@ end
 
 --- Creates an empty log on a simulated disk, and its model.
 -- @param options table with the optional fields `seed`, `segment_bytes`, `cache_bytes` and `disk`
--- @return world
+-- @return the world, which contains the log and the model
 function M.new(options)
   options = options or {}
   local seed = options.seed or 1
@@ -104,9 +104,9 @@ function M.new(options)
 end
 
 --- Opens a log without a model.
--- @param on the disk
+-- @param on the disk that contains the log
 -- @param options table with the optional fields `seed`, `segment_bytes` and `cache_bytes`; or nil
--- @return log; or nil, status, message
+-- @return the log; or nil, a status and an error message
 function M.open(on, options)
   return wal.open(on, options or OPTIONS)
 end
@@ -117,7 +117,7 @@ World.__close = function(self)
 end
 
 --- Opens the log again, and keeps the model.
--- @return true; or nil, status, message
+-- @return true; or nil, a status and an error message
 function World:open()
   local w, status, message = wal.open(self.disk, self.options)
   self.w = w
@@ -277,7 +277,7 @@ function World:cut_short()
 end
 
 --- Cuts the power in the middle of the current jobs, opens the log again, and checks its state.
--- @param seed determines which unsynced writes survive
+-- @param seed the random seed that determines which unsynced writes survive
 -- @return true; or nil and an error message
 function World:crash(seed)
   if self.w and not self.failed then self:cut_short() end

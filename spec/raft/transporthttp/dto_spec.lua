@@ -25,7 +25,7 @@ local function random_message(random, kind)
     start = any_number(random) }
   local names = {}
   for name in pairs(rpc.messages[kind]) do names[#names + 1] = name end
-  table.sort(names) -- so that a seed always yields the same message
+  table.sort(names) -- with a fixed order, a seed always yields the same message
   for _, name in ipairs(names) do
     local sample = rpc.messages[kind][name]
     if message[name] == nil then

@@ -14,7 +14,7 @@ local M = {}
 M.TIMEOUT_MS = 10000
 
 --- Returns the configuration of a cluster of n1, n2 and n3.
--- @tparam string self id of the node that uses it
+-- @tparam string self id of the node that uses the configuration
 -- @tparam[opt] {[string]=integer} ports port of each node
 function M.cluster(self, ports)
   local members = {}
@@ -23,9 +23,9 @@ function M.cluster(self, ports)
 end
 
 --- Starts a transport, by default on a free port.
--- @tparam string self id of its node
--- @tparam[opt] {[string]=integer} ports ports of the nodes that it sends to
--- @tparam[opt] table options
+-- @tparam string self id of the node that owns the transport
+-- @tparam[opt] {[string]=integer} ports ports of the nodes that the transport sends to
+-- @tparam[opt] table options options of raftrpc.transport
 function M.serve(self, ports, options)
   return raftrpc.transport(M.cluster(self, ports), options or {})
 end

@@ -130,7 +130,8 @@ void raft_handle_append(struct raft *raft, const struct raft_message *message, s
    * this log is from another attempt to found a cluster. Its term can be the same as that of the leader's first entry,
    * so a comparison of terms would not find the conflict. */
   if (message->cluster != raft->members.cluster && raft->last_index > 0) raft_truncate(raft, 1, out);
-  struct raft_message *reply = append_reply(raft, message, out); /* a refusal until `success` is set */
+  /* The reply is a refusal until `success` is set. */
+  struct raft_message *reply = append_reply(raft, message, out);
   struct raft_append_reply *fields = &reply->as.append_reply;
   if (!prev_matches(raft, append, fields)) return;
 

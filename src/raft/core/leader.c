@@ -33,7 +33,7 @@ static bool is_self(const struct raft *raft, uint8_t position) {
  * true, the value of a voter is the newest round to which it has replied, otherwise its match index. `own` is the value
  * of this node. */
 static uint64_t decided_value(const struct raft *raft, uint64_t own, bool rounds) {
-  uint64_t values[MEMBERS_MAX]; /* the highest comes first */
+  uint64_t values[MEMBERS_MAX]; /* sorted in descending order */
   uint32_t voters = 0;
   for (uint8_t i = 0; i < raft->members.count; i++) {
     if (raft->members.list[i].role != MEMBER_VOTER) continue;
@@ -131,7 +131,8 @@ void raft_become_leader(struct raft *raft, struct raft_output *out) {
   raft->heartbeat_deadline_ms = raft->now_ms + raft->config.heartbeat_ms;
   out->leader_changed = true;
   bool founds = raft_is_founding(raft);
-  if (founds && raft->last_index > 0) raft_truncate(raft, 1, out); /* the entry of a failed attempt */
+  /* The log can still contain the entry of a failed attempt to found the cluster. */
+  if (founds && raft->last_index > 0) raft_truncate(raft, 1, out);
   for (uint8_t i = 0; i < raft->members.count; i++)
     raft->peers[i] = new_peer(raft);
   append(raft, founds ? RAFT_APPEND_FOUNDING : RAFT_APPEND_NOOP, 1, out);

@@ -40,8 +40,8 @@ struct raft_append {
 
 struct raft_append_reply {
   bool success;
-  uint64_t match_index;    /* success: up to this index, the log equals the leader's and is durable */
-  uint64_t received_index; /* up to this index, the log equals the leader's, durable or not */
+  uint64_t match_index;    /* success: index up to which the log equals the leader's and is durable */
+  uint64_t received_index; /* index up to which the log equals the leader's, durable or not */
   uint64_t prev_index;     /* prev_index of the request; shows the leader whether a refusal is outdated */
   uint64_t conflict_index; /* refusal: where the leader should continue (thesis 3.5) */
   uint64_t conflict_term;  /* refusal: the term of the entry at conflict_index; 0: the log is too short */
@@ -82,7 +82,7 @@ struct raft_vote_reply {
 };
 
 struct raft_read {
-  uint64_t id; /* unique within one start of the sender */
+  uint64_t id; /* id of the request; unique within one start of the sender */
 };
 
 struct raft_read_reply {

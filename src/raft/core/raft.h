@@ -35,8 +35,8 @@
 #include "raft/core/message.h"
 
 enum {
-  RAFT_INFLIGHT_MAX = 64, /* AppendEntries with entries that a peer has not acknowledged */
-  RAFT_BATCHES_MAX = 4,   /* AppendEntries with entries for one peer in one flush; the next flush sends more */
+  RAFT_INFLIGHT_MAX = 64, /* maximum number of unacknowledged AppendEntries with entries, per peer */
+  RAFT_BATCHES_MAX = 4, /* maximum number of AppendEntries with entries per peer and flush; the next flush sends more */
   /* The maximum number of messages in one output: for each peer, RAFT_BATCHES_MAX with entries and one without. */
   RAFT_MESSAGES_MAX = (RAFT_BATCHES_MAX + 1) * MEMBERS_MAX
 };
@@ -69,7 +69,7 @@ struct raft_members {
   /* The index of the entry with the configuration, even if the log no longer has this entry. */
   uint64_t index;
   uint64_t founders;     /* if is_founded is false: a hash of the ids of all founders; 0: there are none */
-  uint64_t fixed_leader; /* RAFT_NONE: unknown, or there are elections (raft_config) */
+  uint64_t fixed_leader; /* disk number of the fixed leader; RAFT_NONE: unknown, or there are elections (raft_config) */
   uint8_t count;
   struct raft_member list[MEMBERS_MAX];
 };
@@ -181,11 +181,11 @@ struct raft_output {
 
   uint64_t commit_index; /* never decreases */
   bool accepted;       /* PROPOSE, CHANGE: append the entries. READ: see the next two fields. TRANSFER: it has begun */
-  uint64_t read_round; /* READ: the read is confirmed when confirmed_round reaches this number in the same term */
-  uint64_t read_index; /* READ: the read must see all entries up to this index */
+  uint64_t read_round; /* READ: the round that confirmed_round must reach, in the same term, to confirm the read */
+  uint64_t read_index; /* READ: index of the last entry that the read must see */
   uint64_t confirmed_round; /* leader: the newest round to which a majority has replied */
   bool leader_changed;      /* the role, the term or the known leader changed: waiting reads start again */
-  uint64_t deadline_ms;     /* step RAFT_EVENT_TIMEOUT at this time */
+  uint64_t deadline_ms;     /* the time at which to step RAFT_EVENT_TIMEOUT */
 };
 
 /* ---- state; the owner can read it, but only the core changes it ---- */
@@ -198,9 +198,9 @@ enum raft_peer_state {
 
 struct raft_peer {
   enum raft_peer_state state;
-  uint64_t match_index; /* the peer's log is durable up to this index; never decreases within a term */
-  /* The peer has probably received the log up to this index; >= match_index. A restart of the peer can lose the entries
-   * after match_index. */
+  uint64_t match_index; /* index up to which the peer's log is durable; never decreases within a term */
+  /* The index up to which the peer has probably received the log; >= match_index. A restart of the peer can lose the
+   * entries after match_index. */
   uint64_t received_index;
   uint64_t next_index; /* index of the next entry to send; > received_index */
   /* The number of the peer's newest start that this leader knows (types/members.h); 0: none yet. A new start does not
@@ -231,14 +231,14 @@ struct raft {
   uint64_t last_index;
   uint64_t last_term;
   uint64_t commit_index;
-  uint64_t verified_index; /* follower: up to this index, the log equals the log of this term's leader */
+  uint64_t verified_index; /* follower: index up to which the log equals that of this term's leader */
 
   uint64_t sync_next;
   uint64_t synced;        /* number of the newest complete sync */
   uint64_t term_sync;     /* number of the sync with the current term and vote */
   uint64_t truncate_sync; /* number of the sync with the newest truncation */
   uint64_t truncate_low;  /* lowest index of the truncations that are not durable yet; 0: none */
-  uint64_t durable_index; /* this node's log is durable up to this index */
+  uint64_t durable_index; /* index up to which this node's log is durable */
 
   uint64_t election_deadline_ms;
   uint64_t leader_contact_ms; /* follower: time of the last message from the leader; 0: none */
@@ -248,13 +248,13 @@ struct raft {
   uint64_t term_first_index; /* leader: index of the no-op entry of its term */
   uint64_t round;            /* leader: newest read round */
   uint64_t confirmed_round;
-  uint64_t transfer_to; /* the leadership is being transferred to this member; RAFT_NONE: no transfer */
+  uint64_t transfer_to; /* the target of the leadership transfer; RAFT_NONE: no transfer */
   bool transfer_sent;
   bool disk_full; /* this node has no space for entries */
   uint64_t transfer_deadline_ms;
   uint64_t now_ms;
   uint64_t random;
-  struct raft_peer peers[MEMBERS_MAX]; /* in the order of members.list; the element for this node is not used */
+  struct raft_peer peers[MEMBERS_MAX]; /* the state of each peer, in the order of members.list; this node's is unused */
 };
 
 /* Initializes the core; copies `config` and `start`. Step RAFT_EVENT_TIMEOUT next, to get the first deadline. */

@@ -21,7 +21,7 @@
 
 enum {
   DISK_SECTOR_BYTES = 512,
-  DISK_NAME_BYTES_MAX = 255 /* length of a relative name, without NUL */
+  DISK_NAME_BYTES_MAX = 255 /* maximum length of a relative name, without NUL */
 };
 
 struct disk;

@@ -28,7 +28,7 @@ struct snapshot_writer {
   uint64_t unsynced_bytes;
   bool failed;
   /* These members are used only after snapshot_files_sync_behind. */
-  struct disk *disk; /* NULL: the writer has no thread */
+  struct disk *disk; /* the disk that `thread` syncs; NULL: the writer has no thread */
   pthread_t thread;
   atomic_bool ending;
   enum status behind; /* the result of the thread */
@@ -44,9 +44,9 @@ struct snapshot_files {
   struct disk *disk;
   uint64_t sync_bytes;
   bool syncs_behind;
-  pthread_mutex_t naming; /* lock it before `mutex` */
+  pthread_mutex_t naming; /* held while files are renamed or removed; lock it before `mutex` */
   pthread_mutex_t mutex;
-  struct snapshot_mark *marks; /* owned; in ascending order */
+  struct snapshot_mark *marks; /* the snapshots, in ascending order; owned */
   size_t marks_count;
   uint64_t next_writing;
 };
@@ -315,7 +315,7 @@ static const struct snapshot_store_ops ops = {create, write, publish, discard, a
 
 struct listing {
   struct snapshot_files *files;
-  struct buffer unfinished; /* names that end with NUL */
+  struct buffer unfinished; /* names of unfinished snapshots, each terminated by NUL */
   char bad[DISK_NAME_BYTES_MAX + 1];
   const char *problem; /* problem with the file `bad`; NULL: none */
 };

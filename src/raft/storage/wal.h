@@ -37,20 +37,20 @@ struct wal_spare_job;
 enum {
   WAL_SEGMENT_BYTES_MIN = 4096,
   WAL_FIRST_BYTES_MAX = 1 << 22,   /* maximum size of the first segment after a start, if no spare exists */
-  WAL_BATCH_BYTES_MAX = 1 << 22,   /* no more records are added to a batch that is larger */
+  WAL_BATCH_BYTES_MAX = 1 << 22,   /* size above which a batch accepts no more records */
   WAL_COMMAND_BYTES_MAX = 1 << 29, /* maximum size of a command; larger ones are STATUS_TOO_LARGE */
-  WAL_SPARES_MAX = 2,              /* with this many spares, old segments are removed, not reused */
-  WAL_RESERVE_BYTES = 65536,       /* maximum part of a segment that is reserved for hard states and no-ops */
-  WAL_LEAST_SHARE = 16,            /* 1/16: on an almost full disk, segments shrink to this part of their size */
-  WAL_WORTH_SHARE = 16,            /* 1/16: an early snapshot must free at least this part of its size */
-  WAL_SLOW_MS = 100                /* a write that takes longer is logged */
+  WAL_SPARES_MAX = 2,              /* number of spares at which old segments are removed instead of reused */
+  WAL_RESERVE_BYTES = 65536,       /* maximum space in a segment that is reserved for hard states and no-ops */
+  WAL_LEAST_SHARE = 16,            /* divisor: on an almost full disk, segments shrink to 1/16 of their usual size */
+  WAL_WORTH_SHARE = 16,            /* divisor: an early snapshot must free at least 1/16 of its own size */
+  WAL_SLOW_MS = 100                /* duration above which a write is logged as slow */
 };
 
 struct wal_options {
   uint64_t segment_bytes;           /* WAL_SEGMENT_BYTES_MIN .. WAL_SEGMENT_BYTES_MAX */
   uint64_t cache_bytes_max;         /* maximum size of the durable entries that are kept in memory */
   uint64_t seed;                    /* seed for the random numbers in segments; should differ at each start */
-  struct snapshot_store *snapshots; /* keeps; wal_base(wal)->snapshots; may be NULL */
+  struct snapshot_store *snapshots; /* the store that becomes wal_base(wal)->snapshots; kept; may be NULL */
   uint64_t (*clock_us)(void);       /* a monotonic clock for metrics, which any thread may call; may be NULL */
 };
 

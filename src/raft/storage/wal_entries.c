@@ -7,7 +7,7 @@
 #include "types/command.h"
 
 enum {
-  READ_BYTES_MAX = 1 << 18, /* entries are read from the disk together, up to this size */
+  READ_BYTES_MAX = 1 << 18, /* maximum size of the entries that are read from the disk together */
   RING_MIN = 64
 };
 

@@ -30,7 +30,7 @@ struct wal_batch {
 struct wal_slot {
   uint64_t term;
   uint64_t end;    /* size of all encoded entries up to this one, counted from an arbitrary entry */
-  uint32_t source; /* if the entry is in memory: number of its batch; otherwise low half of its segment's sequence */
+  uint32_t source; /* batch number if the entry is in memory; otherwise low half of its segment's sequence number */
   uint32_t offset; /* position of the encoded entry in that batch or segment */
   uint32_t bytes : 31;
   uint32_t has_members : 1; /* the entry contains a configuration (OP_MEMBERS) */
@@ -39,14 +39,14 @@ struct wal_slot {
 
 /* The entries of the log. Both arrays are rings. The slot of an entry is slots[index & (slots_capacity - 1)]. */
 struct wal_entries {
-  uint64_t base_index; /* entries up to this index were removed */
+  uint64_t base_index; /* index up to which entries were removed */
   uint64_t base_term;  /* term of the entry at base_index */
   uint64_t last_index;
   uint64_t cached_from;
   struct wal_slot *slots; /* owned */
   size_t slots_capacity;
 
-  struct wal_batch **batches; /* owned, also each batch */
+  struct wal_batch **batches; /* the ring and the batches in it are owned */
   size_t batches_capacity;
   uint32_t first_batch; /* number of the oldest batch; batch numbers wrap around */
   uint32_t first_waiting;
@@ -77,7 +77,7 @@ uint64_t wal_entries_last_members(const struct wal_entries *entries, uint64_t lo
 uint64_t wal_entries_batch_end(const struct wal_entries *entries, uint64_t lo, uint64_t last, uint64_t bytes_max);
 uint64_t wal_entries_bytes(const struct wal_entries *entries, uint64_t lo, uint64_t hi);
 
-/* Reads `len` bytes at `offset` of a segment. `segment` is the low half of its sequence. */
+/* Reads `len` bytes at `offset` of a segment. `segment` is the low half of its sequence number. */
 typedef enum status wal_read(void *context, uint32_t segment, uint64_t offset, size_t len, uint8_t *out);
 /* Calls `visit` for the entries lo .. hi, which must exist. STATUS_CORRUPT: an entry is damaged. */
 enum status wal_entries_visit(const struct wal_entries *entries, uint64_t lo, uint64_t hi, wal_read *read,

@@ -88,9 +88,10 @@ enum {
   WAL_HEAD_BYTES = 512,
   WAL_BATCH_HEAD_BYTES = 24,
   WAL_ALIGN = 8,
-  WAL_ENTRIES_HEAD_BYTES = 21,    /* the part of an entries record before its entries */
-  WAL_VERSION = 2,                /* increase it only together with DATADIR_FORMAT (server/datadir.h) */
-  WAL_SEGMENT_BYTES_MAX = 1 << 30 /* a larger file is no segment */
+  WAL_ENTRIES_HEAD_BYTES = 21, /* size of an entries record without its entries */
+  /* The format version. Increase it only together with DATADIR_FORMAT (server/datadir.h). */
+  WAL_VERSION = 2,
+  WAL_SEGMENT_BYTES_MAX = 1 << 30 /* maximum size of a segment; a larger file is reported as damaged */
 };
 
 enum wal_record_type { WAL_HARD_STATE = 1, WAL_ENTRIES, WAL_SNAPSHOT, WAL_RESET, WAL_SEAL };
@@ -108,7 +109,7 @@ struct wal_head {
   uint64_t sequence;
   uint64_t previous_check;
   struct wal_state start;
-  uint64_t check; /* set by encode and decode */
+  uint64_t check; /* checksum of the head; encoding and decoding set it */
 };
 
 struct wal_record {
@@ -132,7 +133,7 @@ struct wal_name {
   char text[40]; /* relative to the root directory of the disk */
 };
 
-/* Returns the name of a file. `number` is the sequence of a segment, or the number of a spare. */
+/* Returns the name of a file. `number` is the sequence number of a segment, or the number of a spare. */
 struct wal_name wal_name_of(enum wal_file_kind kind, uint64_t number);
 /* Parses the name of a file in wal/, without the directory. */
 enum wal_file_kind wal_name_parse(const char *name, uint64_t *number);
@@ -170,7 +171,7 @@ void wal_put_seal(struct buffer *batch);
 /* Removes the first record from `payload`. Returns false, and leaves `payload` unchanged, if there is no valid
  * record. */
 bool wal_record_next(struct bytes *payload, struct wal_record *record);
-/* Returns NULL, or a static text with the error; `state` is then undefined. */
+/* Applies a record to `state`. Returns NULL, or a static error message; `state` is then undefined. */
 const char *wal_state_apply(struct wal_state *state, const struct wal_record *record);
 
 #endif

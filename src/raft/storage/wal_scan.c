@@ -1,5 +1,5 @@
-/* The scan reads the segments in the order of their sequences. The head of each segment must match the end of the
- * previous one. The log ends at the first invalid batch of the last segment. A later valid batch means damage. */
+/* The scan reads the segments in the order of their sequence numbers. The head of each segment must match the end of
+ * the previous one. The log ends at the first invalid batch of the last segment. A later valid batch means damage. */
 #include "raft/storage/wal_scan.h"
 
 #include <inttypes.h>

@@ -18,7 +18,7 @@ const char *wal_verdict_name(enum wal_verdict verdict); /* "empty", "whole", ...
 struct wal_spare_found {
   uint64_t number;
   uint64_t bytes;
-  uint64_t sequence; /* sequence in its head, from an earlier use; 0: no valid head */
+  uint64_t sequence; /* sequence number in its head, from an earlier use; 0: no valid head */
 };
 
 /* A position in the log: the end of a batch or of a head. */
@@ -31,15 +31,15 @@ struct wal_position {
 /* The result of a scan. If the log is damaged, the result describes the part before the damage. */
 struct wal_scan {
   enum wal_verdict verdict;
-  struct wal_name file; /* TORN, DAMAGED: the position is `offset` in this file */
+  struct wal_name file; /* TORN, DAMAGED: the affected file; `offset` is the position in it */
   uint64_t offset;
   uint64_t cut_bytes;          /* TORN: size of the incomplete batch */
-  const char *what;            /* DAMAGED: the reason; static */
+  const char *what;            /* DAMAGED: a static error message */
   struct wal_state start;      /* state of the log at the beginning of the first segment */
   struct wal_position end;     /* end of the log, in the last segment; `check` is 0 if the log is empty */
   struct wal_position settled; /* last position that is certainly durable: before the last batch, if there is one */
   struct buffer tail;          /* owned; payload of the last batch, unless that is a seal */
-  uint64_t *segments;          /* owned, like the lists below; sequences in ascending order */
+  uint64_t *segments;          /* sequence numbers in ascending order; owned, like the lists below */
   size_t segments_count;
   struct wal_spare_found *spares;
   size_t spares_count;

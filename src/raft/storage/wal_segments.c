@@ -101,7 +101,7 @@ static enum status make_spare(struct disk *disk, const struct wal_spare *spare, 
   disk->ops->close(disk, file);
   if (status == STATUS_OK)
     status = disk->ops->rename(disk, filling.text, wal_name_of(WAL_FILE_SPARE, spare->number).text, err);
-  /* Frees the space at once. If this fails, recovery removes the file. */
+  /* Removing the unfinished file frees its space at once. If this fails, recovery removes the file. */
   if (status != STATUS_OK) (void)disk->ops->remove(disk, filling.text, NULL);
   return status;
 }
@@ -296,7 +296,8 @@ enum status wal_segments_truncate(struct wal_segments *segments, struct error *e
   for (size_t i = 0; i < segments->count; i++) {
     struct wal_segment *segment = &segments->list[i];
     CHECK(segment->found);
-    if (segment->bytes <= segment->end) continue; /* smaller: the file ends in the padding of the last batch */
+    /* A segment is smaller than `end` if its file ends in the padding of the last batch. */
+    if (segment->bytes <= segment->end) continue;
     struct disk_file *file;
     struct wal_name name = wal_name_of(WAL_FILE_SEGMENT, segment->sequence);
     enum status status = disk->ops->open(disk, name.text, DISK_OPEN_WRITE, &file, err);

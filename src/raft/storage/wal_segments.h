@@ -37,7 +37,7 @@ struct wal_spare_job {
   uint64_t least_bytes;
   uint64_t reserve_bytes;     /* number of bytes to leave free on the disk, unless a batch is waiting */
   uint64_t waiting_bytes;     /* size of the spare that a waiting batch needs; 0: none */
-  struct wal_segment retired; /* an old segment to remove or reuse; sequence 0: make a new spare */
+  struct wal_segment retired; /* an old segment to remove or reuse; sequence number 0: make a new spare */
   bool reuse;                 /* the old segment can become a spare */
   struct wal_spare replaced;  /* a spare that is too small, and is replaced by the new one */
   struct wal_spare spare;     /* the resulting spare */
@@ -46,7 +46,8 @@ struct wal_spare_job {
   struct error err;
 };
 
-enum { WAL_READERS_MAX = 4 }; /* the node reads only a few parts of the log at the same time */
+/* Maximum number of segments that are open for reading. The node reads only a few parts of the log at the same time. */
+enum { WAL_READERS_MAX = 4 };
 
 struct wal_segments {
   struct disk *disk;
@@ -78,8 +79,8 @@ uint64_t wal_segments_least(const struct wal_segments *segments);
 /* ---- segments ---- */
 
 void wal_segments_add(struct wal_segments *segments, const struct wal_segment *segment);
-/* Reads from a segment; `low` is the low half of its sequence. STATUS_CORRUPT: the segment is too short. STATUS_IO: any
- * other error. */
+/* Reads from a segment; `low` is the low half of its sequence number. STATUS_CORRUPT: the segment is too short.
+ * STATUS_IO: any other error. */
 enum status wal_segments_read(struct wal_segments *segments, uint32_t low, uint64_t offset, size_t len, uint8_t *out,
                               struct error *err);
 /* Returns the size of the segments that could be removed after a snapshot at `index`, without those that can be removed
@@ -98,8 +99,8 @@ bool wal_segments_take(struct wal_segments *segments, uint64_t bytes, struct wal
 enum status wal_segment_start(struct disk *disk, uint64_t spare, struct wal_head *head, struct bytes batch,
                               struct disk_file **out, struct error *err);
 /* Returns the next spare job; NULL if there is nothing to do. `covered` is as in wal_segments_bytes_until.
- * `waiting_bytes` is the size of the spare that a batch waits for; 0 if no batch waits. After the disk was too full
- * for a new spare, the next attempt to make one needs `retry`. */
+ * `waiting_bytes` is the size of the spare that a batch waits for; 0 if no batch waits. After the disk was too full for
+ * a new spare, the next attempt to make one happens only if `retry` is true. */
 struct wal_spare_job *wal_segments_next_job(struct wal_segments *segments, uint64_t covered, uint64_t waiting_bytes,
                                             bool retry);
 /* Processes and returns the result of the job. If `disk_full` is true afterwards, the error is temporary. */
@@ -107,7 +108,8 @@ enum status wal_segments_job_done(struct wal_segments *segments);
 
 /* ---- recovery ---- */
 
-/* Keeps the spares that the scan found, and removes useless ones. `sequence` belongs to the last segment. */
+/* Keeps the spares that the scan found, and removes useless ones. `sequence` is the sequence number of the last
+ * segment. */
 enum status wal_segments_keep_spares(struct wal_segments *segments, const struct wal_scan *scan, uint64_t sequence,
                                      struct error *err);
 /* Cuts off the unused ends of all segments. A power failure can undo this, so each start does it for all of them. Call

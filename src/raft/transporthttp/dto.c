@@ -304,7 +304,7 @@ static enum status take_entries(struct bytes rest, struct dto *out, struct error
   if (type == RAFT_APPEND)
     out->message.as.append.entries_count = (uint32_t)count;
   else if (count != rest.len)
-    return error_set(err, STATUS_INVALID, "data: the length must be that of the remaining bytes");
+    return error_set(err, STATUS_INVALID, "data: the length must equal the number of remaining bytes");
   out->entries = rest;
   return STATUS_OK;
 }

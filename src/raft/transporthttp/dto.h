@@ -7,7 +7,7 @@
 #include "raft/core/message.h"
 #include "types/json.h"
 
-#define DTO_NUMBER_MAX ((uint64_t)INT64_MAX) /* maximum of terms and indices, so that they cannot overflow */
+#define DTO_NUMBER_MAX ((uint64_t)INT64_MAX) /* the largest term or index; prevents overflows */
 
 struct dto {
   struct raft_message message; /* append.terms and after_sync are not used */
@@ -26,7 +26,7 @@ enum dto_kind {
 struct dto_field {
   const char *name;
   enum dto_kind kind;
-  bool required; /* in JSON; a missing optional field is 0 */
+  bool required; /* the field must be present in JSON; a missing optional field is 0 */
   size_t offset; /* position in struct raft_message */
 };
 
@@ -44,7 +44,7 @@ bool dto_type_of_path(struct bytes path, enum raft_message_type *type);
 
 uint64_t dto_get(const struct raft_message *message, const struct dto_field *field);
 
-/* Copies `text` to `id`. Returns false if it is no valid node id. */
+/* Copies `text` to `id`. Returns false if it is not a valid node id. */
 bool dto_set_id(char id[NODE_ID_BYTES_MAX + 1], struct bytes text);
 
 /* Checks a decoded message: the address of a node is valid; the entries match their count, and their terms never

@@ -21,10 +21,11 @@ enum {
   BACKOFF_MIN_MS = 10,
   BACKOFF_MAX_MS = 320,
   RESPONSE_BYTES_MAX = 65536,
-  SCRATCH_KEEP_BYTES = 65536,  /* memory that the encoding buffer keeps between messages */
-  PEERS_MAX = 2 * MEMBERS_MAX, /* addresses with connections; a new one replaces the least recently used one */
-  STATUS_MISDIRECTED = 421,    /* RFC 9110, section 15.5.20: the response is a RAFT_IDENTITY */
-  REFUSAL_LOG_MS = 1000        /* interval in which at most one refused sender is logged */
+  SCRATCH_KEEP_BYTES = 65536, /* memory that the encoding buffer keeps between messages */
+  /* maximum number of addresses with connections; a new address replaces the least recently used one */
+  PEERS_MAX = 2 * MEMBERS_MAX,
+  STATUS_MISDIRECTED = 421, /* HTTP status of a response that is a RAFT_IDENTITY (RFC 9110, section 15.5.20) */
+  REFUSAL_LOG_MS = 1000     /* minimum time between two log lines about refused senders */
 };
 
 static const char json_type[] = "application/json";
@@ -47,13 +48,13 @@ struct link {
   uint32_t sent_count;
   size_t sent_bytes;
   uint32_t failures; /* failures since the last success */
-  uint64_t retry_ms; /* nothing is sent before this time */
+  uint64_t retry_ms; /* time of the next attempt; nothing is sent earlier */
 };
 
 struct peer {
   struct node_address at; /* port 0: free */
   uint64_t number;        /* the number of the disk that receives the messages */
-  uint64_t used;          /* transporthttp.uses at the last message */
+  uint64_t used;          /* value of transporthttp.uses when the last message was sent */
   struct link links[RAFT_LANES];
 };
 
@@ -84,7 +85,7 @@ static uint64_t now_ms(const struct transporthttp *transport) {
 
 /* ---- outgoing requests ---- */
 
-/* Reports that messages can be lost, and starts a waiting time, in which further failures are ignored. */
+/* Reports that messages may have been lost, and starts a backoff period, during which further failures are ignored. */
 static void link_fail(struct link *link, const char *why) {
   struct transporthttp *transport = link->transport;
   if (transport->closing || now_ms(transport) < link->retry_ms) return;
@@ -140,7 +141,7 @@ static void on_response(void *context, enum status status, const struct http_mes
   }
 }
 
-/* Returns whether another request can be sent. One request can exceed the limit of bytes, so that even the largest
+/* Returns whether another request can be sent. One request can exceed LINK_INFLIGHT_BYTES_MAX, so that even the largest
  * message can be sent. */
 static bool has_space(const struct link *link, struct bytes entries) {
   if (link->sent_count == HTTP_PIPELINE_MAX) return false;
@@ -276,7 +277,7 @@ static enum status check_certificate(const struct transporthttp *transport, cons
                    proven);
 }
 
-/* Passes a decoded request to the node. If decoding failed, `why` is the reason, and the sender gets an error. */
+/* Passes a decoded request to the node. If decoding failed, responds with the error message in `why` instead. */
 static void take_request(struct transporthttp *transport, enum status status, struct dto *dto, const struct error *why,
                          bool json, struct http_exchange *exchange) {
   struct error err;

@@ -3,7 +3,7 @@
  *
  * A node has one connection per lane (raft/core/message.h) to each member, and pipelines its requests. Sending never
  * blocks. Messages are dropped if the member cannot be reached, or if too many requests have no response yet. After a
- * failure, the transport waits before it connects again. This time doubles with each failure, up to a limit.
+ * failure, the transport waits before it connects again. This delay doubles with each failure, up to a limit.
  *
  * The node and the transport need each other. So call the functions in this order: transporthttp_create,
  * raft_node_create, transporthttp_start; and at the end raft_node_destroy, transporthttp_destroy. All functions
@@ -19,8 +19,9 @@ struct tls;
 struct transporthttp;
 
 enum {
-  LINK_INFLIGHT_BYTES_MAX = 33554432, /* size of the requests without a response; above this, no entries are sent */
-  LINK_BYTES_PER_MS_MIN = 1024        /* lowest speed of a connection between members, for timeouts */
+  /* limit for the size of unanswered requests on a connection; above it, no entries are sent */
+  LINK_INFLIGHT_BYTES_MAX = 33554432,
+  LINK_BYTES_PER_MS_MIN = 1024 /* lowest speed between members that the timeouts allow for */
 };
 
 struct transporthttp_options {
@@ -28,7 +29,7 @@ struct transporthttp_options {
   const char *id;       /* the id of this node, for JSON messages; kept */
   bool json;            /* send JSON instead of the binary encoding; incoming requests can have either encoding */
   uint32_t timeout_ms;  /* the timeout of a request to a peer; must be longer than a slow write to the peer's disk */
-  uint64_t seed;        /* determines the random part of the waiting times */
+  uint64_t seed;        /* seed for the random jitter of the delays before reconnecting */
   struct tls *tls;      /* encrypts the connections to members; NULL: no TLS; kept */
   bool tls_required;    /* do not connect to members without TLS */
 };
@@ -41,8 +42,9 @@ struct transporthttp_events {
                   uint64_t now_ms);
   /* Called when requests to the node with the disk `peer` fail, so that messages to `peer` can be lost. */
   void (*peer_down)(void *context, uint64_t peer, uint64_t now_ms);
-  uint64_t self;                 /* the number of this node's disk */
-  const struct members *members; /* the configuration in force, to complete JSON messages of people; kept */
+  uint64_t self; /* the number of this node's disk */
+  /* the configuration in force, used to complete hand-written JSON messages (dto_identify); kept */
+  const struct members *members;
 };
 
 struct transporthttp *transporthttp_create(const struct transporthttp_options *options);
