@@ -53,6 +53,7 @@ struct http_server {
   size_t connections_count;
   size_t connections_max;
   size_t member_connections;       /* additional connections, for members of the cluster only */
+  struct list reserved;            /* struct connection by `reserved`, oldest first */
   size_t reserved_count;           /* number of open connections that are reserved for members */
   uint32_t clients[CLIENT_HASHES]; /* number of connections, by hash of the client's address */
   uint64_t seed;
@@ -71,13 +72,14 @@ struct http_server {
 };
 
 struct connection {
-  struct list link;    /* first member, so that it can be cast to connection */
-  struct list ready;   /* link in a ready list; self-linked when on none */
-  struct list arrived; /* link in server->arrived; self-linked when not on this list */
+  struct list link;     /* first member, so that it can be cast to connection */
+  struct list ready;    /* link in a ready list; self-linked when on none */
+  struct list arrived;  /* link in server->arrived; self-linked when not on this list */
+  struct list reserved; /* link in server->reserved if `refusal` is set; otherwise self-linked */
   uint64_t served_turn;
   uint64_t long_until_us;      /* time (clock_us) until which the connection is on READY_LONG */
   bool was_read;               /* bytes of a request were read */
-  bool is_reserved;            /* reserved for a member, because all connections for clients were in use */
+  int refusal;                 /* 0, or the result of find_refusal: then only a member can use the connection */
   uint64_t handshake_until_ms; /* the deadline of a TLS handshake; UINT64_MAX: it was checked, or nothing has arrived */
   uint32_t client;
   struct http_server *server;
@@ -114,8 +116,9 @@ static void connection_free(struct connection *connection) {
   list_remove(&connection->link);
   list_remove(&connection->ready);
   list_remove(&connection->arrived);
+  list_remove(&connection->reserved);
   connection->server->connections_count--;
-  connection->server->reserved_count -= connection->is_reserved;
+  connection->server->reserved_count -= connection->refusal != 0;
   connection->server->clients[connection->client]--;
   http_connection_destroy(connection->http);
   free(connection);
@@ -470,6 +473,29 @@ static int find_refusal(struct http_server *server, uint32_t client) {
   return 503;
 }
 
+static void refuse(struct http_server *server, struct io_tcp *tcp, int refusal) {
+  server->refused++;
+  turn_away(server, tcp, refusal, HTTP_RETRY_AFTER,
+            refusal == 429 ? HTTP_TOO_MANY_OF_CLIENT : HTTP_TOO_MANY_CONNECTIONS);
+}
+
+/* Returns whether a reserved connection is free for `client`, which may be a member. Nobody keeps a reserved connection
+ * before proving to be a member: if all are in use, the oldest unproven one of the address with most connections ends.
+ * So strangers cannot keep members out by sending nothing. */
+static bool free_reserved_for(struct http_server *server, uint32_t client) {
+  struct connection *victim = NULL;
+  if (server->reserved_count < server->member_connections) return true;
+  for (struct list *item = server->reserved.next; item != &server->reserved; item = item->next) {
+    struct connection *candidate = (struct connection *)(void *)((char *)item - offsetof(struct connection, reserved));
+    if (http_connection_is_member(candidate->http)) continue;
+    if (victim == NULL || server->clients[candidate->client] > server->clients[victim->client]) victim = candidate;
+  }
+  if (victim == NULL || server->clients[victim->client] < server->clients[client]) return false;
+  refuse(server, victim->tcp, victim->refusal);
+  connection_free(victim);
+  return true;
+}
+
 static void on_accept(void *context, struct io_tcp *tcp) {
   struct http_server *server = context;
   uint32_t client = (uint32_t)(hash64_of(io_tcp_peer(tcp), server->seed) % CLIENT_HASHES);
@@ -478,10 +504,8 @@ static void on_accept(void *context, struct io_tcp *tcp) {
     LOG_WARN("http", "too_many_connections", LOG_U64("limit", server->connections_max),
              LOG_U64("of_client", server->clients[client]));
   server->overload_logged = refusal != 0;
-  if (refusal != 0 && server->reserved_count >= server->member_connections) {
-    server->refused++;
-    turn_away(server, tcp, refusal, HTTP_RETRY_AFTER,
-              refusal == 429 ? HTTP_TOO_MANY_OF_CLIENT : HTTP_TOO_MANY_CONNECTIONS);
+  if (refusal != 0 && !free_reserved_for(server, client)) {
+    refuse(server, tcp, refusal);
     return;
   }
   server->accepted++;
@@ -489,8 +513,10 @@ static void on_accept(void *context, struct io_tcp *tcp) {
   connection->server = server;
   connection->tcp = tcp;
   connection->http = http_connection_create(server->handler, server->limits, refusal, io_loop_now_ms(server->loop));
-  connection->is_reserved = refusal != 0;
-  server->reserved_count += connection->is_reserved;
+  connection->refusal = refusal;
+  list_init(&connection->reserved);
+  if (refusal != 0) list_push_back(&server->reserved, &connection->reserved);
+  server->reserved_count += refusal != 0;
   connection->unsent_since_ms = UINT64_MAX;
   connection->handshake_until_ms = UINT64_MAX;
   connection->client = client;
@@ -533,6 +559,7 @@ enum status http_server_open(struct io_loop *loop, const char *host, uint16_t po
   server->connections_max = connections_max;
   server->scan_at_ms = UINT64_MAX;
   list_init(&server->connections);
+  list_init(&server->reserved);
   for (enum ready list = 0; list < READY_LISTS; list++)
     list_init(&server->ready[list]);
   list_init(&server->arrived);
