@@ -149,7 +149,10 @@ end
 -- members have all rights; with tokens, also a secret that only this node knows.
 local function access_of(context)
   local config <const>, secret = context.config, context.node:console_secret()
-  local access <const> = { token = secret ~= "" and secret or nil }
+  local access <const> = {
+    token = secret ~= "" and secret or nil,
+    members = { [address_of(context)] = config.id }, -- the certificate can have a name instead of this address
+  }
   for _, name in ipairs { "ca", "cert", "key" } do
     local path <const> = config["tls_" .. name]
     access[name] = path and (uv.fs_realpath(path) or path)

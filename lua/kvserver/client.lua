@@ -102,7 +102,8 @@ end
 -- response in bytes), follow (false: does not follow redirects, but returns them as errors: "not_leader", with
 -- `leader_hint`), token (the secret of an access token; default: the environment variable KVSERVER_TOKEN), ca (for
 -- https://: the path of a PEM file with the certificate authorities that the client trusts), cert and key (with `ca`:
--- PEM files with the certificate of a member)
+-- PEM files with the certificate of a member), members (with `ca`: "HOST:PORT" -> id; the certificate of a node at such
+-- an address must be for this id, instead of the address)
 -- @return the client, a `<close>` value
 function M.connect(target, options)
   options = options or {}
@@ -127,6 +128,7 @@ function M.connect(target, options)
     max_body = options.max_body,
     follow = options.follow,
     tls = options.ca and assert(trust(options)),
+    members = options.members or {},
     token = options.token == nil and os.getenv "KVSERVER_TOKEN" or options.token or nil,
     connections = {}, -- "HOST PORT NUMBER" -> kvserver.httpclient
     watches = {}, -- the numbers of the connections that a watch is using
@@ -139,7 +141,8 @@ local function connection_to(self, host, port, number)
   local name = host .. " " .. port .. " " .. (number or 0)
   local connection = self.connections[name]
   if not connection then
-    connection = httpclient.open { host = host, port = port, max_body = self.max_body, tls = self.tls }
+    local member <const> = self.members[(host:find ":" and "[%s]:%d" or "%s:%d"):format(host, port)]
+    connection = httpclient.open { host = host, port = port, max_body = self.max_body, tls = self.tls, member = member }
     self.connections[name] = connection
   end
   return connection
@@ -402,7 +405,7 @@ local function create_session(self)
     client_id = "session-" .. id, timeout_ms = self.timeout_ms, retry_ms = math.max(self.retry_ms, self.timeout_ms),
     token = self.token or false,
   })
-  session.tls = self.tls
+  session.tls, session.members = self.tls, self.members
   session.targets = table.move(self.targets, 1, #self.targets, 1, {})
   local cluster <const>, kind, text = session:cluster()
   if not cluster then return nil, kind, text end

@@ -239,8 +239,9 @@ static int client_close(lua_State *L) {
   return 0;
 }
 
-/* open{host=, port=, max_body=, tls=} -> client. The client connects when it sends its first request. `tls` comes from
- * kvserver.tls; without it, connections are not encrypted. */
+/* open{host=, port=, max_body=, tls=, member=} -> client. The client connects when it sends its first request. `tls`
+ * comes from kvserver.tls; without it, connections are not encrypted. The certificate of the server must be for the id
+ * `member`, or by default for `host`. */
 static int httpclient_open(lua_State *L) {
   luaL_checktype(L, 1, LUA_TTABLE);
   lua_getfield(L, 1, "host");
@@ -252,6 +253,8 @@ static int httpclient_open(lua_State *L) {
   lua_getfield(L, 1, "max_body");
   lua_Integer max_body = luaL_optinteger(L, -1, RESPONSE_BODY_BYTES);
   luaL_argcheck(L, max_body >= 0, 1, "max_body: expected 0 or more");
+  lua_getfield(L, 1, "member");
+  const char *member = luaL_optstring(L, -1, "");
   struct tls *tls = lua_getfield(L, 1, "tls") == LUA_TNIL ? NULL : lua_tls_check(L, -1);
   struct client *client = lua_newuserdatauv(L, sizeof *client, 1);
   client->http = NULL;
@@ -259,7 +262,7 @@ static int httpclient_open(lua_State *L) {
   lua_pushvalue(L, -2);
   lua_setiuservalue(L, -2, 1); /* keeps the certificates alive as long as the client */
   client->http = http_client_create(script_loop(L), host, (uint16_t)port, (uint64_t)max_body);
-  if (tls != NULL) http_client_use_tls(client->http, tls, "", true);
+  if (tls != NULL) http_client_use_tls(client->http, tls, member, true);
   return 1;
 }
 
