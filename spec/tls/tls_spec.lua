@@ -17,6 +17,26 @@ local function connect(node, pki)
   return client.connect("https://127.0.0.1:" .. node:port(), { ca = pki:path "ca.pem" })
 end
 
+local function connect_as(node, pki, id)
+  return client.connect("https://127.0.0.1:" .. node:port(),
+    { ca = pki:path "ca.pem", cert = pki:path(id .. ".pem"), key = pki:path(id .. ".key") })
+end
+
+-- Sends the first Raft message of a new node with this id. Returns the response.
+local function say_hello(c, id)
+  local response <const>, _, why = c:http("POST", "/raft/hello", {
+    body = ('{"id":"%s","host":"127.0.0.1","port":1,"from":12345}'):format(id),
+    headers = { ["Content-Type"] = "application/json" },
+  })
+  return assert(response, why)
+end
+
+-- Runs openssl in the directory of the certificates.
+local function openssl(pki, arguments)
+  local result <const> = process.run { args = { "sh", "-c", 'cd "$0" && exec openssl ' .. arguments, pki:path "" } }
+  assert.equal(0, result.code, result.stderr)
+end
+
 -- Sends a request with a raw connection, without TLS.
 local function ask_plainly(node, request)
   local connection <close> = http.connect(node:port())
@@ -135,6 +155,75 @@ describe("a node with a certificate", function()
     local third <close> = connect(node, pki)
     assert.equal("1", third:get("k").value)
   end)
+
+  for name, case in pairs {
+    ["key has another type than the certificate"] = { "it is not the key of", function(pki)
+      openssl(pki, "genpkey -algorithm ed25519 -out n1.key")
+    end },
+    ["certificate is for another member"] = { "expected a server certificate with the common name n1", function(pki)
+      pki:issue "n2"
+      assert(os.rename(pki:path "n2.pem", pki:path "n1.pem") and os.rename(pki:path "n2.key", pki:path "n1.key"))
+    end },
+    ["certificate is from an unknown CA"] = { "cannot be verified with --tls-ca", function(pki)
+      pki:issue("n1", tls.authority())
+    end },
+  } do
+    it("keeps its old certificate if the new " .. name, function()
+      local pki <close> = certificates.new { "n1" }
+      local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0" })))
+      case[2](pki)
+      local done <const>, _, why = node:reload_tls()
+      assert.is_nil(done)
+      assert.matches(case[1], why, 1, true)
+      local c <close> = connect(node, pki)
+      assert.is_true(c:healthz().ok)
+    end)
+  end
+
+  it("has a working console if the certificate does not have the address on which the node listens", function()
+    local pki <close> = certificates.new({ "n1" }, "kv1.example.com")
+    local node <close> = process.spawn { args = {
+      process.self(), "--memory", "--listen", own_host() .. ":7001", "--admin-socket", pki:path "admin.sock",
+      "--tls-cert", pki:path "n1.pem", "--tls-key", pki:path "n1.key", "--tls-ca", pki:path "ca.pem",
+      "--tls-required", "--tokens",
+    } }
+    node:wait_line("ready on", 30000)
+    local result <const> = child.run {
+      "--console", pki:path "admin.sock", "--rw", "-e", "token.create('app', { admin = true }).id",
+    }
+    assert.equal("app\n", result.stdout, result.stderr)
+  end)
+
+  it("serves a member while strangers have all connections and send nothing", function()
+    local pki <close> = certificates.new { "n1", "n2" }
+    local node <close> = assert(server.start(pki:options("n1", {
+      listen = "127.0.0.1:0", tls_required = true, max_connections = 1, request_timeout_ms = 60000,
+    })))
+    local strangers <const> = {}
+    finally(function() for _, stranger in ipairs(strangers) do stranger.socket:close() end end)
+    for i = 1, 120 do strangers[i] = http.connect(node:port()) end
+    local n2 <close> = connect_as(node, pki, "n2")
+    assert.equal(200, say_hello(n2, "n2").status)
+  end)
+
+  for name, extensions in pairs {
+    ["without extensions"] = "",
+    ["that is only for clients"] = "-addext subjectAltName=IP:127.0.0.1 -addext extendedKeyUsage=clientAuth",
+  } do
+    it("gives no rights of a member for a certificate " .. name, function()
+      local pki <close> = certificates.new { "n1" }
+      pki.directory:write("ca.key", pki.authority.key)
+      openssl(pki, "req -x509 -CA ca.pem -CAkey ca.key -newkey ed25519 -noenc -subj /CN=app -out app.pem "
+        .. "-keyout app.key -addext basicConstraints=CA:FALSE " .. extensions)
+      local node <close> = assert(server.start(pki:options("n1", {
+        listen = "127.0.0.1:0", tls_required = true, tokens = true,
+      })))
+      local app <close> = connect_as(node, pki, "app")
+      assert.equal(403, say_hello(app, "app").status)
+      local join <const> = { body = '{"id":"app","address":"127.0.0.1:1"}' }
+      assert.equal(401, assert(app:http("POST", "/cluster/members", join)).status)
+    end)
+  end
 end)
 
 describe("members with certificates", function()

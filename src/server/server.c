@@ -459,11 +459,12 @@ static void create_api(struct server *server) {
 
 static struct tls_files tls_files(const struct server *server) {
   const struct config *config = &server->config;
-  return (struct tls_files){.cert = config->tls_cert, .key = config->tls_key, .ca = config->tls_ca};
+  return (struct tls_files){.cert = config->tls_cert, .key = config->tls_key, .ca = config->tls_ca, .id = config->id};
 }
 
-/* Warns in the log if the certificate of this node must be replaced soon. */
-static void check_expiry(const struct server *server) {
+/* Warns in the log if the certificate of this node must be replaced, now or soon. */
+static void check_certificate(const struct server *server) {
+  if (tls_defect(server->tls) != NULL) LOG_WARN("tls", "certificate_unfit", LOG_STR("why", tls_defect(server->tls)));
   int64_t days = (tls_expires_at(server->tls) - (int64_t)time(NULL)) / DAY_SECONDS;
   if (days < EXPIRY_WARNING_DAYS)
     LOG_WARN("tls", "certificate_expires", LOG_STR("cert", server->config.tls_cert),
@@ -474,7 +475,7 @@ enum status server_reload_tls(struct server *server, struct error *err) {
   struct tls_files files = tls_files(server);
   if (server->tls == NULL) return STATUS_OK;
   enum status status = tls_reload(server->tls, &files, err);
-  check_expiry(server);
+  check_certificate(server);
   return status;
 }
 
@@ -488,7 +489,7 @@ enum status server_serve(struct server *server, struct error *err) {
     struct tls_files files = tls_files(server);
     enum status read = tls_create(&files, &server->tls, err);
     if (read != STATUS_OK) return read;
-    check_expiry(server);
+    check_certificate(server);
   }
   create_raft(server);
   create_api(server);

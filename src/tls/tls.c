@@ -17,6 +17,7 @@ struct tls {
   SSL_CTX *context; /* can be replaced, because each session keeps its own reference */
   BIO_METHOD *bio;
   int64_t expires_at;
+  struct error defect; /* why members refuse the certificate; "": they accept it */
 };
 
 struct tls_session {
@@ -99,6 +100,8 @@ static enum status load_files(SSL_CTX *context, const struct tls_files *files, s
     return file_error(err, "--tls-cert", files->cert);
   if (has_own && SSL_CTX_use_PrivateKey_file(context, files->key, SSL_FILETYPE_PEM) != 1)
     return file_error(err, "--tls-key", files->key);
+  if (has_own && SSL_CTX_check_private_key(context) != 1) /* OpenSSL has only compared keys of the same type so far */
+    return error_set(err, STATUS_INVALID, "--tls-key: cannot use %s: it is not the key of %s", files->key, files->cert);
   STACK_OF(X509_NAME) *authorities = SSL_load_client_CA_file(files->ca);
   if (authorities == NULL || SSL_CTX_load_verify_locations(context, files->ca, NULL) != 1) {
     sk_X509_NAME_pop_free(authorities, X509_NAME_free);
@@ -140,11 +143,52 @@ static int64_t expiry_of(const SSL_CTX *context) {
   return (int64_t)days * 86400 + seconds;
 }
 
+/* Copies the id of the member to which a certificate belongs; "" if it is not the certificate of a member (tls.h). */
+static void read_member_id(X509 *certificate, char out[NODE_ID_BYTES_MAX + 1]) {
+  const X509_NAME *subject = X509_get_subject_name(certificate);
+  int len = X509_NAME_get_text_by_NID(subject, NID_commonName, NULL, 0);
+  bool is_for_server = X509_get_ext_by_NID(certificate, NID_subject_alt_name, -1) >= 0 &&
+                       (X509_get_extended_key_usage(certificate) & XKU_SSL_SERVER) != 0;
+  X509_NAME_get_text_by_NID(subject, NID_commonName, out, NODE_ID_BYTES_MAX + 1);
+  /* A common name that does not fit into `out`, or contains a NUL, is not an id. */
+  if (!is_for_server || len < 0 || strlen(out) != (size_t)len) out[0] = '\0';
+}
+
+/* Checks the certificate of this node as another member with the same --tls-ca would. */
+static enum status check_own(SSL_CTX *context, const struct tls_files *files, struct error *err) {
+  X509 *certificate = SSL_CTX_get0_certificate(context);
+  STACK_OF(X509) *intermediates = NULL;
+  char id[NODE_ID_BYTES_MAX + 1];
+  read_member_id(certificate, id);
+  if (strcmp(id, files->id) != 0)
+    return error_set(err, STATUS_INVALID,
+                     "--tls-cert: %s: expected a server certificate with the common name %s and a subjectAltName",
+                     files->cert, files->id);
+  X509_STORE_CTX *check = X509_STORE_CTX_new();
+  CHECK(check != NULL && SSL_CTX_get0_chain_certs(context, &intermediates) == 1);
+  CHECK(X509_STORE_CTX_init(check, SSL_CTX_get_cert_store(context), certificate, intermediates) == 1);
+  CHECK(X509_STORE_CTX_set_purpose(check, X509_PURPOSE_SSL_CLIENT) == 1);
+  enum status status = STATUS_OK;
+  if (X509_verify_cert(check) != 1)
+    status = error_set(err, STATUS_INVALID, "--tls-cert: %s: cannot be verified with --tls-ca: %s", files->cert,
+                       X509_verify_cert_error_string(X509_STORE_CTX_get_error(check)));
+  X509_STORE_CTX_free(check);
+  return status;
+}
+
 enum status tls_reload(struct tls *tls, const struct tls_files *files, struct error *err) {
+  struct error defect = {""};
   SSL_CTX *context = create_context(files, err);
   if (context == NULL) return STATUS_INVALID;
+  bool was_accepted = tls->context != NULL && tls_defect(tls) == NULL;
+  if (files->id != NULL && check_own(context, files, &defect) != STATUS_OK && was_accepted) {
+    SSL_CTX_free(context);
+    *err = defect;
+    return STATUS_INVALID;
+  }
   SSL_CTX_free(tls->context);
   tls->context = context;
+  tls->defect = defect;
   tls->expires_at = expiry_of(context);
   return STATUS_OK;
 }
@@ -172,6 +216,10 @@ int64_t tls_expires_at(const struct tls *tls) {
   return tls->expires_at;
 }
 
+const char *tls_defect(const struct tls *tls) {
+  return tls->defect.text[0] != '\0' ? tls->defect.text : NULL;
+}
+
 /* ---- sessions ---- */
 
 /* Checks the certificate of the server, which is already verified, against the member or host that was called. */
@@ -192,13 +240,7 @@ static enum status check_server(struct tls_session *session, X509 *certificate) 
 /* Runs once, when the handshake is complete. */
 static void open_session(struct tls_session *session) {
   X509 *certificate = SSL_get0_peer_certificate(session->ssl);
-  if (certificate != NULL) {
-    const X509_NAME *subject = X509_get_subject_name(certificate);
-    int len = X509_NAME_get_text_by_NID(subject, NID_commonName, NULL, 0);
-    X509_NAME_get_text_by_NID(subject, NID_commonName, session->peer, sizeof session->peer);
-    /* A common name that does not fit into `peer`, or contains a NUL, is not an id. */
-    if (len < 0 || strlen(session->peer) != (size_t)len) session->peer[0] = '\0';
-  }
+  if (certificate != NULL) read_member_id(certificate, session->peer);
   bool is_right = !session->connects || check_server(session, certificate) == STATUS_OK;
   session->state = is_right ? TLS_OPEN : TLS_FAILED;
 }

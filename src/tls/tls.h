@@ -2,8 +2,10 @@
  * output. A node uses the same certificate for clients and for members. Only one thread may use a `struct tls` and its
  * sessions.
  *
- * A member proves its id with a certificate whose common name is this id. Other clients need no certificate. A
- * certificate that no certificate authority (CA) in --tls-ca has signed ends the handshake. */
+ * A member proves its id with a server certificate whose common name is this id. A server certificate has a
+ * subjectAltName, and its extendedKeyUsage, if there is one, includes serverAuth. Other clients need no certificate,
+ * and a client certificate proves nothing. A certificate that no certificate authority (CA) in --tls-ca has signed ends
+ * the handshake. */
 #ifndef KV_TLS_TLS_H
 #define KV_TLS_TLS_H
 
@@ -20,6 +22,7 @@ struct tls_files {
   const char *cert; /* --tls-cert: the certificate of this node, then those of intermediate CAs */
   const char *key;  /* --tls-key: its private key, not encrypted */
   const char *ca;   /* --tls-ca: the certificate authorities that sign the certificates of members */
+  const char *id;   /* the member that uses the files; NULL: the process is not a node */
 };
 
 enum {
@@ -30,11 +33,15 @@ enum {
 /* Reads the files. STATUS_INVALID: `err` names the file and the reason. The caller owns *out. */
 enum status tls_create(const struct tls_files *files, struct tls **out, struct error *err);
 /* Reads the files again. New sessions use the new certificates; existing sessions continue. STATUS_INVALID: `err` names
- * the file and the reason, and the old certificates stay in use. */
+ * the file and the reason, and the old certificates stay in use. A certificate with a defect (tls_defect) is such an
+ * error, too, unless the old certificate also has a defect. */
 enum status tls_reload(struct tls *tls, const struct tls_files *files, struct error *err);
 void tls_destroy(struct tls *tls); /* call it after all sessions are closed */
 /* Returns the time at which the certificate of this node expires, in seconds since 1970; 0 if it has none. */
 int64_t tls_expires_at(const struct tls *tls);
+/* Returns why other members will refuse the certificate of this node; NULL if they will accept it. A single node can
+ * serve its clients in spite of such a defect. Borrowed. */
+const char *tls_defect(const struct tls *tls);
 
 /* Starts the server side of a connection. Returns owned. */
 struct tls_session *tls_accept(struct tls *tls);
@@ -53,7 +60,7 @@ enum tls_state tls_state(const struct tls_session *session);
 const char *tls_failure(const struct tls_session *session);
 /* Returns whether the handshake failed because the server answered without TLS. */
 bool tls_is_unknown_to_server(const struct tls_session *session);
-/* Returns the id in the verified certificate of the peer; "" if the peer has no certificate. Borrowed. */
+/* Returns the id in the verified certificate of the peer; "" if it has no certificate of a member. Borrowed. */
 const char *tls_peer(const struct tls_session *session);
 
 /* Decrypts received bytes: moves *in forward, and writes up to `size` bytes to `out`. Returns their number. 0: all of
