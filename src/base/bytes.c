@@ -29,7 +29,7 @@ void buffer_shrink(struct buffer *b, size_t keep_bytes) {
   b->capacity = keep_bytes;
 }
 
-static void grow(struct buffer *b, size_t extra) {
+void buffer_grow(struct buffer *b, size_t extra) {
   CHECK(extra <= SIZE_MAX / 2 - b->len);
   size_t needed = b->len + extra;
   size_t capacity = b->capacity < BUFFER_CAPACITY_MIN ? BUFFER_CAPACITY_MIN : b->capacity;
@@ -37,30 +37,6 @@ static void grow(struct buffer *b, size_t extra) {
     capacity *= 2;
   b->data = xrealloc(b->data, capacity);
   b->capacity = capacity;
-}
-
-uint8_t *buffer_reserve(struct buffer *b, size_t extra) {
-  if (extra > b->capacity - b->len || b->data == NULL) grow(b, extra);
-  return b->data + b->len;
-}
-
-void buffer_append(struct buffer *b, const void *data, size_t len) {
-  if (len == 0) return;
-  memcpy(buffer_reserve(b, len), data, len);
-  b->len += len;
-}
-
-void buffer_append_bytes(struct buffer *b, struct bytes view) {
-  buffer_append(b, view.data, view.len);
-}
-
-void buffer_append_text(struct buffer *b, const char *text) {
-  buffer_append(b, text, strlen(text));
-}
-
-void buffer_append_byte(struct buffer *b, uint8_t byte) {
-  *buffer_reserve(b, 1) = byte;
-  b->len++;
 }
 
 void buffer_append_le(struct buffer *b, uint64_t value, size_t bytes) {

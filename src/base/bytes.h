@@ -37,6 +37,7 @@ static inline int bytes_compare(struct bytes a, struct bytes b) {
 
 /* Stores the lowest `bytes` bytes of `value`. Returns the address after them. */
 static inline uint8_t *le_store(uint8_t *at, uint64_t value, size_t bytes) {
+#pragma GCC unroll 8 /* with a constant size, the loop becomes one instruction */
   for (size_t i = 0; i < bytes; i++)
     at[i] = (uint8_t)(value >> (8 * i));
   return at + bytes;
@@ -44,6 +45,7 @@ static inline uint8_t *le_store(uint8_t *at, uint64_t value, size_t bytes) {
 
 static inline uint64_t le_load(const uint8_t *at, size_t bytes) {
   uint64_t value = 0;
+#pragma GCC unroll 8 /* with a constant size, the loop becomes one instruction */
   for (size_t i = 0; i < bytes; i++)
     value |= (uint64_t)at[i] << (8 * i);
   return value;
@@ -79,16 +81,38 @@ void buffer_deinit(struct buffer *b); /* frees the memory, and leaves an empty b
 void buffer_clear(struct buffer *b);  /* empties the buffer, and keeps its memory */
 /* Empties the buffer, and reduces its memory to at most `keep_bytes`. */
 void buffer_shrink(struct buffer *b, size_t keep_bytes);
-/* Makes room for `extra` more bytes, and returns their address. The caller writes them, and increases `len`. */
-uint8_t *buffer_reserve(struct buffer *b, size_t extra);
-void buffer_append(struct buffer *b, const void *data, size_t len);
-void buffer_append_bytes(struct buffer *b, struct bytes view);
-void buffer_append_text(struct buffer *b, const char *text);
-void buffer_append_byte(struct buffer *b, uint8_t byte);
+void buffer_grow(struct buffer *b, size_t extra); /* the slow path of buffer_reserve */
 void buffer_append_le(struct buffer *b, uint64_t value, size_t bytes);
 void buffer_append_u64_decimal(struct buffer *b, uint64_t value);
 void buffer_append_format(struct buffer *b, const char *format, ...) __attribute__((format(printf, 2, 3)));
 void buffer_consume(struct buffer *b, size_t len); /* removes the first `len` bytes */
+
+/* The following functions are inline, because every request calls them many times, mostly with constant lengths. */
+
+/* Makes room for `extra` more bytes, and returns their address. The caller writes them, and increases `len`. */
+static inline uint8_t *buffer_reserve(struct buffer *b, size_t extra) {
+  if (extra > b->capacity - b->len || b->data == NULL) buffer_grow(b, extra);
+  return b->data + b->len;
+}
+
+static inline void buffer_append(struct buffer *b, const void *data, size_t len) {
+  if (len == 0) return;
+  memcpy(buffer_reserve(b, len), data, len);
+  b->len += len;
+}
+
+static inline void buffer_append_bytes(struct buffer *b, struct bytes view) {
+  buffer_append(b, view.data, view.len);
+}
+
+static inline void buffer_append_text(struct buffer *b, const char *text) {
+  buffer_append(b, text, strlen(text));
+}
+
+static inline void buffer_append_byte(struct buffer *b, uint8_t byte) {
+  *buffer_reserve(b, 1) = byte;
+  b->len++;
+}
 
 static inline struct bytes buffer_view(const struct buffer *b) {
   return (struct bytes){b->data, b->len};

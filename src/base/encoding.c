@@ -75,10 +75,11 @@ enum status base64_decode(struct bytes text, struct buffer *out) {
 
 /* ---- UTF-8 ---- */
 
-static bool ascii8(const uint8_t *at) {
-  uint64_t word;
-  memcpy(&word, at, sizeof word);
-  return (word & UINT64_C(0x8080808080808080)) == 0;
+/* Returns whether the 32 bytes are ASCII. */
+static bool ascii32(const uint8_t *at) {
+  uint64_t words[4];
+  memcpy(words, at, sizeof words);
+  return ((words[0] | words[1] | words[2] | words[3]) & UINT64_C(0x8080808080808080)) == 0;
 }
 
 static bool continues(uint8_t byte) {
@@ -101,14 +102,11 @@ static size_t multibyte_len(const uint8_t *at, size_t left) {
 size_t utf8_valid_prefix(struct bytes view) {
   size_t at = 0;
   while (at < view.len) {
-    if (view.len - at >= 8 && ascii8(view.data + at)) {
-      at += 8;
-      continue;
-    }
-    if (view.data[at] < 0x80) {
+    while (view.len - at >= 32 && ascii32(view.data + at))
+      at += 32;
+    while (at < view.len && view.data[at] < 0x80)
       at++;
-      continue;
-    }
+    if (at == view.len) break;
     size_t len = multibyte_len(view.data + at, view.len - at);
     if (len == 0) return at;
     at += len;

@@ -224,7 +224,7 @@ static void finish_get(struct call *call) {
   api_headers(api, call->request.index, KEY_HEADERS);
   struct bytes headers = api_add_etag(api, versions.modified);
   struct bytes value = buffer_view(&api->value);
-  if (etags_include(known, versions.modified)) {
+  if (known.len > 0 && etags_include(known, versions.modified)) {
     http_exchange_reply(call->exchange, 304, NULL, headers, bytes_make(NULL, 0));
   } else if (value.len >= HTTP_STEP_BYTES) {
     struct pieces pieces = {.api = api,

@@ -281,8 +281,6 @@ struct line {
   const uint8_t *end; /* without the newline */
 };
 
-enum { CONTROL_END = 0x20 }; /* the first byte after the control characters, which are escaped */
-
 /* Skips `text`. If the line does not continue with it, the position does not change. */
 static bool line_take_text(struct line *line, const char *text) {
   size_t len = strlen(text);
@@ -309,25 +307,9 @@ static bool line_take_number(struct line *line, uint64_t max, uint64_t *out) {
   return true;
 }
 
-/* Returns a word with the high bit set in each byte that is zero in `word`. Bytes above a zero byte can have the
- * bit, too. */
-static uint64_t zero_bytes(uint64_t word) {
-  return (word - 0x0101010101010101u) & ~word & 0x8080808080808080u;
-}
-
 /* Skips bytes that need no escape: all but quotes, backslashes and control characters. */
 static const uint8_t *skip_plain(const uint8_t *at, const uint8_t *end) {
-  for (; end - at >= 8; at += 8) {
-    uint64_t word;
-    memcpy(&word, at, sizeof(word));
-    uint64_t quotes = zero_bytes(word ^ 0x2222222222222222u);
-    uint64_t backslashes = zero_bytes(word ^ 0x5c5c5c5c5c5c5c5cu);
-    uint64_t controls = zero_bytes(word & 0xe0e0e0e0e0e0e0e0u);
-    if ((quotes | backslashes | controls) != 0) break;
-  }
-  while (at < end && *at != '"' && *at != '\\' && *at >= CONTROL_END)
-    at++;
-  return at;
+  return at + json_plain_bytes(bytes_make(at, (size_t)(end - at)));
 }
 
 /* Returns the byte for the letter of an escape such as \n; 0 if there is no such escape. */

@@ -234,29 +234,25 @@ static bool read_colon(struct json_reader *reader) {
 
 /* ---- strings ---- */
 
-#define EACH_BYTE(b) (UINT64_C(0x0101010101010101) * (b))
-
-/* Returns whether one of the 8 bytes must be escaped. Subtracting n sets the top bit of a byte below n. */
-static bool escapes8(const uint8_t *at) {
-  uint64_t word;
-  memcpy(&word, at, sizeof word);
-  uint64_t quote = word ^ EACH_BYTE('"');
-  uint64_t backslash = word ^ EACH_BYTE('\\');
-  uint64_t below = ((word - EACH_BYTE(0x20)) & ~word) | ((quote - EACH_BYTE(1)) & ~quote) |
-                   ((backslash - EACH_BYTE(1)) & ~backslash);
-  return (below & EACH_BYTE(0x80)) != 0;
+/* Returns whether one of the 16 bytes must be escaped. The compiler uses SIMD instructions for the vector type. */
+static bool must_escape16(const uint8_t *at) {
+  uint8_t __attribute__((vector_size(16))) bytes;
+  uint64_t halves[2];
+  memcpy(&bytes, at, sizeof bytes);
+  int8_t __attribute__((vector_size(16))) found = (bytes < 0x20) | (bytes == '"') | (bytes == '\\');
+  memcpy(halves, &found, sizeof halves);
+  return (halves[0] | halves[1]) != 0;
 }
 
 static bool must_escape(uint8_t c) {
   return c < 0x20 || c == '"' || c == '\\';
 }
 
-static size_t plain_len(const uint8_t *data, size_t len) {
+size_t json_plain_bytes(struct bytes text) {
   size_t at = 0;
-  for (; len - at >= 8; at += 8) {
-    if (escapes8(data + at)) break;
-  }
-  while (at < len && !must_escape(data[at]))
+  while (text.len - at >= 16 && !must_escape16(text.data + at))
+    at += 16;
+  while (at < text.len && !must_escape(text.data[at]))
     at++;
   return at;
 }
@@ -349,7 +345,7 @@ static bool end_string(struct json_reader *reader) {
 /* Reads the current string up to its end, the next escape sequence, or `stop`, which must be between two characters. */
 static bool read_string(struct json_reader *reader, size_t stop) {
   struct bytes run = bytes_make(reader->text.data + reader->at, 0);
-  run.len = plain_len(run.data, stop - reader->at);
+  run.len = json_plain_bytes(bytes_make(run.data, stop - reader->at));
   size_t valid = utf8_valid_prefix(run);
   if (valid < run.len) return fail_at(reader, reader->at + valid, "invalid UTF-8");
   if (reader->is_unescaped) buffer_append_bytes(&reader->unescaped, run);
@@ -563,7 +559,7 @@ static void append_escape(struct buffer *out, uint8_t c) {
 
 void json_write_text(struct buffer *out, struct bytes part) {
   while (part.len > 0) {
-    size_t plain = plain_len(part.data, part.len);
+    size_t plain = json_plain_bytes(part);
     buffer_append(out, part.data, plain);
     if (plain < part.len) append_escape(out, part.data[plain++]);
     part.data += plain;

@@ -48,6 +48,8 @@ enum json_progress json_reader_run(struct json_reader *reader, size_t bytes, str
  * not such a number, or exceeds `max`. */
 bool json_number_u64(struct bytes text, uint64_t max, uint64_t *out);
 
+/* Returns the number of bytes at the beginning of `text` that need no escape in a JSON string. */
+size_t json_plain_bytes(struct bytes text);
 /* Appends a quoted string. Escapes only `"`, `\` and control characters (\b \t \n \f \r, else \u00xx in lower case).
  * So every string has exactly one form, and equal states give equal snapshots. `value` must be valid UTF-8. */
 void json_write_string(struct buffer *out, struct bytes value);
