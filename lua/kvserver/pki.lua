@@ -65,7 +65,8 @@ function M.run(directory, members)
   for _, member in ipairs(members) do
     local id <const>, host <const> = member:match "^([^=]+)=([^=]+)$"
     if not id or not options.by_key.id.parse(id) then fail(("expected ID=HOST, got %s"):format(member), EXIT_USAGE) end
-    if host:find "^.+:%d+$" and not host:find ":.*:" then
+    if id == "." or id == ".." then fail(("the id %s cannot be the name of a directory"):format(id), EXIT_USAGE) end
+    if host:find "^[^:]+:%d+$" or host:find "^%[.*%]:%d+$" then
       fail(("expected a host without a port, got %s"):format(member), EXIT_USAGE)
     end
   end
@@ -73,7 +74,7 @@ function M.run(directory, members)
   local authority <const> = authority_in(directory)
   for _, member in ipairs(members) do
     local id <const>, host <const> = member:match "^([^=]+)=(.+)$"
-    local made <const>, status, why = tls.certificate(authority, id, host)
+    local made <const>, status, why = tls.certificate(authority, id, host:match "^%[(.*:.*)%]$" or host)
     if status == "corrupt" then
       fail(("%s/ca.pem, %s/ca.key: %s; restore both files, or choose another directory"):format(directory, directory,
         why), EXIT_USAGE)

@@ -40,6 +40,18 @@ describe("kvserver --pki", function()
     end
   end)
 
+  it("accepts an IPv6 address with or without brackets, but not with a port", function()
+    local dir <close> = directory.new()
+    assert.equal(0, run(dir.path, "n1=[::1]", "n2=::1").code)
+    assert.matches("expected a host without a port", run(dir.path, "n1=[::1]:7000").stderr)
+  end)
+
+  it("refuses the ids . and .., whose files would not be in a directory of their own", function()
+    local dir <close> = directory.new()
+    for _, id in ipairs { ".", ".." } do assert.equal(2, run(dir.path .. "/certs", id .. "=127.0.0.1").code) end
+    assert.is_nil(uv.fs_stat(dir.path .. "/certs"))
+  end)
+
   it("refuses a member without a host", function()
     local dir <close> = directory.new()
     local result <const> = run(dir.path, "n1")
