@@ -32,6 +32,13 @@ describe("GET /openapi.json", function()
     assert(count > 30)
   end)
 
+  it("lists the parameter `forward` for the requests that a node can forward", function()
+    local paths <const> = document.paths
+    for _, operation in ipairs { paths["/kv/{key}"].put, paths["/tokens"].post, paths["/ops/{op_id}"].get } do
+      assert.equal("forward", operation.parameters[#operation.parameters].name)
+    end
+  end)
+
   it("describes the fields of requests", function()
     local body <const> = document.paths["/kv/{key}"].put.requestBody.content["application/json"].schema
     assert.same({ type = "integer", minimum = 0 }, body.properties.ttl_ms)

@@ -103,7 +103,10 @@ describe("a follower that forwards writes", function()
   it("redirects a write with ?forward=false, and refuses values other than true and false", function()
     local response <const> = c:ask(follower, "PUT /kv/k?forward=false", '{"value":"1"}')
     assert.equal(307, response.status)
-    assert.equal(400, c:ask(follower, "PUT /kv/k?forward=maybe", '{"value":"1"}').status)
+    for _, id in ipairs { follower, leader } do
+      assert.equal(400, c:ask(id, "PUT /kv/k?forward=maybe", '{"value":"1"}').status)
+      assert.equal(400, c:ask(id, "GET /ops/n1-5f0c3a9be27d4816-1?forward=maybe").status)
+    end
   end)
 
   it("forwards a request for an asynchronous result to the node that has it", function()

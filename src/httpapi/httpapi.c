@@ -242,8 +242,8 @@ static const struct route routes[] = {
           "after limit read min_index", 0, 0, LEASE " expires_in_ms# keys_count# keys[] next"),
     ROUTE(WRITE, KEYS, DELETE, "/leases/", "{lease}", route_lease_release, "Ends a lease, and deletes its keys", WRITES,
           0, BODY_CLIENT, "deleted#"),
-    ROUTE(READ, TOKEN, GET, "/ops/", "{op_id}", route_ops_get, "Shows the result of an asynchronous write", "", 0, 0,
-          "op_id ready? result{}"),
+    ROUTE(READ, TOKEN, GET, "/ops/", "{op_id}", route_ops_get, "Shows the result of an asynchronous write", "forward",
+          0, 0, "op_id ready? result{}"),
     ROUTE(READ, OPEN, GET, "/healthz", "", route_healthz, "Shows whether the node runs", "", 0, 0, HEALTH),
     ROUTE(READ, OPEN, GET, "/livez", "", route_healthz, "Shows whether the node runs", "", 0, 0, HEALTH),
     ROUTE(READ, OPEN, GET, "/readyz", "", route_readyz, "Shows whether the node can serve requests", "", 0, 0, HEALTH),
@@ -364,12 +364,17 @@ static bool refuses_body(void *context, const struct http_message *head, const c
          !access_is_identified(api, route->access, head, member);
 }
 
-/* Forwards a write to the leader, or redirects the client. */
-static void send_to_leader(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange) {
+/* Runs the function of a route. If another node leads, forwards a write to the leader, or redirects the client. */
+static void run_route(struct httpapi *api, const struct route *route, const struct http_message *request,
+                      struct http_exchange *exchange) {
   struct fault fault;
-  bool forwards;
-  if (!params_forward(api, request, &forwards, &fault)) {
+  bool forwards = false;
+  if (route->effect == HTTP_EFFECT_WRITE && !params_forward(api, request, &forwards, &fault)) {
     api_write_error(api, exchange, fault.code, fault.why.text);
+    return;
+  }
+  if (!is_for_leader(api, route)) {
+    route->handle(api, request, exchange);
     return;
   }
   if (forwards && api->options.forward(api->options.context, NULL, request, exchange)) return;
@@ -397,11 +402,7 @@ static void handle(void *context, const struct http_message *request, struct htt
   }
   http_exchange_set_route(exchange, (uint32_t)(METRICS_FIRST_ROUTE + (route - routes)));
   api->route = route;
-  bool allowed = access_check_route(api, route->access, request, exchange);
-  if (allowed && is_for_leader(api, route))
-    send_to_leader(api, request, exchange);
-  else if (allowed)
-    route->handle(api, request, exchange);
+  if (access_check_route(api, route->access, request, exchange)) run_route(api, route, request, exchange);
   access_end_request(api);
   shrink_scratch(api);
 }

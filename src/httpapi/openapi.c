@@ -10,6 +10,8 @@
 
 /* ---- parameters ---- */
 
+enum { NAMES_CHARS = 256 }; /* space for the names of all parameters of a route */
+
 static const struct parameter {
   const char *name;
   const char *schema;
@@ -24,6 +26,7 @@ static const struct parameter {
     {"read", "string", "readindex (linearizable) or stale"},
     {"min_index", "integer", "Waits until the node has applied this log index"},
     {"mode", "string", "sync or async; with async, the node responds before the write is durable"},
+    {"forward", "boolean", "The node forwards the request to the member that can answer it, instead of a redirect"},
     {"raw", "boolean", "The body is the value itself, without JSON"},
     {"ttl", "string", "Deletes the key after this time, such as 60s"},
     {"If-Match", "string", "The write fails if the key has another version; see ETag"},
@@ -50,7 +53,10 @@ static struct bytes next_word(const char **list) {
 }
 
 static void write_parameters(const struct route *route, struct buffer *out) {
-  const char *before = "", *list = route->parameters;
+  char names[NAMES_CHARS]; /* every write has the parameter `forward`, so the table of routes does not list it */
+  CHECK(snprintf(names, sizeof names, "%s%s", route->parameters, route->effect == HTTP_EFFECT_WRITE ? " forward" : "") <
+        NAMES_CHARS);
+  const char *before = "", *list = names;
   buffer_append_text(out, ",\"parameters\":[");
   if (route->has_parameter) { /* such as "{lease}/renew" */
     const char *name = route->path + route->path_bytes + 1;

@@ -234,16 +234,12 @@ static void write_operation(struct httpapi *api, struct http_exchange *exchange,
 }
 
 static void send_to_owner(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange,
-                          const struct op_id *id) {
+                          const struct op_id *id, bool forwards) {
   const struct member *owner = members_find(dkv_members(api->dkv), id->node);
   struct buffer *location = &api->value;
   struct bytes mark;
-  struct fault fault;
-  bool forwards;
   if (owner == NULL) {
     api_write_error(api, exchange, ERR_NOT_FOUND, why_not_found(OP_OF_OTHER_NODE));
-  } else if (!params_forward(api, request, &forwards, &fault)) {
-    api_write_error(api, exchange, fault.code, fault.why.text);
   } else if (forwards && api->options.forward(api->options.context, id->node, request, exchange)) {
     return;
   } else if (http_query_find(request->query, redirected, &mark)) {
@@ -266,6 +262,12 @@ void route_ops_get(struct httpapi *api, const struct http_message *request, stru
   size_t prefix_bytes = sizeof "/ops/" - 1;
   struct op_id id;
   struct op_result operation;
+  struct fault fault;
+  bool forwards;
+  if (!params_forward(api, request, &forwards, &fault)) {
+    api_write_error(api, exchange, fault.code, fault.why.text);
+    return;
+  }
   buffer_clear(&api->key);
   if (!http_percent_decode(bytes_make(request->path.data + prefix_bytes, request->path.len - prefix_bytes),
                            &api->key)) {
@@ -280,7 +282,7 @@ void route_ops_get(struct httpapi *api, const struct http_message *request, stru
   if (found == OP_FOUND)
     write_operation(api, exchange, &id, &operation);
   else if (found == OP_OF_OTHER_NODE)
-    send_to_owner(api, request, exchange, &id);
+    send_to_owner(api, request, exchange, &id, forwards);
   else
     api_write_error(api, exchange, ERR_NOT_FOUND, why_not_found(found));
 }
