@@ -85,6 +85,7 @@ local function accept(self)
   local pipe <const> = uv.new_pipe(false)
   if not self.listener:accept(pipe) then return pipe:close() end
   local connection <const> = setmetatable({ socket = self, pipe = pipe, start_ms = task.now_ms() }, Connection)
+  connection.uid, connection.pid = unixsocket.peer(pipe:fileno())
   self.connections[connection], self.count = true, self.count + 1
   connection.task = task.spawn(connection.serve, connection)
 end

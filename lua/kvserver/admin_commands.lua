@@ -635,6 +635,11 @@ function M.reason(why)
   return text:match "^bad argument #%d+ to '.-' %((.*)%)$" or text
 end
 
+local function log_command(context, fields)
+  if context.config.tokens then return log.audit(fields.why and "command_failed" or "command", fields) end
+  if not fields.why then log.write("warn", "admin", "command", fields) end
+end
+
 --- Runs a command. Raises its error.
 -- @param context the result of M.context. The field `connection` is the connection of the request
 -- @param name the name of the command
@@ -654,13 +659,19 @@ function M.run(context, name, list)
   for i, value in ipairs(list or {}) do
     if value ~= json.null then arguments[i] = value end
   end
-  if row.writes then
-    local console <const> = context.connection.console
-    log.write("warn", "admin", "command", {
-      ["do"] = row.name, args = json.encode(json.array(list or {})), by = console and console.user or "program",
-    })
-  end
-  return row.run(context, table.unpack(arguments, 1, arguments.n))
+  if not row.writes then return row.run(context, table.unpack(arguments, 1, arguments.n)) end
+  -- The line is written first, because a command can end the process.
+  local connection <const> = context.connection
+  local fields <const> = {
+    ["do"] = row.name, args = json.encode(json.array(list or {})),
+    user = connection.console and connection.console.user, uid = connection.uid, pid = connection.pid,
+  }
+  log_command(context, fields)
+  local ok <const>, result = pcall(row.run, context, table.unpack(arguments, 1, arguments.n))
+  if ok then return result end
+  fields.why = M.reason(result)
+  log_command(context, fields)
+  error(result, 0)
 end
 
 return M

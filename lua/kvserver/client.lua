@@ -103,7 +103,7 @@ end
 -- `leader_hint`), token (the secret of an access token; default: the environment variable KVSERVER_TOKEN), ca (for
 -- https://: the path of a PEM file with the certificate authorities that the client trusts), cert and key (with `ca`:
 -- PEM files with the certificate of a member), members (with `ca`: "HOST:PORT" -> id; the certificate of a node at such
--- an address must be for this id, instead of the address)
+-- an address must be for this id, instead of the address), user (the user of the console, for the audit log)
 -- @return the client, a `<close>` value
 function M.connect(target, options)
   options = options or {}
@@ -130,6 +130,7 @@ function M.connect(target, options)
     tls = options.ca and assert(trust(options)),
     members = options.members or {},
     token = options.token == nil and os.getenv "KVSERVER_TOKEN" or options.token or nil,
+    user = options.user,
     connections = {}, -- "HOST PORT NUMBER" -> kvserver.httpclient
     watches = {}, -- the numbers of the connections that a watch is using
   }, Client)
@@ -158,8 +159,8 @@ function Client:http(method, path, options)
   options = options or {}
   local host, port = self.host, self.port
   local headers = options.headers
-  if self.token then
-    headers = { ["X-Token"] = self.token }
+  if self.token or self.user then
+    headers = { ["X-Token"] = self.token, ["X-Console-User"] = self.user }
     for name, value in pairs(options.headers or {}) do headers[name] = value end
   end
   local request = {

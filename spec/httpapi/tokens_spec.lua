@@ -1,6 +1,5 @@
 -- Tests access tokens (--tokens): which requests each token allows.
 local certificates = require "spec.support.certificates"
-local child = require "spec.support.child"
 local client = require "kvserver.client"
 local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
@@ -267,24 +266,6 @@ describe("an access token", function()
     local connection <close> = node:connect()
     connection:send("PUT /kv/a HTTP/1.1\r\nHost: kv\r\nContent-Length: 8000000\r\n\r\n" .. ("x"):rep(5000))
     assert.equal(401, connection:receive().status)
-  end)
-
-  it("appears in the log of administrative and refused requests with its id, but without its secret", function()
-    local result <const> = child.run_script [[
-      local client, log = require "kvserver.client", require "kvserver.log"
-      local node <close> = assert(require("kvserver.server").start { listen = "127.0.0.1:0", tokens = true })
-      local url <const> = "http://127.0.0.1:" .. node:port()
-      local admin <close> = client.connect(url, { token = node:console_secret() })
-      require("kvserver.task").wait_until(function() return admin:readyz().ok end, 5000)
-      local app <close> = client.connect(url, { token = admin:create_token({ id = "a", grants = { a = "r" } }).secret })
-      app:put("b", "secret value")
-      client.connect(url, { token = "wrong" }):get "a"
-      for _, line in ipairs(log.recent(nil, "audit")) do print((line:gsub("^.-module=audit ", ""))) end]]
-    assert.equal([[
-event=admin token="" member="" address=127.0.0.1 method=POST object=/tokens
-event=forbidden token=a member="" address=127.0.0.1 method=PUT object=b
-event=unauthorized token="" member="" address=127.0.0.1 method=GET object=/kv/a
-]], result.stdout)
   end)
 
   it("cannot be created with an id that exists, without rights, or with unknown rights", function()

@@ -82,13 +82,13 @@ describe("a follower that forwards writes", function()
 
   it("refuses a request whose headers are too large for the leader, and still forwards other requests", function()
     local many <const>, large = { RAW }, { RAW, "X-Large: " .. ("x"):rep(32500) }
-    for i = 2, 98 do many[i] = "X-Header: " .. i end
+    for i = 2, 97 do many[i] = "X-Header: " .. i end
     for _, headers in ipairs { many, large } do
       local response <const> = c:ask(follower, "PUT /kv/k", "1", headers)
       assert.equal(431, response.status)
       assert.matches("too large to be forwarded; send the request to the leader", response.body)
     end
-    many[98] = nil
+    many[97] = nil
     assert.equal(200, c:ask(follower, "PUT /kv/k", "1", many).status)
   end)
 

@@ -2,6 +2,7 @@
 
 -- Nodes in the process of the specs log only errors.
 require("kvserver.log").configure("error", "logfmt")
+require("kvserver.log").disable_audit()
 -- Lets scripts in child processes load the modules of spec/native.
 require("luv").os_setenv("LUA_CPATH", package.cpath)
 require "spec.support.quick"

@@ -1,4 +1,4 @@
-/* log_write checks the level and the rate limit of the event, and formats the line on the stack. Then it keeps the
+/* log_event checks the level and the rate limit of the event, and formats the line on the stack. Then it keeps the
  * line in memory, and writes it to stderr. `lock` guards the static variables that are not atomic. */
 #include "base/log.h"
 
@@ -30,6 +30,7 @@ _Static_assert(LINE_BYTES_MAX <= PIPE_BUF, "a write to a pipe is atomic only up 
 
 static _Atomic(enum log_level) level_min = LOG_LEVEL_INFO;
 static _Atomic(enum log_format) line_format = LOG_FORMAT_LOGFMT;
+static atomic_bool audit_disabled;
 static atomic_uint_fast64_t dropped_total;
 static atomic_uint_fast64_t suppressed_total;
 
@@ -270,10 +271,10 @@ static void add_field(struct line *line, const struct log_field *field) {
 }
 
 static void begin_line(struct line *line, enum log_level level, const char *module, const char *event) {
-  static const char *const level_names[] = {"debug", "info", "warn", "error"};
+  static const char *const level_names[] = {"debug", "info", "warn", "error", [LOG_LEVEL_AUDIT] = "info"};
   line->len = 0;
   line->len_max = LINE_BYTES_MAX - TAIL_BYTES;
-  line->json = atomic_load_explicit(&line_format, memory_order_relaxed) == LOG_FORMAT_JSON;
+  line->json = level == LOG_LEVEL_AUDIT || atomic_load_explicit(&line_format, memory_order_relaxed) == LOG_FORMAT_JSON;
   struct timespec now;
   struct tm utc;
   char text[40];
@@ -312,13 +313,14 @@ static void emit_suppressed(const struct limit *limit) {
 }
 
 /* Writes the summaries of suppressed lines that are due. Returns whether the rate limit allows this event. */
-static bool pass(enum log_level level, const char *module, const char *event) {
+static bool pass(enum log_level level, bool is_limited, const char *module, const char *event) {
   struct timespec now;
   clock_gettime(CLOCK_MONOTONIC, &now);
   uint64_t now_ms = (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000;
   struct limit limit;
   while (limit_take_ended(now_ms, &limit))
     emit_suppressed(&limit);
+  if (!is_limited) return true;
   bool passes = limit_pass(level, module, event, now_ms, &limit);
   if (limit.suppressed > 0) emit_suppressed(&limit);
   if (!passes) atomic_fetch_add(&suppressed_total, 1);
@@ -340,12 +342,12 @@ uint64_t log_suppressed_total(void) {
   return atomic_load(&suppressed_total);
 }
 
-void log_write(enum log_level level, const char *module, const char *event, const struct log_field *fields,
-               size_t fields_count) {
+static void log_event(enum log_level level, bool is_limited, const char *module, const char *event,
+                      const struct log_field *fields, size_t fields_count) {
   if (level < atomic_load_explicit(&level_min, memory_order_relaxed)) return;
   int errno_before = errno; /* the caller may need errno after logging a failure */
   pthread_mutex_lock(&lock);
-  bool passes = pass(level, module, event);
+  bool passes = pass(level, is_limited, module, event);
   pthread_mutex_unlock(&lock);
   if (passes) {
     struct line line;
@@ -357,6 +359,20 @@ void log_write(enum log_level level, const char *module, const char *event, cons
     pthread_mutex_unlock(&lock);
   }
   errno = errno_before;
+}
+
+void log_write(enum log_level level, const char *module, const char *event, const struct log_field *fields,
+               size_t fields_count) {
+  log_event(level, true, module, event, fields, fields_count);
+}
+
+void log_audit(enum log_audit_type type, const char *event, const struct log_field *fields, size_t fields_count) {
+  if (atomic_load(&audit_disabled)) return;
+  log_event(LOG_LEVEL_AUDIT, type == LOG_AUDIT_REFUSAL, "audit", event, fields, fields_count);
+}
+
+void log_disable_audit(void) {
+  atomic_store(&audit_disabled, true);
 }
 
 bool log_print(struct bytes line) {

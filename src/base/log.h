@@ -7,7 +7,9 @@
  * including dropped ones.
  *
  * Each event writes at most LOG_BURST_LINES lines within LOG_WINDOW_MS. Further lines are suppressed, and a later line
- * of the same event gives their number. */
+ * of the same event gives their number.
+ *
+ * The lines of the audit log (log_audit) are JSON in both formats, and are written at every level. */
 #ifndef KV_BASE_LOG_H
 #define KV_BASE_LOG_H
 
@@ -25,7 +27,8 @@ enum log_level {
   LOG_LEVEL_INFO,
   LOG_LEVEL_WARN,
   LOG_LEVEL_ERROR,
-  LOG_LEVEL_NONE /* for log_configure: no line is written */
+  LOG_LEVEL_AUDIT, /* private: the lines of log_audit, which show the level "info" */
+  LOG_LEVEL_NONE   /* for log_configure: no line is written */
 };
 enum log_format { LOG_FORMAT_LOGFMT, LOG_FORMAT_JSON };
 
@@ -40,6 +43,13 @@ struct log_field {
 void log_configure(enum log_level level, enum log_format format);
 void log_write(enum log_level level, const char *module, const char *event, const struct log_field *fields,
                size_t fields_count);
+
+/* The rate limit applies to refusals, because everybody can cause them. It never suppresses an administrative act. */
+enum log_audit_type { LOG_AUDIT_ACT, LOG_AUDIT_REFUSAL };
+/* Writes a line of the module "audit". */
+void log_audit(enum log_audit_type type, const char *event, const struct log_field *fields, size_t fields_count);
+/* Turns the audit log off for the rest of the process. This is for processes that run nodes only to test them. */
+void log_disable_audit(void);
 
 /* Appends the most recent lines, oldest first, each with its newline. */
 void log_append_recent(struct buffer *out);

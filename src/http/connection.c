@@ -59,6 +59,8 @@ struct http_exchange {
   struct stream *stream; /* state of a response in pieces, owned; NULL: the response is sent as a whole */
   http_step *step;       /* reads the next part of the request; see http_exchange_yield */
   void *step_context;
+  const struct http_notes *notes; /* NULL: there is no note */
+  max_align_t note[];
 };
 
 /* What the client must send next. The deadline of the connection depends on it. */
@@ -167,7 +169,9 @@ static void count_request(struct http_connection *connection, const struct http_
 }
 
 static struct http_exchange *exchange_create(struct http_connection *connection, enum http_effect effect) {
-  struct http_exchange *exchange = xcalloc(1, sizeof *exchange);
+  const struct http_notes *notes = connection->handler->notes;
+  struct http_exchange *exchange = xcalloc(1, sizeof *exchange + (notes != NULL ? notes->bytes : 0));
+  exchange->notes = notes;
   exchange->connection = connection;
   exchange->effect = effect;
   exchange->close = connection->closing;
@@ -228,6 +232,8 @@ static void encode_response(const struct http_exchange *exchange, struct buffer 
 }
 
 static void report_response(const struct http_exchange *exchange, int status) {
+  if (exchange->notes != NULL) exchange->notes->end(exchange->note, status);
+  if (exchange->connection == NULL) return;
   const struct http_handler *handler = exchange->connection->handler;
   if (handler->answered == NULL) return;
   uint64_t duration_us = handler->clock_us(handler->context) - exchange->started_us;
@@ -261,6 +267,10 @@ bool http_exchange_set_token(struct http_exchange *exchange, uint32_t token) {
   return !http_exceeds_share(++requests->tokens[token], requests->count, HTTP_REQUESTS_MAX);
 }
 
+void *http_exchange_note(struct http_exchange *exchange) {
+  return exchange->notes != NULL ? exchange->note : NULL;
+}
+
 void http_exchange_set_route(struct http_exchange *exchange, uint32_t route) {
   exchange->route = route;
 }
@@ -275,6 +285,7 @@ void http_exchange_reply(struct http_exchange *exchange, int status, const char 
                          struct bytes body) {
   struct http_connection *connection = exchange->connection;
   if (connection == NULL) {
+    report_response(exchange, status);
     exchange_destroy(exchange);
     return;
   }
@@ -484,11 +495,20 @@ static void reply_error(struct http_exchange *exchange, int status, const char *
   buffer_deinit(&body);
 }
 
+static void report_request(const struct http_connection *connection, struct http_exchange *exchange) {
+  const struct http_handler *handler = connection->handler;
+  if (handler->notes != NULL)
+    handler->notes->begin(handler->context, http_parser_message(connection->parser), exchange);
+}
+
 /* Answers the current request with an error and closes the connection. Earlier requests are answered first. */
 static void refuse(struct http_connection *connection, int status, const char *text) {
   connection->closing = true;
   connection->owes_continue = false;
-  reply_error(exchange_create(connection, HTTP_EFFECT_READ), status, text);
+  struct http_exchange *exchange = exchange_create(connection, HTTP_EFFECT_READ);
+  bool has_head = connection->must_refuse || connection->request_limits->refusal != NULL; /* on_path has run */
+  if (has_head) report_request(connection, exchange);
+  reply_error(exchange, status, text);
 }
 
 /* ---- memory ---- */
@@ -576,6 +596,7 @@ static void call_handler(struct http_connection *connection, enum http_effect ef
   struct http_exchange *exchange = exchange_create(connection, effect);
   exchange->head_only = request->method == HTTP_METHOD_HEAD;
   exchange->http_1_0 = request->http_1_0;
+  report_request(connection, exchange);
   if (has_too_many_requests(connection))
     reply_error(exchange, 429, "your address has too many requests in flight; nothing was done, try again later");
   else

@@ -34,6 +34,17 @@ struct http_exchange;
 enum http_effect { HTTP_EFFECT_READ, HTTP_EFFECT_WRITE };
 enum { HTTP_EFFECTS_COUNT = HTTP_EFFECT_WRITE + 1 };
 
+/* A note is memory in which the handler describes a request until its status is known; see http_exchange_note. */
+struct http_notes {
+  size_t bytes; /* the size of a note, which is zero at first */
+  /* Runs before `handle`, and before the connection itself responds to a head with 403, 429 or 503. `context` is that
+   * of the handler. Borrows `head`. */
+  void (*begin)(void *context, const struct http_message *head, struct http_exchange *exchange);
+  /* Runs when a response, or its first piece, is ready. After http_exchange_reply, it runs even if the connection is
+   * closed. */
+  void (*end)(const void *note, int status);
+};
+
 struct http_handler {
   void *context;
   enum http_effect (*classify)(void *context, const struct http_message *request);
@@ -58,6 +69,7 @@ struct http_handler {
    * 0. */
   uint64_t (*clock_us)(void *context);
   void (*answered)(void *context, uint32_t route, int status, uint64_t duration_us);
+  const struct http_notes *notes; /* optional; must be static, because an exchange can outlive its handler */
 };
 
 /* The requests in flight on all connections with the same limits. */
@@ -161,6 +173,8 @@ const char *http_exchange_scheme(const struct http_exchange *exchange);
 /* Counts a request for its access token, which many addresses can share. `token` is a hash from 1 to CLIENT_HASHES - 1.
  * Returns false if the token has too many requests in flight (http_exceeds_share). */
 bool http_exchange_set_token(struct http_exchange *exchange, uint32_t token);
+/* Returns the note of a request, which is valid until the reply; NULL if the handler has no `notes`. */
+void *http_exchange_note(struct http_exchange *exchange);
 /* Sets the `route` for http_handler.answered. */
 void http_exchange_set_route(struct http_exchange *exchange, uint32_t route);
 

@@ -1,6 +1,7 @@
 #include "http/message.h"
 
 #include <inttypes.h>
+#include <stdio.h>
 
 enum { LENGTH_DIGITS_MAX = 20 };
 
@@ -73,6 +74,17 @@ size_t http_header_count(const struct http_message *message, const char *name, s
     if (count++ == 0) *first = message->headers[i].value;
   }
   return count;
+}
+
+void http_address_format(struct bytes address, char out[HTTP_ADDRESS_CHARS]) {
+  const uint8_t *at = address.data;
+  bool is_ipv4 = address.len == 16 && at[10] == 0xff && at[11] == 0xff;
+  out[0] = '\0';
+  if (is_ipv4)
+    snprintf(out, HTTP_ADDRESS_CHARS, "%d.%d.%d.%d", at[12], at[13], at[14], at[15]);
+  else if (address.len == 16)
+    snprintf(out, HTTP_ADDRESS_CHARS, "%x:%x:%x:%x::/64", at[0] << 8 | at[1], at[2] << 8 | at[3], at[4] << 8 | at[5],
+             at[6] << 8 | at[7]);
 }
 
 const char *http_reason(int status) {

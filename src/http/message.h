@@ -66,6 +66,11 @@ void http_percent_encode(struct bytes text, struct buffer *out);
  * none. */
 bool http_query_find(struct bytes query, const char *name, struct bytes *raw);
 
+enum { HTTP_ADDRESS_CHARS = 48 };
+/* Formats the result of http_exchange_address; "" if it is empty. Of an IPv6 address, only the network prefix is
+ * available (io/tcp.h). */
+void http_address_format(struct bytes address, char out[HTTP_ADDRESS_CHARS]);
+
 /* Returns the reason phrase of a status, such as "Not Found"; "Unknown" for other numbers. The text is static. */
 const char *http_reason(int status);
 

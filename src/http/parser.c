@@ -509,7 +509,7 @@ enum http_progress http_parser_finish(struct http_parser *parser) {
 }
 
 const struct http_message *http_parser_message(const struct http_parser *parser) {
-  CHECK(parser->state != IN_HEAD);
+  CHECK(parser->state != IN_HEAD || parser->fail_status != 0);
   return &parser->message;
 }
 

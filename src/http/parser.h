@@ -46,7 +46,8 @@ enum http_progress http_parser_feed(struct http_parser *parser, struct bytes in,
 enum http_progress http_parser_finish(struct http_parser *parser);
 
 /* Returns the message after HTTP_MESSAGE, or its head without the body after HTTP_HEAD_COMPLETE. It is valid until
- * the next call of http_parser_feed. */
+ * the next call of http_parser_feed. After HTTP_FAILED, the method, the path and the headers are valid only if the
+ * function of http_parser_limit_by_path has run for this message. */
 const struct http_message *http_parser_message(const struct http_parser *parser);
 /* After HTTP_HEAD_COMPLETE, returns whether the client waits for a 100 Continue. */
 bool http_parser_expects_continue(const struct http_parser *parser);

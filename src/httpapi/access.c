@@ -5,12 +5,11 @@
 
 #include "base/check.h"
 #include "base/hash.h"
-#include "base/log.h"
+#include "httpapi/audit.h"
 
 enum {
-  KNOWN_MAX = 256,           /* number of remembered secrets */
-  KEY_SHOWN_BYTES_MAX = 128, /* maximum number of bytes of a key in error messages and log lines */
-  ADDRESS_CHARS = 64
+  KNOWN_MAX = 256,          /* number of remembered secrets */
+  KEY_SHOWN_BYTES_MAX = 128 /* maximum number of bytes of a key in error messages */
 };
 
 /* A cached secret that a client has used. Hashing a secret takes longer than all other checks together. */
@@ -155,30 +154,6 @@ static const char *token_name(const struct token *token, char out[NODE_ID_BYTES_
   return out;
 }
 
-/* Formats the address of a client as text. For an IPv6 address, only the network prefix is available (io/tcp.h). */
-static const char *address_text(const struct http_exchange *exchange, char out[ADDRESS_CHARS]) {
-  struct bytes address = http_exchange_address(exchange);
-  const uint8_t *at = address.data;
-  bool is_ipv4 = address.len == 16 && at[10] == 0xff && at[11] == 0xff;
-  out[0] = '\0';
-  if (is_ipv4)
-    snprintf(out, ADDRESS_CHARS, "%d.%d.%d.%d", at[12], at[13], at[14], at[15]);
-  else if (address.len == 16)
-    snprintf(out, ADDRESS_CHARS, "%x:%x:%x:%x::/64", at[0] << 8 | at[1], at[2] << 8 | at[3], at[4] << 8 | at[5],
-             at[6] << 8 | at[7]);
-  return out;
-}
-
-/* Writes a line of the audit log. `object` is the key or the path; it is never a secret. */
-static void audit(const char *event, const struct token *token, const struct http_message *request,
-                  const struct http_exchange *exchange, struct bytes object) {
-  char id[NODE_ID_BYTES_MAX + 1], method[16], text[KEY_SHOWN_BYTES_MAX + 1], address[ADDRESS_CHARS];
-  snprintf(method, sizeof method, "%.*s", (int)request->method_name.len, (const char *)request->method_name.data);
-  snprintf(text, sizeof text, "%.*s", shown(object), (const char *)object.data);
-  LOG_INFO("audit", event, LOG_STR("token", token_name(token, id)), LOG_STR("member", http_exchange_member(exchange)),
-           LOG_STR("address", address_text(exchange, address)), LOG_STR("method", method), LOG_STR("object", text));
-}
-
 bool access_can_forward(const struct httpapi *api, const struct http_message *request) {
   struct bytes secret;
   return api->access == NULL || access_find_secret(request, &secret);
@@ -208,7 +183,6 @@ bool access_check_route(struct httpapi *api, enum access access, const struct ht
   if (!access_is_identified(api, access, request, member)) {
     struct bytes secret;
     bool has_secret = access_find_secret(request, &secret);
-    audit("unauthorized", NULL, request, exchange, request->path);
     api_write_error_with(api, exchange, ERR_UNAUTHORIZED,
                          has_secret
                              ? "token: unknown or expired"
@@ -217,6 +191,7 @@ bool access_check_route(struct httpapi *api, enum access access, const struct ht
     return false;
   }
   const struct token *token = access_identify(api, request, member);
+  if (token != NULL) audit_set_identity(exchange, request, token);
   if (token != NULL && token->id.len > 0 &&
       !http_exchange_set_token(exchange,
                                1 + (uint32_t)(hash64_of(token->id, api->access->seed) % (CLIENT_HASHES - 1)))) {
@@ -226,16 +201,16 @@ bool access_check_route(struct httpapi *api, enum access access, const struct ht
   }
   if (access != ACCESS_ADMIN && access != ACCESS_JOIN) return true;
   bool allowed = token == NULL || token->admin; /* NULL: a node that joins; see access_check_join */
-  audit(allowed ? "admin" : "forbidden", token, request, exchange, request->path);
+  audit_set_administrative(exchange);
   if (allowed) return true;
   api_write_error(api, exchange, ERR_FORBIDDEN, "token: this request needs a token with \"admin\":true");
   return false;
 }
 
-static bool forbid(const struct call *call, const struct token *token, const struct http_message *request,
-                   enum token_right right, struct bytes key, struct fault *fault) {
+static bool forbid(const struct call *call, const struct token *token, enum token_right right, struct bytes key,
+                   struct fault *fault) {
   char id[NODE_ID_BYTES_MAX + 1];
-  audit("forbidden", token, request, call->exchange, key);
+  audit_set_key(call->exchange, key);
   return fault_set(fault, ERR_FORBIDDEN,
                    "token: \"%s\" has no right to %s \"%.*s\"; it needs a grant \"%s\" for a prefix of this key",
                    token_name(token, id), right == RIGHT_READ ? "read" : "write", shown(key), (const char *)key.data,
@@ -255,14 +230,13 @@ static const struct token *identify(struct call *call, const struct http_message
 bool access_check(struct call *call, const struct http_message *request, enum token_right right, struct bytes prefix,
                   struct fault *fault) {
   const struct token *token = identify(call, request);
-  return token_allows(token, right, prefix) || forbid(call, token, request, right, prefix, fault);
+  return token_allows(token, right, prefix) || forbid(call, token, right, prefix, fault);
 }
 
 bool access_check_join(struct call *call, const struct http_message *request, struct bytes id, struct fault *fault) {
   const struct token *token = identify(call, request);
   const char *member = certified_id(request, http_exchange_member(call->exchange));
   if (token->admin || (member[0] != '\0' && bytes_equal(id, bytes_of(member)))) return true;
-  audit("forbidden", token, request, call->exchange, request->path);
   return fault_set(fault, ERR_FORBIDDEN, "id: the certificate of the joining node is for \"%s\"", member);
 }
 
@@ -271,7 +245,11 @@ bool access_check_lease(struct call *call, const struct http_message *request, e
   const struct token *token = identify(call, request);
   struct buffer key = {0};
   bool denied = !token->admin && kvsm_lease_denied(call->api->dkv->sm, lease, token->grants, right, &key);
-  if (denied) forbid(call, token, request, right, buffer_view(&key), fault);
+  if (denied) { /* the response must not name the key, because the client has no right to it */
+    audit_set_key(call->exchange, buffer_view(&key));
+    fault_set(fault, ERR_FORBIDDEN, "lease: has keys that the token has no right to %s",
+              right == RIGHT_READ ? "read" : "write");
+  }
   buffer_deinit(&key);
   return !denied;
 }
@@ -284,8 +262,7 @@ static bool may_use_leases(struct call *call, const struct http_message *request
   uint8_t rights = 0;
   while ((rights & RIGHT_WRITE) == 0 && token_next_grant(&grants, &rights, &prefix))
     continue;
-  return token->admin || (rights & RIGHT_WRITE) != 0 ||
-         forbid(call, token, request, RIGHT_WRITE, bytes_make("", 0), fault);
+  return token->admin || (rights & RIGHT_WRITE) != 0 || forbid(call, token, RIGHT_WRITE, bytes_make("", 0), fault);
 }
 
 /* Adds a lease to the set `leases`, which is created when it is needed. Returns false if the set already has it. */
@@ -315,7 +292,7 @@ bool access_check_items(struct call *call, const struct http_message *request, e
     } else if (op == OP_TXN || !command_next_item(op, &rest, &key, &value)) {
       break;
     }
-    allowed = token_allows(token, right, key) || forbid(call, token, request, right, key, fault);
+    allowed = token_allows(token, right, key) || forbid(call, token, right, key, fault);
     if (allowed && lease != 0 && lease < LEASE_NEW && add_lease(&leases, lease))
       allowed = access_check_lease(call, request, RIGHT_WRITE, lease, fault);
   }

@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "httpapi/access.h"
+#include "httpapi/audit.h"
 #include "httpapi/filters.h"
 #include "httpapi/site.h"
 
@@ -468,6 +469,7 @@ struct httpapi *httpapi_create(struct distributedkv *dkv, const struct config *c
                                        .refuses_body = refuses_body,
                                        .error_body = api_connection_error,
                                        .limits_of = options->member_limits != NULL ? limits_of : NULL,
+                                       .notes = config->tokens ? &audit_notes : NULL,
                                        .clock_us = clock_us,
                                        .answered = answered};
   list_init(&api->inflight);

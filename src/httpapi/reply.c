@@ -77,6 +77,8 @@ int api_http_status(enum err_code code) {
 /* Returns the error code for an HTTP status, for errors that http/connection.c detects. */
 static enum err_code code_of_http_status(int status) {
   switch (status) {
+  case 403:
+    return ERR_FORBIDDEN;
   case 408:
     return ERR_REQUEST_TIMEOUT;
   case 413:

@@ -2,6 +2,7 @@
 #include "base/check.h"
 #include "base/encoding.h"
 #include "httpapi/access.h"
+#include "httpapi/audit.h"
 #include "types/json.h"
 
 #include <inttypes.h>
@@ -105,6 +106,7 @@ static bool set_id(struct member_change *out, struct bytes id, struct fault *fau
 static void add(struct call *call, const struct http_message *request, struct body *body) {
   struct member_change change = {.kind = MEMBER_ADD};
   struct fault fault;
+  audit_set_target(call->exchange, body->id);
   if (access_check_join(call, request, body->id, &fault) && set_id(&change, body->id, &fault) &&
       read_address(body, &change, &fault) && read_role(body, &change, &fault))
     begin(call, request, &change);
@@ -117,17 +119,19 @@ void route_member_add(struct httpapi *api, const struct http_message *request, s
 }
 
 /* Reads the id at the end of the path. */
-static bool path_id(const struct http_message *request, struct member_change *out, struct fault *fault) {
+static bool path_id(struct call *call, const struct http_message *request, struct member_change *out,
+                    struct fault *fault) {
   static const char prefix[] = "/cluster/members/";
-  return set_id(out, bytes_make(request->path.data + sizeof prefix - 1, request->path.len - (sizeof prefix - 1)),
-                fault);
+  struct bytes id = bytes_make(request->path.data + sizeof prefix - 1, request->path.len - (sizeof prefix - 1));
+  audit_set_target(call->exchange, id);
+  return set_id(out, id, fault);
 }
 
 static void update(struct call *call, const struct http_message *request, struct body *body) {
   struct member_change change = {.kind = MEMBER_UPDATE};
   struct fault fault;
-  bool valid =
-      path_id(request, &change, &fault) && read_address(body, &change, &fault) && read_role(body, &change, &fault);
+  bool valid = path_id(call, request, &change, &fault) && read_address(body, &change, &fault) &&
+               read_role(body, &change, &fault);
   if (valid && change.at.port == 0 && change.role == 0)
     valid = fault_set(&fault, ERR_BAD_REQUEST, "body: expected an address or a role");
   if (valid)
@@ -144,7 +148,7 @@ void route_member_remove(struct httpapi *api, const struct http_message *request
   struct call *call = call_begin(api, exchange);
   struct member_change change = {.kind = MEMBER_REMOVE};
   struct fault fault;
-  if (path_id(request, &change, &fault))
+  if (path_id(call, request, &change, &fault))
     begin(call, request, &change);
   else
     call_refuse(call, &fault);
@@ -166,6 +170,7 @@ static void write_status(struct call *call, enum status status, enum err_code co
 static void transfer(struct call *call, const struct http_message *request, struct body *body) {
   struct member_change target = {0};
   struct fault fault;
+  audit_set_target(call->exchange, body->id);
   if (!set_id(&target, body->id, &fault)) {
     call_refuse(call, &fault);
     return;

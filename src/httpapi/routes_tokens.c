@@ -7,6 +7,7 @@
 #include <inttypes.h>
 
 #include "httpapi/access.h"
+#include "httpapi/audit.h"
 #include "tls/secret.h"
 #include "types/json.h"
 
@@ -117,6 +118,7 @@ static void change(struct call *call, const struct http_message *request, const 
   struct buffer list = {0}, new_list = {0};
   struct fault fault;
   struct token token;
+  audit_set_target(call->exchange, id);
   uint64_t index = kvsm_tokens(call->api->dkv->sm, 0, &list);
   bool found = tokens_find(buffer_view(&list), id, &token);
   if (!found) token = (struct token){.id = id};
@@ -161,6 +163,7 @@ static bool create(struct call *call, const struct body *body, bool found, struc
 }
 
 static void create_decoded(struct call *call, const struct http_message *request, struct body *body) {
+  audit_set_token_options(call->exchange, body->admin, body->remove_others);
   change(call, request, body, body->id, create);
 }
 

@@ -92,16 +92,24 @@ enum status io_unix_send(const char *address, struct bytes text, struct error *e
   return code == EAGAIN ? STATUS_OVERLOADED : status;
 }
 
-enum status io_unix_check_peer(int fd, const char *path, struct error *err) {
+bool io_unix_peer(int fd, uint32_t *uid, uint32_t *pid) {
   struct ucred peer;
   socklen_t peer_bytes = sizeof peer;
-  if (getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &peer, &peer_bytes) != 0) return failed(err, path, errno);
-  if (peer.uid == geteuid() || peer.uid == 0) return STATUS_OK;
+  if (getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &peer, &peer_bytes) != 0) return false;
+  *uid = peer.uid;
+  *pid = (uint32_t)peer.pid;
+  return true;
+}
+
+enum status io_unix_check_peer(int fd, const char *path, struct error *err) {
+  uint32_t uid, pid;
+  if (!io_unix_peer(fd, &uid, &pid)) return failed(err, path, errno);
+  if (uid == geteuid() || uid == 0) return STATUS_OK;
   char directory[IO_UNIX_PATH_BYTES_MAX + 2] = "./";
   const char *slash = strrchr(path, '/');
   struct stat about;
   if (slash != NULL) snprintf(directory, sizeof directory, "%.*s", (int)(slash - path) + 1, path);
-  if (geteuid() == 0 && stat(directory, &about) == 0 && about.st_uid == peer.uid) return STATUS_OK;
+  if (geteuid() == 0 && stat(directory, &about) == 0 && about.st_uid == uid) return STATUS_OK;
   return error_set(err, STATUS_INVALID, "%s: this socket belongs to a process of another user (uid %u)", path,
-                   (unsigned)peer.uid);
+                   (unsigned)uid);
 }

@@ -27,5 +27,7 @@ enum status io_unix_send(const char *address, struct bytes text, struct error *e
  * root, the listener can also belong to the owner of the directory that contains the socket. Otherwise, returns
  * STATUS_INVALID. */
 enum status io_unix_check_peer(int fd, const char *path, struct error *err);
+/* Finds the user and the process at the other end of a connected socket. Returns false and sets errno on failure. */
+bool io_unix_peer(int fd, uint32_t *uid, uint32_t *pid);
 
 #endif

@@ -3,6 +3,8 @@
  *   configure(level, format)                       `level`: debug, info, warn, error or none; `format`: logfmt or json
  *   write(level, module, event, {key = value...})  writes a log line with at most FIELDS_MAX fields. Values are strings
  *                                                  or integers from 0
+ *   audit(event, {key = value...})                 writes the line of an administrative act to the audit log
+ *   disable_audit()                                turns the audit log off (log_disable_audit)
  *   say(text)                                      writes a message to the user (log_say)
  *   print(line) -> false when stdout is full       writes `line`, which must end with a newline, to stdout
  *   recent([count [, pattern]]) -> {line, ...}     the newest lines in memory that match the Lua pattern, oldest first,
@@ -20,8 +22,10 @@ static const char *const level_names[] = {"debug", "info", "warn", "error", NULL
 static const char *const format_names[] = {"logfmt", "json", NULL};                /* indexed by enum log_format */
 
 static int configure(lua_State *L) {
-  static const char *const names[] = {"debug", "info", "warn", "error", "none", NULL}; /* indexed by enum log_level */
-  enum log_level level = (enum log_level)luaL_checkoption(L, 1, NULL, names);
+  static const char *const names[] = {"debug", "info", "warn", "error", "none", NULL};
+  static const enum log_level levels[] = {LOG_LEVEL_DEBUG, LOG_LEVEL_INFO, LOG_LEVEL_WARN, LOG_LEVEL_ERROR,
+                                          LOG_LEVEL_NONE};
+  enum log_level level = levels[luaL_checkoption(L, 1, NULL, names)];
   enum log_format format = (enum log_format)luaL_checkoption(L, 2, NULL, format_names);
   log_configure(level, format);
   return 0;
@@ -38,22 +42,41 @@ static struct log_field check_field(lua_State *L) {
   return LOG_U64(key, lua_tointeger(L, -1));
 }
 
+/* Reads the optional table of fields at `index`, which keeps their strings alive. Returns their number. */
+static size_t check_fields(lua_State *L, int index, struct log_field fields[FIELDS_MAX]) {
+  size_t count = 0;
+  if (lua_isnoneornil(L, index)) return 0;
+  luaL_checktype(L, index, LUA_TTABLE);
+  lua_pushnil(L);
+  while (lua_next(L, index) != 0) {
+    if (count == FIELDS_MAX) return (size_t)luaL_error(L, "log fields: expected at most %d", FIELDS_MAX);
+    fields[count++] = check_field(L);
+    lua_pop(L, 1);
+  }
+  return count;
+}
+
 static int write_line(lua_State *L) {
   enum log_level level = (enum log_level)luaL_checkoption(L, 1, NULL, level_names);
   const char *module = luaL_checkstring(L, 2);
   const char *event = luaL_checkstring(L, 3);
   struct log_field fields[FIELDS_MAX];
-  size_t count = 0;
-  if (!lua_isnoneornil(L, 4)) {
-    luaL_checktype(L, 4, LUA_TTABLE);
-    lua_pushnil(L);
-    while (lua_next(L, 4) != 0) { /* the table keeps the strings alive */
-      if (count == FIELDS_MAX) return luaL_error(L, "log fields: expected at most %d", FIELDS_MAX);
-      fields[count++] = check_field(L);
-      lua_pop(L, 1);
-    }
-  }
+  size_t count = check_fields(L, 4, fields);
   log_write(level, module, event, fields, count);
+  return 0;
+}
+
+static int audit(lua_State *L) {
+  const char *event = luaL_checkstring(L, 1);
+  struct log_field fields[FIELDS_MAX];
+  size_t count = check_fields(L, 2, fields);
+  log_audit(LOG_AUDIT_ACT, event, fields, count);
+  return 0;
+}
+
+static int disable_audit(lua_State *L) {
+  (void)L;
+  log_disable_audit();
   return 0;
 }
 
@@ -119,9 +142,9 @@ static int recent(lua_State *L) {
 }
 
 int luaopen_kvserver_log(lua_State *L) {
-  static const luaL_Reg functions[] = {{"configure", configure}, {"write", write_line},
-                                       {"recent", recent},       {"say", say},
-                                       {"print", print_line},    {NULL, NULL}};
+  static const luaL_Reg functions[] = {
+      {"configure", configure},         {"write", write_line}, {"recent", recent}, {"say", say}, {"audit", audit},
+      {"disable_audit", disable_audit}, {"print", print_line}, {NULL, NULL}};
   luaL_newlib(L, functions);
   return 1;
 }

@@ -6,7 +6,8 @@
  *                                socket. Returns false if the queue of the receiver is full; nil and a message on
  *                                failure
  *   check_peer(fd, path) -> true checks which process listens on the other end of a connected socket. Returns nil and
- *                                a message if this user must not trust that process */
+ *                                a message if this user must not trust that process
+ *   peer(fd) -> uid, pid         the user and the process at the other end of a connected socket; nothing on failure */
 #include <lauxlib.h>
 #include <string.h>
 
@@ -53,9 +54,17 @@ static int check_peer(lua_State *L) {
   return 1;
 }
 
+static int peer(lua_State *L) {
+  uint32_t uid, pid;
+  if (!io_unix_peer((int)luaL_checkinteger(L, 1), &uid, &pid)) return 0;
+  lua_pushinteger(L, uid);
+  lua_pushinteger(L, pid);
+  return 2;
+}
+
 int luaopen_kvserver_unixsocket(lua_State *L) {
   static const luaL_Reg functions[] = {
-      {"bind", bind_path}, {"send", send_text}, {"check_peer", check_peer}, {NULL, NULL}};
+      {"bind", bind_path}, {"send", send_text}, {"check_peer", check_peer}, {"peer", peer}, {NULL, NULL}};
   luaL_newlib(L, functions);
   return 1;
 }

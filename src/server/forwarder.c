@@ -14,7 +14,7 @@ enum {
   RESPONSE_BYTES_MAX = 1 << 27, /* maximum size of a response; exceeds the largest response to a transaction */
   LATE_MS = 1000, /* extra time after the request timeout, in which a member can respond with its own timeout error */
   WHY_BYTES_MAX = 256,
-  OWN_HEADERS = 3,      /* number of headers that this node adds: FORWARDED_HEADER, Host and Content-Length */
+  OWN_HEADERS = 4,      /* this node adds FORWARDED_HEADER, CLIENT_ADDRESS_HEADER, Host and Content-Length */
   OWN_HEAD_BYTES = 1024 /* upper bound for the size of these headers and the request line, without the path */
 };
 
@@ -181,12 +181,15 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
     refuse(exchange, 503, ERR_OVERLOADED, "too many forwarded requests are in flight; nothing was done, try again");
     return;
   }
+  char address[HTTP_ADDRESS_CHARS];
+  http_address_format(http_exchange_address(exchange), address);
   buffer_clear(&forwarder->path);
   buffer_append_bytes(&forwarder->path, request->path);
   if (request->query.len > 0) buffer_append_byte(&forwarder->path, '?');
   buffer_append_bytes(&forwarder->path, request->query);
   buffer_clear(&forwarder->headers);
   buffer_append_text(&forwarder->headers, FORWARDED_HEADER ": 1\r\n");
+  buffer_append_format(&forwarder->headers, CLIENT_ADDRESS_HEADER ": %s\r\n", address);
   /* After a request whose head is too large, the member would close the connection, which other clients use, too. */
   if (append_headers(request, &forwarder->headers) + OWN_HEADERS > HTTP_HEADERS_MAX ||
       forwarder->path.len + forwarder->headers.len + OWN_HEAD_BYTES > HTTP_HEAD_BYTES_MAX) {

@@ -15,6 +15,12 @@ local M = {}
 
 local ATTACH_MS <const> = 5000
 
+-- Returns the name of the person who runs the console, with only characters that an HTTP header can contain.
+local function user_name()
+  local name <const> = os.getenv "SUDO_USER" or os.getenv "USER" or (uv.os_get_passwd() or {}).username
+  return (tostring(name or uv.getuid()):gsub("[^%w._@-]", "_"))
+end
+
 local Node = {}
 Node.__index = Node
 
@@ -34,7 +40,7 @@ function Node:connect(timeout_ms)
   timeout_ms = timeout_ms or ATTACH_MS
   local admin <const>, why = admin_client.connect(self.path, timeout_ms)
   if not admin then return false, why end
-  local about <const>, problem = admin:call("attach", os.getenv "USER" or "", math.tointeger(uv.os_getpid()))
+  local about <const>, problem = admin:call("attach", user_name(), math.tointeger(uv.os_getpid()))
   if type(about) ~= "table" or type(about.commands) ~= "table" or not about.id then
     admin:close()
     if problem == "timeout" then problem = ("no response within %g s; the node may hang"):format(timeout_ms / 1000) end
@@ -45,6 +51,7 @@ function Node:connect(timeout_ms)
   self.admin, self.commands, self.about = admin, about.commands, {}
   self.access = about.access or {}
   self.access.token = os.getenv "KVSERVER_TOKEN" or not self.access.ca and self.access.token
+  self.access.user = user_name()
   learn(self, about)
   return true
 end

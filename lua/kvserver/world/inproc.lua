@@ -33,6 +33,7 @@ function M.open(spec)
   self.deaths = {}  -- id -> why the node ended by itself
   self.watches = {} -- id -> the task that waits for a failure of the node
   log.configure(self.config.log_level or LOG_LEVEL, self.config.log_format or "logfmt")
+  if not self.config.log_level then log.disable_audit() end
   return self
 end
 

@@ -1,0 +1,27 @@
+/* The audit log of HTTP requests (--tokens). src/server/SECURITY.md describes its lines for users.
+ *
+ * Each exchange has a record of its request, which the functions below fill in. The line is written when the status of
+ * the response is known, even if the client has disconnected. Every response with the status 401, 403 or 429 gets a
+ * line, so code that refuses a request needs no call of this module.
+ *
+ * Without --tokens, exchanges have no record, and the functions do nothing. They borrow all their arguments. */
+#ifndef KV_HTTPAPI_AUDIT_H
+#define KV_HTTPAPI_AUDIT_H
+
+#include "http/connection.h"
+#include "types/tokens.h"
+
+extern const struct http_notes audit_notes; /* for the http_handler whose context is a struct httpapi */
+
+/* Records the identity of the request (access.h). */
+void audit_set_identity(struct http_exchange *exchange, const struct http_message *request, const struct token *token);
+/* Records the key or prefix for which the client has no right. */
+void audit_set_key(struct http_exchange *exchange, struct bytes key);
+/* Marks the request as an administrative act, which gets a line with any status. */
+void audit_set_administrative(struct http_exchange *exchange);
+/* Records the id of the token or member that an administrative act concerns. */
+void audit_set_target(struct http_exchange *exchange, struct bytes id);
+/* Records the options of a new token that give or take rights to everything. */
+void audit_set_token_options(struct http_exchange *exchange, bool admin, bool remove_others);
+
+#endif
