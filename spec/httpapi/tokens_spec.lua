@@ -268,6 +268,19 @@ describe("an access token", function()
     assert.equal(401, connection:receive().status)
   end)
 
+  it("can read the results of its own asynchronous writes, but those of other tokens only as an admin", function()
+    local headers <const> = {}
+    for _, id in ipairs { "writer", "other", "admin" } do
+      local token <const> = { id = id, grants = { [""] = "rw" }, admin = id == "admin" }
+      headers[id] = { "X-Token: " .. console:create_token(token).secret }
+    end
+    local request <const> = "GET " .. node:ask("PUT /kv/k?mode=async", '{"value":"1"}', headers.writer).headers.location
+    assert(console:put("later", "1").ok) -- the asynchronous write has its result now
+    local statuses <const> = {}
+    for id, header in pairs(headers) do statuses[id] = node:ask(request, nil, header).status end
+    assert.same({ writer = 200, other = 404, admin = 200 }, statuses)
+  end)
+
   it("cannot be created with an id that exists, without rights, or with unknown rights", function()
     assert(console:create_token({ id = "a", admin = true }).ok)
     local cases <const> = {

@@ -105,6 +105,7 @@ static enum status propose_async(struct distributedkv *dkv, struct dkv_request *
   list_push_back(&dkv->async_pending, &write->link);
   status = dkv->node->ops->propose(dkv->node, encoded, &write->wait);
   if (status == STATUS_OK) {
+    opcache_set_owner(dkv->cache, number, request->owner);
     request->op_id = (struct op_id){.start = dkv->options.start, .number = number};
     memcpy(request->op_id.node, dkv->options.id, sizeof request->op_id.node);
     return STATUS_OK;

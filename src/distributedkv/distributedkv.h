@@ -50,6 +50,7 @@ struct dkv_request {
   enum write_mode mode;      /* in, writes */
   uint32_t client;           /* in, writes: number of the client (http_exchange_client) */
   struct op_id op_id;        /* out, asynchronous writes */
+  uint64_t owner;            /* in, asynchronous writes: see op_result.owner */
   uint64_t index;            /* out: log index of the write, or last applied index of a read; 0: unknown */
   /* After a write, STATUS_OK comes with a `result`. After STATUS_OK for a read, this callback must read the state with
    * dkv_get, or take a view of dkv->sm (kvsm/kvsm.h) to read it later. */

@@ -334,6 +334,18 @@ bool access_check_command(struct call *call, const struct http_message *request,
   return identify(call, request)->admin;
 }
 
+/* ---- results of asynchronous writes ---- */
+
+uint64_t access_owner_of(const struct httpapi *api, const struct token *token) {
+  return token->id.len > 0 ? hash64_of(token->id, api->access->seed) : 0;
+}
+
+bool access_allows_result(struct httpapi *api, const struct http_message *request, const char *member,
+                          const struct op_result *result) {
+  const struct token *token = access_identify(api, request, member);
+  return token != NULL && (token->admin || result->owner == access_owner_of(api, token));
+}
+
 /* ---- rights that are checked again ---- */
 
 void access_keep(struct call *call, const struct http_message *request) {

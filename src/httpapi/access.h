@@ -61,6 +61,12 @@ bool access_check_items(struct call *call, const struct http_message *request, e
 bool access_check_command(struct call *call, const struct http_message *request, const struct command *command,
                           struct fault *fault);
 
+/* Returns the number that marks the results of asynchronous writes with this token; see op_result.owner. */
+uint64_t access_owner_of(const struct httpapi *api, const struct token *token);
+/* Returns whether a client may see the result of an asynchronous write: it has the same token, or it is an admin. */
+bool access_allows_result(struct httpapi *api, const struct http_message *request, const char *member,
+                          const struct op_result *result);
+
 /* Sets call->pass, so that rights can be checked again when the request does not exist any more. */
 void access_keep(struct call *call, const struct http_message *request);
 /* Returns the loop time until which a client has a right for all keys that begin with `prefix`. 0: it does not have

@@ -170,6 +170,7 @@ void call_write(struct call *call, const struct http_message *request, struct co
     call_refuse(call, &fault);
     return;
   }
+  call->request.owner = access_owner_of(api, token);
   if (command->op == OP_RELEASE && !token->admin) { /* the lease can get further keys before this command is applied */
     command->op = OP_RELEASE_WITHIN;
     command->value = token->grants;

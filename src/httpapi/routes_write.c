@@ -1,6 +1,6 @@
 /* The routes that write keys, and GET /ops/{op_id}, which returns the result of an asynchronous write. A write request
  * is converted to a command, and DistributedKV executes the command. */
-#include "httpapi/api.h"
+#include "httpapi/access.h"
 #include "types/json.h"
 
 bool prepare_write(struct call *call, const struct http_message *request, struct body *body) {
@@ -279,6 +279,8 @@ void route_ops_get(struct httpapi *api, const struct http_message *request, stru
     return;
   }
   enum op_found found = dkv_find_operation(api->dkv, &id, &operation);
+  if (found == OP_FOUND && !access_allows_result(api, request, http_exchange_member(exchange), &operation))
+    found = OP_NEVER;
   if (found == OP_FOUND)
     write_operation(api, exchange, &id, &operation);
   else if (found == OP_OF_OTHER_NODE)

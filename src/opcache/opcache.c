@@ -161,11 +161,18 @@ void opcache_release(struct opcache *cache, uint64_t number) {
   mutex_unlock(&cache->mutex);
 }
 
+void opcache_set_owner(struct opcache *cache, uint64_t number, uint64_t owner) {
+  mutex_lock(&cache->mutex);
+  pending(cache, number)->outcome.owner = owner;
+  mutex_unlock(&cache->mutex);
+}
+
 void opcache_finish(struct opcache *cache, uint64_t number, const struct apply_result *result, uint64_t index,
                     uint64_t now_ms) {
   mutex_lock(&cache->mutex);
   struct operation *operation = pending(cache, number);
-  operation->outcome = (struct op_result){.ready = true, .result = *result, .index = index};
+  operation->outcome =
+      (struct op_result){.owner = operation->outcome.owner, .ready = true, .result = *result, .index = index};
   operation->outcome.result.has_results = false; /* the values that a transaction has read are not kept */
   operation->outcome.result.results = bytes_make(NULL, 0);
   operation->expires_ms = now_ms + cache->limits.ttl_ms;

@@ -42,6 +42,8 @@ enum { OPCACHE_SHARE = 8 };
 enum status opcache_reserve(struct opcache *cache, uint32_t client, uint64_t now_ms, uint64_t *number);
 /* Removes a pending operation whose number was not given to a client. */
 void opcache_release(struct opcache *cache, uint64_t number);
+/* Sets op_result.owner of a pending operation. */
+void opcache_set_owner(struct opcache *cache, uint64_t number, uint64_t owner);
 void opcache_finish(struct opcache *cache, uint64_t number, const struct apply_result *result, uint64_t index,
                     uint64_t now_ms);
 /* Finds an operation, which can still be pending. Sets `out` only if it returns OPCACHE_FOUND. */
