@@ -30,7 +30,7 @@ local function wait_for_certificates(shell)
   local now <const> = os.date "!%Y-%m-%dT%H:%M:%S"
   assert(task.wait_until(function()
     local read <const> = {}
-    for time, id in shell.process.stderr:gmatch "(%S+)[^\n]* event=certificates_read cert=certs/(n%d)/" do
+    for time, id in shell.process.stderr:gmatch "ts=(%S+) %S+ %S+ event=certificates_read cert=certs/(n%d)/" do
       if time:match "[%d-]+T[%d:]+" > now then read[id] = true end
     end
     return read.n1 and read.n2 and read.n3
