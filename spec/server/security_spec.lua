@@ -25,6 +25,12 @@ local function send_requests(self, number)
   end
 end
 
+-- Waits until the clients have sent enough requests to reach every node.
+local function wait_for_requests(load)
+  local before <const> = load.answered
+  assert(task.wait_until(function() return load.answered > before + 6 * CLIENTS end, REPLACED_MS))
+end
+
 -- Waits until all nodes have read their certificates again.
 local function wait_for_certificates(shell)
   local now <const> = os.date "!%Y-%m-%dT%H:%M:%S"
@@ -78,14 +84,13 @@ describe("src/server/SECURITY.md", function()
         if i == 4 then load.ca = shell.home.path .. "/ca.pem" end
         if i == 6 then assert.matches('{"ok":true,"value":"hello"', output) end
         wait_for_certificates(shell)
+        wait_for_requests(load)
       end
       load.ca = shell.home.path .. "/certs-new/ca.pem"
-      local before <const> = load.answered
-      assert(task.wait_until(function() return load.answered > before + 2 * CLIENTS end, REPLACED_MS))
+      wait_for_requests(load)
       load.stop = true
       for _, each in ipairs(clients) do each:join() end
       assert.same({}, load.failures)
-      assert.truthy(load.answered > 100, load.answered)
     end)
 
   it("starts nodes that never write a secret to their data, logs, metrics, backups or responses", function()
