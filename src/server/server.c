@@ -110,27 +110,10 @@ uint64_t server_opening_bytes(const struct server *server) {
 
 /* ---- transferring the leadership before a stop ---- */
 
-/* Returns the voter with the longest log among those that replied within an election timeout; NULL: there is none. */
-static const struct member *find_successor(const struct raft_node *raft) {
-  const struct raft *core = raft_node_core(raft);
-  const struct members *members = raft_node_members(raft);
-  const struct member *best = NULL;
-  uint64_t longest = 0;
-  for (uint8_t i = 0; i < members->count && raft_leads(core); i++) {
-    const struct raft_peer *peer = &core->peers[i];
-    const struct member *member = &members->list[i];
-    if (member->number == core->config.self || member->role != MEMBER_VOTER) continue;
-    if (core->now_ms - peer->contact_ms >= core->config.election_min_ms) continue;
-    if (best != NULL && peer->match_index <= longest) continue;
-    best = member;
-    longest = peer->match_index;
-  }
-  return best;
-}
-
 /* Transfers the leadership to another member. Returns false if this node does not lead, or if there is no successor. */
 static bool transfer_leadership(struct server *server, uint64_t now_ms) {
-  const struct member *successor = find_successor(server->raft);
+  uint64_t number = raft_successor(raft_node_core(server->raft), 0);
+  const struct member *successor = members_find_number(raft_node_members(server->raft), number);
   if (successor == NULL) return false;
   if (raft_node_core(server->raft)->transfer_to != RAFT_NONE) return true;
   if (raft_node_transfer(server->raft, successor->at.id, now_ms) == STATUS_OK)

@@ -99,6 +99,19 @@ bool raft_has_contact(const struct raft *raft) {
   return raft_can_decide(raft, members);
 }
 
+uint64_t raft_successor(const struct raft *raft, uint64_t round) {
+  const struct raft_peer *best = NULL;
+  for (uint8_t i = 0; i < raft->members.count && raft_leads(raft); i++) {
+    const struct raft_peer *peer = &raft->peers[i];
+    if (is_self(raft, i) || raft->members.list[i].role != MEMBER_VOTER) continue;
+    if (peer->acked_round < round || raft->now_ms - peer->contact_ms >= raft->config.election_min_ms) continue;
+    if (best == NULL || peer->match_index > best->match_index ||
+        (peer->match_index == best->match_index && peer->contact_ms > best->contact_ms))
+      best = peer;
+  }
+  return best == NULL ? RAFT_NONE : raft->members.list[best - raft->peers].number;
+}
+
 bool raft_has_space(const struct raft *raft) {
   uint64_t with_space = 0;
   for (uint8_t i = 0; i < raft->members.count; i++)

@@ -267,6 +267,10 @@ bool raft_leads(const struct raft *raft);
 /* Returns whether this leader is in contact with a majority: enough members have replied within the shortest election
  * timeout. */
 bool raft_has_contact(const struct raft *raft);
+/* Returns the best voter for a transfer of the leadership; RAFT_NONE: there is none, or this node does not lead. The
+ * voter must have replied within the shortest election timeout, and to the read round `round` (0: any round). Among
+ * these voters, the longest log wins, and then the latest reply. */
+uint64_t raft_successor(const struct raft *raft, uint64_t round);
 /* Returns whether this leader should return to the configuration `settled`, because the last change cannot be
  * committed: too few voters reply. See raft_change in leader.c. */
 bool raft_must_take_back(const struct raft *raft);
