@@ -53,7 +53,7 @@ local NOT_MODIFIED <const> = 304
 -- After the other errors, nothing was done.
 local TEMPORARY <const> = {
   not_leader = true, no_leader = true, no_quorum = true, not_ready = true, overloaded = true, disk_full = true,
-  timeout = true,
+  removed = true, timeout = true,
 }
 -- Failures after which it is certain that the request had no effect.
 local NOT_SENT <const> = { connect = true, overloaded = true }

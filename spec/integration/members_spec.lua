@@ -1,4 +1,6 @@
 -- Tests the HTTP requests that show and change the members of a cluster.
+local client = require "kvserver.client"
+local json = require "kvserver.json"
 local nodes = require "spec.support.nodes"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
@@ -83,6 +85,8 @@ describe("the members of a cluster", function()
       assert.same({ status, code }, { response.status, response.err_code })
     end
     refused(409, "id_used", http:add_member { id = followers[1], address = c.peers.n4 })
+    refused(409, "id_used", http:add_member { id = followers[1], address = c.peers[followers[1]], role = "reader" })
+    refused(409, "unreachable", http:update_member(followers[1], { address = c.peers[followers[2]] }))
     refused(409, "unreachable", http:add_member { id = "n5", address = c.host .. ":7005" })
     refused(400, "bad_request", http:add_member { id = "n4", address = "here" })
     refused(400, "bad_request", http:add_member { id = "n4", address = c.peers.n4, role = "leader" })
@@ -94,10 +98,77 @@ describe("the members of a cluster", function()
     wait_roles(c, { n1 = "voter", n2 = "voter", n3 = "voter" })
   end)
 
+  it("are changed only once by a request with a client_id and a seq", function()
+    local http <const> = c:client(leader, { retry_ms = TIMEOUT_MS })
+    local function send(method, path, body)
+      local response <const> = wait_until(function()
+        local tried <const> = http:http(method, "/cluster/members" .. path, { body = json.encode(body) })
+        return tried and tried.status ~= 409 and tried.status < 500 and tried
+      end)
+      return { response.status, response.headers["x-replay"] }
+    end
+    local function add(seq)
+      return send("POST", "", { id = "n4", address = c.peers.n4, client_id = "op", seq = seq })
+    end
+    local function remove(seq) return send("DELETE", "/n4", { client_id = "op", seq = seq }) end
+    assert.same({ 200 }, add(1))
+    assert.same({ 200 }, remove(2))
+    assert.same({ 200, "same" }, remove(2))
+    assert.same({ 200, "older" }, add(1))
+    assert.same({ 404 }, remove(3))
+    assert.same({ 200 }, add(3))
+    assert.same({ 200, "older" }, remove(2))
+    assert.equal(4, #http:cluster().members)
+  end)
+
+  local function open_stream(id)
+    local connection <const> = c:connect(id)
+    connection:send("GET /watch?key=k&after=0 HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n\r\n")
+    connection:expect "event: progress"
+    return connection
+  end
+
+  it("send their clients to other nodes after their removal", function()
+    local id <const> = followers[1]
+    local stream <const> = open_stream(id)
+    local http <close> = client.connect(c.peers[id] .. "," .. c.peers[leader], { retry_ms = TIMEOUT_MS })
+    local watch <close> = assert(http:watch { key = "k" })
+    wait_until(function() return c:client(leader):remove_member(id).ok end)
+    stream:expect "event: removed\n"
+    stream:expect "\r\n0\r\n\r\n"
+    local requests <const> = { "GET /kv/k", "GET /kv/k?read=stale", "DELETE /kv/k", "GET /watch?key=k", "GET /backup" }
+    for _, request in ipairs(requests) do
+      local response <const> = c:client(id):http(request:match "(%S+) (%S+)")
+      assert.same({ 403, "removed" }, { response.status, json.decode(response.body).err_code }, request)
+    end
+    assert.is_true(http:put("k", "v", { client_id = "c" }).ok)
+    assert.equal("v", watch:next("10s").changes[1].value)
+  end)
+
+  it("end their watches when they have had no leader for several election timeouts", function()
+    local stream <const> = open_stream(followers[1])
+    c:crash(leader)
+    c:crash(followers[2])
+    stream:expect "event: no_leader\n"
+    stream:expect "\r\n0\r\n\r\n"
+    local http <const> = c:client(followers[1])
+    assert.equal("no_leader", http:changes({ key = "k", after = http:status().last_applied }).err_code)
+  end)
+
   it("can be made the leader by a request", function()
     local http <const> = c:client(leader)
     assert.equal(200, http:http("POST", "/cluster/leader", { body = ('{"id":"%s"}'):format(followers[2]) }).status)
-    wait_until(function() return c:leader() == followers[2] end)
+    assert.equal(followers[2], http:healthz().leader_id)
     assert.equal(404, c:client(followers[2]):http("POST", "/cluster/leader", { body = '{"id":"n9"}' }).status)
+  end)
+end)
+
+describe("a member with several addresses", function()
+  it("can get another one than it advertises, even if it leads", function()
+    local node <close> = assert(server.start { id = "n1", listen = "127.0.0.1:0" })
+    local http <close> = client.connect("127.0.0.1:" .. node:port(), { retry_ms = TIMEOUT_MS })
+    local address <const> = "localhost:" .. node:port()
+    wait_until(function() return http:update_member("n1", { address = address }).ok end)
+    assert.equal(address, http:cluster().members[1].address)
   end)
 end)

@@ -125,6 +125,11 @@ static bool fake_is_leader(struct consensus *node) {
   return strcmp(fake_of(node)->role, "leader") == 0;
 }
 
+static enum status fake_check_contact(struct consensus *node) {
+  (void)node;
+  return STATUS_OK;
+}
+
 static void fake_leader_hint(struct consensus *node, struct leader_hint *out) {
   *out = fake_of(node)->hint;
 }
@@ -146,6 +151,7 @@ static const struct consensus_ops fake_ops = {.members = fake_members,
                                               .wait_applied = fake_wait_applied,
                                               .cancel = fake_cancel,
                                               .is_leader = fake_is_leader,
+                                              .check_contact = fake_check_contact,
                                               .leader_hint = fake_leader_hint,
                                               .status = fake_status};
 

@@ -33,7 +33,7 @@
  *
  * Requests:
  *   node:propose(command, deadline)  node:read(deadline)  node:wait_applied(index, deadline)
- *   node:change("add" | "update" | "remove", n [, role [, address]])
+ *   node:change("add" | "update" | "remove" | "lead", n [, role [, address [, seq]]])
  *     These functions start a request. They return its number, or nil and the name of an error.
  *   node:outcome(number) -> status, index, result      returns nothing while the request is in progress
  *   node:cancel(number)
@@ -465,7 +465,7 @@ static int node_propose(lua_State *L) {
 }
 
 static int node_change(lua_State *L) {
-  static const char *const kinds[] = {"add", "update", "remove", NULL};
+  static const char *const kinds[] = {"add", "update", "remove", "lead", NULL};
   static const char *const roles[] = {"", "voter", "learner", "reader", NULL};
   struct node_handle *handle = check_node(L);
   struct member_change change = {.kind = (enum member_change_kind)luaL_checkoption(L, 2, NULL, kinds)};
@@ -473,6 +473,8 @@ static int node_change(lua_State *L) {
   change.role = (enum member_role)luaL_checkoption(L, 4, "", roles);
   change.at = address_at(number, (uint64_t)luaL_optinteger(L, 5, (lua_Integer)number));
   if (change.kind == MEMBER_UPDATE && lua_isnoneornil(L, 5)) change.at.port = 0;
+  change.client_id = bytes_of("admin");
+  change.seq = (uint64_t)luaL_optinteger(L, 6, 0);
   struct node_wait *wait = new_wait(handle, LUA_MAXINTEGER);
   struct consensus *base = raft_node_consensus(handle->node);
   struct apply_result refused;

@@ -169,9 +169,9 @@ describe("the command `members`", function()
       "value: expected an encoded configuration")
   end)
 
-  it("is refused with a client id, because replies to clients are not stored for it", function()
+  it("can have a client id, unlike the command `level`", function()
     local command <const> = { op = "members", client_id = "c", seq = 1, value = pack(configurations["one voter"]) }
-    assert.same({ nil, "client_id: must be empty for this operation" }, { types.validate_command(command) })
+    assert.is_true(types.validate_command(command))
     command.op, command.level = "level", 1
     assert.same({ nil, "client_id: must be empty for this operation" }, { types.validate_command(command) })
   end)

@@ -12,6 +12,7 @@ const char *status_name(enum status status) {
       [STATUS_NOT_LEADER] = "not_leader",
       [STATUS_NO_LEADER] = "no_leader",
       [STATUS_NO_QUORUM] = "no_quorum",
+      [STATUS_REMOVED] = "removed",
       [STATUS_OVERLOADED] = "overloaded",
       [STATUS_TIMEOUT] = "timeout",
       [STATUS_DISK_FULL] = "disk_full",

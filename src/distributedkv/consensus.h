@@ -73,11 +73,13 @@ struct raft_status {
   char granted[RAFT_PEERS_MAX][NODE_ID_BYTES_MAX + 1];
 };
 
-enum member_change_kind { MEMBER_ADD, MEMBER_UPDATE, MEMBER_REMOVE };
+enum member_change_kind { MEMBER_ADD, MEMBER_UPDATE, MEMBER_REMOVE, MEMBER_LEAD /* makes the member the leader */ };
 struct member_change {
   enum member_change_kind kind;
   struct node_address at; /* the id of the member, and its new address; UPDATE: port 0 keeps the old address */
-  enum member_role role;  /* the new role. ADD: VOTER or READER; UPDATE: 0 keeps the old role */
+  enum member_role role;  /* the new role. 0 keeps the role of a member, and adds a new node as a voter */
+  struct bytes client_id; /* as in struct command; borrowed */
+  uint64_t seq;
 };
 
 struct consensus;
@@ -93,8 +95,10 @@ struct consensus_ops {
    * runs. */
   enum status (*change_members)(struct consensus *node, const struct member_change *change, struct raft_wait *wait,
                                 struct apply_result *refused);
-  enum status (*transfer)(struct consensus *node, const char *id); /* see raft_node_transfer (raft/node.h) */
-  enum status (*create_snapshot)(struct consensus *node);          /* see raft_node_create_snapshot */
+  enum status (*create_snapshot)(struct consensus *node); /* see raft_node_create_snapshot (raft/node.h) */
+  /* Returns whether this node still learns of new writes. STATUS_REMOVED: it is not a member any more.
+   * STATUS_NO_LEADER: it has had no leader for several election timeouts. */
+  enum status (*check_contact)(struct consensus *node);
   /* Cancels a request; its `done` will not run. A write can still be applied. */
   void (*cancel)(struct consensus *node, struct raft_wait *wait);
   bool (*is_leader)(struct consensus *node);

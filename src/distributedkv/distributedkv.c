@@ -28,6 +28,9 @@ struct apply_result dkv_write_failure(enum status status, bool deduped) {
     return failure(ERR_NO_LEADER, "no leader is known; nothing was done, try again");
   case STATUS_NO_QUORUM:
     return failure(ERR_NO_QUORUM, "the leader cannot reach enough members; nothing was done, try again");
+  case STATUS_REMOVED:
+    return failure(ERR_REMOVED,
+                   "this node was removed from the cluster; nothing was done, send the request to a member");
   case STATUS_TIMEOUT:
   case STATUS_CLOSED:
     return failure(ERR_TIMEOUT, deduped ? "the outcome is unknown; a retry with the same client_id and seq is safe"
@@ -273,8 +276,8 @@ enum status dkv_change_members(struct distributedkv *dkv, struct dkv_request *re
   return dkv->node->ops->change_members(dkv->node, change, &request->wait, refused);
 }
 
-enum status dkv_transfer(struct distributedkv *dkv, const char *id) {
-  return dkv->node->ops->transfer(dkv->node, id);
+enum status dkv_check_contact(struct distributedkv *dkv) {
+  return dkv->node->ops->check_contact(dkv->node);
 }
 
 enum status dkv_create_snapshot(struct distributedkv *dkv) {

@@ -92,8 +92,7 @@ bool dkv_is_leader(struct distributedkv *dkv);
 /* Changes the members of the cluster; see consensus_ops.change_members. */
 enum status dkv_change_members(struct distributedkv *dkv, struct dkv_request *request,
                                const struct member_change *change, struct apply_result *refused);
-/* Transfers the leadership to the member `id`; see raft_node_transfer (raft/node.h). */
-enum status dkv_transfer(struct distributedkv *dkv, const char *id);
+enum status dkv_check_contact(struct distributedkv *dkv); /* see consensus_ops.check_contact */
 /* Takes a snapshot now; see raft_node_create_snapshot (raft/node.h). */
 enum status dkv_create_snapshot(struct distributedkv *dkv);
 const struct members *dkv_members(struct distributedkv *dkv); /* see consensus_ops.members */

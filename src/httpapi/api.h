@@ -112,6 +112,7 @@ struct route {
 
 struct filters;
 struct access_list;
+struct token;
 
 struct httpapi {
   struct distributedkv *dkv;
@@ -132,6 +133,7 @@ struct httpapi {
   struct list watchers;       /* struct watcher: see routes_watch.c */
   struct filters *filters;    /* owned; the watched keys and prefixes */
   uint64_t watched_index;     /* the last index whose changes have woken their watchers */
+  enum status contact;        /* the last result of dkv_check_contact; watchers wait only while it is STATUS_OK */
   struct access_list *access; /* owned; NULL without --tokens */
 
   /* Scratch buffers: */
@@ -204,6 +206,8 @@ void call_prepare_write(struct call *call, const struct http_message *request, b
 /* Handles the status that DistributedKV returned for a write. If the write was refused or is asynchronous, responds and
  * ends the call. */
 void call_proposed(struct call *call, enum status status, const char *why);
+/* Returns the client_id for the log: it begins with the id of the token, if any. Valid until api->value changes. */
+struct bytes api_client_id(struct httpapi *api, const struct token *token, struct bytes client_id);
 /* Writes a command, after call_prepare_write. Checks the rights for its keys, and puts the id of the client's token in
  * front of its client_id, so that each token has its own sequence numbers. */
 void call_write(struct call *call, const struct http_message *request, struct command *command);
@@ -303,6 +307,9 @@ void openapi_write(const struct route *routes, size_t count, const char *version
 
 /* Reads the query parameters and headers of a write. If they are invalid, refuses the call and returns false. */
 bool prepare_write(struct call *call, const struct http_message *request, struct body *body);
+/* Begins a call for a DELETE, decodes its body, which can be empty, and calls `then`. */
+void begin_delete(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange,
+                  body_decoded *then);
 
 api_route route_kv_get, route_kv_scan, route_kv_mget, route_watch;
 api_route route_kv_put, route_kv_delete, route_kv_delete_prefix, route_kv_cas, route_kv_mput, route_kv_mdelete,

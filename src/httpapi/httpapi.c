@@ -159,6 +159,15 @@ void call_prepare_write(struct call *call, const struct http_message *request, b
   buffer_append_bytes(&call->text, request->query);
 }
 
+struct bytes api_client_id(struct httpapi *api, const struct token *token, struct bytes client_id) {
+  if (token->id.len == 0 || client_id.len == 0) return client_id;
+  buffer_clear(&api->value);
+  buffer_append_bytes(&api->value, token->id);
+  buffer_append_byte(&api->value, '/');
+  buffer_append_bytes(&api->value, client_id);
+  return buffer_view(&api->value);
+}
+
 void call_write(struct call *call, const struct http_message *request, struct command *command) {
   struct httpapi *api = call->api;
   const char *why = NULL;
@@ -175,13 +184,7 @@ void call_write(struct call *call, const struct http_message *request, struct co
     command->op = OP_RELEASE_WITHIN;
     command->value = token->grants;
   }
-  if (token->id.len > 0 && command->client_id.len > 0) {
-    buffer_clear(&api->value);
-    buffer_append_bytes(&api->value, token->id);
-    buffer_append_byte(&api->value, '/');
-    buffer_append_bytes(&api->value, command->client_id);
-    command->client_id = buffer_view(&api->value);
-  }
+  command->client_id = api_client_id(api, token, command->client_id);
   enum status status = dkv_write(api->dkv, &call->request, command, &why);
   call_proposed(call, status, why);
 }
@@ -197,7 +200,8 @@ void call_proposed(struct call *call, enum status status, const char *why) {
 
 /* ---- routes ---- */
 
-#define WRITES     "mode X-Client-Id X-Seq Idempotency-Key"
+#define CLIENT     "X-Client-Id X-Seq Idempotency-Key"
+#define WRITES     "mode " CLIENT
 #define KEY_WRITES WRITES " If-Match If-None-Match"
 #define LEASE      "lease# ttl_ms#"
 #define HEALTH     "id role term# leader_id"
@@ -257,11 +261,12 @@ static const struct route routes[] = {
           "text/plain"),
     ROUTE(READ, TOKEN, GET, "/cluster", "", route_cluster_get, "Lists the members of the cluster", "", 0, 0,
           "cluster index# leader_id members[]"),
-    ROUTE(WRITE, JOIN, POST, "/cluster/members", "", route_member_add, "Adds a member", "", BODY(ID) | BODY(ADDRESS),
-          BODY(ROLE), ""),
-    ROUTE(WRITE, ADMIN, PUT, "/cluster/members/", "{id}", route_member_update, "Changes a member", "", 0,
-          BODY(ADDRESS) | BODY(ROLE), ""),
-    ROUTE(WRITE, ADMIN, DELETE, "/cluster/members/", "{id}", route_member_remove, "Removes a member", "", 0, 0, ""),
+    ROUTE(WRITE, JOIN, POST, "/cluster/members", "", route_member_add, "Adds a member", CLIENT,
+          BODY(ID) | BODY(ADDRESS), BODY_CLIENT | BODY(ROLE), ""),
+    ROUTE(WRITE, ADMIN, PUT, "/cluster/members/", "{id}", route_member_update, "Changes a member", CLIENT, 0,
+          BODY_CLIENT | BODY(ADDRESS) | BODY(ROLE), ""),
+    ROUTE(WRITE, ADMIN, DELETE, "/cluster/members/", "{id}", route_member_remove, "Removes a member", CLIENT, 0,
+          BODY_CLIENT, ""),
     ROUTE(WRITE, ADMIN, POST, "/cluster/leader", "", route_cluster_leader, "Transfers the leadership", "", BODY(ID), 0,
           ""),
     ROUTE(READ, ADMIN, POST, "/snapshot", "", route_snapshot, "Takes a snapshot of this node now", "", 0, 0, ""),

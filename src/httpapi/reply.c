@@ -36,6 +36,7 @@ int api_http_status(enum err_code code) {
     return 409;
   case ERR_FOREIGN_SITE:
   case ERR_FORBIDDEN:
+  case ERR_REMOVED:
     return 403;
   case ERR_UNAUTHORIZED:
     return 401;

@@ -67,10 +67,20 @@ void route_cluster_get(struct httpapi *api, const struct http_message *request, 
 
 /* ---- changes ---- */
 
-static void begin(struct call *call, const struct http_message *request, const struct member_change *change) {
+static void begin(struct call *call, const struct http_message *request, struct body *body,
+                  struct member_change *change) {
   struct apply_result refused;
   struct fault fault;
-  call_prepare_write(call, request, false);
+  if (change->kind != MEMBER_LEAD) {
+    if (!params_client(request, body, &fault)) {
+      call_refuse(call, &fault);
+      return;
+    }
+    const struct token *token = access_identify(call->api, request, http_exchange_member(call->exchange));
+    change->client_id = token != NULL ? api_client_id(call->api, token, body->client_id) : body->client_id;
+    change->seq = body->seq;
+  }
+  call_prepare_write(call, request, change->client_id.len > 0 && change->seq > 0);
   enum status status = dkv_change_members(call->api->dkv, &call->request, change, &refused);
   if (status == STATUS_INVALID) {
     fault_set(&fault, refused.err_code, "%s", refused.err_msg);
@@ -109,7 +119,7 @@ static void add(struct call *call, const struct http_message *request, struct bo
   audit_set_target(call->exchange, body->id);
   if (access_check_join(call, request, body->id, &fault) && set_id(&change, body->id, &fault) &&
       read_address(body, &change, &fault) && read_role(body, &change, &fault))
-    begin(call, request, &change);
+    begin(call, request, body, &change);
   else
     call_refuse(call, &fault);
 }
@@ -135,7 +145,7 @@ static void update(struct call *call, const struct http_message *request, struct
   if (valid && change.at.port == 0 && change.role == 0)
     valid = fault_set(&fault, ERR_BAD_REQUEST, "body: expected an address or a role");
   if (valid)
-    begin(call, request, &change);
+    begin(call, request, body, &change);
   else
     call_refuse(call, &fault);
 }
@@ -144,41 +154,29 @@ void route_member_update(struct httpapi *api, const struct http_message *request
   body_decode(call_begin(api, exchange), request, update);
 }
 
-void route_member_remove(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange) {
-  struct call *call = call_begin(api, exchange);
+static void remove_member(struct call *call, const struct http_message *request, struct body *body) {
   struct member_change change = {.kind = MEMBER_REMOVE};
   struct fault fault;
   if (path_id(call, request, &change, &fault))
-    begin(call, request, &change);
+    begin(call, request, body, &change);
   else
     call_refuse(call, &fault);
 }
 
-/* ---- the leader and snapshots ---- */
-
-static void write_status(struct call *call, enum status status, enum err_code code, const char *why) {
-  struct apply_result result = {.ok = status == STATUS_OK, .err_msg = ""};
-  if (status == STATUS_OK || code != ERR_NONE) {
-    if (status != STATUS_OK) result = (struct apply_result){.err_code = code, .err_msg = why};
-    api_write_result(call, &result);
-  } else {
-    api_write_status(call, status, NULL);
-  }
-  call_end(call);
+void route_member_remove(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange) {
+  begin_delete(api, request, exchange, remove_member);
 }
 
+/* ---- the leader and snapshots ---- */
+
 static void transfer(struct call *call, const struct http_message *request, struct body *body) {
-  struct member_change target = {0};
+  struct member_change change = {.kind = MEMBER_LEAD};
   struct fault fault;
   audit_set_target(call->exchange, body->id);
-  if (!set_id(&target, body->id, &fault)) {
+  if (set_id(&change, body->id, &fault))
+    begin(call, request, body, &change);
+  else
     call_refuse(call, &fault);
-    return;
-  }
-  call_prepare_write(call, request, false);
-  enum status status = dkv_transfer(call->api->dkv, target.at.id);
-  if (status == STATUS_INVALID) status = STATUS_OK; /* the member is already the leader */
-  write_status(call, status, status == STATUS_NOT_FOUND ? ERR_NOT_FOUND : ERR_NONE, "id: expected the id of a voter");
 }
 
 void route_cluster_leader(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange) {
@@ -189,6 +187,9 @@ void route_snapshot(struct httpapi *api, const struct http_message *request, str
   struct call *call = call_begin(api, exchange);
   call_prepare_write(call, request, false);
   enum status status = dkv_create_snapshot(api->dkv);
-  if (status == STATUS_INVALID) status = STATUS_OK; /* the newest snapshot covers all applied entries */
-  write_status(call, status, ERR_NONE, NULL);
+  if (status == STATUS_OK || status == STATUS_INVALID) /* STATUS_INVALID: the newest snapshot covers all entries */
+    api_write_result(call, &(struct apply_result){.ok = true, .err_msg = ""});
+  else
+    api_write_status(call, status, NULL);
+  call_end(call);
 }

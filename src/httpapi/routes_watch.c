@@ -11,7 +11,8 @@
  * If the history no longer has the next changes of a watcher, its client must read the keys again. The client gets a
  * 410, or an event if its stream has begun. In the middle of an event, the connection is reset.
  *
- * A watch ends when its token expires, is removed, or loses the right to read the keys. */
+ * A watch ends when its token expires, is removed, or loses the right to read the keys. It also ends when the node no
+ * longer learns of new writes (dkv_check_contact), so that the client continues at another node. */
 #include "base/check.h"
 #include "base/encoding.h"
 #include "httpapi/access.h"
@@ -140,6 +141,17 @@ static enum http_next end_compacted(const struct watcher *watcher, struct buffer
   return HTTP_NEXT_LAST;
 }
 
+/* Ends the response because the node no longer learns of new writes. A stream gets the error as an event. Another
+ * response ends as usual, and the next request of its client gets the error. */
+static enum http_next end_without_contact(const struct watcher *watcher, struct buffer *out) {
+  if (!watcher->params.is_stream) return end_response(watcher, out);
+  struct apply_result failure = dkv_write_failure(watcher->api->contact, false);
+  buffer_append_format(out, "event: %s\ndata: ", err_code_name(failure.err_code));
+  json_write_error(out, err_code_name(failure.err_code), failure.err_msg);
+  buffer_append_text(out, "}\n\n");
+  return HTTP_NEXT_LAST;
+}
+
 /* ---- waiting ---- */
 
 /* Ends the wait of a watcher. The caller knows that no change up to the index `seen` matches its filter. */
@@ -167,6 +179,9 @@ static void wake_all(const struct httpapi *api) {
 
 void httpapi_wake_watchers(struct httpapi *api) {
   if (access_refresh(api)) wake_all(api); /* clients may have lost their rights */
+  enum status contact = dkv_check_contact(api->dkv);
+  if (contact != api->contact) wake_all(api);
+  api->contact = contact;
   const struct history *history = kvsm_history(api->dkv->sm);
   uint64_t seen = api->watched_index;
   if (seen == history_last(history)) return;
@@ -203,6 +218,7 @@ static enum http_next rest(struct watcher *watcher, uint64_t until_ms, struct bu
   uint64_t now_ms = api->options.now_ms(api->options.context);
   bool is_due = now_ms >= watcher->deadline_ms;
   bool is_over = api->stopping || http_exchange_input_ended(watcher->exchange) || now_ms >= until_ms;
+  if (api->contact != STATUS_OK) return end_without_contact(watcher, out);
   if (watcher->params.is_stream) {
     if (out->len == 0 && (is_due || is_over))
       buffer_append_format(out, "id: %" PRIu64 "\nevent: progress\ndata: {\"index\":%" PRIu64 "}\n\n", watcher->seen,
@@ -263,13 +279,18 @@ static void finish_watch(struct call *call) {
     api_write_status(call, STATUS_CLOSED, NULL);
     return;
   }
+  uint64_t last = history_last(kvsm_history(api->dkv->sm));
+  if (api->contact != STATUS_OK && (!params->has_after || params->after >= last)) {
+    api_write_status(call, api->contact, NULL);
+    return;
+  }
   struct watcher *watcher = xcalloc(1, sizeof *watcher);
   *watcher = (struct watcher){.api = api,
                               .exchange = call->exchange,
                               .filter = filters_use(api->filters, buffer_view(&call->text), params->is_prefix),
                               .params = *params,
                               .pass = call->pass,
-                              .seen = params->has_after ? params->after : history_last(kvsm_history(api->dkv->sm)),
+                              .seen = params->has_after ? params->after : last,
                               .deadline_ms = params->is_stream ? 0 : deadline_after(api, params->wait_ms)};
   list_push_back(&api->watchers, &watcher->link);
   list_init(&watcher->filter_link);

@@ -101,9 +101,8 @@ static void delete_prefix(struct call *call, const struct http_message *request,
   call_write(call, request, &command);
 }
 
-/* Executes a DELETE, whose body can be empty. */
-static void begin_delete(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange,
-                         body_decoded *then) {
+void begin_delete(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange,
+                  body_decoded *then) {
   struct fault fault;
   bool raw;
   struct call *call = call_begin(api, exchange);

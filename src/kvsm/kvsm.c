@@ -692,6 +692,19 @@ static void remember(struct kvsm *sm, struct kvmap_cursor *cursor, struct bytes 
     forget_oldest_client(state);
 }
 
+/* Lets a client use the seq of `command` again. Smaller ones remain used up. `cursor` and `old` are as for remember. */
+static void free_seq(struct kvsm *sm, struct kvmap_cursor *cursor, struct bytes old, uint64_t index,
+                     const struct command *command) {
+  uint8_t index_key[INDEX_KEY_BYTES];
+  if (command->seq > 1) {
+    struct command previous = {.client_id = command->client_id, .seq = command->seq - 1};
+    remember(sm, cursor, old, index, &previous, &(struct apply_result){.ok = true});
+    return;
+  }
+  CHECK(kvmap_delete(sm->state->by_index, kvsm_index_key(client_record_decode(old).last_index, index_key)));
+  state_delete(sm->state, STATE_CLIENTS, cursor, old, command->client_id);
+}
+
 /* Completes the result of a successful command that was applied at `index`: sets `modified` to this index for a put,
  * a cas and a transaction, and sets the lease. */
 static void add_version(struct apply_result *result, const struct command *command, uint64_t index) {
@@ -931,6 +944,12 @@ static bool apply_part(struct kvsm *sm, uint64_t index, const struct command *co
   }
   if (is_deduped && kvmap_find(sm->state->clients, command->client_id, &cursor, &old)) {
     struct client_record record = client_record_decode(old);
+    if (record.last_seq >= command->seq && command->op == OP_MEMBERS) { /* see types/command.h */
+      bool takes_back = record.last_seq == command->seq && record.last_index == sm->state->members_index;
+      *result = execute(sm->state, index, command);
+      if (takes_back) free_seq(sm, &cursor, old, index, command);
+      return true;
+    }
     if (record.last_seq >= command->seq) {
       *result = replay(&record, command);
       return true;
@@ -1081,6 +1100,18 @@ uint64_t kvsm_members(struct kvsm *sm, struct members *out) {
   uint64_t index = sm->state->members_index;
   mutex_unlock(&sm->mutex);
   return index;
+}
+
+bool kvsm_replay(struct kvsm *sm, const struct command *command, struct apply_result *out) {
+  struct kvmap_cursor cursor;
+  struct bytes encoded;
+  struct client_record record = {.last_seq = 0};
+  mutex_lock(&sm->mutex);
+  if (kvmap_find(sm->state->clients, command->client_id, &cursor, &encoded)) record = client_record_decode(encoded);
+  mutex_unlock(&sm->mutex);
+  if (record.last_seq < command->seq) return false;
+  *out = replay(&record, command);
+  return true;
 }
 
 uint64_t kvsm_tokens(struct kvsm *sm, uint64_t known, struct buffer *out) {

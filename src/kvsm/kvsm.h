@@ -44,6 +44,9 @@ struct apply_result kvsm_apply(struct kvsm *sm, uint64_t index, const struct com
  * call this function again with the same index and command, before anything else is applied. Until it returns true,
  * views, kvsm_get and kvsm_stats return the state before the command, and `result` is not valid. */
 bool kvsm_apply_part(struct kvsm *sm, uint64_t index, const struct command *command, struct apply_result *result);
+/* Returns true if the client of `command` has used its seq already, and sets *out to the stored result. The command
+ * must have a client_id and a seq. */
+bool kvsm_replay(struct kvsm *sm, const struct command *command, struct apply_result *out);
 /* Returns true between the parts of a command. During this time, no snapshot can be taken. */
 bool kvsm_is_applying(struct kvsm *sm);
 /* Applies an entry without a command. */

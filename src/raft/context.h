@@ -29,6 +29,7 @@ enum {
   NODE_RETRY_BYTES_PER_MS = 1024, /* maximum average rate at which failing snapshots write to the disk */
   NODE_SPACE_MIN = 1 << 20,       /* minimum space in the log that a node with a full disk needs to accept entries */
   NODE_TIMED_BATCHES_MAX = 1024,  /* maximum number of uncommitted batches whose duration is measured */
+  NODE_LEADERLESS_TIMEOUTS = 4,   /* election timeouts without a leader after which a node ends its watches */
   NODE_READY_LAG_MAX = 4096       /* maximum number of entries by which a ready node may lag */
 };
 

@@ -1,7 +1,6 @@
 #include "raft/member_request.h"
 
 #include "base/check.h"
-#include "raft/membership.h"
 
 static struct apply_result refusal(enum err_code code, const char *why) {
   return (struct apply_result){.err_code = code, .err_msg = why};
@@ -16,6 +15,11 @@ static void refuse(struct member_request *request, enum err_code code, const cha
   proposals_end(request->proposals, wait_of(request), STATUS_OK, &result);
 }
 
+/* Ends a request that needs no log entry. */
+static void succeed(struct member_request *request) {
+  proposals_end(request->proposals, wait_of(request), STATUS_OK, &(struct apply_result){.ok = true, .err_msg = ""});
+}
+
 void member_request_init(struct member_request *request, struct raft_context *context, struct proposals *proposals) {
   request->context = context;
   request->proposals = proposals;
@@ -28,53 +32,100 @@ void member_request_deinit(struct member_request *request) {
 
 /* ---- beginning ---- */
 
-/* Makes the checks that need no other node. Returns the refusal; its err_code is 0 if the request is accepted. */
+/* Makes the checks that also apply to a repeated request. Returns the refusal; its err_code is 0 if there is none. */
 static struct apply_result check(const struct member_request *request, const struct member_change *change) {
-  const struct members *members = &request->context->members;
-  const struct member *member = members_find(members, change->at.id);
-  if (request->context->core.config.has_fixed_leader)
+  const struct raft_context *context = request->context;
+  bool keeps_leader = change->kind == MEMBER_LEAD && strcmp(change->at.id, context->options.self.id) == 0;
+  const char *fault =
+      command_validate_head(&(struct command){.op = OP_MEMBERS, .client_id = change->client_id, .seq = change->seq});
+  if (fault != NULL) return refusal(ERR_BAD_REQUEST, fault);
+  if (context->core.config.has_fixed_leader && !keeps_leader)
     return refusal(ERR_BAD_REQUEST, "the members of a cluster with a fixed leader cannot change");
   if (!list_empty(&request->waits))
     return refusal(ERR_CHANGE_IN_PROGRESS, "another change of the members is in progress; try again when it is done");
-  if (change->kind == MEMBER_ADD && member == NULL && members->count == MEMBERS_MAX)
-    return refusal(ERR_TOO_LARGE, "the cluster has 16 members, which is the limit; remove one first");
-  if (change->kind != MEMBER_ADD && member == NULL) return refusal(ERR_NOT_FOUND, "id: no member has this id");
   return refusal(ERR_NONE, "");
+}
+
+/* Gives other nodes two election timeouts from now on to reply. */
+static void set_deadline(struct member_request *request) {
+  const struct raft_context *context = request->context;
+  request->deadline_ms = context->now_ms + 2 * (uint64_t)context->options.election_max_ms;
+  if (request->deadline_ms > wait_of(request)->deadline_ms) request->deadline_ms = wait_of(request)->deadline_ms;
 }
 
 enum status member_request_begin(struct member_request *request, const struct member_change *change,
                                  struct raft_wait *wait, struct apply_result *refused) {
   struct raft_context *context = request->context;
   enum status status = proposals_admit(request->proposals);
+  if (status == STATUS_DISK_FULL && change->kind == MEMBER_LEAD) status = STATUS_OK;
   if (status != STATUS_OK) return status;
   *refused = check(request, change);
   if (refused->err_code != ERR_NONE) return STATUS_INVALID;
   request->change = *change;
-  request->joining = (struct member){0};
+  request->client = client_request_make(change->client_id, change->seq);
+  request->found = (struct member){0};
+  request->hello_ms = 0;
+  request->has_transferred = false;
   request->round = 0;
-  request->deadline_ms = context->now_ms + 2 * (uint64_t)context->options.election_max_ms;
-  if (request->deadline_ms > wait->deadline_ms) request->deadline_ms = wait->deadline_ms;
   wait->is_write = true;
   wait->index = 0;
   list_push_back(&request->waits, &wait->link);
+  set_deadline(request);
   request->proposals->waiting++;
   context->has_work = true;
-  if (change->kind == MEMBER_ADD && strcmp(change->at.id, context->options.self.id) == 0)
-    request->joining = (struct member){.at = change->at, .number = context->options.number};
-  else if (change->kind == MEMBER_ADD)
-    membership_say_hello(context, &change->at);
   return STATUS_OK;
 }
 
-/* ---- adding ---- */
-
-void member_request_meet(struct member_request *request, const struct raft_message *identity) {
+/* Ends the request if its client has used the seq already, or if the cluster cannot store the seq yet. Returns true if
+ * the request can continue now. */
+static bool check_seq(struct member_request *request) {
   const struct raft_context *context = request->context;
-  const struct node_address *at = &identity->as.identity.at;
-  const struct members *members = &context->members;
-  if (list_empty(&request->waits) || request->change.kind != MEMBER_ADD || request->joining.number != 0) return;
-  if (strcmp(at->id, request->change.at.id) != 0) return;
-  if (identity->cluster != 0 && identity->cluster != members->cluster) {
+  const struct client_request *client = &request->client;
+  struct apply_result stored;
+  if (client->seq == 0) return true;
+  /* An earlier attempt of this request can be in the log, but not applied yet. */
+  if (context->last_applied < context->core.members.index) return false;
+  struct command command = {
+      .op = OP_MEMBERS, .client_id = bytes_make(client->client_id, client->client_id_bytes), .seq = client->seq};
+  if (kvsm_replay(context->sm, &command, &stored))
+    proposals_end(request->proposals, wait_of(request), STATUS_OK, &stored);
+  else if (context->level < MEMBERS_SEQ_LEVEL)
+    proposals_end(request->proposals, wait_of(request), STATUS_UNSUPPORTED, NULL);
+  else
+    return true;
+  return false;
+}
+
+/* ---- asking other nodes ---- */
+
+static bool is_same_address(const struct node_address *a, const struct node_address *b) {
+  return a->port == b->port && strcmp(a->host, b->host) == 0;
+}
+
+/* Returns whether the node at the address in the request has replied. Until then, sends RAFT_HELLO to this address
+ * repeatedly, because messages can be lost. */
+static bool has_found_node(struct member_request *request) {
+  const struct raft_context *context = request->context;
+  if (request->found.number != 0) return true;
+  if (context->now_ms < request->hello_ms) return false;
+  request->hello_ms = context->now_ms + context->options.heartbeat_ms;
+  membership_say_hello(context, &request->change.at);
+  return false;
+}
+
+void member_request_meet(struct member_request *request, const struct raft_message *identity, struct bytes address) {
+  const struct raft_context *context = request->context;
+  struct node_address at = identity->as.identity.at;
+  if (list_empty(&request->waits) || request->hello_ms == 0 || request->found.number != 0) return;
+  if (address.len > 0 && !node_address_parse(address, &at)) return;
+  if (strcmp(at.id, request->change.at.id) != 0 || !is_same_address(&at, &request->change.at)) return;
+  if (request->change.kind == MEMBER_UPDATE) {
+    const struct member *member = members_find(&context->members, at.id);
+    if (member != NULL && member->number == identity->from && !start_is_older(identity->start, member->start))
+      request->found = *member;
+    return;
+  }
+  if (identity->cluster != 0 && identity->cluster != context->members.cluster) {
     refuse(request, ERR_FOREIGN,
            "the node at this address belongs to another cluster; start it with an empty data directory");
     return;
@@ -85,15 +136,9 @@ void member_request_meet(struct member_request *request, const struct raft_messa
            "install the same version as on the members");
     return;
   }
-  request->joining = (struct member){.at = request->change.at, .number = identity->from, .start = identity->start};
-  request->joining.program = identity->as.identity.program;
-  request->joining.role = request->change.role == MEMBER_READER ? MEMBER_READER : MEMBER_LEARNER;
-}
-
-static const char *const id_is_used = "id: a running member has this id; choose another id";
-
-static bool is_same_address(const struct node_address *a, const struct node_address *b) {
-  return a->port == b->port && strcmp(a->host, b->host) == 0;
+  request->found = (struct member){.at = at, .number = identity->from, .start = identity->start};
+  request->found.program = identity->as.identity.program;
+  request->found.role = request->change.role == MEMBER_READER ? MEMBER_READER : MEMBER_LEARNER;
 }
 
 /* Begins a read round, if this request has none yet. A reply to this round shows that the member was still running
@@ -106,21 +151,40 @@ static bool has_round(struct member_request *request) {
   return request->round > 0;
 }
 
+/* Returns whether the member is this node, or has replied since the request began. */
+static bool is_running(struct member_request *request, const struct member *member) {
+  const struct raft *core = &request->context->core;
+  if (member->number == core->config.self) return true;
+  return has_round(request) &&
+         core->peers[raft_position_of(&core->members, member->number)].acked_round >= request->round;
+}
+
+/* ---- adding ---- */
+
 /* Adds the node to `next` after the node has reported the number of its disk. If a member with the same id has lost its
  * disk, the request waits until the leader has replaced the old disk in the configuration (membership.c). */
 static bool add(struct member_request *request, struct members *next) {
-  const struct raft_context *context = request->context;
-  const struct member *joining = &request->joining, *member = members_find(next, joining->at.id);
-  if (joining->number == 0) return false;
-  if (member != NULL && member->number == joining->number) {
-    struct apply_result done = {.ok = true, .err_msg = ""};
-    if (!is_same_address(&joining->at, &member->at)) done = refusal(ERR_ID_USED, id_is_used);
-    proposals_end(request->proposals, wait_of(request), STATUS_OK, &done);
+  const struct member_change *change = &request->change;
+  const struct member *member = members_find(next, change->at.id);
+  if (member == NULL && next->count == MEMBERS_MAX) {
+    refuse(request, ERR_TOO_LARGE, "the cluster has 16 members, which is the limit; remove one first");
     return false;
   }
-  if (member == NULL) return members_put(next, joining);
-  const struct raft_peer *peer = &context->core.peers[member - next->list];
-  if (has_round(request) && peer->acked_round >= request->round) refuse(request, ERR_ID_USED, id_is_used);
+  bool is_found = has_found_node(request);
+  if (member == NULL) return is_found && members_put(next, &request->found);
+  if (!is_same_address(&change->at, &member->at) || (is_found && request->found.number != member->number)) {
+    if (is_running(request, member))
+      refuse(request, ERR_ID_USED, "id: a running member has this id; choose another id");
+    return false;
+  }
+  if (!is_found) return false;
+  if (change->role != 0 && (change->role == MEMBER_READER) != (member->role == MEMBER_READER))
+    refuse(request, ERR_ID_USED,
+           "id: this node is already a member with another role; change its role with PUT /cluster/members/{id}");
+  else if (request->client.seq == 0)
+    succeed(request);
+  else
+    return true; /* the entry changes no member, but stores the seq */
   return false;
 }
 
@@ -140,24 +204,44 @@ static bool can_do_without(struct member_request *request, const struct member *
   return answered > voters / 2;
 }
 
-/* ---- work in each turn ---- */
+/* ---- transferring the leadership ---- */
 
 /* Transfers the leadership, because a leader neither removes itself nor becomes a reader. Once another node leads,
  * member_request_run ends the request, and the client repeats it at the new leader. */
-static void hand_over(struct member_request *request) {
+static void hand_over(struct member_request *request, const struct member *self) {
   const struct raft *core = &request->context->core;
-  uint64_t best = RAFT_NONE, longest = 0;
-  for (uint8_t i = 0; i < core->members.count; i++) {
-    const struct raft_member *member = &core->members.list[i];
-    if (member->role != MEMBER_VOTER || member->number == core->config.self) continue;
-    if (best != RAFT_NONE && core->peers[i].match_index <= longest) continue;
-    best = member->number;
-    longest = core->peers[i].match_index;
-  }
-  if (best == RAFT_NONE)
+  bool is_only_voter = true;
+  for (uint8_t i = 0; i < core->members.count; i++)
+    if (core->members.list[i].role == MEMBER_VOTER && core->members.list[i].number != self->number)
+      is_only_voter = false;
+  if (is_only_voter) {
     refuse(request, ERR_WOULD_LOSE_QUORUM, "this member is the only voter; add another member first");
-  else
-    raft_context_step(request->context, (struct raft_event){.type = RAFT_EVENT_TRANSFER, .peer = best});
+  } else if (can_do_without(request, self)) {
+    uint64_t successor = raft_successor(core, request->round);
+    raft_context_step(request->context, (struct raft_event){.type = RAFT_EVENT_TRANSFER, .peer = successor});
+    request->round = 0; /* if this transfer fails, the next one needs new replies */
+  }
+}
+
+/* Transfers the leadership to `member` when it has replied. Makes only one attempt, because a transfer blocks writes. */
+static void make_leader(struct member_request *request, const struct member *member) {
+  if (member == NULL || member->role != MEMBER_VOTER) {
+    refuse(request, ERR_NOT_FOUND, "id: expected the id of a voter");
+  } else if (!request->has_transferred && is_running(request, member)) {
+    raft_context_step(request->context, (struct raft_event){.type = RAFT_EVENT_TRANSFER, .peer = member->number});
+    request->has_transferred = true;
+    set_deadline(request);
+  }
+}
+
+/* ---- work in each turn ---- */
+
+/* Returns whether the request gives a member another address. */
+static bool is_moving(const struct member_request *request) {
+  const struct member_change *change = &request->change;
+  const struct member *member = members_find(&request->context->members, change->at.id);
+  return change->kind == MEMBER_UPDATE && change->at.port != 0 && member != NULL &&
+         !is_same_address(&change->at, &member->at);
 }
 
 /* Makes the requested change in `next`. Returns false if this is not possible yet, or if the request has ended. */
@@ -165,14 +249,19 @@ static bool make_change(struct member_request *request, struct members *next) {
   const struct member_change *change = &request->change;
   if (change->kind == MEMBER_ADD) return add(request, next);
   const struct member *found = members_find(next, change->at.id);
+  if (change->kind == MEMBER_LEAD) {
+    make_leader(request, found);
+    return false;
+  }
   if (found == NULL) {
     refuse(request, ERR_NOT_FOUND, "id: no member has this id");
     return false;
   }
   struct member member = *found;
+  if (is_moving(request) && (!has_found_node(request) || request->found.number != member.number)) return false;
   bool stops_voting = change->kind == MEMBER_REMOVE || change->role == MEMBER_READER;
   if (stops_voting && member.number == request->context->options.number) {
-    hand_over(request);
+    hand_over(request, &member);
     return false;
   }
   if (stops_voting && member.role == MEMBER_VOTER && !can_do_without(request, &member)) return false;
@@ -191,8 +280,18 @@ static void give_up(struct member_request *request) {
   /* While the leader transfers its leadership for this request, the request does not wait for an earlier change. */
   bool hands_over =
       context->core.transfer_to != RAFT_NONE && strcmp(request->change.at.id, context->options.self.id) == 0;
-  if (!hands_over && !membership_is_settled(context))
+  bool is_settled = membership_is_settled(context) &&
+                    (request->client.seq == 0 || context->last_applied >= context->core.members.index);
+  if (request->has_transferred)
+    refuse(request, ERR_UNREACHABLE,
+           "id: this member did not become the leader in time; try again when it has caught up");
+  else if (!hands_over && !is_settled)
     refuse(request, ERR_CHANGE_IN_PROGRESS, "an earlier change is not committed yet; try again when it is done");
+  else if (request->change.kind == MEMBER_LEAD)
+    refuse(request, ERR_UNREACHABLE, "id: this member does not reply; start it, or choose another member");
+  else if (is_moving(request) && request->found.number == 0)
+    refuse(request, ERR_UNREACHABLE,
+           "address: this member does not reply at this address; start it there with its data directory first");
   else if (request->change.kind == MEMBER_ADD)
     refuse(request, ERR_UNREACHABLE, "address: no node with this id replies at this address; start it first");
   else
@@ -204,6 +303,11 @@ void member_request_run(struct member_request *request) {
   struct raft_context *context = request->context;
   struct raft_wait *wait = wait_of(request);
   if (wait == NULL) return;
+  const struct member *leader = members_find_number(&context->members, context->core.leader);
+  if (request->change.kind == MEMBER_LEAD && leader != NULL && strcmp(leader->at.id, request->change.at.id) == 0) {
+    succeed(request);
+    return;
+  }
   bool leader_is_unknown = context->core.leader == RAFT_NONE && context->now_ms < request->deadline_ms;
   if (!context->failed && leader_is_unknown)
     return; /* waits for a new leader, so that the client can be redirected to it */
@@ -212,8 +316,8 @@ void member_request_run(struct member_request *request) {
     return;
   }
   struct members next = context->members;
-  if (membership_is_settled(context) && make_change(request, &next)) {
-    uint64_t index = membership_propose(context, &next);
+  if (membership_is_settled(context) && check_seq(request) && make_change(request, &next)) {
+    uint64_t index = membership_propose(context, &next, &request->client);
     if (index != 0) {
       list_remove(&wait->link);
       proposals_await(request->proposals, wait, index);

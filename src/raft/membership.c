@@ -15,12 +15,20 @@ static bool is_founded(const struct raft_context *context) {
   return context->snapshot.index > 0 || log->ops->last_index(log) > 1;
 }
 
+struct client_request client_request_make(struct bytes client_id, uint64_t seq) {
+  if (client_id.len == 0 || client_id.len > CLIENT_ID_BYTES_MAX || seq == 0) return (struct client_request){.seq = 0};
+  struct client_request request = {.client_id_bytes = client_id.len, .seq = seq};
+  memcpy(request.client_id, client_id.data, client_id.len);
+  return request;
+}
+
 void membership_appended(struct membership *membership, uint64_t index, struct bytes encoded) {
   struct command command;
   if (index == 2) membership->changed = true; /* the log belongs to a cluster from now on */
   if (!command_is_members(encoded)) return;
   CHECK(command_decode(encoded, &command) == STATUS_OK); /* the command was checked before it entered the log */
   CHECK(members_decode(command.value, &membership->in_force) == STATUS_OK);
+  membership->request = client_request_make(command.client_id, command.seq);
   membership->index = index;
   membership->changed = true;
 }
@@ -156,10 +164,14 @@ static bool lacks_durable_entry(const struct raft_context *context, const struct
 }
 
 bool membership_accepts(struct membership *membership, const struct raft_message *message, void *token) {
-  const struct raft_context *context = membership->context;
+  struct raft_context *context = membership->context;
   if (message->to != context->options.number) {
     if (!raft_is_reply(message)) reply_identity(context, message, token, 0);
     return false;
+  }
+  if (message->type == RAFT_APPEND && message->as.append.commit_index > membership->member_index) {
+    membership->member_index = message->as.append.commit_index;
+    if (membership->member_index >= membership->removed_index) context->is_removed = false;
   }
   const struct member *member = members_find_number(&context->members, message->from);
   if (member == NULL && message->type == RAFT_READ && removed_index(context, message->from) > 0) {
@@ -213,11 +225,15 @@ static uint64_t other_cluster(const struct membership *membership) {
 }
 
 /* Handles a report from the member `by`: at the committed index `index`, the configuration does not contain this node's
- * disk. Ignores the report if the newest configuration in this node's log is at `index` or later. */
-static void note_removal(struct raft_context *context, uint64_t index, const char *by) {
+ * disk. Ignores the report if this node has newer information. For example, a member that lags does not know a disk
+ * that has just been added. */
+static void note_removal(struct membership *membership, uint64_t index, const char *by) {
+  struct raft_context *context = membership->context;
   const struct raft_members *members = &context->core.members;
   if (!members->is_founded || index <= members->index || context->is_removed) return;
+  if (index <= membership->member_index) return;
   context->is_removed = true;
+  membership->removed_index = index;
   LOG_WARN("raft", "removed", LOG_STR("by", by), LOG_U64("index", index));
 }
 
@@ -242,7 +258,7 @@ void membership_meet(struct membership *membership, const struct raft_message *m
   if (message->type == RAFT_HELLO) reply_identity(context, message, token, outdated ? message->start : 0);
   /* The message can be a late reply to a disk that this node had before. */
   if (message->cluster == membership->in_force.cluster && message->to == context->options.number)
-    note_removal(context, from->removed_index, from->at.id);
+    note_removal(membership, from->removed_index, from->at.id);
   uint64_t other = other_cluster(membership);
   if (other != 0)
     raft_context_refuse(context,
@@ -330,14 +346,19 @@ bool membership_take_change(struct membership *membership, struct raft_members *
 
 /* ---- changes at a leader ---- */
 
-uint64_t membership_propose(struct raft_context *context, const struct members *next) {
+uint64_t membership_propose(struct raft_context *context, const struct members *next,
+                            const struct client_request *request) {
   struct raft_members core = {.cluster = next->cluster, .is_founded = true, .count = next->count};
   struct buffer encoded = {0};
   for (uint8_t i = 0; i < next->count; i++)
     core.list[i] = (struct raft_member){next->list[i].number, next->list[i].role};
   members_encode(next, &encoded);
-  uint64_t index =
-      raft_context_write(context, &(struct command){.op = OP_MEMBERS, .value = buffer_view(&encoded)}, &core);
+  struct command command = {.op = OP_MEMBERS, .value = buffer_view(&encoded)};
+  if (request != NULL) {
+    command.client_id = bytes_make(request->client_id, request->client_id_bytes);
+    command.seq = request->seq;
+  }
+  uint64_t index = raft_context_write(context, &command, &core);
   buffer_deinit(&encoded);
   return index;
 }
@@ -438,13 +459,15 @@ static void raise_level(const struct membership *membership) {
 
 /* Restores the last committed configuration if the change after it cannot be committed, because too few voters
  * reply. For example, the second voter of a cluster can lose its disk before it has the entry that made it a voter.
+ * The new entry repeats the client_id and the seq of the change, so that the client can retry it (types/command.h).
  * Returns the index of the change that was taken back; 0: none. */
-static uint64_t take_back(struct raft_context *context) {
+static uint64_t take_back(struct membership *membership) {
+  struct raft_context *context = membership->context;
   struct members settled;
   uint64_t index = context->core.members.index;
   if (!raft_must_take_back(&context->core)) return 0;
   if (kvsm_members(context->sm, &settled) != context->core.settled.index) return 0; /* not applied yet */
-  if (membership_propose(context, &settled) == 0) return 0;
+  if (membership_propose(context, &settled, &membership->request) == 0) return 0;
   LOG_WARN("raft", "change_taken_back", LOG_U64("index", index),
            LOG_STR("why", "the last change of the members cannot be committed, because too few voters reply"));
   return index;
@@ -457,7 +480,7 @@ static void change(struct membership *membership) {
     if (!make_due_change(membership, i, &member)) continue;
     struct members next = context->members;
     members_put(&next, &member);
-    membership_propose(context, &next);
+    membership_propose(context, &next, NULL);
     return;
   }
   raise_level(membership);
@@ -470,7 +493,7 @@ uint64_t membership_run(struct membership *membership) {
     membership->trusted_ms = context->now_ms + context->options.election_max_ms;
   say_hellos(membership);
   change(membership);
-  return take_back(context);
+  return take_back(membership);
 }
 
 /* ---- start ---- */

@@ -44,11 +44,21 @@ struct catch_up {
   uint64_t since_ms; /* when the measurement began */
 };
 
+/* A copy of the client_id and the seq of a request. */
+struct client_request {
+  uint8_t client_id[CLIENT_ID_BYTES_MAX];
+  size_t client_id_bytes; /* 0: the request is not deduplicated */
+  uint64_t seq;
+};
+/* Returns the copy. The copy is empty unless the request has both a valid client_id and a seq. */
+struct client_request client_request_make(struct bytes client_id, uint64_t seq);
+
 struct membership {
   struct raft_context *context;
-  struct members in_force; /* the configuration in force; cluster 0: there is none yet */
-  uint64_t index;          /* index of the entry with this configuration, even if the log no longer has it */
-  bool changed;            /* the core does not have the newest configuration yet */
+  struct members in_force;       /* the configuration in force; cluster 0: there is none yet */
+  uint64_t index;                /* index of the entry with this configuration, even if the log no longer has it */
+  struct client_request request; /* the request of a client that has caused the last appended configuration */
+  bool changed;                  /* the core does not have the newest configuration yet */
 
   struct seen_node seen[2 * MEMBERS_MAX]; /* the founders and members that have sent a message */
   uint32_t seen_count;
@@ -56,6 +66,10 @@ struct membership {
   uint64_t hello_ms;      /* when to send the next RAFT_HELLO */
   /* The time from which the node trusts its data directory (is_trusted in membership.c); 0: unknown. */
   uint64_t trusted_ms;
+  /* The highest commit index that a leader has sent. Leaders send only to members, so this node's disk was not removed
+   * up to this index, or has been added again. */
+  uint64_t member_index;
+  uint64_t removed_index;                /* the index in the report that has set context->is_removed */
   struct catch_up learners[MEMBERS_MAX]; /* leader only; in the order of the configuration */
 };
 
@@ -79,8 +93,10 @@ bool membership_take_change(struct membership *membership, struct raft_members *
 
 /* Returns whether the leader can change the configuration: an entry of its term and the last change are committed. */
 bool membership_is_settled(const struct raft_context *context);
-/* Appends the entry of a new configuration. Returns its index; 0 if that is not possible now. */
-uint64_t membership_propose(struct raft_context *context, const struct members *next);
+/* Appends the entry of a new configuration. `request` is the request of a client for it; NULL: none. Returns the index
+ * of the entry; 0 if the leader cannot append it now. */
+uint64_t membership_propose(struct raft_context *context, const struct members *next,
+                            const struct client_request *request);
 
 /* ---- messages and time ---- */
 

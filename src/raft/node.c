@@ -51,6 +51,7 @@ struct raft_node {
   uint64_t sweep_ms;
   bool unsupported_logged; /* a command from the leader that this version does not understand was logged */
   uint64_t last_leader;    /* the last known leader, for the metrics; RAFT_NONE: there was none yet */
+  uint64_t led_ms;         /* when this node last led or heard from a leader; at first, the time of its start */
   struct node_address founders[MEMBERS_MAX];
 };
 
@@ -367,7 +368,7 @@ void raft_node_receive(struct raft_node *node, const struct raft_message *messag
     raft_context_reply(&node->context, token, NULL);
   } else if (message->type == RAFT_HELLO || message->type == RAFT_IDENTITY) {
     membership_meet(&node->membership, message, token);
-    if (message->type == RAFT_IDENTITY) member_request_meet(&node->member_request, message);
+    if (message->type == RAFT_IDENTITY) member_request_meet(&node->member_request, message, entries);
     update_members(node);
   } else if (!membership_accepts(&node->membership, message, token)) {
     return;
@@ -467,6 +468,8 @@ void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
   finish_works(node);
   check_space(node);
   if (now_ms >= node->core_deadline_ms) raft_context_step(context, (struct raft_event){.type = RAFT_EVENT_TIMEOUT});
+  uint64_t led_ms = raft_leads(&context->core) ? now_ms : context->core.leader_contact_ms;
+  if (context->core.leader != RAFT_NONE && led_ms > node->led_ms) node->led_ms = led_ms;
   uint64_t taken_back = membership_run(&node->membership);
   if (taken_back != 0) proposals_give_up(&node->proposals, taken_back);
   member_request_run(&node->member_request);
@@ -549,7 +552,7 @@ static void node_leader_hint(struct consensus *base, struct leader_hint *out) {
   const struct raft_context *context = &node_of_base(base)->context;
   const struct member *leader = members_find_number(&context->members, context->core.leader);
   memset(out, 0, sizeof *out);
-  if (leader == NULL || !context->core.members.is_founded) return;
+  if (leader == NULL || !context->core.members.is_founded || context->is_removed) return;
   memcpy(out->leader_id, leader->at.id, sizeof out->leader_id);
   node_address_format(&leader->at, out->leader_addr);
 }
@@ -559,9 +562,12 @@ static void node_status(struct consensus *base, struct raft_status *out) {
   raft_status_fill(&node->context, &node->readiness, out);
 }
 
-static enum status node_transfer(struct consensus *base, const char *id) {
-  struct raft_node *node = node_of_base(base);
-  return raft_node_transfer(node, id, node->context.now_ms);
+static enum status node_check_contact(struct consensus *base) {
+  const struct raft_node *node = node_of_base(base);
+  const struct raft_context *context = &node->context;
+  if (context->is_removed) return STATUS_REMOVED;
+  uint64_t limit_ms = (uint64_t)NODE_LEADERLESS_TIMEOUTS * context->options.election_max_ms;
+  return context->now_ms - node->led_ms < limit_ms ? STATUS_OK : STATUS_NO_LEADER;
 }
 
 static enum status node_create_snapshot(struct consensus *base) {
@@ -586,7 +592,7 @@ static const struct consensus_ops consensus_ops = {.propose = node_propose,
                                                    .status = node_status,
                                                    .members = node_members,
                                                    .change_members = node_change_members,
-                                                   .transfer = node_transfer,
+                                                   .check_contact = node_check_contact,
                                                    .create_snapshot = node_create_snapshot};
 
 struct consensus *raft_node_consensus(struct raft_node *node) {
@@ -668,6 +674,7 @@ struct raft_node *raft_node_create(const struct raft_node_options *options, stru
   prng_init(&node->prng, options->seed);
   node->space_wanted = NODE_SPACE_MIN;
   node->sweep_ms = now_ms;
+  node->led_ms = now_ms;
   list_init(&node->works_done);
   list_init(&node->late);
   start_core(node, now_ms);

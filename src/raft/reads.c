@@ -110,7 +110,8 @@ static enum status add(struct reads *reads, struct raft_wait *wait) {
 enum status reads_queue(struct reads *reads, struct raft_wait *wait) {
   const struct raft_context *context = reads->context;
   bool stopped = context->failed || atomic_load(&context->stopping);
-  if (stopped || context->is_removed || context->core.leader == RAFT_NONE) return STATUS_NO_LEADER;
+  if (context->is_removed) return STATUS_REMOVED;
+  if (stopped || context->core.leader == RAFT_NONE) return STATUS_NO_LEADER;
   enum status status = add(reads, wait);
   if (status != STATUS_OK) return status;
   wait->index = 0;
@@ -214,7 +215,7 @@ void reads_start(struct reads *reads) {
   const struct raft_context *context = reads->context;
   if (context->failed) return;
   if (context->is_removed) { /* a removed member receives no entries any more */
-    end_all(reads, STATUS_NO_LEADER);
+    end_all(reads, STATUS_REMOVED);
     return;
   }
   if (context->core.role == RAFT_LEADER) {

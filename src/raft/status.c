@@ -56,10 +56,11 @@ static const struct raft_unready *why_unready(const struct readiness *readiness,
   if (core->disk_full) return &disk_full;
   int position = raft_position_of(&core->members, core->config.self);
   if (!core->members.is_founded) return &founding;
-  if (context->is_removed || position < 0) return &removed;
+  if (context->is_removed) return &removed;
   if (core->leader == RAFT_NONE) return &no_leader;
   if (core->role == RAFT_LEADER && core->commit_index < core->term_first_index) return &not_committed;
-  if (core->members.list[position].role == MEMBER_LEARNER) return &learner;
+  /* A new member is missing from its own configuration until it has received the entry that adds it. */
+  if (position < 0 || core->members.list[position].role == MEMBER_LEARNER) return &learner;
   return readiness->caught_up ? NULL : &catching_up;
 }
 

@@ -1,6 +1,9 @@
 /* The interface through which the Raft node sends messages. Implementations: raft/transporthttp/ and the simulated
  * network. For incoming messages and broken connections, the transport calls functions of raft/node.h. Messages can be
- * lost, late, repeated or reordered. Only the loop thread calls these functions. */
+ * lost, late, repeated or reordered. Only the loop thread calls these functions.
+ *
+ * A node can be reachable at several addresses. So with an incoming RAFT_IDENTITY, `entries` is the HOST:PORT to which
+ * the request was sent. Empty `entries` stand for the address in the message. */
 #ifndef KV_RAFT_TRANSPORT_H
 #define KV_RAFT_TRANSPORT_H
 

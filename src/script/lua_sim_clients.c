@@ -553,6 +553,8 @@ static enum err_code code_of(const struct sim_outcome *outcome) {
   case STATUS_NO_LEADER:
   case STATUS_NO_QUORUM:
     return ERR_NO_LEADER;
+  case STATUS_REMOVED:
+    return ERR_REMOVED;
   case STATUS_TIMEOUT:
     return ERR_TIMEOUT;
   case STATUS_INVALID:

@@ -448,6 +448,7 @@ static void end_attempt(struct sim_world *world, const struct sim_attempt *attem
     break;
   case STATUS_NO_LEADER:
   case STATUS_NO_QUORUM:
+  case STATUS_REMOVED:
   case STATUS_OVERLOADED:
     try_again(world, attempt->client, SIM_NO_NODE);
     break;

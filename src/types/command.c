@@ -376,6 +376,7 @@ uint64_t command_level(struct bytes encoded) {
   struct command command = {0};
   if (!take_head(&encoded, &command)) return 1;
   if (command.op == OP_LEVEL && take_level(&encoded, &command.level)) return command.level;
+  if (command.op == OP_MEMBERS && command.client_id.len > 0) return MEMBERS_SEQ_LEVEL;
   if (command.op >= OP_TOKENS) return 3;
   return command.op > OP_LEVEL ? 2 : 1;
 }
@@ -459,6 +460,7 @@ const char *command_validate_head(const struct command *command) {
   case OP_BATCH_DELETE:
     return items_count_fault(command);
   case OP_MEMBERS:
+    return NULL;
   case OP_TOKENS:
     return command->client_id.len == 0 ? NULL : "client_id: must be empty for this operation";
   case OP_LEVEL:

@@ -25,6 +25,9 @@
  * These commands need level 3:
  *             tokens   u64 index   u32 n, list (types/tokens.h)
  *             release_within  u64 lease   u32 n, grants (types/tokens.h)
+ *             members with a client_id. A configuration is in force as soon as it is in the log, so the leader checks
+ *                      the seq, and the command is always applied. If the next configuration has the same client_id
+ *                      and seq, it takes the change back, and the client can use this seq again.
  * Decoding checks every length and rejects trailing bytes. It never allocates: a decoded command is a view of the
  * encoded bytes. command_validate checks the values, such as the length of a key. Any thread may call these
  * functions. */
@@ -61,6 +64,7 @@ enum op_type {
  * this level, and uses the new commands only after that. A node that does not understand the level in an OP_LEVEL stops
  * with an error message. */
 enum { COMMAND_LEVEL = 3 };
+enum { MEMBERS_SEQ_LEVEL = 3 }; /* the level of an OP_MEMBERS with a client_id */
 
 const char *op_type_name(enum op_type op);     /* "put", "mdelete", ...; otherwise "unknown" */
 enum op_type op_type_parse(struct bytes name); /* 0: there is none */

@@ -32,6 +32,7 @@ static const char *const names[] = {
     [ERR_FOREIGN] = "foreign",
     [ERR_WOULD_LOSE_QUORUM] = "would_lose_quorum",
     [ERR_NO_QUORUM] = "no_quorum",
+    [ERR_REMOVED] = "removed",
     [ERR_UNSUPPORTED] = "unsupported",
     [ERR_COMPACTED] = "compacted",
     [ERR_INTERNAL] = "internal",

@@ -50,11 +50,12 @@ end
 -- The errors after which it is certain that the request had no effect.
 local NOT_DONE <const> = {
   not_leader = true, no_leader = true, overloaded = true, disk_full = true, bad_request = true, too_large = true,
-  not_ready = true, lease_not_found = true, unsupported = true,
+  not_ready = true, lease_not_found = true, unsupported = true, no_quorum = true, removed = true,
 }
 -- The errors in NOT_DONE after which a retry can succeed.
 local RETRYABLE <const> = {
-  not_leader = true, no_leader = true, overloaded = true, disk_full = true, not_ready = true,
+  not_leader = true, no_leader = true, overloaded = true, disk_full = true, not_ready = true, no_quorum = true,
+  removed = true,
 }
 
 local function choose_node(self)

@@ -282,6 +282,45 @@ describe("a cluster", function()
     assert.equal("would_lose_quorum", result.err_code)
   end)
 
+  it("transfers the leadership to a running voter before it removes its leader", function()
+    n:__close()
+    n = nodes.new(4)
+    n:elect(1)
+    n:run(500)
+    n.down[2] = true
+    local change <const> = n[1]:change("remove", 1)
+    n:run(100)
+    assert.equal("not_leader", (n[1]:outcome(change)))
+    assert.is_true(n:leader() > 2)
+  end)
+
+  it("keeps the address of a member if another disk replies at the new address", function()
+    n.own[3] = { address = 9 }
+    n:wipe(3)
+    local change <const> = n[1]:change("update", 3, "", 9)
+    n:run(500)
+    assert.is_nil(n[1]:outcome(change))
+    assert.equal(3, n[1]:members().n3.address)
+  end)
+
+  it("accepts writes while a client asks to make a silent member the leader", function()
+    n.down[2] = true
+    local change <const> = n[1]:change("lead", 2)
+    for _ = 1, 30 do
+      n:run(50)
+      assert.is_truthy(n[1]:propose(PUT))
+    end
+    local _, _, result <const> = n[1]:outcome(change)
+    assert.equal("unreachable", result.err_code)
+  end)
+
+  it("reports an error if the requested leader replies, but does not take over", function()
+    local change <const> = n[1]:change("lead", 2)
+    n:run(1500, function(message) return message.type == "timeout_now" end)
+    local _, _, result <const> = n[1]:outcome(change)
+    assert.same({ "unreachable", 1 }, { result.err_code, n:leader() })
+  end)
+
   it("accepts a client's request to add a node with a new disk, even if the leader pauses meanwhile", function()
     n:wipe(3)
     local add <const> = n[1]:change("add", 3, "voter")
@@ -299,7 +338,8 @@ describe("a cluster", function()
     assert.equal("ok", (n[1]:outcome(remove)))
     local read <const> = n[3]:read()
     n:run(100)
-    assert.equal("no_leader", (n[3]:outcome(read)))
+    assert.equal("removed", (n[3]:outcome(read)))
+    assert.same({ nil, "removed" }, { n[3]:propose(PUT) })
     assert.matches("not a member", n[3]:status().not_ready)
     local add <const> = n[1]:change("add", 3, "voter")
     n:run(1000)
@@ -339,9 +379,38 @@ describe("a leader that cannot commit a change because a voter is lost", functio
     assert.equal("timeout", (n[1]:outcome(remove)))
     assert.same({ "voter", "voter", "voter" }, roles(n[1]))
   end)
+
+  for _, seq in ipairs { 1, 7 } do
+    it(("lets the client repeat a change with the seq %d after it has taken the change back"):format(seq), function()
+      local n <close> = nodes.new(3)
+      n:elect(1)
+      n[1]:change("remove", 3, "", nil, seq)
+      lose_during_change(n, 2, function() return roles(n[1])[3] == nil end)
+      wait(n, function() return disks(n[1])[2] == 102 and roles(n[1])[2] == "voter" end)
+      local again <const> = n[1]:change("remove", 3, "", nil, seq)
+      n:run(500)
+      assert.equal("ok", (n[1]:outcome(again)))
+      assert.same({ "voter", "voter" }, roles(n[2]))
+    end)
+  end
 end)
 
 describe("a report that a disk was removed", function()
+  it("is ignored if it is older than the last message of the leader, and is corrected by a later one", function()
+    local n <close> = nodes.new(3)
+    n:elect(1)
+    for _, ahead in ipairs { 0, 1 } do
+      n[1]:propose(PUT)
+      n:run(100)
+      n[3]:receive { type = "identity", from = 2, to = 3, id = "n2", host = "127.0.0.1", port = 7002,
+        start = 2 << 32, cluster = n[1]:members().cluster, removed_index = n[1]:status().commit_index + ahead }
+      assert.equal(ahead == 1, n[3]:status().not_ready ~= nil)
+    end
+    n[1]:propose(PUT)
+    n:run(100)
+    assert.is_nil(n[3]:status().not_ready)
+  end)
+
   it("is ignored unless the node still uses this disk", function()
     local n <close> = nodes.new(3)
     n:elect(1)
@@ -375,9 +444,9 @@ describe("the configuration of a node", function()
   it("is the previous configuration again if the entry with the change is removed from the log", function()
     local before <const> = n[1]:members()
     n:settle()
-    n[1]:change("update", 3, "", 9)
-    n:turn(1) -- no other node gets the entry
-    assert.equal(9, n[1]:members().n3.address)
+    n[1]:change("update", 3, "reader")
+    n:settle(function(message) return (message.entries_count or 0) > 0 end) -- no other node gets the entry
+    assert.equal("reader", n[1]:members().n3.role)
     n.down[1] = true
     n:elect(2)
     n[2]:propose(PUT)

@@ -227,7 +227,9 @@ enum status dto_identify(struct dto *dto, const struct members *members, uint64_
     message->cluster = members->cluster;
     if (message->start == 0) message->start = sender->start;
   }
-  if (message->from == self) return error_set(err, STATUS_NOT_FOUND, "sender: must be another node");
+  /* A leader sends a RAFT_HELLO to itself to check its new address. */
+  if (message->from == self && message->type != RAFT_HELLO)
+    return error_set(err, STATUS_NOT_FOUND, "sender: must be another node");
   return STATUS_OK;
 }
 

@@ -55,7 +55,7 @@ enum status dto_check(const struct dto *dto, struct error *err);
 /* Completes a request that a person has written as JSON. A missing receiver becomes this node. If the request has
  * only the sender's id, the sender's number and cluster come from `members`, and the request must not name another
  * cluster. If it has the sender's number, the node checks the cluster later. STATUS_NOT_FOUND: the sender is not a
- * member, or is this node, or the cluster is another one; `err` says which. */
+ * member, or is this node (except in a RAFT_HELLO), or the cluster is another one; `err` says which. */
 enum status dto_identify(struct dto *dto, const struct members *members, uint64_t self, struct error *err);
 
 /* ---- binary ---- */

@@ -136,8 +136,11 @@ static void on_response(void *context, enum status status, const struct http_mes
              STATUS_OK) {
     link_fail(link, err.text);
   } else {
+    char address[ADDRESS_CHARS_MAX];
+    address[0] = '\0';
+    if (dto.message.type == RAFT_IDENTITY) node_address_format(&link->peer->at, address);
     link_succeed(link);
-    transport->events.receive(transport->events.context, &dto.message, bytes_make(NULL, 0), NULL, now_ms(transport));
+    transport->events.receive(transport->events.context, &dto.message, bytes_of(address), NULL, now_ms(transport));
   }
 }
 
