@@ -10,7 +10,7 @@ local TIMEOUT_MS <const> = 10000
 
 local function roles(c)
   local found = {}
-  local known <const> = c:client(next(c.servers)):cluster()
+  local known <const> = c:client((next(c.servers))):cluster()
   for _, member in ipairs(known and known.members or {}) do found[member.id] = member.role end
   return found
 end
