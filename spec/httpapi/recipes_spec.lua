@@ -50,7 +50,7 @@ end
 function World:start(block, name)
   local job <const> = process.spawn {
     args = { "setpriv", "--pdeathsig", "KILL", "bash", "--norc", "-c", FUNCTION .. block }, cwd = self.home.path,
-    env = { CURL_HOME = self.home.path, HOSTNAME = name or "host1" },
+    env = { CURL_HOME = self.home.path, TMPDIR = self.home.path, HOSTNAME = name or "host1" },
     detached = true, -- lets `kill` end the shell together with the programs that it has started
   }
   self.jobs[#self.jobs + 1] = job
@@ -92,6 +92,26 @@ function World:close()
   self.client:close()
   self.home:remove()
 end
+
+describe("the function kv of src/httpapi/RECIPES.md", function()
+  it("prints only the last response if it has repeated a request", function()
+    local responses <const> = { { "503 Service Unavailable", '{"ok":false}' }, { "200 OK", "job" } }
+    local host <const>, server <const> = cluster.own_host(), uv.new_tcp()
+    finally(function() server:close() end)
+    assert(server:bind(host, 7000))
+    assert(server:listen(1, function()
+      local connection <const> = uv.new_tcp()
+      local status <const>, body <const> = table.unpack(table.remove(responses, 1))
+      server:accept(connection)
+      connection:write(("HTTP/1.1 %s\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s"):format(status, #body, body))
+      connection:read_start(function(_, data) if not data then connection:close() end end)
+    end))
+    local done <const> = process.run {
+      args = { "bash", "--norc", "-c", FUNCTION:gsub("localhost", host) .. "kv /kv/a?raw" }, timeout_ms = SOON_MS,
+    }
+    assert.same({ 0, "job" }, { done.code, done.stdout })
+  end)
+end)
 
 describe("a recipe of src/httpapi/RECIPES.md, while the Raft leader is killed,", function()
   local w
