@@ -240,7 +240,9 @@ local function condition_failed(modified)
   return http.error_body("condition_failed",
     "the key has another version, see `modified`; 0 means that it does not exist", (',"modified":%d'):format(modified))
 end
-local ONE_TAG <const> = bad 'If-Match: expected * or one ETag in quotes, such as "17"'
+local ONE_TAG <const> = bad 'If-Match: a write accepts * or one ETag in quotes, such as "17"; no list'
+local OTHER_VERSION <const> =
+  '{"ok":false,"err_code":"condition_failed","err_msg":"the key has another version, see `modified`","modified":3}'
 
 groups["conditions"] = {
   { "the ETag of a write", "PUT /kv/a", '{"value":"2"}', 200, OK, { etag = '"4"' }, given = A_IS_1 },
@@ -277,6 +279,15 @@ groups["conditions"] = {
     { 'If-Match: "03"' }, given = A_IS_1 },
   { 'If-Match: "0" does not mean a missing key', "PUT /kv/a", '{"value":"2"}', 412, condition_failed(0), nil,
     { 'If-Match: "0"' } },
+  { "a read with the current ETag in If-Match", "GET /kv/a", false, 200, value "1", nil, { 'If-Match: "1", "3"' },
+    given = A_IS_1 },
+  { "a read with another ETag in If-Match", "GET /kv/a", false, 412, OTHER_VERSION, nil, { 'If-Match: "1", W/"3"' },
+    given = A_IS_1 },
+  { "a read checks If-Match before If-None-Match", "GET /kv/a", false, 412, OTHER_VERSION, nil,
+    { 'If-None-Match: "3"', 'If-Match: "2"' }, given = A_IS_1 },
+  { "a read with a true If-Match and a false If-None-Match", "GET /kv/a", false, 304, "", nil,
+    { 'If-None-Match: "3"', "If-Match: *" }, given = A_IS_1 },
+  { "a read of a missing key with If-Match", "GET /kv/a", false, 404, MISSING, nil, { 'If-Match: "3"' } },
   { "If-Match without quotes", "PUT /kv/a", '{"value":"2"}', 400, ONE_TAG, nil, { "If-Match: 3" }, given = A_IS_1 },
   { "If-Match with one quote", "PUT /kv/a", '{"value":"2"}', 400, ONE_TAG, nil, { 'If-Match: "' } },
   { "If-Match with two ETags", "PUT /kv/a", '{"value":"2"}', 400, ONE_TAG, nil, { 'If-Match: "3", "4"' } },
@@ -344,7 +355,11 @@ groups["transactions"] = {
   { "a retry of a request whose condition was false", "POST /txn", ONCE, 409, txn_failed(0, 3),
     { ["x-replay"] = "same" }, given = { put("a", "1"), { "POST /txn", ONCE }, { "DELETE /kv/a" } } },
   { "an asynchronous transaction", "POST /txn?mode=async", '{"then":[{"get":"a"}]}', 202, ACCEPTED },
-  { "no then", "POST /txn", '{"if":[]}', 400, bad "then: missing, expected an array" },
+  { "only conditions", "POST /txn", '{"if":[{"key":"a","exists":false}]}', 200,
+    '{"ok":true,"succeeded":true,"index":3,"results":[]}' },
+  { "else without then", "POST /txn", '{"if":[{"key":"a","exists":true}],"else":[{"put":"a","value":"1"}]}', 200,
+    '{"ok":true,"succeeded":false,"index":3,"results":[{"modified":3}]}' },
+  { "no list", "POST /txn", "{}", 400, bad "txn: expected at least one condition or operation" },
   { "nothing to do", "POST /txn", '{"then":[]}', 400, bad "txn: expected at least one condition or operation" },
   { "a condition without a key", "POST /txn", '{"if":[{"exists":true}],"then":[]}', 400,
     bad "if[0].key: missing, expected a string" },
@@ -380,6 +395,14 @@ local WITH_LEASE <const> = { { "PUT /kv/a", '{"value":"1","ttl_ms":9000}' } }
 
 groups["leases"] = {
   { "a TTL", "PUT /kv/a", '{"value":"1","ttl_ms":9000}', 200, LEASED },
+  { "a cas with a TTL", "POST /kv/cas", '{"key":"a","expected":"","value":"1","ttl_ms":9000}', 400,
+    bad "ttl_ms: not supported here; use PUT with If-Match, or POST /txn" },
+  { "a cas with a TTL in the URL", "POST /kv/cas?ttl=9s", '{"key":"a","expected":"","value":"1"}', 400,
+    bad "ttl: not supported here; use PUT with If-Match, or POST /txn" },
+  { "a lease for a whole mput", "POST /kv/mput", '{"entries":[{"key":"a","value":"1"}],"lease":3}', 400,
+    bad "lease: not supported here; set ttl_ms or lease in each entry" },
+  { "a TTL for a whole transaction", "POST /txn", '{"then":[{"put":"a","value":"1"}],"ttl_ms":9000}', 400,
+    bad "ttl_ms: not supported here; set ttl_ms or lease in each put" },
   { "a TTL for a missing key", "PUT /kv/a", '{"value":"1","ttl_ms":9000}', 200, LEASED, nil, { "If-None-Match: *" } },
   { "a TTL with a condition that fails", "PUT /kv/a", '{"value":"1","ttl_ms":9000}', 412, condition_failed(3), nil,
     { "If-None-Match: *" }, given = A_IS_1 },
@@ -404,7 +427,7 @@ groups["leases"] = {
   { "the keys of an mput with different TTLs", "GET /kv", false, 200,
     '^{"ok":true,"entries":%[{"key":"a","value":"1","created":[34],"modified":[34],"lease":[34],' ..
       '"expires_in_ms":%d+},{"key":"b","value":"1","created":[34],"modified":[34]},' ..
-      '{"key":"c","value":"1","created":[34],"modified":[34],"lease":7036874417766[78],"expires_in_ms":%d+}%],' ..
+      '{"key":"c","value":"1","created":[34],"modified":[34],"lease":4503599627%d%d%d%d%d%d,"expires_in_ms":%d+}%],' ..
       '"next":""}$',
     given = { { "POST /kv/mput", '{"entries":[{"key":"a","value":"1","ttl_ms":9000},{"key":"b","value":"1"},' ..
       '{"key":"c","value":"1","ttl_ms":8000}]}' } } },

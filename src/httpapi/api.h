@@ -42,6 +42,7 @@ enum body_field {
 };
 #define BODY_BIT(field) (1u << (field))
 enum { BODY_CLIENT = BODY_BIT(BODY_CLIENT_ID) | BODY_BIT(BODY_SEQ) };
+enum { BODY_EXPIRY = BODY_BIT(BODY_TTL_MS) | BODY_BIT(BODY_LEASE) };
 
 /* A decoded request body. The views point into `text`. */
 struct body {
@@ -178,6 +179,7 @@ struct call {
    * `after`. An mget: the keys. A write: its raw path and query. */
   struct buffer text;
   size_t first_bytes; /* length of the key of a get, or of the prefix of a scan, at the start of `text` */
+  size_t match_bytes; /* get: length of the ETags of If-Match, which follow the key; those of If-None-Match come last */
   size_t limit;       /* a scan: the largest number of entries */
   uint64_t lease;     /* GET /leases/{lease} */
   bool keys_only;     /* a scan: the response has no values */
@@ -259,9 +261,9 @@ bool params_body_is_raw(const struct http_message *request, bool *raw, struct fa
 bool params_wants_raw(const struct http_message *request);
 /* Appends the lists of ETags in all headers with this name. */
 void params_etags(const struct http_message *request, const char *name, struct buffer *out);
-/* Returns whether a list of ETags contains the ETag of this version, or is "*". Compares weakly (RFC 9110, section
- * 8.8.3.2). */
-bool etags_include(struct bytes etags, uint64_t modified);
+/* Returns whether a list of ETags contains the ETag of this version, or is "*". `accepts_weak` selects the weak
+ * comparison (RFC 9110, section 8.8.3.2). */
+bool etags_include(struct bytes etags, uint64_t modified, bool accepts_weak);
 
 /* ---- reply.c ---- */
 

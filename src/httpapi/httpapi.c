@@ -218,8 +218,8 @@ static const struct route routes[] = {
     HTTP_EFFECT_##effect, HTTP_METHOD_##method, #method, path parameter, sizeof path - 1, sizeof parameter > 1,        \
         ACCESS_##access, handle, summary, parameters, required, optional, answer                                       \
   }
-    ROUTE(READ, KEYS, GET, "/kv/", "{key}", route_kv_get, "Reads a key", "read min_index raw If-None-Match", 0, 0,
-          "value value_base64 created# modified# lease# expires_in_ms#"),
+    ROUTE(READ, KEYS, GET, "/kv/", "{key}", route_kv_get, "Reads a key", "read min_index raw If-Match If-None-Match", 0,
+          0, "value value_base64 created# modified# lease# expires_in_ms#"),
     ROUTE(WRITE, KEYS, PUT, "/kv/", "{key}", route_kv_put, "Writes a key", KEY_WRITES " raw ttl", BODY(VALUE),
           BODY_CLIENT | BODY(TTL_MS) | BODY(LEASE), "lease# expires_in_ms#"),
     ROUTE(WRITE, KEYS, DELETE, "/kv/", "{key}", route_kv_delete, "Deletes a key", KEY_WRITES, 0, BODY_CLIENT,
@@ -236,8 +236,8 @@ static const struct route routes[] = {
           "prefix after limit keys_only read min_index", 0, 0, "entries[] next"),
     ROUTE(WRITE, KEYS, DELETE, "/kv", "", route_kv_delete_prefix, "Deletes the keys with a prefix",
           "prefix limit " WRITES, 0, BODY_CLIENT, "deleted# more?"),
-    ROUTE(WRITE, KEYS, POST, "/txn", "", route_txn, "Writes and reads several keys if conditions are true", WRITES,
-          BODY(THEN), BODY_CLIENT | BODY(IF) | BODY(ELSE), "succeeded? index# results[]"),
+    ROUTE(WRITE, KEYS, POST, "/txn", "", route_txn, "Writes and reads several keys if conditions are true", WRITES, 0,
+          BODY_CLIENT | BODY(IF) | BODY(THEN) | BODY(ELSE), "succeeded? index# results[]"),
     ROUTE(READ, KEYS, GET, "/watch", "", route_watch, "Waits for changes of a key, or of all keys with a prefix",
           "key prefix after wait Last-Event-ID", 0, 0, "events[] index#"),
     ROUTE(WRITE, KEYS, POST, "/leases", "", route_lease_grant, "Grants a lease", WRITES, BODY(TTL_MS), BODY_CLIENT,

@@ -29,7 +29,7 @@ static const struct parameter {
     {"forward", "boolean", "The node forwards the request to the member that can answer it, instead of a redirect"},
     {"raw", "boolean", "The body is the value itself, without JSON"},
     {"ttl", "string", "Deletes the key after this time, such as 60s"},
-    {"If-Match", "string", "The write fails if the key has another version; see ETag"},
+    {"If-Match", "string", "The request fails if the key has another version; see ETag"},
     {"If-None-Match", "string",
      "For a read: responds with 304 if the key still has this version. For a write: *, which fails if the key exists"},
     {"Last-Event-ID", "string", "For server-sent events: continues after this log index"},

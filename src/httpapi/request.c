@@ -359,6 +359,9 @@ void body_clear(struct body *body) {
 
 static void begin_decoding(struct decoder *decoder, struct body *body, struct bytes json, const struct httpapi *api) {
   uint32_t required = api->route->required, optional = api->route->optional;
+  /* A route that writes values must not ignore a TTL, because the keys would be permanent. */
+  if (((required | optional) & (BODY_BIT(BODY_VALUE) | BODY_BIT(BODY_ENTRIES) | BODY_BIT(BODY_THEN))) != 0)
+    optional |= BODY_EXPIRY;
   body_clear(body);
   decoder->shape = (struct json_shape){fields, BODY_FIELDS, required, .ignored = ~(required | optional)};
   decoder->config = api->config;
@@ -614,7 +617,7 @@ bool params_key(const struct httpapi *api, const struct http_message *request, s
 bool params_ttl(const struct http_message *request, struct body *body, struct fault *fault) {
   struct bytes text;
   if (!http_query_find(request->query, "ttl", &text)) return true;
-  if ((body->present & (BODY_BIT(BODY_TTL_MS) | BODY_BIT(BODY_LEASE))) != 0)
+  if ((body->present & BODY_EXPIRY) != 0)
     return fault_set(fault, ERR_BAD_REQUEST, "ttl: the body also has a ttl_ms or lease; send only one of them");
   body->present |= BODY_BIT(BODY_TTL_MS);
   return read_time_ms(text, INT64_MAX, &body->ttl_ms) ||
@@ -682,10 +685,11 @@ bool params_condition(const struct http_message *request, struct body *body, str
   }
   if (has_match && bytes_equal(match, bytes_of("*"))) condition->type = CONDITION_EXISTS;
   return !has_match || condition->type == CONDITION_EXISTS || read_etag(match, condition) ||
-         fault_set(fault, ERR_BAD_REQUEST, "If-Match: expected * or one ETag in quotes, such as \"17\"");
+         fault_set(fault, ERR_BAD_REQUEST,
+                   "If-Match: a write accepts * or one ETag in quotes, such as \"17\"; no list");
 }
 
-bool etags_include(struct bytes etags, uint64_t modified) {
+bool etags_include(struct bytes etags, uint64_t modified, bool accepts_weak) {
   char own[ETAG_CHARS_MAX];
   size_t own_len = (size_t)snprintf(own, sizeof own, "\"%" PRIu64 "\"", modified);
   if (bytes_equal(etags, bytes_of("*,"))) return true;
@@ -694,7 +698,9 @@ bool etags_include(struct bytes etags, uint64_t modified) {
   while (open != NULL) { /* an ETag can contain commas, but no quotes */
     const uint8_t *close = memchr(open + 1, '"', (size_t)(end - open - 1));
     if (close == NULL) return false;
-    if (bytes_equal(bytes_make(open, (size_t)(close + 1 - open)), bytes_make(own, own_len))) return true;
+    bool is_own = bytes_equal(bytes_make(open, (size_t)(close + 1 - open)), bytes_make(own, own_len));
+    bool is_weak = open > etags.data && open[-1] == '/';
+    if (is_own && (accepts_weak || !is_weak)) return true;
     open = memchr(close + 1, '"', (size_t)(end - close - 1));
   }
   return false;

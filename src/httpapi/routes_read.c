@@ -213,7 +213,8 @@ static void finish_get(struct call *call) {
   struct httpapi *api = call->api;
   struct key_versions versions;
   struct bytes key = bytes_make(call->text.data, call->first_bytes);
-  struct bytes known = bytes_make(call->text.data + key.len, call->text.len - key.len);
+  struct bytes required = bytes_make(key.data + key.len, call->match_bytes);
+  struct bytes known = bytes_make(required.data + required.len, call->text.len - key.len - required.len);
   buffer_clear(&api->value);
   buffer_clear(&api->reply);
   if (!dkv_get(api->dkv, key, &api->value, &versions)) {
@@ -221,10 +222,18 @@ static void finish_get(struct call *call) {
     api_write_json(api, call->exchange, 404, call->request.index, KEY_HEADERS, buffer_view(&api->reply));
     return;
   }
+  if (required.len > 0 && !etags_include(required, versions.modified, false)) {
+    struct apply_result failure = {.err_code = ERR_CONDITION_FAILED,
+                                   .err_msg = "the key has another version, see `modified`",
+                                   .modified = versions.modified};
+    api_append_result(api, &failure, &api->reply);
+    api_write_json(api, call->exchange, 412, call->request.index, KEY_HEADERS, buffer_view(&api->reply));
+    return;
+  }
   api_headers(api, call->request.index, KEY_HEADERS);
   struct bytes headers = api_add_etag(api, versions.modified);
   struct bytes value = buffer_view(&api->value);
-  if (known.len > 0 && etags_include(known, versions.modified)) {
+  if (known.len > 0 && etags_include(known, versions.modified, true)) {
     http_exchange_reply(call->exchange, 304, NULL, headers, bytes_make(NULL, 0));
   } else if (value.len >= HTTP_STEP_BYTES) {
     struct pieces pieces = {.api = api,
@@ -257,6 +266,8 @@ void route_kv_get(struct httpapi *api, const struct http_message *request, struc
     call_refuse(call, &fault);
   } else {
     call->first_bytes = call->text.len;
+    params_etags(request, "If-Match", &call->text);
+    call->match_bytes = call->text.len - call->first_bytes;
     params_etags(request, "If-None-Match", &call->text);
     call_start_read(call, request, finish_get);
   }

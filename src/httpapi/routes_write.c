@@ -127,7 +127,22 @@ void route_kv_delete_prefix(struct httpapi *api, const struct http_message *requ
   begin_delete(api, request, exchange, delete_prefix);
 }
 
+/* Refuses a TTL or a lease for the request as a whole, and returns true if the request has one. `advice` tells the
+ * client what to send instead. */
+static bool refuse_expiry(struct call *call, const struct http_message *request, const struct body *body,
+                          const char *advice) {
+  struct fault fault;
+  struct bytes ttl;
+  bool in_query = http_query_find(request->query, "ttl", &ttl);
+  if (!in_query && (body->present & BODY_EXPIRY) == 0) return false;
+  const char *field = (body->present & BODY_BIT(BODY_LEASE)) != 0 ? "lease" : "ttl_ms";
+  fault_set(&fault, ERR_BAD_REQUEST, "%s: not supported here; %s", in_query ? "ttl" : field, advice);
+  call_refuse(call, &fault);
+  return true;
+}
+
 static void cas(struct call *call, const struct http_message *request, struct body *body) {
+  if (refuse_expiry(call, request, body, "use PUT with If-Match, or POST /txn")) return;
   if (!prepare_write(call, request, body)) return;
   struct command command = {.op = OP_CAS,
                             .condition = body->condition,
@@ -155,6 +170,7 @@ static void write_items(struct call *call, const struct http_message *request, s
 }
 
 static void mput(struct call *call, const struct http_message *request, struct body *body) {
+  if (refuse_expiry(call, request, body, "set ttl_ms or lease in each entry")) return;
   write_items(call, request, body, body->is_leased ? OP_BATCH_PUT_LEASED : OP_BATCH_PUT);
 }
 
@@ -171,6 +187,7 @@ void route_kv_mdelete(struct httpapi *api, const struct http_message *request, s
 }
 
 static void txn(struct call *call, const struct http_message *request, struct body *body) {
+  if (refuse_expiry(call, request, body, "set ttl_ms or lease in each put")) return;
   if (!prepare_write(call, request, body)) return;
   for (int part = 0; part < TXN_PARTS; part++) {
     buffer_append_bytes(&body->items, buffer_view(&body->txn[part].items));
