@@ -3,7 +3,7 @@ local kvsm = require "native.kvsm"
 local seeded = require "spec.support.seeded"
 local state_machine = require "spec.support.state_machine"
 
-local STEP <const> = 1 << 46 -- LEASE_STEP
+local FURTHER <const>, STEP <const> = 1 << 52, 1 << 17 -- LEASE_FURTHER, LEASE_STEP
 local LEASE_NOT_FOUND <const> = {
   ok = false, err_code = "lease_not_found", err_msg = "lease: does not exist; it may have expired or been released",
 }
@@ -196,9 +196,9 @@ describe("a lease", function()
         assert.same({ modified = 2, lease = 2, expires_in_ms = 501 }, result.results[1])
         assert.same({ modified = 2, lease = 1, expires_in_ms = 900 }, result.results[2])
         assert.same({ modified = 2 }, result.results[3])
-        assert.same({ modified = 2, lease = 2 + STEP, expires_in_ms = 505 }, result.results[5])
+        assert.same({ modified = 2, lease = FURTHER + 2 * STEP + 2, expires_in_ms = 505 }, result.results[5])
       end
-      assert.same({ "v", 2, 2, 2 + 499 * STEP, 500 + 1997 }, { sm:get "k001997" })
+      assert.same({ "v", 2, 2, FURTHER + 2 * STEP + 500, 500 + 1997 }, { sm:get "k001997" })
       assert.equal(501, sm:leases().leases)
       assert_restores(sm)
       pass(apply, 701)
@@ -208,6 +208,21 @@ describe("a lease", function()
       assert.equal(1000, sm:stats().keys)
       assert.equal(0, sm:leases().leases)
     end
+  end)
+
+  it("has a number below 2^53 that no other lease has, whatever the index of its batch is", function()
+    local sm <close>, seen = machine(), {}
+    for _, index in ipairs { 7, 8, 7 + (1 << 35), 1 << 50 } do
+      local list <const> = entries(200, { ttl_ms = 500 })
+      for _, entry in ipairs(list) do entry.key = entry.key .. index end
+      sm:apply(index, { op = "mput_leased", entries = list })
+      for _, entry in ipairs(list) do
+        local lease <const> = select(4, sm:get(entry.key))
+        assert.is_true(lease < 1 << 53 and not seen[lease])
+        seen[lease] = true
+      end
+    end
+    assert_restores(sm)
   end)
 
   it("must exist only if the transaction executes the operation that uses it", function()
@@ -302,6 +317,36 @@ describe("a lease", function()
     pass(apply, 501)
     assert.is_true(apply(last).ok)
     assert.is_nil(sm:get "l")
+  end)
+
+  it("is in the stored result, which a repeated seq gets whatever its command is", function()
+    local sm <close>, apply = machine()
+    local commands <const> = {
+      { op = "lease", ttl_ms = 9000 }, { op = "renew", lease = 1 }, put("a", { ttl_ms = 1000 }),
+      put("b", { lease = 1 }), put("c", {}),
+    }
+    for seq, first in ipairs(commands) do
+      first.client_id, first.seq = "c", seq
+      local expected <const> = apply(first)
+      expected.replay, expected.modified = "same", nil
+      pass(apply, 10)
+      assert_restores(sm)
+      for _, second in ipairs(commands) do
+        second.client_id, second.seq = "c", seq
+        local result <const> = apply(second)
+        result.modified = nil
+        assert.same(expected, result)
+      end
+    end
+  end)
+
+  it("is not in the stored result at level 2, where older members must have the same state", function()
+    local sm <close>, apply = machine()
+    local once <const> = { op = "lease", ttl_ms = 1000, client_id = "c", seq = 1 }
+    apply { op = "level", level = 2 }
+    apply(once)
+    assert.same({ ok = true, lease = 2, ttl_ms = 1000, replay = "same" }, apply(once))
+    assert.matches('"reply":{"ok":true}}', sm:snapshot(), 1, true)
   end)
 
   it("ends before leases with later deadlines; one command ends at most 512 keys and leases", function()

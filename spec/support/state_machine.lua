@@ -44,7 +44,7 @@ local function put(entries, index, key, value, lease)
   entries[key] = { value = value, created = old and old.created or index, modified = index, lease = lease }
 end
 
-local LEASE_STEP <const> = 1 << 46
+local LEASE_FURTHER <const>, LEASE_STEP <const> = 1 << 52, 1 << 17
 local LEASE_NOT_FOUND <const> = {
   ok = false, err_code = "lease_not_found", err_msg = "lease: does not exist; it may have expired or been released",
 }
@@ -58,8 +58,8 @@ end
 -- Returns the lease of a write, after granting it if the write has a TTL. `granted` counts the leases of a command.
 local function lease_of(model, index, write, granted)
   if not write.ttl_ms then return write.lease end
-  local id <const> = index + LEASE_STEP * granted.count
   granted.count = granted.count + 1
+  local id <const> = granted.count == 1 and index or LEASE_FURTHER + index * LEASE_STEP + granted.count
   model.leases[id] = { deadline = model.now + write.ttl_ms, ttl_ms = write.ttl_ms, ends_with_keys = true }
   return id
 end
@@ -232,11 +232,10 @@ function Model:apply(index, command)
     local result = {}
     for field, value in pairs(record.result) do result[field] = value end
     result.replay = record.seq == command.seq and "same" or "older"
-    result.expires_in_ms = nil
-    if command.op == "renew" then result.ttl_ms = nil end
     -- A real client repeats a seq only with the same command, but here the second command can differ from the first. If
-    -- the first is not a transaction, the result has `modified` only if the second is a put or a cas.
-    local is_write <const> = command.op == "put" or command.op == "cas"
+    -- the first is not a transaction, the result has `modified` only if the second is a put or a cas, and the first
+    -- has written a key.
+    local is_write <const> = (command.op == "put" or command.op == "cas") and not result.deleted and not result.ttl_ms
     if result.succeeded ~= nil then
       result.modified, result.results = record.index, nil
       return result

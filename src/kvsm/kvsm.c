@@ -15,18 +15,22 @@ struct bytes client_record_encode(const struct client_record *record, uint8_t ou
   *at++ = (uint8_t)record->reply;
   at = le_store(at, record->number, 8);
   if (record->reply == CLIENT_REPLY_TXN_FAILED) at = le_store(at, record->condition, 4);
+  if (record->reply >= CLIENT_REPLY_LEASE) at = le_store(at, record->lease_ms, 8);
   return bytes_make(out, (size_t)(at - out));
 }
 
 struct client_record client_record_decode(struct bytes encoded) {
-  CHECK(encoded.len == CLIENT_RECORD_BYTES || encoded.len == CLIENT_RECORD_BYTES_MAX);
-  return (struct client_record){
+  CHECK(encoded.len >= CLIENT_RECORD_BYTES && encoded.len <= CLIENT_RECORD_BYTES_MAX);
+  struct client_record record = {
       .last_seq = le_load(encoded.data, 8),
       .last_index = le_load(encoded.data + 8, 8),
       .reply = (enum client_reply)encoded.data[16],
       .number = le_load(encoded.data + 17, 8),
-      .condition = encoded.len == CLIENT_RECORD_BYTES ? 0 : (uint32_t)le_load(encoded.data + CLIENT_RECORD_BYTES, 4),
   };
+  const uint8_t *rest = encoded.data + CLIENT_RECORD_BYTES;
+  if (record.reply == CLIENT_REPLY_TXN_FAILED) record.condition = (uint32_t)le_load(rest, 4);
+  if (record.reply >= CLIENT_REPLY_LEASE) record.lease_ms = le_load(rest, 8);
+  return record;
 }
 
 void key_versions_encode(struct key_versions versions, uint8_t out[KEY_VERSIONS_BYTES]) {
@@ -61,6 +65,9 @@ static struct apply_result client_reply_result(enum client_reply reply, uint64_t
     return (struct apply_result){.ok = true, .err_msg = ""};
   case CLIENT_REPLY_DELETED:
     return (struct apply_result){.ok = true, .has_deleted = true, .deleted = number, .err_msg = ""};
+  case CLIENT_REPLY_LEASE:
+  case CLIENT_REPLY_LEASED_PUT:
+    return (struct apply_result){.ok = true, .lease = number, .err_msg = ""};
   case CLIENT_REPLY_PREFIX_MORE:
   case CLIENT_REPLY_PREFIX_LAST:
     return (struct apply_result){.ok = true,
@@ -87,6 +94,8 @@ static struct apply_result client_reply_result(enum client_reply reply, uint64_t
 static struct apply_result client_record_result(const struct client_record *record) {
   struct apply_result result = client_reply_result(record->reply, record->number);
   result.condition = record->condition;
+  if (record->reply == CLIENT_REPLY_LEASE) result.ttl_ms = record->lease_ms;
+  if (record->reply == CLIENT_REPLY_LEASED_PUT) result.expires_in_ms = record->lease_ms;
   if (result.is_txn && result.ok) result.modified = record->last_index;
   return result;
 }
@@ -245,7 +254,7 @@ struct parts {
   uint64_t modified;   /* version of the key in the last checked condition */
   size_t read_bytes;   /* size of the values in kvsm.results */
   uint64_t lease;      /* a lease with many keys that is being ended; 0: none */
-  uint64_t granted;    /* number of leases that were granted for items with a TTL */
+  uint64_t numbered;   /* how many lease numbers were used or skipped for items with a TTL */
   /* For each list of a transaction (TXN_THEN, TXN_ELSE): the error if an item cannot have its lease; otherwise NULL. A
    * batch uses TXN_THEN. */
   const char *lease_faults[TXN_PARTS];
@@ -488,7 +497,11 @@ static bool compare_and_swap(struct kvsm_state *state, uint64_t index, const str
 /* Returns the lease of an item. If the item has a TTL, grants a new lease first. */
 static uint64_t grant_item(struct kvsm *sm, uint64_t index, uint64_t lease) {
   if (lease < LEASE_NEW) return lease;
-  uint64_t id = index + LEASE_STEP * sm->parts.granted++;
+  uint64_t id = index;
+  while (sm->parts.numbered++ > 0) {
+    id = LEASE_FURTHER + (index * LEASE_STEP + sm->parts.numbered) % LEASE_FURTHER;
+    if (!leases_find(&sm->state->leases, id, NULL)) break;
+  }
   leases_grant(&sm->state->leases, id, lease - LEASE_NEW, true);
   return id;
 }
@@ -671,6 +684,12 @@ static void forget_oldest_client(struct kvsm_state *state) {
   kvmap_delete(state->by_index, index);
 }
 
+/* Versions with level 2 have leases, but do not store them in the records of clients. While the cluster has this level,
+ * such versions can be members, and all members must have the same records. */
+static bool records_have_leases(const struct kvsm_state *state) {
+  return state->level != 2;
+}
+
 /* Stores the last request of a client. `cursor` and `old` are results of kvmap_find for the client_id. */
 static void remember(struct kvsm *sm, struct kvmap_cursor *cursor, struct bytes old, uint64_t index,
                      const struct command *command, const struct apply_result *result) {
@@ -685,6 +704,11 @@ static void remember(struct kvsm *sm, struct kvmap_cursor *cursor, struct bytes 
                                  .reply = client_reply_of(result),
                                  .number = result->ok ? result->deleted : result->modified,
                                  .condition = result->condition};
+  if (result->lease != 0 && records_have_leases(state)) {
+    record.reply = command->op == OP_PUT ? CLIENT_REPLY_LEASED_PUT : CLIENT_REPLY_LEASE;
+    record.number = result->lease;
+    record.lease_ms = command->op == OP_PUT ? result->expires_in_ms : result->ttl_ms;
+  }
   uint8_t encoded[CLIENT_RECORD_BYTES_MAX];
   state_put(state, STATE_CLIENTS, cursor, old, command->client_id, no_bytes, client_record_encode(&record, encoded));
   kvmap_append(state->by_index, kvsm_index_key(record.last_index, index_key), no_bytes, command->client_id);
@@ -725,10 +749,16 @@ static void add_lease_time(struct apply_result *result, const struct command *co
     result->expires_in_ms = lease_rest_ms(leases->time_ms, lease.deadline_ms);
 }
 
-static struct apply_result replay(const struct client_record *record, const struct command *command) {
+/* Returns the stored result. `command` can differ from the command that had this result. */
+static struct apply_result replay(const struct kvsm_state *state, const struct client_record *record,
+                                  const struct command *command) {
   struct apply_result result = client_record_result(record);
   result.replay = command->seq == record->last_seq ? REPLAY_SAME : REPLAY_OLDER;
-  if (result.replay == REPLAY_SAME) add_version(&result, command, record->last_index);
+  if (result.replay == REPLAY_OLDER) return result;
+  bool has_written = record->reply == CLIENT_REPLY_OK || record->reply == CLIENT_REPLY_LEASED_PUT;
+  if (has_written && (command->op == OP_PUT || command->op == OP_CAS)) result.modified = record->last_index;
+  if (record->reply == CLIENT_REPLY_OK && !records_have_leases(state))
+    add_version(&result, command, record->last_index);
   return result;
 }
 
@@ -951,7 +981,7 @@ static bool apply_part(struct kvsm *sm, uint64_t index, const struct command *co
       return true;
     }
     if (record.last_seq >= command->seq) {
-      *result = replay(&record, command);
+      *result = replay(sm->state, &record, command);
       return true;
     }
   }

@@ -15,6 +15,7 @@
  *
  * If a key has a lease, the last field of its line is "lease":N. If a lease ends with its last key, the last field
  * of its line is "ends_with_keys":true. A value that is not UTF-8 is written as "value_base64". R is {"ok":true},
+ * {"ok":true,"lease":N,"ttl_ms":N}, {"ok":true,"lease":N,"expires_in_ms":N},
  * {"ok":true,"deleted":N}, {"ok":true,"deleted":N,"more":true or false}, {"ok":false,"err_code":"cas_failed"} or
  * {"ok":false,"err_code":"condition_failed","modified":N}; for a transaction {"ok":true,"succeeded":true or false}
  * or {"ok":false,"err_code":"condition_failed","condition":N,"modified":N}. kvsm_state.h defines the digest. Each
@@ -136,6 +137,12 @@ static void append_reply(struct buffer *out, const struct client_record *record)
     return;
   case CLIENT_REPLY_DELETED:
     append_number(out, "{\"ok\":true,\"deleted\":", record->number);
+    buffer_append_byte(out, '}');
+    return;
+  case CLIENT_REPLY_LEASE:
+  case CLIENT_REPLY_LEASED_PUT:
+    append_number(out, "{\"ok\":true,\"lease\":", record->number);
+    append_number(out, record->reply == CLIENT_REPLY_LEASE ? ",\"ttl_ms\":" : ",\"expires_in_ms\":", record->lease_ms);
     buffer_append_byte(out, '}');
     return;
   case CLIENT_REPLY_PREFIX_MORE:
@@ -550,7 +557,8 @@ static const char *read_lease(struct kvsm_restore *restore, struct line *line) {
   restore->phase = PHASE_LEASES;
   if (!line_take_number(line, INT64_MAX, &id) || id <= restore->last_lease)
     return "lease: expected a greater number than in the previous line";
-  if (id % LEASE_STEP > restore->state->last_applied) return "lease: was granted after the last_index of the header";
+  if (id < LEASE_FURTHER && id > restore->state->last_applied)
+    return "lease: was granted after the last_index of the header";
   if (!line_take_text(line, ",\"deadline_ms\":") || !line_take_number(line, INT64_MAX, &lease.deadline_ms))
     return "deadline_ms: expected a number";
   if (!line_take_text(line, ",\"ttl_ms\":") || !line_take_number(line, LEASE_TTL_MS_MAX, &lease.ttl_ms) ||
@@ -622,6 +630,7 @@ static const char *read_entry(struct kvsm_restore *restore, struct line *line) {
 static bool take_reply(struct line *line, uint64_t index_max, struct client_record *record) {
   record->number = 0;
   record->condition = 0;
+  record->lease_ms = 0;
   record->reply = CLIENT_REPLY_TXN_THEN;
   if (line_take_text(line, txn_then)) return true;
   record->reply = CLIENT_REPLY_TXN_ELSE;
@@ -641,6 +650,12 @@ static bool take_reply(struct line *line, uint64_t index_max, struct client_reco
   if (line_take_text(line, "{\"ok\":false,\"err_code\":\"cas_failed\"}")) {
     record->reply = CLIENT_REPLY_CAS_FAILED;
     return true;
+  }
+  if (line_take_text(line, "{\"ok\":true,\"lease\":")) {
+    if (!line_take_number(line, INT64_MAX, &record->number) || record->number == 0) return false;
+    record->reply = line_take_text(line, ",\"ttl_ms\":") ? CLIENT_REPLY_LEASE : CLIENT_REPLY_LEASED_PUT;
+    return (record->reply == CLIENT_REPLY_LEASE || line_take_text(line, ",\"expires_in_ms\":")) &&
+           line_take_number(line, LEASE_TTL_MS_MAX, &record->lease_ms) && line_take_text(line, "}");
   }
   if (line_take_text(line, condition_failed)) {
     record->reply = CLIENT_REPLY_CONDITION_FAILED;

@@ -24,7 +24,7 @@
 #include "types/result.h"
 
 enum client_reply {
-  CLIENT_REPLY_OK,      /* put, cas, mput, lease, renew */
+  CLIENT_REPLY_OK,      /* put, cas, mput */
   CLIENT_REPLY_DELETED, /* delete, mdelete, release */
   CLIENT_REPLY_CAS_FAILED,
   CLIENT_REPLY_CONDITION_FAILED,
@@ -32,20 +32,24 @@ enum client_reply {
   CLIENT_REPLY_TXN_ELSE,    /* a transaction with a false condition, and with `else` */
   CLIENT_REPLY_TXN_FAILED,  /* a transaction with a false condition, and without `else` */
   CLIENT_REPLY_PREFIX_MORE, /* delete_prefix; there were more keys */
-  CLIENT_REPLY_PREFIX_LAST  /* delete_prefix; there were no more keys */
+  CLIENT_REPLY_PREFIX_LAST, /* delete_prefix; there were no more keys */
+  CLIENT_REPLY_LEASE,       /* lease, renew */
+  CLIENT_REPLY_LEASED_PUT   /* a put with a TTL or a lease */
 };
 
 struct client_record {
   uint64_t last_seq;   /* 1 to 2^63-1 */
   uint64_t last_index; /* log index at which last_seq was applied */
   enum client_reply reply;
-  uint64_t number;    /* `deleted` or, if a condition was false, `modified` of the result; otherwise 0 */
+  uint64_t number;    /* `deleted`, `lease` or, if a condition was false, `modified` of the result; otherwise 0 */
   uint32_t condition; /* TXN_FAILED: `condition` of the result; otherwise 0 */
+  uint64_t lease_ms;  /* LEASE: `ttl_ms` of the result; LEASED_PUT: `expires_in_ms`; otherwise 0 */
 };
 
 /* The size of an encoded client_record: u64 last_seq, u64 last_index, u8 reply, u64 number, little endian. After
- * TXN_FAILED, u32 condition follows. All other records have the same size, so they are overwritten in place. */
-enum { CLIENT_RECORD_BYTES = 25, CLIENT_RECORD_BYTES_MAX = 29 };
+ * TXN_FAILED, u32 condition follows; after LEASE and LEASED_PUT, u64 lease_ms. All other records have the same size, so
+ * they are overwritten in place. */
+enum { CLIENT_RECORD_BYTES = 25, CLIENT_RECORD_BYTES_MAX = 33 };
 
 /* Returns the part of `out` that is used. */
 struct bytes client_record_encode(const struct client_record *record, uint8_t out[CLIENT_RECORD_BYTES_MAX]);

@@ -83,10 +83,14 @@ struct condition {
 };
 
 /* A lease is identified by the log index of the command that granted it. If the command grants several leases, because
- * several of its items have a TTL, each further lease has a number that is greater by LEASE_STEP. An item contains the
- * number of an existing lease, 0 for none, or LEASE_NEW plus a TTL for a new lease. */
-#define LEASE_NEW  (UINT64_C(1) << 63)
-#define LEASE_STEP (UINT64_C(1) << 46)
+ * several of its items have a TTL, lease n = 2, 3, ... has the number
+ *   LEASE_FURTHER + (index * LEASE_STEP + n) % LEASE_FURTHER
+ * So all numbers are below 2^53, and exact as doubles. These numbers repeat after 2^35 entries; a number that is still
+ * in use is skipped. An item contains the number of an existing lease, 0 for none, or LEASE_NEW plus a TTL for a new
+ * lease. */
+#define LEASE_NEW     (UINT64_C(1) << 63)
+#define LEASE_FURTHER (UINT64_C(1) << 52)
+#define LEASE_STEP    (UINT64_C(1) << 17) /* more than BATCH_ITEMS_MAX */
 enum { LEASE_TTL_MS_MIN = 500, ELAPSED_MS_MAX = 1000 };
 #define LEASE_TTL_MS_MAX     (UINT64_C(10) * 365 * 24 * 3600 * 1000)
 #define LEASED_KEY_BYTES_MAX (KEY_BYTES_CAP - 8) /* maximum size of a key with a lease; see kvsm/leases.h */

@@ -60,7 +60,7 @@ struct apply_result {
   uint64_t modified;
   uint64_t lease;         /* the lease that was granted or renewed, or that the written key has; 0: none */
   uint64_t ttl_ms;        /* the TTL of a lease that was granted or renewed; otherwise 0 */
-  uint64_t expires_in_ms; /* the time until `lease` ends, after a put; 0 after a repeated request */
+  uint64_t expires_in_ms; /* the time until `lease` ends, after a put */
   enum replay replay;
   bool is_txn;          /* the members below belong to a transaction */
   bool succeeded;       /* all conditions were true */
