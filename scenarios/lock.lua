@@ -4,13 +4,15 @@
 --
 -- A scenario would fail if two clients had the lock at the same time, if a token were not greater than all earlier
 -- ones, if a client lost the lock although it renewed it, or if the other clients had to wait for a dead holder for
--- longer than the TTL and two seconds.
+-- longer than the TTL and two seconds. In the last scenario, the clocks of the nodes run at half to twice the speed.
 --
 --     kvserver --script scenarios/lock.lua [--world sim|inproc|child]
 local kv = require "kvserver.scenario"
 local check = require "kvserver.check"
 
 local TTL <const>, TTL_MS <const>, TAKEOVER_MS <const> = "2s", 2000, 4000
+local RATE_MAX <const> = 2 -- the speed of the fastest clock
+local CLOCK_SLACK_MS <const> = 20 -- a node reads its clock only once per turn
 
 -- A store that checks tokens, as each resource behind a lock should.
 local function make_store()
@@ -136,4 +138,54 @@ kv.scenario("two clients never have a lock at the same time, whatever fails", {
   kv.mark(("the lock was held %d times, and lost %d times"):format(turns, lost))
   kv.sometimes("a lock is lost", function() return lost > 0 end)
   check.same_state(c)
+end)
+
+-- A fast clock shortens a lease, so two clients can believe that they have the lock. Only the tokens protect the store.
+kv.scenario("a store never accepts an earlier holder after a later one, whatever the clocks do", {
+  nodes = 3, timeout = "3m", needs = { "clock" },
+}, function(c)
+  kv.always("raft safety", check.raft(c))
+  c:wait_leader()
+  for _, node in ipairs(c:nodes()) do node.clock:rate(({ 0.5, 1, RATE_MAX })[math.random(3)]) end
+  local store <const>, paused <const> = make_store(), {}
+  local accepted_ms = 0 -- the latest time at which a holder that the store has accepted asked for the lock
+  local function hold(lock, asked_ms)
+    local granted_ms <const> = kv.now()
+    for earlier in pairs(paused) do
+      local lasted_ms <const> = granted_ms - earlier.renewed_ms
+      assert(earlier.token >= lock.token or lasted_ms >= TTL_MS / RATE_MAX - CLOCK_SLACK_MS, "a lease ended early")
+    end
+    local function write()
+      if not store.write(lock.token, asked_ms) then return end
+      assert(granted_ms >= accepted_ms, "the store accepts an earlier holder after a later one")
+      accepted_ms = math.max(accepted_ms, asked_ms)
+    end
+    write()
+    kv.sleep(math.random(1000) .. "ms")
+    if math.random(2) == 1 and lock.keeper then
+      lock.keeper:cancel()
+      paused[lock] = true
+      kv.sleep(math.random(3 * TTL_MS) .. "ms")
+      paused[lock] = nil
+    end
+    write()
+    lock:release()
+  end
+  local workers, over = {}, false
+  for i = 1, 3 do
+    workers[i] = kv.spawn(function()
+      while not over do
+        local asked_ms <const> = kv.now()
+        local lock <const> = c:client():lock("store", { ttl = TTL, wait = "1s" })
+        if lock then hold(lock, asked_ms) end
+      end
+    end)
+  end
+  local nemesis <const> = c:nemesis { mixed = { every = "2s" } }
+  kv.sleep(kv.duration "12s")
+  over = true
+  nemesis:stop()
+  for _, worker in ipairs(workers) do worker:join() end
+  kv.mark(("the store has accepted %d writes, and refused %d"):format(#store.values, store.refused))
+  kv.sometimes("the store refuses a former holder", function() return store.refused > 0 end)
 end)

@@ -85,6 +85,7 @@ describe("writes in a simulated cluster with faults", function()
     sim_worlds.await_start(world)
     world:net { loss = 0.02, duplicate = 0.05, reorder = 0.05 }
     for at = 1, CLIENTS do clients[at] = { id = "c" .. at, seq = 0, seen = {} } end
+    for node = 1, 3 do world:clock_rate(node, random.pick { 0.5, 1, 2 }) end
     for step = 1, STEPS do
       if step % 80 == 0 then
         down = world:leader()
