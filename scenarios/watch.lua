@@ -44,7 +44,8 @@ kv.scenario("a watcher gets each change once, even if leaders fail", { nodes = 3
   end
 
   local load <const> = c:load {
-    clients = 4, keys = KEYS, mix = { put = 3, delete = 1, mput = 1, txn = 2, update = 2, expire = 1 },
+    clients = 4, keys = KEYS, watchers = 1,
+    mix = { put = 3, delete = 1, mput = 1, txn = 2, update = 2, expire = 1, delete_prefix = 1, lease = 2 },
   }
   for _ = 1, KILLS do
     kv.sleep "700ms"
@@ -55,6 +56,7 @@ kv.scenario("a watcher gets each change once, even if leaders fail", { nodes = 3
     leader = new_leader
   end
   load:stop()
+  check.watches(load.history)
   kv.sleep "3s" -- waits until all keys with a TTL have expired
   last_event = c:client():put("k0", "the end").modified
   for _, watcher in ipairs(watchers) do watcher.task:join() end

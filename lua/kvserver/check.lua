@@ -20,6 +20,7 @@ local GUARANTEES <const> = {
   linearizability = "Each key behaves as if every operation took effect at one moment between call and response.",
   ["exactly once"] = "A write takes effect at most once, although its client may have sent it several times.",
   ["acknowledged writes"] = "An acknowledged write is never lost.",
+  watch = "A watcher gets each change once, in the order of the log.",
 }
 
 -- Fails because operations have broken the guarantee with the name `rule`. The report marks these operations.
@@ -92,13 +93,29 @@ local function without_condition(op, value_of)
   return changed(op, "cas", value, op.outcome == "ok" or nil)
 end
 
--- Converts a history to one without conditions and expiring keys. After a put with a TTL or a lease, the key can expire
--- at any time. So for each such put, adds a cas that deletes its value, with an unknown outcome.
+-- Converts the deletion of a prefix to a delete for each key of the history with this prefix, and appends them to
+-- `list`. If keys were left, it is unknown which of the deletes took effect.
+local function add_deletes(list, history, op)
+  local seen <const> = {}
+  for _, other in ipairs(history) do
+    if not other.is_prefix and not seen[other.key] and other.key:sub(1, #op.key) == op.key then
+      local delete <const> = changed(op, "delete")
+      delete.key, seen[other.key] = other.key, true
+      if op.more then delete.outcome, delete.returned = "unknown", nil end
+      list[#list + 1] = delete
+    end
+  end
+end
+
+-- Converts a history to one without conditions, prefixes and expiring keys. After a put with a TTL or a lease, the key
+-- can expire at any time. So for each such put, adds a cas that deletes its value, with an unknown outcome.
 local function plain(history)
   local list <const>, value_of = { cluster = history.cluster }, versions_of(history)
   for _, op in ipairs(history) do
     local is_refused <const> = op.skipped or op.condition and op.saw == false or op.outcome == "fail"
-    if op.condition and not op.skipped then
+    if op.is_prefix then
+      add_deletes(list, history, op)
+    elseif op.condition and not op.skipped then
       list[#list + 1] = without_condition(op, value_of)
     elseif not op.skipped then
       list[#list + 1] = op
@@ -316,6 +333,36 @@ function M.no_acked_write_lost(history)
   local reader = history.cluster:client { id = false, timeout = "10s" }
   for _, key in ipairs(keys) do check_key(history, reader, key, by_key[key]) end
   passed("no acknowledged write to the %d keys is lost", #keys)
+end
+
+-- Checks one watch. Returns the number of its events.
+local function check_watch(history, watch)
+  local last, reported <const> = watch.after, {}
+  for _, event in ipairs(watch.events) do
+    if event.index <= last then refuse("watch", {}, "a watcher got index %d after index %d", event.index, last) end
+    last = event.index
+    for _, change in ipairs(event.changes) do reported[place(change.key, last)] = change.value end
+  end
+  for _, op in ipairs(history) do
+    local has_written <const> = op.outcome == "ok" and op.value and op.modified and op.saw ~= false and not op.skipped
+    local is_watched <const> = has_written and op.key:sub(1, #watch.prefix) == watch.prefix
+      and op.modified > watch.after and op.modified <= last
+    if is_watched and reported[place(op.key, op.modified)] ~= op.value then
+      refuse("watch", { op }, "a watcher missed the write at index %d: %s", op.modified, histories.sentence(op))
+    end
+  end
+  return #watch.events
+end
+
+--- Checks that each watcher of c:load got its events in the order of the log and only once, and that it missed no
+-- acknowledged value up to its last event.
+-- @verb check.watches(history)
+-- @tparam table history
+function M.watches(history)
+  local count = 0
+  for _, watch in ipairs(history.watches) do count = count + check_watch(history, watch) end
+  if count == 0 then fail "watches: expected a history with events; start the load with the option watchers" end
+  passed("the watchers got %d events, and missed no write", count)
 end
 
 --- Checks that the time between two successive responses is never longer than max_gap.

@@ -48,6 +48,15 @@ local IGNORES_TIMEOUT_NOW <const> = {
     "  if (raft_send(raft, out, RAFT_TIMEOUT_NOW, raft->transfer_to) != NULL) raft->transfer_sent = true;",
     "  (void)out;\n  raft->transfer_sent = true;" },
 }
+local VERSIONS_BEGIN_AGAIN <const> = {
+  { KVSM, "|| result->is_txn) result->modified = index;",
+    "|| result->is_txn) result->modified = index;\n" ..
+      "  if (command->condition.type == CONDITION_MODIFIED) result->modified = command->condition.index + 1;" },
+}
+local HIDES_LEASED_KEYS <const> = {
+  { KVSM, "  if (state->history != NULL)\n    history_add(",
+    "  if (state->history != NULL && lease == 0)\n    history_add(" },
+}
 
 -- Turns off the comparison of the members' states, which would find the bug before the scenario does.
 local NODES_DO_NOT_COMPARE <const> = {
@@ -70,4 +79,10 @@ return {
     "inproc", edits_of("sessions-not-restored", NODES_DO_NOT_COMPARE), "are in different states"),
   scenario("availability", "the leader transfers its leadership without a TimeoutNow message", "rolling_restart", "sim",
     IGNORES_TIMEOUT_NOW, "no client received a response for"),
+  scenario("watches", "watchers are not told of writes with a lease", "watch", "inproc", HIDES_LEASED_KEYS,
+    "a watcher missed the write", "each change once"),
+  scenario("fencing", "the version of a new key is 1, so all holders of a lock get the same token", "lock", "sim",
+    VERSIONS_BEGIN_AGAIN, "the store accepts an earlier holder after a later one", "whatever the clocks do"),
+  scenario("early-expiry", "a lease ends before its TTL has passed", "lock", "sim", edits_of "lease-ends-early",
+    "a lease ended early", "whatever the clocks do"),
 }

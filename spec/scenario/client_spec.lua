@@ -347,4 +347,47 @@ describe("the load of a scenario", function()
       assert.error(function() check.linearizable(c.history) end)
     end)
   end)
+
+  it("can include leases, prefixes and watchers; a check finds an event that is missing or comes twice", function()
+    in_cluster(function(c)
+      local load <const> = c:load {
+        clients = 3, keys = 12, watchers = 2, async = 0.3,
+        mix = { put = 2, get = 2, cas = 1, mput = 1, txn = 1, delete_prefix = 1, lease = 4 },
+      }
+      kv.sleep "1s"
+      load:stop()
+      local leased, prefixes = 0, 0
+      for _, op in ipairs(c.history) do
+        if op.expires and op.outcome == "ok" then leased = leased + 1 end
+        if op.is_prefix and op.saw then prefixes = prefixes + 1 end
+      end
+      assert.is_true(leased > 0 and prefixes > 0)
+      check.linearizable(c.history)
+      check.no_acked_write_lost(c.history)
+      check.watches(c.history)
+      local watch <const> = c.history.watches[2]
+      local events <const> = watch.events
+      watch.events = { events[1], events[1] }
+      assert.matches("got index %d+ after", select(2, pcall(check.watches, c.history)).failed)
+      watch.events = { events[#events] }
+      assert.matches("missed the write", select(2, pcall(check.watches, c.history)).failed)
+    end)
+  end)
+end)
+
+describe("client:delete_prefix", function()
+  it("is checked as a delete of each key with the prefix, unless keys were left", function()
+    in_cluster(function(c)
+      local client <const> = c:client()
+      for _, key in ipairs { "a1", "a2", "a3", "b" } do client:put(key, "v") end
+      assert.is_true(client:delete_prefix("a", { limit = 1 }).more)
+      assert.equal("v", client:get("a2").value)
+      assert.equal(2, client:delete_prefix("a").deleted)
+      assert.equal("v", client:get("b").value)
+      assert.is_nil(client:get("a3").value)
+      check.linearizable(c.history)
+      c.history[#c.history].saw = "v"
+      assert.error(function() check.linearizable(c.history) end)
+    end)
+  end)
 end)

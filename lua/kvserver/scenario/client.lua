@@ -13,6 +13,7 @@ local TIMEOUT <const> = "5s"
 local ATTEMPT_MS <const> = 1000 -- timeout of the first attempt, if retries are allowed
 local PAUSE_MS <const> = 20 -- the pause before a retry
 local OUTCOME_WITHIN <const> = "10s"
+local DELETE_LIMIT <const> = 10000 -- the default of the HTTP API
 local MODES <const> = { sync = true, async = true }
 local RETRY <const> = { none = true, same_seq = true }
 
@@ -320,6 +321,17 @@ function Client:mdelete(keys, options)
       if all then op.saw = response.deleted > 0 else op.saw_any = true end
     end
   end, options)
+end
+
+--- Deletes the first keys with a prefix. `deleted` is their number. If `more` is true, further keys have the prefix.
+-- @verb client:delete_prefix(prefix, {limit=10000, mode="sync"})
+function Client:delete_prefix(prefix, options)
+  local request <const> = write_request(self, {
+    op = "delete_prefix", prefix = prefix, limit = options and options.limit or DELETE_LIMIT,
+  })
+  local op = begin(self, "delete", prefix, { seq = request.seq, is_prefix = true, saw_any = true })
+  return write(self, request, { op }, function(response) op.saw, op.more = response.deleted > 0, response.more end,
+    options)
 end
 
 -- ---- transactions, leases, watches ----

@@ -16,6 +16,7 @@
 --   skipped           in a transaction: true if this operation was not executed, or if it is a get whose result is not
 --                     in the response
 --   saw_any           true for a delete if it is unknown whether the key existed
+--   is_prefix, more   for a delete: true if `key` is a prefix; true if some keys with this prefix were left
 --   stale             true for a stale read
 --   outcome           "ok" (a node answered), "fail" (the operation had no effect) or "unknown"
 --   called, returned  when the operation began and ended, in milliseconds of the scenario's clock
@@ -23,6 +24,9 @@
 --   attempts          for each HTTP request, a table with node, at (milliseconds) and response ("ok", "timeout", ...)
 --   op_id             the id of an asynchronous write. The outcome is "unknown" until the client has asked for it
 --   batch             the number of an mput, mget, mdelete or transaction, which has several operations
+--
+-- The field `watches` of the history lists the watches of loads. Each has `prefix`, `after` (the index after which it
+-- began) and `events`.
 local json = require "kvserver.json"
 local texts = require "kvserver.texts"
 
@@ -32,7 +36,7 @@ local History = {}
 History.__index = History
 
 function M.new(cluster)
-  return setmetatable({ cluster = cluster, count = 0, batches = 0 }, History)
+  return setmetatable({ cluster = cluster, count = 0, batches = 0, watches = {} }, History)
 end
 
 --- Adds an operation that begins now. The caller sets the fields that describe its result when it ends.
@@ -48,7 +52,7 @@ end
 
 local FIELDS <const> = {
   "id", "client", "kind", "key", "value", "expected", "condition", "saw", "modified", "outcome", "called", "returned",
-  "node", "seq", "op_id", "batch", "stale", "expires", "skipped",
+  "node", "seq", "op_id", "batch", "stale", "expires", "skipped", "is_prefix", "more",
 }
 
 --- Returns the fields of an operation that reports contain.
@@ -132,7 +136,7 @@ end
 function M.what(op)
   if op.kind == "put" then return ("put %s = %s%s"):format(op.key, shown(op.value), condition_text(op.condition)) end
   if op.kind == "cas" then return ("cas %s: %s -> %s"):format(op.key, shown(op.expected), shown(op.value)) end
-  return ("%s %s"):format(op.kind, op.key)
+  return ("%s %s%s"):format(op.kind, op.key, op.is_prefix and "*" or "")
 end
 
 --- Describes the outcome of an operation.

@@ -9,7 +9,9 @@ local Load = {}
 Load.__index = Load
 
 local MIX <const> = { put = 5, get = 3, cas = 2 }
-local KINDS <const> = { "put", "get", "cas", "delete", "mput", "mget", "update", "txn", "expire" }
+local KINDS <const> = {
+  "put", "get", "cas", "delete", "mput", "mget", "update", "txn", "expire", "delete_prefix", "lease",
+}
 local THINK <const> = "10ms"
 local MULTI_KEYS <const> = 3
 local ASYNC <const> = { mode = "async" }
@@ -137,6 +139,36 @@ function act.expire(self)
   if result.outcome == "ok" then self.versions[key] = result.modified end
 end
 
+function act.delete_prefix(self)
+  self.client:delete_prefix(self:key())
+end
+
+-- Grants a lease if this client has none. Otherwise writes a key with the lease, or renews or releases the lease.
+function act.lease(self)
+  if not self.lease then
+    self.lease = self.client:grant_lease(self.random(TTL_MS_MIN, TTL_MS_MAX)).lease
+    return
+  end
+  local choice <const> = self.random(4)
+  local result <const> = choice == 1 and self.client:release_lease(self.lease)
+    or choice == 2 and self.client:renew_lease(self.lease)
+    or self.client:put(self:key(), self:value(), { lease = self.lease })
+  if choice == 1 or result.err_code == "lease_not_found" then self.lease = nil end
+end
+
+-- Records the changes of the load's keys in the history. If changes are no longer available, begins a new watch.
+local function watch(load)
+  local watcher <const> = client.new(load.cluster)
+  while true do
+    local changes <const> = watcher:watch(load.prefix)
+    if changes then
+      local events <const> = {}
+      table.insert(load.history.watches, { prefix = load.prefix, after = changes.after, events = events })
+      for event in changes do events[#events + 1] = event end
+    end
+  end
+end
+
 local function work(self)
   while not self.load.stopped do
     act[draw_kind(self.random, self.load.mix)](self)
@@ -146,13 +178,14 @@ local function work(self)
 end
 
 --- Starts clients that read and write random keys until load:stop. Each client sends one request at a time.
--- @verb c:load{clients=8, keys=16, mix={put=5, get=3, cas=2}, async=0, read=, retry=, think="10ms"}
+-- @verb c:load{clients=8, keys=16, mix={put=5, get=3, cas=2}, async=0, watchers=0, read=, retry=, think="10ms"}
 -- @tparam table cluster
 -- @tparam[opt] table options those below, and `read`, `retry` and `timeout` of c:client
 -- @tparam integer options.clients the number of clients
 -- @tparam integer options.keys the number of keys
 -- @tparam table options.mix the relative frequency of put, get, cas, delete, mput, mget, update (a put with if_match),
--- txn and expire (a put with ttl_ms)
+-- txn, expire (a put with ttl_ms), delete_prefix and lease (grants, renews or releases a lease, or puts a key under it)
+-- @tparam integer options.watchers the number of further clients that watch the keys, for check.watches
 -- @tparam number options.async the fraction of put, cas, delete and mput operations that are asynchronous, from 0 to 1
 -- @tparam string options.think the average pause of a client after an operation
 -- @return the load: `history` (of the cluster), `:stop()`, `:stats()`
@@ -163,7 +196,7 @@ function M.start(cluster, options)
   cluster.loads_count = (cluster.loads_count or 0) + 1
   local self = setmetatable({
     cluster = cluster, history = cluster.history, keys = options.keys or 16, mix = mix, async = options.async or 0,
-    timeout = options.timeout, operations = 0, workers = {},
+    timeout = options.timeout, operations = 0, workers = {}, watchers = {},
     think_ms = texts.ms(options.think, THINK), prefix = options.prefix or "k", from = cluster.world:now(),
   }, Load)
   for i = 1, options.clients or 8 do
@@ -174,6 +207,7 @@ function M.start(cluster, options)
     }, Worker)
     self.workers[i] = cluster.world:spawn(work, worker)
   end
+  for i = 1, options.watchers or 0 do self.watchers[i] = cluster.world:spawn(watch, self) end
   cluster.log("%d clients begin to read and write %d keys", #self.workers, self.keys)
   return self
 end
@@ -184,6 +218,7 @@ function Load:stop()
   if self.stopped then return end
   self.stopped = self.cluster.world:now()
   for _, worker in ipairs(self.workers) do worker:join() end
+  for _, watcher in ipairs(self.watchers) do watcher:cancel() end
   local counts <const> = self.history:counts()
   self.cluster.log("the clients stop after %d operations: %d answered, %d not applied, %d with an unknown outcome",
     #self.history, counts.ok, counts.fail, counts.unknown)

@@ -77,6 +77,11 @@ function verbs.mdelete(c, op, options)
   return c:mdelete(op.keys, options)
 end
 
+function verbs.delete_prefix(c, op, options)
+  options.limit = op.limit
+  return c:delete_prefix(op.prefix, options)
+end
+
 function verbs.txn(c, op, options)
   return c:txn(op, options)
 end
@@ -120,6 +125,7 @@ local NO_RESPONSE <const> = { connect = true, timeout = true, closed = true }
 --
 --   * get, put, cas, delete, mget, mput, mdelete, txn: the fields of the HTTP API, also client_id, seq, mode, read and
 --     min_index; for put also if_match and if_none_match, for delete if_match
+--   * delete_prefix: prefix, limit
 --   * lease (creates a lease): ttl_ms
 --   * renew, release: lease
 --   * watch: key or prefix, after, wait_ms (the longest time to wait for changes; `timeout_ms` includes it)
