@@ -45,7 +45,7 @@ describe("GET /openapi.json", function()
     assert.same({ type = "string", contentEncoding = "base64" }, body.properties.value_base64)
     assert.is_nil(body.properties.entries)
     local txn <const> = document.paths["/txn"].post.requestBody.content["application/json"].schema
-    assert.same({ "then" }, { table.unpack(txn.required) })
+    assert.same({}, { table.unpack(txn.required) })
     assert.equal("boolean", txn.properties["if"].items.properties.exists.type)
   end)
 
