@@ -5,12 +5,11 @@
 --     kvserver --script scenarios/members.lua --seeds 1..10000
 --
 -- The scenario would fail if an event violated any guarantee of Raft, or if the cluster did not work after the last
--- fault. With one seed in six, a majority of the voters can lose their disks at the same time. In this case, the
--- cluster may stop working.
+-- fault: it needs a leader, and every member must be ready and have the leader's state. With one seed in six, a
+-- majority of the voters can lose their disks at the same time. In this case, the cluster may stop working.
 local kv = require "kvserver.scenario"
 local sim = require "kvserver.sim"
 
-local FAULTS_MS <const> = 3000
 local REPAIR_MS <const> = 10000
 
 -- The election timeouts are short, so that there are many elections. Some messages are so slow that several
@@ -84,50 +83,94 @@ local faults <const> = {
     world:forget(world:submit(leader, request, 500))
   end,
 }
-local names <const> = {
+
+-- The two phases of a run. `ms` is the duration, `pause_ms` the longest time between two faults, and `undo_ms` the
+-- longest duration of a fault. In the first phase, the cluster is founded, and rarely has time to commit anything. In
+-- the second phase, the network works and faults are shorter, so many changes are committed.
+local STORM <const> = { ms = 3000, pause_ms = 100, undo_ms = 400, faults = {
   "lose_disk", "lose_disk", "lose_disk", "use_copy", "crash", "crash", "cut_off", "cut_off", "cut_oneway",
   "transfer", "write", "write", "change", "change", "change",
-}
+} }
+local CHANGES <const> = { ms = 2500, pause_ms = 100, undo_ms = 60, faults = {
+  "lose_disk", "use_copy", "use_copy", "crash", "crash", "cut_off", "transfer", "write", "change", "change", "change",
+} }
+
+-- Returns the role of each node in the committed configuration, as a text.
+local function roles_of(world, nodes)
+  local roles <const> = {}
+  for node = 1, nodes do roles[node] = world:membership(node) or "no member" end
+  return table.concat(roles, ", ")
+end
+
+-- Returns nil if there is a leader, and every member is ready, has its final role, and has the state of the leader.
+-- Otherwise returns the first problem.
+local function find_problem(world, nodes)
+  local leader <const> = world:leader()
+  if not leader then return "the cluster has no leader" end
+  local wanted <const> = world:status(leader)
+  for node = 1, nodes do
+    local role <const>, status <const> = world:membership(node), world:status(node)
+    if role == "lost" or role == "learner" then return ("n%d is a learner or has lost its disk"):format(node) end
+    if role and (not status.up or status.not_ready or status.votes ~= (role == "voter")) then
+      return ("n%d is not ready as a %s: %s"):format(node, role, status.not_ready or "it is down or has another role")
+    end
+    if role and (status.last_applied ~= wanted.last_applied or status.state_digest ~= wanted.state_digest) then
+      return ("n%d does not have the state of the leader"):format(node)
+    end
+  end
+end
 
 kv.scenario("a cluster survives changes of its members and the loss of disks",
   { worlds = { "sim" }, sim = draw_config }, function(c)
     local world <const>, nodes <const>, random <const> = c.world.inner, #c:nodes(), sim.prng(kv.seed() + 1)
-    local tasks, may_stop <const> = {}, random(6) == 1
+    local tasks <const>, may_stop <const> = {}, random(6) == 1
     local function later(ms, f)
       tasks[#tasks + 1] = c.world:spawn(function()
         c.world:sleep(ms)
         f()
       end)
     end
+
+    local function run_faults(phase)
+      local end_ms <const>, roles = world:now() + phase.ms, roles_of(world, nodes)
+      while world:now() < end_ms do
+        c.world:sleep(random(phase.pause_ms))
+        local before <const> = roles
+        roles = roles_of(world, nodes)
+        -- The loss of a disk does not change the configuration.
+        if roles:gsub("lost", "voter") ~= before:gsub("lost", "voter") then c:count "committed changes" end
+        local name <const> = phase.faults[random(#phase.faults)]
+        local undo <const> = faults[name](world, random(nodes), random(nodes), may_stop)
+        if undo then later(random(phase.undo_ms), undo) end
+      end
+      for _, task in ipairs(tasks) do task:join() end
+    end
+
+    -- Ends all faults. Returns whether the cluster works again.
+    local function repair()
+      local problem
+      world:net {}
+      c.net:heal()
+      for node = 1, nodes do start(world, node) end
+      local works <const> = c.world:wait_until(function()
+        for node = 1, nodes do
+          if world:state(node) == "failed" then start(world, node) end
+        end
+        problem = find_problem(world, nodes)
+        return not problem
+      end, may_stop and REPAIR_MS // 4 or REPAIR_MS)
+      if works or may_stop then return works end
+      error({ failed = ("liveness: %s; the members are %s"):format(problem, roles_of(world, nodes)) }, 0)
+    end
+
     for node = 1, nodes do
       later(random(4) == 1 and random(1000) or random(100), function() start(world, node) end)
     end
-    while world:now() < FAULTS_MS do
-      c.world:sleep(random(100))
-      local name <const> = names[random(#names)]
-      local undo <const> = faults[name](world, random(nodes), random(nodes), may_stop)
-      c:count(name)
-      if undo then later(random(400), undo) end
+    run_faults(STORM)
+    if repair() then
+      run_faults(CHANGES)
+      repair()
     end
-    for _, task in ipairs(tasks) do task:join() end
-    world:net {}
-    c.net:heal()
-    for node = 1, nodes do start(world, node) end
-
-    local function is_whole()
-      local voters, leader = 0, world:leader()
-      for node = 1, nodes do
-        local role <const> = world:membership(node)
-        if role == "lost" or role == "learner" then return false end
-        if world:state(node) == "failed" then start(world, node) end
-        if role == "voter" then voters = voters + 1 end
-      end
-      return leader and voters > 0
-    end
-    if not c.world:wait_until(is_whole, may_stop and REPAIR_MS // 4 or REPAIR_MS) and not may_stop then
-      local roles = {}
-      for node = 1, nodes do roles[node] = world:membership(node) or "no member" end
-      error({ failed = "liveness: the cluster has no leader, or a member is a learner or has lost its disk: "
-        .. table.concat(roles, ", ") }, 0)
-    end
+    c:count("lost disks", world:stats().faults.wipe)
+    c:count("older copies", world:stats().faults.old_copy)
   end)
