@@ -479,7 +479,6 @@ local function check_coverage(run)
   local snapshots <const>, faults <const> = stats.snapshots, stats.faults
   for text, times in pairs {
     ["the leader changes"] = stats.leader_changes, ["a disk is lost"] = faults.wipe,
-    ["the disk of a node is replaced by an older copy"] = faults.old_copy,
     ["a write is asynchronous"] = stats.async_writes, ["a key expires"] = stats.leases_expired,
     ["a snapshot is taken"] = snapshots.taken,
     ["a snapshot is installed"] = snapshots.installed, ["a snapshot transfer resumes"] = snapshots.resumed,

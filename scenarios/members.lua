@@ -171,6 +171,7 @@ kv.scenario("a cluster survives changes of its members and the loss of disks",
       run_faults(CHANGES)
       repair()
     end
-    c:count("lost disks", world:stats().faults.wipe)
-    c:count("older copies", world:stats().faults.old_copy)
+    local counts <const> = world:stats().faults
+    c:count("lost disks", counts.wipe)
+    kv.sometimes("the disk of a node is replaced by an older copy", function() return counts.old_copy > 0 end)
   end)

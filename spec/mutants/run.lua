@@ -101,6 +101,7 @@ local function by_campaign(kvserver, mutant, seeds)
   local done = campaign(kvserver, mutant.campaign, seeds)
   if done.code == 0 then return nil end
   local seed, why = done.stdout:match("\n  seed (%d+): (.*)\n  run again: ")
+  if not seed and done.stdout:find "this did not happen with any seed" then return nil end -- too few seeds
   if not seed then error("the campaign failed, but reported no seed: " .. done.stdout .. done.stderr, 0) end
   why = done.stderr:match("[^\n]*check failed[^\n]*") or why:match("^[^\n]*")
   return detectors.of(why), why, math.tointeger(seed)
