@@ -119,6 +119,37 @@ describe("a follower that forwards writes", function()
   end)
 end)
 
+describe("a follower that forwards writes to a leader with --tokens", function()
+  local c, secret
+
+  setup(function() -- n2 checks tokens, n3 does not
+    c = nodes.cluster({ forward_writes = true, fixed_leader = "n1" },
+      { n1 = { tokens = true }, n2 = { tokens = true } })
+    c:wait_leader()
+    secret = c:client("n1", { token = c.servers.n1:console_secret() }):create_token({ id = "a", admin = true }).secret
+    c:wait_applied("n2", c.servers.n1:status().last_applied)
+  end)
+  teardown(function() c:__close() end)
+
+  it("forwards the token even if the header Connection names it", function()
+    for _, headers in ipairs {
+      { RAW, "Connection: X-Token", "X-Token: " .. secret },
+      { RAW, "Connection: Authorization", "Authorization: Bearer " .. secret, "X-Token: other" },
+      { RAW, "Connection: Cookie, X-Requested-With", "Cookie: kvserver=" .. secret, "X-Requested-With: page" },
+    } do
+      assert.equal(200, c:ask("n2", "PUT /kv/k", "1", headers).status, headers[2])
+    end
+  end)
+
+  it("loses no other write when the leader refuses the token of a large write", function()
+    local connection <close> = c:connect "n3"
+    connection:send(http.request("PUT /kv/k", ("x"):rep(20000), { RAW, "X-Token: unknown" })
+      .. http.request("PUT /kv/k", "1", { RAW, "X-Token: " .. secret }))
+    assert.equal(401, connection:receive().status)
+    assert.equal(200, connection:receive().status)
+  end)
+end)
+
 describe("a follower", function()
   it("forwards a write with ?forward=true even without --forward-writes", function()
     local c <close> = nodes.cluster()

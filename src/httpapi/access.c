@@ -159,6 +159,11 @@ bool access_can_forward(const struct httpapi *api, const struct http_message *re
   return api->access == NULL || access_find_secret(request, &secret);
 }
 
+bool access_is_forwarded(const struct httpapi *api, const struct http_message *request, const char *member) {
+  struct bytes value;
+  return (member[0] != '\0' || !api->config->tls_required) && http_header_find(request, FORWARDED_HEADER, &value);
+}
+
 void access_end_request(struct httpapi *api) {
   if (api->access != NULL) api->access->request = NULL;
 }

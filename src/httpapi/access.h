@@ -32,6 +32,9 @@ const struct token *access_identify(struct httpapi *api, const struct http_messa
 /* Returns whether this node may forward the request. Otherwise, the client must be redirected, because the leader needs
  * to see its certificate. */
 bool access_can_forward(const struct httpapi *api, const struct http_message *request);
+/* Returns whether another member has forwarded the request. Then many clients share its connection. Without
+ * --tls-required, members need not prove who they are, so the header alone decides. */
+bool access_is_forwarded(const struct httpapi *api, const struct http_message *request, const char *member);
 /* Call this after a request was handled. Until then, access_check_route keeps the identity of the request. */
 void access_end_request(struct httpapi *api);
 /* Returns false if the request will be refused because it has no identity. */

@@ -364,11 +364,13 @@ static bool needs_body(void *context, const struct http_message *head) {
   return !is_for_leader(api, route) || (params_forward(api, head, &forwards, &fault) && forwards);
 }
 
+/* Refusing a body closes the connection. Other clients share the connection of a forwarded request, so such a request
+ * is refused only after its body was read. */
 static bool refuses_body(void *context, const struct http_message *head, const char *member) {
   struct httpapi *api = context;
   const struct route *route = find_route(head);
   return !api->options.is_member_path(head->path) && route != NULL &&
-         !access_is_identified(api, route->access, head, member);
+         !access_is_identified(api, route->access, head, member) && !access_is_forwarded(api, head, member);
 }
 
 /* Runs the function of a route. If another node leads, forwards a write to the leader, or redirects the client. */

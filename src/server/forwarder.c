@@ -66,17 +66,21 @@ void forwarder_destroy(struct forwarder *forwarder) {
   free(forwarder);
 }
 
-/* Returns whether a header concerns only one connection, or was already checked by this node (httpapi/site.h). */
+/* Returns whether a header concerns only one connection, or was already checked by this node (httpapi/site.h). The
+ * headers that identify the client (httpapi/access.h) are never local, so that both nodes see the same token. */
 static bool is_local_header(const struct http_message *message, struct bytes name) {
   static const char *const local[] = {"Host",           "Content-Length",   "Transfer-Encoding",
                                       "Expect",         "Connection",       "Upgrade",
                                       "Keep-Alive",     "Proxy-Connection", "TE",
                                       "Trailer",        "Origin",           "Sec-Fetch-Site",
                                       "Sec-Fetch-Mode", FORWARDED_HEADER};
+  static const char *const credentials[] = {"Authorization", "X-Token", "Cookie", "X-Requested-With"};
   struct bytes options;
   for (size_t i = 0; i < sizeof local / sizeof *local; i++)
     if (http_text_equal(name, local[i])) return true;
   if (!http_header_find(message, "Connection", &options)) return false;
+  for (size_t i = 0; i < sizeof credentials / sizeof *credentials; i++)
+    if (http_text_equal(name, credentials[i])) return false;
   while (options.len > 0) { /* Connection names further hop-by-hop headers: RFC 9110, section 7.6.1 */
     size_t separators = 0;
     while (separators < options.len && strchr(", \t", options.data[separators]) != NULL)
