@@ -204,6 +204,31 @@ describe("an access token", function()
     assert.equal("2", console:get("k").value)
   end)
 
+  it("keeps its sequence numbers after a rotation, and has new ones if it is removed and created again", function()
+    local function replay(secret, seq)
+      local c <close> = connect(secret)
+      local response <const> = c:put("k", "1", { client_id = "c", seq = seq })
+      return assert(response.ok) and response.replay
+    end
+    assert.is_nil(replay(console:create_token({ id = "a", admin = true }).secret, 9))
+    assert.equal("same", replay(console:rotate_token("a").secret, 9))
+    assert(console:remove_token("a").ok)
+    assert.is_nil(replay(console:create_token({ id = "a", admin = true }).secret, 1))
+    assert.is_nil(replay(console:create_token({ id = "a", admin = true, remove_others = true }).secret, 1))
+  end)
+
+  it("shares no sequence numbers with clients that have no token", function()
+    local c <close> = connect(console:create_token({ id = "a", admin = true }).secret, { client_id = "c" })
+    for _, id in ipairs { "c", "a/c" } do assert(console:put("k", "1", { client_id = id, seq = 9 }).ok) end
+    assert.is_nil(c:put("k", "2").replay)
+  end)
+
+  it("allows a client_id of 256 bytes, and no longer one", function()
+    local c <close> = connect(console:create_token({ id = "a", admin = true }).secret)
+    assert.is_true(c:put("k", "1", { client_id = ("c"):rep(256), seq = 1 }).ok)
+    assert.equal("bad_request", c:put("k", "1", { client_id = ("c"):rep(257), seq = 1 }).err_code)
+  end)
+
   it("replaces all other tokens if it is created with remove_others, even one with the same id", function()
     local old <const> = {}
     for i, id in ipairs { "ops", "app" } do old[i] = console:create_token({ id = id, admin = true }).secret end

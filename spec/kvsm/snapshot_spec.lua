@@ -23,7 +23,7 @@ end
 
 -- Returns an encoded list of tokens (types/tokens.h) that contains one admin token with this id.
 local function token_list(id)
-  return string.pack("s1 B B c32 I8 I2", id, 1, 1, ("h"):rep(32), 0, 0)
+  return string.pack("s1 I8 B B c32 I8 I2", id, 1, 1, 1, ("h"):rep(32), 0, 0)
 end
 
 -- The expected snapshot of `sample`, written by hand from the description of the format.
@@ -74,6 +74,19 @@ describe("snapshot", function()
     local count = 0
     for _ in pairs(digests) do count = count + 1 end
     assert.equal(3, count)
+  end)
+
+  it("keeps the last request of each token's client, if several tokens use the same client_id", function()
+    local sm <close> = kvsm.new()
+    local other <close> = kvsm.new()
+    local tokens <const> = { 0, 255, 256 }
+    local function delete(token)
+      return { op = "delete", key = "k", client_id = ("c"):rep(256), seq = 1, token = token }
+    end
+    for index, token in ipairs(tokens) do assert.is_nil(sm:apply(index, delete(token)).replay) end
+    assert.matches('c","token":255,"last_seq":1,', sm:snapshot(), 1, true)
+    assert(other:restore(sm:snapshot()))
+    for index, token in ipairs(tokens) do assert.equal("same", other:apply(#tokens + index, delete(token)).replay) end
   end)
 
   it("has only a header and a trailer if the state machine is empty", function()

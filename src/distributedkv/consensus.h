@@ -78,8 +78,9 @@ struct member_change {
   enum member_change_kind kind;
   struct node_address at; /* the id of the member, and its new address; UPDATE: port 0 keeps the old address */
   enum member_role role;  /* the new role. 0 keeps the role of a member, and adds a new node as a voter */
-  struct bytes client_id; /* as in struct command; borrowed */
+  struct bytes client_id; /* as in struct command, like `seq` and `token`; borrowed */
   uint64_t seq;
+  uint64_t token;
 };
 
 struct consensus;

@@ -208,10 +208,8 @@ void call_prepare_write(struct call *call, const struct http_message *request, b
 /* Handles the status that DistributedKV returned for a write. If the write was refused or is asynchronous, responds and
  * ends the call. */
 void call_proposed(struct call *call, enum status status, const char *why);
-/* Returns the client_id for the log: it begins with the id of the token, if any. Valid until api->value changes. */
-struct bytes api_client_id(struct httpapi *api, const struct token *token, struct bytes client_id);
-/* Writes a command, after call_prepare_write. Checks the rights for its keys, and puts the id of the client's token in
- * front of its client_id, so that each token has its own sequence numbers. */
+/* Writes a command, after call_prepare_write. Checks the rights for its keys, and adds the client's token to the
+ * command. */
 void call_write(struct call *call, const struct http_message *request, struct command *command);
 
 /* ---- request.c ---- */

@@ -159,15 +159,6 @@ void call_prepare_write(struct call *call, const struct http_message *request, b
   buffer_append_bytes(&call->text, request->query);
 }
 
-struct bytes api_client_id(struct httpapi *api, const struct token *token, struct bytes client_id) {
-  if (token->id.len == 0 || client_id.len == 0) return client_id;
-  buffer_clear(&api->value);
-  buffer_append_bytes(&api->value, token->id);
-  buffer_append_byte(&api->value, '/');
-  buffer_append_bytes(&api->value, client_id);
-  return buffer_view(&api->value);
-}
-
 void call_write(struct call *call, const struct http_message *request, struct command *command) {
   struct httpapi *api = call->api;
   const char *why = NULL;
@@ -184,7 +175,7 @@ void call_write(struct call *call, const struct http_message *request, struct co
     command->op = OP_RELEASE_WITHIN;
     command->value = token->grants;
   }
-  command->client_id = api_client_id(api, token, command->client_id);
+  command->token = token->number;
   enum status status = dkv_write(api->dkv, &call->request, command, &why);
   call_proposed(call, status, why);
 }

@@ -77,7 +77,8 @@ static void begin(struct call *call, const struct http_message *request, struct 
       return;
     }
     const struct token *token = access_identify(call->api, request, http_exchange_member(call->exchange));
-    change->client_id = token != NULL ? api_client_id(call->api, token, body->client_id) : body->client_id;
+    change->client_id = body->client_id;
+    change->token = token != NULL ? token->number : 0;
     change->seq = body->seq;
   }
   call_prepare_write(call, request, change->client_id.len > 0 && change->seq > 0);

@@ -109,7 +109,7 @@ static void set_secret(struct call *call, struct token *token, uint64_t expires_
 }
 
 /* Changes `token`. If `found` is true, this is the current token with the id of the request. Otherwise, it is a new
- * token that has only this id. Returns false and sets `fault` if the request is not valid. */
+ * token that has only this id and its number. Returns false and sets `fault` if the request is not valid. */
 typedef bool change_token(struct call *call, const struct body *body, bool found, struct token *token,
                           struct fault *fault);
 
@@ -120,12 +120,12 @@ static void change(struct call *call, const struct http_message *request, const 
   struct token token;
   audit_set_target(call->exchange, id);
   uint64_t index = kvsm_tokens(call->api->dkv->sm, 0, &list);
+  if (body->remove_others) buffer_clear(&list);
   bool found = tokens_find(buffer_view(&list), id, &token);
-  if (!found) token = (struct token){.id = id};
+  if (!found) token = (struct token){.id = id, .number = index + 1};
   bool valid =
       node_id_valid(id) || fault_set(&fault, ERR_BAD_REQUEST, "id: expected 1 to 63 characters: a-z A-Z 0-9 . _ -");
   valid = valid && apply(call, body, found, &token, &fault);
-  if (body->remove_others) list.len = 0; /* the list is not freed, because `token` points into it */
   if (valid && token.secrets_count > 0)
     tokens_put(buffer_view(&list), &token, &new_list);
   else if (valid)
@@ -150,7 +150,7 @@ static uint64_t expiry(const struct call *call, const struct body *body) {
 }
 
 static bool create(struct call *call, const struct body *body, bool found, struct token *token, struct fault *fault) {
-  if (found && !body->remove_others)
+  if (found)
     return fault_set(fault, ERR_ID_USED, "id: another token has this id; remove it first, or rotate its secret");
   if (body->grants_count == 0 && !body->admin)
     return fault_set(fault, ERR_BAD_REQUEST, "grants: expected a prefix with its rights, or \"admin\":true");

@@ -33,6 +33,20 @@ struct client_record client_record_decode(struct bytes encoded) {
   return record;
 }
 
+struct bytes client_key_encode(struct bytes client_id, uint64_t token, uint8_t out[CLIENT_KEY_BYTES_MAX]) {
+  if (token == 0 || client_id.len == 0) return client_id;
+  CHECK(client_id.len <= CLIENT_ID_BYTES_MAX);
+  memcpy(out, client_id.data, client_id.len);
+  const uint8_t *end = le_store(le_store(out + client_id.len, 0xff, 1), token, 8);
+  return bytes_make(out, (size_t)(end - out));
+}
+
+struct bytes client_key_decode(struct bytes key, uint64_t *token) {
+  const uint8_t *mark = memchr(key.data, 0xff, key.len);
+  *token = mark != NULL ? le_load(mark + 1, 8) : 0;
+  return mark != NULL ? bytes_make(key.data, (size_t)(mark - key.data)) : key;
+}
+
 void key_versions_encode(struct key_versions versions, uint8_t out[KEY_VERSIONS_BYTES]) {
   le_store(le_store(out, versions.created, 8), versions.modified, 8);
 }
@@ -690,9 +704,9 @@ static bool records_have_leases(const struct kvsm_state *state) {
   return state->level != 2;
 }
 
-/* Stores the last request of a client. `cursor` and `old` are results of kvmap_find for the client_id. */
-static void remember(struct kvsm *sm, struct kvmap_cursor *cursor, struct bytes old, uint64_t index,
-                     const struct command *command, const struct apply_result *result) {
+/* Stores the last request of a client. `cursor` and `old` are results of kvmap_find for its key `client`. */
+static void remember(struct kvsm *sm, struct kvmap_cursor *cursor, struct bytes old, struct bytes client,
+                     uint64_t index, const struct command *command, const struct apply_result *result) {
   struct kvsm_state *state = sm->state;
   uint8_t index_key[INDEX_KEY_BYTES];
   if (cursor->found) {
@@ -710,8 +724,8 @@ static void remember(struct kvsm *sm, struct kvmap_cursor *cursor, struct bytes 
     record.lease_ms = command->op == OP_PUT ? result->expires_in_ms : result->ttl_ms;
   }
   uint8_t encoded[CLIENT_RECORD_BYTES_MAX];
-  state_put(state, STATE_CLIENTS, cursor, old, command->client_id, no_bytes, client_record_encode(&record, encoded));
-  kvmap_append(state->by_index, kvsm_index_key(record.last_index, index_key), no_bytes, command->client_id);
+  state_put(state, STATE_CLIENTS, cursor, old, client, no_bytes, client_record_encode(&record, encoded));
+  kvmap_append(state->by_index, kvsm_index_key(record.last_index, index_key), no_bytes, client);
   while (kvmap_count(state->clients) > sm->clients_max)
     forget_oldest_client(state);
 }
@@ -972,7 +986,9 @@ static bool apply_part(struct kvsm *sm, uint64_t index, const struct command *co
     *result = (struct apply_result){.err_code = ERR_BAD_REQUEST, .err_msg = fault};
     return true;
   }
-  if (is_deduped && kvmap_find(sm->state->clients, command->client_id, &cursor, &old)) {
+  uint8_t client_key[CLIENT_KEY_BYTES_MAX];
+  struct bytes client = client_key_encode(command->client_id, command->token, client_key);
+  if (is_deduped && kvmap_find(sm->state->clients, client, &cursor, &old)) {
     struct client_record record = client_record_decode(old);
     if (record.last_seq >= command->seq && command->op == OP_MEMBERS) { /* see types/command.h */
       bool takes_back = record.last_seq == command->seq && record.last_index == sm->state->members_index;
@@ -991,7 +1007,7 @@ static bool apply_part(struct kvsm *sm, uint64_t index, const struct command *co
   add_lease_time(result, command, &sm->state->leases);
   bool is_kept = result->err_code != ERR_BAD_REQUEST && result->err_code != ERR_LEASE_NOT_FOUND &&
                  result->err_code != ERR_FORBIDDEN;
-  if (is_deduped && is_kept) remember(sm, &cursor, old, index, command, result);
+  if (is_deduped && is_kept) remember(sm, &cursor, old, client, index, command, result);
   return true;
 }
 
@@ -1064,7 +1080,10 @@ bool kvsm_clients(struct kvsm *sm, struct bytes prefix, size_t limit, kvsm_found
   bool more = scan_next(&cursor, prefix, no_bytes, &id, &encoded);
   for (size_t count = 0; more && count < limit; count++) {
     struct client_record record = client_record_decode(encoded);
-    found(context, &(struct kvsm_client){.client_id = id,
+    uint64_t token;
+    struct bytes client_id = client_key_decode(id, &token);
+    found(context, &(struct kvsm_client){.client_id = client_id,
+                                         .token = token,
                                          .last_seq = record.last_seq,
                                          .last_index = record.last_index,
                                          .reply = client_record_result(&record)});
@@ -1136,12 +1155,14 @@ bool kvsm_replay(struct kvsm *sm, const struct command *command, struct apply_re
   struct kvmap_cursor cursor;
   struct bytes encoded;
   struct client_record record = {.last_seq = 0};
+  uint8_t key[CLIENT_KEY_BYTES_MAX];
+  struct bytes client = client_key_encode(command->client_id, command->token, key);
   mutex_lock(&sm->mutex);
-  if (kvmap_find(sm->state->clients, command->client_id, &cursor, &encoded)) record = client_record_decode(encoded);
+  if (kvmap_find(sm->state->clients, client, &cursor, &encoded)) record = client_record_decode(encoded);
+  bool is_replay = record.last_seq >= command->seq;
+  if (is_replay) *out = replay(sm->state, &record, command);
   mutex_unlock(&sm->mutex);
-  if (record.last_seq < command->seq) return false;
-  *out = replay(&record, command);
-  return true;
+  return is_replay;
 }
 
 uint64_t kvsm_tokens(struct kvsm *sm, uint64_t known, struct buffer *out) {

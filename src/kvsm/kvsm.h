@@ -10,7 +10,8 @@
  * last seq. Otherwise, the stored result of the last request is returned and nothing changes. The results cas_failed
  * and condition_failed are stored, too. What a transaction has read is not stored. The results bad_request,
  * lease_not_found and forbidden are not stored, so their seq can be used again. At most DEDUPE_CLIENTS_MAX clients are
- * remembered. Beyond that, the client whose last request is the oldest is forgotten. */
+ * remembered. Beyond that, the client whose last request is the oldest is forgotten. Commands with different tokens
+ * belong to different clients, even if they have the same client_id. */
 #ifndef KV_KVSM_KVSM_H
 #define KV_KVSM_KVSM_H
 
@@ -105,6 +106,7 @@ bool kvsm_last_seen(struct kvsm *sm, struct bytes client_id, uint64_t *seq);
 /* The last request of a client, the index at which it was applied, and its result. */
 struct kvsm_client {
   struct bytes client_id; /* borrowed during the call of `found` */
+  uint64_t token;         /* number of its access token; 0: none */
   uint64_t last_seq;
   uint64_t last_index;
   struct apply_result reply;

@@ -13,6 +13,8 @@
  * "role":"voter"}. X is a number of 16 hex digits. A state without a configuration has cluster 0 and no members. The
  * level in the first line is the level of commands that the cluster uses (COMMAND_LEVEL).
  *
+ * If a client has an access token, "token":N follows its client_id. The clients are in the order of client_key_encode.
+ *
  * If a key has a lease, the last field of its line is "lease":N. If a lease ends with its last key, the last field
  * of its line is "ends_with_keys":true. A value that is not UTF-8 is written as "value_base64". R is {"ok":true},
  * {"ok":true,"lease":N,"ttl_ms":N}, {"ok":true,"lease":N,"expires_in_ms":N},
@@ -171,10 +173,12 @@ static void append_reply(struct buffer *out, const struct client_record *record)
   }
 }
 
-static void append_client(struct buffer *out, struct bytes client_id, struct bytes encoded) {
+static void append_client(struct buffer *out, struct bytes key, struct bytes encoded) {
+  uint64_t token;
   struct client_record record = client_record_decode(encoded);
   buffer_append_text(out, "{\"client_id\":");
-  json_write_string(out, client_id);
+  json_write_string(out, client_key_decode(key, &token));
+  if (token != 0) append_number(out, ",\"token\":", token);
   append_number(out, ",\"last_seq\":", record.last_seq);
   append_number(out, ",\"last_index\":", record.last_index);
   buffer_append_text(out, ",\"reply\":");
@@ -686,14 +690,20 @@ static const char *read_record(struct line *line, uint64_t index_max, struct cli
 }
 
 /* Adds a client to the table by_index. Returns false if another client has this index. */
-static bool add_index(struct kvsm_state *state, uint64_t index, struct bytes client_id) {
+static bool add_index(struct kvsm_state *state, uint64_t index, struct bytes client) {
   uint8_t encoded[INDEX_KEY_BYTES];
   struct bytes key = kvsm_index_key(index, encoded);
   struct kvmap_cursor cursor;
   struct bytes other;
   if (kvmap_find(state->by_index, key, &cursor, &other)) return false;
-  kvmap_put_at(state->by_index, &cursor, key, bytes_make(NULL, 0), client_id);
+  kvmap_put_at(state->by_index, &cursor, key, bytes_make(NULL, 0), client);
   return true;
+}
+
+/* Reads the optional field "token"; without it, sets *token to 0. Returns false if the field is invalid. */
+static bool line_take_token(struct line *line, uint64_t *token) {
+  *token = 0;
+  return !line_take_text(line, ",\"token\":") || (line_take_number(line, INT64_MAX, token) && *token != 0);
 }
 
 static const char *read_client(struct kvsm_restore *restore, struct line *line) {
@@ -704,13 +714,17 @@ static const char *read_client(struct kvsm_restore *restore, struct line *line) 
   if (!line_take_string(line, &restore->key, &client_id))
     return "client_id: expected a string with only the necessary escapes";
   if (client_id.len == 0 || client_id.len > CLIENT_ID_BYTES_MAX) return "client_id: expected 1 to 256 bytes";
-  if (!is_next(state->clients, client_id)) return "client_id: expected a greater id than in the previous line";
+  uint64_t token;
+  if (!line_take_token(line, &token)) return "token: expected a number above 0";
+  uint8_t client_key[CLIENT_KEY_BYTES_MAX];
+  struct bytes key = client_key_encode(client_id, token, client_key);
+  if (!is_next(state->clients, key)) return "client_id: expected a greater id than in the previous line";
   const char *fault = read_record(line, state->last_applied, &record);
   if (fault != NULL) return fault;
   if (kvmap_count(state->clients) == DEDUPE_CLIENTS_MAX) return "client_id: there are more than 1000000 clients";
-  if (!add_index(state, record.last_index, client_id)) return "last_index: another client has the same last_index";
+  if (!add_index(state, record.last_index, key)) return "last_index: another client has the same last_index";
   uint8_t encoded[CLIENT_RECORD_BYTES_MAX];
-  kvsm_state_append(state, STATE_CLIENTS, client_id, bytes_make(NULL, 0), client_record_encode(&record, encoded));
+  kvsm_state_append(state, STATE_CLIENTS, key, bytes_make(NULL, 0), client_record_encode(&record, encoded));
   return NULL;
 }
 

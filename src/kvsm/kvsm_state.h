@@ -5,7 +5,7 @@
  *
  * The digest is the sum modulo 2^128 of XXH3-128 over
  *   each entry    the bytes of the key, its versions and its value     seed: 1 << 32 | length of the key
- *   each client   the bytes of the client_id and of its record         seed: 2 << 32 | length of the client_id
+ *   each client   the bytes of its key and of its record               seed: 2 << 32 | length of its key
  *   the members   u64 members_index, their encoding (types/members.h)  seed: 3 << 32
  *   the level     u32                                                  seed: 4 << 32
  *   the leases    see kvsm/leases.h                                    seeds: 5 << 32 to 7 << 32
@@ -55,6 +55,14 @@ enum { CLIENT_RECORD_BYTES = 25, CLIENT_RECORD_BYTES_MAX = 33 };
 struct bytes client_record_encode(const struct client_record *record, uint8_t out[CLIENT_RECORD_BYTES_MAX]);
 struct client_record client_record_decode(struct bytes encoded);
 
+/* The key of a client is its client_id. If the client has a token, the byte 0xff and the u64 number of the token
+ * follow. A client_id is UTF-8, which never contains 0xff, so no client can choose the key of another token's client. */
+enum { CLIENT_KEY_BYTES_MAX = CLIENT_ID_BYTES_MAX + 9 };
+/* Returns a view of `client_id` or of `out`. `token` is 0 for a client without a token. */
+struct bytes client_key_encode(struct bytes client_id, uint64_t token, uint8_t out[CLIENT_KEY_BYTES_MAX]);
+/* Returns the client_id, and sets *token. */
+struct bytes client_key_decode(struct bytes key, uint64_t *token);
+
 /* The map of entries stores the versions of a key in front of its value, encoded as u64 created, u64 modified, little
  * endian. The size is fixed, so values of equal length are overwritten in place. */
 enum { KEY_VERSIONS_BYTES = 16 };
@@ -69,8 +77,8 @@ enum state_table { STATE_ENTRIES = 1, STATE_CLIENTS = 2 };
 struct kvsm_state {
   struct list link;       /* in kvsm.retired, after it was replaced */
   struct kvmap *entries;  /* key -> versions, value */
-  struct kvmap *clients;  /* client_id -> encoded record */
-  struct kvmap *by_index; /* last_index, big endian -> client_id; to find the oldest client. Not in snapshots */
+  struct kvmap *clients;  /* client_key_encode -> encoded record */
+  struct kvmap *by_index; /* last_index, big endian -> key in `clients`; to find the oldest client. Not in snapshots */
   struct leases leases;
   struct hash128 keys_digest; /* digest of `entries` */
   struct hash128 rest_digest; /* digest of `clients`, `members`, `level` and `tokens` */

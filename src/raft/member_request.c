@@ -62,7 +62,7 @@ enum status member_request_begin(struct member_request *request, const struct me
   *refused = check(request, change);
   if (refused->err_code != ERR_NONE) return STATUS_INVALID;
   request->change = *change;
-  request->client = client_request_make(change->client_id, change->seq);
+  request->client = client_request_make(change->client_id, change->seq, change->token);
   request->found = (struct member){0};
   request->hello_ms = 0;
   request->has_transferred = false;
@@ -86,7 +86,7 @@ static bool check_seq(struct member_request *request) {
   /* An earlier attempt of this request can be in the log, but not applied yet. */
   if (context->last_applied < context->core.members.index) return false;
   struct command command = {
-      .op = OP_MEMBERS, .client_id = bytes_make(client->client_id, client->client_id_bytes), .seq = client->seq};
+      .op = OP_MEMBERS, .client_id = bytes_make(client->client_id, client->client_id_bytes), .seq = client->seq, .token = client->token};
   if (kvsm_replay(context->sm, &command, &stored))
     proposals_end(request->proposals, wait_of(request), STATUS_OK, &stored);
   else if (context->level < MEMBERS_SEQ_LEVEL)

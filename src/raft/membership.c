@@ -15,9 +15,9 @@ static bool is_founded(const struct raft_context *context) {
   return context->snapshot.index > 0 || log->ops->last_index(log) > 1;
 }
 
-struct client_request client_request_make(struct bytes client_id, uint64_t seq) {
+struct client_request client_request_make(struct bytes client_id, uint64_t seq, uint64_t token) {
   if (client_id.len == 0 || client_id.len > CLIENT_ID_BYTES_MAX || seq == 0) return (struct client_request){.seq = 0};
-  struct client_request request = {.client_id_bytes = client_id.len, .seq = seq};
+  struct client_request request = {.client_id_bytes = client_id.len, .seq = seq, .token = token};
   memcpy(request.client_id, client_id.data, client_id.len);
   return request;
 }
@@ -28,7 +28,7 @@ void membership_appended(struct membership *membership, uint64_t index, struct b
   if (!command_is_members(encoded)) return;
   CHECK(command_decode(encoded, &command) == STATUS_OK); /* the command was checked before it entered the log */
   CHECK(members_decode(command.value, &membership->in_force) == STATUS_OK);
-  membership->request = client_request_make(command.client_id, command.seq);
+  membership->request = client_request_make(command.client_id, command.seq, command.token);
   membership->index = index;
   membership->changed = true;
 }
@@ -357,6 +357,7 @@ uint64_t membership_propose(struct raft_context *context, const struct members *
   if (request != NULL) {
     command.client_id = bytes_make(request->client_id, request->client_id_bytes);
     command.seq = request->seq;
+    command.token = request->token;
   }
   uint64_t index = raft_context_write(context, &command, &core);
   buffer_deinit(&encoded);

@@ -49,9 +49,10 @@ struct client_request {
   uint8_t client_id[CLIENT_ID_BYTES_MAX];
   size_t client_id_bytes; /* 0: the request is not deduplicated */
   uint64_t seq;
+  uint64_t token;
 };
 /* Returns the copy. The copy is empty unless the request has both a valid client_id and a seq. */
-struct client_request client_request_make(struct bytes client_id, uint64_t seq);
+struct client_request client_request_make(struct bytes client_id, uint64_t seq, uint64_t token);
 
 struct membership {
   struct raft_context *context;

@@ -343,6 +343,8 @@ struct bytes lua_command_push(lua_State *L, int index, struct command *out) {
   struct buffer *encoded = lua_buffer_push(L);
   struct command command = {.op = check_op(L, table), .seq = check_seq(L, table)};
   command.client_id = push_client_id(L, table);
+  command.token = opt_number(L, table, "token");
+  if (command.token > INT64_MAX) luaL_error(L, "token: expected an integer from 0");
   push_operands(L, table, &command);
   command_encode(&command, encoded);
   lua_settop(L, result);
@@ -364,6 +366,7 @@ void lua_command_push_table(lua_State *L, const struct command *command) {
   set_bytes(L, "client_id", command->client_id);
   lua_pushinteger(L, (lua_Integer)command->seq);
   lua_setfield(L, -2, "seq");
+  if (command->token != 0) lua_set_integer(L, "token", command->token);
   if (command->condition.type == CONDITION_MODIFIED) lua_set_integer(L, "if_modified", command->condition.index);
   if (command->condition.type == CONDITION_EXISTS) lua_set_boolean(L, "if_exists", true);
   switch (command->op) {

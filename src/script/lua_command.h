@@ -17,6 +17,8 @@
  *   {op = "level", level = 1}                        proposed only by leaders
  *   {op = "tokens", value = "...", if_modified = 17} `value` is an encoded list (types/tokens.h)
  *
+ * Each command can have the number of an access token: token = 5.
+ *
  * Strings can contain any bytes. A missing field or a wrong type raises an error that names the field
  * ("entries[2].key: expected a string, got nil"). Most of the content is not checked: see command_validate. All
  * functions run on the loop thread. */

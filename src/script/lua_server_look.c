@@ -85,6 +85,7 @@ static void push_client(lua_State *L, const struct kvsm_client *client) {
   lua_createtable(L, 0, 5);
   lua_pushlstring(L, (const char *)client->client_id.data, client->client_id.len);
   lua_setfield(L, -2, "client_id");
+  if (client->token != 0) lua_set_integer(L, "token", client->token);
   lua_set_integer(L, "last_seq", client->last_seq);
   lua_set_integer(L, "last_index", client->last_index);
   lua_set_string(L, "reply", client->reply.ok ? "ok" : err_code_name(client->reply.err_code));

@@ -10,6 +10,7 @@
 
 enum {
   COMMAND_VERSION = 1,
+  VERSION_WITH_TOKEN = 2,
   COMMAND_HEAD_BYTES = 12, /* size of version, op, length of client_id, and seq */
   OP_CONDITIONAL = 8,      /* op code of a put or delete with a condition; the real op follows the condition */
   OP_PUT_LEASED = 15,      /* op code of a put with a lease */
@@ -44,12 +45,13 @@ static void append_head(struct buffer *out, const struct command *command) {
   if (is_leased_put(command)) op = OP_PUT_LEASED;
   CHECK(command->client_id.len <= UINT16_MAX);
   uint8_t *to = buffer_reserve(out, COMMAND_HEAD_BYTES);
-  to = le_store(to, COMMAND_VERSION, 1);
+  to = le_store(to, command->token != 0 ? VERSION_WITH_TOKEN : COMMAND_VERSION, 1);
   to = le_store(to, op, 1);
   to = le_store(to, command->client_id.len, 2);
   le_store(to, command->seq, 8);
   out->len += COMMAND_HEAD_BYTES;
   buffer_append_bytes(out, command->client_id);
+  if (command->token != 0) buffer_append_le(out, command->token, 8);
   if (is_leased_put(command)) {
     buffer_append_byte(out, (uint8_t)command->condition.type);
     buffer_append_le(out, command->condition.index, 8);
@@ -78,10 +80,13 @@ static bool take_counted(struct bytes *cursor, struct bytes *out) {
 static bool take_head(struct bytes *cursor, struct command *command) {
   struct bytes head;
   if (!bytes_take(cursor, COMMAND_HEAD_BYTES, &head)) return false;
-  if (head.data[0] != COMMAND_VERSION || head.data[1] < OP_PUT) return false;
+  bool has_token = head.data[0] == VERSION_WITH_TOKEN;
+  if ((head.data[0] != COMMAND_VERSION && !has_token) || head.data[1] < OP_PUT) return false;
   command->op = (enum op_type)head.data[1];
   command->seq = le_load(head.data + 4, 8);
-  return bytes_take(cursor, (size_t)le_load(head.data + 2, 2), &command->client_id);
+  if (!bytes_take(cursor, (size_t)le_load(head.data + 2, 2), &command->client_id)) return false;
+  return !has_token ||
+         (bytes_take_le(cursor, 8, &command->token) && command->token != 0 && command->token <= INT64_MAX);
 }
 
 static bool take_items(struct bytes *cursor, struct command *command) {
@@ -377,7 +382,7 @@ uint64_t command_level(struct bytes encoded) {
   if (!take_head(&encoded, &command)) return 1;
   if (command.op == OP_LEVEL && take_level(&encoded, &command.level)) return command.level;
   if (command.op == OP_MEMBERS && command.client_id.len > 0) return MEMBERS_SEQ_LEVEL;
-  if (command.op >= OP_TOKENS) return 3;
+  if (command.op >= OP_TOKENS || command.token != 0) return 3;
   return command.op > OP_LEVEL ? 2 : 1;
 }
 

@@ -22,7 +22,9 @@
  *             delete_prefix  u32 limit   u32 n, prefix
  * A put with a lease has op = 15 and these operands, where condition 0 means none:
  *   u8 condition   u64 index   u64 lease   u64 ttl_ms   u32 n, key   u32 n, value
- * These commands need level 3:
+ * A command with a token needs level 3. It has version = 2, and this field between client_id and the rest:
+ *   u64 token
+ * These commands need level 3, too:
  *             tokens   u64 index   u32 n, list (types/tokens.h)
  *             release_within  u64 lease   u32 n, grants (types/tokens.h)
  *             members with a client_id. A configuration is in force as soon as it is in the log, so the leader checks
@@ -98,6 +100,7 @@ enum { LEASE_TTL_MS_MIN = 500, ELAPSED_MS_MAX = 1000 };
 struct command {
   struct bytes client_id; /* at most CLIENT_ID_BYTES_MAX; empty: no deduplication */
   uint64_t seq;           /* 0: no deduplication; at most 2^63-1 */
+  uint64_t token;         /* number of the client's access token, which has its own client_ids; 0: none */
   enum op_type op;
   struct condition condition; /* put, delete; tokens: CONDITION_MODIFIED with the index of the current list */
   struct bytes key;           /* put, delete, cas; delete_prefix: the prefix, which can be empty */

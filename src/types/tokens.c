@@ -1,5 +1,5 @@
 /* A token is encoded as
- *   u8 n, id   u8 admin   u8 secrets, then secrets x (hash, u64 expires_ms)
+ *   u8 n, id   u64 number   u8 admin   u8 secrets, then secrets x (hash, u64 expires_ms)
  *   u16 grants, then grants x (u8 rights   u16 n, prefix) */
 #include "types/tokens.h"
 
@@ -73,7 +73,8 @@ bool tokens_next(struct bytes *cursor, struct token *out) {
   struct bytes hash, prefix;
   uint64_t admin, count;
   uint8_t rights;
-  if (!take_text(cursor, 1, &out->id) || !take_number(cursor, 1, &admin) || admin > 1) return false;
+  if (!take_text(cursor, 1, &out->id) || !take_number(cursor, 8, &out->number)) return false;
+  if (out->number == 0 || out->number > INT64_MAX || !take_number(cursor, 1, &admin) || admin > 1) return false;
   out->admin = admin == 1;
   if (!take_number(cursor, 1, &count) || count == 0 || count > TOKEN_SECRETS_MAX) return false;
   out->secrets_count = (uint8_t)count;
@@ -122,6 +123,7 @@ bool tokens_valid(struct bytes list) {
 static void append_token(struct buffer *out, const struct token *token) {
   buffer_append_le(out, token->id.len, 1);
   buffer_append_bytes(out, token->id);
+  buffer_append_le(out, token->number, 8);
   buffer_append_byte(out, token->admin);
   buffer_append_byte(out, token->secrets_count);
   for (uint8_t i = 0; i < token->secrets_count; i++) {

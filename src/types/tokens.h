@@ -27,7 +27,10 @@ struct token_secret {
 
 struct token {
   struct bytes id; /* can contain the same characters as the id of a node */
-  bool admin;      /* the token allows everything */
+  /* Distinguishes the token from all earlier and later ones, even with the same id: 1 plus the log index of the list to
+   * which it was added. A rotation keeps the number. */
+  uint64_t number;
+  bool admin; /* the token allows everything */
   uint8_t secrets_count;
   struct token_secret secrets[TOKEN_SECRETS_MAX];
   uint16_t grants_count;

@@ -96,6 +96,7 @@ enum {
   TTL_MS,
   ELAPSED_MS,
   LIMIT,
+  TOKEN,
   COMMAND_FIELDS
 };
 
@@ -117,6 +118,7 @@ static const struct json_field command_fields[COMMAND_FIELDS] = {
     [TTL_MS] = {"ttl_ms", JSON_NUMBER, AT(command.ttl_ms), .max = UINT64_MAX},
     [ELAPSED_MS] = {"elapsed_ms", JSON_NUMBER, AT(command.elapsed_ms), .max = UINT32_MAX},
     [LIMIT] = {"limit", JSON_NUMBER, AT(command.limit), .max = UINT32_MAX},
+    [TOKEN] = {"token", JSON_NUMBER, AT(command.token), .max = INT64_MAX},
 };
 
 static const char *end_command(struct json_object *object, uint32_t present);
@@ -389,6 +391,7 @@ static void write_command(struct buffer *out, const struct command *command) {
   buffer_append_byte(out, '{');
   write_text(out, "client_id", command->client_id);
   write_number(out, "seq", command->seq);
+  if (command->token != 0) write_number(out, "token", command->token);
   write_text(out, "op", bytes_of(op_type_name(command->op)));
   if (command->lease != 0 || command->op == OP_RENEW || command->op == OP_RELEASE)
     write_number(out, "lease", command->lease);
