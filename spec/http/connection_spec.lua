@@ -1246,6 +1246,22 @@ describe("a client address with too many requests in flight", function()
   end)
 end)
 
+describe("a request whose client has disconnected", function()
+  it("counts for the address of the client until it is answered", function()
+    local shared <const> = http.shared(1 << 20)
+    shared:requests(49152, 63)
+    local gone <const>, gone_world = open { shared = shared }
+    gone:feed(get "/gone", 0)
+    gone:close()
+    local connection <const>, world = open { shared = shared }
+    connection:feed(get "/1", 0)
+    assert.are.same({}, world.order)
+    gone_world.reply "/gone"
+    connection:feed(get "/2", 0)
+    assert.are.same({ "/2" }, world.order)
+  end)
+end)
+
 describe("an access token with too many requests in flight", function()
   it("allows no further requests until some of them are answered, even from other addresses", function()
     local shared <const> = http.shared(1 << 20)

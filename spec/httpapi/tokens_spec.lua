@@ -333,6 +333,46 @@ describe("an access token", function()
   end)
 end)
 
+describe("an access token that many addresses use", function()
+  local function start(options)
+    options.tokens = true
+    local node <const>, headers = http.node(options), {}
+    local console <close> = client.connect(node:url(), { token = node.server:console_secret() })
+    for i = 1, 2 do headers[i] = { "X-Token: " .. console:create_token({ id = "t" .. i, admin = true }).secret } end
+    return node, table.unpack(headers)
+  end
+
+  it("cannot use all connections with its watches", function()
+    local node <close>, greedy, other = start { max_connections = 90 }
+    local connections <const> = {}
+    finally(function() for _, connection in ipairs(connections) do connection:__close() end end)
+    local response
+    repeat
+      local connection <const> = http.connect_from("127.0.0." .. 2 + #connections % 2, node.server:port())
+      connections[#connections + 1] = connection
+      connection:send(http.request("GET /watch?prefix=", nil, { greedy[1], "Accept: text/event-stream" }))
+      response = connection:receive_head()
+    until response.status ~= 200
+    assert.equal(429, response.status)
+    assert.same({ "1", "close" }, { response.headers["retry-after"], response.headers.connection })
+    assert.equal(404, node:ask("GET /kv/k", nil, other).status)
+    for i = 1, 20 do connections[i]:__close() end
+    assert(task.wait_until(function() return node:ask("GET /kv/k", nil, greedy).status == 404 end, 10000))
+  end)
+
+  it("cannot use all places for asynchronous results", function()
+    local node <close>, greedy, other = start { async_ops_max = 90 }
+    local count, response = 0, nil
+    repeat
+      local connection <close> = http.connect_from("127.0.0." .. 2 + count % 2, node.server:port())
+      connection:send(http.request("DELETE /kv/k?mode=async", nil, greedy))
+      count, response = count + 1, connection:receive()
+    until response.status ~= 202
+    assert.same({ 429, "1" }, { response.status, response.headers["retry-after"] })
+    assert.equal(202, node:ask("DELETE /kv/k?mode=async", nil, other).status)
+  end)
+end)
+
 describe("members with certificates and tokens", function()
   local pki, cluster
   lazy_setup(function()

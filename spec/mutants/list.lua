@@ -921,8 +921,7 @@ return {
     spec = "spec/opcache/opcache_spec.lua",
     expect = { "refuses operations when it is full, until a result expires" },
     edits = { { "src/opcache/opcache.c",
-      "  if (cache->clients[client] >= OPCACHE_SHARE * (cache->limits.ops_max - cache->count)) return false;\n",
-      "  (void)client;\n" } },
+      "  if (cache->count >= cache->limits.ops_max) return STATUS_OVERLOADED;\n", "" } },
   },
   {
     name = "async-place-not-released", seen = "this project",

@@ -157,7 +157,9 @@ static int run_handle(lua_State *L) {
   struct call *call = lua_touserdata(L, 1);
   lua_getfield(L, 2, "handle");
   lua_http_push_message(L, call->request);
-  struct lua_exchange *exchange = lua_newuserdatauv(L, sizeof *exchange, 0);
+  struct lua_exchange *exchange = lua_newuserdatauv(L, sizeof *exchange, 1);
+  lua_pushvalue(L, 2); /* the options keep `shared` alive, which counts the request until it is answered */
+  lua_setiuservalue(L, -2, 1);
   *exchange = (struct lua_exchange){.exchange = NULL, .connection = call->connection};
   luaL_setmetatable(L, exchange_type);
   exchange->exchange = call->exchange;

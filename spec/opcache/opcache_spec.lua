@@ -118,8 +118,15 @@ describe("opcache", function()
       while cache:reserve(0, client) do count = count + 1 end
       return count
     end
-    assert.equal(800, take(1))
+    assert.equal(801, take(1))
+    assert.same({ nil, "too_many" }, { cache:reserve(0, 1) })
     assert.is_true(take(2) > 80)
     assert.is_not_nil(cache:reserve(0, 3))
+  end)
+
+  it("does not let one client use all memory of the cache", function()
+    local cache = open { ops = 100000, bytes = 50000 }
+    repeat until not cache:reserve(0, 1)
+    assert.is_not_nil(cache:reserve(0, 2))
   end)
 end)

@@ -157,6 +157,32 @@ describe("a follower", function()
     assert.equal(200, c:ask(others[1], "PUT /kv/k?forward=true", '{"value":"1"}').status)
   end)
 
+  it("gives each of its clients an own share of the leader's asynchronous results", function()
+    local c <close> = nodes.cluster { forward_writes = true, fixed_leader = "n1", async_ops_max = 90 }
+    c:wait_leader()
+    local function write(from)
+      local connection <close> = http.connect_from(from, c.servers.n2:port(), c.host)
+      connection:send(http.request "DELETE /kv/k?mode=async")
+      return connection:receive().status
+    end
+    local status
+    repeat status = write "127.0.0.2" until status ~= 202
+    assert.equal(429, status)
+    assert.is_true(write "127.0.0.3" == 202 or write "127.0.0.4" == 202) -- two addresses can have the same hash
+  end)
+
+  it("forwards the writes of a client while another client pipelines many writes", function()
+    local c <close> = nodes.cluster { forward_writes = true, fixed_leader = "n1", request_timeout_ms = 60000 }
+    c:wait_leader()
+    local connections <const> = {}
+    for i = 1, 40 do connections[i] = c:connect "n2" end -- more than the connections to the leader
+    for _, connection in ipairs(connections) do connection:send(http.request("DELETE /kv/k"):rep(40)) end
+    assert.equal(200, c:ask("n2", "DELETE /kv/k").status)
+    for _, connection in ipairs(connections) do
+      for _ = 1, 40 do assert.equal(200, connection:receive().status) end
+    end
+  end)
+
   it("forwards writes over TLS", function()
     local pki <close> = certificates.new { "n1", "n2", "n3" }
     local own <const> = {}

@@ -7,6 +7,7 @@
 local server = require "kvserver.server"
 local task = require "kvserver.task"
 local rawsocket = require "native.rawsocket"
+local uv = require "luv"
 
 local M = {}
 
@@ -108,6 +109,29 @@ end
 --- Connects to a port of this machine.
 function M.connect(port, host)
   return setmetatable({ socket = rawsocket.open { host = host, port = port } }, Connection)
+end
+
+--- Like `connect`, from another loopback address, such as "127.0.0.2". The connection has no method `rest`.
+function M.connect_from(from, port, host)
+  local tcp <const>, socket, input = uv.new_tcp(), {}, ""
+  assert(tcp:bind(from, 0))
+  tcp:connect(host or "127.0.0.1", port, function(failure)
+    if not failure then tcp:read_start(function(_, bytes) input = input .. (bytes or "") end) end
+  end)
+  function socket.send(_, bytes) return tcp:write(bytes) end
+  function socket.close() if not tcp:is_closing() then tcp:close() end end
+  function socket.receive(_, options)
+    local goal <const> = options.until_
+    local count <const> = task.wait_until(function()
+      if type(goal) == "number" then return #input >= goal and goal end
+      return (select(2, input:find(goal, 1, true)))
+    end, options.timeout_ms)
+    if not count then return input, "timeout" end
+    local bytes <const> = input:sub(1, count)
+    input = input:sub(count + 1)
+    return bytes
+  end
+  return setmetatable({ socket = socket }, Connection)
 end
 
 local Node = {}

@@ -14,6 +14,7 @@ const char *status_name(enum status status) {
       [STATUS_NO_QUORUM] = "no_quorum",
       [STATUS_REMOVED] = "removed",
       [STATUS_OVERLOADED] = "overloaded",
+      [STATUS_TOO_MANY] = "too_many",
       [STATUS_TIMEOUT] = "timeout",
       [STATUS_DISK_FULL] = "disk_full",
       [STATUS_CORRUPT] = "corrupt",

@@ -14,6 +14,7 @@ enum status {
   STATUS_NO_QUORUM,  /* the leader cannot reach enough members */
   STATUS_REMOVED,    /* this node is not a member of the cluster any more */
   STATUS_OVERLOADED, /* a queue is full; nothing was done */
+  STATUS_TOO_MANY,   /* one client has used up its share of a queue; nothing was done */
   STATUS_TIMEOUT,    /* the deadline passed; for a write the outcome is unknown */
   STATUS_DISK_FULL,  /* the disk has no space; for a write of a client, nothing was done */
   STATUS_CORRUPT,

@@ -41,6 +41,10 @@ struct apply_result dkv_write_failure(enum status status, bool deduped) {
     return failure(ERR_TOO_LARGE, "the command is too large for the log; nothing was done");
   case STATUS_OVERLOADED:
     return failure(ERR_OVERLOADED, "the queue of requests is full; nothing was done, try again");
+  case STATUS_TOO_MANY:
+    return failure(ERR_TOO_MANY_REQUESTS,
+                   "your token or address has too many pending and finished asynchronous writes; "
+                   "nothing was done, try again later");
   case STATUS_DISK_FULL:
     return failure(ERR_DISK_FULL, "the disks are full; nothing was done, reads still work");
   case STATUS_UNSUPPORTED:
@@ -82,13 +86,14 @@ static void on_ended(struct raft_wait *wait, enum status status, const struct ap
   end_write(write);
 }
 
-/* Returns the status for a write when the cache is full. Only the leader returns STATUS_OVERLOADED; other nodes would
- * refuse the write in any case, so they direct the client to the leader. */
-static enum status refuse_full(const struct distributedkv *dkv, const char **why) {
+/* Returns the status for a write that the cache has refused with `status`. Only the leader returns this status; other
+ * nodes would refuse the write in any case, so they direct the client to the leader. */
+static enum status refuse_full(const struct distributedkv *dkv, enum status status, const char **why) {
   struct leader_hint hint;
   if (dkv->node->ops->is_leader(dkv->node)) {
-    *why = "the limit for pending and finished asynchronous writes is reached; nothing was done, try again later";
-    return STATUS_OVERLOADED;
+    if (status == STATUS_OVERLOADED)
+      *why = "the limit for pending and finished asynchronous writes is reached; nothing was done, try again later";
+    return status;
   }
   dkv->node->ops->leader_hint(dkv->node, &hint);
   return hint.leader_id[0] != '\0' ? STATUS_NOT_LEADER : STATUS_NO_LEADER;
@@ -98,7 +103,7 @@ static enum status propose_async(struct distributedkv *dkv, struct dkv_request *
                                  struct bytes encoded, const char **why) {
   uint64_t number;
   enum status status = opcache_reserve(dkv->cache, request->client, dkv_now_ms(dkv), &number);
-  if (status != STATUS_OK) return refuse_full(dkv, why);
+  if (status != STATUS_OK) return refuse_full(dkv, status, why);
   struct async_write *write = xcalloc(1, sizeof *write);
   write->wait.deadline_ms = request->wait.deadline_ms;
   write->wait.done = on_ended;

@@ -48,7 +48,7 @@ struct dkv_request {
   uint64_t min_index;        /* in, reads: index that this node must apply before the read; 0: do not wait */
   bool follows_async;        /* private: asynchronous writes were pending when the read began */
   enum write_mode mode;      /* in, writes */
-  uint32_t client;           /* in, writes: number of the client (http_exchange_client) */
+  uint32_t client;           /* in, asynchronous writes: hash of the client (http_exchange_client) */
   struct op_id op_id;        /* out, asynchronous writes */
   uint64_t owner;            /* in, asynchronous writes: see op_result.owner */
   uint64_t index;            /* out: log index of the write, or last applied index of a read; 0: unknown */

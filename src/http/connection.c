@@ -46,8 +46,10 @@ struct http_exchange {
   struct http_connection *connection; /* the connection of the request; NULL: it is closed */
   enum http_effect effect;
   uint32_t route;
-  uint32_t token;      /* hash of the access token (http_exchange_set_token); 0: none */
-  uint64_t started_us; /* time of the call of the handler, from http_handler.clock_us */
+  struct http_requests *requests; /* the counters that include this request; NULL: none */
+  uint32_t client;                /* hash of the client's address */
+  uint32_t token;                 /* hash of the access token (http_exchange_set_token); 0: none */
+  uint64_t started_us;            /* time of the call of the handler, from http_handler.clock_us */
   bool answered;
   bool head_only;
   bool close; /* the connection closes after this response */
@@ -76,6 +78,7 @@ struct http_connection {
   const struct http_limits *request_limits; /* the limits of the current or last request */
   struct bytes address;
   uint32_t client;
+  uint32_t token;     /* hash of the access token for which the connection counts (http_exchange_bind_token); 0: none */
   const char *member; /* id of the cluster member at the other end; see http_exchange_member */
   bool encrypted;
   int refusal;      /* 0, or the status for requests that do not come from a member */
@@ -158,13 +161,23 @@ static bool may_respond(const struct http_exchange *exchange) {
   return unsent_bytes(connection) + held < HTTP_OUTPUT_BYTES_MAX;
 }
 
-static void count_request(struct http_connection *connection, const struct http_exchange *exchange, bool begins) {
+static void count_request(struct http_connection *connection, struct http_exchange *exchange) {
   struct http_requests *requests = connection->limits->requests;
-  connection->inflight[exchange->effect] += begins ? 1 : (size_t)-1;
+  connection->inflight[exchange->effect]++;
+  exchange->client = connection->client;
+  exchange->requests = requests;
   if (requests == NULL) return;
-  requests->count += begins ? 1 : (size_t)-1;
-  requests->clients[connection->client] += begins ? 1 : (uint32_t)-1;
-  /* A new request has no token yet, so this line runs only when a request ends. */
+  requests->count++;
+  requests->clients[exchange->client]++;
+}
+
+/* Call this once, when the request is answered or will never be answered. */
+static void uncount_request(const struct http_exchange *exchange) {
+  struct http_requests *requests = exchange->requests;
+  if (exchange->connection != NULL) exchange->connection->inflight[exchange->effect]--;
+  if (requests == NULL) return;
+  requests->count--;
+  requests->clients[exchange->client]--;
   if (exchange->token != 0) requests->tokens[exchange->token]--;
 }
 
@@ -177,7 +190,7 @@ static struct http_exchange *exchange_create(struct http_connection *connection,
   exchange->close = connection->closing;
   list_push_back(&connection->exchanges, &exchange->link);
   connection->exchanges_count++;
-  count_request(connection, exchange, true);
+  count_request(connection, exchange);
   list_init(&exchange->space_link);
   const struct http_handler *handler = connection->handler;
   if (handler->answered != NULL) exchange->started_us = handler->clock_us(handler->context);
@@ -185,6 +198,7 @@ static struct http_exchange *exchange_create(struct http_connection *connection,
 }
 
 static void exchange_destroy(struct http_exchange *exchange) {
+  if (!exchange->answered) uncount_request(exchange);
   if (exchange->stream != NULL) {
     exchange->stream->source->end(exchange->stream->context);
     buffer_deinit(&exchange->stream->extra);
@@ -241,7 +255,7 @@ static void report_response(const struct http_exchange *exchange, int status) {
 }
 
 uint32_t http_exchange_client(const struct http_exchange *exchange) {
-  return exchange->connection != NULL ? exchange->connection->client : 0;
+  return exchange->token != 0 ? exchange->token : exchange->client;
 }
 
 const struct http_connection *http_exchange_connection(const struct http_exchange *exchange) {
@@ -261,10 +275,24 @@ const char *http_exchange_scheme(const struct http_exchange *exchange) {
 }
 
 bool http_exchange_set_token(struct http_exchange *exchange, uint32_t token) {
-  struct http_requests *requests = exchange->connection->limits->requests;
+  struct http_requests *requests = exchange->requests;
   if (requests == NULL) return true;
   exchange->token = token;
-  return !http_exceeds_share(++requests->tokens[token], requests->count, HTTP_REQUESTS_MAX);
+  return !exceeds_share(++requests->tokens[token], requests->count, HTTP_REQUESTS_MAX);
+}
+
+bool http_exchange_bind_token(struct http_exchange *exchange) {
+  struct http_connection *connection = exchange->connection;
+  struct http_requests *requests = exchange->requests;
+  if (connection->token == exchange->token) return true;
+  if (connection->token != 0) requests->token_connections[connection->token]--;
+  connection->token = exchange->token;
+  if (!exceeds_share(requests->token_connections[connection->token]++, requests->connections,
+                     requests->connections_max))
+    return true;
+  exchange->close = true;
+  connection->closing = true;
+  return false;
 }
 
 void *http_exchange_note(struct http_exchange *exchange) {
@@ -292,7 +320,7 @@ void http_exchange_reply(struct http_exchange *exchange, int status, const char 
   CHECK(!exchange->answered && exchange->stream == NULL && connection->yielded != exchange);
   exchange->answered = true;
   list_remove(&exchange->space_link);
-  count_request(connection, exchange, false);
+  uncount_request(exchange);
   report_response(exchange, status);
   if (!is_first(exchange)) {
     encode_response(exchange, &exchange->held, status, content_type, extra, body);
@@ -467,7 +495,7 @@ static bool make_piece(struct http_exchange *exchange) {
     buffer_deinit(&stream->piece); /* frees the memory, because the next piece may be made much later */
   if (next != HTTP_NEXT_LAST && !exchange->head_only) return false;
   exchange->answered = true;
-  count_request(connection, exchange, false);
+  uncount_request(exchange);
   retire(connection);
   send_continue(connection);
   return true;
@@ -587,7 +615,7 @@ void http_exchange_yield(struct http_exchange *exchange, http_step *step, void *
 static bool has_too_many_requests(const struct http_connection *connection) {
   const struct http_requests *requests = connection->limits->requests;
   return requests != NULL && !connection->request_limits->is_member &&
-         http_exceeds_share(requests->clients[connection->client], requests->count, HTTP_REQUESTS_MAX);
+         exceeds_share(requests->clients[connection->client], requests->count, HTTP_REQUESTS_MAX);
 }
 
 static void call_handler(struct http_connection *connection, enum http_effect effect) {
@@ -727,6 +755,7 @@ struct http_connection *http_connection_create(const struct http_handler *handle
   connection->response_claim.share = &connection->memory_share;
   connection->response_claim.granted = on_response_granted;
   connection->memory = limits->memory;
+  if (limits->requests != NULL && refusal == 0) limits->requests->connections++;
   update_awaited(connection, now_ms);
   return connection;
 }
@@ -737,7 +766,6 @@ void http_connection_destroy(struct http_connection *connection) {
   for (struct list *item; (item = list_pop_front(&connection->exchanges)) != NULL;) {
     struct http_exchange *exchange = (struct http_exchange *)item;
     bool needs_space = !list_empty(&exchange->space_link);
-    if (!exchange->answered) count_request(connection, exchange, false);
     exchange->connection = NULL;
     if (exchange->answered || exchange->stream != NULL)
       exchange_destroy(exchange);
@@ -746,6 +774,9 @@ void http_connection_destroy(struct http_connection *connection) {
     else if (connection->yielded == exchange)
       exchange->step(exchange->step_context, NULL);
   }
+  struct http_requests *requests = connection->limits->requests;
+  if (requests != NULL && connection->refusal == 0) requests->connections--;
+  if (requests != NULL && connection->token != 0) requests->token_connections[connection->token]--;
   leave_memory(connection);
   http_parser_destroy(connection->parser);
   buffer_deinit(&connection->output);

@@ -72,22 +72,16 @@ struct http_handler {
   const struct http_notes *notes; /* optional; must be static, because an exchange can outlive its handler */
 };
 
-/* The requests in flight on all connections with the same limits. */
+/* The requests in flight on all connections with the same limits. A request counts until it is answered, even if its
+ * connection closes before, because it still waits in the queues of the node. */
 struct http_requests {
   size_t count;
   uint32_t clients[CLIENT_HASHES]; /* number of requests of each client, by the hash of its address */
   uint32_t tokens[CLIENT_HASHES];  /* number of requests with each access token; see http_exchange_set_token */
+  size_t connections;              /* number of connections that clients can use */
+  size_t connections_max;
+  uint32_t token_connections[CLIENT_HASHES]; /* number of connections of each token; see http_exchange_bind_token */
 };
-
-/* Returns whether one client has too many connections (or requests in flight): more than CLIENT_ALWAYS, and also more
- * than CLIENT_SHARE times the number that is still free. `of_client` is the count for this client, `used` is the count
- * for all clients, and `max` is the limit for all clients. So one client can use most of the connections while other
- * clients need few. When few connections are free, a client that has many gets no more. The same limit applies to the
- * requests in flight with one access token. */
-static inline bool http_exceeds_share(size_t of_client, size_t used, size_t max) {
-  size_t left = used < max ? max - used : 0;
-  return of_client > CLIENT_ALWAYS && of_client > CLIENT_SHARE * left;
-}
 
 struct http_limits {
   uint64_t body_bytes_max;
@@ -161,6 +155,7 @@ bool http_connection_is_idle(const struct http_connection *connection);
  * the owner is calling one of the functions above: check for output after each call. */
 void http_connection_on_ready(struct http_connection *connection, void (*ready)(void *context), void *context);
 
+/* Returns the hash of the client's access token (http_exchange_set_token); without a token, the hash of its address. */
 uint32_t http_exchange_client(const struct http_exchange *exchange);
 /* Returns the connection, only to compare it with those of other requests. NULL if it is closed. */
 const struct http_connection *http_exchange_connection(const struct http_exchange *exchange);
@@ -171,8 +166,11 @@ const char *http_exchange_member(const struct http_exchange *exchange);
 /* Returns the scheme of the request's URL: "http" or "https". */
 const char *http_exchange_scheme(const struct http_exchange *exchange);
 /* Counts a request for its access token, which many addresses can share. `token` is a hash from 1 to CLIENT_HASHES - 1.
- * Returns false if the token has too many requests in flight (http_exceeds_share). */
+ * Returns false if the token has too many requests in flight (exceeds_share). */
 bool http_exchange_set_token(struct http_exchange *exchange, uint32_t token);
+/* Counts the connection for the token of this request, instead of the token of an earlier request. Returns false if the
+ * token has too many connections; then the connection closes after the response. Call this only in `handle`. */
+bool http_exchange_bind_token(struct http_exchange *exchange);
 /* Returns the note of a request, which is valid until the reply; NULL if the handler has no `notes`. */
 void *http_exchange_note(struct http_exchange *exchange);
 /* Sets the `route` for http_handler.answered. */

@@ -179,6 +179,19 @@ bool access_is_identified(struct httpapi *api, enum access access, const struct 
   return access == ACCESS_JOIN && certified_id(request, member)[0] != '\0';
 }
 
+/* Counts the request and its connection for the token. If the token has too many of them, responds with an error and
+ * returns false. */
+static bool check_share(struct httpapi *api, const struct token *token, const struct http_message *request,
+                        struct http_exchange *exchange) {
+  const char *refusal = NULL;
+  if (!http_exchange_set_token(exchange, 1 + (uint32_t)(token->number % (CLIENT_HASHES - 1))))
+    refusal = "token: has too many requests in flight; nothing was done, try again later";
+  if (!access_is_forwarded(api, request, http_exchange_member(exchange)) && !http_exchange_bind_token(exchange))
+    refusal = "token: has too many connections; close some, or try again later";
+  if (refusal != NULL) api_write_error(api, exchange, ERR_TOO_MANY_REQUESTS, refusal);
+  return refusal == NULL;
+}
+
 bool access_check_route(struct httpapi *api, enum access access, const struct http_message *request,
                         struct http_exchange *exchange) {
   const char *member = http_exchange_member(exchange);
@@ -197,13 +210,7 @@ bool access_check_route(struct httpapi *api, enum access access, const struct ht
   }
   const struct token *token = access_identify(api, request, member);
   if (token != NULL) audit_set_identity(exchange, request, token);
-  if (token != NULL && token->id.len > 0 &&
-      !http_exchange_set_token(exchange,
-                               1 + (uint32_t)(hash64_of(token->id, api->access->seed) % (CLIENT_HASHES - 1)))) {
-    api_write_error(api, exchange, ERR_TOO_MANY_REQUESTS,
-                    "token: has too many requests in flight; nothing was done, try again later");
-    return false;
-  }
+  if (token != NULL && token->number != 0 && !check_share(api, token, request, exchange)) return false;
   if (access != ACCESS_ADMIN && access != ACCESS_JOIN) return true;
   bool allowed = token == NULL || token->admin; /* NULL: a node that joins; see access_check_join */
   audit_set_administrative(exchange);

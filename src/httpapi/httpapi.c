@@ -2,6 +2,7 @@
 #include "httpapi/httpapi.h"
 
 #include "base/check.h"
+#include "base/hash.h"
 #include "httpapi/access.h"
 #include "httpapi/audit.h"
 #include "httpapi/filters.h"
@@ -36,7 +37,6 @@ struct call *call_begin(struct httpapi *api, struct http_exchange *exchange) {
   call->exchange = exchange;
   call->finish = NULL;
   call->request.mode = WRITE_MODE_SYNC;
-  call->request.client = http_exchange_client(exchange);
   call->request.min_index = 0;
   call->request.index = 0;
   buffer_clear(&call->text);
@@ -159,6 +159,16 @@ void call_prepare_write(struct call *call, const struct http_message *request, b
   buffer_append_bytes(&call->text, request->query);
 }
 
+/* Returns the hash of the client whose share of the asynchronous results a write uses. Only the member that forwards a
+ * write knows the address of its client. */
+static uint32_t async_client(const struct call *call, const struct http_message *request, const struct token *token) {
+  struct bytes address;
+  if (token->number == 0 && access_is_forwarded(call->api, request, http_exchange_member(call->exchange)) &&
+      http_header_find(request, CLIENT_ADDRESS_HEADER, &address))
+    return (uint32_t)(hash64_of(address, call->api->started_ms) % CLIENT_HASHES);
+  return http_exchange_client(call->exchange);
+}
+
 void call_write(struct call *call, const struct http_message *request, struct command *command) {
   struct httpapi *api = call->api;
   const char *why = NULL;
@@ -176,6 +186,7 @@ void call_write(struct call *call, const struct http_message *request, struct co
     command->value = token->grants;
   }
   command->token = token->number;
+  if (call->request.mode == WRITE_MODE_ASYNC) call->request.client = async_client(call, request, token);
   enum status status = dkv_write(api->dkv, &call->request, command, &why);
   call_proposed(call, status, why);
 }

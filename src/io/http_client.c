@@ -31,6 +31,7 @@ struct http_client {
   size_t out_sent;
   struct list requests; /* struct request, oldest first, owned */
   size_t requests_count;
+  size_t requests_max;
   size_t requests_bytes;  /* encoded bytes of all `requests`; equal to out.len when nothing was sent */
   struct io_hook flush;   /* sends new requests; deferred while `out` has some */
   struct io_timer *timer; /* owned; armed for the nearest deadline */
@@ -232,6 +233,7 @@ struct http_client *http_client_create(struct io_loop *loop, const char *host, u
   snprintf(client->host_header, sizeof client->host_header, "%s%s%s:%u", ipv6 ? "[" : "", host, ipv6 ? "]" : "",
            (unsigned)port);
   client->body_bytes_max = body_bytes_max;
+  client->requests_max = HTTP_PIPELINE_MAX;
   buffer_init(&client->out);
   list_init(&client->requests);
   list_init(&client->flush.link);
@@ -244,6 +246,14 @@ void http_client_use_tls(struct http_client *client, struct tls *tls, const char
   client->tls = tls;
   client->tls_required = required;
   snprintf(client->member, sizeof client->member, "%s", id);
+}
+
+void http_client_set_requests_max(struct http_client *client, size_t requests_max) {
+  client->requests_max = requests_max;
+}
+
+size_t http_client_requests(const struct http_client *client) {
+  return client->requests_count;
 }
 
 void http_client_destroy(struct http_client *client) {
@@ -260,7 +270,7 @@ void http_client_destroy(struct http_client *client) {
 
 enum status http_client_send(struct http_client *client, const char *method, struct bytes target, struct bytes extra,
                              struct bytes body, uint64_t timeout_ms, http_client_done *done, void *context) {
-  if (client->requests_count >= HTTP_PIPELINE_MAX) return STATUS_OVERLOADED;
+  if (client->requests_count >= client->requests_max) return STATUS_OVERLOADED;
   struct request *request = xcalloc(1, sizeof *request);
   size_t before = client->out.len;
   http_encode_request(&client->out, method, target, bytes_of(client->host_header), extra, body);

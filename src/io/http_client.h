@@ -28,12 +28,17 @@ void http_client_destroy(struct http_client *client);
  * unless `required` is set. Keeps `tls`. Call this before the first request. */
 void http_client_use_tls(struct http_client *client, struct tls *tls, const char *id, bool required);
 
+/* Sets the maximum number of requests in flight. The default is HTTP_PIPELINE_MAX. */
+void http_client_set_requests_max(struct http_client *client, size_t requests_max);
+/* Returns the number of requests in flight. */
+size_t http_client_requests(const struct http_client *client);
+
 /* Runs exactly once, never during http_client_send. The callback can send requests and destroy the client. Borrows
  * `response` and `why`. `response` is NULL unless the status is STATUS_OK. */
 typedef void http_client_done(void *context, enum status status, const struct http_message *response, const char *why);
 
 /* Queues a request. Borrows all views. `extra` has complete header lines, or is empty. Returns STATUS_OVERLOADED if
- * HTTP_PIPELINE_MAX requests are in flight. */
+ * the maximum number of requests is in flight. */
 enum status http_client_send(struct http_client *client, const char *method, struct bytes target, struct bytes extra,
                              struct bytes body, uint64_t timeout_ms, http_client_done *done, void *context);
 

@@ -469,7 +469,7 @@ static int find_refusal(struct http_server *server, uint32_t client) {
   size_t max = server->connections_max;
   if (server->connections_count - server->reserved_count >= max) close_idle_for(server, client);
   size_t used = server->connections_count - server->reserved_count;
-  if (used < max) return http_exceeds_share(server->clients[client], used, max) ? 429 : 0;
+  if (used < max) return exceeds_share(server->clients[client], used, max) ? 429 : 0;
   return 503;
 }
 

@@ -27,7 +27,7 @@ enum {
  *
  * If `connections_max` connections are open, a new connection replaces an idle connection of another client that has
  * more connections. If there is no such client, the new connection gets a 503 and is closed. It gets a 429 if its
- * client has too many connections (http_exceeds_share). If the handler has limits_of, there are HTTP_MEMBER_CONNECTIONS
+ * client has too many connections (exceeds_share). If the handler has limits_of, there are HTTP_MEMBER_CONNECTIONS
  * more connections. They only serve cluster members, so clients cannot keep members out. The limit of open files of the
  * process is raised accordingly, if possible.
  *

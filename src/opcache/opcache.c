@@ -76,10 +76,20 @@ static uint64_t bytes_of_count(uint64_t count, uint64_t buckets_count) {
   return count * sizeof(struct operation) + buckets_count * sizeof(struct operation *);
 }
 
-static bool has_room(const struct opcache *cache, uint32_t client) {
-  if (cache->clients[client] >= OPCACHE_SHARE * (cache->limits.ops_max - cache->count)) return false;
-  uint64_t buckets_count = cache->count == cache->buckets_count ? 2 * cache->buckets_count : cache->buckets_count;
-  return bytes_of_count(cache->count + 1, buckets_count) <= cache->limits.bytes_max;
+/* Returns the largest number of operations that fit into `bytes_max`, together with their buckets. */
+static uint64_t count_of_bytes(uint64_t bytes_max) {
+  uint64_t count = 0;
+  for (uint64_t buckets = BUCKETS_MIN; bytes_of_count(count + 1, buckets) <= bytes_max; buckets *= 2) {
+    count = (bytes_max - bytes_of_count(0, buckets)) / sizeof(struct operation);
+    if (count > buckets) count = buckets;
+  }
+  return count;
+}
+
+static enum status find_room(const struct opcache *cache, uint32_t client) {
+  if (exceeds_share(cache->clients[client], cache->count, cache->limits.ops_max)) return STATUS_TOO_MANY;
+  if (cache->count >= cache->limits.ops_max) return STATUS_OVERLOADED;
+  return STATUS_OK;
 }
 
 static struct operation *pending(const struct opcache *cache, uint64_t number) {
@@ -119,6 +129,8 @@ struct opcache *opcache_create(const struct opcache_limits *limits) {
   struct opcache *cache = xcalloc(1, sizeof *cache);
   CHECK(pthread_mutex_init(&cache->mutex, NULL) == 0);
   cache->limits = *limits;
+  uint64_t fitting = count_of_bytes(limits->bytes_max);
+  if (fitting < limits->ops_max) cache->limits.ops_max = fitting;
   cache->buckets_count = BUCKETS_MIN;
   cache->buckets = xcalloc(cache->buckets_count, sizeof cache->buckets[0]);
   list_init(&cache->finished);
@@ -138,8 +150,8 @@ void opcache_destroy(struct opcache *cache) {
 enum status opcache_reserve(struct opcache *cache, uint32_t client, uint64_t now_ms, uint64_t *number) {
   mutex_lock(&cache->mutex);
   expire(cache, now_ms, EXPIRED_PER_RESERVE);
-  bool room = has_room(cache, client);
-  if (room) {
+  enum status status = find_room(cache, client);
+  if (status == STATUS_OK) {
     if (cache->count == cache->buckets_count) grow(cache);
     struct operation *operation = xcalloc(1, sizeof *operation);
     list_init(&operation->link);
@@ -151,7 +163,7 @@ enum status opcache_reserve(struct opcache *cache, uint32_t client, uint64_t now
     cache->count++;
   }
   mutex_unlock(&cache->mutex);
-  return room ? STATUS_OK : STATUS_OVERLOADED;
+  return status;
 }
 
 void opcache_release(struct opcache *cache, uint64_t number) {

@@ -563,6 +563,8 @@ static enum err_code code_of(const struct sim_outcome *outcome) {
     return ERR_TOO_LARGE;
   case STATUS_OVERLOADED:
     return ERR_OVERLOADED;
+  case STATUS_TOO_MANY:
+    return ERR_TOO_MANY_REQUESTS;
   case STATUS_DISK_FULL:
     return ERR_DISK_FULL;
   case STATUS_UNSUPPORTED:

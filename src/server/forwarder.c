@@ -14,8 +14,9 @@ enum {
   RESPONSE_BYTES_MAX = 1 << 27, /* maximum size of a response; exceeds the largest response to a transaction */
   LATE_MS = 1000, /* extra time after the request timeout, in which a member can respond with its own timeout error */
   WHY_BYTES_MAX = 256,
-  OWN_HEADERS = 4,      /* this node adds FORWARDED_HEADER, CLIENT_ADDRESS_HEADER, Host and Content-Length */
-  OWN_HEAD_BYTES = 1024 /* upper bound for the size of these headers and the request line, without the path */
+  LINK_REQUESTS_MAX = 1024, /* maximum number of requests in flight on one connection to a member */
+  OWN_HEADERS = 4,          /* this node adds FORWARDED_HEADER, CLIENT_ADDRESS_HEADER, Host and Content-Length */
+  OWN_HEAD_BYTES = 1024     /* upper bound for the size of these headers and the request line, without the path */
 };
 
 /* The connections to one member. */
@@ -25,11 +26,18 @@ struct target {
   struct http_client *links[FORWARDER_LINKS]; /* links[0] is for reads; NULL: not used yet */
 };
 
+/* The requests in flight of one client. */
+struct usage {
+  size_t requests;
+  size_t bytes;
+};
+
 struct forwarder {
   struct io_loop *loop;
   struct tls *tls;
   const struct config *config;
-  size_t bytes; /* total size of the requests in flight */
+  size_t bytes;                        /* total size of the requests in flight */
+  struct usage clients[CLIENT_HASHES]; /* by http_exchange_client */
   struct target targets[MEMBERS_MAX];
   struct buffer path;    /* the path and query of a request */
   struct buffer headers; /* the header lines of a request or response */
@@ -38,6 +46,7 @@ struct forwarder {
 struct forwarded {
   struct forwarder *forwarder;
   struct target *target;
+  struct usage *usage;
   struct http_exchange *exchange;
   size_t bytes;
   bool is_write;
@@ -112,8 +121,8 @@ static void refuse(struct http_exchange *exchange, int status, enum err_code cod
   struct buffer body = {0};
   json_write_error(&body, err_code_name(code), text);
   buffer_append_byte(&body, '}');
-  http_exchange_reply(exchange, status, "application/json", bytes_of(status == 503 ? HTTP_RETRY_AFTER : ""),
-                      buffer_view(&body));
+  http_exchange_reply(exchange, status, "application/json",
+                      bytes_of(status == 503 || status == 429 ? HTTP_RETRY_AFTER : ""), buffer_view(&body));
   buffer_deinit(&body);
 }
 
@@ -122,6 +131,8 @@ static void on_response(void *context, enum status status, const struct http_mes
   struct forwarder *forwarder = request->forwarder;
   char text[WHY_BYTES_MAX];
   forwarder->bytes -= request->bytes;
+  request->usage->bytes -= request->bytes;
+  request->usage->requests--;
   request->target->inflight--;
   if (status == STATUS_OK && response->status != 307) {
     buffer_clear(&forwarder->headers);
@@ -165,6 +176,7 @@ static struct http_client *find_link(struct forwarder *forwarder, struct target 
   struct http_client **link = &target->links[place];
   if (*link == NULL) {
     *link = http_client_create(forwarder->loop, target->at.host, target->at.port, RESPONSE_BYTES_MAX);
+    http_client_set_requests_max(*link, LINK_REQUESTS_MAX);
     if (forwarder->tls != NULL)
       http_client_use_tls(*link, forwarder->tls, target->at.id, forwarder->config->tls_required);
   }
@@ -180,8 +192,17 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
                                         [HTTP_METHOD_DELETE] = "DELETE"};
   const struct config *config = forwarder->config;
   const char *method = methods[request->method];
+  bool is_write = strcmp(method, "GET") != 0;
+  struct usage *usage = &forwarder->clients[http_exchange_client(exchange)];
   struct target *target = find_target(forwarder, to);
-  if (target == NULL || forwarder->bytes + request->body.len > config->connections_bytes) {
+  struct http_client *link = target != NULL ? find_link(forwarder, target, exchange, is_write) : NULL;
+  if (exceeds_share(usage->bytes, forwarder->bytes, config->connections_bytes) ||
+      (link != NULL && exceeds_share(usage->requests, http_client_requests(link), LINK_REQUESTS_MAX))) {
+    refuse(exchange, 429, ERR_TOO_MANY_REQUESTS,
+           "your token or address has too many forwarded requests in flight; nothing was done, try again later");
+    return;
+  }
+  if (link == NULL || forwarder->bytes + request->body.len > config->connections_bytes) {
     refuse(exchange, 503, ERR_OVERLOADED, "too many forwarded requests are in flight; nothing was done, try again");
     return;
   }
@@ -204,11 +225,11 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
   struct forwarded *forwarded = xcalloc(1, sizeof *forwarded);
   *forwarded = (struct forwarded){.forwarder = forwarder,
                                   .target = target,
+                                  .usage = usage,
                                   .exchange = exchange,
-                                  .bytes = request->body.len,
-                                  .is_write = strcmp(method, "GET") != 0};
+                                  .bytes = forwarder->path.len + forwarder->headers.len + request->body.len,
+                                  .is_write = is_write};
   uint64_t timeout_ms = config->request_timeout_ms + LATE_MS + request->body.len / LINK_BYTES_PER_MS_MIN;
-  struct http_client *link = find_link(forwarder, target, exchange, forwarded->is_write);
   enum status status = http_client_send(link, method, buffer_view(&forwarder->path), buffer_view(&forwarder->headers),
                                         request->body, timeout_ms, on_response, forwarded);
   if (status != STATUS_OK) {
@@ -217,5 +238,7 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
     return;
   }
   target->inflight++;
-  forwarder->bytes += request->body.len;
+  usage->requests++;
+  usage->bytes += forwarded->bytes;
+  forwarder->bytes += forwarded->bytes;
 }

@@ -20,10 +20,11 @@ struct forwarder *forwarder_create(struct io_loop *loop, struct tls *tls, const 
 /* Destroys the forwarder, and responds to the requests in flight with an error. */
 void forwarder_destroy(struct forwarder *forwarder);
 /* Sends the request to the member at `to`, and its response to the client. The client gets one of these errors instead:
- *   431 too_large    the headers are too large to be forwarded
- *   503 overloaded   too many requests, or more than --connections-bytes, are in flight
- *   503 no_leader    the member cannot be reached, or does not lead; nothing was done
- *   504 timeout      the member did not respond, so the outcome of a write is unknown */
+ *   429 too_many_requests   this client has too many requests or bytes in flight (exceeds_share)
+ *   431 too_large           the headers are too large to be forwarded
+ *   503 overloaded          too many requests, or more than --connections-bytes, are in flight
+ *   503 no_leader           the member cannot be reached, or does not lead; nothing was done
+ *   504 timeout             the member did not respond, so the outcome of a write is unknown */
 void forwarder_send(struct forwarder *forwarder, const struct node_address *to, const struct http_message *request,
                     struct http_exchange *exchange);
 

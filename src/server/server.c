@@ -414,6 +414,7 @@ static void create_api(struct server *server) {
   dkv_init(&server->dkv, raft_node_consensus(server->raft), server->sm, &dkv);
 
   http_memory_init(&server->memory, config->connections_bytes);
+  server->requests.connections_max = config->connections_max;
   server->limits = (struct http_limits){.body_bytes_max = config->body_bytes_max,
                                         .request_timeout_ms = config->request_timeout_ms,
                                         .idle_timeout_ms = config->idle_timeout_ms,

@@ -397,6 +397,7 @@ static enum status status_of_code(enum err_code code) {
               {ERR_NOT_LEADER, STATUS_NOT_LEADER},
               {ERR_NO_LEADER, STATUS_NO_LEADER},
               {ERR_OVERLOADED, STATUS_OVERLOADED},
+              {ERR_TOO_MANY_REQUESTS, STATUS_TOO_MANY},
               {ERR_DISK_FULL, STATUS_DISK_FULL},
               {ERR_TIMEOUT, STATUS_TIMEOUT}};
   for (size_t i = 0; i < sizeof ends / sizeof ends[0]; i++)
@@ -450,6 +451,7 @@ static void end_attempt(struct sim_world *world, const struct sim_attempt *attem
   case STATUS_NO_QUORUM:
   case STATUS_REMOVED:
   case STATUS_OVERLOADED:
+  case STATUS_TOO_MANY:
     try_again(world, attempt->client, SIM_NO_NODE);
     break;
   case STATUS_TIMEOUT:

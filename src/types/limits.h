@@ -2,6 +2,9 @@
 #ifndef KV_TYPES_LIMITS_H
 #define KV_TYPES_LIMITS_H
 
+#include <stdbool.h>
+#include <stddef.h>
+
 enum {
   NODE_ID_BYTES_MAX = 63, /* 1 to 63 characters: a-z A-Z 0-9 . _ - */
   MEMBERS_MAX = 16,
@@ -12,7 +15,7 @@ enum {
   ASYNC_OPS_MAX = 1000000,    /* maximum number of asynchronous writes that are pending, or whose result is kept */
   ASYNC_BYTES_MAX = 1 << 27,  /* memory limit for all asynchronous writes, without their commands */
   CLIENT_HASHES = 4096,       /* number of hash buckets for client addresses, for the limits per client */
-  CLIENT_SHARE = 8,           /* maximum ratio of one client's connections to the free ones (http_exceeds_share) */
+  CLIENT_SHARE = 8,           /* maximum ratio of one client's connections to the free ones (exceeds_share) */
   CLIENT_ALWAYS = 64,         /* connections, and requests in flight, that each client address can always have */
   ASYNC_WAIT_MS = 30000,      /* minimum timeout of a pending asynchronous write */
   KEY_BYTES_CAP = 65535,      /* highest allowed value of --max-key-bytes */
@@ -45,5 +48,14 @@ enum {
   /* Maximum size of the unsent responses on one connection. At this limit, reading pauses. */
   HTTP_OUTPUT_BYTES_MAX = 4194304
 };
+
+/* Returns whether one client (an address or an access token) has too much of a resource that all clients share, such as
+ * connections: more than CLIENT_ALWAYS, and also more than CLIENT_SHARE times the amount that is still free.
+ * `of_client` is the amount of this client, `used` is the amount of all clients, and `max` is the limit for all
+ * clients. So one client can use most of the resource while other clients need little, but never all of it. */
+static inline bool exceeds_share(size_t of_client, size_t used, size_t max) {
+  size_t left = used < max ? max - used : 0;
+  return of_client > CLIENT_ALWAYS && of_client > CLIENT_SHARE * left;
+}
 
 #endif
