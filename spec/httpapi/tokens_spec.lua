@@ -38,9 +38,9 @@ local REQUESTS <const> = {
   },
   ["GET /watch"] = { { "read", "GET /watch?key=app/a&wait=1ms" }, { "read", "GET /watch?prefix=app/&wait=1ms" } },
   ["POST /leases"] = { { "writer", "POST /leases", '{"ttl_ms":5000}' } },
-  ["POST /leases/{lease}/renew"] = { { "write", "POST /leases/LEASE/renew" } },
-  ["GET /leases/{lease}"] = { { "read", "GET /leases/LEASE" } },
-  ["DELETE /leases/{lease}"] = { { "write", "DELETE /leases/LEASE" } },
+  ["POST /leases/{lease}/renew"] = { { "writer", "POST /leases/LEASE/renew" } },
+  ["GET /leases/{lease}"] = { { "writer", "GET /leases/LEASE" } },
+  ["DELETE /leases/{lease}"] = { { "writer", "DELETE /leases/LEASE" } },
   ["GET /ops/{op_id}"] = { { "token", "GET /ops/n1-0000000000000001-1" } },
   ["GET /healthz"] = { { "nothing", "GET /healthz" } },
   ["GET /livez"] = { { "nothing", "GET /livez" } },
@@ -89,14 +89,14 @@ describe("with --tokens,", function()
   end)
   lazy_teardown(function() node:__close() end)
 
-  -- Sends a request, and returns the status of the response. Replaces LEASE in the path with the number of a new lease
-  -- that has the key app/a.
+  -- Sends a request, and returns the status of the response. Replaces LEASE in the path with the number of a new lease.
+  -- It belongs to the token if the token can get one.
   local function status(request, secret)
     local _ <const>, line, body, header = table.unpack(request, 1, 4)
     if line:find "LEASE" then
+      local own <close> = client.connect(node:url(), { token = secret })
       local console <close> = client.connect(node:url(), { token = node.server:console_secret() })
-      local lease <const> = console:grant_lease(60000).lease
-      assert(console:put("app/a", "1", { lease = lease }).ok)
+      local lease <const> = own:grant_lease(60000).lease or console:grant_lease(60000).lease
       line = line:gsub("LEASE", lease)
     end
     local headers <const> = { header }
@@ -255,7 +255,34 @@ describe("an access token", function()
     writes:cancel()
   end)
 
-  it("does not allow reading or releasing a lease that gets a forbidden key while the request waits", function()
+  it("owns the leases that it was granted, which other tokens cannot use unless they are admins", function()
+    local owner <close> = connect(console:create_token({ id = "a", grants = { a = "rw" } }).secret)
+    local other <close> = connect(console:create_token({ id = "b", grants = { [""] = "rw" } }).secret)
+    local admin <close> = connect(console:create_token({ id = "c", admin = true }).secret)
+    local rotated <close> = connect(console:rotate_token("a").secret)
+    local function use(c, lease)
+      local outcomes <const> = {}
+      for i, response in ipairs {
+        c:put("a1", "1", { lease = lease }), c:mput { { key = "a2", value = "1", lease = lease } },
+        c:txn { ["then"] = { { put = "a3", value = "1", lease = lease } } }, c:renew_lease(lease), c:lease(lease),
+        c:release_lease(lease),
+      } do
+        outcomes[i] = response.err_code or "ok"
+      end
+      return table.concat(outcomes, " ")
+    end
+    for _, user in ipairs { owner, rotated, admin } do
+      assert(owner:mput { { key = "a4", value = "1", ttl_ms = 60000 } }.ok)
+      for _, lease in ipairs {
+        owner:grant_lease(60000).lease, owner:put("a5", "1", { ttl_ms = 60000 }).lease, owner:get("a4").lease,
+      } do
+        assert.equal(("forbidden"):rep(6, " "), use(other, lease))
+        assert.equal(("ok"):rep(6, " "), use(user, lease))
+      end
+    end
+  end)
+
+  it("does not allow reading or releasing a lease that another client gets while the request waits", function()
     local COUNT <const> = 40
     local secret <const> = console:create_token({ id = "a", grants = { mine = "rw" } }).secret
     local reader <close> = connect(secret)

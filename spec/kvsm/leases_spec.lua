@@ -76,19 +76,26 @@ describe("a lease", function()
     assert.same(LEASE_NOT_FOUND, apply { op = "renew", lease = 1 })
   end)
 
-  it("is not released if the given grants lack the right to write one of its keys", function()
-    local READ <const>, WRITE <const> = 1, 2
-    local function grant(rights, prefix) return ("<Bs2"):pack(rights, prefix) end
+  it("exists only for commands with the token that it was granted to, with an admin token, or without one", function()
     local sm <close>, apply = machine()
-    apply { op = "lease", ttl_ms = 1000 }
-    for _, key in ipairs { "a/1", "a/2", "b/1", "c" } do apply(put(key, { lease = 1 })) end
-    for _, grants in ipairs { "", grant(WRITE, "a/") .. grant(WRITE, "b/2") .. grant(WRITE, "c"),
-      grant(WRITE, "a/") .. grant(READ, "b/") .. grant(WRITE, "c") } do
-      assert.equal("forbidden", apply({ op = "release_within", lease = 1, value = grants }).err_code)
+    apply { op = "lease", ttl_ms = 1000, token = 7 }
+    assert.matches('"ttl_ms":1000,"token":7}', sm:snapshot(), 1, true)
+    assert_restores(sm)
+    for _, command in ipairs {
+      put("a", { lease = 1 }), { op = "mput_leased", entries = entries(1, { lease = 1 }) },
+      { op = "txn", ["then"] = { { put = "b", value = "v", lease = 1 } } }, { op = "renew", lease = 1 },
+    } do
+      command.token = 8
+      assert.same(LEASE_NOT_FOUND, apply(command))
+      command.is_admin = true
+      assert.is_true(apply(command).ok)
+      command.token, command.is_admin = 7, nil
+      assert.is_true(apply(command).ok)
+      command.token = nil
+      assert.is_true(apply(command).ok)
     end
-    assert.equal(4, sm:stats().keys)
-    local all <const> = grant(WRITE, "a/") .. grant(WRITE, "b") .. grant(WRITE, "c")
-    assert.same({ ok = true, deleted = 4 }, apply { op = "release_within", lease = 1, value = all })
+    assert.same(LEASE_NOT_FOUND, apply { op = "release", lease = 1, token = 8 })
+    assert.same({ ok = true, deleted = 3 }, apply { op = "release", lease = 1, token = 7 })
   end)
 
   it("deletes its keys when it is released", function()

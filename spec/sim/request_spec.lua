@@ -356,7 +356,6 @@ describe("the response to a request in a simulated world", function()
       ["limit: expected an integer from 1 to 10000"] = { op = "scan", limit = 0 },
       ["min_index: expected an integer from 0"] = { op = "get", key = "a", min_index = -1 },
       ["policy: expected readindex or stale"] = { op = "get", key = "a", policy = "fresh" },
-      ["value: expected an encoded list of grants"] = { op = "release_within", lease = 1, value = "x" },
     } do
       assert.error_matches(function() world:submit(leader, request) end, why)
     end

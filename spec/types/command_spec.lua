@@ -34,8 +34,6 @@ local leases <const> = {
   [{ op = "delete_prefix", client_id = "", seq = 0, prefix = "a/", limit = 9 }] =
     ("<BI2i8 I4s4"):pack(16, 0, 0, 9, "a/"),
   [{ op = "release", client_id = "", seq = 0, lease = 9 }] = ("<BI2i8 i8"):pack(13, 0, 0, 9),
-  [{ op = "release_within", client_id = "", seq = 0, lease = 9, value = "\3\1\0a" }] =
-    ("<BI2i8 i8s4"):pack(18, 0, 0, 9, "\3\1\0a"),
   [{ op = "mput_leased", client_id = "", seq = 0,
     entries = {
       { key = "a", value = "1", ttl_ms = 500 }, { key = "b", value = "", lease = 9 }, { key = "c", value = "" },
@@ -132,6 +130,16 @@ describe("a command", function()
       assert.same(command, types.decode_command(bytes))
       for len = 0, #bytes - 1 do assert.is_nil((types.decode_command(bytes:sub(1, len)))) end
       assert.is_nil((types.decode_command(bytes .. "\0")))
+    end
+  end)
+
+  it("with a token is encoded as documented, and decoded to the same command", function()
+    local command <const> = { op = "renew", client_id = "c", seq = 7, token = 5, is_admin = true, lease = 9 }
+    local function encoding(token, is_admin) return ("<BBI2i8 c1 i8B i8"):pack(2, 12, 1, 7, "c", token, is_admin, 9) end
+    assert.equal(encoding(5, 1), types.encode_command(command))
+    assert.same(command, types.decode_command(encoding(5, 1)))
+    for _, bytes in ipairs { encoding(0, 0), encoding(-1, 0), encoding(5, 2) } do
+      assert.is_nil((types.decode_command(bytes)))
     end
   end)
 

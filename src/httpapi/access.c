@@ -252,22 +252,21 @@ bool access_check_join(struct call *call, const struct http_message *request, st
   return fault_set(fault, ERR_FORBIDDEN, "id: the certificate of the joining node is for \"%s\"", member);
 }
 
-bool access_check_lease(struct call *call, const struct http_message *request, enum token_right right, uint64_t lease,
-                        struct fault *fault) {
-  const struct token *token = identify(call, request);
-  struct buffer key = {0};
-  bool denied = !token->admin && kvsm_lease_denied(call->api->dkv->sm, lease, token->grants, right, &key);
-  if (denied) { /* the response must not name the key, because the client has no right to it */
-    audit_set_key(call->exchange, buffer_view(&key));
-    fault_set(fault, ERR_FORBIDDEN, "lease: has keys that the token has no right to %s",
-              right == RIGHT_READ ? "read" : "write");
-  }
-  buffer_deinit(&key);
-  return !denied;
+static bool may_use_lease_of(const struct token *token, uint64_t owner) {
+  return token->admin || (owner != 0 && owner == token->number);
 }
 
-/* Returns whether the token can grant, renew or end leases at all: it needs the right to write at least one prefix. A
- * check of the keys of the lease is not enough, because a lease can have no keys. */
+bool access_check_lease(struct call *call, const struct http_message *request, uint64_t lease, struct fault *fault) {
+  const struct token *token = identify(call, request);
+  struct kvsm_lease found;
+  if (token->admin || !kvsm_lease(call->api->dkv->sm, lease, &found) || may_use_lease_of(token, found.owner))
+    return true;
+  return fault_set(
+      fault, ERR_FORBIDDEN,
+      "lease: was not granted to this token; it needs the token that it was granted to, or \"admin\":true");
+}
+
+/* Returns whether the token can grant, renew or end leases at all: it needs the right to write at least one prefix. */
 static bool may_use_leases(struct call *call, const struct http_message *request, struct fault *fault) {
   const struct token *token = identify(call, request);
   struct bytes grants = token->grants, prefix;
@@ -277,22 +276,10 @@ static bool may_use_leases(struct call *call, const struct http_message *request
   return token->admin || (rights & RIGHT_WRITE) != 0 || forbid(call, token, RIGHT_WRITE, bytes_make("", 0), fault);
 }
 
-/* Adds a lease to the set `leases`, which is created when it is needed. Returns false if the set already has it. */
-static bool add_lease(struct kvmap **leases, uint64_t lease) {
-  struct kvmap_cursor cursor;
-  struct bytes id = bytes_make(&lease, sizeof lease), old;
-  if (*leases == NULL) *leases = kvmap_create();
-  if (kvmap_find(*leases, id, &cursor, &old)) return false;
-  kvmap_put_at(*leases, &cursor, id, bytes_make(NULL, 0), bytes_make(NULL, 0));
-  return true;
-}
-
-/* To put a key under a lease, a client needs the right to write all keys that the lease already has. */
 bool access_check_items(struct call *call, const struct http_message *request, enum token_right right, enum op_type op,
                         struct bytes items, struct fault *fault) {
   const struct token *token = identify(call, request);
   struct bytes rest = items, key, value;
-  struct kvmap *leases = NULL; /* the leases that were already checked */
   bool allowed = true;
   if (token->admin) return true;
   while (allowed && rest.len > 0) {
@@ -305,10 +292,8 @@ bool access_check_items(struct call *call, const struct http_message *request, e
       break;
     }
     allowed = token_allows(token, right, key) || forbid(call, token, right, key, fault);
-    if (allowed && lease != 0 && lease < LEASE_NEW && add_lease(&leases, lease))
-      allowed = access_check_lease(call, request, RIGHT_WRITE, lease, fault);
+    if (allowed && lease != 0 && lease < LEASE_NEW) allowed = access_check_lease(call, request, lease, fault);
   }
-  if (leases != NULL) kvmap_destroy(leases);
   return allowed;
 }
 
@@ -323,7 +308,7 @@ bool access_check_command(struct call *call, const struct http_message *request,
   case OP_DELETE_PREFIX:
     return access_check(call, request, RIGHT_WRITE, command->key, fault) &&
            (!reads || access_check(call, request, RIGHT_READ, command->key, fault)) &&
-           (command->lease == 0 || access_check_lease(call, request, RIGHT_WRITE, command->lease, fault));
+           (command->lease == 0 || access_check_lease(call, request, command->lease, fault));
   case OP_BATCH_PUT:
   case OP_BATCH_PUT_LEASED:
   case OP_BATCH_DELETE:
@@ -333,13 +318,11 @@ bool access_check_command(struct call *call, const struct http_message *request,
     return may_use_leases(call, request, fault);
   case OP_RENEW:
   case OP_RELEASE:
-    return may_use_leases(call, request, fault) &&
-           access_check_lease(call, request, RIGHT_WRITE, command->lease, fault);
+    return may_use_leases(call, request, fault) && access_check_lease(call, request, command->lease, fault);
   case OP_MEMBERS:
   case OP_LEVEL:
   case OP_TIME:
   case OP_TOKENS:
-  case OP_RELEASE_WITHIN:
   case OP_TYPES:
     break;
   }
@@ -348,14 +331,10 @@ bool access_check_command(struct call *call, const struct http_message *request,
 
 /* ---- results of asynchronous writes ---- */
 
-uint64_t access_owner_of(const struct httpapi *api, const struct token *token) {
-  return token->id.len > 0 ? hash64_of(token->id, api->access->seed) : 0;
-}
-
 bool access_allows_result(struct httpapi *api, const struct http_message *request, const char *member,
                           const struct op_result *result) {
   const struct token *token = access_identify(api, request, member);
-  return token != NULL && (token->admin || result->owner == access_owner_of(api, token));
+  return token != NULL && (token->admin || result->owner == token->number);
 }
 
 /* ---- rights that are checked again ---- */
@@ -377,12 +356,9 @@ uint64_t access_allowed_until_ms(struct httpapi *api, const struct access_pass *
   return api->options.now_ms(api->options.context) + expires_ms - api->options.wall_ms();
 }
 
-bool access_allows_lease(struct httpapi *api, const struct access_pass *pass, enum token_right right, uint64_t lease) {
+bool access_allows_lease(struct httpapi *api, const struct access_pass *pass, uint64_t owner) {
   uint64_t expires_ms;
-  struct buffer key = {0};
   if (!pass->has_token) return true;
   const struct token *token = find_token(api, bytes_make(pass->secret, SECRET_CHARS), &expires_ms);
-  bool allowed = token != NULL && (token->admin || !kvsm_lease_denied(api->dkv->sm, lease, token->grants, right, &key));
-  buffer_deinit(&key);
-  return allowed;
+  return token != NULL && may_use_lease_of(token, owner);
 }

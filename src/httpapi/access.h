@@ -8,7 +8,7 @@
  * Without --tokens, every request has all rights.
  *
  * The column `access` of the table of routes says what a route needs. The node that answers the request checks the
- * rights. Only the release of a lease is checked again, when its command is applied (OP_RELEASE_WITHIN). */
+ * rights. */
 #ifndef KV_HTTPAPI_ACCESS_H
 #define KV_HTTPAPI_ACCESS_H
 
@@ -53,9 +53,8 @@ bool access_check_join(struct call *call, const struct http_message *request, st
 /* Checks the right for all keys that begin with `prefix`, which can be a whole key. */
 bool access_check(struct call *call, const struct http_message *request, enum token_right right, struct bytes prefix,
                   struct fault *fault);
-/* Checks the right for all keys that a lease has now. */
-bool access_check_lease(struct call *call, const struct http_message *request, enum token_right right, uint64_t lease,
-                        struct fault *fault);
+/* Checks that the token is the owner of the lease, or an admin. Succeeds if the lease does not exist now. */
+bool access_check_lease(struct call *call, const struct http_message *request, uint64_t lease, struct fault *fault);
 /* Checks the right for all keys in the items of a batch; see struct command. The items of a transaction need different
  * rights, so `right` has no effect for them. */
 bool access_check_items(struct call *call, const struct http_message *request, enum token_right right, enum op_type op,
@@ -64,8 +63,6 @@ bool access_check_items(struct call *call, const struct http_message *request, e
 bool access_check_command(struct call *call, const struct http_message *request, const struct command *command,
                           struct fault *fault);
 
-/* Returns the number that marks the results of asynchronous writes with this token; see op_result.owner. */
-uint64_t access_owner_of(const struct httpapi *api, const struct token *token);
 /* Returns whether a client may see the result of an asynchronous write: it has the same token, or it is an admin. */
 bool access_allows_result(struct httpapi *api, const struct http_message *request, const char *member,
                           const struct op_result *result);
@@ -76,7 +73,7 @@ void access_keep(struct call *call, const struct http_message *request);
  * this right. UINT64_MAX: the right has no end. */
 uint64_t access_allowed_until_ms(struct httpapi *api, const struct access_pass *pass, enum token_right right,
                                  struct bytes prefix);
-/* Returns whether a client has a right for all keys of a lease. */
-bool access_allows_lease(struct httpapi *api, const struct access_pass *pass, enum token_right right, uint64_t lease);
+/* Returns whether a client can use a lease with this owner. */
+bool access_allows_lease(struct httpapi *api, const struct access_pass *pass, uint64_t owner);
 
 #endif

@@ -1,6 +1,7 @@
 #include "httpapi/audit.h"
 
 #include "base/log.h"
+#include "httpapi/access.h"
 #include "httpapi/api.h"
 
 #define USER_HEADER "X-Console-User"
@@ -46,9 +47,7 @@ static void begin_record(void *context, const struct http_message *head, struct 
   copy_text(record->method, sizeof record->method, head->method_name);
   copy_text(record->path, sizeof record->path, head->path);
   copy_text(record->member, sizeof record->member, bytes_of(http_exchange_member(exchange)));
-  bool may_be_member = record->member[0] != '\0' || !api->config->tls_required;
-  if (may_be_member && http_header_find(head, FORWARDED_HEADER, &client) &&
-      http_header_find(head, CLIENT_ADDRESS_HEADER, &client))
+  if (access_is_forwarded(api, head, record->member) && http_header_find(head, CLIENT_ADDRESS_HEADER, &client))
     copy_text(record->forwarded_for, sizeof record->forwarded_for, client);
 }
 

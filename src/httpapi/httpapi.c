@@ -180,12 +180,9 @@ void call_write(struct call *call, const struct http_message *request, struct co
     call_refuse(call, &fault);
     return;
   }
-  call->request.owner = access_owner_of(api, token);
-  if (command->op == OP_RELEASE && !token->admin) { /* the lease can get further keys before this command is applied */
-    command->op = OP_RELEASE_WITHIN;
-    command->value = token->grants;
-  }
+  call->request.owner = token->number;
   command->token = token->number;
+  command->is_admin = token->admin;
   if (call->request.mode == WRITE_MODE_ASYNC) call->request.client = async_client(call, request, token);
   enum status status = dkv_write(api->dkv, &call->request, command, &why);
   call_proposed(call, status, why);

@@ -105,8 +105,8 @@ static void finish_get(struct call *call) {
     api_write_error(api, call->exchange, ERR_LEASE_NOT_FOUND, lease_is_missing);
     return;
   }
-  if (!access_allows_lease(api, &call->pass, RIGHT_READ, call->lease)) { /* keys were added meanwhile */
-    api_write_error(api, call->exchange, ERR_FORBIDDEN, "lease: has keys that the token has no right to read");
+  if (!access_allows_lease(api, &call->pass, lease.owner)) { /* this node has applied the grant meanwhile */
+    api_write_error(api, call->exchange, ERR_FORBIDDEN, "lease: was not granted to this token");
     return;
   }
   struct buffer *out = &api->reply;
@@ -141,7 +141,7 @@ void route_lease_get(struct httpapi *api, const struct http_message *request, st
   struct fault fault;
   call->lease = lease;
   access_keep(call, request);
-  if (params_scan(call, request, &fault) && access_check_lease(call, request, RIGHT_READ, lease, &fault))
+  if (params_scan(call, request, &fault) && access_check_lease(call, request, lease, &fault))
     call_start_read(call, request, finish_get);
   else
     call_refuse(call, &fault);

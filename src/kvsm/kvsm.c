@@ -509,19 +509,20 @@ static bool compare_and_swap(struct kvsm_state *state, uint64_t index, const str
 }
 
 /* Returns the lease of an item. If the item has a TTL, grants a new lease first. */
-static uint64_t grant_item(struct kvsm *sm, uint64_t index, uint64_t lease) {
+static uint64_t grant_item(struct kvsm *sm, uint64_t index, const struct command *command, uint64_t lease) {
   if (lease < LEASE_NEW) return lease;
   uint64_t id = index;
   while (sm->parts.numbered++ > 0) {
     id = LEASE_FURTHER + (index * LEASE_STEP + sm->parts.numbered) % LEASE_FURTHER;
     if (!leases_find(&sm->state->leases, id, NULL)) break;
   }
-  leases_grant(&sm->state->leases, id, lease - LEASE_NEW, true);
+  leases_grant(&sm->state->leases, id, lease - LEASE_NEW, true, command_lease_owner(command));
   return id;
 }
 
 /* Executes up to PART_ITEMS items of a batch. */
-static void execute_items(struct kvsm *sm, uint64_t index, enum op_type op, struct bytes *rest) {
+static void execute_items(struct kvsm *sm, uint64_t index, const struct command *command, struct bytes *rest) {
+  enum op_type op = command->op;
   struct bytes key, value;
   for (uint32_t i = 0; i < PART_ITEMS; i++) {
     uint64_t lease = command_item_lease(op, *rest);
@@ -529,7 +530,7 @@ static void execute_items(struct kvsm *sm, uint64_t index, enum op_type op, stru
     if (op == OP_BATCH_DELETE)
       sm->parts.deleted += delete_key(sm->state, key, CHANGE_DELETE);
     else
-      put_key(sm->state, index, key, value, grant_item(sm, index, lease));
+      put_key(sm->state, index, key, value, grant_item(sm, index, command, lease));
   }
 }
 
@@ -546,27 +547,33 @@ static struct apply_result lease_failure(const char *fault) {
                                .err_msg = fault};
 }
 
-static bool is_release(const struct command *command) {
-  return command->op == OP_RELEASE || command->op == OP_RELEASE_WITHIN;
+/* Finds a lease that exists for this command. The node that answers the client has checked the owner already, but only
+ * if the lease existed at that time. */
+static bool find_lease(const struct kvsm_state *state, const struct command *command, uint64_t id, struct lease *out) {
+  uint64_t owner = command_lease_owner(command);
+  return leases_find(&state->leases, id, out) && (owner == 0 || out->owner == owner);
 }
 
 /* Returns why the key cannot have this lease; NULL if it can. */
-static const char *lease_fault(const struct kvsm_state *state, uint64_t id, struct bytes key) {
+static const char *lease_fault(const struct kvsm_state *state, const struct command *command, uint64_t id,
+                               struct bytes key) {
   struct lease lease;
   if (id == 0) return NULL;
-  if (!leases_find(&state->leases, id, &lease)) return lease_is_missing;
+  if (!find_lease(state, command, id, &lease)) return lease_is_missing;
   if (lease.keys < LEASE_KEYS_MAX || leases_of_key(&state->leases, key) == id) return NULL;
   return "lease: has 100000 keys, the maximum; use another lease";
 }
 
 /* Checks the leases of the next PART_ITEMS items. */
-static void check_item_leases(struct parts *parts, const struct kvsm_state *state, enum op_type op, struct bytes rest) {
+static void check_item_leases(struct parts *parts, const struct kvsm_state *state, const struct command *command,
+                              struct bytes rest) {
+  enum op_type op = command->op;
   struct txn_item item = {.part = TXN_THEN};
   for (uint32_t i = 0; i < PART_ITEMS; i++) {
     if (op != OP_TXN) item.lease = command_item_lease(op, rest);
     if (op == OP_TXN ? !txn_next_item(&rest, &item) : !command_next_item(op, &rest, &item.key, &item.value)) return;
     if (item.lease >= LEASE_NEW || parts->lease_faults[item.part] != NULL) continue;
-    parts->lease_faults[item.part] = lease_fault(state, item.lease, item.key);
+    parts->lease_faults[item.part] = lease_fault(state, command, item.lease, item.key);
   }
 }
 
@@ -636,8 +643,9 @@ static bool is_true(struct kvsm_state *state, struct condition condition, struct
 /* Executes a command that never needs more than one part. */
 static struct apply_result execute(struct kvsm_state *state, uint64_t index, const struct command *command) {
   struct members members;
+  struct lease lease;
   struct leases *leases = &state->leases;
-  const char *fault = command->op == OP_PUT ? lease_fault(state, command->lease, command->key) : NULL;
+  const char *fault = command->op == OP_PUT ? lease_fault(state, command, command->lease, command->key) : NULL;
   if (fault != NULL) return lease_failure(fault);
   if (command->condition.type != CONDITION_NONE && command->op != OP_TOKENS) {
     uint64_t modified;
@@ -646,7 +654,7 @@ static struct apply_result execute(struct kvsm_state *state, uint64_t index, con
   }
   switch (command->op) {
   case OP_PUT:
-    if (command->ttl_ms != 0) leases_grant(leases, index, command->ttl_ms, true);
+    if (command->ttl_ms != 0) leases_grant(leases, index, command->ttl_ms, true, command_lease_owner(command));
     put_key(state, index, command->key, command->value, command->ttl_ms != 0 ? index : command->lease);
     return client_reply_result(CLIENT_REPLY_OK, 0);
   case OP_DELETE:
@@ -661,10 +669,11 @@ static struct apply_result execute(struct kvsm_state *state, uint64_t index, con
     if (command->level > state->level) kvsm_state_set_level(state, (uint32_t)command->level);
     return client_reply_result(CLIENT_REPLY_OK, 0);
   case OP_LEASE:
-    leases_grant(leases, index, command->ttl_ms, false);
+    leases_grant(leases, index, command->ttl_ms, false, command_lease_owner(command));
     return client_reply_result(CLIENT_REPLY_OK, 0);
   case OP_RENEW:
-    if (!leases_renew(leases, command->lease)) return lease_failure(lease_is_missing);
+    if (!find_lease(state, command, command->lease, &lease)) return lease_failure(lease_is_missing);
+    CHECK(leases_renew(leases, command->lease));
     return client_reply_result(CLIENT_REPLY_OK, 0);
   case OP_TOKENS:
     if (command->condition.index != state->tokens_index)
@@ -674,7 +683,6 @@ static struct apply_result execute(struct kvsm_state *state, uint64_t index, con
     return client_reply_result(CLIENT_REPLY_OK, 0);
   case OP_TIME:
   case OP_RELEASE:
-  case OP_RELEASE_WITHIN:
   case OP_DELETE_PREFIX:
   case OP_BATCH_PUT:
   case OP_BATCH_DELETE:
@@ -748,7 +756,7 @@ static void free_seq(struct kvsm *sm, struct kvmap_cursor *cursor, struct bytes 
 static void add_version(struct apply_result *result, const struct command *command, uint64_t index) {
   if (!result->ok) return;
   if (command->op == OP_PUT || command->op == OP_CAS || result->is_txn) result->modified = index;
-  if (!is_release(command)) result->lease = command->ttl_ms != 0 ? index : command->lease;
+  if (command->op != OP_RELEASE) result->lease = command->ttl_ms != 0 ? index : command->lease;
   if (command->op == OP_LEASE) result->ttl_ms = command->ttl_ms;
 }
 
@@ -789,7 +797,7 @@ static bool validate_part(struct parts *parts, const struct kvsm_state *state, c
   struct bytes rest = bytes_from(command->items, parts->checked_bytes);
   *fault = parts->index == 0 ? command_validate_head(command) : NULL;
   if (*fault == NULL && (command->op == OP_BATCH_PUT_LEASED || command->op == OP_TXN))
-    check_item_leases(parts, state, command->op, rest);
+    check_item_leases(parts, state, command, rest);
   if (*fault == NULL && rest.len > 0) *fault = command_validate_items(command->op, &rest, PART_ITEMS);
   parts->checked_bytes = command->items.len - rest.len;
   return *fault != NULL || rest.len == 0;
@@ -832,13 +840,13 @@ static struct txn_result txn_get(struct kvsm *sm, struct bytes key) {
   return result;
 }
 
-static void execute_txn_items(struct kvsm *sm, uint64_t index, struct bytes *rest) {
+static void execute_txn_items(struct kvsm *sm, uint64_t index, const struct command *command, struct bytes *rest) {
   enum txn_part branch = sm->parts.has_failed ? TXN_ELSE : TXN_THEN;
   struct txn_item item;
   for (uint32_t i = 0; i < PART_ITEMS && txn_next_item(rest, &item); i++) {
     if (item.part != branch) continue;
     struct txn_result result = {.op = item.op, .number = index};
-    if (item.op == TXN_PUT) put_key(sm->state, index, item.key, item.value, grant_item(sm, index, item.lease));
+    if (item.op == TXN_PUT) put_key(sm->state, index, item.key, item.value, grant_item(sm, index, command, item.lease));
     if (item.op == TXN_DELETE) result.number = delete_key(sm->state, item.key, CHANGE_DELETE);
     if (item.op == TXN_GET) result = txn_get(sm, item.key);
     if (item.op != TXN_DELETE) {
@@ -872,42 +880,28 @@ static void keep_before(struct kvsm *sm) {
   sm->parts.before = take_view(sm);
 }
 
-/* Returns whether the client may delete the keys of the lease that it releases. */
-static bool may_release(struct leases *leases, const struct command *command) {
-  struct buffer key = {0};
-  bool denied =
-      command->op == OP_RELEASE_WITHIN && leases_find_denied(leases, command->lease, command->value, RIGHT_WRITE, &key);
-  buffer_deinit(&key);
-  return !denied;
-}
-
 /* Executes the next part of a command that ends leases. Returns false if there are more parts. */
 static bool execute_ending(struct kvsm *sm, const struct command *command, struct apply_result *result) {
   struct kvsm_state *state = sm->state;
   struct parts *parts = &sm->parts;
   struct lease lease;
   uint64_t id = command->lease, deadline_ms;
-  bool ends = is_release(command) || (leases_first(&state->leases, &id, &deadline_ms) &&
-                                      deadline_ms < state->leases.time_ms + command->elapsed_ms);
+  bool ends = command->op == OP_RELEASE || (leases_first(&state->leases, &id, &deadline_ms) &&
+                                            deadline_ms < state->leases.time_ms + command->elapsed_ms);
   if (ends && leases_find(&state->leases, id, &lease) && lease.keys > PART_ITEMS) keep_before(sm);
   if (parts->lease == 0 && command->op == OP_TIME) {
     leases_advance(&state->leases, command->elapsed_ms);
     parts->lease = end_due_leases(sm);
   } else if (parts->lease == 0) {
-    if (!leases_find(&state->leases, command->lease, NULL)) {
+    if (!find_lease(state, command, command->lease, &lease)) {
       *result = lease_failure(lease_is_missing);
-      return true;
-    }
-    if (!may_release(&state->leases, command)) {
-      *result = (struct apply_result){.err_code = ERR_FORBIDDEN,
-                                      .err_msg = "lease: has keys that the token has no right to delete"};
       return true;
     }
     parts->lease = command->lease;
   }
   enum change_kind kind = command->op == OP_TIME ? CHANGE_EXPIRE : CHANGE_DELETE;
   if (parts->lease != 0 && !end_lease_part(sm, parts->lease, kind)) return false;
-  *result = client_reply_result(is_release(command) ? CLIENT_REPLY_DELETED : CLIENT_REPLY_OK, parts->deleted);
+  *result = client_reply_result(command->op == OP_RELEASE ? CLIENT_REPLY_DELETED : CLIENT_REPLY_OK, parts->deleted);
   return true;
 }
 
@@ -947,7 +941,7 @@ static bool delete_prefix_part(struct kvsm *sm, const struct command *command, s
 
 static bool execute_part(struct kvsm *sm, uint64_t index, const struct command *command, struct apply_result *result) {
   struct parts *parts = &sm->parts;
-  if (command->op == OP_TIME || is_release(command)) return execute_ending(sm, command, result);
+  if (command->op == OP_TIME || command->op == OP_RELEASE) return execute_ending(sm, command, result);
   if (command->op == OP_DELETE_PREFIX) return delete_prefix_part(sm, command, result);
   if (command->items_count == 0) {
     *result = execute(sm->state, index, command);
@@ -968,9 +962,9 @@ static bool execute_part(struct kvsm *sm, uint64_t index, const struct command *
   if (command->items_count > PART_ITEMS) keep_before(sm);
   struct bytes rest = bytes_from(command->items, parts->executed_bytes);
   if (command->op == OP_TXN)
-    execute_txn_items(sm, index, &rest);
+    execute_txn_items(sm, index, command, &rest);
   else
-    execute_items(sm, index, command->op, &rest);
+    execute_items(sm, index, command, &rest);
   parts->executed_bytes = command->items.len - rest.len;
   *result = command->op == OP_TXN ? txn_result(sm, command) : batch_result(command->op, parts->deleted);
   return rest.len == 0;
@@ -1005,8 +999,7 @@ static bool apply_part(struct kvsm *sm, uint64_t index, const struct command *co
   leases_settle(&sm->state->leases);
   add_version(result, command, index);
   add_lease_time(result, command, &sm->state->leases);
-  bool is_kept = result->err_code != ERR_BAD_REQUEST && result->err_code != ERR_LEASE_NOT_FOUND &&
-                 result->err_code != ERR_FORBIDDEN;
+  bool is_kept = result->err_code != ERR_BAD_REQUEST && result->err_code != ERR_LEASE_NOT_FOUND;
   if (is_deduped && is_kept) remember(sm, &cursor, old, client, index, command, result);
   return true;
 }
@@ -1107,7 +1100,8 @@ bool kvsm_lease(struct kvsm *sm, uint64_t lease, struct kvsm_lease *out) {
   mutex_lock(&sm->mutex);
   bool exists = leases_find(&sm->state->leases, lease, &found);
   if (exists)
-    *out = (struct kvsm_lease){found.ttl_ms, lease_rest_ms(sm->state->leases.time_ms, found.deadline_ms), found.keys};
+    *out = (struct kvsm_lease){found.ttl_ms, lease_rest_ms(sm->state->leases.time_ms, found.deadline_ms), found.keys,
+                               found.owner};
   mutex_unlock(&sm->mutex);
   return exists;
 }
@@ -1120,14 +1114,6 @@ void kvsm_lease_keys(struct kvsm *sm, uint64_t lease, struct bytes after, kvsm_f
   while (leases_next_key(&cursor, lease, &key) && found(context, key))
     continue;
   mutex_unlock(&sm->mutex);
-}
-
-bool kvsm_lease_denied(struct kvsm *sm, uint64_t lease, struct bytes grants, enum token_right right,
-                       struct buffer *key) {
-  mutex_lock(&sm->mutex);
-  bool denied = leases_find_denied(&sm->state->leases, lease, grants, right, key);
-  mutex_unlock(&sm->mutex);
-  return denied;
 }
 
 void kvsm_lease_stats(struct kvsm *sm, struct kvsm_lease_stats *out) {

@@ -8,8 +8,8 @@
  *
  * Repeated requests: a command with a client_id and a seq is applied only if the seq is greater than the client's
  * last seq. Otherwise, the stored result of the last request is returned and nothing changes. The results cas_failed
- * and condition_failed are stored, too. What a transaction has read is not stored. The results bad_request,
- * lease_not_found and forbidden are not stored, so their seq can be used again. At most DEDUPE_CLIENTS_MAX clients are
+ * and condition_failed are stored, too. What a transaction has read is not stored. The results bad_request and
+ * lease_not_found are not stored, so their seq can be used again. At most DEDUPE_CLIENTS_MAX clients are
  * remembered. Beyond that, the client whose last request is the oldest is forgotten. Commands with different tokens
  * belong to different clients, even if they have the same client_id. */
 #ifndef KV_KVSM_KVSM_H
@@ -121,7 +121,8 @@ bool kvsm_clients(struct kvsm *sm, struct bytes prefix, size_t limit, kvsm_found
 struct kvsm_lease {
   uint64_t ttl_ms;
   uint64_t expires_in_ms;
-  uint64_t keys; /* number of its keys */
+  uint64_t keys;  /* number of its keys */
+  uint64_t owner; /* number of the access token that the lease belongs to; 0: none */
 };
 /* Returns false if the lease does not exist. */
 bool kvsm_lease(struct kvsm *sm, uint64_t lease, struct kvsm_lease *out);
@@ -129,10 +130,6 @@ bool kvsm_lease(struct kvsm *sm, uint64_t lease, struct kvsm_lease *out);
  * `found` returns false. */
 typedef bool kvsm_found_key(void *context, struct bytes key);
 void kvsm_lease_keys(struct kvsm *sm, uint64_t lease, struct bytes after, kvsm_found_key *found, void *context);
-
-/* Finds one of the lease's keys to which `grants` do not give this right; see leases_find_denied. */
-bool kvsm_lease_denied(struct kvsm *sm, uint64_t lease, struct bytes grants, enum token_right right,
-                       struct buffer *key);
 
 struct kvsm_lease_stats {
   uint64_t time_ms;           /* the cluster time */

@@ -14,6 +14,7 @@
  * level in the first line is the level of commands that the cluster uses (COMMAND_LEVEL).
  *
  * If a client has an access token, "token":N follows its client_id. The clients are in the order of client_key_encode.
+ * If a lease belongs to an access token, "token":N follows its ttl_ms.
  *
  * If a key has a lease, the last field of its line is "lease":N. If a lease ends with its last key, the last field
  * of its line is "ends_with_keys":true. A value that is not UTF-8 is written as "value_base64". R is {"ok":true},
@@ -90,6 +91,7 @@ static void append_lease(struct buffer *out, uint64_t id, const struct lease *le
   append_number(out, "{\"lease\":", id);
   append_number(out, ",\"deadline_ms\":", lease->deadline_ms);
   append_number(out, ",\"ttl_ms\":", lease->ttl_ms);
+  if (lease->owner != 0) append_number(out, ",\"token\":", lease->owner);
   if (lease->ends_with_keys) buffer_append_text(out, ends_with_keys);
   buffer_append_text(out, "}\n");
 }
@@ -553,6 +555,12 @@ static const char *read_time(struct kvsm_restore *restore, struct line *line) {
   return NULL;
 }
 
+/* Reads the optional field "token"; without it, sets *token to 0. Returns false if the field is invalid. */
+static bool line_take_token(struct line *line, uint64_t *token) {
+  *token = 0;
+  return !line_take_text(line, ",\"token\":") || (line_take_number(line, INT64_MAX, token) && *token != 0);
+}
+
 static const char *read_lease(struct kvsm_restore *restore, struct line *line) {
   struct leases *leases = &restore->state->leases;
   struct lease lease = {.keys = 0};
@@ -568,6 +576,7 @@ static const char *read_lease(struct kvsm_restore *restore, struct line *line) {
   if (!line_take_text(line, ",\"ttl_ms\":") || !line_take_number(line, LEASE_TTL_MS_MAX, &lease.ttl_ms) ||
       lease.ttl_ms < LEASE_TTL_MS_MIN || lease.deadline_ms > leases->time_ms + lease.ttl_ms)
     return "ttl_ms: expected 500 to 315360000000, and at least the time until deadline_ms";
+  if (!line_take_token(line, &lease.owner)) return "token: expected a number above 0";
   lease.ends_with_keys = line_take_text(line, ends_with_keys);
   if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
   leases_add(leases, id, &lease);
@@ -698,12 +707,6 @@ static bool add_index(struct kvsm_state *state, uint64_t index, struct bytes cli
   if (kvmap_find(state->by_index, key, &cursor, &other)) return false;
   kvmap_put_at(state->by_index, &cursor, key, bytes_make(NULL, 0), client);
   return true;
-}
-
-/* Reads the optional field "token"; without it, sets *token to 0. Returns false if the field is invalid. */
-static bool line_take_token(struct line *line, uint64_t *token) {
-  *token = 0;
-  return !line_take_text(line, ",\"token\":") || (line_take_number(line, INT64_MAX, token) && *token != 0);
 }
 
 static const char *read_client(struct kvsm_restore *restore, struct line *line) {

@@ -5,6 +5,7 @@
 enum {
   ID_BYTES = 8,
   RECORD_BYTES = 25, /* size of a record: u64 deadline_ms, u64 ttl_ms, u64 keys, u8 ends_with_keys; little endian */
+  OWNER_BYTES = 8,   /* size of the u64 owner, which follows the record unless it is 0 */
   SEED_TIME = 7,
   EMPTIED_KEEP_BYTES = 4096
 };
@@ -49,19 +50,21 @@ static void delete_found(struct leases *leases, enum lease_map map, struct kvmap
 /* ---- leases ---- */
 
 static struct lease decode(struct bytes record) {
-  CHECK(record.len == RECORD_BYTES);
+  CHECK(record.len == RECORD_BYTES || record.len == RECORD_BYTES + OWNER_BYTES);
   return (struct lease){.deadline_ms = le_load(record.data, 8),
                         .ttl_ms = le_load(record.data + 8, 8),
+                        .owner = record.len == RECORD_BYTES ? 0 : le_load(record.data + RECORD_BYTES, OWNER_BYTES),
                         .keys = le_load(record.data + 16, 8),
                         .ends_with_keys = record.data[24] != 0};
 }
 
 static void store(struct leases *leases, uint64_t id, const struct lease *lease) {
-  uint8_t key[ID_BYTES], record[RECORD_BYTES];
+  uint8_t key[ID_BYTES], record[RECORD_BYTES + OWNER_BYTES];
   uint8_t *at = le_store(le_store(record, lease->deadline_ms, 8), lease->ttl_ms, 8);
-  le_store(le_store(at, lease->keys, 8), lease->ends_with_keys, 1);
+  at = le_store(le_store(at, lease->keys, 8), lease->ends_with_keys, 1);
+  if (lease->owner != 0) at = le_store(at, lease->owner, OWNER_BYTES);
   store_big(key, id);
-  put(leases, LEASES_BY_ID, bytes_make(key, sizeof key), bytes_make(record, sizeof record));
+  put(leases, LEASES_BY_ID, bytes_make(key, sizeof key), bytes_make(record, (size_t)(at - record)));
 }
 
 /* Encodes a key of LEASES_BY_DEADLINE. */
@@ -121,9 +124,9 @@ void leases_add(struct leases *leases, uint64_t id, const struct lease *lease) {
   kvmap_put(leases->maps[LEASES_BY_DEADLINE], deadline_key(lease->deadline_ms, id, deadline), no_bytes);
 }
 
-void leases_grant(struct leases *leases, uint64_t id, uint64_t ttl_ms, bool ends_with_keys) {
+void leases_grant(struct leases *leases, uint64_t id, uint64_t ttl_ms, bool ends_with_keys, uint64_t owner) {
   struct lease lease = {
-      .deadline_ms = leases->time_ms + ttl_ms, .ttl_ms = ttl_ms, .keys = 0, .ends_with_keys = ends_with_keys};
+      .deadline_ms = leases->time_ms + ttl_ms, .ttl_ms = ttl_ms, .owner = owner, .ends_with_keys = ends_with_keys};
   leases_add(leases, id, &lease);
 }
 
@@ -222,27 +225,6 @@ bool leases_first_key(struct leases *leases, uint64_t id, struct bytes *key) {
   struct kvmap_cursor cursor;
   leases_seek_key(leases, id, no_bytes, &cursor);
   return leases_next_key(&cursor, id, key);
-}
-
-/* If a grant applies to a key, it applies to all keys with the grant's prefix. So the search continues after these
- * keys: the prefix and the byte 0xff come after all of them, because keys are valid UTF-8. */
-bool leases_find_denied(struct leases *leases, uint64_t id, struct bytes grants, enum token_right right,
-                        struct buffer *key) {
-  struct buffer after = {0};
-  struct kvmap_cursor cursor;
-  struct bytes next, prefix;
-  bool denied = false;
-  while (!denied) {
-    leases_seek_key(leases, id, buffer_view(&after), &cursor);
-    if (!leases_next_key(&cursor, id, &next)) break;
-    denied = !grants_find(grants, right, next, &prefix);
-    if (denied) buffer_append_bytes(key, next);
-    buffer_clear(&after);
-    if (!denied) buffer_append_bytes(&after, prefix);
-    buffer_append_byte(&after, 0xff);
-  }
-  buffer_deinit(&after);
-  return denied;
 }
 
 /* ---- snapshots ---- */

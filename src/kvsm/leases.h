@@ -6,6 +6,8 @@
  * keys. Until then, a renewal succeeds. A lease that was granted by a write with `ttl_ms` also ends when it loses its
  * last key.
  *
+ * A lease can belong to an access token. For commands with other tokens, it does not exist (command_lease_owner).
+ *
  * The digest is the sum modulo 2^128 of XXH3-128 over
  *   each lease             u64 lease, big endian; its record     seed: 5 << 32 | 8
  *   each key with a lease  the bytes of the key; u64 lease       seed: 6 << 32 | length of the key
@@ -17,7 +19,6 @@
 
 #include "base/hash.h"
 #include "kvsm/kvmap.h"
-#include "types/tokens.h"
 
 /* The maximum number of keys of a lease. A batch can exceed this limit once, because the number of keys is only checked
  * before the batch. */
@@ -42,6 +43,7 @@ struct leases {
 struct lease {
   uint64_t deadline_ms; /* in cluster time */
   uint64_t ttl_ms;
+  uint64_t owner;      /* number of the access token that the lease belongs to; 0: none */
   uint64_t keys;       /* number of its keys */
   bool ends_with_keys; /* the lease ends with its last key; set if a write with `ttl_ms` granted it */
 };
@@ -55,7 +57,7 @@ bool leases_find(const struct leases *leases, uint64_t lease, struct lease *out)
 /* Adds a lease, without keys. */
 void leases_add(struct leases *leases, uint64_t id, const struct lease *lease);
 /* Grants a lease that ends `ttl_ms` from now. */
-void leases_grant(struct leases *leases, uint64_t id, uint64_t ttl_ms, bool ends_with_keys);
+void leases_grant(struct leases *leases, uint64_t id, uint64_t ttl_ms, bool ends_with_keys, uint64_t owner);
 /* Restarts the TTL of a lease. Returns false if the lease does not exist. */
 bool leases_renew(struct leases *leases, uint64_t id);
 /* Removes a lease without keys. Does nothing if the lease does not exist. */
@@ -78,11 +80,6 @@ bool leases_first_key(struct leases *leases, uint64_t id, struct bytes *key);
  * the key at the cursor, and moves to the next one in byte order. At the end, it returns false. */
 void leases_seek_key(struct leases *leases, uint64_t id, struct bytes after, struct kvmap_cursor *cursor);
 bool leases_next_key(struct kvmap_cursor *cursor, uint64_t id, struct bytes *key);
-
-/* Finds one of the lease's keys to which `grants` do not give this right, and appends it to the empty buffer `key`.
- * Returns false if there is no such key. Needs about one search for each grant, not for each key. */
-bool leases_find_denied(struct leases *leases, uint64_t id, struct bytes grants, enum token_right right,
-                        struct buffer *key);
 
 struct leases_snapshot {
   struct kvmap_snapshot *by_id; /* NULL: there are no leases */

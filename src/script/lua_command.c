@@ -232,10 +232,6 @@ static void push_operands(lua_State *L, int table, struct command *command) {
   case OP_RELEASE:
     command->lease = opt_number(L, table, "lease");
     return;
-  case OP_RELEASE_WITHIN:
-    command->lease = opt_number(L, table, "lease");
-    command->value = push_string_field(L, table, "value");
-    return;
   case OP_DELETE_PREFIX:
     command->key = push_string_field(L, table, "prefix");
     command->limit = opt_number(L, table, "limit");
@@ -345,12 +341,13 @@ struct bytes lua_command_push(lua_State *L, int index, struct command *out) {
   command.client_id = push_client_id(L, table);
   command.token = opt_number(L, table, "token");
   if (command.token > INT64_MAX) luaL_error(L, "token: expected an integer from 0");
+  lua_getfield(L, table, "is_admin");
+  command.is_admin = lua_toboolean(L, -1);
   push_operands(L, table, &command);
   command_encode(&command, encoded);
   lua_settop(L, result);
   if (command_decode(buffer_view(encoded), out) != STATUS_OK) {
     if (command.op == OP_TOKENS) luaL_error(L, "value: expected an encoded list of tokens");
-    if (command.op == OP_RELEASE_WITHIN) luaL_error(L, "value: expected an encoded list of grants");
     CHECK(command.op == OP_MEMBERS || command.op == OP_LEVEL);
     luaL_error(L, command.op == OP_MEMBERS ? "value: expected an encoded configuration"
                                            : "level: unknown to this version");
@@ -367,6 +364,7 @@ void lua_command_push_table(lua_State *L, const struct command *command) {
   lua_pushinteger(L, (lua_Integer)command->seq);
   lua_setfield(L, -2, "seq");
   if (command->token != 0) lua_set_integer(L, "token", command->token);
+  if (command->is_admin) lua_set_boolean(L, "is_admin", true);
   if (command->condition.type == CONDITION_MODIFIED) lua_set_integer(L, "if_modified", command->condition.index);
   if (command->condition.type == CONDITION_EXISTS) lua_set_boolean(L, "if_exists", true);
   switch (command->op) {
@@ -404,10 +402,6 @@ void lua_command_push_table(lua_State *L, const struct command *command) {
     return;
   case OP_LEASE:
     lua_set_integer(L, "ttl_ms", command->ttl_ms);
-    return;
-  case OP_RELEASE_WITHIN:
-    set_bytes(L, "value", command->value);
-    lua_set_integer(L, "lease", command->lease);
     return;
   case OP_RENEW:
   case OP_RELEASE:

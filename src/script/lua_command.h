@@ -17,7 +17,7 @@
  *   {op = "level", level = 1}                        proposed only by leaders
  *   {op = "tokens", value = "...", if_modified = 17} `value` is an encoded list (types/tokens.h)
  *
- * Each command can have the number of an access token: token = 5.
+ * Each command can have the number of an access token: token = 5, and is_admin = true for an admin token.
  *
  * Strings can contain any bytes. A missing field or a wrong type raises an error that names the field
  * ("entries[2].key: expected a string, got nil"). Most of the content is not checked: see command_validate. All

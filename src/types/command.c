@@ -51,7 +51,10 @@ static void append_head(struct buffer *out, const struct command *command) {
   le_store(to, command->seq, 8);
   out->len += COMMAND_HEAD_BYTES;
   buffer_append_bytes(out, command->client_id);
-  if (command->token != 0) buffer_append_le(out, command->token, 8);
+  if (command->token != 0) {
+    buffer_append_le(out, command->token, 8);
+    buffer_append_byte(out, command->is_admin);
+  }
   if (is_leased_put(command)) {
     buffer_append_byte(out, (uint8_t)command->condition.type);
     buffer_append_le(out, command->condition.index, 8);
@@ -85,8 +88,11 @@ static bool take_head(struct bytes *cursor, struct command *command) {
   command->op = (enum op_type)head.data[1];
   command->seq = le_load(head.data + 4, 8);
   if (!bytes_take(cursor, (size_t)le_load(head.data + 2, 2), &command->client_id)) return false;
-  return !has_token ||
-         (bytes_take_le(cursor, 8, &command->token) && command->token != 0 && command->token <= INT64_MAX);
+  if (!has_token) return true;
+  uint64_t is_admin;
+  if (!bytes_take_le(cursor, 8, &command->token) || !bytes_take_le(cursor, 1, &is_admin)) return false;
+  command->is_admin = is_admin == 1;
+  return command->token != 0 && command->token <= INT64_MAX && is_admin <= 1;
 }
 
 static bool take_items(struct bytes *cursor, struct command *command) {
@@ -182,9 +188,6 @@ static bool take_operands(struct bytes *cursor, struct command *command) {
     command->condition.type = CONDITION_MODIFIED;
     return bytes_take_le(cursor, 8, &command->condition.index) && take_counted(cursor, &command->value) &&
            tokens_valid(command->value);
-  case OP_RELEASE_WITHIN:
-    return bytes_take_le(cursor, 8, &command->lease) && take_counted(cursor, &command->value) &&
-           grants_valid(command->value);
   case OP_TYPES:
     break;
   }
@@ -272,7 +275,6 @@ const char *op_type_name(enum op_type op) {
       [OP_BATCH_PUT_LEASED] = "mput_leased",
       [OP_DELETE_PREFIX] = "delete_prefix",
       [OP_TOKENS] = "tokens",
-      [OP_RELEASE_WITHIN] = "release_within",
   };
   return op < OP_TYPES && names[op] != NULL ? names[op] : "unknown";
 }
@@ -332,10 +334,6 @@ void command_encode(const struct command *command, struct buffer *out) {
     return;
   case OP_TOKENS:
     buffer_append_le(out, command->condition.index, 8);
-    append_counted(out, command->value);
-    return;
-  case OP_RELEASE_WITHIN:
-    buffer_append_le(out, command->lease, 8);
     append_counted(out, command->value);
     return;
   case OP_TYPES:
@@ -479,7 +477,6 @@ const char *command_validate_head(const struct command *command) {
   case OP_LEASE:
   case OP_RENEW:
   case OP_RELEASE:
-  case OP_RELEASE_WITHIN:
     return NULL;
   case OP_DELETE_PREFIX:
     return delete_prefix_fault(command);

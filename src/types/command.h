@@ -22,11 +22,10 @@
  *             delete_prefix  u32 limit   u32 n, prefix
  * A put with a lease has op = 15 and these operands, where condition 0 means none:
  *   u8 condition   u64 index   u64 lease   u64 ttl_ms   u32 n, key   u32 n, value
- * A command with a token needs level 3. It has version = 2, and this field between client_id and the rest:
- *   u64 token
+ * A command with a token needs level 3. It has version = 2, and these fields between client_id and the rest:
+ *   u64 token   u8 is_admin
  * These commands need level 3, too:
  *             tokens   u64 index   u32 n, list (types/tokens.h)
- *             release_within  u64 lease   u32 n, grants (types/tokens.h)
  *             members with a client_id. A configuration is in force as soon as it is in the log, so the leader checks
  *                      the seq, and the command is always applied. If the next configuration has the same client_id
  *                      and seq, it takes the change back, and the client can use this seq again.
@@ -56,9 +55,8 @@ enum op_type {
   OP_RELEASE,          /* ends a lease, and deletes its keys */
   OP_BATCH_PUT_LEASED, /* an mput in which at least one entry has a lease */
   OP_DELETE_PREFIX = 16,
-  OP_TOKENS,         /* replaces the list of access tokens */
-  OP_RELEASE_WITHIN, /* like OP_RELEASE, but only if grants allow writes to all keys of the lease */
-  OP_TYPES           /* not an operation */
+  OP_TOKENS, /* replaces the list of access tokens */
+  OP_TYPES   /* not an operation */
 };
 
 /* The newest level of commands that this version understands. Increase it when you add an operation, or change the
@@ -101,21 +99,28 @@ struct command {
   struct bytes client_id; /* at most CLIENT_ID_BYTES_MAX; empty: no deduplication */
   uint64_t seq;           /* 0: no deduplication; at most 2^63-1 */
   uint64_t token;         /* number of the client's access token, which has its own client_ids; 0: none */
+  bool is_admin;          /* the token is an admin token; see command_lease_owner */
   enum op_type op;
   struct condition condition; /* put, delete; tokens: CONDITION_MODIFIED with the index of the current list */
   struct bytes key;           /* put, delete, cas; delete_prefix: the prefix, which can be empty */
-  struct bytes value;         /* put, cas: the new value; other ops: the encoded configuration, tokens or grants */
+  struct bytes value;         /* put, cas: the new value; other ops: the encoded configuration or tokens */
   struct bytes expected;
   uint32_t items_count; /* mput, mdelete, txn */
   struct bytes items;   /* mput, mdelete, txn: the encoded items; read them with command_next_item or txn_next_item */
   bool has_else;        /* txn: a false condition selects TXN_ELSE; if not set, a false condition is an error */
   bool grants_leases;   /* txn: at least one item has a TTL */
   uint64_t level;       /* level: 1 to COMMAND_LEVEL */
-  uint64_t lease;       /* renew, release, release_within; put: the lease of the key, 0: none */
+  uint64_t lease;       /* renew, release; put: the lease of the key, 0: none */
   uint64_t ttl_ms;      /* lease: its TTL; put: the TTL of a new lease for the key, 0: no new lease */
   uint64_t elapsed_ms;  /* time: the advance of the cluster time, at most ELAPSED_MS_MAX */
   uint64_t limit;       /* delete_prefix: maximum number of keys to delete, 1 to SCAN_LIMIT_MAX */
 };
+
+/* Returns the token that owns the leases which the command grants. The command finds only leases of this token. If the
+ * result is 0, the new leases belong to no token, and the command finds all leases. */
+static inline uint64_t command_lease_owner(const struct command *command) {
+  return command->is_admin ? 0 : command->token;
+}
 
 /* Appends the encoding of `command`. The items of a batch must already be encoded in command->items. */
 void command_encode(const struct command *command, struct buffer *out);

@@ -91,7 +91,7 @@ struct op_id {
 };
 
 struct op_result {
-  uint64_t owner;             /* identifies the access token of the write; 0: none */
+  uint64_t owner;             /* number of the access token of the write; 0: none */
   bool ready;                 /* false: pending, and the members below are not set */
   struct apply_result result; /* the result that a synchronous write would have had */
   uint64_t index;             /* the log index of the write; 0: unknown, or it is not in the log */

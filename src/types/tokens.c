@@ -44,29 +44,13 @@ bool token_next_grant(struct bytes *cursor, uint8_t *rights, struct bytes *prefi
   return true;
 }
 
-bool grants_valid(struct bytes grants) {
-  struct bytes prefix;
-  uint8_t rights;
-  while (grants.len > 0)
-    if (!token_next_grant(&grants, &rights, &prefix)) return false;
-  return true;
-}
-
-bool grants_find(struct bytes grants, enum token_right right, struct bytes key, struct bytes *prefix) {
-  struct bytes next;
-  uint8_t rights;
-  bool found = false;
-  while (token_next_grant(&grants, &rights, &next)) {
-    if ((rights & right) == 0 || !has_prefix(key, next) || (found && next.len >= prefix->len)) continue;
-    *prefix = next;
-    found = true;
-  }
-  return found;
-}
-
 bool token_allows(const struct token *token, enum token_right right, struct bytes key) {
-  struct bytes prefix;
-  return token->admin || grants_find(token->grants, right, key, &prefix);
+  struct bytes grants = token->grants, prefix;
+  uint8_t rights;
+  if (token->admin) return true;
+  while (token_next_grant(&grants, &rights, &prefix))
+    if ((rights & right) != 0 && has_prefix(key, prefix)) return true;
+  return false;
 }
 
 bool tokens_next(struct bytes *cursor, struct token *out) {

@@ -42,10 +42,6 @@ struct token {
 void token_append_grant(struct buffer *grants, uint8_t rights, struct bytes prefix);
 /* Reads the next grant. `cursor` starts as token->grants and shrinks. Returns false at the end. */
 bool token_next_grant(struct bytes *cursor, uint8_t *rights, struct bytes *prefix);
-/* Returns whether the bytes are a complete list of grants. */
-bool grants_valid(struct bytes grants);
-/* Finds the shortest prefix with this right that applies to the key. Returns false if there is none. */
-bool grants_find(struct bytes grants, enum token_right right, struct bytes key, struct bytes *prefix);
 /* Returns whether the token has this right for all keys that begin with `key`, including `key` itself. */
 bool token_allows(const struct token *token, enum token_right right, struct bytes key);
 

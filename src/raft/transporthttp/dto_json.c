@@ -97,6 +97,7 @@ enum {
   ELAPSED_MS,
   LIMIT,
   TOKEN,
+  IS_ADMIN,
   COMMAND_FIELDS
 };
 
@@ -119,6 +120,7 @@ static const struct json_field command_fields[COMMAND_FIELDS] = {
     [ELAPSED_MS] = {"elapsed_ms", JSON_NUMBER, AT(command.elapsed_ms), .max = UINT32_MAX},
     [LIMIT] = {"limit", JSON_NUMBER, AT(command.limit), .max = UINT32_MAX},
     [TOKEN] = {"token", JSON_NUMBER, AT(command.token), .max = INT64_MAX},
+    [IS_ADMIN] = {"is_admin", JSON_BOOLEAN, AT(command.is_admin)},
 };
 
 static const char *end_command(struct json_object *object, uint32_t present);
@@ -148,8 +150,7 @@ static const char *end_command(struct json_object *object, uint32_t present) {
                                       [OP_RELEASE] = JSON_BIT(LEASE),
                                       [OP_BATCH_PUT_LEASED] = JSON_BIT(LEASED_ITEMS),
                                       [OP_DELETE_PREFIX] = JSON_BIT(KEY) | JSON_BIT(LIMIT),
-                                      [OP_TOKENS] = JSON_BIT(VALUE) | JSON_BIT(IF_MODIFIED),
-                                      [OP_RELEASE_WITHIN] = JSON_BIT(LEASE) | JSON_BIT(VALUE)};
+                                      [OP_TOKENS] = JSON_BIT(VALUE) | JSON_BIT(IF_MODIFIED)};
   struct reader *reader = object->target;
   struct command *command = &reader->command;
   const uint32_t lists = present & (JSON_BIT(ITEMS) | JSON_BIT(KEYS) | JSON_BIT(LEASED_ITEMS));
@@ -392,6 +393,7 @@ static void write_command(struct buffer *out, const struct command *command) {
   write_text(out, "client_id", command->client_id);
   write_number(out, "seq", command->seq);
   if (command->token != 0) write_number(out, "token", command->token);
+  if (command->is_admin) write_flag(out, "is_admin", true);
   write_text(out, "op", bytes_of(op_type_name(command->op)));
   if (command->lease != 0 || command->op == OP_RENEW || command->op == OP_RELEASE)
     write_number(out, "lease", command->lease);
@@ -405,7 +407,7 @@ static void write_command(struct buffer *out, const struct command *command) {
     write_items(out, command);
   } else if (command->op == OP_LEASE || command->op == OP_RENEW || command->op == OP_RELEASE) {
     /* all fields are written above */
-  } else if (command->op == OP_MEMBERS || command->op == OP_RELEASE_WITHIN) {
+  } else if (command->op == OP_MEMBERS) {
     write_bytes(out, "value", command->value);
   } else if (command->op == OP_TOKENS) {
     write_number(out, "if_modified", command->condition.index);
