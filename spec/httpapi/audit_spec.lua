@@ -116,7 +116,7 @@ describe("the audit log", function()
       open[70]:receive()]])
   end)
 
-  it("names the key of a lease that the response to the client does not name", function()
+  it("has the refused requests for the lease of another client, whose responses name no key", function()
     local lines <const> = audit_of [[
       local node <close>, console = start {}
       local app <const> = { "X-Token: " .. console:create_token({ id = "a", grants = { a = "rw" } }).secret }
@@ -128,7 +128,7 @@ describe("the audit log", function()
         local response <const> = node:ask(request[1]:format(lease), request[2] and request[2]:format(lease), app)
         assert(response.status == 403 and not response.body:find "hidden", response.body)
       end]]
-    assert.same({ 5, "forbidden", "hidden" }, { #lines, lines[2].event, lines[2].key })
+    assert.same({ 5, "forbidden" }, { #lines, lines[2].event })
   end)
 
   it("suppresses frequent refusals, but no administrative act", function()

@@ -389,7 +389,8 @@ describe("an access token that many addresses use", function()
 
   it("cannot use all places for asynchronous results", function()
     local node <close>, greedy, other = start { async_ops_max = 90 }
-    local count, response = 0, nil
+    local count = 0
+    local response
     repeat
       local connection <close> = http.connect_from("127.0.0." .. 2 + count % 2, node.server:port())
       connection:send(http.request("DELETE /kv/k?mode=async", nil, greedy))

@@ -30,8 +30,8 @@ local NO_DEDUPE <const> = {
   { KVSM, "if (record.last_seq >= command->seq)", "if (record.last_seq > command->seq)" },
 }
 local FORGETS_LAST <const> = {
-  { KVSM, "    else\n      put_key(sm->state, index, key, value, grant_item(sm, index, lease));",
-    "    else if (rest->len > 0)\n      put_key(sm->state, index, key, value, grant_item(sm, index, lease));" },
+  { KVSM, "    else\n      put_key(sm->state, index, key, value, grant_item(sm, index, command, lease));",
+    "    else if (rest->len > 0)\n put_key(sm->state, index, key, value, grant_item(sm, index, command, lease));" },
 }
 local CURRENT <const> = "found ? key_versions_split(old, NULL) : no_bytes"
 local COMPARES_LENGTHS <const> = {
