@@ -738,17 +738,17 @@ static void remember(struct kvsm *sm, struct kvmap_cursor *cursor, struct bytes 
     forget_oldest_client(state);
 }
 
-/* Lets a client use the seq of `command` again. Smaller ones remain used up. `cursor` and `old` are as for remember. */
-static void free_seq(struct kvsm *sm, struct kvmap_cursor *cursor, struct bytes old, uint64_t index,
-                     const struct command *command) {
+/* Lets a client use the seq of `command` again. Smaller ones remain used up. The other arguments are those of remember. */
+static void free_seq(struct kvsm *sm, struct kvmap_cursor *cursor, struct bytes old, struct bytes client,
+                     uint64_t index, const struct command *command) {
   uint8_t index_key[INDEX_KEY_BYTES];
   if (command->seq > 1) {
-    struct command previous = {.client_id = command->client_id, .seq = command->seq - 1};
-    remember(sm, cursor, old, index, &previous, &(struct apply_result){.ok = true});
+    struct command previous = {.seq = command->seq - 1};
+    remember(sm, cursor, old, client, index, &previous, &(struct apply_result){.ok = true});
     return;
   }
   CHECK(kvmap_delete(sm->state->by_index, kvsm_index_key(client_record_decode(old).last_index, index_key)));
-  state_delete(sm->state, STATE_CLIENTS, cursor, old, command->client_id);
+  state_delete(sm->state, STATE_CLIENTS, cursor, old, client);
 }
 
 /* Completes the result of a successful command that was applied at `index`: sets `modified` to this index for a put,
@@ -987,7 +987,7 @@ static bool apply_part(struct kvsm *sm, uint64_t index, const struct command *co
     if (record.last_seq >= command->seq && command->op == OP_MEMBERS) { /* see types/command.h */
       bool takes_back = record.last_seq == command->seq && record.last_index == sm->state->members_index;
       *result = execute(sm->state, index, command);
-      if (takes_back) free_seq(sm, &cursor, old, index, command);
+      if (takes_back) free_seq(sm, &cursor, old, client, index, command);
       return true;
     }
     if (record.last_seq >= command->seq) {

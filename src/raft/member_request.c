@@ -85,8 +85,10 @@ static bool check_seq(struct member_request *request) {
   if (client->seq == 0) return true;
   /* An earlier attempt of this request can be in the log, but not applied yet. */
   if (context->last_applied < context->core.members.index) return false;
-  struct command command = {
-      .op = OP_MEMBERS, .client_id = bytes_make(client->client_id, client->client_id_bytes), .seq = client->seq, .token = client->token};
+  struct command command = {.op = OP_MEMBERS,
+                            .client_id = bytes_make(client->client_id, client->client_id_bytes),
+                            .seq = client->seq,
+                            .token = client->token};
   if (kvsm_replay(context->sm, &command, &stored))
     proposals_end(request->proposals, wait_of(request), STATUS_OK, &stored);
   else if (context->level < MEMBERS_SEQ_LEVEL)
