@@ -204,6 +204,17 @@ describe("an access token", function()
     assert.equal("2", console:get("k").value)
   end)
 
+  it("has its own sequence numbers for changes of the members, too", function()
+    local function change(c)
+      return assert(c:http("DELETE", "/cluster/members/n9", { body = '{"client_id":"c","seq":1}' })).status
+    end
+    local a <close> = connect(console:create_token({ id = "a", admin = true }).secret)
+    local b <close> = connect(console:create_token({ id = "b", admin = true }).secret)
+    assert.is_true(a:put("k", "1", { client_id = "c", seq = 1 }).ok)
+    assert.equal(200, change(a)) -- the stored reply of the put
+    assert.equal(404, change(b))
+  end)
+
   it("keeps its sequence numbers after a rotation, and has new ones if it is removed and created again", function()
     local function replay(secret, seq)
       local c <close> = connect(secret)
