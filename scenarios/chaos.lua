@@ -1,4 +1,4 @@
--- Causes many kinds of faults at the same time: kills, power failures, pauses, network partitions, full and slow disks.
+-- Causes many kinds of faults at the same time: kills, power cuts, pauses, network partitions, full and slow disks.
 -- Acknowledged writes must not be lost or applied twice, and reads must not return old values. Within 20 s after the
 -- last fault, all nodes must have the same state. Then a write must succeed. Run the scenario with many seeds, or for a
 -- long time:

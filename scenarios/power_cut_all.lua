@@ -6,7 +6,7 @@ local check = require "kvserver.check"
 
 local ROUNDS <const> = 3
 
-kv.scenario("acknowledged writes survive a power failure of all nodes", {
+kv.scenario("acknowledged writes survive a power cut of all nodes", {
   nodes = 3, timeout = "90s", needs = { "lose_unsynced" },
 }, function(c)
   kv.always("raft safety", check.raft(c))
@@ -19,7 +19,7 @@ kv.scenario("acknowledged writes survive a power failure of all nodes", {
     c:wait_leader()
     kv.sleep "300ms"
     for _, node in ipairs(c:nodes()) do node:kill { lose_unsynced = true } end
-    kv.mark(("power failure %d, after %d answered operations"):format(round, load:stats().ok))
+    kv.mark(("power cut %d, after %d answered operations"):format(round, load:stats().ok))
     for _, node in ipairs(c:nodes()) do node:start() end
   end
   c:wait_converged()

@@ -41,7 +41,7 @@ kv.scenario("a node removes an incomplete write at its next start", {
     torn = torn + (tear(c, leader, c:followers()[1]) and 1 or 0)
     tries = tries + 1
   end
-  assert.equal(3, torn, "too few power failures interrupted a write")
+  assert.equal(3, torn, "too few power cuts interrupted a write")
   load:stop()
 
   check.linearizable(load.history)

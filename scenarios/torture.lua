@@ -1,4 +1,4 @@
---- Kills nodes again and again while clients read and write, with and without simulated power failures. Every
+--- Kills nodes again and again while clients read and write, with and without simulated power cuts. Every
 -- acknowledged write must survive, and the history of the clients must be linearizable.
 --
 --     kvserver --script scenarios/torture.lua [--calls N] [--rounds N] [--size 1|3] [--disk kept|lossy] [--seed N]

@@ -84,7 +84,9 @@ local function attach_all(targets, cluster)
   local attached <const> = {}
   for _, target in ipairs(targets) do
     local there <const> = connect(target)
-    if select(2, members_of(there)) ~= cluster then fail("%s: this is a node of another cluster", target) end
+    if select(2, members_of(there)) ~= cluster then
+      fail("%s: this is a node of another cluster; expected a member of the cluster of the console's node", target)
+    end
     attached[there.about.id] = { id = there.about.id, path = target, commands = there }
   end
   return attached

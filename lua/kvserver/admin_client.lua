@@ -69,7 +69,8 @@ local function explain(why)
   local reasons <const> = {
     ECONNREFUSED = "no node runs there; the node that created this socket has ended",
     ENOENT = "this socket does not exist",
-    EACCES = "this user has no permission to use the socket", ENOTSOCK = "not a socket",
+    EACCES = "this user has no permission to use the socket; run the command as the user of the node",
+    ENOTSOCK = "not a socket",
   }
   return reasons[tostring(why):match "^E[A-Z]+"] or why
 end

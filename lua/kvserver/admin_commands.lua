@@ -383,7 +383,7 @@ end
 
 local function node_restart(context)
   if context.program and not uv.fs_access(context.program, "X") then
-    error(context.program .. ": this program file no longer exists", 0)
+    error(context.program .. ": this program file no longer exists; install the program at this path again", 0)
   end
   return end_process(context, context.restart)
 end
@@ -394,7 +394,8 @@ end
 
 -- ---- the table ----
 
-local ENDS <const> = "The fault ends after the time for_ (default: one minute), or when you call fault.heal()."
+local ENDS <const> = "The option for_ sets how long the fault lasts (default: one minute). fault.heal() ends "
+  .. "the fault earlier."
 
 local DRY_RUN <const> = "With dry_run, the command only shows the members after the change."
 local MEMBER_COLUMNS <const> = {
@@ -603,7 +604,7 @@ M.rows = {
   { name = "fault.heal", arguments = "", writes = true, faults = true, run = fault_heal, example = "fault.heal()",
     summary = "Ends all faults now", returns = "the number of faults that were active", help = "" },
   { name = "fault.lose_power", arguments = "", writes = true, faults = true, run = fault_lose_power,
-    example = "fault.lose_power()", summary = "Ends this node as a power failure does", returns = "never",
+    example = "fault.lose_power()", summary = "Ends this node as a power cut does", returns = "never",
     help = "All changes that were not synced to disk are undone, and the process kills itself." },
 
   { name = "node.restart", arguments = "", writes = true, run = node_restart, example = "node.restart()",

@@ -94,7 +94,7 @@ local function without_condition(op, value_of)
 end
 
 -- Converts the deletion of a prefix to a delete for each key of the history with this prefix, and appends them to
--- `list`. If keys were left, it is unknown which of the deletes took effect.
+-- `list`. If the request did not delete all keys with the prefix, it is unknown which of these deletes took effect.
 local function add_deletes(list, history, op)
   local seen <const> = {}
   for _, other in ipairs(history) do
@@ -314,12 +314,15 @@ end
 
 local function check_key(history, reader, key, writes)
   local response <const> = reader:get(key)
-  if response.outcome ~= "ok" then fail("%s cannot be read at the end: %s", key, tostring(response.err_code)) end
+  if response.outcome ~= "ok" then
+    fail("the final value of %s cannot be read: %s; the cluster must be available for this check", key,
+      tostring(response.err_code))
+  end
   local lost <const> = lost_write(writes, response.value)
   if not lost then return end
   local there <const> = writer_of(history, key, response.value)
   refuse("acknowledged writes", { lost, there },
-    "an acknowledged write is lost: at the end, the value of %s is %s\n  lost: %s\n%s%s", key,
+    "an acknowledged write is lost: the final value of %s is %s\n  lost: %s\n%s%s", key,
     response.value or "nothing", histories.sentence(lost),
     there and "  found: " .. histories.sentence(there) .. "\n" or "", histories.draw(history, { lost, there }))
 end

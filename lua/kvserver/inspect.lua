@@ -30,9 +30,9 @@ local function list() return json.array {} end
 
 local function read_file(path, name, bytes_max)
   local file <close>, _, code = io.open(path .. "/" .. name, "rb")
-  if not file then return nil, ("%s: %s"):format(name, code == ENOENT and "missing" or "it cannot be opened") end
+  if not file then return nil, ("%s: %s"):format(name, code == ENOENT and "missing" or "the file cannot be opened") end
   local text, why = file:read(bytes_max)
-  if why then return nil, ("%s: it cannot be read: %s"):format(name, why) end
+  if why then return nil, ("%s: the file cannot be read: %s"):format(name, why) end
   return text or "" -- nil: the file is empty
 end
 
@@ -288,7 +288,7 @@ end
 function M.look(path, options)
   options = options or {}
   local names, why = names_in(path)
-  if not names then return nil, ("%s: it cannot be opened: %s"):format(path, why) end
+  if not names then return nil, ("%s: the directory cannot be opened: %s"):format(path, why) end
   local problems = list()
   local report = { data = path, in_use_by = holder(path), problems = problems, others = others_of(names) }
   local format, wrong = read_format(path)

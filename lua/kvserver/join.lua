@@ -35,7 +35,7 @@ local function ask(member, node, config)
   if not reply then return nil, ("%s: %s"):format(kind, text), false end
   if reply.ok then return true end
   if reply.err_code == "no_leader" and (http:readyz() or {}).reason == "founding" then
-    return nil, "it does not belong to a cluster yet; the first nodes of a cluster start without --join", false
+    return nil, "that node does not belong to a cluster yet; the first nodes of a cluster start without --join", false
   end
   local why <const> = (reply.err_msg or ("HTTP status %d"):format(reply.status)) .. (ADVICE[reply.err_code] or "")
   return nil, why, FINAL[reply.err_code] == true

@@ -104,12 +104,12 @@ local COMMANDS <const> = {
   end,
   scenario = function(lab, command) -- opens a scenario of the file
     local only <const> = lab.file and lab.scenarios[math.tointeger(command.number)]
-    if not only then return nil, "number: there is no such scenario" end
+    if not only then return nil, "number: expected the number of a scenario in the opened file" end
     return open_session(lab, { text = lab.file.text, name = lab.file.name, only = only }, SEED)
   end,
   lesson = function(lab, command)
     local source <const> = M.lesson(command.name)
-    if not source then return nil, "name: there is no such lesson" end
+    if not source then return nil, "name: expected one of " .. table.concat(M.lessons, ", ") end
     return open_session(lab, source, SEED)
   end,
 }
@@ -161,7 +161,7 @@ end
 -- @treturn string the new records, one per line
 function Lab:execute(command)
   local before <const>, execute <const> = self.session, COMMANDS[command["do"]]
-  local ok, why = nil, "do: there is no such command"
+  local ok, why = nil, "do: expected look, step, back, go, run, jump, act, undo, restart, scenario or lesson"
   if execute then ok, why = execute(self, command) end
   local is_current <const> = command.revision == self.revision and self.session == before
   self.revision = self.revision + 1
@@ -187,7 +187,7 @@ local function respond(self, request)
   end
   local name <const> = request.path == "/" and "lab.html" or request.path:match "^/([%w_.-]+)$"
   local text <const> = name and ui.read(name)
-  if not text then return exchange:reply(404, "text/plain", "there is no such file", HEADERS) end
+  if not text then return exchange:reply(404, "text/plain", "there is no such file; the page is at /", HEADERS) end
   return exchange:reply(200, TYPES[name:match "%.(%l+)$"] or "application/octet-stream", text, HEADERS)
 end
 

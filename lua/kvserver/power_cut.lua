@@ -1,10 +1,10 @@
---- Simulates a power failure of a real node: undoes the changes in its data directory that were not synced to disk.
+--- Simulates a power cut of a real node: undoes the changes in its data directory that were not synced to disk.
 --
 --     local power_cut = require "kvserver.power_cut"
 --     power_cut.undo("kvdata")
 --
 -- With `--enable-faults`, a node writes a journal of its changes, which src/faults/disk.h describes. The node must not
--- write while this module undoes changes. src/raft/storage/disk.h defines which changes can survive a power failure.
+-- write while this module undoes changes. src/raft/storage/disk.h defines which changes can survive a power cut.
 local files = require "kvserver.files"
 local uv = require "luv"
 

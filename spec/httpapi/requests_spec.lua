@@ -238,11 +238,13 @@ groups["versions"] = {
 
 local function condition_failed(modified)
   return http.error_body("condition_failed",
-    "the key has another version, see `modified`; 0 means that it does not exist", (',"modified":%d'):format(modified))
+    "the condition is false; `modified` is the current version of the key (0: the key does not exist)",
+    (',"modified":%d'):format(modified))
 end
 local ONE_TAG <const> = bad 'If-Match: a write accepts * or one ETag in quotes, such as "17"; no list'
 local OTHER_VERSION <const> =
-  '{"ok":false,"err_code":"condition_failed","err_msg":"the key has another version, see `modified`","modified":3}'
+  '{"ok":false,"err_code":"condition_failed","err_msg":'
+  .. '"the condition is false; `modified` is the current version of the key","modified":3}'
 
 groups["conditions"] = {
   { "the ETag of a write", "PUT /kv/a", '{"value":"2"}', 200, OK, { etag = '"4"' }, given = A_IS_1 },
@@ -318,8 +320,8 @@ groups["conditions"] = {
     given = { { "PUT /kv/a", '{"client_id":"c","seq":2,"value":"1"}' } } },
 }
 
-local TXN_FAILED <const> = "a condition is false; `condition` is its position in `if`, `modified` the version of " ..
-  "its key (0: it does not exist)"
+local TXN_FAILED <const> = "a condition is false; `condition` is its position in `if`, and `modified` is " ..
+  "the current version of its key (0: the key does not exist)"
 local function txn_failed(condition, modified)
   return http.error_body("condition_failed", TXN_FAILED, (',"condition":%d,"modified":%d'):format(condition, modified))
 end
@@ -372,7 +374,7 @@ groups["transactions"] = {
   { "two operations in one", "POST /txn", '{"then":[],"else":[{"get":"b","delete":"b"}]}', 400,
     bad("else[0]: " .. ONE_OPERATION) },
   { "a key that is written twice", "POST /txn", '{"then":[{"delete":"a"},{"get":"a"},{"put":"a","value":"1"}]}', 400,
-    bad "then[2].put: another operation already writes this key" },
+    bad "then[2].put: an earlier operation writes this key; a branch can write each key only once" },
   { "a key that both branches write", "POST /txn", '{"then":[{"delete":"a"}],"else":[{"delete":"a"}]}', 200,
     txn(3, '[{"deleted":0}]') },
   { "an empty key", "POST /txn", '{"then":[{"get":""}]}', 400, bad "then[0].get: must not be empty" },

@@ -167,7 +167,7 @@ describe("a node that loses power", function()
     wait_until(function() return c.servers[other]:stats().digest == c.servers[leader]:stats().digest end)
   end)
 
-  it("keeps its acknowledged writes when the power failure also kills its process", function()
+  it("keeps its acknowledged writes when the power cut also kills its process", function()
     local dir <close> = directory.new()
     local options <const> = { "--data", dir.path .. "/d", "--enable-faults" }
     do

@@ -70,7 +70,7 @@ describe("kvsm", function()
   describe("a condition", function()
     local function failed(modified)
       return { ok = false, err_code = "condition_failed", modified = modified, err_msg =
-        "the key has another version, see `modified`; 0 means that it does not exist" }
+        "the condition is false; `modified` is the current version of the key (0: the key does not exist)" }
     end
 
     it("checks whether a key exists, or whether it has the given version", function()

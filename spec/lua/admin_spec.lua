@@ -272,7 +272,8 @@ describe("the file of the admin socket", function()
     local dir <close> = directory.new()
     local path <const> = dir.path .. "/a"
     local socket <close> = assert(listen(path))
-    assert.same({ nil, path .. ": another process listens on this socket" }, { listen(path) })
+    assert.same({ nil, path .. ": another process listens on this socket; stop that process, or choose another path" },
+      { listen(path) })
     assert.same("n1", assert(admin_client.connect(socket.path)):call("ping").id)
   end)
 
@@ -288,7 +289,8 @@ describe("the file of the admin socket", function()
   it("is not created if its path is an existing file of another kind", function()
     local dir <close> = directory.new()
     dir:write("a", "precious")
-    assert.same({ nil, dir.path .. "/a: this path exists and is not a socket" }, { listen(dir.path .. "/a") })
+    assert.same({ nil, dir.path .. "/a: this path exists and is not a socket; move the file away, or choose another "
+      .. "path" }, { listen(dir.path .. "/a") })
     assert.equal("precious", dir:read("a"))
   end)
 
@@ -330,7 +332,8 @@ describe("a client of the admin socket", function()
         require("kvserver.task").sleep(60000)
       ]]):format(dir.path) }
     listener:wait_line("ready", 10000)
-    assert.same({ nil, dir.path .. "/a: this socket belongs to a process of another user (uid 65534)" },
+    assert.same({ nil, dir.path .. "/a: this socket belongs to a process of another user (uid 65534); check the "
+      .. "path, or run the command as that user" },
       { admin_client.connect(dir.path .. "/a") })
     assert(uv.fs_chown(dir.path, 65534, 65534))
     local c <close> = assert(admin_client.connect(dir.path .. "/a"))

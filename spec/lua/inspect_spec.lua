@@ -408,7 +408,7 @@ describe("kvserver --inspect of a damaged directory", function()
   it("exits with 4 if the path does not exist, and reports a directory that is not a data directory", function()
     local result <const> = child.run { "--inspect", directory .. "/nothing", "--json" }
     assert.same({ 4, "" }, { result.code, result.stdout })
-    assert.matches("^kvserver: /.*: it cannot be opened: %a", result.stderr)
+    assert.matches("^kvserver: /.*: the directory cannot be opened: %a", result.stderr)
     d:remove("FORMAT")
     put("holiday.jpg", "x")
     assert.equal("FORMAT: missing", problem())

@@ -172,13 +172,13 @@ describe("check.no_acked_write_lost", function()
   it("names the lost write, and the earlier write whose value the key has", function()
     local why <const> = explanation(check.no_acked_write_lost, with_end(history(
       op("c1", "put", "k", 0, 10, { value = "a" }), op("c1", "put", "k", 20, 30, { value = "b" })), { k = "a" }))
-    has(why, "an acknowledged write is lost: at the end, the value of k is a", "lost: put k = b by c1",
+    has(why, "an acknowledged write is lost: the final value of k is a", "lost: put k = b by c1",
       "found: put k = a by c1")
   end)
 
   it("fails when the key has no value", function()
     has(explanation(check.no_acked_write_lost, with_end(history(op("c1", "put", "k", 0, 10, { value = "a" })), {})),
-      "at the end, the value of k is nothing")
+      "the final value of k is nothing")
   end)
 
   it("does not expect the values of rejected writes and of deleted keys", function()

@@ -94,8 +94,8 @@ describe("a data directory to which other users can write", function()
     local dir <close> = directory.new()
     assert(uv.fs_chown(dir.path, 65534, 65534))
     assert(uv.fs_chmod(dir.path, 511))
-    assert_refused(dir, "other users can write to it, and it belongs to another user; choose a new subdirectory with "
-      .. "--data")
+    assert_refused(dir,
+      "the directory belongs to another user, and others can write to it; choose a new subdirectory with --data")
     assert.same({}, dir:names())
   end)
 end)
@@ -213,14 +213,14 @@ describe("kvserver with a data directory that cannot be used", function()
   local GOOD <const> = "; the node must be able to read and write this directory; fix the cause of this error, or "
     .. "choose another directory with --data\n"
   local rows <const> = {
-    { "touch data", "it cannot be opened: Not a directory" .. GOOD },
-    { "touch file", "it cannot be created: Not a directory" .. GOOD, data = "file/data" },
-    { "true", "it cannot be created: No such file or directory; create its parent directory first, or choose "
-      .. "another directory with --data\n", data = "nowhere/data" },
-    { "ln -s nowhere data", "it cannot be opened: No such file or directory" .. GOOD },
-    { "mkdir -m 0 data", "it cannot be opened: Permission denied" .. GOOD },
+    { "touch data", "the directory cannot be opened: Not a directory" .. GOOD },
+    { "touch file", "the directory cannot be created: Not a directory" .. GOOD, data = "file/data" },
+    { "true", "the directory cannot be created: No such file or directory; create its parent directory first, "
+      .. "or choose another directory with --data\n", data = "nowhere/data" },
+    { "ln -s nowhere data", "the directory cannot be opened: No such file or directory" .. GOOD },
+    { "mkdir -m 0 data", "the directory cannot be opened: Permission denied" .. GOOD },
     { "mkdir -m 500 data", "open LOCK: Permission denied" .. GOOD },
-    { "mkdir -m 500 above", "it cannot be created: Permission denied" .. GOOD, data = "above/data" },
+    { "mkdir -m 500 above", "the directory cannot be created: Permission denied" .. GOOD, data = "above/data" },
     { "mkdir -p data/LOCK", "open LOCK: Is a directory" .. GOOD },
     { "mkdir data && touch data/photo.jpg", "it contains other files (photo.jpg), so it is not a data directory; "
       .. "choose an empty or new directory with --data\n" },

@@ -19,10 +19,10 @@ M.CLIENTS_MAX = 20
 
 local CAS_FAILED <const> = "expected: differs from the current value"
 local CONDITION_FAILED <const> =
-  "the key has another version, see `modified`; 0 means that it does not exist"
+  "the condition is false; `modified` is the current version of the key (0: the key does not exist)"
 
-local TXN_FAILED <const> = "a condition is false; `condition` is its position in `if`, `modified` the version of " ..
-  "its key (0: it does not exist)"
+local TXN_FAILED <const> = "a condition is false; `condition` is its position in `if`, and `modified` is " ..
+  "the current version of its key (0: the key does not exist)"
 
 local Model = {}
 Model.__index = Model

@@ -1,4 +1,4 @@
--- Tests worlds of real nodes: killed nodes, power failures and disk faults.
+-- Tests worlds of real nodes: killed nodes, power cuts and disk faults.
 local log = require "kvserver.log"
 local task = require "kvserver.task"
 local worlds = require "spec.support.worlds"
@@ -8,7 +8,7 @@ local SHORT_MS <const> = 100
 
 for name, open in worlds.both() do
 describe(("in the world %s,"):format(name), function()
-  it("a power failure loses unsynced writes, whereas a kill does not", function()
+  it("a power cut loses unsynced writes, whereas a kill does not", function()
     local world <close> = open()
     worlds.start(world)
     for _, how in ipairs { { lose_unsynced = true }, {} } do

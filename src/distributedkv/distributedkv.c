@@ -38,7 +38,7 @@ struct apply_result dkv_write_failure(enum status status, bool deduped) {
   case STATUS_INVALID:
     return failure(ERR_BAD_REQUEST, "the command is not valid");
   case STATUS_TOO_LARGE:
-    return failure(ERR_TOO_LARGE, "the command is too large for the log; nothing was done");
+    return failure(ERR_TOO_LARGE, "the command is too large for the log; nothing was done, send smaller requests");
   case STATUS_OVERLOADED:
     return failure(ERR_OVERLOADED, "the queue of requests is full; nothing was done, try again");
   case STATUS_TOO_MANY:
@@ -48,7 +48,8 @@ struct apply_result dkv_write_failure(enum status status, bool deduped) {
   case STATUS_DISK_FULL:
     return failure(ERR_DISK_FULL, "the disks are full; nothing was done, reads still work");
   case STATUS_UNSUPPORTED:
-    return failure(ERR_UNSUPPORTED, "some members do not understand this command yet; nothing was done");
+    return failure(ERR_UNSUPPORTED,
+                   "some members do not understand this command yet; nothing was done, upgrade them and try again");
   case STATUS_OK:
   case STATUS_NOT_FOUND:
   case STATUS_CORRUPT:

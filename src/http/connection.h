@@ -216,8 +216,8 @@ struct http_source {
 };
 
 /* Sends a response whose body comes from `source`. Keeps `source`, `context` and `content_type` until `end`. Borrows
- * `extra`, which is as in http_exchange_reply. `next` never runs during this call; `end` does if the connection is
- * already closed.
+ * `extra`, which has additional header lines (see http_exchange_reply). `next` never runs during this call. `end` runs
+ * during this call if the connection is already closed.
  *
  * `length` is the number of bytes of the body, or HTTP_LENGTH_UNKNOWN. A body of unknown length is chunked, or ends
  * with the connection (HTTP/1.0). But if the first piece is the whole body, the response has a Content-Length. */

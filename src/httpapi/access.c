@@ -203,7 +203,7 @@ bool access_check_route(struct httpapi *api, enum access access, const struct ht
     bool has_secret = access_find_secret(request, &secret);
     api_write_error_with(api, exchange, ERR_UNAUTHORIZED,
                          has_secret
-                             ? "token: unknown or expired"
+                             ? "token: unknown or expired; check the secret, or ask an admin for a new one"
                              : "token: missing; send the header `Authorization: Bearer SECRET` or `X-Token: SECRET`",
                          NULL, "WWW-Authenticate: ", bytes_of("Bearer"));
     return false;
@@ -261,9 +261,8 @@ bool access_check_lease(struct call *call, const struct http_message *request, u
   struct kvsm_lease found;
   if (token->admin || !kvsm_lease(call->api->dkv->sm, lease, &found) || may_use_lease_of(token, found.owner))
     return true;
-  return fault_set(
-      fault, ERR_FORBIDDEN,
-      "lease: was not granted to this token; it needs the token that it was granted to, or \"admin\":true");
+  return fault_set(fault, ERR_FORBIDDEN,
+                   "lease: was not granted to this token; use the token that created the lease, or an admin token");
 }
 
 /* Returns whether the token can grant, renew or end leases at all: it needs the right to write at least one prefix. */

@@ -21,7 +21,7 @@ void audit_set_key(struct http_exchange *exchange, struct bytes key);
 void audit_set_administrative(struct http_exchange *exchange);
 /* Records the id of the token or member that an administrative act concerns. */
 void audit_set_target(struct http_exchange *exchange, struct bytes id);
-/* Records the options of a new token that give or take rights to everything. */
+/* Records the options `admin` and `remove_others` of a new token. */
 void audit_set_token_options(struct http_exchange *exchange, bool admin, bool remove_others);
 
 #endif

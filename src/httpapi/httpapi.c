@@ -159,8 +159,8 @@ void call_prepare_write(struct call *call, const struct http_message *request, b
   buffer_append_bytes(&call->text, request->query);
 }
 
-/* Returns the hash of the client whose share of the asynchronous results a write uses. Only the member that forwards a
- * write knows the address of its client. */
+/* Returns the hash of the client for whose limit an asynchronous write counts. For a forwarded write, only the
+ * forwarding member knows the address of the client. */
 static uint32_t async_client(const struct call *call, const struct http_message *request, const struct token *token) {
   struct bytes address;
   if (token->number == 0 && access_is_forwarded(call->api, request, http_exchange_member(call->exchange)) &&
@@ -175,7 +175,8 @@ void call_write(struct call *call, const struct http_message *request, struct co
   struct fault fault;
   const struct token *token = access_identify(api, request, http_exchange_member(call->exchange));
   /* The token can be removed or expire while a large body is read. */
-  if (token == NULL) fault_set(&fault, ERR_UNAUTHORIZED, "token: unknown or expired");
+  if (token == NULL)
+    fault_set(&fault, ERR_UNAUTHORIZED, "token: unknown or expired; check the secret, or ask an admin for a new one");
   if (token == NULL || !access_check_command(call, request, command, &fault)) {
     call_refuse(call, &fault);
     return;

@@ -12,7 +12,8 @@ struct httpapi;
 
 /* A request that a member forwards for a client has this header. The receiver must not forward it again. */
 #define FORWARDED_HEADER "X-Forwarded-By-Member"
-/* The first such header of a forwarded request has the address of the client, for the audit log and its share. */
+/* In a forwarded request, the first header with this name has the client's address. The audit log and the limits per
+ * client use this address. */
 #define CLIENT_ADDRESS_HEADER "X-Client-Address"
 
 /* Functions and limits that the server provides. `context` is passed to all functions that have this argument. */

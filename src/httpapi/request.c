@@ -174,7 +174,7 @@ static const char *add_operation(struct json_object *object, uint32_t present, e
   if (has_ttl) body->grants_leases = true;
   if (item.op != TXN_GET && !add_written(&body->txn[part], item.key))
     return json_object_refuse(object, item.op == TXN_PUT ? "put" : "delete",
-                              "another operation already writes this key");
+                              "an earlier operation writes this key; a branch can write each key only once");
   return add_txn_item(object, &item);
 }
 

@@ -106,7 +106,8 @@ static void finish_get(struct call *call) {
     return;
   }
   if (!access_allows_lease(api, &call->pass, lease.owner)) { /* this node has applied the grant meanwhile */
-    api_write_error(api, call->exchange, ERR_FORBIDDEN, "lease: was not granted to this token");
+    api_write_error(api, call->exchange, ERR_FORBIDDEN,
+                    "lease: was not granted to this token; use the token that created the lease, or an admin token");
     return;
   }
   struct buffer *out = &api->reply;

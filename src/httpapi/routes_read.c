@@ -224,7 +224,7 @@ static void finish_get(struct call *call) {
   }
   if (required.len > 0 && !etags_include(required, versions.modified, false)) {
     struct apply_result failure = {.err_code = ERR_CONDITION_FAILED,
-                                   .err_msg = "the key has another version, see `modified`",
+                                   .err_msg = "the condition is false; `modified` is the current version of the key",
                                    .modified = versions.modified};
     api_append_result(api, &failure, &api->reply);
     api_write_json(api, call->exchange, 412, call->request.index, KEY_HEADERS, buffer_view(&api->reply));

@@ -131,8 +131,10 @@ static void change(struct call *call, const struct http_message *request, const 
   else if (valid)
     tokens_remove(buffer_view(&list), id, &new_list);
   if (valid && !tokens_valid(buffer_view(&new_list)))
-    valid = fault_set(&fault, ERR_TOO_LARGE, "tokens: more than %d tokens, or more than %d bytes of grants", TOKENS_MAX,
-                      TOKENS_BYTES_MAX);
+    valid = fault_set(
+        &fault, ERR_TOO_LARGE,
+        "tokens: more than %d tokens, or more than %d bytes of grants; remove unused tokens, or use fewer grants",
+        TOKENS_MAX, TOKENS_BYTES_MAX);
   if (valid) {
     struct command command = {
         .op = OP_TOKENS, .condition = {CONDITION_MODIFIED, index}, .value = buffer_view(&new_list)};
@@ -172,7 +174,7 @@ void route_token_create(struct httpapi *api, const struct http_message *request,
 }
 
 static bool is_found(bool found, struct fault *fault) {
-  return found || fault_set(fault, ERR_NOT_FOUND, "id: no token has this id");
+  return found || fault_set(fault, ERR_NOT_FOUND, "id: no token has this id; GET /tokens lists the tokens");
 }
 
 static bool rotate(struct call *call, const struct body *body, bool found, struct token *token, struct fault *fault) {

@@ -141,8 +141,8 @@ static enum http_next end_compacted(const struct watcher *watcher, struct buffer
   return HTTP_NEXT_LAST;
 }
 
-/* Ends the response because the node no longer learns of new writes. A stream gets the error as an event. Another
- * response ends as usual, and the next request of its client gets the error. */
+/* Ends the response because the node no longer learns of new writes. A stream gets the error as an event. A waiting
+ * request returns without events, and the next request of its client gets the error. */
 static enum http_next end_without_contact(const struct watcher *watcher, struct buffer *out) {
   if (!watcher->params.is_stream) return end_response(watcher, out);
   struct apply_result failure = dkv_write_failure(watcher->api->contact, false);

@@ -247,10 +247,10 @@ static enum status get_free_bytes(struct disk *disk, uint64_t *out, struct error
 
 static enum status open_root(const char *root, enum io_disk_root how, int *out, struct error *err) {
   bool made = how == IO_DISK_MADE && mkdir(root, DIRECTORY_MODE) == 0;
-  if (how == IO_DISK_MADE && !made && errno != EEXIST) return failed(err, "it", "cannot be created");
+  if (how == IO_DISK_MADE && !made && errno != EEXIST) return failed(err, "the directory", "cannot be created");
   int fd = open_at(AT_FDCWD, root, O_RDONLY | O_DIRECTORY);
   if (fd < 0) {
-    enum status status = failed(err, "it", "cannot be opened");
+    enum status status = failed(err, "the directory", "cannot be opened");
     return how == IO_DISK_MADE ? STATUS_IO : status; /* the path exists, but may be a broken link */
   }
   enum status status = made ? sync_directory_at(fd, "..", err) : STATUS_OK;
@@ -297,13 +297,14 @@ void io_disk_close(struct disk *disk) {
 
 enum status io_disk_make_private(struct disk *disk, bool *changed, struct error *err) {
   struct stat about;
-  if (fstat(root_of(disk), &about) != 0) return failed(err, "it", "cannot be checked");
+  if (fstat(root_of(disk), &about) != 0) return failed(err, "the directory", "cannot be checked");
   if ((about.st_mode & (S_IWGRP | S_IWOTH)) == 0) return STATUS_OK;
   if (about.st_uid != geteuid())
-    return error_set(err, STATUS_INVALID,
-                     "other users can write to it, and it belongs to another user; choose a new subdirectory with "
-                     "--data");
-  if (fchmod(root_of(disk), DIRECTORY_MODE) != 0) return failed(err, "it", "cannot be made private");
+    return error_set(
+        err, STATUS_INVALID,
+        "the directory belongs to another user, and others can write to it; choose a new subdirectory with "
+        "--data");
+  if (fchmod(root_of(disk), DIRECTORY_MODE) != 0) return failed(err, "the directory", "cannot be made private");
   *changed = true;
   return STATUS_OK;
 }

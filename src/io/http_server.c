@@ -66,7 +66,7 @@ struct http_server {
   uint64_t scan_at_ms; /* the time for which scan_timer is armed; UINT64_MAX: none */
   uint64_t scanned_at_ms;
   struct io_timer *drain_timer;   /* owned; closes the remaining connections */
-  int drain_turns;                /* turns until idle connections close; 0: not draining, or they have closed */
+  int drain_turns;                /* loop turns until a drain closes the idle connections; 0: no countdown runs */
   void (*drained)(void *context); /* runs when the drain ends; NULL: not draining, or it has run */
   void *drained_context;
 };

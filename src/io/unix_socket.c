@@ -36,8 +36,12 @@ static enum status remove_stale(const struct sockaddr_un *address, struct error 
   const char *path = address->sun_path;
   struct stat about;
   if (lstat(path, &about) != 0) return failed(err, path, errno);
-  if (!S_ISSOCK(about.st_mode)) return error_set(err, STATUS_IO, "%s: this path exists and is not a socket", path);
-  if (!is_stale(address)) return error_set(err, STATUS_IO, "%s: another process listens on this socket", path);
+  if (!S_ISSOCK(about.st_mode))
+    return error_set(err, STATUS_IO,
+                     "%s: this path exists and is not a socket; move the file away, or choose another path", path);
+  if (!is_stale(address))
+    return error_set(err, STATUS_IO,
+                     "%s: another process listens on this socket; stop that process, or choose another path", path);
   return unlink(path) == 0 ? STATUS_OK : failed(err, path, errno);
 }
 
@@ -110,6 +114,8 @@ enum status io_unix_check_peer(int fd, const char *path, struct error *err) {
   struct stat about;
   if (slash != NULL) snprintf(directory, sizeof directory, "%.*s", (int)(slash - path) + 1, path);
   if (geteuid() == 0 && stat(directory, &about) == 0 && about.st_uid == uid) return STATUS_OK;
-  return error_set(err, STATUS_INVALID, "%s: this socket belongs to a process of another user (uid %u)", path,
-                   (unsigned)uid);
+  return error_set(
+      err, STATUS_INVALID,
+      "%s: this socket belongs to a process of another user (uid %u); check the path, or run the command as that user",
+      path, (unsigned)uid);
 }

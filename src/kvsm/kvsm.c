@@ -70,10 +70,10 @@ static enum client_reply client_reply_of(const struct apply_result *result) {
 
 /* Makes the result of a command. `number` is as in struct client_record. */
 static struct apply_result client_reply_result(enum client_reply reply, uint64_t number) {
-  static const char condition_failed[] = "the key has another version, see `modified`; 0 means that it does not exist";
-  static const char txn_failed[] =
-      "a condition is false; `condition` is its position in `if`, `modified` the version of "
-      "its key (0: it does not exist)";
+  static const char condition_failed[] =
+      "the condition is false; `modified` is the current version of the key (0: the key does not exist)";
+  static const char txn_failed[] = "a condition is false; `condition` is its position in `if`, and `modified` is "
+                                   "the current version of its key (0: the key does not exist)";
   switch (reply) {
   case CLIENT_REPLY_OK:
     return (struct apply_result){.ok = true, .err_msg = ""};
@@ -706,8 +706,8 @@ static void forget_oldest_client(struct kvsm_state *state) {
   kvmap_delete(state->by_index, index);
 }
 
-/* Versions with level 2 have leases, but do not store them in the records of clients. While the cluster has this level,
- * such versions can be members, and all members must have the same records. */
+/* Program versions with command level 2 have leases, but do not store them in the records of clients. A cluster at
+ * level 2 can have members with such a version, and all members must have the same records. */
 static bool records_have_leases(const struct kvsm_state *state) {
   return state->level != 2;
 }
@@ -771,7 +771,7 @@ static void add_lease_time(struct apply_result *result, const struct command *co
     result->expires_in_ms = lease_rest_ms(leases->time_ms, lease.deadline_ms);
 }
 
-/* Returns the stored result. `command` can differ from the command that had this result. */
+/* Returns the stored result. `command` can differ from the original command, which produced this result. */
 static struct apply_result replay(const struct kvsm_state *state, const struct client_record *record,
                                   const struct command *command) {
   struct apply_result result = client_record_result(record);

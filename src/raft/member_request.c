@@ -256,7 +256,7 @@ static bool make_change(struct member_request *request, struct members *next) {
     return false;
   }
   if (found == NULL) {
-    refuse(request, ERR_NOT_FOUND, "id: no member has this id");
+    refuse(request, ERR_NOT_FOUND, "id: no member has this id; GET /cluster lists the members");
     return false;
   }
   struct member member = *found;

@@ -58,7 +58,7 @@ struct membership {
   struct raft_context *context;
   struct members in_force;       /* the configuration in force; cluster 0: there is none yet */
   uint64_t index;                /* index of the entry with this configuration, even if the log no longer has it */
-  struct client_request request; /* the request of a client that has caused the last appended configuration */
+  struct client_request request; /* the client request that caused the last appended configuration */
   bool changed;                  /* the core does not have the newest configuration yet */
 
   struct seen_node seen[2 * MEMBERS_MAX]; /* the founders and members that have sent a message */
@@ -94,8 +94,8 @@ bool membership_take_change(struct membership *membership, struct raft_members *
 
 /* Returns whether the leader can change the configuration: an entry of its term and the last change are committed. */
 bool membership_is_settled(const struct raft_context *context);
-/* Appends the entry of a new configuration. `request` is the request of a client for it; NULL: none. Returns the index
- * of the entry; 0 if the leader cannot append it now. */
+/* Appends the entry of a new configuration. `request` is the client request that caused it; NULL: none. Returns the
+ * index of the entry; 0 if the leader cannot append it now. */
 uint64_t membership_propose(struct raft_context *context, const struct members *next,
                             const struct client_request *request);
 

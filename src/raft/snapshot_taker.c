@@ -207,7 +207,7 @@ void snapshot_taker_init(struct snapshot_taker *taker, struct raft_context *cont
   taker->sender = sender;
   if (newest.index == 0) return;
   struct snapshot_reader *reader;
-  uint64_t bytes = 0; /* if the size is unknown, the next snapshot can be taken too early */
+  uint64_t bytes = 0; /* stays 0 if the snapshot cannot be opened; then the next snapshot may be taken early */
   if (store->ops->open(store, newest, &reader, &bytes, NULL) == STATUS_OK) store->ops->close(store, reader);
   set_newest(taker, newest, bytes);
 }

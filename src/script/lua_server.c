@@ -399,7 +399,7 @@ static void copy_entry(void *context, const struct log_entry *entry) {
 
 /* raft_log([from [, to]]) -> {{index =, term =, op =, ...}, ...}, or nil and a message. Returns the log entries from
  * `from` (default: the first) to `to` (default: the last), at most LOG_ENTRIES_MAX entries and LOG_BYTES_MAX bytes. The
- * first entry can be larger. */
+ * first entry is returned even if it has more than LOG_BYTES_MAX bytes. */
 static int raft_log(lua_State *L) {
   struct lua_server *self = check_open(L);
   lua_Integer from = luaL_optinteger(L, 2, 1), to = luaL_optinteger(L, 3, LUA_MAXINTEGER);

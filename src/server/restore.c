@@ -297,7 +297,9 @@ enum status restore_run(const struct config *config, const char *source, struct 
   kvsm_members(sm, &members);
   report->source_index = report->stats.last_applied;
   if (status == STATUS_OK && members.cluster == 0)
-    status = error_set(err, STATUS_INVALID, "it has no data, because its node belonged to no cluster yet");
+    status = error_set(err, STATUS_INVALID,
+                       "there is no data to restore, because the node belonged to no cluster yet; use the directory of "
+                       "another node, or a backup");
   if (status == STATUS_OK && report->source_index > INT64_MAX - RESTORE_INDEX_STEP)
     status = error_set(err, STATUS_INVALID, "its index is too close to the highest possible index, 2^63 - 1");
   if (status != STATUS_OK) {

@@ -171,8 +171,10 @@ bool sim_world_crash(struct sim_world *world, uint8_t number, enum sim_last_work
 bool sim_world_restart(struct sim_world *world, uint8_t number, struct error *why);
 /* Starts a node, and cuts its power after `calls` disk calls, or right after the start if this comes first. */
 bool sim_world_cut_start(struct sim_world *world, uint8_t number, uint64_t calls);
-/* Replaces the disk of a node that is down with an empty one. If `always` is false, the cluster must survive this loss.
- * If it is true, at least one other node must have a disk that belongs to the cluster. */
+/* Replaces the disk of a node that is down with an empty one. Returns false and does nothing if:
+ *   - the node is up;
+ *   - `always` is false, and the cluster would not survive the loss of the disk;
+ *   - `always` is true, and no other node has a disk that belongs to the cluster. */
 bool sim_world_wipe(struct sim_world *world, uint8_t number, bool always);
 /* Replaces the disk of a node that is down with an older copy, if the cluster survives the loss of the disk, and the
  * other nodes can recognize the copy. The node stops soon after its next start. */

@@ -233,7 +233,9 @@ static enum status check_server(struct tls_session *session, X509 *certificate) 
   if (X509_check_host(certificate, session->host, 0, 0, NULL) == 1 ||
       X509_check_ip_asc(certificate, session->host, 0) == 1)
     return STATUS_OK;
-  return error_set(&session->failure, STATUS_INVALID, "TLS: the certificate of %s is for another address or name",
+  return error_set(&session->failure, STATUS_INVALID,
+                   "TLS: the certificate of %s is for another address or name; connect with an address or name that "
+                   "the certificate lists",
                    session->host);
 }
 

@@ -157,7 +157,10 @@ local function find_node()
   if kind_of "./kvdata/admin.sock" == "socket" then return "./kvdata/admin.sock" end
   local found <const> = M.nodes()
   if #found == 1 then return found[1].path end
-  if #found == 0 then return nil, "found no running node that this user can access", EXIT_NO_NODE end
+  if #found == 0 then
+    return nil, "found no running node that this user can access; start a node, or give its data directory or URL as "
+      .. "TARGET", EXIT_NO_NODE
+  end
   local lines <const> = { "several nodes run on this machine; choose one of these targets:" }
   for i, node in ipairs(found) do
     lines[i + 1] = ("  kvserver --console %s   (%s)"):format(texts.terminal(node.path), texts.terminal(node.id))

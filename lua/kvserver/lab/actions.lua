@@ -54,7 +54,7 @@ end
 local function for_link(pattern)
   return function(action, cluster)
     local names <const> = { FROM = node(action, "from", cluster), TO = node(action, "to", cluster) }
-    if names.FROM == names.TO then refuse "to: expected another node" end
+    if names.FROM == names.TO then refuse "to: expected a node other than `from`" end
     return (pattern:gsub("%u+", names))
   end
 end
@@ -133,7 +133,7 @@ end
 -- @treturn ?string the line; or nil and the reason why the action is refused
 function M.text(action, cluster)
   local write <const> = WRITERS[action.act]
-  if not write then return nil, "act: there is no such action" end
+  if not write then return nil, "act: expected the name of an action, such as kill, start or pause" end
   local ok <const>, line = pcall(write, action, cluster)
   local allowed <const>, why = pcall(check_state, action, cluster)
   if not ok or not allowed then return nil, M.reason(ok and why or line) end

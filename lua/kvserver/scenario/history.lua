@@ -39,7 +39,7 @@ function M.new(cluster)
   return setmetatable({ cluster = cluster, count = 0, batches = 0, watches = {} }, History)
 end
 
---- Adds an operation that begins now. The caller sets the fields that describe its result when it ends.
+--- Adds an operation that begins now. When the operation ends, the caller sets the fields of its result.
 -- @tparam table op client, kind, key, value, expected
 -- @treturn table op
 function History:begin(op)
@@ -68,7 +68,7 @@ function M.fields(op)
   return fields
 end
 
---- Adds an operation that has begun or ended to the recording of the world.
+--- Writes an operation to the recording of the world. Call this when the operation begins, and when it ends.
 -- @tparam table op
 function History:note(op)
   local world <const> = self.cluster.world

@@ -161,7 +161,7 @@ end
 
 local LAST_WORK <const> = { "not_begun", "done", "cut_short" } -- how much of the current write to disk survives a crash
 
--- Kills a node, with or without a power failure. Returns false if the node is already down.
+-- Kills a node, with or without a power cut. Returns false if the node is already down.
 local function crash(self, node)
   if node:state() == "down" then return false end
   node:kill { lose_unsynced = self.random(3) > 1, last_work = draw(self, LAST_WORK) }

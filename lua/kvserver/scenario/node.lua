@@ -65,7 +65,7 @@ end
 
 --- Ends the node at once. Afterwards, `n.last_status` has the last status of the node.
 -- @verb n:kill{lose_unsynced=false}
--- @tparam[opt] table options lose_unsynced (true: as in a power failure, data that was not synced to disk is lost)
+-- @tparam[opt] table options lose_unsynced (true: as in a power cut, data that was not synced to disk is lost)
 function Node:kill(options)
   options = options or {}
   if options.lose_unsynced then self.cluster:need "lose_unsynced" end
@@ -318,10 +318,10 @@ function Disk:fail_fsync()
   change(self, "disk.fail_fsync", "fail_sync", true, "the syncs of %s fail")
 end
 
---- Makes the next power failure interrupt a write: only a part of the written data is on the disk.
+--- Makes the next power cut interrupt a write: only a part of the written data is on the disk.
 -- @verb n.disk:torn_next()
 function Disk:torn_next()
-  change(self, "disk.torn_next", "torn_next", true, "the next power failure will tear the last write of %s")
+  change(self, "disk.torn_next", "torn_next", true, "the next power cut will tear the last write of %s")
 end
 
 --- Flips one bit in a file of a node that is down.

@@ -169,14 +169,14 @@ function World:halt(id)
   self.serves[id] = true -- the node failed while it stopped, so state() must return "dead"
 end
 
--- Simulates a power failure: the node undoes all changes that were not synced, and kills itself.
+-- Simulates a power cut: the node undoes all changes that were not synced, and kills itself.
 local function lose_power(self, id)
   local child <const> = self.cluster.processes[id]
   if self.paused[id] then self:resume(id) end
   self.serves[id] = nil
   local _, why = ask(self, id, "fault.lose_power")
   if not child.exit_status then
-    error({ failed = ("%s: the power failure could not be simulated: %s"):format(id, why) }, 0)
+    error({ failed = ("%s: the power cut could not be simulated: %s"):format(id, why) }, 0)
   end
 end
 

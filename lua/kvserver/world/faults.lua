@@ -92,7 +92,7 @@ function Faults:disk(id, state)
   self.send(id, "disk", copy)
 end
 
---- Removes the fault torn_next, which only affects one power failure.
+--- Removes the fault torn_next, which only affects one power cut.
 function Faults:torn(id)
   if self.disks[id] then self.disks[id].torn_next = nil end
 end

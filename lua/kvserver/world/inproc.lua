@@ -94,7 +94,7 @@ function World:destroy(id, how)
   local ok, _, why = true, nil, nil
   if how.lose_unsynced and self.servers[id] then ok, _, why = self.servers[id]:fault_lose() end
   close_node(self, id)
-  if not ok then error({ failed = ("%s: the power failure could not be simulated: %s"):format(id, why) }, 0) end
+  if not ok then error({ failed = ("%s: the power cut could not be simulated: %s"):format(id, why) }, 0) end
 end
 
 function World:raft_log(id, from, to)

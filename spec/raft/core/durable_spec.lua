@@ -163,7 +163,7 @@ describe("a node", function()
     assert.equal(1, reply_of(c, 2, "append_reply").match_index)
   end)
 
-  it("that leads sends entries while its own disk still writes them", function() -- thesis 10.2.1
+  it("sends entries as the leader while its own disk still writes them", function() -- thesis 10.2.1
     local c = cluster.new()
     c:elect(1)
     c:slow_disk(1)
@@ -171,7 +171,7 @@ describe("a node", function()
     assert.equal(2, count(c, { type = "append" }))
   end)
 
-  it("that leads counts itself towards the majority only after its own write has completed", function()
+  it("as the leader, counts itself towards the majority only after its own write has completed", function()
     local c = cluster.new()
     c:elect(1)
     c:isolate(3)
@@ -183,7 +183,7 @@ describe("a node", function()
     assert.equal(2, c:state(1).commit_index)
   end)
 
-  it("that leads commits an entry before its own write has completed if the followers alone are a majority", function()
+  it("as the leader, commits an entry before its own write completes if the followers alone are a majority", function()
     local c = cluster.new()
     c:elect(1)
     c:slow_disk(1)

@@ -4,13 +4,13 @@
  * The functions block. Any thread may call them, but only one at a time for each file; only `sync` can run beside
  * another function. Names are relative to the root directory of the disk, with '/' between their parts.
  *
- * After a power failure, the disk has:
+ * After a power cut, the disk has:
  *   - all bytes that were written before a successful `sync` of their file. Of later writes, each sector of 512 bytes
  *     can be old, new, or a mixture (torn).
  *   - all changes of names before a successful `sync_directory`. The newest of the later changes can be lost.
  *
  * Errors: STATUS_NOT_FOUND; STATUS_DISK_FULL, also for EDQUOT and EFBIG; STATUS_CLOSED after the disk was stopped, or
- * for files that were open during a simulated power failure; otherwise STATUS_IO. `err`, which may be NULL, gets the
+ * for files that were open during a simulated power cut; otherwise STATUS_IO. `err`, which may be NULL, gets the
  * operation, the file and the reason. After a failed `sync`, the content of the file is unknown: do not use this file
  * any more. */
 #ifndef KV_RAFT_STORAGE_DISK_H

@@ -1,4 +1,4 @@
-/* Stores snapshots in files: the SnapshotStore of storage.h that survives a power failure.
+/* Stores snapshots in files: the SnapshotStore of storage.h that survives a power cut.
  *
  * Files in the directory snap/:
  *   INDEX-TERM.snap  a complete, durable snapshot of all entries up to INDEX. Both numbers have 16 lower-case hex

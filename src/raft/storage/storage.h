@@ -1,5 +1,5 @@
 /* The interfaces for the storage of a Raft node: StableStore, LogStore and SnapshotStore. Implementations: memory.h;
- * and wal.h with snapshot_files.h, whose data survives a power failure.
+ * and wal.h with snapshot_files.h, whose data survives a power cut.
  *
  * A read sees all earlier writes. A write is durable as soon as a later sync is complete. After a failure, every write
  * returns STATUS_IO. Once the node runs, only the loop thread calls these functions, except those of the
@@ -105,7 +105,7 @@ struct snapshot_store_ops {
   enum status (*write)(struct snapshot_store *store, struct snapshot_writer *writer, struct bytes chunk,
                        struct error *err);
   /* Makes the snapshot durable and visible. Replaces a snapshot with the same mark. Takes the writer even if it fails.
-   * After an error, the snapshot does not exist, but it can appear after a power failure. Returns STATUS_INVALID if the
+   * After an error, the snapshot does not exist, but it can appear after a power cut. Returns STATUS_INVALID if the
    * index or the term is 0, or if another snapshot has the same index and a different term. */
   enum status (*publish)(struct snapshot_store *store, struct snapshot_writer *writer, struct snapshot_mark mark,
                          struct error *err);

@@ -1,4 +1,4 @@
-/* The write-ahead log: a storage for the Raft node (storage.h) that survives a power failure. It writes log entries
+/* The write-ahead log: a storage for the Raft node (storage.h) that survives a power cut. It writes log entries
  * and hard states as records, in one ordered stream.
  *
  * It consists of these files; read them in this order:

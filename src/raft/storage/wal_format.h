@@ -67,12 +67,12 @@
  *
  * Then wal_open prepares the log for new writes:
  *
- *   1. It calls fsync for the directory. Otherwise a power failure could undo the renaming of a segment to a spare,
+ *   1. It calls fsync for the directory. Otherwise a power cut could undo the renaming of a segment to a spare,
  *      and the segment would then contain the data that was written to the spare.
  *   2. It removes unfinished spares, and spares whose head belongs to a missing segment. An fdatasync of such a spare
  *      can have failed, and the next fdatasync could report success although data is lost. For the same reason,
  *      segments from before the start never become spares.
- *   3. It truncates each segment after its last batch, to save disk space. A power failure can undo this.
+ *   3. It truncates each segment after its last batch, to save disk space. A power cut can undo this.
  *   4. It starts a new segment with a copy of the last batch, unless that is a seal. It is possible that the last
  *      batch was only in the page cache. The batch before it is certainly durable, so previous_check in the new head
  *      refers to that one. The original of the copied batch no longer belongs to the log.

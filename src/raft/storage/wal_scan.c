@@ -38,7 +38,7 @@ static enum status damaged(struct reader *reader, uint64_t sequence, uint64_t of
   scan->what = what;
   return error_set(
       reader->err, STATUS_CORRUPT,
-      "%s at offset %" PRIu64 ": %s. This damage was not caused by a power failure during a write, and "
+      "%s at offset %" PRIu64 ": %s. This damage was not caused by a power cut during a write, and "
       "ignoring it could lose acknowledged writes. Move the data directory away and start the node again: it "
       "gets all data from the other members. A cluster of one node must be restored from a backup",
       scan->file.text, offset, what);

@@ -112,7 +112,7 @@ enum status wal_segments_job_done(struct wal_segments *segments);
  * segment. */
 enum status wal_segments_keep_spares(struct wal_segments *segments, const struct wal_scan *scan, uint64_t sequence,
                                      struct error *err);
-/* Cuts off the unused ends of all segments. A power failure can undo this, so each start does it for all of them. Call
+/* Cuts off the unused ends of all segments. A power cut can undo this, so each start does it for all of them. Call
  * this before the first segment of this start is added. */
 enum status wal_segments_truncate(struct wal_segments *segments, struct error *err);
 /* Finds or makes a spare of at least `bytes`, for the first segment after this start. */
