@@ -19,7 +19,7 @@ local uv = require "luv"
 
 local M = {}
 
-local TIMEOUT_MS <const> = 10000
+local TIMEOUT_MS <const> = 30000
 local START_MS <const> = 60000
 -- The name of the JSON field that contains the id of an element (WebDriver, section 12).
 local ELEMENT <const> = "element-6066-11e4-a52e-4f735466cecf"
@@ -180,6 +180,43 @@ function Browser:fill(label, text)
     if kind then return nil, kind end
     return command(self, "POST", path .. "/value", { text = text })
   end)
+end
+
+--- Chooses an option in the list with this label.
+function Browser:choose(label, option)
+  use(self, "field", label, function(path)
+    local xpath <const> = ('.//option[contains(., "%s")]'):format(option)
+    local element <const>, kind = command(self, "POST", path .. "/element", { using = "xpath", value = xpath })
+    if kind then return nil, kind end
+    return command(self, "POST", ("%s/element/%s/click"):format(self.session, element[ELEMENT]), {})
+  end)
+end
+
+--- Drags with the mouse from the button with the text `from` to the button with the text `to`.
+function Browser:drag(from, to)
+  local function move(text)
+    local element <const> = wait_for(self, text, function()
+      local found <const> = self:run(FIND, "text", text)
+      return type(found) == "table" and found
+    end)
+    return { type = "pointerMove", origin = element, x = 0, y = 0 }
+  end
+  local actions <const> = {
+    move(from), { type = "pointerDown", button = 0 }, move(to), { type = "pointerUp", button = 0 },
+  }
+  call(self, "POST", "/actions", { actions = json.array { { type = "pointer", id = "mouse", actions = actions } } })
+end
+
+--- Clicks on the button or link with this text, and returns the content of the file that the browser downloads.
+function Browser:download(text)
+  local folder <close> = directory.new()
+  self:devtools("Browser.setDownloadBehavior", { behavior = "allow", downloadPath = folder.path })
+  self:click(text)
+  return directory.read_file(folder.path .. "/" .. wait_for(self, "the download", function()
+    local name <const> = uv.fs_scandir_next(assert(uv.fs_scandir(folder.path)))
+    -- An unfinished file is hidden, or has this suffix.
+    return name and not name:find "^%." and not name:find "%.crdownload$" and name
+  end))
 end
 
 --- Presses keys, one after the other: "a", or the code of a special key in WebDriver, such as M.TAB.

@@ -29,11 +29,25 @@ local function act(node, state, action)
   b:click(action)
 end
 
-local function choose_lesson(title)
-  b:run([[
-    const list = document.getElementById("lesson");
-    list.value = [...list.options].find(option => option.text === arguments[0]).value;
-    list.dispatchEvent(new Event("change"))]], title)
+-- Runs the cluster until a node leads. Returns its id, and the ids of two other nodes.
+local function elect()
+  b:click "election"
+  local leader <const> = wait_for "leader"
+  return leader, ("n1 n2 n3"):gsub(leader, ""):match "(n%d) +(n%d)"
+end
+
+-- Sends a request with the form of the client.
+local function send(request, node, value)
+  b:choose("Request", request)
+  b:choose("Through", node)
+  if value then b:fill("Value", value) end
+  b:click "Send"
+end
+
+-- Runs the cluster until the lesson shows this text. The run pauses by itself when a lesson has a new text.
+local function run_until(text)
+  b:click "▶ Run"
+  b:wait(text)
 end
 
 -- Presses Tab until the focus is on an element whose text begins with `text`.
@@ -45,23 +59,85 @@ local function tab_to(text)
   error("Tab does not reach " .. text)
 end
 
--- Drags the label of a node to the label of another one.
-local function drag(from, to)
-  b:run([[
-    const [from, to] = [...arguments].map(id => [...document.querySelectorAll(".diagram-label")]
-      .find(label => label.querySelector("b").textContent === id));
-    const send = (type, target) => {
-      const { x, y } = target.getBoundingClientRect();
-      target.dispatchEvent(new PointerEvent(type, { bubbles: true, clientX: x + 5, clientY: y + 5, pointerId: 1 }));
-    };
-    send("pointerdown", from);
-    send("pointerup", to)]], from, to)
-end
-
 -- Returns a recording without the `run` records, which contain the command that repeats the run.
 local function events_of(recording)
   return (recording:gsub('{"kind":"run"[^\n]*\n', ""))
 end
+
+-- For each lesson: its title, and the steps of a learner who does what the page says.
+local LESSONS <const> = {
+  { "An election", function()
+    run_until "Then kill"
+    act(wait_for "leader", "leader", "Kill")
+  end },
+  { "A write", function()
+    local leader <const>, one, other = elect()
+    send("write", leader, "1")
+    run_until "Now kill a node that does not lead"
+    act(one, "follower", "Kill")
+    send("write", leader, "2")
+    run_until "Now kill the other follower"
+    act(other, "follower", "Kill")
+    send("write", leader, "3")
+    run_until "Start one of the other nodes"
+    act(one, "down", "Start")
+    send("write", leader, "4")
+  end },
+  { "A divided network", function()
+    local old <const> = elect()
+    act(old, "leader", "Cut off from all others")
+    run_until "leads now"
+    local new <const> = b:text():match "(n%d) leads now"
+    send("write", new, "1")
+    send("write", old, "2")
+    run_until "Now repair the network"
+    act(new, "leader", "Repair all links")
+  end },
+  { "Repairing a log", function()
+    local old <const> = elect()
+    act(old, "leader", "Cut off from all others")
+    send("write", old, "1")
+    run_until "Compare the logs"
+    act(b:text():match "the new leader (n%d)", "leader", "Repair all links")
+  end },
+  { "An entry of an earlier term", function()
+    run_until "have the entry at index"
+    run_until "To see why"
+    local leader <const>, other = b:text():match "kill (n%d), start (n%d)"
+    act(leader, "leader", "Kill")
+    act(other, "down", "Start")
+  end },
+  { "A stale read", function()
+    local old <const>, other = elect()
+    send("write", old, "1")
+    run_until "put a = 1: acknowledged"
+    b:click "⏸ Pause"
+    act(old, "leader", "Cut off from all others")
+    b:click "election"
+    send("write", other, "2")
+    run_until "allow an old value"
+    b:choose("Request", "read")
+    b:click "The value may be old"
+    send("read", old)
+    run_until "returned the old value"
+    b:click "The value may be old"
+    send("read", old)
+  end },
+  { "Snapshots", function()
+    local leader <const>, away = elect()
+    act(away, "follower", "Kill")
+    run_until "Now write 200 keys"
+    send("write many", leader, "1")
+    run_until(("Start %s again"):format(away))
+    act(away, "down", "Start")
+  end },
+  { "Changing the members", function()
+    elect()
+    act("n4", "down", "Add to the cluster")
+    run_until "Now remove the leader"
+    act(wait_for "leader", "leader", "Remove from the cluster")
+  end },
+}
 
 describe("the laboratory", function()
   setup(function() b = browsers.open() end)
@@ -73,8 +149,7 @@ describe("the laboratory", function()
   end)
 
   it("saves all actions of the user as a scenario, which repeats exactly the same events", function()
-    b:click "election"
-    local first <const> = wait_for "leader"
+    local first <const> = elect()
     b:fill("Value", "<script>document.title = 1</script>")
     b:click "Send"
     b:click "commit"
@@ -92,9 +167,9 @@ describe("the laboratory", function()
     assert.equal(first, wait_for "down")
     assert.matches("put a = <script>document.title", b:text(), 1, true)
 
-    local saved <const>, records = table.unpack(b:run [[
-      return Promise.all([fetch("scenario.lua").then(response => response.text()),
-        fetch("do", { method: "POST", body: '{"do":"look"}' }).then(response => response.text())])]])
+    local saved <const> = b:download "Save as scenario"
+    local records <const> = b:run [[
+      return fetch("do", { method: "POST", body: '{"do":"look"}' }).then(response => response.text())]]
     local dir <close> = directory.new()
     dir:write("saved.lua", saved)
     local result <const> = process.run { args = {
@@ -107,24 +182,28 @@ describe("the laboratory", function()
     assert.same({}, b:errors())
   end)
 
-  it("explains a lesson, and says when its task is solved", function()
-    choose_lesson "1 · An election"
-    b:wait "Run the cluster until a node leads."
-    b:click "▶ Run"
-    b:wait "Then kill"
-    act(wait_for "leader", "leader", "Kill")
-    b:click "▶ Run"
-    b:wait "Solved."
-    b:click "Next lesson"
-    b:wait "A client sends each write to the leader."
-  end)
+  for number, lesson in ipairs(LESSONS) do
+    local title <const>, solve = table.unpack(lesson)
+    it(("guides a learner through the lesson %q, and says when it is solved"):format(title), function()
+      b:choose("Scenario", title)
+      b:wait "Your task"
+      b:choose("Speed", "real time")
+      solve()
+      run_until "Solved."
+      if LESSONS[number + 1] then
+        b:click "Next lesson"
+        b:wait("laboratory " .. LESSONS[number + 1][1])
+      end
+      assert.same({}, b:errors())
+    end)
+  end
 
   it("cuts a link that the user has drawn from one node to another", function()
-    b:click "election"
-    drag("n1", "n2")
-    b:wait "From n1 to n2"
+    local leader <const>, other = elect()
+    b:drag(leader .. " leader", other .. " follower")
+    b:wait(("From %s to %s"):format(leader, other))
     b:click "Cut this direction"
-    b:wait "c.net:oneway(n1, n2)"
+    b:wait(("c.net:oneway(%s, %s)"):format(leader, other))
     b:wait "Receives nothing from"
   end)
 

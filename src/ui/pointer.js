@@ -41,7 +41,8 @@ export function watchPointer(element, on) {
   });
   const release = (event) => {
     const target = button && document.elementFromPoint(event.clientX, event.clientY)?.closest("button");
-    if (target && target !== button && element.contains(target)) on.connect(button, target, event);
+    // A click event follows this event. It would close a menu that `connect` has opened, so `connect` runs later.
+    if (target && target !== button && element.contains(target)) setTimeout(on.connect, 0, button, target, event);
     button = null;
     if (pointers.delete(event.pointerId) && moved <= MOVED && event.type === "pointerup") on.tap(...place(event));
   };
