@@ -114,6 +114,47 @@ describe("the page of a cluster", function()
       for _, member in ipairs(c:client(leader):cluster().members) do roles[member.id] = member.role end
       assert.same({ [leader] = "voter", [others[2]] = "voter", n4 = "voter" }, roles)
     end)
+
+    it("keeps a member if its replacement was cancelled", function()
+      local leader <const>, others <const> = c:wait_leader()
+      b:go(("http://%s/ui/"):format(c.peers[leader]))
+      b:click("Replace " .. others[1])
+      b:click("Replace " .. others[1])
+      b:wait "Waits until n4 runs"
+      b:click "Cancel"
+      c.servers.n4 = assert(server.start { id = "n4", listen = c.host .. ":7004", join = "127.0.0.1:1" })
+      b:click "Add a member"
+      b:click "Add this node"
+      b:wait(c.host .. ":7004 Follower")
+      -- A replacement that still ran would see the new voter before the page has asked six more times.
+      b:run "performance.clearResourceTimings()"
+      wait_until(function() return b:run 'return performance.getEntriesByName(origin + "/status").length' >= 6 end)
+      assert.equal(4, #c:client(leader):cluster().members)
+    end)
+
+    it("refuses to replace a member with another member", function()
+      local leader <const>, others <const> = c:wait_leader()
+      b:go(("http://%s/ui/"):format(c.peers[leader]))
+      b:click("Replace " .. others[1])
+      b:fill("Id", others[2])
+      b:click("Replace " .. others[1])
+      b:wait(others[2] .. " is a member already.")
+      assert.equal(3, #c:client(leader):cluster().members)
+    end)
+
+    it("takes a snapshot, downloads a backup and draws charts, also on a follower", function()
+      local leader <const>, others <const> = c:wait_leader()
+      assert(c:client(leader):put("greeting", "hello").ok)
+      b:go(("http://%s/ui/"):format(c.peers[others[1]]))
+      b:wait "Keys 1 "
+      b:click "Take a snapshot"
+      b:wait "writes all keys to its disk"
+      b:click "Take a snapshot"
+      wait_until(function() return c:client(others[1]):status().snapshot_index > 0 end)
+      b:click "Download a backup"
+      b:wait "The backup is a file"
+      assert.matches("greeting", b:download "Download")
+    end)
   end)
 
   describe("shows data:", function()
@@ -253,6 +294,16 @@ describe("the page of a cluster", function()
       b:press("k", browser.TAB, "v", browser.TAB, browser.TAB, browser.ENTER)
       wait_until(function() return c:get("k").value == "v" end)
     end)
+  end)
+
+  it("says that the node does not answer while its responses are incomplete, and recovers afterwards", function()
+    local node <close> = http.node()
+    b:go(node:url "/ui/")
+    b:wait "n1 leads"
+    b:run [[window.working = fetch; fetch = async () => new Response('{"ok":')]]
+    b:wait "n1 does not answer"
+    b:run "fetch = working"
+    b:wait "n1 leads"
   end)
 
   it("hides the keys and actions that the access token does not allow", function()

@@ -14,23 +14,23 @@ export class ApiError extends Error {
   }
 }
 
+function throwNoResponse() {
+  throw new ApiError(0, { err_code: "no_response", err_msg: "The node does not answer." });
+}
+
 async function send(method, path, { headers = {}, body, timeout = TIMEOUT_MS } = {}) {
-  let response;
-  try {
-    response = await fetch(path, {
-      method, body: body === undefined ? undefined : JSON.stringify(body), signal: AbortSignal.timeout(timeout),
-      cache: "no-store", redirect: "error",
-      headers: { "X-Requested-With": "kvserver", ...headers }, // the cookie alone allows no writes
-    });
-  } catch {
-    throw new ApiError(0, { err_code: "no_response", err_msg: "The node does not answer." });
-  }
+  const response = await fetch(path, {
+    method, body: body === undefined ? undefined : JSON.stringify(body), signal: AbortSignal.timeout(timeout),
+    cache: "no-store", redirect: "error",
+    headers: { "X-Requested-With": "kvserver", ...headers }, // the cookie alone allows no writes
+  }).catch(throwNoResponse);
   if (response.status === 401) dispatchEvent(new Event("signed-out"));
   return response;
 }
 
 async function decode(response) {
-  const body = await response.json().catch(() => ({}));
+  // The time limit can end, or the connection can break, between the head of a response and the end of its body.
+  const body = await response.json().catch(response.ok ? throwNoResponse : () => ({}));
   if (!response.ok) throw new ApiError(response.status, body);
   const index = Number(response.headers.get("X-Raft-Index"));
   return index > 0 ? { ...body, index } : body;

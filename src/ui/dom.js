@@ -44,8 +44,9 @@ export function bytesText(bytes) {
 //   fields              elements with a `name`, such as inputs inside labels
 //   button              the text of the button that starts the action
 //   danger              true: the action removes something
-//   run(values, report) the action, which returns a promise. If it fails, the dialog shows the message of the error.
-//                       report(text) shows a text while the action runs.
+//   run(values, report, signal)
+//                       the action, which returns a promise. If it fails, the dialog shows the message of the error.
+//                       report(text) shows a text while the action runs. `signal` is aborted when the dialog closes.
 export function ask({ title, explanation, fields = [], button, danger = false, run }) {
   const status = h("p", { className: "notice", role: "status", hidden: true });
   const report = (text, kind = "") => {
@@ -53,6 +54,7 @@ export function ask({ title, explanation, fields = [], button, danger = false, r
     status.hidden = false;
     setText(status, text);
   };
+  const closing = new AbortController();
   const start = h("button", { className: danger ? "danger" : "primary" }, button);
   const cancel = h("button", { type: "button", onclick: () => dialog.close() }, "Cancel");
   const form = h("form", {
@@ -61,7 +63,7 @@ export function ask({ title, explanation, fields = [], button, danger = false, r
       event.preventDefault();
       start.disabled = true;
       try {
-        await run(Object.fromEntries(new FormData(form)), report);
+        await run(Object.fromEntries(new FormData(form)), report, closing.signal);
         dialog.close();
       } catch (error) {
         report(error.message, "bad");
@@ -72,6 +74,7 @@ export function ask({ title, explanation, fields = [], button, danger = false, r
   [explanation].flat().map(part => typeof part === "string" ? h("p", {}, part) : part), fields, status,
   h("div", { className: "row" }, cancel, start));
   const dialog = h("dialog", { "aria-labelledby": "dialog-title", onclose: () => dialog.remove() }, form);
+  dialog.addEventListener("close", () => closing.abort());
   document.body.append(dialog);
   dialog.showModal();
   addEventListener("hashchange", () => dialog.close(), { once: true }); // the reader has left the place of this dialog

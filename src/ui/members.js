@@ -139,11 +139,12 @@ function askAdd(state) {
   });
 }
 
-async function replace(old, { id, address }, report) {
+async function replace(old, { id, address }, report, signal) {
   const deadline = Date.now() + REPLACE_MS;
   report(`Waits until ${id} runs at ${address}.`);
   for (let cluster; Date.now() < deadline; await new Promise(resume => setTimeout(resume, POLL_MS))) {
     cluster = await get("/cluster").catch(() => null);
+    signal.throwIfAborted();
     const member = cluster?.members.find(one => one.id === id);
     if (member?.role === "voter") {
       report(`${id} votes. Now ${old} is removed.`);
@@ -156,14 +157,18 @@ async function replace(old, { id, address }, report) {
 }
 
 function askReplace(id, state) {
+  const voters = state.cluster.members.filter(member => member.role === "voter").map(member => member.id);
   ask({
     title: `Replace ${id}`,
     explanation: `A new member takes the place of ${id}. ${id} is removed only after the new member has all data and `
-      + `votes. Keep this page open until then, otherwise ${id} stays a member.`,
+      + `votes. Keep this dialog open until then, otherwise ${id} stays a member.`,
     fields: newMember(state.cluster),
     button: `Replace ${id}`,
     danger: true,
-    run: (values, report) => replace(id, values, report),
+    run(values, report, signal) {
+      if (voters.includes(values.id)) throw new Error(`${values.id} is a member already. Enter the id of a new node.`);
+      return replace(id, values, report, signal);
+    },
   });
 }
 
