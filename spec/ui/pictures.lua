@@ -112,6 +112,7 @@ b:click "election"
 b:click "Send"
 b:click "commit"
 b:click "commit"
-take("lab", b)
+b:wait "acknowledged"
+take("lab", b, function() b:run "scrollTo(0, 0)" end)
 lab:kill "sigterm"
 for _, message in ipairs(b:errors()) do print(message) end

@@ -10,7 +10,7 @@ local VIOLATION <const> = [[
 local kv = require "kvserver.scenario"
 kv.scenario("a leader must stay", { nodes = 3 }, function(c)
   local leader = c:wait_leader()
-  c:client():put("greeting", "<b>hello</b>")
+  c:client():put("greeting", "</script><script>hello()</script>")
   c.world.inner:expect "no_election"
   leader:kill()
   kv.sleep "5s"
@@ -62,8 +62,18 @@ describe("report.html", function()
     assert.matches("Who n%d When %d%.%d+ s Event %d+", text)
     assert.matches("How it happened.*n%d is killed.*n%d becomes leader of term 2", text)
     local node <const> = text:match "Who (n%d)"
+    assert.matches(("Event %%d+ %s leads in term 2, although"):format(node), text)
+    assert.matches(("%s becomes a candidate in term 2 %%(its log ends at index %%d+, term 1%%)"):format(node), text)
+    assert.matches(("sends its vote of term 2 to %s %%(its own log ends at index %%d+, term 1%%)"):format(node), text)
     assert.matches(("Event %%d+.*%s is leader"):format(node), text)
+    assert.same({}, b:run 'return performance.getEntriesByType("resource").map(entry => entry.name)')
     assert.same({}, b:errors())
+  end)
+
+  it("lists the election of each term and the commit of each entry that the violation names", function()
+    open((VIOLATION:gsub('c.world.inner:expect "no_election"', ""):gsub('kv.sleep "5s"',
+      'c:wait_leader() error "index 2 is lost, and its own term is 2"')))
+    assert.matches("How it happened.*treats entry 2 as committed.*becomes leader of term 2", b:text())
   end)
 
   it("shows the state of every node at the chosen moment", function()
@@ -102,6 +112,15 @@ describe("report.html", function()
     assert.matches("^n%d is killed", b:run 'return document.querySelector("#event .chosen").textContent')
   end)
 
+  it("finds each of several events that have the same time", function()
+    open(VIOLATION)
+    b:fill("Search", "sends: request for a vote in term 2")
+    b:press(browser.ENTER)
+    b:wait "1 of 2"
+    b:press(browser.ENTER)
+    b:wait "2 of 2"
+  end)
+
   it("marks the operations that prove a violation, and shows values as text", function()
     open(WRONG_READ)
     b:wait "Broken rule: linearizability"
@@ -109,7 +128,7 @@ describe("report.html", function()
     open(VIOLATION)
     b:fill("Search", "hello")
     b:press(browser.ENTER)
-    b:wait "put greeting = <b>hello</b>"
+    b:wait "put greeting = </script><script>hello()</script>"
   end)
 
   it("has no serious accessibility fault, and fits on a phone", function()

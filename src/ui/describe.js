@@ -102,9 +102,11 @@ function stateChangeText(record) {
   return record.node + " " + parts.join(", ");
 }
 
-// Returns the text of a violation, without the time and the node that the simulator writes before it.
-export function violationText(violation) {
-  return violation.text.replace(/^at [\d.]+ s: (n\d+: )?/, "");
+// Returns the text of a violation, without the time, the node and the rule that the simulator writes before it.
+export function violationText({ text, rule, node }) {
+  const rest = text.replace(/^at [\d.]+ s: (n\d+: )?/, "");
+  const sentence = rest.startsWith(rule + ": ") ? rest.slice(rule.length + 2) : rest;
+  return node ? sentence.replace(/^the node\b/, node) : sentence;
 }
 
 // Describes any record in one line.

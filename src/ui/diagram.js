@@ -8,7 +8,7 @@ import { firstAfter } from "./run.js";
 import { watchPointer } from "./pointer.js";
 import { isHeartbeat, operationText, recordText, timeText } from "./describe.js";
 
-const AXIS_HEIGHT = 30, LANE_HEIGHT = 78, ROW_HEIGHT = 13, ROWS_MAX = 10, OVERVIEW_HEIGHT = 34;
+const AXIS_HEIGHT = 30, LANE_HEIGHT = 78, ROW_HEIGHT = 15, ROWS_MAX = 10, OVERVIEW_HEIGHT = 34;
 const SPAN_MIN = 0.05; // the shortest time in view, in milliseconds
 const DENSE = 1500; // with more visible messages, only about LINES_MAX of them are drawn, evenly distributed
 const LINES_MAX = 3000;
@@ -24,6 +24,17 @@ export const MESSAGE_GROUPS = [
   { name: "reads", title: "Reads", types: ["read", "read_reply"] },
   { name: "snapshots", title: "Snapshots", types: ["install", "install_reply"] },
   { name: "others", title: "Introductions", types: ["hello", "identity"] },
+];
+
+const LEGEND = [
+  "Time runs to the right. The lane of a node is a thick bar while it leads, striped while it is a candidate, and " +
+    "dotted while it is down. A red triangle marks a fault.",
+  "An arrow is a message. A dashed line with a cross is a lost message, and a dotted line is a duplicate. A long " +
+    "delay shows only the two ends of the arrow.",
+  "“7–9” are log entries, “✓9” acknowledges them, and “✗” refuses them. “vote?” is a pre-vote, and “vote! t2” is a " +
+    "request for a vote in term 2.",
+  "A bar at the top is an operation of a client. Solid: it succeeded. Empty: it was not applied. Dashed: it has no " +
+    "response.",
 ];
 
 const groupOfType = new Map();
@@ -52,9 +63,7 @@ function axisStep(span, count) {
 }
 
 function axisText(ms, step) {
-  if (step >= 1000) return (ms / 1000).toFixed(0) + " s";
-  if (step >= 1) return (ms / 1000).toFixed(3) + " s";
-  return ms.toFixed(Math.min(3, Math.ceil(-Math.log10(step)))) + " ms";
+  return (ms / 1000).toFixed(Math.max(0, 3 - Math.floor(Math.log10(step)))) + " s";
 }
 
 export class Diagram {
@@ -82,6 +91,9 @@ export class Diagram {
     this.labels = element("div", "diagram-labels", this.stage);
     this.tip = element("div", "diagram-tip", this.stage);
     this.tip.hidden = true;
+    const legend = element("details", "diagram-legend", this.root);
+    element("summary", "", legend).textContent = "How to read the diagram";
+    for (const text of LEGEND) element("p", "", legend).textContent = text;
     this.spoken = element("div", "only-read-aloud", this.root);
     this.spoken.setAttribute("aria-live", "polite");
     this.buttons = new Map();
@@ -305,8 +317,8 @@ export class Diagram {
     this.#drawOperations(context);
     this.#drawFaults(context);
     this.#drawMarks(context);
-    this.#drawViolation(context);
     this.#drawSelection(context);
+    this.#drawViolation(context);
     context.restore();
     this.#drawOverview();
     this.#writeLabels();
@@ -323,7 +335,8 @@ export class Diagram {
       const x = Math.round(this.#x(at)) + 0.5;
       context.moveTo(x, AXIS_HEIGHT - 8);
       context.lineTo(x, this.height);
-      if (x < this.width - 50) context.fillText(axisText(at, step), x + 4, AXIS_HEIGHT / 2 - 2);
+      const text = axisText(at, step);
+      if (x + 4 + context.measureText(text).width < this.width) context.fillText(text, x + 4, AXIS_HEIGHT / 2 - 2);
     }
     context.stroke();
   }
@@ -448,8 +461,7 @@ export class Diagram {
   // Draws lost and duplicated messages, and short texts on the lines if there is space.
   #drawDetails(context) {
     const { colours, run } = this;
-    const hasTexts = this.shown.length < 150;
-    this.texts = []; // the places of the texts on the lines
+    this.texts = []; // the places of the crosses and of the texts on the lines
     for (const i of this.shown) {
       const message = run.messages[i];
       const x1 = this.#x(message.at), y1 = this.#laneY(this.lanes[i] >> 4), y2 = this.#laneY(this.lanes[i] & 15);
@@ -467,6 +479,7 @@ export class Diagram {
         context.stroke();
         context.setLineDash([]);
         if (!isLost) continue;
+        this.texts.push({ x: end - 1, y: middle, end: end + 1 });
         context.lineWidth = 1.8;
         context.beginPath();
         context.moveTo(end - 4, middle - 4);
@@ -484,21 +497,25 @@ export class Diagram {
         context.stroke();
         context.setLineDash([]);
       }
-      const x2 = this.#x(message.arrived ?? message.at);
-      if (hasTexts && Math.hypot(x2 - x1, y2 - y1) > 60) this.#drawLineText(context, message, x1, y1, x2, y2);
     }
+    if (this.shown.length < 150) for (const i of this.shown) this.#drawLineText(context, i);
   }
 
-  #drawLineText(context, message, x1, y1, x2, y2) {
+  #drawLineText(context, i) {
+    const message = this.run.messages[i];
+    const x1 = this.#x(message.at), y1 = this.#laneY(this.lanes[i] >> 4);
+    const x2 = this.#x(message.arrived ?? message.at), y2 = this.#laneY(this.lanes[i] & 15);
     const text = message.type === "append" && message.entries > 0
       ? message.prev + 1 + (message.entries > 1 ? "–" + (message.prev + message.entries) : "")
       : message.type === "append_reply" ? message.success ? "✓" + message.match : "✗"
         : message.type === "vote" ? message.pre ? "vote?" : "vote! t" + message.term
-          : message.type === "vote_reply" ? message.granted ? "yes" : "no" : null;
-    if (text === null) return;
+          : message.type === "vote_reply" ? message.granted ? "yes" : "no"
+            : { install: "snapshot", read: "read?", timeout_now: "transfer" }[message.type];
+    if (text === undefined) return;
     const width = context.measureText(text).width;
     const part = 0.45 * LANE_HEIGHT / Math.abs(y2 - y1); // between two lanes
-    const x = x1 + (x2 - x1) * part - width / 2, y = y1 + (y2 - y1) * part;
+    const x = message.arrived === undefined ? x1 - width - 2 : x1 + (x2 - x1) * part - width / 2;
+    const y = y1 + (y2 - y1) * part;
     if (this.texts.some((other) => Math.abs(other.y - y) < 13 && x < other.end + 4 && x + width > other.x - 4)) return;
     this.texts.push({ x, y, end: x + width });
     this.#drawText(context, text, x, y, this.colours.ink);
@@ -531,7 +548,8 @@ export class Diagram {
         context.strokeRect(x + 0.5, y + 0.5, width - 1, ROW_HEIGHT - 4);
         context.setLineDash([]);
       }
-      if (width > 46) this.#drawBarText(context, operation, x, y, width, isSolid);
+      // Rows from ROWS_MAX on share their place with earlier rows, so their texts would be unreadable.
+      if (width > 46 && (operation.row < ROWS_MAX || isMarked)) this.#drawBarText(context, operation, x, y, width, isSolid);
       if (!isMarked) continue;
       context.strokeStyle = colours.bad;
       context.lineWidth = 2.5;
@@ -550,7 +568,7 @@ export class Diagram {
     context.font = "9.5px " + this.font;
     context.fillStyle = isSolid ? this.colours["operation-text"] : this.colours.ink;
     const sign = { unknown: " ?", fail: " ✗", ok: "" }[operation.fields.outcome];
-    context.fillText(operation.fields.client + " " + operationText(operation.fields) + sign, left + 3, y + 5.5);
+    context.fillText(operation.fields.client + " " + operationText(operation.fields) + sign, left + 3, y + 6.5);
     context.restore();
   }
 
@@ -623,9 +641,9 @@ export class Diagram {
     context.font = "bold 11px " + this.font;
     const width = context.measureText(text).width + 12;
     const left = Math.max(this.gutter, Math.min(x - width / 2, this.width - width));
-    context.fillRect(left, AXIS_HEIGHT - 16, width, 17);
+    context.fillRect(left, AXIS_HEIGHT - 10, width, 16);
     context.fillStyle = this.colours.panel;
-    context.fillText(text, left + 6, AXIS_HEIGHT - 7);
+    context.fillText(text, left + 6, AXIS_HEIGHT - 1.5);
     context.font = "11px " + this.font;
   }
 

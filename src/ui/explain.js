@@ -2,9 +2,10 @@
 // operations that prove it, and the latest faults.
 
 import { operationText, recordText } from "./describe.js";
-import { lastAfter } from "./run.js";
+import { lastAfter, logLast, termAt } from "./run.js";
 
 const STEPS_MAX = 16, FAULTS_MAX = 4;
+const MINOR_FAULTS = ["untold", "reconnect"]; // these would displace the faults that explain a violation
 
 function numbersIn(text, pattern) {
   return [...new Set([...text.matchAll(pattern)].flatMap((match) => match.slice(1)).filter(Boolean).map(Number))];
@@ -14,21 +15,29 @@ function numbersIn(text, pattern) {
 export function namesIn(text) {
   const requests = [...text.matchAll(/seq (\d+) of client ([^\s,]+)|client ([^\s,]+), seq (\d+)/g)];
   return {
-    terms: numbersIn(text, /\bterm (\d+)(?: to (\d+))?/g),
+    terms: numbersIn(text, /\bterm (?:is |decreases from )?(\d+)(?: to (\d+))?/g),
     indices: numbersIn(text, /\b(?:index|indices|entries up to|those up to) (\d+)(?: and (\d+))?/g),
     requests: requests.map((match) => ({ client: match[2] ?? match[3], seq: Number(match[1] ?? match[4]) })),
   };
 }
 
+// Says where the log of a node ends at the time `at`. Voters compare this with the end of their own log.
+function logEndText(run, node, at) {
+  const { log } = run.node(node, at), last = logLast(log);
+  return last === 0 ? "log is empty" : "log ends at index " + last + ", term " + termAt(log, last);
+}
+
 function addElections(run, term, add) {
   for (const record of run.records) {
     if (record.kind === "node" && record.term === term && record.role === "candidate")
-      add(record, record.node + " becomes a candidate in term " + term);
+      add(record, record.node + " becomes a candidate in term " + term +
+        " (its " + logEndText(run, record.node, record.at) + ")");
     else if (record.kind === "node" && record.role === "leader" && run.node(record.node, record.at).term === term)
       add(record, record.node + " becomes leader of term " + term);
     else if (record.kind === "send" && record.type === "vote_reply" && record.granted && !record.pre &&
              record.vote_term === term)
-      add(record, record.from + " sends its vote of term " + term + " to " + record.to);
+      add(record, record.from + " sends its vote of term " + term + " to " + record.to +
+        " (its own " + logEndText(run, record.from, record.at) + ")");
   }
 }
 
@@ -46,7 +55,7 @@ function addEntry(run, index, node, add) {
       if (record.log && record.log[0] <= index && before >= index)
         changes.push((last < index ? "removes entry " : "replaces entry ") + index);
       if (durable < index && record.durable >= index) changes.push("has entry " + index + " on disk");
-      if (commit < index && record.commit >= index && id === node)
+      if (commit < index && record.commit >= index && (id === node || run.node(id, record.at).role === "leader"))
         changes.push("treats entry " + index + " as committed");
       if (applied < index && record.applied >= index && id === node) changes.push("applies entry " + index);
       durable = record.durable ?? durable;
@@ -86,7 +95,7 @@ export function explain(run) {
     const operation = run.operationsById.get(id);
     if (operation) add(operation, recordText(operation));
   }
-  const faults = run.faults.filter((fault) => fault.at <= violation.at && fault.fault !== "untold");
+  const faults = run.faults.filter((fault) => fault.at <= violation.at && !MINOR_FAULTS.includes(fault.fault));
   for (const fault of faults.slice(-FAULTS_MAX)) add(fault, recordText(fault));
   return [...steps].map(([record, text]) => ({ record, text })).sort((a, b) => a.record.at - b.record.at)
     .slice(-STEPS_MAX);

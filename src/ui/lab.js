@@ -73,7 +73,7 @@ const diagram = new Diagram(byId("diagram"), run, {
 function follow() {
   isFollowing = true;
   diagram.update();
-  diagram.show(run.end - span, run.end);
+  diagram.show(run.end - span * 0.9, run.end + span * 0.1); // leaves space for the labels of the newest messages
   diagram.selection = null;
   diagram.moment = run.end;
   isFollowing = false;

@@ -40,6 +40,7 @@ export class MomentTable {
     add(parent, "h3", "The end of each log");
     this.logs = add(parent, "div", undefined, "moment-logs");
     this.logs.addEventListener("keydown", (event) => this.#key(event));
+    addEventListener("resize", () => this.showLogsAgain?.()); // the number of cells depends on the width
     add(parent, "p", "Each cell is an entry with its term. Solid: committed. Framed: on disk. Dashed: only in memory.",
       "hint");
   }
@@ -69,6 +70,7 @@ export class MomentTable {
         if (name === "Role") cell.dataset.state = nodes[i].state === "up" ? nodes[i].role : nodes[i].state;
       });
     }
+    this.showLogsAgain = () => this.#showLogs(nodes, index);
     this.#showLogs(nodes, index);
   }
 

@@ -115,8 +115,9 @@ if (violation) {
   byId("why").textContent = violationText(violation);
   for (const [name, text] of [["Who", violation.node], ["When", timeText(violation.at)], ["Event", violation.event]]) {
     if (text === undefined) continue;
-    addItem(byId("where"), "dt", name);
-    addItem(byId("where"), "dd", text);
+    const fact = addItem(byId("where"), "div");
+    addItem(fact, "dt", name);
+    addItem(fact, "dd", text);
   }
   byId("story").hidden = steps.length === 0;
   for (const { record, text } of steps) addStep(byId("steps"), record, text);
@@ -160,8 +161,8 @@ byId("search").addEventListener("submit", (event) => {
   if (words === "") return;
   const found = run.records.filter((record) =>
     record.kind !== "run" && recordText(record).toLowerCase().includes(words));
-  const next = found.findIndex((record) => record.at > diagram.moment);
-  const chosen = next < 0 ? 0 : next; // after the last one, begins again
+  const next = found.indexOf(diagram.selection) + 1 || found.findIndex((record) => record.at > diagram.moment);
+  const chosen = Math.max(0, next) % found.length; // after the last one, begins again
   byId("matches").textContent = found.length === 0 ? "not found" : chosen + 1 + " of " + found.length;
   if (found.length > 0) diagram.select(found[chosen]);
 });
