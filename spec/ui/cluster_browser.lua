@@ -5,7 +5,7 @@ local cluster = require "kvserver.cluster"
 local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
 local server = require "kvserver.server"
-local task = require "kvserver.task"
+local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
 local NOTICED_MS <const> = 2000 -- maximum time until the page shows a new leader
@@ -30,14 +30,16 @@ describe("the page of a cluster", function()
       b:go(("http://%s/ui/"):format(processes.addresses[old == "n1" and "n2" or "n1"]))
       b:wait(old .. " leads in term")
       b:wait "All members answer. The cluster survives the loss of 1 voter."
+      -- The page notes the time itself, because each command to the browser can take long.
+      b:run([[const [old] = arguments, summary = document.getElementById("summary");
+        window.noticed = new Promise(resolve => new MutationObserver(() => {
+          const leader = summary.textContent.match(/(n\d) leads/)?.[1] ?? old;
+          if (leader !== old) resolve([leader, Date.now()]);
+        }).observe(summary, { childList: true }))]], old)
+      local seconds <const>, microseconds = uv.gettimeofday()
       processes:kill(old)
-      local killed_ms <const> = task.now_ms()
-      local new
-      wait_until(function()
-        new = b:text():match "(n%d) leads"
-        return new and new ~= old
-      end)
-      local noticed_ms <const> = task.now_ms() - killed_ms
+      local new <const>, shown_ms = table.unpack(b:run "return noticed")
+      local noticed_ms <const> = shown_ms - (seconds * 1000 + microseconds // 1000)
       assert.equal(new, processes:wait_leader())
       b:wait(old .. " does not answer " .. new .. " leads in term")
       b:wait "If a running voter fails, the cluster accepts no writes."

@@ -14,6 +14,7 @@ local function open()
   lab = process.spawn { args = { process.self(), "--lab" }, stderr = "inherit" }
   b:go(lab:wait_line("ready on (http://127%.0%.0%.1:%d+)\n", START_MS))
   b:find "body[data-ready]"
+  b:choose("Speed", "real time")
 end
 
 -- Waits until the diagram shows a node in this role or state. Returns the id of the node.
@@ -144,6 +145,7 @@ describe("the laboratory", function()
   teardown(function() b:__close() end)
   before_each(open)
   after_each(function()
+    b:go "about:blank" -- a page that still runs would report errors when its laboratory ends
     lab:kill "sigterm"
     lab:wait(END_MS)
   end)
@@ -187,7 +189,6 @@ describe("the laboratory", function()
     it(("guides a learner through the lesson %q, and says when it is solved"):format(title), function()
       b:choose("Scenario", title)
       b:wait "Your task"
-      b:choose("Speed", "real time")
       solve()
       run_until "Solved."
       if LESSONS[number + 1] then
