@@ -35,6 +35,6 @@ The log of the leader begins at index %d, so it no longer has the entries that %
     return status and status.snapshot_index > had and status.first_index > had + 1
   end)
   kv.mark([[
-The leader sent its snapshot to %s, and then the log entries after it. The diagram shows these messages as “snapshot”.]],
+The leader sent its snapshot to %s, and then the log entries after it. The diagram labels these messages “snapshot”.]],
     away)
 end)
