@@ -271,11 +271,14 @@ lint-js: # without node, only the browser finds these errors
 	$(Q)! command -v node >/dev/null || for file in src/ui/*.js; do node --input-type=module --check <$$file; done
 lint-tidy: $(TIDY)
 
-# make rebuilds the object file when an included header has changed, and then clang-tidy checks the file again.
+# make rebuilds the object file when an included header has changed, and then clang-tidy checks the file again. The
+# static analyzer explores at most TIDY_STEPS states per function; its default of 225000 takes three times as long.
+TIDY_STEPS ?= 50000
 $(BUILD)/lint/%.tidy: %.c $(BUILD)/%.o .clang-tidy spec/lint/lua_error.h
 	@mkdir -p $(@D)
 	$(call show,clang-tidy $<)
-	@clang-tidy --quiet $< -- $(COMMON) -include spec/lint/lua_error.h 2>$@.err || { cat $@.err; exit 1; }
+	@clang-tidy --quiet $< -- $(COMMON) -include spec/lint/lua_error.h \
+	  -Xclang -analyzer-config -Xclang max-nodes=$(TIDY_STEPS) 2>$@.err || { cat $@.err; exit 1; }
 	@touch $@
 
 # ---- fuzzing ----
