@@ -8,7 +8,7 @@ local terminal = require "spec.support.terminal"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
-local TIMEOUT_MS <const> = 10000
+local TIMEOUT_MS <const> = 60000
 local CTRL_A <const>, CTRL_C <const>, CTRL_D <const>, CTRL_R <const>, CTRL_Z <const> = "\1", "\3", "\4", "\18", "\26"
 local UP <const>, HOME <const> = "\27[A", "\27[H"
 

@@ -52,7 +52,7 @@ describe("GET /backup", function()
   end)
 
   it("returns either all keys of a large batch, or none of them", function()
-    local node <close> = http.node()
+    local node <close> = http.node { request_timeout_ms = 600000 }
     local entries = {}
     for i = 1, 100000 do entries[i] = ('{"key":"k%06d","value":"1"}'):format(i) end
     local writer <close> = node:connect()

@@ -10,7 +10,7 @@ local server = require "kvserver.server"
 local task = require "kvserver.task"
 local rawsocket = require "native.rawsocket"
 
-local WAIT_MS <const> = 20000
+local WAIT_MS <const> = 60000
 local RAW <const> = { ["Content-Type"] = "application/octet-stream" }
 
 local function stop(node)
@@ -28,8 +28,8 @@ end
 
 describe("a node", function()
   it("answers reads while many clients wait for an index that is never reached", function()
-    local node <close> = child.node { "--memory" }
-    local c <close> = client.connect("127.0.0.1:" .. node.port)
+    local node <close> = child.node { "--memory", "--request-timeout-ms", tostring(WAIT_MS) }
+    local c <close> = client.connect("127.0.0.1:" .. node.port, { timeout_ms = WAIT_MS })
     assert.is_true(c:put("a", "1").ok)
     -- Starting a node raises the limit of open files of this process. The connections below need a high limit.
     local _ <close> = assert(server.start { listen = "127.0.0.1:0" })

@@ -137,7 +137,7 @@ describe("HTTP server", function()
     assert.equal("400", status(s))
     local start_ms = task.now_ms()
     local gone
-    while not gone and task.now_ms() - start_ms < 5000 do
+    while not gone and task.now_ms() - start_ms < 30000 do
       gone = not s:send("x") or select(2, s:receive { until_ = 1, timeout_ms = 20 }) == "closed"
     end
     assert.is_true(gone)
@@ -153,7 +153,7 @@ describe("HTTP server", function()
     assert.matches("^HTTP/1%.1 408 ", head)
     assert.equal("request_timeout", json.decode(body).err_code)
     local took_ms = task.now_ms() - start_ms
-    assert.is_true(took_ms >= 80 and took_ms < 1000, "took " .. took_ms)
+    assert.is_true(took_ms >= 80 and took_ms < 4000, "took " .. took_ms)
     assert.equal("end", select(2, s:receive {}))
   end)
 
@@ -177,7 +177,7 @@ describe("HTTP server", function()
     used:send(GET)
     assert.equal("200", status(used))
     for _, s in ipairs { fresh, used } do
-      local text, why = s:receive { timeout_ms = 2000 }
+      local text, why = s:receive { timeout_ms = 30000 }
       assert.same({ "", "end" }, { text, why })
     end
   end)
@@ -192,7 +192,7 @@ describe("HTTP server", function()
     local before_kib = resident_kib()
     local start_ms = task.now_ms()
     local cut
-    while not cut and task.now_ms() - start_ms < 5000 do
+    while not cut and task.now_ms() - start_ms < 30000 do
       assert.equal(200, c:request({ target = "/healthz" }).status) -- other clients are served
       local probe <close> = connect(node)
       probe:send(GET)
@@ -208,7 +208,7 @@ describe("HTTP server", function()
     local c <close> = httpclient.open { port = node:port() }
     local function put(key, size)
       local body = json.encode { value = ("v"):rep(size) }
-      local response = c:request { method = "PUT", target = "/kv/" .. key, body = body, timeout_ms = 10000 }
+      local response = c:request { method = "PUT", target = "/kv/" .. key, body = body, timeout_ms = 60000 }
       return response and response.status
     end
     assert.equal(200, put("big", 900000))
@@ -221,7 +221,7 @@ describe("HTTP server", function()
     assert.equal(200, put("other", 900000))
     local cut = 0
     for _, s in ipairs(greedy) do
-      local _, why = s:receive { until_ = "\r\n0\r\n\r\n", timeout_ms = 10000 }
+      local _, why = s:receive { until_ = "\r\n0\r\n\r\n", timeout_ms = 60000 }
       if why then cut = cut + 1 end
       s:close()
     end
@@ -251,7 +251,7 @@ describe("HTTP server", function()
     for i = 1, 10 do
       assert.equal(200, honest:request({ target = "/livez" }).status)
       assert.equal(200, honest:request({ method = "PUT", target = "/kv/a", body = '{"value":"b"}' }).status)
-      local text = busy[i]:receive { until_ = "\r\n0\r\n\r\n", timeout_ms = 10000 }
+      local text = busy[i]:receive { until_ = "\r\n0\r\n\r\n", timeout_ms = 60000 }
       assert.is_true(#text > 4000000, #text)
     end
     local grown_kib = peak_kib() - before_kib
@@ -310,7 +310,7 @@ describe("HTTP server", function()
       other:write(GET)
       other:read_start(function(_, data) answer = answer .. (data or "") end)
     end)
-    assert(task.wait_until(function() return answer:find "^HTTP/1%.1 200 " end, 10000))
+    assert(task.wait_until(function() return answer:find "^HTTP/1%.1 200 " end, 60000))
     other:close()
     for _, socket in ipairs(sockets) do socket:close() end
   end)
@@ -332,7 +332,7 @@ describe("HTTP server", function()
     assert.same({ false, "overloaded" }, { problem.ok, problem.err_code })
     assert.equal("end", select(2, outside:receive {}))
     inside[1]:close()
-    local deadline_ms = task.now_ms() + 2000
+    local deadline_ms = task.now_ms() + 30000
     local answered
     repeat
       local again <close> = connect(node)

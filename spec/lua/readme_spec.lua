@@ -3,7 +3,6 @@ local child = require "spec.support.child"
 local config_file = require "kvserver.config_file"
 local examples = require "spec.support.examples"
 local options_table = require "spec.lua.options_table"
-local process = require "kvserver.process"
 
 local function page()
   return examples.open "lua/README.md"
@@ -12,7 +11,7 @@ end
 describe("lua/README.md", function()
   it("has an example of a script that runs", function()
     local example = page():section("Scripts"):match "\n```lua\n(.-)```"
-    local result = process.run { args = { process.self(), "-" }, stdin = example, timeout_ms = 10000 }
+    local result = child.run_script(example)
     assert.equal("", result.stderr)
     assert.equal('200\n{"ok":true,"value":"1","created":3,"modified":3}\n', result.stdout)
     assert.equal(0, result.code)

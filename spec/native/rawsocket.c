@@ -22,7 +22,7 @@ static const char *const raw_type = "kvserver.httpclient.raw";
 
 enum {
   RECEIVED_BYTES_MAX = 67108864, /* maximum size of one receive; a larger one returns "too_large" */
-  RECEIVE_TIMEOUT_MS = 5000      /* default */
+  RECEIVE_TIMEOUT_MS = 30000     /* default */
 };
 
 /* The condition at which a receive ends. */

@@ -13,7 +13,7 @@ describe("a follower that forwards writes", function()
   local c, leader, follower
 
   setup(function()
-    c = nodes.cluster { forward_writes = true }
+    c = nodes.cluster { forward_writes = true, request_timeout_ms = 60000 }
     local others
     leader, others = c:wait_leader()
     follower = others[1]

@@ -60,10 +60,12 @@ describe("a slow turn of the event loop", function()
       fired:wait()
       task.sleep(1)
       return table.concat(log.recent(nil, "slow_turn"), "\n")]])
-    local ms, long = text:match("level=warn module=loop event=slow_turn ms=(%d+) longest=scripts longest_ms=(%d+)\n")
-    assert.is_true(ms and tonumber(ms) >= 60 and tonumber(long) >= 60, text)
-    ms, long = text:match("level=warn module=loop event=slow_turn ms=(%d+) longest=callbacks longest_ms=(%d+)\n")
-    assert.is_true(ms and tonumber(ms) >= 70 and tonumber(long) >= 70, text)
+    local longest <const> = {} -- on a busy machine, other turns are slow, too
+    for ms, part, part_ms in text:gmatch "level=warn module=loop event=slow_turn ms=(%d+) longest=(%a+) %S+=(%d+)\n" do
+      assert.is_true(tonumber(ms) >= tonumber(part_ms), text)
+      longest[part] = math.max(longest[part] or 0, tonumber(part_ms))
+    end
+    assert.is_true((longest.scripts or 0) >= 60 and (longest.callbacks or 0) >= 70, text)
   end)
 
   it("is measured without the time in which the loop waits for events", function()

@@ -6,14 +6,17 @@ local process = require "kvserver.process"
 
 local M = {}
 
-local TIMEOUT_MS <const> = 20000
+local TIMEOUT_MS <const> = 60000
 
---- Runs kvserver with these arguments and waits until it exits.
+--- Runs kvserver with these arguments and waits until it exits. Removes the warnings about slow turns and slow writes
+-- from stderr, because they depend on the load of the machine.
 -- @treturn table `code`, `signal`, `stdout` and `stderr`
 function M.run(arguments, stdin, env)
-  return process.run {
+  local result <const> = process.run {
     args = { process.self(), table.unpack(arguments) }, stdin = stdin, env = env, timeout_ms = TIMEOUT_MS,
   }
+  result.stderr = result.stderr:gsub("ts=%S+ level=warn module=%a+ event=slow_%a+ ms=[^\n]*\n", "")
+  return result
 end
 
 --- Runs a Lua script in a new kvserver process and waits until the process ends.

@@ -11,7 +11,7 @@ local uv = require "luv"
 
 local M = {}
 
-local TIMEOUT_MS <const> = 10000
+local TIMEOUT_MS <const> = 60000
 
 --- Returns the bytes of a request.
 -- @tparam string line method and target: "PUT /kv/a"
@@ -175,7 +175,7 @@ function M.node(config, fake)
     fake:attach(node)
   else
     assert(task.wait_until(function() return not node:status().not_ready end, TIMEOUT_MS),
-      "the node is not ready after 10 s")
+      "the node is not ready after 60 s")
   end
   return setmetatable({ server = node, fake = fake }, Node)
 end

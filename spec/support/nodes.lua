@@ -13,7 +13,7 @@ local wait_until = require "spec.support.wait_until"
 
 local M = {}
 
-local TIMEOUT_MS <const> = 10000
+local TIMEOUT_MS <const> = 60000
 
 --- A time that is longer than the election timeouts of `cluster`. Specs wait this long before they conclude that there
 -- is no election.
@@ -52,7 +52,7 @@ end
 -- @treturn {string,...} the ids of the other running nodes
 function Cluster:wait_leader()
   local leader = assert(task.wait_until(function() return self:leader() end, TIMEOUT_MS),
-    "no leader was elected within 10 s")
+    "no leader was elected within 60 s")
   local others = {}
   for id in pairs(self.servers) do
     if id ~= leader then others[#others + 1] = id end

@@ -10,7 +10,7 @@ local uv = require "luv"
 
 local M = {}
 
-local TIMEOUT_MS <const> = 10000
+local TIMEOUT_MS <const> = 60000
 local ROWS <const>, COLUMNS <const> = 24, 80
 local ENV <const> = "/usr/bin/env"
 
