@@ -80,7 +80,7 @@ return {
   {
     name = "old-vote-counts", seen = "willemt/raft@b754309",
     bug = "a candidate counts a delayed vote of an older term",
-    expect = { "election safety", "completeness" },
+    spec = "spec/raft/core/election_spec.lua", expect = { "ignores votes of an older term" },
     edits = {
       { CORE .. "raft.c", "    return message->type == RAFT_VOTE_REPLY && message->as.vote_reply.pre;",
         "    return message->type == RAFT_VOTE_REPLY;" },
@@ -156,7 +156,7 @@ return {
   {
     name = "pre-vote-despite-leader", seen = "willemt/raft@ab96a76",
     bug = "pre-votes and votes are granted although a leader is alive",
-    expect = { "calm" },
+    spec = "spec/raft/core/election_spec.lua", expect = { "is refused while the leader is alive" },
     edits = { { CORE .. "election.c",
       "  if (raft->role == RAFT_LEADER) return raft_has_contact(raft);\n",
       "  if (raft->config.self != RAFT_NONE) return false;\n" } },
@@ -164,7 +164,7 @@ return {
   {
     name = "same-timeout-everywhere", seen = "hashicorp/raft@cda1ee8",
     bug = "all nodes have the same election timeout, so votes are split forever",
-    expect = { "liveness" },
+    spec = "spec/raft/core/election_spec.lua", expect = { "starts after a timeout of at least election_min_ms" },
     edits = { { CORE .. "election.c", "raft->config.election_min_ms + raft->random % range;",
       "raft->config.election_min_ms + 0 * raft->random * range;" } },
   },
@@ -217,7 +217,7 @@ return {
   {
     name = "truncates-without-conflict", seen = "willemt/raft@396f7b7",
     bug = "a follower removes newer entries because of a delayed message",
-    expect = { "commitment", "completeness", "append-only", "assertion", "acknowledgement", "liveness" },
+    spec = "spec/raft/core/follower_spec.lua", expect = { "deletes nothing if a delayed message has fewer entries" },
     edits = { { CORE .. "follower.c",
       "    if (index > raft->last_index || raft_term_of(raft, index) != append->terms[present]) break;",
       "    if (index <= raft->last_index || index > raft->last_index) break;" } },
@@ -264,7 +264,7 @@ return {
   {
     name = "sync-of-truncated-entries", seen = "cockroach#63302",
     bug = "when the write of replaced entries completes, the entries that replaced them count as durable, too",
-    expect = { "acknowledgement", "commitment" },
+    spec = "spec/raft/core/durable_spec.lua", expect = { "does not count the new entries as durable" },
     edits = { { CORE .. "raft.c",
       "      index = raft_min(index, raft->truncate_low - 1);", "      index = raft_max(index, 0);" } },
   },
@@ -297,7 +297,7 @@ return {
   {
     name = "old-ack-counts", seen = "tarantool#7253",
     bug = "an acknowledgement of an older term is counted",
-    expect = { "commitment", "completeness", "liveness", "storage failed" },
+    spec = "spec/raft/core/commit_spec.lua", expect = { "counts no acknowledgement of an older term" },
     edits = { { CORE .. "raft.c", "    return message->type == RAFT_VOTE_REPLY && message->as.vote_reply.pre;",
       "    return message->type == RAFT_APPEND_REPLY ||\n"
         .. "           (message->type == RAFT_VOTE_REPLY && message->as.vote_reply.pre);" } },
@@ -456,14 +456,15 @@ return {
   {
     name = "round-used-twice", seen = "etcd#20418",
     bug = "a reply to an earlier read round confirms a later read",
-    expect = { "stale read" },
+    spec = "spec/raft/core/read_spec.lua", expect = { "is not confirmed by delayed or duplicated replies" },
     edits = { { CORE .. "leader.c", "peer->acked_round = raft_max(peer->acked_round, reply->round);",
       "peer->acked_round = raft->round;" } },
   },
   {
     name = "reads-share-old-round", seen = "etcd#20418",
     bug = "a read uses a read round that was sent before the read arrived",
-    expect = { "stale read" },
+    spec = "spec/raft/core/read_spec.lua",
+    expect = { "is confirmed only by replies to messages that were sent after the read" },
     edits = { { CORE .. "leader.c", "  raft->round++;\n  if (raft_can_decide(",
       "  if (raft->round == 0) raft->round++;\n  if (raft_can_decide(" } },
   },
@@ -554,7 +555,7 @@ return {
     edits = {
       { STORE .. "wal.c", "  wal_head_encode(&head, encoded); /* sets head.check */",
         "  if (wal->file != NULL)\n"
-          .. "    head.start.hard_state = (struct raft_hard_state){.voted_for = RAFT_NODE_NONE};\n"
+          .. "    head.start.hard_state = (struct raft_hard_state){.voted_for = RAFT_NONE};\n"
           .. "  wal_head_encode(&head, encoded);" },
       { STORE .. "wal_scan.c", " || !wal_state_equal(&head->start, &scan->end.state)", "" },
       { STORE .. "wal_scan.c", "  scan->end = scan->settled = (struct wal_position){head->check",

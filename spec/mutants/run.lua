@@ -220,7 +220,6 @@ local function try(options, copy, mutant)
   else
     detector, why, seed = by_campaign(kvserver, mutant, options.seeds)
   end
-  undo(copy, mutant)
   local right = detector ~= nil and expected(mutant, detector)
   local want <const> = mutant.spec or mutant.torture and "torture: " .. (why or "") or table.concat(mutant.expect, ", ")
   local remark = ""
@@ -286,7 +285,11 @@ local function main(...)
   print_row("mutant", "seen in", "found by", "seed", "expected", "")
   for _, mutant in ipairs(list) do
     local ok, right, seed = pcall(try, options, copy, mutant)
-    if not ok then error(mutant.name .. ": " .. tostring(right), 0) end
+    undo(copy, mutant)
+    if not ok then
+      print_row(mutant.name, mutant.seen, "-", "-", "", "<- ERROR: " .. tostring(right))
+      right = false
+    end
     wrong = wrong + (right and 0 or 1)
     if not way_of(mutant) then
       campaigns = campaigns + 1
