@@ -464,7 +464,7 @@ return {
     name = "reads-share-old-round", seen = "etcd#20418",
     bug = "a read uses a read round that was sent before the read arrived",
     spec = "spec/raft/core/read_spec.lua",
-    expect = { "is confirmed only by replies to messages that were sent after the read" },
+    expect = { "is not confirmed by delayed or duplicated replies" },
     edits = { { CORE .. "leader.c", "  raft->round++;\n  if (raft_can_decide(",
       "  if (raft->round == 0) raft->round++;\n  if (raft_can_decide(" } },
   },
@@ -648,7 +648,8 @@ return {
   {
     name = "segment-dropped-early", seen = "redisraft#43",
     bug = "a segment is removed before the snapshot that covers it is durably recorded",
-    expect = { "disk" },
+    spec = "spec/raft/storage/wal_spec.lua",
+    expect = { "is not regained before the record of the snapshot is durable" },
     edits = { { STORE .. "wal.c", "covered(wal, &wal->durable)", "wal->entries.base_index" } },
   },
   {
@@ -720,7 +721,7 @@ return {
   {
     name = "space-not-checked-again", seen = "etcd#2819",
     bug = "a node never notices that a full disk has space again",
-    expect = { "liveness", "agreement" },
+    spec = "spec/raft/storage/wal_spec.lua", expect = { "shrinks on a full disk, and grows again" },
     edits = { { STORE .. "wal.c", "  keep_spares(wal, true);", "  keep_spares(wal, false);" } },
   },
   {
@@ -797,7 +798,7 @@ return {
   {
     name = "durable-beyond-snapshot", seen = "canonical/raft@2a38d3d",
     bug = "entries that were removed when a snapshot replaced the log still count as durable",
-    expect = { "acknowledgement" },
+    spec = "spec/raft/core/snapshot_spec.lua", expect = { "does not count the entries after the snapshot as durable" },
     edits = { { CORE .. "follower.c",
       "  raft->durable_index = index; ", "" } },
   },
@@ -815,7 +816,7 @@ return {
   {
     name = "matching-suffix-dropped", seen = "etcd-io/raft@80615be",
     bug = "a follower that installs a snapshot removes the later entries of its log, although they match the snapshot",
-    expect = { "snapshots" },
+    spec = "spec/raft/core/snapshot_spec.lua", expect = { "keeps the entries after the snapshot if its log matches" },
     edits = { { CORE .. "follower.c", "  if (index <= raft->last_index && raft_term_of(raft, index) == term) {",
       "  if (index == raft->last_index && raft_term_of(raft, index) == term) {" } },
   },
