@@ -798,7 +798,7 @@ return {
   {
     name = "durable-beyond-snapshot", seen = "canonical/raft@2a38d3d",
     bug = "entries that were removed when a snapshot replaced the log still count as durable",
-    spec = "spec/raft/core/snapshot_spec.lua", expect = { "does not count the entries after the snapshot as durable" },
+    spec = "spec/raft/core/snapshot_spec.lua", expect = { "does not count entries of the replaced log as durable" },
     edits = { { CORE .. "follower.c",
       "  raft->durable_index = index; ", "" } },
   },
