@@ -128,7 +128,8 @@ describe("the page of a cluster", function()
       b:click "Add a member"
       b:click "Add this node"
       b:wait(c.host .. ":7004 Follower")
-      -- A replacement that still ran would see the new voter before the page has asked six more times.
+      -- Waits until the page has polled /status six more times. If the cancelled replacement were still running,
+      -- it would see the new voter in this time, and remove the old member.
       b:run "performance.clearResourceTimings()"
       wait_until(function() return b:run 'return performance.getEntriesByName(origin + "/status").length' >= 6 end)
       assert.equal(4, #c:client(leader):cluster().members)

@@ -71,7 +71,6 @@ static struct direction *direction_to(struct fault_transport *transport, const c
 
 /* ---- losing messages ---- */
 
-/* Answers a request with an empty response. */
 static void reply_empty(struct fault_transport *transport, void *token) {
   transport->inner->ops->reply(transport->inner, NULL, token, NULL);
 }

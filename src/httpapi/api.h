@@ -106,7 +106,7 @@ struct route {
   api_route *handle;
   const char *summary;
   const char *parameters; /* names of query parameters and headers, with spaces in between */
-  uint32_t required;      /* BODY_BIT of the fields of the JSON body */
+  uint32_t required;      /* bit mask (BODY_BIT) of the fields that the JSON body must contain */
   uint32_t optional;
   const char *answer; /* the media type of the response; or the fields of its JSON object, see openapi.c */
 };
@@ -305,7 +305,8 @@ void openapi_write(const struct route *routes, size_t count, const char *version
 
 /* ---- routes_*.c ---- */
 
-/* Reads the query parameters and headers of a write. If they are invalid, refuses the call and returns false. */
+/* Reads the query parameters and headers of a write, and then calls call_prepare_write. If they are invalid, refuses
+ * the call and returns false. */
 bool prepare_write(struct call *call, const struct http_message *request, struct body *body);
 /* Begins a call for a DELETE, decodes its body, which can be empty, and calls `then`. */
 void begin_delete(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange,

@@ -340,7 +340,7 @@ struct bytes lua_command_push(lua_State *L, int index, struct command *out) {
   struct command command = {.op = check_op(L, table), .seq = check_seq(L, table)};
   command.client_id = push_client_id(L, table);
   command.token = opt_number(L, table, "token");
-  if (command.token > INT64_MAX) luaL_error(L, "token: expected an integer from 0");
+  if (command.token > INT64_MAX) luaL_error(L, "token: expected a non-negative integer");
   lua_getfield(L, table, "is_admin");
   command.is_admin = lua_toboolean(L, -1);
   push_operands(L, table, &command);

@@ -2,7 +2,7 @@
  *
  *   configure(level, format)                       `level`: debug, info, warn, error or none; `format`: logfmt or json
  *   write(level, module, event, {key = value...})  writes a log line with at most FIELDS_MAX fields. Values are strings
- *                                                  or integers from 0
+ *                                                  or non-negative integers
  *   audit(event, {key = value...})                 writes the line of an administrative act to the audit log
  *   disable_audit()                                turns the audit log off (log_disable_audit)
  *   say(text)                                      writes a message to the user (log_say)
@@ -37,7 +37,8 @@ static struct log_field check_field(lua_State *L) {
   const char *key = lua_tostring(L, -2);
   if (lua_type(L, -1) == LUA_TSTRING) return LOG_STR(key, lua_tostring(L, -1));
   if (!lua_isinteger(L, -1) || lua_tointeger(L, -1) < 0) {
-    luaL_error(L, "log field %s: expected a string or an integer from 0, got %s", key, luaL_tolstring(L, -1, NULL));
+    luaL_error(L, "log field %s: expected a string or a non-negative integer, got %s", key,
+               luaL_tolstring(L, -1, NULL));
   }
   return LOG_U64(key, lua_tointeger(L, -1));
 }

@@ -488,7 +488,7 @@ describe("a data directory", function()
   end)
   after_each(function() n:__close() end)
 
-  it("is refused if it is an older copy, because the members know a later start of this disk", function()
+  it("is refused if it is an older copy, because the members have recorded a newer start number", function()
     n:restart(3)
     n:run(500)
     assert.is_nil(n[3]:refused())
