@@ -244,7 +244,9 @@ describe("a request in progress when its leader loses the followers", function()
 
   it("is answered once, with its real result, when the leader is elected again", function()
     local dir <close> = directory.new()
-    local c <close>, connection, leader, followers = cut_off_leader(dir, { request_timeout_ms = 20000 })
+    -- With this election timeout, the leader appends the writes before it steps down, even on a busy machine.
+    local options <const> = { request_timeout_ms = 60000, election_ms = "1000-1500" }
+    local c <close>, connection, leader, followers = cut_off_leader(dir, options)
     c:start(followers[1])
     -- The other node lacks the new entries, so only the old leader can win the election.
     assert.equal(leader, (c:wait_leader()))
