@@ -221,7 +221,7 @@ describe("HTTP server", function()
     assert.equal(200, put("other", 900000))
     local cut = 0
     for _, s in ipairs(greedy) do
-      local _, why = s:receive { until_ = "\r\n0\r\n\r\n", timeout_ms = 60000 }
+      local _, why = s:receive { until_ = "\r\n0\r\n\r\n", timeout_ms = 10000 }
       if why then cut = cut + 1 end
       s:close()
     end
