@@ -272,7 +272,7 @@ lint-js: # without node, only the browser finds these errors
 lint-tidy: $(TIDY)
 
 # make rebuilds the object file when an included header has changed, and then clang-tidy checks the file again. The
-# static analyzer explores at most TIDY_STEPS states per function; its default of 225000 takes three times as long.
+# static analyzer explores at most TIDY_STEPS states per function; its default of 225000 makes lint much slower.
 TIDY_STEPS ?= 50000
 $(BUILD)/lint/%.tidy: %.c $(BUILD)/%.o .clang-tidy spec/lint/lua_error.h
 	@mkdir -p $(@D)

@@ -305,8 +305,8 @@ void openapi_write(const struct route *routes, size_t count, const char *version
 
 /* ---- routes_*.c ---- */
 
-/* Reads the query parameters and headers of a write, and then calls call_prepare_write. If they are invalid, refuses
- * the call and returns false. */
+/* Reads the query parameters and headers of a write, and then calls call_prepare_write. If a parameter or a header
+ * is invalid, refuses the call and returns false. */
 bool prepare_write(struct call *call, const struct http_message *request, struct body *body);
 /* Begins a call for a DELETE, decodes its body, which can be empty, and calls `then`. */
 void begin_delete(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange,
