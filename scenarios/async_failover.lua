@@ -3,8 +3,8 @@
 --
 --   * The leader is isolated, and the next leader replaces the writes in the log. The old leader must report that they
 --     had no effect.
---   * The followers receive the writes, but the leader does not receive their replies. It must report later that the
---     writes were applied.
+--   * The followers receive the writes, but the leader does not receive their replies. The leader must report later
+--     that the writes were applied.
 --   * The leader loses power. The outcome stays unknown. A retry with the same seq must apply each write exactly once.
 --
 -- A scenario would fail if a node reported a success before the write was applied, reported a failure only because it

@@ -24,9 +24,9 @@ local execution = require "kvserver.scenario.execution"
 local FAULTS_END_MS <const> = 38000
 local LOAD_ENDS_MS <const> = 54000
 local END_MS <const> = 60000
-local PROGRESS_MS <const> = 10000 -- timeout for progress if a majority of the nodes can work
-local SETTLE_MS <const> = 3000    -- time in which delayed messages arrive after the last fault
-local RECONNECT_MS <const> = 1000 -- time in which blocked messages arrive after a partition
+local PROGRESS_MS <const> = 10000 -- time limit for progress while a majority of the nodes is available
+local SETTLE_MS <const> = 3000    -- time to wait for delayed messages after the last fault
+local RECONNECT_MS <const> = 1000 -- time to wait for blocked messages after a partition
 local AWAY_MS <const> = 1500
 local CALM_MS <const> = 2500
 -- Time limit for a leader to step down: the shortest election timeout plus a heartbeat, on a clock at half speed.
@@ -37,7 +37,7 @@ local LOG_SLACK <const> = 500     -- number of entries by which a log may exceed
 local SEGMENTS_MAX <const> = 8    -- the largest number of segments of a log, including spare ones
 local DISK_BYTES_SLACK <const> = 200000
 local OPERATIONS_MIN <const> = 100
--- Usual upper bound of the bytes that clients write in one round trip between nodes.
+-- Number of bytes that clients write during one round trip between nodes; an estimate that is rarely exceeded.
 local ROUND_TRIP_BYTES <const> = 1024
 
 local function fail(text, ...)
@@ -79,7 +79,7 @@ local function draw_config(seed)
   local founders <const> = random(2) == 1 and nodes or random(nodes)
   return draw_storage(random, {
     nodes = nodes, founders = founders, down = true, seed = seed,
-    -- With level 1, a node behaves like an older version until it restarts.
+    -- With command level 1, a node behaves like an older version until it restarts.
     command_level = founders == nodes and seed % 3 == 0 and 1 or nil,
     connections = connections,
     inflight_max = random(2) == 1 and random(4) or 16, message_bytes_max = 1 << random(7, 16), turn_us = random(400),
@@ -100,7 +100,8 @@ end
 
 -- ---- one run ----
 
--- A run has the fields c (the cluster), world (of kvserver.sim), random, config, and load (the options of the load).
+-- A run has the fields c (the cluster), world (the simulation, see kvserver.sim), random, config, and load (the options
+-- of the load).
 local Run = {}
 Run.__index = Run
 
@@ -146,7 +147,7 @@ local CATCH_UP_MS <const> = 10000   -- timeout of a catch-up; some snapshots are
 local LAG_ENTRIES <const> = 20      -- lag in entries below which a follower counts as caught up
 local REQUEST_MS <const> = 10000
 
--- Returns random followers, as many as possible without making the other nodes a minority.
+-- Returns randomly chosen followers that form the largest possible minority of the cluster.
 local function minority(run, leader)
   local list <const> = run.c:others(leader)
   while #list > (run.config.nodes - 1) // 2 do table.remove(list, run.random(#list)) end

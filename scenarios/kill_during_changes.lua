@@ -1,5 +1,5 @@
 -- Members join and leave while clients read and write. Soon after each of these changes begins, all nodes are killed
--- together and started again. The scenario would fail if the cluster did not come back, if a change stayed incomplete,
+-- together and started again. The scenario would fail if the cluster did not recover, if a change stayed incomplete,
 -- or if an acknowledged write was lost.
 --
 --     kvserver --script scenarios/kill_during_changes.lua [CHANGES] [--world sim|inproc|child]

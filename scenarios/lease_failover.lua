@@ -2,7 +2,7 @@
 -- is no leader, no time passes for the leases, because nobody can renew them.
 --
 -- The scenario would fail if a key expired before its TTL had passed since its last renewal, if a lease were lost with
--- the leader, or if a key lived for much longer than its TTL and the time without a leader.
+-- the leader, or if a key lived for much longer than its TTL plus the time without a leader.
 --
 --     kvserver --script scenarios/lease_failover.lua [--world sim|inproc|child]
 local kv = require "kvserver.scenario"

@@ -4,7 +4,7 @@
 --
 -- A scenario would fail if two clients had the lock at the same time, if a token were not greater than all earlier
 -- ones, if a client lost the lock although it renewed it, or if the other clients had to wait for a dead holder for
--- longer than the TTL and two seconds. In the last scenario, the clocks of the nodes run at half to twice the speed.
+-- longer than the TTL plus two seconds. In the last scenario, the clocks of the nodes run at half to twice the speed.
 --
 --     kvserver --script scenarios/lock.lua [--world sim|inproc|child]
 local kv = require "kvserver.scenario"
@@ -12,9 +12,9 @@ local check = require "kvserver.check"
 
 local TTL <const>, TTL_MS <const>, TAKEOVER_MS <const> = "2s", 2000, 4000
 local RATE_MAX <const> = 2 -- the speed of the fastest clock
-local CLOCK_SLACK_MS <const> = 20 -- a node reads its clock only once per turn
+local CLOCK_SLACK_MS <const> = 20 -- tolerance for the duration of a lease: a node reads its clock only once per turn
 
--- A store that checks tokens, as each resource behind a lock should.
+-- Returns a store that checks fencing tokens, as every resource that a lock protects should do.
 local function make_store()
   local store = { last_token = 0, refused = 0, values = {} }
   function store.write(token, value)
@@ -148,7 +148,7 @@ kv.scenario("a store never accepts an earlier holder after a later one, whatever
   c:wait_leader()
   for _, node in ipairs(c:nodes()) do node.clock:rate(({ 0.5, 1, RATE_MAX })[math.random(3)]) end
   local store <const>, paused <const> = make_store(), {}
-  local accepted_ms = 0 -- the latest time at which a holder that the store has accepted asked for the lock
+  local accepted_ms = 0 -- time of the latest lock request among the holders whose writes the store has accepted
   local function hold(lock, asked_ms)
     local granted_ms <const> = kv.now()
     for earlier in pairs(paused) do

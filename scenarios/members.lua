@@ -40,7 +40,7 @@ end
 local faults <const> = {
   lose_disk = function(world, node, _, may_stop)
     world:crash(node)
-    -- With nil, the disk is wiped only if the cluster can continue without it.
+    -- Unless `may_stop` is set, the disk is wiped only if the cluster can continue without it.
     world:wipe(node, may_stop and "always" or nil)
     return function() start(world, node) end
   end,
@@ -85,7 +85,7 @@ local faults <const> = {
 }
 
 -- The two phases of a run. `ms` is the duration, `pause_ms` the longest time between two faults, and `undo_ms` the
--- longest duration of a fault. In the first phase, the cluster is founded, and rarely has time to commit anything. In
+-- longest duration of a fault. In the first phase, the cluster is created, and rarely has time to commit anything. In
 -- the second phase, the network works and faults are shorter, so many changes are committed.
 local STORM <const> = { ms = 3000, pause_ms = 100, undo_ms = 400, faults = {
   "lose_disk", "lose_disk", "lose_disk", "use_copy", "crash", "crash", "cut_off", "cut_off", "cut_oneway",

@@ -1,7 +1,7 @@
 -- Two machines are replaced while clients read and write. The first machine, a follower, loses its disk. The node
--- starts with an empty disk, and must get all data from the other nodes before it votes again. To replace the second
--- machine, the leader, a new node joins, and the leader leaves. The scenario would fail if a node with an empty disk
--- could vote before it has the data, or if the cluster lost a write.
+-- starts with an empty disk, and must get all data from the other nodes before it votes again. The second machine is
+-- the leader: a new node joins, and then the leader leaves. The scenario would fail if a node with an empty disk could
+-- vote before it has the data, or if the cluster lost a write.
 --
 --     kvserver --script scenarios/replace_node.lua [--world sim|inproc|child]
 local kv = require "kvserver.scenario"

@@ -24,7 +24,7 @@ kv.scenario("clients can read and write during a rolling restart", options, func
   check.availability(load.history, { max_gap = "900ms" })
   local new <const> = c:wait_leader()
   assert.not_equal(first.id, new.id)
-  assert.equal(term + 1, new:status().term, "expected only the election of the leadership transfer")
+  assert.equal(term + 1, new:status().term, "expected exactly one election, caused by the leadership transfer")
   check.linearizable(load.history)
   check.exactly_once(load.history)
   check.no_acked_write_lost(load.history)

@@ -6,8 +6,8 @@
 --
 -- First, a single node is killed at many of its disk calls, in a new run for each call: at the first N (--calls) calls
 -- that change file names or sync a directory, at N calls of any kind, and at the calls that reuse a log segment. Then
--- the rounds follow, in which nodes are killed at random times: --rounds rounds for each number of nodes (--size) and
--- kind of disk (--disk).
+-- nodes are killed at random times, in several rounds. --rounds is the number of rounds for each number of nodes
+-- (--size) and each kind of disk (--disk).
 local arguments = require "kvserver.arguments"
 local options_table = require "kvserver.options"
 local rounds = require "spec.torture.rounds"

@@ -18,7 +18,7 @@ local function apply(copy, event)
   for _, change in ipairs(event.changes) do copy[change.key] = change.value end
 end
 
--- Returns the keys of the load with their values.
+-- Reads all keys that the load uses. Returns a table that maps each key to its value.
 local function read_all(c, prefix)
   local copy, client = {}, c:client()
   for i = 1, KEYS do copy[prefix .. i] = client:get(prefix .. i).value end

@@ -5,14 +5,14 @@
 --
 -- NAME is a key, which exists while the command runs. Its value names the machine and the process that have the lock.
 --
--- The environment variable KVSERVER_LOCK_TOKEN has the token of the lock, a number that increases with each new holder.
+-- The environment variable KVSERVER_LOCK_TOKEN contains a fencing token, which increases with each new holder.
 -- If the machine is paused for too long, another command can get the lock. So pass the token to the resource that the
--- lock protects, and let the resource refuse tokens that are lower than one that it has already seen.
+-- lock protects, and let the resource refuse any token below the highest one that it has seen.
 --
--- If the lock is lost, the command gets SIGTERM, and later SIGKILL. The command also gets the signals that this process
--- gets, and SIGTERM if this process is killed by SIGKILL. The exit code is that of the command, or 128 + the number of
--- the signal that has ended the command. If the command did not run, the exit code is 1 (the lock was not free in
--- time), 2 (wrong command line) or 3 (no connection).
+-- If the lock is lost, the command gets SIGTERM, and later SIGKILL. The command also gets the signals that this
+-- process receives. If this process is killed by SIGKILL, the command gets SIGTERM. The exit code is that of the
+-- command, or 128 + the number of the signal that has ended the command. If the command did not run, the exit code is 1
+-- (the lock was not free in time), 2 (wrong command line) or 3 (no connection).
 local arguments = require "kvserver.arguments"
 local client = require "kvserver.client"
 local options = require "kvserver.options"
@@ -99,7 +99,7 @@ local function start(running, command, name, token)
   local handle <const>, why = uv.spawn("setpriv", {
     args = { "--pdeathsig", "TERM", "--", table.unpack(command) }, stdio = { 0, 1, 2 }, env = env,
   }, function(code, signal) running.ended:set(signal > 0 and SIGNAL_CODES + signal or code) end)
-  if not handle then error(("cannot start setpriv, of the package util-linux: %s"):format(why), 0) end
+  if not handle then error(("cannot start setpriv (from the package util-linux): %s"):format(why), 0) end
   running.handle = handle
 end
 

@@ -27,9 +27,9 @@ local function fail(format, ...)
   error(format:format(...), 0)
 end
 
--- Waits until `condition` returns a true value. While it is not met, `condition` returns nil or false and a message. If
--- its third result is true, the wait ends with an error. An error in `condition` does not end the wait, because the
--- admin socket is closed while a node restarts.
+-- Waits until `condition` returns a true value. Until then, `condition` returns nil or false, and a message. If its
+-- third result is true, the wait fails at once. An error raised by `condition` does not end the wait, because the admin
+-- socket is closed while a node restarts.
 local function wait(what, timeout_ms, condition)
   local why, hopeless = "timeout", false
   local function holds()

@@ -4,7 +4,7 @@
 --     kvserver --config cluster.lua --id n2 &
 --     kvserver --config cluster.lua --id n3 &
 --
--- The keys are the options of `kvserver --help`, with _ instead of -. `nodes` has options of single nodes, which
+-- The keys are the options of `kvserver --help`, with _ instead of -. `nodes` contains per-node options, which
 -- override the options for all nodes. The command line overrides both. Paths are relative to the directory in which a
 -- node is started.
 --

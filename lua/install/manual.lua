@@ -54,8 +54,8 @@ local function option_entries(rows)
   return table.concat(entries)
 end
 
--- Describes the valid values of an option. The description is the parser's error message for an invalid value. A
--- function serves as this value, because no option accepts one.
+-- Describes the valid values of an option. The description is the parser's error message for an invalid value. The
+-- invalid value is a function, because no option accepts a function.
 local function expected(row)
   local _, what = row.parse(print)
   return row.default ~= nil and ("%s (default: %s)"):format(what, row.default) or what

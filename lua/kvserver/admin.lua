@@ -5,7 +5,7 @@
 --
 -- A request is a line of JSON, such as `{"do":"raft.log","args":[1,10]}`. The response is a line, too:
 -- `{"ok":true,"result":...}` or `{"ok":false,"err_msg":"..."}`. A client can send several requests at once, and gets
--- the responses in the same order. kvserver.admin_commands has the commands, and kvserver.admin_client is a client.
+-- the responses in the same order. kvserver.admin_commands defines the commands, and kvserver.admin_client is a client.
 --
 -- Each connection is a task. All tasks together get only a fraction of each iteration of the event loop, so they cannot
 -- block the node. A connection keeps at most one response in memory, because it reads the next request only after it
@@ -95,12 +95,13 @@ local function identity(path)
   return about and about.dev .. ":" .. about.ino
 end
 
---- Opens the admin socket. Replaces a socket whose process has ended. Any other file at the path is an error.
--- @tparam table options `path`, `node` (a kvserver.server), `config` (all options of the node, from
+--- Opens the admin socket. Replaces a socket file left by a process that has ended. Any other file at the path is an
+-- error.
+-- @tparam table options `path`, `node` (the node, see kvserver.server), `config` (all options of the node, from
 -- kvserver.config.complete), `restart` and `stop` (functions that restart or stop the node; nil if the process cannot
 -- do this), `program` (the path of the program that a restart runs), `take_ms` (timeout for sending a response;
 -- default: 10000)
--- @return the socket, a `<close>` value; or nil and the error
+-- @return the socket, a `<close>` value; or nil and an error message
 function M.listen(options)
   local fd <const>, why = unixsocket.bind(options.path)
   if not fd then return nil, why end

@@ -37,7 +37,8 @@ local function restore(result)
   return result
 end
 
--- Handles a line from the node: a response or, if no call waits for one, the reason why the node closes the connection.
+-- Handles a line from the node, which is normally a response. If no call is waiting, the line says why the node closes
+-- the connection.
 local function take_response(self, line)
   local response <const>, waiting = json.decode(line), self.waiting[1]
   if type(response) ~= "table" or not waiting and type(response.err_msg) ~= "string" then
@@ -78,8 +79,8 @@ end
 --- Connects to an admin socket.
 -- @tparam string path the path of the socket
 -- @tparam[opt=5000] number timeout_ms the timeout for connecting, and for each response
--- @return the client, a `<close>` value; or nil and the error. The caller can change the field `timeout_ms` (nil: no
--- limit). The field `why_closed` is nil while the connection is open
+-- @return the client, a `<close>` value; or nil and an error message. The caller can change the field `timeout_ms`
+-- (nil: no limit). The field `why_closed` is nil while the connection is open
 function M.connect(path, timeout_ms)
   local self <const> = setmetatable({
     pipe = uv.new_pipe(false), waiting = {}, pieces = {}, bytes = 0, timeout_ms = timeout_ms or TIMEOUT_MS,
@@ -108,7 +109,8 @@ end
 --- Sends a command and waits for the response.
 -- @tparam string name the name of the command (see kvserver.admin_commands)
 -- @param ... the arguments of the command
--- @return the result; or nil and an error message: that of the command, "timeout", or why the connection is closed
+-- @return the result; or nil and an error message, which is the error of the command, "timeout", or the reason why the
+-- connection is closed
 function Client:call(name, ...)
   if self.why_closed then return nil, self.why_closed end
   local arguments <const> = table.pack(...)

@@ -1,10 +1,11 @@
---- The table of all admin commands. The admin socket (kvserver.admin) or the console runs them. The manual is generated
--- from this table. The console gets the table from its node, and derives its functions, help and completion from it.
+--- The table of all admin commands. Each command is run by the admin socket (kvserver.admin) or by the console. The
+-- manual is generated from this table. The console gets the table from its node, and derives its functions, help and
+-- completion from it.
 --
 -- To add a command, add a row:
 --
 --     name       "raft.log"
---     arguments  as the help shows them: "[from [, to]]"
+--     arguments  the parameter list for the help: "[from [, to]]"
 --     summary    one line
 --     help       details, in sentences
 --     returns    the result of a call in the console
@@ -14,7 +15,7 @@
 --     writes     true: the console needs --rw. If the command has a function `run`, the node logs each use
 --     faults     true: the node needs --enable-faults
 --     prints     true: the result is a text that the console prints without quotes
---     shows      true: the command shows results while it runs; it gets the session of the console, too
+--     shows      true: the command shows results while it runs, so it also gets the session of the console
 --     run        function(context, ...) -> result; raises errors as strings. If a row has no `run`, the console runs
 --                the command itself (kvserver.console.commands)
 local config_check = require "kvserver.config"
@@ -145,13 +146,13 @@ local function health(context)
   }
 end
 
--- Returns the options of kvserver.client that give the console all rights: with TLS, the files of the node, because
--- members have all rights; with tokens, also a secret that only this node knows.
+-- Returns the options of kvserver.client that give the console all rights. With TLS, they name the certificate files of
+-- the node, because members have all rights. With tokens, they also contain a secret that only this node knows.
 local function access_of(context)
   local config <const>, secret = context.config, context.node:console_secret()
   local access <const> = {
     token = secret ~= "" and secret or nil,
-    members = { [address_of(context)] = config.id }, -- the certificate can have a name instead of this address
+    members = { [address_of(context)] = config.id }, -- the certificate may name a host instead of this address
   }
   for _, name in ipairs { "ca", "cert", "key" } do
     local path <const> = config["tls_" .. name]
@@ -294,14 +295,14 @@ local function config_set(context, name, value)
   local checked <const>, why = config_check.check(row, value, name)
   if checked == nil then error(why, 0) end
   local old <const> = context.config[name]
-  context.temporary[name] = nil -- keeps the end of a temporary log.level from overwriting the new value
+  context.temporary[name] = nil -- otherwise, the expiry of a temporary log.level would overwrite the new value
   set_option(context, name, checked)
   return { name = name, old = old, new = checked, survives_restart = false }
 end
 
 local function log_level(context, level, how)
   local _, for_ms <const> = take_duration(how)
-  context:finish "log_level" -- ends an earlier temporary level, so that `set.old` is the permanent one
+  context:finish "log_level" -- ends an earlier temporary level, so that `set.old` is the permanent level
   local set <const> = config_set(context, "log_level", level)
   if for_ms then context:keep("log_level", for_ms, function() set_option(context, "log_level", set.old) end) end
   return { old = set.old, new = set.new, for_ms = for_ms }
@@ -313,7 +314,7 @@ end
 
 -- ---- faults ----
 
--- How long a fault from a console lasts without `for_`. Without `for_`, a fault from another program has no time limit.
+-- Default duration (`for_`) of a fault that a console injects. Faults from other programs have no default time limit.
 local FAULT_MS <const> = 60000
 local FAULT_COLUMNS <const> = { "fault", "for_ms" }
 
@@ -419,7 +420,8 @@ M.rows = {
   { name = "health", arguments = "", run = health, example = "health()",
     columns = { "ready", "reason", "behind", "next_action" },
     summary = "Shows whether this node is ready to serve, as GET /readyz does",
-    returns = "a record with ready and, if it is false, the reason, the number of missing entries, and what to do",
+    returns = "a record with the field ready; if ready is false, also the reason, the number of missing entries, "
+      .. "and what to do",
     help = "The command works without a leader." },
   { name = "ping", arguments = "", run = ping, example = "ping()",
     columns = { "id", "role", "term", "leader_id", "cluster", "members", "address", "pid", "version" },
@@ -444,7 +446,7 @@ M.rows = {
     help = "Deleting a missing key is not an error." },
   { name = "kv.cas", arguments = "key, expected, value", writes = true, example = "kv.cas('greeting', '', 'hello')",
     summary = "Sets a key if it has the expected value", returns = "true; false if the key has another value",
-    help = "A missing key counts as ''." },
+    help = "A missing key counts as the empty string." },
   { name = "kv.txn", arguments = "conditions, operations [, otherwise]", writes = true,
     example = "kv.txn({{key='a', exists=true}}, {{get='a'}, {delete='a'}, {put='b', value='1'}})",
     summary = "Atomically writes and reads several keys if conditions are true",
@@ -487,7 +489,7 @@ M.rows = {
     columns = { "client_id", "last_seq", "last_index", "reply", "deleted" },
     summary = "Lists clients with their last write, which the cluster stores so that a retry is not applied twice",
     returns = "a list of at most 1000 records",
-    help = "The list is sorted by client_id. reply: the result of the write last_seq. A retry gets it again." },
+    help = "The list is sorted by client_id. reply: the result of the write last_seq, which a retry also gets." },
 
   { name = "cluster", arguments = "", example = "cluster()", columns = MEMBER_COLUMNS,
     summary = "Lists the members of the cluster", returns = "a list of records",
@@ -622,7 +624,7 @@ for _, row in ipairs(M.rows) do M.by_name[row.name] = row end
 
 -- ---- running commands ----
 
--- Old names of commands, which scripts may still use -> their new names.
+-- Maps old command names, which scripts may still use, to the current names.
 local FORMER <const> = {
   log_level = "log.level", raft_log = "raft.log", snapshot = "raft.snapshot", transfer = "raft.transfer",
   ["faults.lose_and_die"] = "fault.lose_power",
@@ -641,7 +643,7 @@ local function log_command(context, fields)
   if not fields.why then log.write("warn", "admin", "command", fields) end
 end
 
---- Runs a command. Raises its error.
+--- Runs a command. Raises an error if the command fails.
 -- @param context the result of M.context. The field `connection` is the connection of the request
 -- @param name the name of the command
 -- @tparam ?table list the arguments, decoded from JSON
@@ -661,7 +663,7 @@ function M.run(context, name, list)
     if value ~= json.null then arguments[i] = value end
   end
   if not row.writes then return row.run(context, table.unpack(arguments, 1, arguments.n)) end
-  -- The line is written first, because a command can end the process.
+  -- The command is logged before it runs, because it may end the process.
   local connection <const> = context.connection
   local fields <const> = {
     ["do"] = row.name, args = json.encode(json.array(list or {})),

@@ -1,4 +1,4 @@
---- Reads a command line according to a table of options, and makes its help text.
+--- Reads a command line according to a table of options, and generates the help text.
 --
 --     local rows <const> = {
 --       { flag = "--rounds", argument = "N", parse = options.integer(0, 1000), help = "Number of rounds" },
@@ -8,10 +8,10 @@
 --
 -- Fields of a row:
 --
---   flag         with its dashes: "--rounds" or "-r"
+--   flag         the name of the option, with its dashes: "--rounds" or "-r"
 --   key          the key of the option in the result (default: the flag without leading dashes, with _ for -)
 --   argument     the name of the value in the help; without `argument`, the option is a switch and has no value
---   parse        text -> value; or nil and what was expected
+--   parse        function(text) -> value; or nil and a description of the expected value
 --   choices      a list of all valid values, instead of `parse`
 --   help         one or more sentences
 --   repeatable   true: the option can occur several times. Its value in the result is a list of { flag =, text = }.
@@ -104,7 +104,7 @@ function M.read(rows, list, getenv)
   return given, plain or #given.words
 end
 
---- Makes the help text.
+--- Generates the help text.
 -- @tparam table rows
 -- @tparam string usage the synopsis, such as "kvserver [OPTIONS]"; several lines are possible
 -- @tparam[opt] string description
@@ -120,7 +120,7 @@ function M.help(rows, usage, description, epilog)
   return parser:get_help()
 end
 
---- Ends the program after a wrong command line.
+--- Reports a wrong command line, and ends the program.
 -- @tparam string why
 -- @tparam string help
 function M.fail(why, help)

@@ -27,9 +27,9 @@ end
 --- Checks a backup.
 -- @tparam string path
 -- @treturn ?table the report, as --json prints it; nil if the file cannot be read
--- @treturn ?string the error
+-- @treturn ?string the error message
 function M.look(path)
-  path = uv.fs_realpath(path) or path -- check_snapshot does not follow links to files
+  path = uv.fs_realpath(path) or path -- check_snapshot does not follow symbolic links to files
   local folder, name = path:match("^(.*/)([^/]+)$")
   local found, _, message = datadir.check_snapshot(folder or ".", name or path)
   if not found then return nil, ("%s: %s"):format(path, message) end

@@ -23,7 +23,7 @@ local GUARANTEES <const> = {
   watch = "A watcher gets each change once, in the order of the log.",
 }
 
--- Fails because operations have broken the guarantee with the name `rule`. The report marks these operations.
+-- Fails the scenario because `operations` violate the guarantee named `rule`. The report marks these operations.
 local function refuse(rule, operations, text, ...)
   local ids <const> = {}
   for _, op in pairs(operations) do ids[#ids + 1] = op.id end
@@ -70,8 +70,8 @@ local function changed(op, kind, expected, saw)
 end
 
 -- Converts a put or delete with a condition to an operation without one:
--- * If the response says that the condition was false, the operation becomes a get. The response has the version of the
---   key, from which the value follows. If this value is unknown, returns nil.
+-- * If the response says that the condition was false, the operation becomes a get. The version of the key in the
+--   response determines the value. If this value is unknown, returns nil.
 -- * Otherwise, a put becomes a cas, if the condition determines the old value and this value is known.
 -- * In all other cases, only the condition is removed.
 local function without_condition(op, value_of)
@@ -108,7 +108,8 @@ local function add_deletes(list, history, op)
 end
 
 -- Converts a history to one without conditions, prefixes and expiring keys. After a put with a TTL or a lease, the key
--- can expire at any time. So for each such put, adds a cas that deletes its value, with an unknown outcome.
+-- can expire at any time. So the function adds a cas for each such put. This cas deletes the value, and has an unknown
+-- outcome.
 local function plain(history)
   local list <const>, value_of = { cluster = history.cluster }, versions_of(history)
   for _, op in ipairs(history) do
@@ -235,8 +236,8 @@ local function find_return(list)
   return nil
 end
 
--- Looks for a cas and a read that prove that a write was applied twice: either the cas was refused, but the read
--- returned its new value, or the cas replaced a value that a later read returned. Returns the cas, the read, and a
+-- Looks for a cas and a read that prove that a write was applied twice: either a read returned the new value of a
+-- refused cas, or a later read returned the value that a cas had replaced. Returns the cas, the read, and a
 -- description; or nil.
 local function find_odd_cas(history)
   local refused, replaced = {}, {}
@@ -297,8 +298,8 @@ local function writes_by_key(history)
   return keys, by_key
 end
 
--- Returns the latest acknowledged write of a key if it is lost, otherwise nil. It is lost if the current value of the
--- key can only come from an earlier write.
+-- Returns the latest acknowledged write of a key if this write is lost, otherwise nil. The write is lost if the current
+-- value of the key can only come from an earlier write.
 local function lost_write(writes, value)
   local newest
   for _, op in ipairs(writes) do
@@ -430,7 +431,7 @@ end
 
 local STATES_MAX <const> = 10000
 
--- Returns the condition of M.raft for a world that checks the guarantees itself.
+-- Returns the condition of M.raft for a world that checks the guarantees of Raft itself.
 local function condition_of(world)
   return function()
     local why <const> = world:violation()

@@ -28,7 +28,7 @@ local function help_text()
     .. "be used, or the cluster refused the node, 130 interrupted.")
 end
 
---- Reads the options before the script. The arguments after it belong to the script.
+--- Reads the options before the name of the script. The arguments after the name belong to the script.
 -- @tparam table list the arguments
 -- @treturn table key -> checked value
 -- @treturn ?integer index of the script in the list
@@ -62,8 +62,8 @@ local function run_script(name, list, script_index, script)
   return chunk(set_arg(name, list, script_index, script))
 end
 
--- Runs the node. After the admin command node.restart, replaces the process by a new run of the program file, which can
--- be a new version.
+-- Runs the node. After the admin command node.restart, executes the program file again in the same process. The file
+-- may now contain a new version.
 local function serve(complete, name, list)
   local path <const> = program.path()
   if not require("kvserver.serve").run(complete, path) then return end
@@ -92,7 +92,8 @@ local function console_arguments(list)
   return target and table.move(list, 2, #list, 2, { target })
 end
 
--- @tparam string name argv[0]
+--- Does what the command line asks for.
+-- @tparam string name the name of the program (argv[0])
 -- @param ... the arguments
 function M.main(name, ...)
   local list <const> = { ... }

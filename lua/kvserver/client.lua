@@ -8,12 +8,12 @@
 --     local result, why = c:cas("greeting", "hello", "bye")
 --     if not result then print("unknown:", why) end   --> only after a connection error or a timeout
 --
--- Every operation returns the response as a table, also if the node responds with an error (`ok = false`, `err_code`).
+-- Every operation returns the response as a table, even if the node responds with an error (`ok = false`, `err_code`).
 -- The table has the fields of the JSON body, with base64 decoded to bytes, and `status` (the HTTP status). If the
--- response has the headers, the table also has `index` (X-Raft-Index), `modified` (ETag) and `replay` (X-Replay: "same"
--- or "older"). Without a valid response, an operation returns nil, an error kind and a message. The kind is "connect"
--- (the node has not handled the request), "timeout" or "closed" (a write may have been applied), "overloaded" (this
--- client has too many requests in flight) or "bad_response".
+-- response has the corresponding headers, the table also has `index` (X-Raft-Index), `modified` (ETag) and `replay`
+-- (X-Replay: "same" or "older"). Without a valid response, an operation returns nil, an error kind and a message. The
+-- kind is "connect" (the node has not handled the request), "timeout" or "closed" (a write may have been applied),
+-- "overloaded" (this client has too many requests in flight) or "bad_response".
 --
 -- The last argument of every operation is a table of options:
 --
@@ -26,7 +26,7 @@
 --                            unchanged key returns the status 304
 --   ttl_ms, lease            for put: the key is deleted after this time, or when this lease ends
 --
--- With several addresses and `retry_ms`, a client works while nodes fail:
+-- With several addresses and `retry_ms`, a client keeps working when nodes fail:
 --
 --     local c <close> = client.connect("n1:7000,n2:7000,n3:7000", { client_id = "c1", retry_ms = 10000 })
 --
@@ -46,11 +46,11 @@ local M = {}
 
 local TIMEOUT_MS <const> = 5000
 local REDIRECTS_MAX <const> = 5
-local WAIT_MS <const> = 30000 -- default time for which the node waits for changes
+local WAIT_MS <const> = 30000 -- default time for which the node waits for changes before it answers a watch request
 local PAUSE_MS <const> = 20 -- pause before a retry
 local NOT_MODIFIED <const> = 304
 -- Errors after which the same request can succeed later, or at another node. After "timeout", the outcome is unknown.
--- After the other errors, nothing was done.
+-- After the other errors, the request had no effect.
 local TEMPORARY <const> = {
   not_leader = true, no_leader = true, no_quorum = true, not_ready = true, overloaded = true, disk_full = true,
   removed = true, timeout = true,
@@ -103,7 +103,7 @@ end
 -- `leader_hint`), token (the secret of an access token; default: the environment variable KVSERVER_TOKEN), ca (for
 -- https://: the path of a PEM file with the certificate authorities that the client trusts), cert and key (with `ca`:
 -- PEM files with the certificate of a member), members (with `ca`: "HOST:PORT" -> id; the certificate of a node at such
--- an address must be for this id, instead of the address), user (the user of the console, for the audit log)
+-- an address must name this id instead of the address), user (the user of the console, for the audit log)
 -- @return the client, a `<close>` value
 function M.connect(target, options)
   options = options or {}
@@ -118,7 +118,7 @@ function M.connect(target, options)
     host = targets[1].host, -- `host` and `port` are the address of the node that gets the next request
     port = targets[1].port,
     targets = targets,
-    at = 1, -- index of this node in `targets`
+    at = 1, -- index in `targets` of the node that gets the next request
     client_id = options.client_id,
     seq = 0, -- the sequence number of the last write
     timeout_ms = options.timeout_ms or TIMEOUT_MS,
@@ -132,7 +132,7 @@ function M.connect(target, options)
     token = options.token == nil and os.getenv "KVSERVER_TOKEN" or options.token or nil,
     user = options.user,
     connections = {}, -- "HOST PORT NUMBER" -> kvserver.httpclient
-    watches = {}, -- the numbers of the connections that a watch is using
+    watches = {}, -- the set of connection numbers that watches are using
   }, Client)
 end
 
@@ -215,15 +215,15 @@ local function try(self, method, path, body, options)
   return decode_response(response)
 end
 
--- Chooses the next node for the following requests.
+-- Directs all further requests to the next node in `targets`.
 local function use_next_target(self)
   self.at = self.at % #self.targets + 1
   self.host, self.port = self.targets[self.at].host, self.targets[self.at].port
 end
 
--- Sends a request. After an error that can be temporary, repeats it for up to `retry_ms`, at the next node if there are
--- several. If the outcome is unknown, for example after a timeout, repeats only reads, writes with client_id and seq,
--- and requests for which `is_safe` is true.
+-- Sends a request. After an error that can be temporary, retries the request for up to `retry_ms`, at the next node if
+-- there are several. If the outcome is unknown, for example after a timeout, repeats only reads, writes with client_id
+-- and seq, and requests for which `is_safe` is true.
 local function call(self, method, path, body, options, is_safe)
   local deadline_ms <const> = clock.now() + (options and options.retry_ms or self.retry_ms)
   is_safe = is_safe or method == "GET" or body and body.client_id and body.seq
@@ -270,8 +270,8 @@ local function write(self, method, path, body, options)
 end
 
 --- Returns the outcome of an asynchronous write. `ready` is true when the outcome is known. Then `result` is the
--- response that a synchronous write would have received, but its `index` and `replay` are fields beside `result`.
--- `err_code` is "not_found" if the node does not know the write, for example because the result has expired.
+-- response that a synchronous write would have received, except that `index` and `replay` are fields of the outer
+-- table. `err_code` is "not_found" if the node does not know the write, for example because the result has expired.
 -- @tparam string op_id the id in the response to the write
 function Client:operation(op_id, options)
   return call(self, "GET", "/ops/" .. httpclient.percent_encode(op_id), nil, options)
@@ -417,7 +417,7 @@ local function create_session(self)
   return session
 end
 
---- Reports the changes of keys, without gaps and duplicates, also while nodes fail:
+--- Reports the changes of keys, without gaps or duplicates, even when nodes fail:
 --
 --     while true do
 --       local page = assert(c:scan { prefix = "config/" })
@@ -425,7 +425,7 @@ end
 --       for event in c:watch { prefix = "config/", after = page.index } do update(event.changes) end
 --     end -- the inner loop ends if changes are missing from the cluster's history: then read all keys again
 -- @tparam string|table what a prefix; or a table with `key` or `prefix`, and `after` (default: from now on)
--- @return a watch of kvserver.watch; or nil, an error kind and a message
+-- @return the watch (see kvserver.watch); or nil, an error kind and a message
 function Client:watch(what)
   local session <const>, kind, text = create_session(self)
   if not session then return nil, kind, text end
@@ -517,7 +517,7 @@ function Client:create_token(token, options)
   return call(self, "POST", "/tokens", token, options)
 end
 
---- Creates a new `secret` for a token. The old one is valid for another hour.
+--- Creates a new `secret` for a token. The old secret is valid for another hour.
 -- @tparam string id
 -- @tparam[opt] table change expires_in_ms
 function Client:rotate_token(id, change, options)

@@ -27,7 +27,7 @@ Cluster.__index = Cluster
 
 local clusters_count = 0
 
---- Returns a loopback address that other clusters on this machine hardly ever use, so that the nodes can have fixed
+--- Returns a loopback address that other clusters on this machine are unlikely to use, so that the nodes can have fixed
 -- ports. The address is derived from the process id and a counter.
 -- @treturn string
 function M.own_host()
@@ -73,8 +73,8 @@ end
 -- when they are started
 -- @tparam string spec.host the address of all nodes (default: own_host())
 -- @tparam integer spec.first_port the port of n1 (default: 7001)
--- @tparam string spec.data a directory for the data of all nodes, which is created if its parent exists. Without `data`
--- and `options`, the nodes keep everything in memory
+-- @tparam string spec.data a directory for the data of all nodes. It is created if necessary, but its parent must
+-- exist. Without `data` and `options`, the nodes keep everything in memory
 -- @tparam table|function spec.options arguments for all nodes, or a function id -> arguments, called at each start
 -- @tparam function spec.program id -> the path of the program that the node runs, or nil for this program; called at
 -- each start
@@ -155,7 +155,7 @@ end
 
 --- Stops several members cleanly, at the same time.
 -- @param ... the ids of the members
--- @return for each member, the result of kvserver.process's `wait`
+-- @return for each member, the result of `wait` on its process (see kvserver.process)
 function Cluster:stop(...)
   local children, results = {}, {}
   for i, id in ipairs { ... } do
@@ -206,7 +206,7 @@ function Cluster:leader()
   for _, id in ipairs(self.ids) do
     if self.founders[id] or self.processes[id] then members = members + 1 end
     local status = self.processes[id] and self:status(id)
-    if status and status.leader_hint then -- the field is missing if the node refuses the request
+    if status and status.leader_hint then -- `leader_hint` is missing if the node refuses the request
       local key = status.leader_hint.leader_id .. " " .. status.term
       votes[key] = (votes[key] or 0) + 1
       if status.role == "leader" then leads[key] = { id, status.term } end

@@ -101,8 +101,8 @@ local function check_join(config)
   return nil, ("--advertise: required with --join, because other nodes cannot connect to %s"):format(config.listen)
 end
 
--- Checks --peers together with the other options. The address of this node in --peers can have another host than
--- --listen, because --listen can mean all interfaces. Without --advertise, both must have the same port.
+-- Checks --peers together with the other options. The address of this node in --peers can have a different host than
+-- --listen, because --listen can be a wildcard address. Without --advertise, both addresses must have the same port.
 local function check_peers(config)
   local peers, id = config.peers, config.id
   if not peers then return true end
@@ -223,7 +223,7 @@ function M.check_protection(config)
     .. "encryption and tokens"):format(config.listen, config.id, host)
 end
 
---- Returns the options that kvserver.server accepts.
+--- Returns those options of a configuration that kvserver.server accepts.
 -- @tparam table config the result of M.complete
 -- @treturn table key -> value
 function M.of_node(config)

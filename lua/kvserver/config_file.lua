@@ -3,7 +3,7 @@
 --
 --     local given = assert(require("kvserver.config_file").load("cluster.lua", { id = "n2" }))
 --
--- The table can have a table `nodes` with the options of single nodes, by node id. They override the common options.
+-- The field `nodes` of the table can contain per-node options, by node id. They override the common options.
 -- Paths are relative to the working directory.
 local config = require "kvserver.config"
 local options = require "kvserver.options"
@@ -13,7 +13,7 @@ local M = {}
 
 -- ---- running the file ----
 
--- Maximum number of Lua VM instructions for a file; they take a few tenths of a second.
+-- Maximum number of Lua VM instructions that a file may execute. This many instructions take a few tenths of a second.
 local STEPS_MAX <const> = 10000000
 local MEMORY_MIB_MAX <const> = 64
 -- Chunk name in Lua's error messages; the path is not used, because Lua truncates long paths.
@@ -60,7 +60,7 @@ end
 
 local function split_message(message)
   if type(message) ~= "string" then
-    return "expected a text as the argument of error, got " .. config.quote(message)
+    return "expected a string as the argument of error, got " .. config.quote(message)
   end
   local line, rest = message:match("^" .. CHUNK .. ":(%d+): (.*)$")
   return rest or message, math.tointeger(line)
@@ -79,7 +79,7 @@ function M.run(text)
   end, "", STEPS_MAX)
   local ok, result = program.limit_memory(MEMORY_MIB_MAX << 20, coroutine.resume, thread)
   if not ok and result == "not enough memory" then
-    return nil, ("expected a file that needs up to %d MiB of memory"):format(MEMORY_MIB_MAX)
+    return nil, ("expected a file that needs at most %d MiB of memory"):format(MEMORY_MIB_MAX)
   end
   if not ok then return nil, split_message(result) end
   if type(result) ~= "table" then return nil, ("expected to return a table, got %s"):format(config.quote(result)) end
@@ -344,8 +344,8 @@ local function fail(path, line, message)
   return nil, line and ("%s:%d: %s"):format(path, line, message) or ("%s: %s"):format(path, message)
 end
 
--- Returns the line of an option. If it is unknown, returns the line of the innermost enclosing table that has a known
--- line.
+-- Returns the line of an option. If this line is unknown, returns the line of the innermost enclosing table that has a
+-- known line.
 local function line_of(lines, name)
   while name ~= "" and not lines[name] do name = name:match("^(.*)[.%[]") or "" end
   return lines[name]

@@ -202,7 +202,7 @@ local function look_at_snapshot(path, file, index, term)
   if not found then return nil, status, message end
   local reason = found.what
   if not reason and found.index ~= index then
-    reason = ("its content has index %d, but its name has another index"):format(found.index)
+    reason = ("its content has index %d, but its name has index %d"):format(found.index, index)
   end
   return {
     file = file, index = index, term = term, bytes = found.bytes, keys = found.keys, clients = found.clients,
@@ -210,7 +210,8 @@ local function look_at_snapshot(path, file, index, term)
   }
 end
 
--- Returns all snapshots, the oldest first; the problems; and whether a snapshot was removed before it was read.
+-- Returns all snapshots, the oldest first; the problems; and whether a snapshot file disappeared before it could be
+-- read.
 local function look_at_snapshots(path)
   local found, problems, gone = list(), {}, false
   for _, name in ipairs(names_in(path .. "/snap") or {}) do
@@ -284,7 +285,7 @@ end
 -- @tparam string path
 -- @tparam[opt] table options `records` (true: keeps all records), `show` (a function that converts each kept record)
 -- @treturn ?table the report, as --json prints it; nil if the directory cannot be opened
--- @return the list of records, or the error
+-- @return the list of records, or an error message
 function M.look(path, options)
   options = options or {}
   local names, why = names_in(path)
@@ -354,8 +355,9 @@ local function verdict_text(report)
   return log.verdict
 end
 
--- Describes the last entry of the directory. If the log ends before the newest snapshot, or has a lower last term, this
--- is the last entry that the snapshot covers: the next start removes all entries from the log (raft/restart.c).
+-- Describes the last entry in the directory. If the log ends before the newest snapshot, or has a lower last term, the
+-- next start removes all entries from the log. Then the last entry is the last one that the snapshot covers
+-- (raft/restart.c).
 local function last_entry_text(log, newest)
   local index <const>, term <const> = log.last_index or 0, log.last_term or 0
   if newest and (newest.index > index or newest.term > term) then

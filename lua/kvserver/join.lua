@@ -46,7 +46,7 @@ end
 -- @tparam table config the result of kvserver.config.complete
 -- @treturn ?boolean true; or nil and a message if the cluster does not accept the node
 function M.run(node, config)
-  local logged <const> = {} -- member -> the last logged error, so that the same error is logged only once
+  local logged <const> = {} -- member -> the last logged error; a repeated error is not logged again
   while not node:members() do
     for member in config.join:gmatch "[^,]+" do
       local added <const>, why, final = ask(member, node, config)

@@ -41,7 +41,7 @@ end
 
 --- Parses JSON.
 -- @tparam string text
--- @return the value; or nil and the error
+-- @return the value; or nil and an error message
 function M.decode(text)
   local ok <const>, value = pcall(cjson.decode, text)
   if not ok then return nil, value end
@@ -102,8 +102,8 @@ function append(parts, value, depth)
 end
 
 --- Writes a value as JSON. Raises an error for a value that JSON cannot represent.
--- @param value a list with items, or a table of M.array, becomes an array. Every other table becomes an object, and
--- must have strings as keys
+-- @param value the value to write. A non-empty list, or a table marked by M.array, becomes an array. Every other table
+-- becomes an object, and must have strings as keys
 -- @treturn string one line, without a line end
 function M.encode(value)
   local parts <const> = {}
@@ -113,7 +113,7 @@ end
 
 --- Replaces all fields NAME_base64 by NAME, with the decoded bytes. Do not use this function if users choose the names
 -- of the fields.
--- @param value the result of decode, which is changed
+-- @param value the result of decode; it is modified in place
 -- @return value
 function M.restore_bytes(value)
   if type(value) ~= "table" then return value end

@@ -2,10 +2,11 @@
 --
 -- The page sends each command as `POST /do`, such as {"do":"step"}. The first line of the response is a JSON object
 -- with the new state of the session (kvserver.lab.session). The other lines are the new records of the recording
--- (src/ui/README.md). The simulation runs only during a request, so it needs no processor time while no page runs it.
+-- (src/ui/README.md). The simulation runs only during a request, so an idle laboratory uses no processor time.
 --
--- The response to a command has the next revision of the session. If the revision in a request is not the newest one,
--- because another page has sent a command, or because the page is new, the response has the whole recording.
+-- The response to a command contains the next revision number of the session. If a request does not carry the newest
+-- revision, the response contains the whole recording. This happens if the page is new, or if another page has sent a
+-- command.
 local httpserver = require "kvserver.httpserver"
 local json = require "kvserver.json"
 local program = require "kvserver.program"
@@ -18,7 +19,8 @@ local EXIT_FAILED <const> = 1
 local SEED <const> = 1
 local RUN_MS_MAX <const> = 10000
 
---- The lessons, in their order. lua/lessons has a scenario for each of them. The first one is a cluster without a task.
+--- The lessons, in their order. lua/lessons has a scenario for each of them. The first lesson is only a cluster,
+-- without a task for the reader.
 M.lessons = {
   "cluster", "election", "replication", "partition", "repair", "commit", "stale_read", "snapshots", "members",
 }
@@ -55,7 +57,7 @@ local function open_session(self, source, seed)
 end
 
 --- Creates a laboratory.
--- @tparam table source text and name of a file; lesson (the name of the lesson, if it is one)
+-- @tparam table source `text` and `name` of the scenario file; `lesson` (the name of the lesson, if the file is one)
 -- @tparam[opt] integer seed
 -- @return the laboratory, a `<close>` value; or nil and an error message
 function M.new(source, seed)
@@ -192,7 +194,7 @@ local function respond(self, request)
 end
 
 --- Serves the page until the program is interrupted.
--- @tparam ?string path a scenario; nil: a cluster without a task
+-- @tparam ?string path the path of a scenario; nil: the first lesson, which is only a cluster
 -- @tparam ?integer seed
 function M.run(path, seed)
   local source

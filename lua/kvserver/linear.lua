@@ -10,12 +10,12 @@
 -- Fields of an operation:
 --
 --   kind              "get", "put", "cas" or "delete"
---   client, key       of any type
+--   client, key       the client that sent the operation, and the key that it uses; both can have any type
 --   value             the new value of a put or cas
 --   expected          the expected value of a cas; nil means no value
 --   saw               for a get, the value that it returned; for a cas or delete, whether it changed the key
 --   outcome           "ok", "fail" (never took effect) or "unknown" (may take effect at any later time, or never)
---   called, returned  numbers. Operation A precedes operation B if A returned before B was called
+--   called, returned  the start and end time. Operation A precedes operation B if A returned before B was called
 local sim = require "kvserver.sim"
 
 local M = {}
@@ -77,7 +77,8 @@ end
 
 --- Searches for an order of the operations that explains the result of each operation.
 -- @tparam table history the operations, in any order
--- @tparam[opt] integer steps the limit of the search. If the search needs more steps, the verdict is "undecided"
+-- @tparam[opt] integer steps the maximum number of search steps. If the search needs more steps, the verdict is
+-- "undecided"
 -- @treturn string "pass", "fail" or "undecided"
 -- @treturn ?string after "fail": the description of an operation that no order explains
 -- @treturn ?table after "fail": the arguments of M.explain, `op`, `states` and `count`
@@ -106,7 +107,7 @@ end
 
 --- Checks whether the history of a simulated world is linearizable.
 -- @param world the simulated world (see kvserver.sim)
--- @tparam[opt] integer steps the limit of the search (see M.check)
+-- @tparam[opt] integer steps the maximum number of search steps (see M.check)
 -- @treturn string "pass", "fail" or "undecided"
 -- @treturn ?string after "fail": the description that M.check returns, with times in microseconds
 function M.check_world(world, steps)

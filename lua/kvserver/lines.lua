@@ -36,7 +36,8 @@ function Lines:next()
   end
 end
 
--- @param stream a pipe or terminal of luv
+--- Creates a line reader for a stream.
+-- @param stream a pipe or terminal handle of luv
 -- @tparam[opt] integer bytes_max the maximum length of a line (default: no limit)
 -- @return an object with `next()` and `too_long` (true if the last line was longer than `bytes_max`)
 function M.open(stream, bytes_max)

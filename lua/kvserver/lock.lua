@@ -3,7 +3,7 @@
 --     local lock <close> = assert(c:lock("locks/report", { ttl = "10s", wait = "30s" }))
 --     upload(report, lock.token)
 --
--- A lock is a key with a lease, which only one client can create. A background task renews the lease. If the client
+-- A lock is a key with a lease. Only one client can create the key. A background task renews the lease. If the client
 -- fails, the lease ends, and another client can get the lock.
 --
 -- A client that was paused can wrongly assume that it still has the lock. For this case, pass `lock.token` to the
@@ -18,9 +18,9 @@ local watch = require "kvserver.watch"
 local M = {}
 
 local TTL <const> = "10s"
-local RENEWALS <const> = 3 -- how often the lease is renewed during its TTL
+local RENEWALS <const> = 3 -- number of renewals of the lease per TTL
 local ATTEMPTS <const> = 6 -- number of request timeouts that must fit into the TTL
-local ATTEMPT_MS <const> = 1000 -- the longest timeout of a request; afterwards, the client asks another node
+local ATTEMPT_MS <const> = 1000 -- maximum timeout of a request; afterwards, the client asks another node
 
 local Lock = {}
 Lock.__index = Lock
@@ -91,7 +91,7 @@ function M.acquire(client, name, options)
       return nil, taken and taken.err_code or kind, taken and taken.err_msg or text
     elseif not taken.replay and not wait_until_free(client, name, taken.index, deadline_ms) then
       return nil, "held", name .. ": another client has this lock"
-    end -- after a replay, tries again: the response belongs to an earlier attempt, and the lock may be free now
+    end -- a replayed response belongs to an earlier attempt, and the lock may be free now, so the loop tries again
   end
 end
 

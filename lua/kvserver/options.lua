@@ -49,7 +49,7 @@ function M.one_of(names)
 end
 
 local function text(value)
-  if type(value) ~= "string" or value == "" then return nil, "a text that is not empty" end
+  if type(value) ~= "string" or value == "" then return nil, "a non-empty string" end
   return value
 end
 
@@ -114,7 +114,7 @@ end
 
 local WILDCARDS <const> = { ["0.0.0.0"] = true, ["[::]"] = true, ["[::0]"] = true }
 
---- Returns whether a HOST:PORT means all interfaces of a machine. Other nodes cannot connect to such an address.
+--- Returns whether a HOST:PORT is a wildcard address (all interfaces). Other nodes cannot connect to such an address.
 -- @tparam string address
 -- @treturn boolean
 function M.is_wildcard(address)
@@ -329,7 +329,8 @@ M.rows = {
   { name = "help", parse = flag, flag_only = true, help = "Print this text and exit" },
 }
 
---- Two tables key -> row: `by_key` has all rows, `of_node` only the rows that kvserver.server accepts.
+--- The rows of the options, indexed by key: `by_key` has all rows, `of_node` only the rows that kvserver.server
+-- accepts.
 M.by_key, M.of_node = {}, {}
 for _, row in ipairs(M.rows) do
   row.flag, row.key = "--" .. row.name, row.name:gsub("-", "_")

@@ -58,8 +58,8 @@ end
 
 local is_name_change <const> = { create = true, rename = true, remove = true, make = true }
 
--- Marks the changes that survive. All synced changes survive. In each directory, so do the first few unsynced changes
--- of names (files that were created, renamed or removed); their number is random.
+-- Marks the changes that survive. All synced changes survive. In each directory, a random number of the oldest unsynced
+-- changes of names (files that were created, renamed or removed) also survive.
 local function mark_durable(records, random)
   local synced_files, synced_directories, waiting, order = {}, {}, {}, {}
   for _, record in ipairs(records) do
@@ -87,8 +87,8 @@ end
 
 -- ---- undoing changes of bytes ----
 
--- A file whose changes are being undone, beginning with the newest change. Some changes survive: in the sectors in
--- `kept`, and in all sectors from `kept_from` on. `kept_end` is the end of the last byte that survives.
+-- A file whose changes are being undone, beginning with the newest change. Changes survive in the sectors that `kept`
+-- lists, and in all sectors from `kept_from` on. `kept_end` is the end of the last byte that survives.
 local File = {}
 File.__index = File
 
@@ -208,7 +208,7 @@ local function last_writes(records, file_of)
 end
 
 -- Repeats a part of the newest unsynced write whose file still exists in the data directory. Such a file has several
--- links, because the directory of the journal also has one.
+-- hard links, because the directory of the journal also links to it.
 local function tear(writes)
   for _, write in ipairs(writes) do
     if assert(uv.fs_fstat(write.file.fd)).nlink > 1 then
@@ -239,8 +239,8 @@ end
 --- Undoes the changes that were not synced, as if the power had failed at the end of the journal.
 -- @tparam string directory the data directory
 -- @tparam[opt] table options
--- @tparam integer options.seed chooses which changes survive although they were not synced. Without a seed, none
--- survives
+-- @tparam integer options.seed the seed that chooses which changes survive although they were not synced. Without a
+-- seed, none survives
 -- @tparam boolean options.torn true: a part of the last write survives
 -- @treturn integer the number of changes that were not durable
 function M.undo(directory, options)

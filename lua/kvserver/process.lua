@@ -33,8 +33,8 @@ end
 local function environment(path, extra)
   local merged = uv.os_environ()
   for name, value in pairs(extra or {}) do merged[name] = value or nil end
-  -- With this variable, a kvserver ends when its parent ends. Other programs do not get it, because their children
-  -- would inherit it.
+  -- KVSERVER_PARENT_PID makes a kvserver end when its parent ends. Other programs do not get this variable, because
+  -- their children would inherit it.
   if path == M.self() then merged.KVSERVER_PARENT_PID = tostring(uv.os_getpid()) end
   local list = {}
   for name, value in pairs(merged) do list[#list + 1] = name .. "=" .. value end
@@ -65,8 +65,8 @@ function Process:changed()
   for waker in pairs(self.waiters) do waker:wake() end
 end
 
--- Returns the stderr for a child; the pipe from which this process reads it, or nil; and a file descriptor that the
--- caller must close after the start of the child, or nil.
+-- Returns three values: the stderr for a child; the pipe from which this process reads that stderr, or nil; and a file
+-- descriptor that the caller must close after the start of the child, or nil.
 local function open_stderr(wanted)
   if wanted == "inherit" then return STDERR end
   if wanted then

@@ -10,8 +10,8 @@ local M = {}
 -- loaded
 -- @tparam[opt] table environment the global variables of the script
 -- @treturn ?function the script; nil after an error
--- @treturn ?string the error
--- @treturn ?boolean true for a script of the program
+-- @treturn ?string the error message
+-- @treturn ?boolean true if the script is part of the program
 function M.load(name, environment)
   environment = environment or _G
   if name == "-" then return loadfile(nil, "bt", environment) end

@@ -17,7 +17,7 @@ local GRACE_MS <const> = 1500 -- time to transfer the leadership and to answer r
 local END_MS <const> = 1900 -- maximum time from a signal to the end of the process, even if a disk hangs
 -- Timeout for reading and applying the log; practically unlimited, because a large log on a slow disk takes long.
 local OPEN_MS <const> = 1000000000
-local LEADER_MS <const> = 60000 -- timeout for a single node to become leader; only a very slow disk needs so long
+local LEADER_MS <const> = 60000 -- timeout for a single node to become leader; only a very slow disk takes this long
 local SEND_RETRY_MS <const> = 100
 local EXIT_FAILED <const> = 1
 local EXIT_REFUSED <const> = 4
@@ -39,7 +39,7 @@ local function stop_signal()
   return over
 end
 
--- Ends the process. The reason is the last line on stderr, because users and service managers look for it there.
+-- Ends the process. The error message is the last line on stderr, because users and service managers look for it there.
 local function fail(why, code)
   log.configure("none", "logfmt")
   log.say("kvserver: " .. why) -- does not block if nobody reads stderr
@@ -136,12 +136,13 @@ local function compare_peers(node, config)
   if listed ~= actual then log.write("warn", "server", "peers_differ", { peers = listed, members = actual }) end
 end
 
--- Joins the cluster. If the cluster refuses the node, stops it.
+-- Joins the cluster. Stops the node if the cluster refuses it.
 local function join_cluster(node, config, over)
   local joined <const>, why = join.run(node, config)
   if not joined then over:set(why, "refused") end
 end
 
+--- Runs a node until it stops.
 -- @tparam table config the result of kvserver.config.complete
 -- @tparam string executable the path of the program that a restart runs
 -- @treturn ?boolean true if the caller must restart the program

@@ -21,7 +21,7 @@ local M = {}
 -- @function spawn
 M.spawn = loop.spawn
 
---- Waits for at least this time.
+--- Waits for at least `ms` milliseconds.
 -- @tparam number ms
 -- @function sleep
 M.sleep = loop.sleep

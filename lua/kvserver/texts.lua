@@ -39,7 +39,7 @@ end
 local NAMED <const> = { ["\n"] = "\\n", ["\r"] = "\\r", ["\t"] = "\\t", ["\0"] = "\\0" }
 local MARKS <const> = { { 0x80, 0x9f }, { 0x200e, 0x200f }, { 0x2028, 0x202e }, { 0x2066, 0x2069 }, { 0xfeff, 0xfeff } }
 
--- Escapes a character of several bytes if it can control the terminal, or change the direction of text.
+-- Escapes a multi-byte character if it can control the terminal, or change the direction of text.
 local function escape_mark(character)
   local point <const> = utf8.codepoint(character)
   for _, range in ipairs(MARKS) do

@@ -1,4 +1,4 @@
---- Reports the changes of keys, without gaps and duplicates, also while nodes fail.
+--- Reports the changes of keys, without gaps or duplicates, even when nodes fail.
 --
 --     local changes = assert(c:watch "config/")
 --     for event in changes do print(event.index, event.changes[1].key) end
@@ -67,7 +67,7 @@ end
 
 Watch.__close = Watch.close
 
---- Makes the watch an iterator for loops. After the loop, the field `why` has the reason why it ended.
+--- Makes the watch an iterator for loops. After the loop, the field `why` says why the watch ended.
 function Watch:__call()
   return (self:next())
 end

@@ -1,4 +1,4 @@
--- A cluster of three nodes for the laboratory, without a task.
+-- A cluster of three nodes for the laboratory. Unlike the lessons, it has no task for the reader.
 local kv = require "kvserver.scenario"
 
 kv.scenario("A cluster of three nodes", {

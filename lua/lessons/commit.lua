@@ -1,7 +1,7 @@
 -- Lesson: why a leader commits only entries of its own term (section 5.4.2 and figure 8 of the Raft paper).
 local kv = require "kvserver.scenario"
 
--- Holds back the messages of one type from a node to others.
+-- Holds back the messages of one type that a node sends to the given nodes.
 local function hold(cluster, from, type, others)
   for _, to in ipairs(others) do cluster.net:hold { from = from, to = to, type = type } end
 end
@@ -37,7 +37,8 @@ entry, another node leads for a moment, and then the first node leads again.]],
 Only %s and %s have the entry at index %d. Now %s becomes the leader, with the votes of %s and %s.]],
     a, b, index, e, c, d)
 
-  -- (b): e leads, and appends another entry at the same index. Only e can ask for votes, and nobody gets its entry.
+  -- Figure 8 (b): e becomes leader, and appends another entry at the same index. Only e can ask for votes, and no other
+  -- node gets its entry.
   for _, node in ipairs { b, c, d } do hold(cluster, node, "vote", cluster:others(node)) end
   hold(cluster, e, "append", cluster:others(e))
   kv.eventually("a node without the entry leads", "1m", function()
@@ -45,7 +46,7 @@ Only %s and %s have the entry at index %d. Now %s becomes the leader, with the v
   end)
   e:kill { last_work = "done" }
 
-  -- (c): a leads again, and sends the old entry to c.
+  -- Figure 8 (c): `a` becomes leader again, and sends the old entry to c.
   hold(cluster, a, "append", { b })
   a:start()
   kv.eventually("another follower has the entry", "1m", function()
@@ -57,7 +58,7 @@ Only %s and %s have the entry at index %d. Now %s becomes the leader, with the v
 %s leads again, and has sent the entry of term %d to %s. Now %s, %s and %s have it: a majority. But the leader does
 not commit it. To see why, kill %s, start %s, and run the cluster.]], a, term, c, a, b, c, a, e)
 
-  -- (d): e leads again, and replaces the entry.
+  -- Figure 8 (d): e becomes leader again, and replaces the old entry.
   kv.eventually("the entry is replaced", "24h", function()
     return b:status() and c:status() and not has_entry(b, index, term) and not has_entry(c, index, term)
   end)

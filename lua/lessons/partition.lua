@@ -1,4 +1,4 @@
--- Lesson: the smaller part of a divided cluster must not answer.
+-- Lesson: in a network partition, the minority must not answer requests.
 local kv = require "kvserver.scenario"
 
 kv.scenario("A divided network", {

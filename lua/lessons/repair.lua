@@ -1,7 +1,7 @@
 -- Lesson: a leader repairs the logs of the other nodes (section 5.3 and figure 7 of the Raft paper).
 local kv = require "kvserver.scenario"
 
--- Returns the first index at which both logs have an entry, but of different terms.
+-- Returns the first index at which the two logs have entries with different terms.
 local function conflict(a, b)
   local terms = {}
   for _, entry in ipairs(a:raft_log()) do terms[entry.index] = entry.term end

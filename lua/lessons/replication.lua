@@ -1,7 +1,7 @@
 -- Lesson: a write is committed when a majority has it.
 local kv = require "kvserver.scenario"
 
--- Waits for a put that began after `time` and has a property. Returns the put.
+-- Waits for a put that began at `time` or later, and for which `holds` returns true. Returns the put.
 local function wait_put(c, name, time, holds)
   return kv.eventually(name, "24h", function()
     for _, op in ipairs(c.history) do

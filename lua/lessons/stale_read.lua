@@ -1,7 +1,7 @@
 -- Lesson: a read can return an old value, unless the leader asks a majority first (section 6.4 of Ongaro's thesis).
 local kv = require "kvserver.scenario"
 
--- Waits for an operation that began after `time` and has a property. Returns the operation.
+-- Waits for an operation that began at `time` or later, and for which `holds` returns true. Returns the operation.
 local function wait_op(c, name, time, holds)
   return kv.eventually(name, "24h", function()
     for _, op in ipairs(c.history) do

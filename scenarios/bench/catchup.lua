@@ -54,7 +54,7 @@ local away <const> = nodes.leader == "n1" and "n2" or "n1"
 print(("catchup: %s is down while %d keys are written"):format(away, ALL_KEYS))
 nodes.cluster:kill(away)
 fill.run(nodes.cluster.addresses[nodes.leader], ALL_KEYS)
-slowest_put_ms(nodes.url) -- not measured: the first overwrite of each key is slower
+slowest_put_ms(nodes.url) -- this warm-up run is ignored, because the first overwrite of each key is slower
 local before_ms <const> = slowest_put_ms(nodes.url)
 local leader_rss <const> = peers.rss_bytes(nodes.cluster.processes[nodes.leader].pid)
 local seconds

@@ -6,11 +6,11 @@ local httpclient = require "kvserver.httpclient"
 local M = {}
 
 M.VALUE_BYTES = 256
-local ENTRIES_MAX <const> = 1000 -- number of keys that one request writes
+local ENTRIES_MAX <const> = 1000 -- maximum number of keys that one request writes
 local TIMEOUT_MS <const> = 30000
 
---- Writes keys.
--- @param address HOST:PORT of the leader
+--- Writes the keys with the numbers 1 to `count`, in batches.
+-- @param address the HOST:PORT of the leader
 -- @param count the number of keys
 -- @param ttl_ms nil, or a function that is called for each request and returns the TTL of its keys
 -- @param token nil, or the secret of an access token

@@ -21,7 +21,7 @@ local function varint(number)
   return out .. string.char(number)
 end
 
--- Encodes a field of type "bytes" as a protocol buffer.
+-- Encodes a field of type "bytes" in the wire format of Protocol Buffers.
 local function field(number, bytes)
   return varint(number * 8 + 2) .. varint(#bytes) .. bytes
 end

@@ -40,7 +40,7 @@ end
 
 -- ---- memory ----
 
--- Size of one write in the log, which is also in memory: the key and the value, each preceded by its length.
+-- Size of one write in the log: the key and the value, each preceded by its length. This node keeps its log in memory.
 local LOGGED_BYTES <const> = 4 + 16 + 4 + fill.VALUE_BYTES
 
 local function memory()
@@ -75,7 +75,7 @@ local function probe(node, during)
   end)
 end
 
--- Copies a file, which causes as many writes to the disk as a snapshot.
+-- Copies a snapshot file. The copy causes as many writes to the disk as taking the snapshot does.
 local function copy(from, to)
   assert(os.execute(("nice dd bs=64k conv=fsync status=none 'if=%s' 'of=%s'"):format(from, to)))
 end

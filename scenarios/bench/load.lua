@@ -2,8 +2,8 @@
 --
 --   wrk ... -s load.lua URL -- METHOD KEYS VALUE_BYTES [PAUSE_MS]
 --
--- METHOD is PUT, GET or ETCD_PUT (a put through the JSON gateway of etcd). Each request uses a random key of KEYS keys.
--- PAUSE_MS is the pause between two requests on a connection. The last line of the output has the results.
+-- METHOD is PUT, GET or ETCD_PUT (a put through the JSON gateway of etcd). Each request picks one of KEYS keys at
+-- random. PAUSE_MS is the pause between two requests on a connection. The last line of the output has the results.
 
 -- luacheck: globals wrk init request done delay
 

@@ -27,7 +27,7 @@ end
 
 --- Starts a program. When this process ends, the system sends SIGTERM to the program, even if this process was killed.
 -- @param args the program and its arguments
--- @return a handle of kvserver.process
+-- @return the handle of the process (see kvserver.process)
 function M.spawn(args)
   return process.spawn { args = table.move(args, 1, #args, 4, { "setpriv", "--pdeathsig", "TERM" }) }
 end
@@ -201,7 +201,7 @@ function Nodes:__close()
   os.execute(("rm -rf '%s'"):format(self.directory))
 end
 
---- Returns a list of the process ids.
+--- Returns a list of the process ids of the nodes.
 function Nodes:pids()
   local pids = {}
   for number, id in ipairs(self.cluster.ids) do pids[number] = self.cluster.processes[id].pid end
@@ -213,8 +213,8 @@ end
 -- @param size the number of nodes
 -- @param options additional arguments of all nodes, or nil
 -- @param founders the number of nodes that create the cluster (default: all); the other nodes are not started
--- @return a `<close>` value with the fields url (of the leader), leader (its id), cluster (of kvserver.cluster) and
--- directory
+-- @return a `<close>` value with the fields url (the URL of the leader), leader (the id of the leader), cluster (see
+-- kvserver.cluster) and directory
 function M.durable(parent, size, options, founders)
   local self = setmetatable({ directory = assert(uv.fs_mkdtemp(parent .. "/kvserver-bench-XXXXXX")) }, Nodes)
   self.cluster = cluster.start {

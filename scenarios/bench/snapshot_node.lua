@@ -2,8 +2,8 @@
 -- snapshot, and FILE becomes a link to the snapshot. After SIGUSR2, the node reads and checks this snapshot. Each time,
 -- it prints "job", a number, "snapshot" or "restore", the size in bytes, and the time in seconds.
 --
--- The node is not part of the benchmark's process, which starts other programs: each fork makes all pages of its memory
--- copy-on-write, which would slow down the node.
+-- The node has its own process because the benchmark starts other programs. Each fork makes all memory pages of the
+-- benchmark copy-on-write, which would slow down a node in the same process.
 local client = require "kvserver.client"
 local datadir = require "kvserver.datadir"
 local server = require "kvserver.server"
@@ -28,8 +28,8 @@ local function link_to_newest(path)
   return uv.fs_stat(path).size
 end
 
--- Takes a snapshot, after writing a key, because a node does not take two snapshots of the same state. Returns the size
--- in bytes and the time in seconds.
+-- Takes a snapshot. Returns its size in bytes and the duration in seconds. Writes a key first, because a node does not
+-- take two snapshots of the same state.
 local function snapshot(path)
   local writer <close> = client.connect("127.0.0.1:" .. node:port())
   assert(writer:put("a write", "before").ok)

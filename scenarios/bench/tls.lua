@@ -89,7 +89,7 @@ local function start_cluster(certificates, host, ...)
   return nodes, leader, term, create_token(nodes:url(leader), certificates.access)
 end
 
-local ATTACKER <const> = "127.0.0.2" -- the address of clients that attack
+local ATTACKER <const> = "127.0.0.2" -- the source address of the attacking clients
 local CONNECT_AT_ONCE <const> = 100
 local RETRY_MS <const> = 1000
 
@@ -124,7 +124,8 @@ local function attack_with(attack, bytes)
   end)
 end
 
--- Opens connections to the leader, and sends `bytes` over each of them. Returns the attack; `is_over = true` ends it.
+-- Opens connections to the leader, and sends `bytes` over each of them. Returns the state of the attack. To end the
+-- attack, set its field `is_over` to true.
 local function start_attack(nodes, leader, connections, bytes)
   local host <const>, port <const> = nodes.addresses[leader]:match "^(.*):(%d+)$"
   local attack <const> = { host = host, port = math.tointeger(tonumber(port)), open = 0, connections = 0, refused = 0 }

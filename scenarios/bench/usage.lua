@@ -12,7 +12,7 @@ local M = {}
 
 local SECTOR_BYTES <const> = 512
 
-local TICKS_PER_SECOND <const> = 100 -- the unit of CPU time in /proc
+local TICKS_PER_SECOND <const> = 100 -- clock ticks per second; /proc reports CPU time in ticks
 
 local function read(path)
   local file <close> = io.open(path)
@@ -35,7 +35,7 @@ local function disk_bytes(directory)
   return sectors and math.tointeger(tonumber(sectors)) * SECTOR_BYTES or 0
 end
 
---- Returns the current totals, for `since`.
+--- Returns the CPU time and the bytes written so far. Pass the result to `since`.
 -- @param pids a list of process ids
 -- @param directory a directory on the disk to measure
 function M.of(pids, directory)

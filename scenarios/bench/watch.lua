@@ -9,7 +9,7 @@ local uv = require "luv"
 local wrk = require "scenarios.bench.wrk"
 
 local WATCHED <const> = 1000
-local CLIENTS_PER_KEY <const> = 10 -- watchers of each key; the last watcher never reads
+local CLIENTS_PER_KEY <const> = 10 -- number of watchers of each key; the last watcher never reads
 local KEYS <const> = 100 * WATCHED
 local AT_ONCE <const> = 200        -- number of connections that are opened at the same time
 local SAMPLES <const> = 20         -- number of keys whose changes are compared with the history

@@ -32,9 +32,9 @@ function M.run(url, options, during)
   return results
 end
 
---- Returns the median of a result of several rounds.
+--- Returns the median of one measured value over several rounds.
 -- @param rounds a list of the results of `run`
--- @param name the name of the result, such as "rate"
+-- @param name the field of the results that contains the value, such as "rate"
 -- @return the median
 function M.median(rounds, name)
   local numbers = {}

@@ -106,7 +106,7 @@ describe("log", function()
       "mkfifo $DIR/pipe; exec 3<>$DIR/pipe; $PROGRAM $SCRIPT 2>$DIR/pipe; code=$?;" ..
       "dd if=$DIR/pipe of=$DIR/rest bs=1M iflag=nonblock status=none 2>/dev/null; cat $DIR/first $DIR/rest; exit $code")
     local written_lines = lines(result.stdout)
-    -- Only the line before this last line reports the dropped lines.
+    -- The last line does not report the dropped lines again; only the line before it reports them.
     assert.matches("event=then$", table.remove(written_lines))
     for i = 1, #written_lines - 1 do
       assert.equal(tostring(i), written_lines[i]:match(" i=(%d+)"), written_lines[i])
@@ -216,7 +216,7 @@ describe("an event that is logged very often", function()
   it("gets a line with the number of its suppressed lines before the first event that is logged after 10 s", function()
     local text = run([[
       local probe = require "native.log"
-      for _ = 1, 120 do probe.pass("warn", "m", "storm", 1) end -- at 1 ms on the monotonic clock
+      for _ = 1, 120 do probe.pass("warn", "m", "storm", 1) end -- the last argument is the monotonic time in ms
       probe.write("info", "m", "other")
       probe.write("info", "m", "other")]]).stderr
     local other <const> = "ts=%S+ level=info module=m event=other\n"

@@ -216,7 +216,7 @@ describe("commands of the console", function()
     assert.same({ "warn", "logfmt" }, w.log.configured)
     assert.same({ name = "log_level", old = "error", new = "warn", survives_restart = false }, set)
     assert.same({ old = "warn", new = "error", for_ms = 30 }, c:run "log.level('error', { for_ = '30ms' })")
-    local function level() -- the level that config() shows
+    local function level() -- returns the log level that config() shows
       return c:run "for _, row in ipairs(config()) do if row.name == 'log_level' then return row.value end end"
     end
     wait_until(function() return level() == "warn" end)
@@ -226,7 +226,7 @@ describe("commands of the console", function()
     wait_until(function() return w.log.written[#w.log.written].event == "undone" end)
     assert.equal("error", level())
     c:run "log.level('debug', { for_ = '1m' }) log.level('warn', { for_ = '1ms' })"
-    wait_until(function() return level() == "error" end) -- the level from before both calls
+    wait_until(function() return level() == "error" end) -- the level from before both calls is restored
   end)
 
   it("list the clients with their last write", function()

@@ -215,7 +215,7 @@ describe("kvserver --console", function()
       ["hello\n"] = "the node sent an invalid response: hello",
       ['{"ok":true,"result":7}\n'] = "this is not the admin socket of a node",
       ['{"ok":false,"err_msg":"too many connections: the limit is 64"}\n'] = "too many connections: the limit is 64",
-      [""] = "no response within 0.05 s; the node may hang",
+      [""] = "no response in 0.05 s; the node may be hung",
     } do
       local fake <close> = fake_node.listen(nil, answer)
       assert_output({ code = 3, stderr = ("kvserver: %s: %s\n"):format(fake.path, expected) },

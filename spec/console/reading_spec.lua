@@ -36,9 +36,10 @@ describe("the arguments of the console", function()
       { { "-z" }, "-z: unknown option" },
       { { "-e" }, "-e: expected CODE" },
       { { "-o", "jsn" }, '-o: expected one of ' .. table.concat(options.formats, ", ") .. ', got "jsn"' },
-      { { "--timeout", "0" }, '--timeout: expected seconds, more than 0, up to 86400, got "0"' },
+      { { "--timeout", "0" }, '--timeout: expected more than 0 and at most 86400 seconds, got "0"' },
       { { "--rw=yes" }, '--rw: takes no value, got "yes"' },
-      { {}, 'KVSERVER_TIMEOUT: expected seconds, more than 0, up to 86400, got "soon"', { KVSERVER_TIMEOUT = "soon" } },
+      { {}, 'KVSERVER_TIMEOUT: expected more than 0 and at most 86400 seconds, got "soon"',
+        { KVSERVER_TIMEOUT = "soon" } },
     }
     for _, case in ipairs(cases) do assert.same({ nil, case[2] }, { read(case[1], case[3]) }) end
   end)

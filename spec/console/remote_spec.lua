@@ -53,7 +53,7 @@ describe("the console with a URL", function()
     assert.same({ true, false }, { help:find("kv.put", 1, true) ~= nil, help:find("log.tail", 1, true) ~= nil })
   end)
 
-  it("exits with 3 and says why if the node cannot be used", function()
+  it("exits with 3 and prints an error message if the node cannot be used", function()
     local node <close> = http.node { tokens = true }
     local refused <const> = console(node:url(), "1", { token = "wrong" })
     assert.same({ 3, true }, { refused.code, refused.stderr:find("unauthorized: token: unknown", 1, true) ~= nil })

@@ -102,7 +102,7 @@ describe("a number", function()
     local style <const> = { terminal = true, thousands = true }
     assert.equal("a = 1,234,567\nb = -12,345\nc = 9999", shown({ a = 1234567, b = -12345, c = 9999 }, style))
     assert.equal("1234567", shown(1234567))
-    assert.equal("1234567", shown(1234567, style)) -- a single number can be copied into the next statement
+    assert.equal("1234567", shown(1234567, style)) -- a single number has no separators, so it can be pasted as Lua
     assert.equal("9007199254740993", shown(9007199254740993, { format = "json", terminal = true, thousands = true }))
   end)
 

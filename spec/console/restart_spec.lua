@@ -103,7 +103,7 @@ describe("node.restart", function()
     assert.matches(path .. ": this program file no longer exists", c:fail "node.restart()", 1, true)
     assert(uv.fs_rename(path .. ".away", path))
     local _ <close> = start_endless_read(node.stdout:match "http://(%S+)")
-    assert.is_true(c:run "node.restart()") -- the node looks for the file now, and starts it after the grace period
+    assert.is_true(c:run "node.restart()") -- the node checks the file now, and executes it after the grace period
     assert(uv.fs_unlink(path))
     local result <const> = assert(node:wait(WAIT_MS))
     assert.equal(1, result.code)

@@ -5,7 +5,7 @@ local sim = require "kvserver.sim"
 
 local SEEDS <const> = 100
 local CALLS_MAX <const> = 60
-local CUTS <const> = 3 -- power cuts per directory
+local CUTS <const> = 3 -- number of power cuts per directory
 local NAMES <const> = { "a", "b", "c", "d/a", "d/b", "e/a" }
 local DIRECTORIES <const> = { "d", "e" }
 local BYTES_MAX <const> = 40

@@ -75,7 +75,7 @@ describe("after a power cut", function()
     assert.equal("2222", read_all(w.again(), "a"))
   end)
 
-  it("unsynced changes of names are undone", function()
+  it("unsynced changes of file names are undone", function()
     local w <close> = world()
     for _, name in ipairs { "kept", "moved", "removed", "replaced", "twice" } do durable(w.disk, name, name):close() end
     durable(w.disk, "new", "new, then replaced"):close()

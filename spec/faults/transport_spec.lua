@@ -4,7 +4,8 @@ local server = require "kvserver.server"
 local task = require "kvserver.task"
 local wait_until = require "spec.support.wait_until"
 
-local WAITING_MAX <const> = 1024 -- maximum of delayed or held messages per direction, as in src/faults/transport.h
+-- Maximum number of delayed or held messages per direction, as in src/faults/transport.h.
+local WAITING_MAX <const> = 1024
 
 local function faulty_cluster(options)
   local all = { enable_faults = true }

@@ -204,7 +204,7 @@ static void check_cuts(enum http_kind kind, struct bytes in, uint32_t random) {
 struct world {
   struct http_connection *connection;
   uint32_t random;
-  bool closed;               /* the connection is closed, and responses are discarded */
+  bool closed;               /* whether the connection is closed; if so, responses are discarded */
   bool is_head[ANSWERS_MAX]; /* for each expected response: whether its request was HEAD */
   size_t due_count;          /* number of responses that the client must receive */
   struct http_exchange *waiting[HTTP_PIPELINE_MAX];
@@ -213,7 +213,7 @@ struct world {
   size_t streams_count; /* number of streamed responses that are not complete */
   uint32_t steps_left;  /* remaining steps of `read_in_steps`; 0: no request is handled in steps */
   struct http_exchange *read_in_steps;
-  struct bytes body; /* the body of `read_in_steps` */
+  struct bytes body; /* the request body of the exchange `read_in_steps` */
   size_t handled_count;
   struct buffer sent; /* all output that the client received */
 };

@@ -135,7 +135,7 @@ static bool grammar_allows(struct bytes text) {
 struct writer {
   struct buffer out;
   struct buffer open; /* the closing brackets to be written, innermost last */
-  bool comma;         /* the next value or field needs a comma before it */
+  bool comma;         /* whether the next value or field needs a comma before it */
 };
 
 static void separate(struct writer *w) {

@@ -116,7 +116,7 @@ describe("a connection", function()
     local connection, world = open()
     connection:feed(put "/1" .. put "/2" .. put "/3", 0)
     assert.are.equal(0, connection:readies())
-    world.reply "/2" -- must wait for the response to /1
+    world.reply "/2" -- this response must wait for the response to /1
     assert.are.equal(0, connection:readies())
     world.reply "/1"
     assert.are.equal(1, connection:readies())
@@ -644,7 +644,7 @@ describe("a streamed response", function()
     return connection
   end
 
-  it("continues at the time that it has asked for, and may change its status until its head is sent", function()
+  it("continues at the time passed to wake_at, and may change its status until its head is sent", function()
     local connection = open_patient()
     assert.are.equal(1000, connection:deadline())
     connection:tick(999)
@@ -1247,7 +1247,7 @@ describe("a client address with too many requests in flight", function()
 end)
 
 describe("a request whose client has disconnected", function()
-  it("counts for the address of the client until it is answered", function()
+  it("counts towards the limit of the client's address until it is answered", function()
     local shared <const> = http.shared(1 << 20)
     shared:requests(49152, 63)
     local gone <const>, gone_world = open { shared = shared }

@@ -1,7 +1,7 @@
 -- Tests the HTTP parser: tables of input bytes and the expected outcome, for requests and responses.
 --
 -- A row is { title, bytes, outcome }. The outcome lists the parsed messages in order. If parsing fails, the status and
--- the error message follow, or the status alone if any error message is right. Each input is parsed in one piece, in
+-- the error message follow, or the status alone if the message does not matter. Each input is parsed in one piece, in
 -- two pieces, and byte by byte. The outcome must always be the same.
 local http = require "native.http"
 
@@ -20,7 +20,8 @@ local FOLDED <const> = "400 header: a line must not begin with a space or a tab 
 local CHUNK_SIZE <const> = "400 chunk size: expected 1 to 16 hexadecimal digits"
 local TOO_LONG <const> = "431 the head, or the trailer with all chunk extensions, exceeds 32768 bytes"
 
-local ALWAYS_CUT_BELOW <const> = 1500 -- longer input is split at about 30 places only
+-- Size in bytes below which an input is split at every offset. Longer input is split at only about 30 offsets.
+local ALWAYS_CUT_BELOW <const> = 1500
 
 local function get(lines)
   return "GET / HTTP/1.1\r\n" .. HOST .. (lines or "") .. "\r\n"

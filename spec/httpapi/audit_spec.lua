@@ -27,14 +27,14 @@ local function decode(text)
   return lines
 end
 
--- Runs a script with the highest level of the log and the default format. Returns the lines of its log.
+-- Runs a script with --log-level error and the default log format. Returns the lines of its log.
 local function audit_of(source)
   local result <const> = child.run_script(PREAMBLE .. source, "--log-level", "error")
   assert.equal(0, result.code, result.stderr)
   return decode(result.stderr)
 end
 
--- Returns the fields of the line of an HTTP request, such as "POST /tokens".
+-- Returns the expected fields of the audit line for an HTTP request, such as "POST /tokens".
 local function line_of(event, request, status, more)
   local fields <const> = { event = event, token = "", address = "127.0.0.1", status = status }
   fields.method, fields.route = request:match "^(%S+) (%S+)$"
@@ -61,7 +61,7 @@ describe("the audit log", function()
       node:ask("GET /backup", nil, ops)]])
   end)
 
-  it("has the line of an act whose client has disconnected before the response", function()
+  it("has a line for an administrative act whose client has disconnected before the response", function()
     local lines <const> = audit_of [[
       local node <close>, console = start { request_timeout_ms = 60000 }
       local socket <const> = require("luv").new_tcp()
@@ -98,7 +98,7 @@ describe("the audit log", function()
       until open[#open]:receive().status ~= 200]], 2) })
   end)
 
-  it("has a line for a stranger on a path for members, who gets the error `forbidden`", function()
+  it("has a line for a non-member that requests a path for members and gets the error `forbidden`", function()
     assert.same({ line_of("forbidden", "POST /raft/request_vote", 403) }, audit_of [[
       local pki <close> = require("spec.support.certificates").new { "n1" }
       local node <close> = http.node(pki:options("n1", { tls_required = true, tokens = true }))
@@ -116,7 +116,7 @@ describe("the audit log", function()
       open[70]:receive()]])
   end)
 
-  it("has the refused requests for the lease of another client, whose responses name no key", function()
+  it("records refused requests for another client's lease; the responses do not reveal its keys", function()
     local lines <const> = audit_of [[
       local node <close>, console = start {}
       local app <const> = { "X-Token: " .. console:create_token({ id = "a", grants = { a = "rw" } }).secret }
@@ -131,7 +131,7 @@ describe("the audit log", function()
     assert.same({ 5, "forbidden" }, { #lines, lines[2].event })
   end)
 
-  it("suppresses frequent refusals, but no administrative act", function()
+  it("suppresses frequent refusals, but never an administrative act", function()
     local counts <const> = { admin = 0, unauthorized = 0 }
     for _, line in ipairs(audit_of [[
       local node <close>, console = start {}

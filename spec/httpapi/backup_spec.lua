@@ -14,7 +14,7 @@ local function inspect(body)
 end
 
 describe("GET /backup", function()
-  it("returns a complete backup, with its index and its cluster", function()
+  it("returns a complete backup, with its log index and its cluster id", function()
     local node <close> = http.node()
     node:put("a", "1")
     node:put("text", ("ä\n"):rep(60000))

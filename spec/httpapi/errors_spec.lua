@@ -287,12 +287,14 @@ describe("a read", function()
   end)
 
   local rows = {
-    { "timeout", "/kv/a", 504, http.error_body("timeout", "the read was not confirmed in time; nothing was done") },
+    { "timeout", "/kv/a", 504,
+      http.error_body("timeout", "the read was not confirmed in time; nothing was done, try again") },
     { "timeout", "/kv/a?min_index=3", 504,
-      http.error_body("timeout", "this node did not reach min_index in time; nothing was done") },
+      http.error_body("timeout", "this node did not reach min_index in time; nothing was done, try again") },
     { "no_leader", "/kv/a", 503, NO_LEADER },
     { "not_leader", "/kv/a", 503, NO_LEADER },
-    { "closed", "/kv/a", 503, http.error_body("not_ready", "the node is stopping; nothing was done") },
+    { "closed", "/kv/a", 503,
+      http.error_body("not_ready", "the node is stopping; nothing was done, try another node") },
   }
   for _, row in ipairs(rows) do
     it(("of %s that fails with the status %s is answered with %d"):format(row[2], row[1], row[3]), function()

@@ -343,7 +343,7 @@ describe("the HTTP API", function()
     for _, policy in ipairs { "stale", "readindex" } do
       local response = node:ask("GET /kv/a?min_index=9&read=" .. policy)
       assert.equal(504, response.status)
-      assert.equal(http.error_body("timeout", "this node did not reach min_index in time; nothing was done"),
+      assert.equal(http.error_body("timeout", "this node did not reach min_index in time; nothing was done, try again"),
         response.body)
     end
   end)

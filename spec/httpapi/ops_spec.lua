@@ -125,7 +125,7 @@ describe("an asynchronous write", function()
     assert.equal(tostring(#get.body), head.headers["content-length"])
   end)
 
-  it("is refused like a synchronous write, and then takes no place in the result cache", function()
+  it("is refused like a synchronous write, and then occupies no slot in the result cache", function()
     local node <close>, fake = open { async_ops_max = 1 }
     local rows <const> = {
       not_leader = { 307, "not_leader" }, no_leader = { 503, "no_leader" }, disk_full = { 507, "disk_full" },
@@ -167,7 +167,7 @@ describe("an asynchronous write", function()
     assert.equal("no_leader", json.decode(node:ask(table.unpack(PUT)).body).err_code)
   end)
 
-  it("occupies its place in the result cache until its result has expired", function()
+  it("occupies its slot in the result cache until its result has expired", function()
     local node <close>, fake = open { async_ops_max = 1, async_result_ttl = 1 }
     local id = take(node)
     fake:complete(1, "ok", { index = 7, ok = true })
@@ -185,7 +185,7 @@ describe("an asynchronous write", function()
     assert.equal(400, node:ask("PUT /kv/%00?mode=async", '{"value":"1"}').status)
     assert.equal(400, node:ask("PUT /kv/a?mode=async", "{}").status)
     assert.equal(0, #fake:held())
-    assert.matches("%-1$", take(node)) -- the refused writes got no number
+    assert.matches("%-1$", take(node)) -- the refused writes did not use up an id
   end)
 
   it("is the default if write_mode is async; ?mode=sync overrides it", function()

@@ -46,7 +46,7 @@ local function new_world()
   return self
 end
 
--- Starts a shell block of the page. `name` is the host name that the block sees.
+-- Starts a shell with a code block of RECIPES.md. `name` is the value of HOSTNAME in this shell.
 function World:start(block, name)
   local job <const> = process.spawn {
     args = { "setpriv", "--pdeathsig", "KILL", "bash", "--norc", "-c", FUNCTION .. block }, cwd = self.home.path,
@@ -192,7 +192,7 @@ describe("a recipe of src/httpapi/RECIPES.md, while the Raft leader is killed,",
     w:kill_leader_after(function()
       for i = 1, 4 do workers[i] = w:start(blocks[2]:rep(10)) end
     end)
-    w:run(blocks[1]) -- does not reset the counter
+    w:run(blocks[1]) -- running the first block again must not reset the counter
     for _, worker in ipairs(workers) do assert(worker:wait(2 * SOON_MS)) end
     assert.equal("40", w.client:get("visits").value)
   end)

@@ -90,7 +90,7 @@ describe("with --tokens,", function()
   lazy_teardown(function() node:__close() end)
 
   -- Sends a request, and returns the status of the response. Replaces LEASE in the path with the number of a new lease.
-  -- It belongs to the token if the token can get one.
+  -- The lease belongs to the token if the token may create leases, and otherwise to the console.
   local function status(request, secret)
     local _ <const>, line, body, header = table.unpack(request, 1, 4)
     if line:find "LEASE" then
@@ -211,7 +211,7 @@ describe("an access token", function()
     local a <close> = connect(console:create_token({ id = "a", admin = true }).secret)
     local b <close> = connect(console:create_token({ id = "b", admin = true }).secret)
     assert.is_true(a:put("k", "1", { client_id = "c", seq = 1 }).ok)
-    assert.equal(200, change(a)) -- the stored reply of the put
+    assert.equal(200, change(a)) -- the node returns the stored reply of the put
     assert.equal(404, change(b))
   end)
 
@@ -234,7 +234,7 @@ describe("an access token", function()
     assert.is_nil(c:put("k", "2").replay)
   end)
 
-  it("allows a client_id of 256 bytes, and no longer one", function()
+  it("allows a client_id of at most 256 bytes", function()
     local c <close> = connect(console:create_token({ id = "a", admin = true }).secret)
     assert.is_true(c:put("k", "1", { client_id = ("c"):rep(256), seq = 1 }).ok)
     assert.equal("bad_request", c:put("k", "1", { client_id = ("c"):rep(257), seq = 1 }).err_code)
@@ -398,7 +398,7 @@ describe("an access token that many addresses use", function()
     assert(task.wait_until(function() return node:ask("GET /kv/k", nil, greedy).status == 404 end, 10000))
   end)
 
-  it("cannot use all places for asynchronous results", function()
+  it("cannot use all slots of the cache for asynchronous results", function()
     local node <close>, greedy, other = start { async_ops_max = 90 }
     local count = 0
     local response

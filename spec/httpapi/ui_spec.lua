@@ -30,7 +30,7 @@ describe("the web page", function()
     assert.is_true(count >= 2)
   end)
 
-  it("begins at /ui/", function()
+  it("has its start page at /ui/", function()
     assert.equal("/ui/", node:ask("GET /ui").headers.location)
     assert.equal(ui.read "index.html", node:ask("GET /ui/").body)
     assert.equal(404, node:ask("GET /ui/nothing.js").status)

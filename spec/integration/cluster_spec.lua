@@ -130,7 +130,7 @@ describe("a healthy cluster", function()
       .. '"entries":[]%s}'
     local rows = {
       { 403, heartbeat:format("n9", "") },
-      { 403, heartbeat:format(leader, "") }, -- names the receiver itself as the sender
+      { 403, heartbeat:format(leader, "") }, -- this message names the receiver as its sender
       { 403, heartbeat:format(followers[1], ',"cluster":"0123456789abcdef"') },
       { 400, "{" },
     }
@@ -206,7 +206,7 @@ describe("a cluster without a majority", function()
     local response = client:http("PUT", "/kv/a", { body = '{"value":"2"}' })
     assert.same({ 503, "1" }, { response.status, response.headers["retry-after"] })
     local not_ready = client:readyz()
-    assert.same({ 503, "not_ready", "no_leader", "no leader is known; if this lasts, check that a majority of " ..
+    assert.same({ 503, "not_ready", "no_leader", "no leader is known; if this persists, check that a majority of " ..
       "the members is running, and that they can reach each other" },
       { not_ready.status, not_ready.err_code, not_ready.reason, not_ready.err_msg })
     assert.is_true(client:healthz().ok)

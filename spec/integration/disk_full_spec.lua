@@ -8,7 +8,7 @@ local task = require "kvserver.task"
 
 local WAIT_MS <const> = 20000
 local AT_ONCE_MS <const> = 250
-local ELECTION_OVER_MS <const> = 1000 -- time after which an election is over; longer than an election timeout
+local ELECTION_OVER_MS <const> = 1000 -- time to wait for a possible election; longer than an election timeout
 local VALUE <const> = ("v"):rep(4000)
 
 local function run(...)

@@ -164,7 +164,7 @@ describe("the members of a cluster", function()
 end)
 
 describe("a member with several addresses", function()
-  it("can get another one than it advertises, even if it leads", function()
+  it("can be given an address that differs from its advertised address, even if it is the leader", function()
     local node <close> = assert(server.start { id = "n1", listen = "127.0.0.1:0" })
     local http <close> = client.connect("127.0.0.1:" .. node:port(), { retry_ms = TIMEOUT_MS })
     local address <const> = "localhost:" .. node:port()

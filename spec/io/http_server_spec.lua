@@ -106,7 +106,7 @@ describe("HTTP server", function()
     local node <close> = start { max_body_bytes = 1000 }
     local s <close> = connect(node)
     s:send("PUT /kv/a HTTP/1.1\r\nHost: h\r\nContent-Length: 900000\r\n\r\n")
-    for _ = 1, 30 do -- the node must read these bytes, or a TCP reset would lose the response
+    for _ = 1, 30 do -- the node must read these bytes; otherwise a TCP reset would discard the response
       s:send(("x"):rep(30000))
       task.yield()
     end

@@ -74,7 +74,8 @@ describe("kvsm", function()
     end
 
     it("checks whether a key exists, or whether it has the given version", function()
-      for _, row in ipairs { -- a condition, and whether it is true for a missing key, and for a key written at index 2
+      -- Each row has a condition, its result for a missing key, and its result for a key written at index 2.
+      for _, row in ipairs {
         { { if_exists = true }, false, true },
         { { if_modified = 0 }, true, false },
         { { if_modified = 1 }, false, false },
@@ -327,7 +328,8 @@ describe("kvsm", function()
     end
 
     it("can have conditions on the existence, the versions and the value of a key", function()
-      for _, row in ipairs { -- a condition; whether it is true for a missing key, for "", and for "v"
+      -- Each row has a condition, and its results for a missing key, for the value "" and for the value "v".
+      for _, row in ipairs {
         { { exists = true }, false, true, true },
         { { exists = false }, true, false, false },
         { { modified = 0 }, true, false, false },

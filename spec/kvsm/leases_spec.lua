@@ -3,7 +3,7 @@ local kvsm = require "native.kvsm"
 local seeded = require "spec.support.seeded"
 local state_machine = require "spec.support.state_machine"
 
-local FURTHER <const>, STEP <const> = 1 << 52, 1 << 17 -- LEASE_FURTHER, LEASE_STEP
+local FURTHER <const>, STEP <const> = 1 << 52, 1 << 17 -- LEASE_FURTHER and LEASE_STEP of src/types/command.h
 local LEASE_NOT_FOUND <const> = {
   ok = false, err_code = "lease_not_found", err_msg = "lease: does not exist; it may have expired or been released",
 }
@@ -76,7 +76,7 @@ describe("a lease", function()
     assert.same(LEASE_NOT_FOUND, apply { op = "renew", lease = 1 })
   end)
 
-  it("exists only for commands with the token that it was granted to, with an admin token, or without one", function()
+  it("can be used only by commands that have its owner's token, an admin token, or no token", function()
     local sm <close>, apply = machine()
     apply { op = "lease", ttl_ms = 1000, token = 7 }
     assert.matches('"ttl_ms":1000,"token":7}', sm:snapshot(), 1, true)
@@ -326,7 +326,7 @@ describe("a lease", function()
     assert.is_nil(sm:get "l")
   end)
 
-  it("is in the stored result, which a repeated seq gets whatever its command is", function()
+  it("is part of the stored result, which is returned for any command that repeats the seq", function()
     local sm <close>, apply = machine()
     local commands <const> = {
       { op = "lease", ttl_ms = 9000 }, { op = "renew", lease = 1 }, put("a", { ttl_ms = 1000 }),
@@ -347,7 +347,7 @@ describe("a lease", function()
     end
   end)
 
-  it("is not in the stored result at level 2, where older members must have the same state", function()
+  it("is not part of the stored result at command level 2, so that older members have the same state", function()
     local sm <close>, apply = machine()
     local once <const> = { op = "lease", ttl_ms = 1000, client_id = "c", seq = 1 }
     apply { op = "level", level = 2 }
@@ -390,7 +390,7 @@ describe("a lease", function()
     end
   end)
 
-  it("accepts no further keys when it has 100000", function()
+  it("accepts no further keys when it has 100000 keys", function()
     local sm <close>, apply = machine()
     apply { op = "lease", ttl_ms = 500 }
     apply { op = "mput_leased", entries = entries(100000, { lease = 1 }) }

@@ -49,7 +49,7 @@ describe("a session of the laboratory", function()
   end)
 end)
 
-describe("an action by hand", function()
+describe("a manual action", function()
   it("is refused if the state of the node does not allow it", function()
     local s <close> = open()
     s:jump "election"

@@ -48,7 +48,7 @@ local outside <const> = {
   { header = "^inttypes%.h$", allowed = anywhere },
   { header = "^errno%.h$", allowed = anywhere },
   { header = "^malloc%.h$", allowed = { "^base/check%.c$" } },
-  { header = "^ctype%.h$", allowed = {} }, -- its functions depend on the locale
+  { header = "^ctype%.h$", allowed = {} }, -- the functions of this header depend on the locale
   { header = "^pthread%.h$",
     allowed = {
       "^base/", "^kvsm/", "^opcache/", "^raft/storage/", "^sim/simdisk%.c$", "^io/", "^faults/", "^server/",

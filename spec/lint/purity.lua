@@ -38,7 +38,7 @@ end
 -- Returns nil if the symbol is allowed, else the error message. `own` contains all names that the object files define.
 local function refuse(symbol, own)
   local section = symbol.section:gsub("^(%.%l+)%..*", "%1")
-  if symbol.section:find("^%.data%.rel%.ro") then return nil end -- constants that contain addresses
+  if symbol.section:find("^%.data%.rel%.ro") then return nil end -- this section has constants that contain addresses
   if variables[section] then return ("the variable %s has static storage"):format(symbol.name) end
   if section ~= "*UND*" or own[symbol.name] or allowed[symbol.name] then return nil end
   return ("the external symbol %s is not allowed"):format(symbol.name)

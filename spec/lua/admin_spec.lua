@@ -183,7 +183,8 @@ describe("the admin socket", function()
       greedy[i].read()
       greedy[i].pipe:write(('{"do":"raft.log","args":[2]}\n'):rep(5))
     end
-    local longest_ms, last_s = 0, os.clock() -- CPU time between two turns: other processes do not affect it
+    -- Measures the CPU time between two turns, because other processes do not affect CPU time.
+    local longest_ms, last_s = 0, os.clock()
     local beat <const> = uv.new_timer()
     beat:start(1, 1, function()
       longest_ms, last_s = math.max(longest_ms, (os.clock() - last_s) * 1000), os.clock()
@@ -306,7 +307,7 @@ describe("the file of the admin socket", function()
 
   it("is not created if its path is longer than 107 bytes", function()
     local path <const> = "/tmp/" .. ("x"):rep(103)
-    assert.same({ nil, path .. ": the path of a socket has at most 107 bytes" }, { listen(path) })
+    assert.same({ nil, path .. ": the path of a socket must have at most 107 bytes" }, { listen(path) })
   end)
 end)
 

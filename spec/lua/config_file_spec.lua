@@ -151,8 +151,8 @@ describe("a configuration file with invalid peers", function()
 end)
 
 describe("an invalid value of an option", function()
-  -- Each row has a value as Lua code, and the text that error messages show for this value. The rows with `peers` are
-  -- not used for the option `peers`, because this option can be a table.
+  -- Each row has a value as Lua code, and the text that error messages show for this value. Rows with `peers = true`
+  -- are skipped for the option `peers`, because this option can be a table.
   local wrong <const> = {
     { "pairs", "a function" }, { "function() end", "a function" }, { "{ {} }", "a table", peers = true },
     { "string", "a table", peers = true }, { "0/0", "nan" }, { "1/0", "inf" }, { "-1/0", "-inf" }, { "-1", "-1" },

@@ -4,7 +4,7 @@ local config_file = require "kvserver.config_file"
 
 local UNKNOWN <const> = ": unknown name; expected a local name, or a basic function of Lua"
 local ENDLESS <const> = "expected a file that ends within 10000000 instructions"
-local LARGE <const> = "expected a file that needs up to 64 MiB of memory"
+local LARGE <const> = "expected a file that needs at most 64 MiB of memory"
 
 describe("the code of a configuration file", function()
   local results <const> = {
@@ -44,7 +44,7 @@ describe("the code of a configuration file", function()
     { "local t = {} while true do t[#t + 1] = ('x'):rep(2^16, #t) end", LARGE },
     { "\nerror 'no such host'", "no such host", 2 },
     { "error('no such host', 0)", "no such host" },
-    { "error {}", "expected a text as the argument of error, got a table" },
+    { "error {}", "expected a string as the argument of error, got a table" },
     { "assert(os.getenv 'KVSERVER_NO_SUCH_NAME', 'set it')", "set it", 1 },
     { "assert(false)", "assertion failed!", 1 },
     { "local id\nreturn { id.x }", "attempt to index a nil value (local 'id')", 2 },

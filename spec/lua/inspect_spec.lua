@@ -14,7 +14,7 @@ local SEGMENT_BYTES <const> = 4096
 
 -- ---- creating the data directory of a node ----
 
-local home, directory, d -- a temporary directory, its path, and its disk
+local home, directory, d -- a temporary directory, its path, and a disk object for this path
 
 local function put(name, bytes)
   local file <close> = assert(d:open(name, "create"))
@@ -361,7 +361,7 @@ describe("kvserver --inspect of a damaged directory", function()
       { text:sub(1, -2), "line %d+: the snapshot ends before its last line is complete" },
       { text:sub(1, 100), "line %d+: the snapshot ends before its last line is complete" },
       { "", "line 1: the snapshot ends before its last line is complete" },
-      { snapshot_of(29, 7), "its content has index 29, but its name has another index" },
+      { snapshot_of(29, 7), "its content has index 29, but its name has index 30" },
     } do
       put(name, case[1])
       assert.matches(("^snap/000000000000001e%%-0000000000000003%%.snap: %s; move the data"):format(case[2]), problem())

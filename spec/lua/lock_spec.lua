@@ -50,7 +50,7 @@ describe("a lock of the Lua client", function()
     assert.same({ false, "not_found" }, { lock:is_held(), client:get("a").err_code })
   end)
 
-  it("reports its loss to its holder, with the reason", function()
+  it("tells its holder that it was lost, and why", function()
     local cluster <close> = nodes.cluster()
     local leader <const> = cluster:wait_leader()
     local client <const>, lost = cluster:client(leader), {}

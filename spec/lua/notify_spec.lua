@@ -86,7 +86,8 @@ describe("kvserver.unixsocket's send", function()
   it("returns an error for an address that is invalid or too long", function()
     assert.same({ nil, "notify: expected an absolute path, or @ and a name" }, { unixsocket.send("notify", "x") })
     local long <const> = "/" .. ("x"):rep(107)
-    assert.same({ nil, long .. ": the address of a socket has at most 107 bytes" }, { unixsocket.send(long, "x") })
+    assert.same({ nil, long .. ": the address of a socket must have at most 107 bytes" },
+      { unixsocket.send(long, "x") })
   end)
 
   it("accepts an address of the maximum length", function()

@@ -17,7 +17,7 @@ local function default_of(row)
   return tostring(row.default)
 end
 
---- Returns the document with an up-to-date table. The table begins with its heading and ends at an empty line.
+--- Returns the document with an up-to-date table. The table begins with its header row and ends at an empty line.
 function M.fill_in(document)
   local first <const>, last = document:find(BEGIN, 1, true)
   local rest <const> = last and document:find("\n\n", last, true)

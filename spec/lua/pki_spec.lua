@@ -1,4 +1,4 @@
--- `kvserver --pki` makes the certificates of a cluster.
+-- Tests `kvserver --pki`, which creates the certificates of a cluster.
 local directory = require "spec.support.directory"
 local process = require "kvserver.process"
 local server = require "kvserver.server"

@@ -85,7 +85,7 @@ describe("the handle of a child process", function()
     assert.error_matches(function() process.spawn(sh("true", { stderr = { path = "/nowhere/log" } })) end, "ENOENT")
   end)
 
-  it("has a destroy method that kills even a child that SIGSTOP has paused, and waits for its end", function()
+  it("has a destroy method that kills even a child that SIGSTOP has paused, and waits until it exits", function()
     local child <close> = process.spawn(sh("exec sleep 60"))
     child:kill("sigstop")
     child:destroy()

@@ -21,7 +21,7 @@ local function start(...)
 end
 
 describe("kvserver", function()
-  it("logs nothing after the line that says why it fails", function()
+  it("logs nothing after its fatal error message", function()
     local result <const> = child.run_script [[
       local log = require "kvserver.log"
       LOGS_AT_EXIT = setmetatable({}, { __gc = function() log.write("warn", "loop", "slow_turn") end })
@@ -153,7 +153,7 @@ describe("a node whose stderr is a full pipe", function()
     local port = tonumber(node:wait_line(READY, 20000))
     local function storm()
       local c <close> = client.connect("127.0.0.1:" .. port)
-      assert(task.wait_until(function() return c:put("k", "v").ok end, 20000)) -- the last connection can still be open
+      assert(task.wait_until(function() return c:put("k", "v").ok end, 20000)) -- the old connection may still be open
       connect_one_too_many(port)
       assert.is_true(c:put("k", "w").ok)
       return metrics.read(c:http("GET", "/metrics").body):value "kvserver_log_lines_dropped_total"

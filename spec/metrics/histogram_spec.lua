@@ -8,7 +8,7 @@ describe("a histogram", function()
     for i = 2, #BOUNDS do assert.is_true(BOUNDS[i] > BOUNDS[i - 1]) end
   end)
 
-  it("counts a duration in the first bucket whose bound is equal or greater", function()
+  it("counts a duration in the first bucket whose bound is at least this duration", function()
     for i, bound in ipairs(BOUNDS) do
       local histogram = probe.histogram()
       histogram:add(bound)

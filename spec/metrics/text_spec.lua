@@ -39,7 +39,7 @@ end)
 describe("the parser of metrics for specs", function()
   local GOOD <const> = "# HELP a_total A.\n# TYPE a_total counter\na_total 1\n"
 
-  it("finds no fault in valid metrics", function()
+  it("finds no format error in valid metrics", function()
     assert.same({}, metrics.read(GOOD).faults)
   end)
 

@@ -691,7 +691,7 @@ return {
   {
     name = "log-fills-disk", seen = "this project",
     bug = "no snapshot is taken when the log has filled the disk, although a snapshot would free most of the disk",
-    spec = "spec/sim/small_disk_spec.lua", expect = { "accepts writes without a limit" },
+    spec = "spec/sim/small_disk_spec.lua", expect = { "keeps accepting writes" },
     edits = { { STORE .. "wal.c", "  return bytes / 2 > wal->segments.left_bytes &&",
       "  return bytes / 2 > wal->segments.left_bytes + bytes &&" } },
   },
@@ -758,7 +758,7 @@ return {
     name = "snapshot-without-space", seen = "this project",
     bug = "a snapshot is begun although the disk has no space for it",
     spec = "spec/raft/storage/snapshot_files_spec.lua",
-    expect = { "are not begun if the disk has too little space for their expected size" },
+    expect = { "are not created if the disk has too little space for their expected size" },
     edits = { { STORE .. "snapshot_files.c", " && free_bytes < bytes)", " && free_bytes < bytes && bytes == 0)" } },
   },
   {
@@ -929,7 +929,7 @@ return {
     name = "async-place-not-released", seen = "this project",
     bug = "an asynchronous write that is refused at once keeps its place in the cache forever",
     spec = "spec/httpapi/ops_spec.lua",
-    expect = { "is refused like a synchronous write, and then takes no place in the result cache" },
+    expect = { "is refused like a synchronous write, and then occupies no slot in the result cache" },
     edits = { { ASYNC, "  opcache_release(dkv->cache, number);\n  end_write", "  end_write" } },
   },
   {
@@ -977,7 +977,7 @@ return {
         .. "                      state->voted_for == message->from;" } },
   },
   {
-    -- The lowest byte of the number of a simulated disk identifies its node (sim_disk_make).
+    -- The lowest byte of a simulated disk's number identifies the node that owns the disk (sim_disk_make).
     name = "counts-by-node", seen = "NuRaft#185", campaign = MEMBERS,
     bug = "entries on the lost disk of a node count for its new disk",
     expect = { "commitment", "completeness", "votes", "election safety", "log matching", "progress", "liveness" },

@@ -208,7 +208,7 @@ local function print_row(...)
   print((FORMAT:format(...):gsub("%s+$", "")))
 end
 
--- Returns whether the bug was found as expected, and the seed.
+-- Applies a bug, builds the copy and runs the test. Returns whether the bug was found as expected, and the seed.
 local function try(options, copy, mutant)
   local kvserver <const> = copy .. "/build/kvserver"
   plant(copy, mutant)

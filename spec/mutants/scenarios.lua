@@ -6,7 +6,7 @@
 local list = require "spec.mutants.list"
 local syncs = require "spec.mutants.syncs"
 
--- Returns the given edits, and then the edits of the bug `name` in list.lua or syncs.lua.
+-- Returns a list of the given edits, followed by the edits of the bug `name` in list.lua or syncs.lua.
 local function edits_of(name, ...)
   for _, source in ipairs { list, syncs } do
     for _, mutant in ipairs(source) do

@@ -1,7 +1,7 @@
 --- Bugs that each remove one sync of a file or a directory. scenarios/torture.lua, which kills nodes and cuts their
 -- power, must find most of them. Specs must find the others. The format is that of list.lua.
 --
--- This list lacks the syncs in src/server/restore.c, because an interrupted restore begins again. It also lacks syncs
+-- This list omits the syncs in src/server/restore.c, because an interrupted restore begins again. It also omits syncs
 -- that only improve speed: the syncs of a spare segment while it is filled with zeros, and the syncs between the parts
 -- of a snapshot (wal_format.h, snapshot_files.h).
 

@@ -119,7 +119,7 @@ static int open_faulty(lua_State *L) {
   if (status != STATUS_OK) return lua_push_failure(L, status, &err);
   status = fault_disk_open(disk->system, root, &disk->faulty, &err);
   if (status != STATUS_OK) {
-    disk->base = disk->system; /* lua_disk_drop then closes `system` */
+    disk->base = disk->system; /* makes lua_disk_drop close `system` */
     return lua_push_failure(L, status, &err);
   }
   disk->base = fault_disk_base(disk->faulty);
@@ -220,7 +220,8 @@ static int disk_sync_directory(lua_State *L) {
   return lua_push_result(L, status, &err);
 }
 
-/* Only copies the name. Creating a table can raise an error, which must not jump over the C frames of `list`. */
+/* Appends the name to a buffer instead of a Lua table. Lua can raise an error, which must not jump over the C frames
+ * of `list`. */
 static void collect_name(void *context, const char *name) {
   buffer_append(context, name, strlen(name) + 1);
 }

@@ -14,7 +14,7 @@ struct lua_disk {
   struct disk *base;
   struct simdisk *simulated; /* the simulated disk, or NULL for a real disk */
   struct fault_disk *faulty; /* the wrapper that injects faults into `system`, or NULL */
-  struct disk *system;       /* the disk below `faulty`, or NULL */
+  struct disk *system;       /* the real disk that `faulty` wraps, or NULL */
   size_t users;
 };
 

@@ -33,7 +33,7 @@ int luaopen_native_fake_node(lua_State *L);
 struct held {
   struct list link;
   struct raft_wait *wait;
-  const char *kind; /* the held operation: "propose", "read_index" or "wait_applied" */
+  const char *kind; /* the kind of the held operation: "propose", "read_index" or "wait_applied" */
   struct buffer command;
 };
 
@@ -252,7 +252,7 @@ static int set_last_index(lua_State *L) {
   return 0;
 }
 
-/* set_not_ready([reason [, lag]]): without arguments, the node is ready. */
+/* set_not_ready([reason [, lag]]): makes the node report that it is not ready; without arguments, it is ready. */
 static int set_not_ready(lua_State *L) {
   struct fake *fake = check_fake(L);
   copy_text(L, 2, fake->not_ready, sizeof fake->not_ready);

@@ -18,10 +18,10 @@ bool faulty_storage_complete(struct faulty_storage *storage, uint64_t *number, u
 void faulty_storage_crash(struct faulty_storage *storage);
 /* Deletes everything, as if the disk was replaced with an empty one. */
 void faulty_storage_wipe(struct faulty_storage *storage);
-/* From now on, every sync and every change of the log or the hard state returns STATUS_IO, and no earlier sync
- * completes. */
+/* Makes the storage fail. From now on, every sync and every change of the log or the hard state returns STATUS_IO, and
+ * no earlier sync completes. */
 void faulty_storage_fail(struct faulty_storage *storage);
-/* The next sync has the effect of faulty_storage_fail, and returns STATUS_IO. */
+/* Makes the next sync fail with STATUS_IO. The storage then behaves as after faulty_storage_fail. */
 void faulty_storage_fail_sync(struct faulty_storage *storage);
 /* Sets the results of `space`, `full` and `is_short` (raft/storage/storage.h). `is_short` still returns false if the
  * snapshot would free no entries. */

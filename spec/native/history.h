@@ -8,7 +8,7 @@
 
 /* Pushes the changes after an index: {{index =, {key =, value =, created =}, ...}, ...}. A deletion has only `key`, and
  * `expired` if the key has expired. If the history does not have all changes after this index, pushes nil and the
- * lowest valid value of `after`. Returns the number of pushed values. */
+ * lowest index after which it has all changes. Returns the number of pushed values. */
 int lua_history_push(lua_State *L, const struct history *history, uint64_t after);
 
 #endif

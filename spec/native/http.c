@@ -86,7 +86,7 @@ static int collect_parser(lua_State *L) {
   return 0;
 }
 
-/* Pushes the event for `progress`. Returns false and pushes nothing if there is none. */
+/* Pushes the event for `progress`. Returns false and pushes nothing if the parser needs more input. */
 static bool push_event(lua_State *L, const struct http_parser *parser, enum http_progress progress) {
   if (progress == HTTP_NEED_MORE) return false;
   if (progress == HTTP_MESSAGE) {

@@ -13,7 +13,7 @@ void lua_http_push_message(lua_State *L, const struct http_message *message);
 
 /* connection(options) -> a connection; see http_connection.c. */
 int lua_http_connection(lua_State *L);
-/* shared(memory_bytes_max) -> the common limits of several connections. */
+/* shared(memory_bytes_max) -> an object with limits that several connections share. */
 int lua_http_shared(lua_State *L);
 
 #endif

@@ -13,10 +13,10 @@
  *   needs_body(head) -> boolean                 for requests with "Expect: 100-continue"; default: true
  *   error_body(status, text) -> string          default: the text
  *   max_body, request_timeout_ms, idle_timeout_ms
- *   member = {max_body =, ...}                  other values of these three limits for paths below /raft/
- *   client = 0                                  a number below 4096, for the limits per client
+ *   member = {max_body =, ...}                  replaces these three limits for paths below /raft/
+ *   client = 0                                  identifies the client for the limits per client; below 4096
  *   members_only = true                         answers 503 to all requests to which `member` does not apply
- *   shared = http.shared(memory_bytes_max)      common limits of several connections. shared:used() returns the used
+ *   shared = http.shared(memory_bytes_max)      limits that connections share. shared:used() returns the used
  *                                               memory; shared:requests(count [, of_client]) sets the number of
  *                                               requests in flight, and how many of them belong to client 0
  *
@@ -43,7 +43,7 @@ static const char *const connection_type = "kvserver.http.connection";
 static const char *const exchange_type = "kvserver.http.exchange";
 static const char *const shared_type = "kvserver.http.shared";
 
-enum { OPTIONS_SLOT = 1, ERROR_SLOT, SLOTS };                /* user values of a connection */
+enum { OPTIONS_SLOT = 1, ERROR_SLOT, SLOTS };                /* indices of a connection's user values */
 enum { REQUEST_TIMEOUT_MS = 5000, IDLE_TIMEOUT_MS = 60000 }; /* defaults */
 
 struct lua_connection {
@@ -51,8 +51,8 @@ struct lua_connection {
   struct http_handler handler;
   struct http_limits limits;
   struct http_limits member_limits;
-  lua_State *L;        /* state of the running method, whose first argument is the connection */
-  uint64_t now_ms;     /* time of the latest call */
+  lua_State *L;        /* Lua state of the running method, whose first argument is the connection */
+  uint64_t now_ms;     /* the time that the spec last passed to a method */
   lua_Integer readies; /* number of calls of on_ready */
 };
 
@@ -88,7 +88,8 @@ static int reply(lua_State *L) {
   return 0;
 }
 
-/* exchange:set_token(number) -> false if the token has too many requests in flight */
+/* exchange:set_token(number): counts the request for an access token. Returns false if the token has too many requests
+ * in flight. */
 static int exchange_set_token(lua_State *L) {
   struct lua_exchange *exchange = luaL_checkudata(L, 1, exchange_type);
   lua_pushboolean(L, http_exchange_set_token(exchange->exchange, (uint32_t)luaL_checkinteger(L, 2)));
@@ -115,7 +116,7 @@ struct call {
   struct lua_connection *connection;
   const struct http_message *request;
   struct http_exchange *exchange; /* the exchange to pass to the handler; NULL once Lua owns it */
-  struct lua_exchange *waiting;   /* the exchange whose function is called from the registry */
+  struct lua_exchange *waiting;   /* the exchange whose stored Lua function is to be called */
   enum http_next next;            /* out */
   enum http_effect effect;        /* out */
   bool needs_body;
@@ -158,7 +159,8 @@ static int run_handle(lua_State *L) {
   lua_getfield(L, 2, "handle");
   lua_http_push_message(L, call->request);
   struct lua_exchange *exchange = lua_newuserdatauv(L, sizeof *exchange, 1);
-  lua_pushvalue(L, 2); /* the options keep `shared` alive, which counts the request until it is answered */
+  /* The exchange keeps the options alive, because their field `shared` counts the request until it is answered. */
+  lua_pushvalue(L, 2);
   lua_setiuservalue(L, -2, 1);
   *exchange = (struct lua_exchange){.exchange = NULL, .connection = call->connection};
   luaL_setmetatable(L, exchange_type);
@@ -243,8 +245,8 @@ static void on_space(void *context) {
   call_lua(&call, run_waiting);
 }
 
-/* exchange:wait_for_space(f) -> false if there is space; then the spec must reply at once. Otherwise returns true, and
- * calls f() when there is space or the client has disconnected; f must reply. */
+/* exchange:wait_for_space(f) -> false if there is space for the response; then the spec must reply at once. Otherwise
+ * returns true, and calls f() when there is space or the client has disconnected; f must reply. */
 static int wait_for_space(lua_State *L) {
   struct lua_exchange *exchange = luaL_checkudata(L, 1, exchange_type);
   luaL_checktype(L, 2, LUA_TFUNCTION);
@@ -289,7 +291,7 @@ static int yield(lua_State *L) {
   if (exchange->exchange == NULL) return luaL_error(L, "this request already has a response");
   lua_createtable(L, 0, 2);
   lua_pushvalue(L, 1);
-  lua_setfield(L, -2, "exchange"); /* keeps the exchange alive until the step */
+  lua_setfield(L, -2, "exchange"); /* keeps the exchange alive until the step has run */
   lua_pushvalue(L, 2);
   lua_setfield(L, -2, "step");
   lua_rawsetp(L, LUA_REGISTRYINDEX, exchange);
@@ -341,13 +343,14 @@ static int stream(lua_State *L) {
   struct bytes extra = lua_check_bytes(L, 4);
   luaL_checktype(L, 5, LUA_TTABLE);
   if (exchange->exchange == NULL) return luaL_error(L, "this request already has a response");
+  /* The table of the stream keeps the exchange and the content type alive until the stream ends. */
   lua_pushvalue(L, 1);
-  lua_setfield(L, 5, "exchange"); /* these two fields keep the values alive as long as the source */
+  lua_setfield(L, 5, "exchange");
   lua_pushvalue(L, 3);
   lua_setfield(L, 5, "content_type");
   lua_pushvalue(L, 5);
   lua_rawsetp(L, LUA_REGISTRYINDEX, exchange);
-  /* On a closed connection, `finish` would run outside of a method of the connection. */
+  /* Do not start a stream on a closed connection: `finish` would run outside of a method of the connection. */
   if (!http_exchange_alive(exchange->exchange)) {
     answer_500(exchange);
     return luaL_error(L, "the client has disconnected");
@@ -428,7 +431,7 @@ static int feed(lua_State *L) {
   return finish(L, connection);
 }
 
-/* connection:finish(now): the client has closed its sending side (FIN) */
+/* connection:finish(now): reports that the client has closed its sending side (FIN) */
 static int end_input(lua_State *L) {
   struct lua_connection *connection = begin(L, 2);
   http_connection_end(connection->connection, connection->now_ms);
@@ -484,7 +487,7 @@ static int is_finished(lua_State *L) {
   return 1;
 }
 
-/* connection:deadline() -> the time of the next necessary call of tick, or nil */
+/* connection:deadline() -> the time at which `tick` must be called next, or nil */
 static int deadline(lua_State *L) {
   uint64_t at_ms = http_connection_deadline_ms(check_connection(L)->connection);
   if (at_ms == UINT64_MAX) {
@@ -506,7 +509,7 @@ static int readies(lua_State *L) {
   return 1;
 }
 
-/* connection:close(): the client has disconnected */
+/* connection:close(): reports that the client has disconnected */
 static int close_connection(lua_State *L) {
   struct lua_connection *connection = luaL_checkudata(L, 1, connection_type);
   luaL_argcheck(L, connection->L == NULL, 1, "the handler must not call methods of its connection");

@@ -153,8 +153,8 @@ static int machine_apply(lua_State *L) {
   return push_result(L, &result);
 }
 
-/* apply_part(index, command) -> the result; or nil if the command is not completely applied. Then call apply_part
- * again. */
+/* apply_part(index, command) -> the result; or nil if the command is not completely applied yet. After nil, call
+ * apply_part again. */
 static int machine_apply_part(lua_State *L) {
   struct kvsm *sm = check_machine(L);
   uint64_t index = check_next_index(L, sm);

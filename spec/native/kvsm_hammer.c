@@ -33,7 +33,7 @@ struct hammer {
   uint64_t snapshots;
   uint64_t restores;
   struct kvsm_snapshot *views[VIEWS_MAX]; /* snapshots that were taken but not written yet */
-  const char *fault;                      /* the first failure; a static string */
+  const char *fault;                      /* message of the first failure; a static string */
 };
 
 struct worker {

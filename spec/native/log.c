@@ -7,7 +7,7 @@
 #include <lauxlib.h>
 #include <lua.h>
 
-#define log_write log_probe_write /* avoids calling the program's own log */
+#define log_write log_probe_write /* renames this copy, so that the program's log_write is not called */
 #include "base/log.c"             /* NOLINT(bugprone-suspicious-include) */
 
 int luaopen_native_log(lua_State *L);

@@ -171,7 +171,7 @@ static struct workers *new_workers(lua_State *L) {
   struct workers *workers = lua_newuserdatauv(L, sizeof *workers, 1);
   *workers = (struct workers){.thread = NULL};
   luaL_setmetatable(L, workers_type);
-  lua_newtable(L); /* the jobs of these workers */
+  lua_newtable(L); /* the table that stores the jobs of these workers */
   lua_setiuservalue(L, -2, 1);
   return workers;
 }

@@ -7,7 +7,7 @@
  *   histogram:text(name [, labels]) -> the output of metrics_histogram; labels: {{name, value}, ...}
  *   probe.bounds() -> {us, ...}       the upper bounds of the buckets
  *   probe.value(name, labels, n), probe.seconds(name, labels, us), probe.family(name, type, help) -> text
- * labels can be nil; type: "counter", "gauge" or "histogram". */
+ * `labels` can be nil. `type` is "counter", "gauge" or "histogram". */
 #include <lauxlib.h>
 #include <lua.h>
 

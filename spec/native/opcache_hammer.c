@@ -34,7 +34,7 @@ struct hammer {
   uint64_t now_ms;
   uint64_t refused;
   uint64_t finished;
-  const char *fault; /* the first failure; a static string */
+  const char *fault; /* message of the first failure; a static string */
 };
 
 struct worker {
@@ -80,7 +80,7 @@ static uint64_t take_own(struct worker *worker) {
 }
 
 /* Finishes an operation. The mutex is held while the clock advances and the cache stores the result, because the cache
- * expects results in the order of their times. */
+ * expects results in chronological order. */
 static void finish(struct worker *worker) {
   struct hammer *hammer = worker->hammer;
   uint64_t number = take_own(worker);

@@ -13,9 +13,9 @@
 
 /* ---- raft_message.c: converts C values to Lua tables and back ---- */
 
-/* Sets a field of the table at the top of the stack, unless `number` is RAFT_NONE. */
+/* Stores a disk number in a field of the table at the top of the stack. Does nothing if `number` is RAFT_NONE. */
 void lua_raft_set_disk(lua_State *L, const char *field, uint64_t number);
-/* These functions read a field of the table at `table`. An absent field is 0, false or `otherwise`. */
+/* These functions read a field of the table at `table`. They return 0, false or `otherwise` for an absent field. */
 uint64_t lua_raft_integer(lua_State *L, int table, const char *field);
 uint64_t lua_raft_integer_or(lua_State *L, int table, const char *field, uint64_t otherwise);
 bool lua_raft_boolean(lua_State *L, int table, const char *field);
@@ -34,13 +34,13 @@ struct raft_hard_state lua_raft_check_hard_state(lua_State *L, int table);
 /* Pushes a table with the important fields of a core. */
 void lua_raft_push_core(lua_State *L, const struct raft *raft);
 
-/* Pushes true, or nil and the name of the status. Returns the number of values. */
+/* Pushes true for STATUS_OK, otherwise nil and the name of the status. Returns the number of pushed values. */
 int lua_raft_push_status(lua_State *L, enum status status);
 
 /* ---- raft_storage.c ---- */
 
-/* A memory storage and the number of userdata that use it: its own and those of nodes. The last one frees the storage,
- * because Lua can finalize userdata in any order. */
+/* A memory storage and the number of userdata that use it: its own and those of nodes. The last userdata frees the
+ * storage, because Lua can finalize userdata in any order. */
 struct lua_raft_storage {
   struct faulty_storage *memory;
   size_t users;

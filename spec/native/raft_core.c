@@ -30,7 +30,7 @@
 struct core_handle {
   struct raft raft;
   struct raft_output out;
-  uint64_t base; /* number of entries before terms[0] */
+  uint64_t base; /* index of the entry before terms[0] */
   uint64_t base_term;
   uint64_t *terms;
   size_t count;
@@ -127,7 +127,7 @@ static void read_log(lua_State *L, struct core_handle *core) {
   lua_pop(L, 1);
 }
 
-/* Without `members`, the voters are the disks 1 to `nodes`. */
+/* Returns the initial configuration: the option `members`, or by default the disks 1 to `nodes` as voters. */
 static struct raft_members first_members(lua_State *L) {
   struct raft_members members = {.cluster = 1, .is_founded = true};
   uint64_t nodes = lua_raft_integer_or(L, 1, "nodes", 3);

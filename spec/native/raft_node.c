@@ -47,7 +47,7 @@
  *   node:installed() -> {index, ...}                the snapshots that were installed since the last call
  *   node:counts() -> {taken =, ...}     node:failed()    node:close()
  *   node:members() -> {cluster =, n1 = {disk =, start =, role =, address =}, ...}      the configuration in force
- *   node:refused() -> text | nil       why the node must not use its data directory */
+ *   node:refused() -> text | nil       a message that says why the node must not use its data directory */
 #include <lauxlib.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -78,7 +78,7 @@ struct node_wait {
 struct sent_head {
   struct raft_message message;
   uint16_t port; /* the port of the receiver; 0: unknown */
-  bool nothing;  /* true if the node does not reply to the request */
+  bool nothing;  /* whether this record means that the node does not reply to the request */
   size_t token;  /* 0: none */
   size_t entries_bytes;
 };
@@ -419,7 +419,7 @@ static int node_transfer(lua_State *L) {
 
 static void on_done(struct raft_wait *base, enum status status, const struct apply_result *result) {
   struct node_wait *wait = (struct node_wait *)(void *)base;
-  CHECK(wait->waiting); /* a request ends exactly once */
+  CHECK(wait->waiting); /* a request must not end twice */
   wait->handle->clock_us += wait->handle->work_us;
   wait->waiting = false;
   wait->status = status;

@@ -187,7 +187,7 @@ static int storage_append(lua_State *L) {
   return lua_raft_push_status(L, log->ops->append(log, entries, count));
 }
 
-/* Only copies the entry, because the store is locked. The entries are pushed after the store is unlocked. */
+/* Copies an entry without calling Lua, because the store is locked. The caller pushes the copies afterwards. */
 static void copy_entry(void *context, const struct log_entry *entry) {
   log_entry_encode(context, entry->term, entry->command);
 }

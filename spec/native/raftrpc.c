@@ -184,7 +184,7 @@ struct event {
   bool down;
   uint64_t peer; /* if `down` */
   struct raft_message message;
-  size_t token; /* position in `tokens`, from 1; 0: no token */
+  size_t token; /* position of the request's token in `tokens`, from 1; 0: no token */
   size_t entries_len;
   uint8_t entries[];
 };

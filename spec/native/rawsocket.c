@@ -21,11 +21,11 @@ int luaopen_native_rawsocket(lua_State *L);
 static const char *const raw_type = "kvserver.httpclient.raw";
 
 enum {
-  RECEIVED_BYTES_MAX = 67108864, /* maximum size of one receive; a larger one returns "too_large" */
+  RECEIVED_BYTES_MAX = 67108864, /* maximum number of bytes per receive; with more, it returns "too_large" */
   RECEIVE_TIMEOUT_MS = 30000     /* default */
 };
 
-/* The condition at which a receive ends. */
+/* The condition that ends a call of receive. */
 struct goal {
   struct script_pending *waiter; /* the waiting call of receive; NULL if no receive is active */
   bool to_end;                   /* whether to receive until the end of the stream */
@@ -35,13 +35,13 @@ struct goal {
   size_t searched; /* offset in the received bytes at which the search for `text` continues */
 };
 
-/* A socket. It is a userdata, whose address the callbacks use until io_tcp_close. */
+/* A socket, stored in a userdata. The callbacks use its address until io_tcp_close is called. */
 struct raw {
   struct io_tcp *tcp;     /* NULL after close */
   struct io_timer *timer; /* timer for the deadline of a receive; NULL after close */
   bool connected;
   bool shutdown_after_out; /* whether to close the sending side once `out` is empty */
-  const char *over;        /* "end" or "closed" if no more data can arrive, else NULL */
+  const char *over;        /* why no more data can arrive: "end" or "closed"; NULL while it can */
   const char *over_text;
   struct buffer in;  /* bytes that were received, but not returned to Lua yet */
   struct buffer out; /* bytes that were queued by send, but not accepted by the kernel yet */
@@ -156,8 +156,8 @@ static struct raw *check_raw(lua_State *L) {
   return luaL_checkudata(L, 1, raw_type);
 }
 
-/* send(bytes) -> true; or nil, "closed" and an error message if the connection is closed; or nil and "closed" after
- * `shutdown`. Queues the bytes. */
+/* send(bytes): queues the bytes and returns true. Returns nil, "closed" and an error message if the connection is
+ * closed. Returns nil and "closed" after `shutdown`. */
 static int raw_send(lua_State *L) {
   struct raw *raw = check_raw(L);
   size_t len;
@@ -210,7 +210,7 @@ static int raw_receive(lua_State *L) {
   struct bytes text;
   struct goal goal = read_goal(L, &text);
   script_check_wait(L);
-  goal.waiter = script_pending_push(L); /* no call after this one raises an error */
+  goal.waiter = script_pending_push(L); /* this is the last call that can raise an error */
   if (text.len > 0) {
     goal.text = memcpy(xmalloc(text.len), text.data, text.len);
     goal.text_len = text.len;

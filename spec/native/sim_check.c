@@ -304,7 +304,7 @@ static void match_index_decreases(struct fixture *fixture) {
   struct raft *core = &fixture->cores[0];
   core->peers[1].match_index = 5;
   lead(fixture, 0, 1);
-  core->members.list[1].number = sim_disk_make(1, 1); /* for another disk, the match index can be lower */
+  core->members.list[1].number = sim_disk_make(1, 1); /* a new disk may have a lower match index */
   core->peers[1].match_index = 3;
   step(fixture, 0);
   core->peers[1].match_index = 2;

@@ -31,13 +31,13 @@ int luaopen_native_snapshots(lua_State *L);
 
 enum { READ_BYTES_MAX = 1 << 30 };
 
-/* A store and the number of userdata that use it: its own and those of writers and readers. The last one frees the
- * store, because Lua can finalize userdata in any order. */
+/* A store and the number of userdata that use it: its own and those of writers and readers. The last userdata frees
+ * the store, because Lua can finalize userdata in any order. */
 struct shared {
   size_t users;
   struct snapshot_store *base; /* the open store; NULL if opening it failed */
   struct snapshot_files *files;
-  struct lua_disk *disk;        /* the disk of `files` */
+  struct lua_disk *disk;        /* the disk on which `files` stores its snapshots */
   struct mem_snapshots *memory; /* the store in memory; NULL if `files` is used */
 };
 

@@ -6,7 +6,7 @@
  *       -> {published = n, read = n}, or raises an error
  *
  * The snapshot of index N contains only the number N, copies_of(N) times. So a reader can check that a snapshot is
- * complete, and has no content of another one. At the same time, other threads publish newer snapshots, discard
+ * complete, and has no content of another snapshot. At the same time, other threads publish newer snapshots, discard
  * incomplete ones and remove old ones. */
 #include <lauxlib.h>
 #include <lua.h>
@@ -31,7 +31,7 @@ struct hammer {
   atomic_uint_fast64_t next_index;
   atomic_uint_fast64_t published;
   atomic_uint_fast64_t read;
-  _Atomic(const char *) fault; /* one of the failures; a static string */
+  _Atomic(const char *) fault; /* message of a failed check, or NULL; a static string */
 };
 
 struct worker {

@@ -1,4 +1,4 @@
-/* native.tls_client: the client side of a TLS connection as a function of bytes (src/tls/tls.h). Together with
+/* native.tls_client: the client side of a TLS connection, without a socket (src/tls/tls.h). With this module and
  * native.rawsocket, specs can simulate clients that break the rules of TLS.
  *
  *   local session = tls_client.start(trusted, "127.0.0.1")   -- `trusted` is from kvserver.tls

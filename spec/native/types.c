@@ -103,7 +103,7 @@ static int hash_sub(lua_State *L) {
 
 /* ---- tables of names ---- */
 
-/* limits: the constants of types/limits.h that specs need. */
+/* Sets the field `limits` to a table of the constants of types/limits.h that specs need. */
 static void set_limits(lua_State *L) {
   lua_newtable(L);
   lua_set_integer(L, "node_id_bytes_max", NODE_ID_BYTES_MAX);
@@ -125,7 +125,7 @@ static void set_limits(lua_State *L) {
   lua_setfield(L, -2, "limits");
 }
 
-/* err_codes: name -> number. */
+/* Sets the field `err_codes` to a table that maps the name of each error code to its number. */
 static void set_err_codes(lua_State *L) {
   lua_newtable(L);
   for (enum err_code code = ERR_BAD_REQUEST; code <= ERR_INTERNAL; code++)
@@ -133,7 +133,7 @@ static void set_err_codes(lua_State *L) {
   lua_setfield(L, -2, "err_codes");
 }
 
-/* read_policies and write_modes: name -> number. */
+/* Sets the fields `read_policies` and `write_modes` to tables that map names to their numbers. */
 static void set_policies(lua_State *L) {
   lua_newtable(L);
   for (enum read_policy policy = READ_POLICY_STALE; policy <= READ_POLICY_READINDEX; policy++)

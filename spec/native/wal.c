@@ -35,7 +35,7 @@ enum { SEGMENT_BYTES_DEFAULT = 65536, CACHE_BYTES_DEFAULT = 65536 };
 enum job_phase { JOB_NONE, JOB_SUBMITTED, JOB_RAN };
 
 struct wal_handle {
-  struct lua_disk *disk; /* the disk of the log; NULL after close, like `wal` */
+  struct lua_disk *disk; /* the disk that contains the log; `disk` and `wal` are NULL after close */
   struct wal *wal;
   struct wal_job *job;
   enum job_phase job_phase;

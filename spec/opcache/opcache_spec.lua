@@ -88,7 +88,7 @@ describe("opcache", function()
     assert.is_true(cache:stats().bytes <= 50000)
   end)
 
-  it("frees the place of an operation that is released", function()
+  it("frees the slot of an operation that is released", function()
     local cache = open { ops = 1 }
     local number = cache:reserve(0)
     cache:release(number)
@@ -111,7 +111,7 @@ describe("opcache", function()
     assert.same({ 1666, 3334 }, { cache:stats().pending, cache:stats().finished })
   end)
 
-  it("does not let one client use all places in the cache", function()
+  it("does not let one client use all slots of the cache", function()
     local cache = open { ops = 900 }
     local function take(client)
       local count = 0

@@ -32,7 +32,7 @@ describe("a run of many seeds", function()
     assert.matches("\n0 passed, 1 failed, 0 undecided, 0 skipped\n$", result.stdout)
   end)
 
-  it("finds a seed that fails with the same output each time it runs alone", function()
+  it("reports a seed whose failure is reproducible, with the same output in each run", function()
     local file <close> = child.file((SCENARIO:gsub("NEVER", "true")))
     local function again()
       local result = child.run { "--script", file.path, "--seed", "10" }

@@ -376,7 +376,7 @@ describe("the load of a scenario", function()
 end)
 
 describe("client:delete_prefix", function()
-  it("is checked as a delete of each key with the prefix, unless keys were left", function()
+  it("is checked as a delete of each key with the prefix, unless its limit leaves some keys undeleted", function()
     in_cluster(function(c)
       local client <const> = c:client()
       for _, key in ipairs { "a1", "a2", "a3", "b" } do client:put(key, "v") end

@@ -9,7 +9,7 @@ local uv = require "luv"
 local worlds = require "kvserver.world"
 
 local TIMEOUT_MS <const> = 20000
--- Maps a family of faults to the fault that is checked for the whole family.
+-- Maps a family of faults, such as net.*, to one fault that represents the family in these specs.
 local ONE_OF <const> = { ["net.*"] = "net.cut", ["disk.*"] = "disk.torn_next" }
 
 local function read_guide()

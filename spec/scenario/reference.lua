@@ -18,8 +18,8 @@ local FILES <const> = {
   "scenario/client.lua", "scenario/load.lua", "scenario/nemesis.lua", "check.lua", "observer.lua",
 }
 
--- GROUPS has the sections of the reference in their order. RULES maps verbs to sections by the first pattern that
--- matches.
+-- GROUPS lists the sections of the reference in order. RULES has name patterns for each section. A verb belongs to the
+-- section of the first pattern that matches it.
 local GROUPS <const> = {
   "Scenario", "Cluster", "Node", "Wait", "Network", "Disk", "Clock", "Client", "Load", "Nemesis", "Checks",
   "Properties",
@@ -61,7 +61,7 @@ local function tags_of(lines)
   return list
 end
 
--- Maps a tag to the field of the verb that lists the texts of this tag.
+-- Maps an LDoc tag to the field of a verb's table in which the texts of this tag are collected.
 local LISTS <const> = { tparam = "given", param = "given", treturn = "returns", ["return"] = "returns" }
 
 -- Returns a tag as the reference shows it: "[opt] table options among (...)" becomes "`options`: among (...)". Returns

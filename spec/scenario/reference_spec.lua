@@ -7,7 +7,7 @@ local function readme()
   return file:read "a"
 end
 
--- Returns the object for each name that a verb can have before its dot or colon.
+-- Returns a table that maps the prefix of a verb, such as "c.net" in c.net:heal, to the object that has the verb.
 local function owners(c)
   return {
     kv = kv, check = require "kvserver.check", observer = require "kvserver.observer", c = c, n = c:node(1),

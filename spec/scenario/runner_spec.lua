@@ -89,7 +89,7 @@ describe("the runner of scenarios", function()
       { { "--seed", "x" }, '--seed: expected an integer from 0 to 9223372036854775807, got "x"' },
       { { "--seeds", "9..1" }, '--seeds: expected A..B, got "9..1"' },
       { { "--seeds", "1..2", "--seed", "1" }, "--seed and --seeds: expected only one of them" },
-      { { "--seeds", "1..2", "--world", "child" }, "--seeds and --until: expected together with --world sim" },
+      { { "--seeds", "1..2", "--world", "child" }, "--seeds and --until: these options require --world sim" },
       { { "--until", "5" }, "--until: expected together with --seed" },
       { { "--for", "long" }, '--for: expected a duration such as 30s or 5m, got "long"' },
       { { "--seeds", "1..99999999999999999999" }, '--seeds: expected A..B, got "1..99999999999999999999"' },

@@ -127,7 +127,7 @@ describe("iteration in the sandbox", function()
     end
   end)
 
-  it("also returns new fields when it is started again", function()
+  it("returns newly added fields when the iteration starts again", function()
     inside(function()
       local walked = { b = 1, c = 1 }
       assert.equal("b", next(walked))

@@ -241,7 +241,7 @@ describe("os.exit", function()
 end)
 
 describe("SIGINT", function()
-  it("ends a script without a handler, with exit code 130", function()
+  it("ends a script with exit code 130 if the script has no handler", function()
     for _, body in ipairs { "task.sleep(60000)", "while true do end", "coroutine.wrap(task.sleep)(60000)" } do
       local script <close> = child.spawn_script("local task = require 'kvserver.task' print 'up' io.stdout:flush() "
         .. body)

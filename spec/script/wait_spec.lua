@@ -84,7 +84,7 @@ describe("a function that waits", function()
     assert.are.equal("slept", handle:join())
   end)
 
-  it("can be nested 16 levels deep, and raises an error in deeper levels", function()
+  it("can be nested 16 levels deep, and raises an error at a deeper level", function()
     local deepest = 0
     local function nest(depth)
       deepest = math.max(deepest, depth)

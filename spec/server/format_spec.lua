@@ -15,7 +15,7 @@ describe("the file FORMAT", function()
     end
   end)
 
-  -- Other members know the count of the last start. They refuse the node if its next start has no higher count.
+  -- The other members record the node's latest start count. They refuse the node if it restarts without a higher count.
   it("gives the next start a higher count, even if the power is cut at any disk call", function()
     for before = 0, 2 do
       local after, has_failed = 0, true

@@ -157,7 +157,7 @@ describe("a follower", function()
     assert.equal(200, c:ask(others[1], "PUT /kv/k?forward=true", '{"value":"1"}').status)
   end)
 
-  it("gives each of its clients an own share of the leader's asynchronous results", function()
+  it("gives each of its clients a separate share of the leader's cache of asynchronous results", function()
     local c <close> = nodes.cluster { forward_writes = true, fixed_leader = "n1", async_ops_max = 90 }
     c:wait_leader()
     local function write(from)
@@ -175,7 +175,7 @@ describe("a follower", function()
     local c <close> = nodes.cluster { forward_writes = true, fixed_leader = "n1", request_timeout_ms = 60000 }
     c:wait_leader()
     local connections <const> = {}
-    for i = 1, 40 do connections[i] = c:connect "n2" end -- more than the connections to the leader
+    for i = 1, 40 do connections[i] = c:connect "n2" end -- more than n2 has connections to the leader
     for _, connection in ipairs(connections) do connection:send(http.request("DELETE /kv/k"):rep(40)) end
     assert.equal(200, c:ask("n2", "DELETE /kv/k").status)
     for _, connection in ipairs(connections) do
@@ -213,7 +213,7 @@ describe("a follower", function()
     assert.equal("not_found", console:get("app/r").err_code)
   end)
 
-  it("reports an unknown outcome if the leader fails after it has got the write", function()
+  it("reports an unknown outcome if the leader fails after it has received the write", function()
     local c <close> = nodes.cluster { enable_faults = true, forward_writes = true }
     local leader <const>, others = c:wait_leader()
     for _, id in ipairs(others) do c.servers[leader]:fault_link(id, { delay_ms = 10000 }) end

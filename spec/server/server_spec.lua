@@ -174,7 +174,7 @@ describe("the Raft log of a server", function()
     return found
   end
 
-  it("begins with the commands `members` and `level`, which the commands of clients follow", function()
+  it("begins with the commands `members` and `level`, followed by the commands of clients", function()
     local node <close> = assert(server.start { listen = "127.0.0.1:0" })
     local c <close> = client.connect { port = node:port() }
     assert.is_true(c:put("a", "1").ok)

@@ -66,7 +66,7 @@ describe("a member with a network delay of 40 ms", function()
     end
   end)
 
-  it("does not make the leader's log grow without a limit while the network holds its snapshot", function()
+  it("does not make the leader's log grow without a limit while the network delays its snapshot", function()
     local world <close>, leader, far = busy_world(1, { catch_up_bytes = 1 << 17 })
     world:hold(leader, far, "install")
     run(world, 1000)

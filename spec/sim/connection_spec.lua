@@ -2,7 +2,7 @@
 local sim = require "kvserver.sim"
 local sim_worlds = require "spec.support.sim_worlds"
 
-local RESPONSE_TIMEOUT_MS <const> = 3000 -- the timeout of a response: five election timeouts
+local RESPONSE_TIMEOUT_MS <const> = 3000 -- how long a node waits for a response: five election timeouts
 
 local function await(world, condition)
   assert(world:run(10000, condition), "the condition is still false after 10 s of virtual time")
@@ -77,7 +77,7 @@ describe("a connection between simulated nodes", function()
       end
       return false
     end
-    put(world, leader, "b") -- the follower's response waits for the sync of "a", and then for its own
+    put(world, leader, "b") -- the follower's response waits for the sync of "a", and then for the sync of "b"
     world:run(100)
     assert.is_true(#seen(leader, follower, "append_reply") > 0) -- replies to heartbeats use another connection
     assert.is_false(acknowledged())
@@ -105,7 +105,7 @@ describe("a connection between simulated nodes", function()
     assert.equal(1, #seen(leader, follower, "peer_down"))
   end)
 
-  it("is closed when a response is late", function()
+  it("is closed when a response times out", function()
     local world <close>, leader, follower = make_world {}
     local seen <const> = watch(world)
     world:crash(follower) -- a machine without power does not reset the connection

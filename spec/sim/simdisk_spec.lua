@@ -304,7 +304,7 @@ describe("a simulated disk", function()
     local draw = sim.prng(99)
     for round = 1, 60 do
       local d <close> = disk.simulate { seed = round }
-      local durable = {} -- name -> text of a fully synced file, or false if it was removed
+      local durable = {} -- maps the name of a fully synced file to its text, or to false if the file was removed
       for step = 1, 60 do
         local name, what = "f" .. draw(5), draw(5)
         local file = d:open(name, "write")

@@ -36,9 +36,9 @@ describe("a node whose disk is too small for the whole log", function()
     assert.is_true(world:stats().snapshots.taken <= 30 * nodes)
   end
 
-  it("accepts writes without a limit", function() fill_five_times(1) end)
+  it("keeps accepting writes", function() fill_five_times(1) end)
 
-  it("accepts writes without a limit as a member of a cluster", function() fill_five_times(3) end)
+  it("keeps accepting writes as a member of a cluster", function() fill_five_times(3) end)
 
   it("accepts a write that is larger than a log segment, but not a write that is larger than the disk", function()
     local world <close> = world_of(1, 1, 400000)

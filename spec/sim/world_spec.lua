@@ -186,7 +186,7 @@ describe("a simulated world", function()
       local world <close> = sim.world { nodes = 3, seed = seed }
       local leader <const> = await_start(world)
       local victim <const> = other_than(world, leader)
-      for _ = 1, 6 do -- some of these starts keep a copy of the disk
+      for _ = 1, 6 do -- at some of these starts, the simulator saves a copy of the disk
         world:crash(victim)
         world:restart(victim)
         world:run(1500)

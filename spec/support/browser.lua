@@ -53,7 +53,7 @@ end
 local Browser = {}
 Browser.__index = Browser
 
--- Sends a command. Returns its value; or nil and the name and message of the error.
+-- Sends a WebDriver command. Returns its value; or nil and the name and message of the error.
 local function command(self, method, path, body)
   local response <const>, kind, text = self.driver:http(method, path, {
     body = body and json.encode(body), timeout_ms = START_MS, headers = { ["Content-Type"] = "application/json" },
@@ -71,8 +71,8 @@ local function call(self, method, path, body)
 end
 
 --- Starts a browser.
--- @tparam[opt] table options `width`, `height` (of the page, in CSS pixels), `dark`, `scale` (device pixels per CSS
--- pixel)
+-- @tparam[opt] table options `width` and `height`: the size of the page in CSS pixels; `dark`: true selects the dark
+-- colour scheme; `scale`: device pixels per CSS pixel
 -- @return the browser, a `<close>` value
 function M.open(options)
   options = options or {}
@@ -156,8 +156,8 @@ function Browser:find(css)
   end)
 end
 
--- Finds an element and calls `action` with its path. Repeats both if the action fails, for example because the page has
--- replaced the element, or because something still covers it.
+-- Finds an element and calls `action` with its WebDriver path. Repeats both steps if the action fails, for example
+-- because the page has replaced the element, or because something still covers it.
 local function use(self, what, name, action)
   wait_for(self, ("%s %q"):format(what, name), function()
     local element <const> = self:run(FIND, what, name)
@@ -214,7 +214,7 @@ function Browser:download(text)
   self:click(text)
   return directory.read_file(folder.path .. "/" .. wait_for(self, "the download", function()
     local name <const> = uv.fs_scandir_next(assert(uv.fs_scandir(folder.path)))
-    -- An unfinished file is hidden, or has this suffix.
+    -- The file of an unfinished download is hidden, or has the suffix .crdownload.
     return name and not name:find "^%." and not name:find "%.crdownload$" and name
   end))
 end

@@ -28,7 +28,7 @@ function Pki:issue(id, authority)
   write(self:path(id .. ".key"), made.key)
 end
 
---- Returns the path of a file: "ca.pem", or "ID.pem" and "ID.key" of a member.
+--- Returns the path of the file `name`: "ca.pem", or a member's "ID.pem" or "ID.key".
 function Pki:path(name)
   return self.directory.path .. "/" .. name
 end

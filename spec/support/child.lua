@@ -10,7 +10,7 @@ local TIMEOUT_MS <const> = 60000
 
 --- Runs kvserver with these arguments and waits until it exits. Removes the warnings about slow turns and slow writes
 -- from stderr, because they depend on the load of the machine.
--- @treturn table `code`, `signal`, `stdout` and `stderr`
+-- @treturn table the result, with the fields `code`, `signal`, `stdout` and `stderr`
 function M.run(arguments, stdin, env)
   local result <const> = process.run {
     args = { process.self(), table.unpack(arguments) }, stdin = stdin, env = env, timeout_ms = TIMEOUT_MS,
@@ -21,7 +21,7 @@ end
 
 --- Runs a Lua script in a new kvserver process and waits until the process ends.
 -- @param ... command-line options
--- @treturn table `code`, `signal`, `stdout` and `stderr`
+-- @treturn table the result, with the fields `code`, `signal`, `stdout` and `stderr`
 function M.run_script(source, ...)
   local arguments = { ... }
   arguments[#arguments + 1] = "-"
@@ -58,7 +58,7 @@ function M.repeatable(output)
 end
 
 --- Creates a temporary file with this text. The file is removed when the `<close>` variable goes out of scope.
--- @treturn table a `<close>` value with `path`
+-- @treturn table the file, a `<close>` value with the field `path`
 function M.file(text)
   local path = os.tmpname()
   local file <close> = assert(io.open(path, "wb"))

@@ -24,7 +24,7 @@ function Console:show(value)
   self.shown[#self.shown + 1] = value
 end
 
--- Returns the values of a statement, or nil and the failure.
+-- Runs a statement. Returns its values, or nil and a table with the error in the field `message`.
 local function evaluate(self, code)
   return statement.run(assert(statement.compile(code, "=console", 1, self.environment)))
 end

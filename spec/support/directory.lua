@@ -12,7 +12,7 @@ Directory.__index = Directory
 
 --- Creates an empty directory. It is removed with its content when the `<close>` variable goes out of scope.
 -- @tparam[opt] string parent the directory that contains the new one; the default is $TMPDIR or /tmp
--- @treturn table a `<close>` value with `path`
+-- @treturn table the directory, a `<close>` value with the field `path`
 function M.new(parent)
   local path = assert(uv.fs_mkdtemp((parent or os.getenv("TMPDIR") or "/tmp") .. "/kvserver-spec-XXXXXX"))
   return setmetatable({ path = path }, Directory)
@@ -50,7 +50,7 @@ end
 
 --- Returns the path of the last log segment of a data directory.
 -- @tparam[opt=""] string below path of the data directory relative to this one, ending with "/"
--- @treturn string its path relative to this directory
+-- @treturn string the path of the segment, relative to this directory
 function Directory:last_segment(below)
   local last
   for _, name in ipairs(self:names((below or "") .. "wal")) do

@@ -102,7 +102,7 @@ local Shell = {}
 Shell.__index = Shell
 
 function Shell:__close()
-  self.process:kill() -- the nodes that the shell has started end, too
+  self.process:kill() -- this also ends the nodes that the shell has started
   self.home:__close()
 end
 
@@ -168,8 +168,8 @@ function Page:run_cluster(title)
   return responses, nodes
 end
 
---- Replaces every number in a text with N, for output whose numbers depend on the timing of nodes or on the machine.
--- Also replaces the random names of temporary folders.
+--- Replaces every number in a text, and the random names of temporary folders, with N. Use it for output whose numbers
+-- depend on the timing of nodes or on the machine.
 function M.without_numbers(text)
   local named <const> = text:gsub("/tmp/kvserver%-scenario%-%w+", "N"):gsub("ran in %d[%d.]* m?s", "ran in N")
   return (named:gsub("%d[%d.]*", "N"):gsub(" +", " "))

@@ -72,7 +72,7 @@ function Connection:receive_chunks()
 end
 
 --- Receives the head of one response.
--- @treturn table `status`, an empty `body`, and `headers` by lower-case name
+-- @treturn table the response, with the fields `status`, `body` (empty) and `headers` (indexed by lower-case name)
 function Connection:receive_head()
   local text, why = self.socket:receive { until_ = "\r\n\r\n", timeout_ms = TIMEOUT_MS }
   if why then error(("expected a response, received only %q (%s)"):format(text, why), 2) end
@@ -86,7 +86,7 @@ end
 
 --- Receives one response.
 -- @tparam[opt] boolean head true for the response to a HEAD request, which has no body
--- @treturn table `status`, `body`, and `headers` by lower-case name
+-- @treturn table the response, with the fields `status`, `body` and `headers` (indexed by lower-case name)
 function Connection:receive(head)
   local response <const> = self:receive_head()
   local length = tonumber(response.headers["content-length"])
@@ -111,7 +111,8 @@ function M.connect(port, host)
   return setmetatable({ socket = rawsocket.open { host = host, port = port } }, Connection)
 end
 
---- Like `connect`, from another loopback address, such as "127.0.0.2". The connection has no method `rest`.
+--- Connects from the loopback address `from`, such as "127.0.0.2". The connection is like one from `connect`, but has
+-- no method `rest`.
 function M.connect_from(from, port, host)
   local tcp <const>, socket, input = uv.new_tcp(), {}, ""
   assert(tcp:bind(from, 0))
@@ -151,7 +152,7 @@ function Node:connect()
 end
 
 --- Opens a connection, sends one request and returns the response.
--- @treturn table the response, as from Connection:receive
+-- @treturn table the response (see Connection:receive)
 function Node:ask(line, body, headers)
   local connection <close> = self:connect()
   connection:send(M.request(line, body, headers))

@@ -102,7 +102,8 @@ local function read_sample(self, line)
 end
 
 --- Parses a page.
--- @return `faults` (a list of texts), `types` and `helps` (by family), `samples` (by name and labels)
+-- @return the page, with the fields `faults` (a list of format errors), `types` and `helps` (indexed by family), and
+-- `samples` (indexed by name and labels)
 function M.read(text)
   local self = setmetatable({
     faults = {}, types = {}, helps = {}, samples = {}, family_of = {}, histograms = {},

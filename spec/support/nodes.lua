@@ -36,7 +36,7 @@ function Cluster:crash(id)
 end
 
 --- Returns the leader if all running nodes are ready and agree on the leader.
--- @treturn ?string its id
+-- @treturn ?string the id of the leader
 function Cluster:leader()
   local leader
   for _, node in pairs(self.servers) do
@@ -48,7 +48,7 @@ function Cluster:leader()
 end
 
 --- Waits until all running nodes are ready and agree on the leader.
--- @treturn string its id
+-- @treturn string the id of the leader
 -- @treturn {string,...} the ids of the other running nodes
 function Cluster:wait_leader()
   local leader = assert(task.wait_until(function() return self:leader() end, TIMEOUT_MS),
@@ -65,14 +65,14 @@ function Cluster:wait_applied(id, index)
   wait_until(function() return self.servers[id]:status().last_applied >= index end)
 end
 
---- Creates a client of one node. It is closed with the cluster.
+--- Creates a client of one node. Closing the cluster also closes the client.
 function Cluster:client(id, options)
   local c = client.connect("http://" .. self.peers[id], options)
   self.clients[#self.clients + 1] = c
   return c
 end
 
---- Opens a connection to one node, for raw requests. It is closed with the cluster.
+--- Opens a connection to one node, for raw requests. Closing the cluster also closes the connection.
 -- @return a connection of spec.support.http
 function Cluster:connect(id)
   local connection = http.connect(self.servers[id]:port(), self.host)

@@ -1,4 +1,4 @@
---- Makes busted faster: some specs make hundreds of thousands of assertions, and use even more global names.
+--- Makes busted faster. Some specs run hundreds of thousands of assertions, and even more lookups of global names.
 -- spec/support/quiet.lua loads this module before the specs.
 local busted = require "busted"
 local compatibility = require "busted.compatibility"
@@ -37,7 +37,7 @@ for name, holds in pairs(shortcuts) do
   end
 end
 
--- ---- global names: searched in _G first; busted itself would search all blocks around a spec before _G ----
+-- ---- global names: look in _G first, because busted would first search all blocks around a spec ----
 
 local is_prepared = false
 

@@ -314,7 +314,7 @@ local function check_commit(self, number, output, state)
   self.committed[node.cluster] = committed
   local newest = self.newest[node.cluster]
   if node.base > node.commit then node.commit = node.base - 1 end -- the snapshot covers the earlier entries
-  for offset = 1, output.commit_index - node.commit do -- counts offsets, because an index can exceed a Lua integer
+  for offset = 1, output.commit_index - node.commit do -- loops over offsets: an index can exceed a Lua integer
     local index = node.commit + offset
     local term = node.core:term_at(index)
     if committed[index] == nil then
@@ -419,7 +419,7 @@ local function update_members(self, node, random)
   end
 end
 
--- Updates the cluster and the configurations after a change of a node's log.
+-- Updates a node's cluster number and the table of configurations after a change of the node's log.
 local function log_changed(self, node, event, output)
   local append = output.append
   if output.truncate_from == 1 then node.cluster = 0 end
@@ -501,7 +501,7 @@ end
 function Cluster:flush(number)
   local lines = #self.trace
   local output = step(self, number, { type = "flush" }, ("n%d ends its turn"):format(number))
-  if #self.trace == lines + 1 then self.trace[#self.trace] = nil end -- the node sent nothing
+  if #self.trace == lines + 1 then self.trace[#self.trace] = nil end -- omits a turn in which the node sent nothing
   return output
 end
 
@@ -709,7 +709,7 @@ local absent <const> = {
 }
 
 --- Delivers a message that the spec has created, or delivers an earlier message again. Fields that the message lacks
--- get their values from `absent`. Returns the output of the core.
+-- get the default values in `absent`. Returns the output of the core.
 function Cluster:give(message)
   for field, value in pairs(absent[message.type]) do
     if message[field] == nil then message[field] = value end

@@ -7,7 +7,7 @@ local scenario = require "kvserver.scenario"
 local M = {}
 
 --- Runs the last scenario of a text.
--- @treturn table the result of kvserver.scenario.execution. The caller must destroy its cluster
+-- @treturn table the result of `run` in kvserver.scenario.execution; the caller must destroy its cluster
 function M.run(text)
   local before <const> = scenario.list
   scenario.list = {}

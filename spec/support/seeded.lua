@@ -11,7 +11,7 @@ local function new_seed()
   return given and math.tointeger(given) or os.time() * 1000 + math.random(0, 999)
 end
 
---- Random values. The body of a test also gets this table as its parameter.
+--- Functions that return random values. The body of a test also gets this table as its parameter.
 local random = { int = math.random }
 M.random = random
 
@@ -20,7 +20,7 @@ function random.pick(list)
   return list[math.random(#list)]
 end
 
---- Returns true with a probability of 0 to 100 percent.
+--- Returns true with a probability of `percent` (0 to 100).
 function random.chance(percent)
   return math.random(100) <= percent
 end
@@ -35,8 +35,8 @@ function random.bytes(length, alphabet)
   return table.concat(bytes)
 end
 
---- Returns the function of a test. It seeds the random generator, calls `body(random)`, and adds the seed to the
--- message of a failure. `math.random` uses the same seed.
+--- Returns a function to pass to `it`. This function seeds the random generator, calls `body(random)`, and adds the
+-- seed to the message of a failure. `math.random` uses the same seed.
 function M.run(body)
   return function()
     local seed <const> = new_seed()

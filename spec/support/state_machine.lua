@@ -55,7 +55,8 @@ local function have_leases(model, writes)
   return true
 end
 
--- Returns the lease of a write, after granting it if the write has a TTL. `granted` counts the leases of a command.
+-- Returns the lease of a write, after granting it if the write has a TTL. `granted.count` is the number of leases that
+-- the command has granted so far.
 local function lease_of(model, index, write, granted)
   if not write.ttl_ms then return write.lease end
   granted.count = granted.count + 1
@@ -223,7 +224,7 @@ local function check_condition(entries, command)
   return { ok = false, err_code = "condition_failed", err_msg = CONDITION_FAILED, modified = modified }
 end
 
---- Applies a command to the model. Has the parameters and the result of sm:apply.
+--- Applies a command to the model. The parameters and the result are the same as for sm:apply.
 function Model:apply(index, command)
   self.last_applied = index
   local once = command.client_id and command.client_id ~= "" and command.seq and command.seq ~= 0
@@ -302,7 +303,7 @@ local function random_value(random)
   return random.chance(50) and tostring(random.int(3)) or random.bytes(random.int(0, 40))
 end
 
--- Adds a condition to some commands. About half of the conditions on a version have the current version of the key.
+-- Adds a condition to some commands. About half of the version conditions use the key's current version.
 local function with_condition(random, command, entries)
   if random.chance(10) then
     command.if_exists = true

@@ -25,7 +25,7 @@ function Surroundings:hang_disk()
 end
 
 --- Returns the calls of fsync and fdatasync that the child processes have made so far.
--- @treturn {string,...} such as "fsync /tmp"
+-- @treturn {string,...} one string per call, such as "fsync /tmp"
 function Surroundings:syncs()
   local calls <const> = {}
   for line in self.dir:read("syncs"):gmatch "[^\n]+" do calls[#calls + 1] = line end
@@ -38,7 +38,7 @@ end
 
 --- Creates an environment for child processes.
 -- @tparam table options `names`: see set_names; `hide`: a path that does not exist for these processes
--- @return a `<close>` value with `env`, for kvserver.process
+-- @return a `<close>` value; its field `env` has the environment variables to pass to kvserver.process
 function M.new(options)
   local dir <const> = directory.new()
   local self <const> = setmetatable({ dir = dir }, Surroundings)

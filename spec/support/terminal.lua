@@ -26,7 +26,7 @@ end
 -- @tparam {string,...} arguments the path of the program, followed by its arguments
 -- @tparam[opt] table env environment variables (name -> value) that the program gets in addition to those of this
 -- process
--- @return a `<close>` value: `raw` is its whole output
+-- @return the terminal, a `<close>` value; its field `raw` is the whole output of the program
 function M.start(arguments, env)
   local all <const> = { ENV, "TERM=xterm-256color", "LC_ALL=C.UTF-8" }
   for name, value in pairs(env or {}) do all[#all + 1] = name .. "=" .. value end
@@ -43,7 +43,7 @@ function Terminal:press(keys)
   self.pipe:write(keys)
 end
 
---- Waits until a text appears after the text of the previous call.
+--- Waits until `text` appears in the output, after the text that the previous call found.
 -- @tparam string text plain text, not a pattern
 function Terminal:expect(text)
   local found <const> = task.wait_until(function()
@@ -56,7 +56,7 @@ function Terminal:expect(text)
   self.seen = found + 1
 end
 
---- Returns the output after the text of the last call of expect.
+--- Returns the output that follows the text that `expect` found last.
 function Terminal:rest()
   return visible(self.raw):sub(self.seen)
 end

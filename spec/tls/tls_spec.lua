@@ -194,7 +194,7 @@ describe("a node with a certificate", function()
     assert.equal("app\n", result.stdout, result.stderr)
   end)
 
-  it("serves a member while strangers have all connections and send nothing", function()
+  it("serves a member while non-members occupy all connections and send nothing", function()
     local pki <close> = certificates.new { "n1", "n2" }
     local node <close> = assert(server.start(pki:options("n1", {
       listen = "127.0.0.1:0", tls_required = true, max_connections = 1, request_timeout_ms = 60000,
@@ -210,7 +210,7 @@ describe("a node with a certificate", function()
     ["without extensions"] = "",
     ["that is only for clients"] = "-addext subjectAltName=IP:127.0.0.1 -addext extendedKeyUsage=clientAuth",
   } do
-    it("gives no rights of a member for a certificate " .. name, function()
+    it("does not grant member rights for a certificate " .. name, function()
       local pki <close> = certificates.new { "n1" }
       pki.directory:write("ca.key", pki.authority.key)
       openssl(pki, "req -x509 -CA ca.pem -CAkey ca.key -newkey ed25519 -noenc -subj /CN=app -out app.pem "
@@ -335,7 +335,8 @@ describe("a node to which openssl connects", function()
   it("refuses older versions and all weaker ciphers", function()
     for _, options in ipairs {
       "-tls1 -cipher ALL:@SECLEVEL=0", "-tls1_1 -cipher ALL:@SECLEVEL=0",
-      "-tls1_2 -cipher ALL:COMPLEMENTOFALL:!ECDHE:@SECLEVEL=0", -- no forward secrecy, no encryption, no certificate
+      -- ciphers that lack forward secrecy, encryption or a certificate
+      "-tls1_2 -cipher ALL:COMPLEMENTOFALL:!ECDHE:@SECLEVEL=0",
       "-tls1_2 -cipher ALL:COMPLEMENTOFALL:!AESGCM:!CHACHA20:@SECLEVEL=0",
     } do
       assert.is_nil(connect_with(options), options)

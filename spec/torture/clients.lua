@@ -14,7 +14,7 @@ local uv = require "luv"
 local M = {}
 
 local REQUEST_MS <const> = 1000
-local PATIENCE_MS <const> = 40000 -- maximum time to learn the outcome of a write; then the test fails
+local PATIENCE_MS <const> = 40000 -- the test fails if the outcome of a write is still unknown after this time
 local PAUSE_MS <const> = 5 -- time before a retry
 local SHARED_KEYS <const> = 8
 local VALUE_BYTES_MAX <const> = 1500
@@ -29,7 +29,7 @@ local function now()
   return uv.hrtime()
 end
 
--- Returns the result of a write as a table with the field `saw` of kvserver.linear, or nil if the outcome is unknown.
+-- Returns the result of a write as { saw = } (see kvserver.linear), or nil if the outcome is unknown.
 local function outcome(kind, result)
   if not result then return nil end
   if kind == "cas" and result.err_code == "cas_failed" then return { saw = false } end

@@ -163,7 +163,7 @@ local function check_ledger(self, id, ledger)
   end
 end
 
--- Returns a new history that begins with these values.
+-- Returns a new history in which each key starts with its value from `values` (key -> value).
 local function as_history(values)
   local history = {}
   for key, value in pairs(values) do

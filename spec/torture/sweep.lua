@@ -32,7 +32,7 @@ local START_MS <const> = 20000
 local REQUEST_MS <const> = 10000
 local END_MS <const> = 10000
 local WRITES_MAX <const> = 150 -- maximum number of writes, in case the node never reaches the call
-local WRITES_MANY <const> = 30 -- enough for a snapshot
+local WRITES_MANY <const> = 30 -- number of writes that is enough to cause a snapshot
 local WRITES_FEW <const> = 5
 local KEYS <const> = 5
 local VALUE <const> = ("v"):rep(300)
@@ -42,8 +42,8 @@ local LARGE_VALUE <const> = ("v"):rep(12500) -- the value of a large write: more
 local IS_LARGE <const> = { [2] = true, [SNAPSHOT_THRESHOLD + 1] = true }
 local LARGE_SEGMENT <const> = "/wal/0000000000000003.wal"
 
--- The numbers of the disk calls with which a start turns a spare segment into a new segment. They count only calls that
--- change names or sync a directory.
+-- The numbers of the disk calls with which a start turns a spare segment into a new segment. Only calls that change
+-- names or sync a directory are counted.
 local START_CALLS <const> = { 4, 5, 6, 7 }
 
 local Case = {}

@@ -265,7 +265,7 @@ describe("the page of a cluster", function()
       b:wait "a/ b"
     end)
 
-    it("thousands of nested lists, but not indented", function()
+    it("a value with thousands of nested lists, without indentation", function()
       assert(c:put("a", ("["):rep(20000) .. ("]"):rep(20000)).ok)
       b:go(node:url "/ui/#key=a")
       b:wait "39 KiB"

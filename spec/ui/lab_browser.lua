@@ -65,7 +65,7 @@ local function events_of(recording)
   return (recording:gsub('{"kind":"run"[^\n]*\n', ""))
 end
 
--- For each lesson: its title, and the steps of a learner who does what the page says.
+-- For each lesson: its title, and the steps of a user who follows the instructions on the page.
 local LESSONS <const> = {
   { "An election", function()
     run_until "Then kill"

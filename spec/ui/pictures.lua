@@ -104,7 +104,7 @@ take("report", b)
 
 -- The laboratory, after a write, the failure of the leader, and an election.
 local lab <const> = process.spawn { args = { process.self(), "--lab" }, stderr = "inherit" }
-b:show {} -- on a narrow screen, the page would begin with a shorter time in view
+b:show {} -- uses a wide screen; on a narrow one, the page would at first show a shorter time range
 b:go(lab:wait_line("ready on (http://127%.0%.0%.1:%d+)\n", LAB_START_MS))
 b:click "election"
 b:click "n3 leader"

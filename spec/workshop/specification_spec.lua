@@ -32,7 +32,7 @@ local function exists(path)
   return uv.fs_stat(path) ~= nil
 end
 
--- Returns the text of a file, or "" for a directory. For a header, the text of its .c file follows.
+-- Returns the text of a file, or "" for a directory. For a header, appends the text of its .c file.
 local function text_of(path)
   if path:find "/$" then return "" end
   local source <const> = path:gsub("%.h$", ".c")

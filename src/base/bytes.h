@@ -51,7 +51,8 @@ static inline uint64_t le_load(const uint8_t *at, size_t bytes) {
   return value;
 }
 
-/* Removes the first `len` bytes from `rest`, and sets *out to them. Returns false if `rest` is shorter. */
+/* Removes the first `len` bytes from `rest`, and sets *out to them. Returns false if `rest` has fewer than `len`
+ * bytes. */
 static inline bool bytes_take(struct bytes *rest, size_t len, struct bytes *out) {
   if (len > rest->len) return false;
   *out = bytes_make(rest->data, len);

@@ -19,7 +19,7 @@
 #include "base/hash.h"
 
 enum {
-  LINE_BYTES_MAX = 4096,  /* longest line, with the newline */
+  LINE_BYTES_MAX = 4096,  /* maximum length of a line, including the newline */
   TAIL_BYTES = 64,        /* space at the end of a line for the count of dropped lines and the closing brace */
   VALUE_BYTES_MAX = 1024, /* maximum length of a field's value; longer values are truncated */
   LIMIT_EVENTS = 256,
@@ -35,7 +35,7 @@ static atomic_uint_fast64_t dropped_total;
 static atomic_uint_fast64_t suppressed_total;
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-static uint64_t dropped; /* dropped lines that no field `dropped_lines` has reported yet */
+static uint64_t dropped; /* number of dropped lines that were not yet reported in a `dropped_lines` field */
 
 /* ---- writing without blocking ----
  *
@@ -45,7 +45,7 @@ static uint64_t dropped; /* dropped lines that no field `dropped_lines` has repo
 
 struct sink {
   int fd;
-  bool known; /* device and inode are set; if they change, `fd` refers to another file */
+  bool known; /* whether `device` and `inode` are set; they are used to detect that `fd` refers to another file */
   dev_t device;
   ino_t inode;
   int own;   /* a second descriptor of the file, which does not block; -1: none */
@@ -147,7 +147,7 @@ struct limit {
 };
 
 static struct limit limits[LIMIT_EVENTS];
-static size_t suppressing; /* number of elements with suppressed lines */
+static size_t suppressing; /* number of elements of `limits` that have suppressed lines */
 
 static bool limit_take(struct limit *limit, struct limit *out) {
   if (limit->suppressed == 0) return false;
@@ -190,7 +190,7 @@ static bool limit_pass(enum log_level level, const char *module, const char *eve
 struct line {
   char data[LINE_BYTES_MAX];
   size_t len;
-  size_t len_max; /* maximum of `len`; further text is left out, and `full` is set */
+  size_t len_max; /* maximum length of the line; further text is left out, and `full` is set */
   bool full;
   bool json;
 };
@@ -259,7 +259,7 @@ static void add_field(struct line *line, const struct log_field *field) {
     struct bytes text = bytes_of(field->text);
     if (text.len > VALUE_BYTES_MAX) {
       text.len = VALUE_BYTES_MAX;
-      while (text.len > 0 && (text.data[text.len] & 0xC0) == 0x80) /* the cut is inside a character */
+      while (text.len > 0 && (text.data[text.len] & 0xC0) == 0x80) /* avoids truncating inside a UTF-8 character */
         text.len--;
     }
     if (!line->json && is_bare(text))

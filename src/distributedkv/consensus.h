@@ -22,8 +22,11 @@ struct leader_hint {
 struct raft_wait {
   struct list link;
   uint64_t deadline_ms; /* in: time at which the request ends with STATUS_TIMEOUT */
-  uint64_t index;       /* out: log index of the write, or the read index; 0: none. An input of wait_applied */
-  /* Only a write with STATUS_OK has a `result`. A write with STATUS_TIMEOUT or STATUS_CLOSED can still be applied. */
+  /* out: log index of the write, or the read index; 0: none. For wait_applied, the caller sets it to the index to wait
+   * for. */
+  uint64_t index;
+  /* Runs when the request ends. Only a write with STATUS_OK has a `result`. A write with STATUS_TIMEOUT or
+   * STATUS_CLOSED can still be applied. */
   void (*done)(struct raft_wait *wait, enum status status, const struct apply_result *result);
 
   /* Only the Raft node uses these members. */
@@ -78,7 +81,7 @@ struct member_change {
   enum member_change_kind kind;
   struct node_address at; /* the id of the member, and its new address; UPDATE: port 0 keeps the old address */
   enum member_role role;  /* the new role. 0 keeps the role of a member, and adds a new node as a voter */
-  struct bytes client_id; /* as in struct command, like `seq` and `token`; borrowed */
+  struct bytes client_id; /* borrowed; `client_id`, `seq` and `token` mean the same as in struct command */
   uint64_t seq;
   uint64_t token;
 };
@@ -91,8 +94,8 @@ struct consensus_ops {
   enum status (*read_index)(struct consensus *node, struct raft_wait *wait);
   /* Waits until this node has applied the entry `wait->index`. Then `done` runs. */
   enum status (*wait_applied)(struct consensus *node, struct raft_wait *wait);
-  /* Changes the members of the cluster. `done` runs when the change is applied, or with an error in its result if
-   * nothing was changed. If the function returns STATUS_INVALID, *refused contains the error, and `done` never
+  /* Changes the members of the cluster. `done` runs when the change is applied. If nothing was changed, `done` gets a
+   * result with an error. If the function returns STATUS_INVALID, *refused contains the error, and `done` never
    * runs. */
   enum status (*change_members)(struct consensus *node, const struct member_change *change, struct raft_wait *wait,
                                 struct apply_result *refused);

@@ -22,7 +22,7 @@ struct dkv_options {
   uint32_t async_ops_max;            /* limit for pending asynchronous writes and kept results; 1 .. ASYNC_OPS_MAX */
   const char *id;                    /* id of this node; DistributedKV keeps the string */
   uint64_t start;                    /* identifies this start of the node in the ids of asynchronous writes */
-  uint64_t (*now_ms)(void *context); /* time of the event loop */
+  uint64_t (*now_ms)(void *context); /* returns the time of the event loop */
   void *now_context;
 };
 
@@ -35,7 +35,7 @@ struct distributedkv {
   struct buffer encoded;     /* buffer for one encoded command */
 };
 
-/* Keeps node and sm. */
+/* Initializes `dkv`. Keeps `node` and `sm`. */
 void dkv_init(struct distributedkv *dkv, struct consensus *node, struct kvsm *sm, const struct dkv_options *options);
 /* Cancels all asynchronous writes, as dkv_cancel does. All other requests must have ended. */
 void dkv_deinit(struct distributedkv *dkv);
@@ -43,17 +43,17 @@ void dkv_deinit(struct distributedkv *dkv);
 /* A read or a write. The caller sets the members marked "in", and keeps the memory until `done` runs or dkv_cancel is
  * called. An asynchronous write needs the memory only during dkv_write. */
 struct dkv_request {
-  struct raft_wait wait;     /* in: wait.deadline_ms */
+  struct raft_wait wait;     /* in: the caller sets only wait.deadline_ms */
   struct distributedkv *dkv; /* private */
   uint64_t min_index;        /* in, reads: index that this node must apply before the read; 0: do not wait */
   bool follows_async;        /* private: asynchronous writes were pending when the read began */
   enum write_mode mode;      /* in, writes */
   uint32_t client;           /* in, asynchronous writes: hash of the client (http_exchange_client) */
   struct op_id op_id;        /* out, asynchronous writes */
-  uint64_t owner;            /* in, asynchronous writes: see op_result.owner */
+  uint64_t owner;            /* in, asynchronous writes: number of the access token (op_result.owner) */
   uint64_t index;            /* out: log index of the write, or last applied index of a read; 0: unknown */
-  /* After a write, STATUS_OK comes with a `result`. After STATUS_OK for a read, this callback must read the state with
-   * dkv_get, or take a view of dkv->sm (kvsm/kvsm.h) to read it later. */
+  /* Runs when the request ends. A write with STATUS_OK has a `result`. After STATUS_OK for a read, this callback must
+   * read the state with dkv_get, or take a view of dkv->sm (kvsm/kvsm.h) to read it later. */
   void (*done)(struct dkv_request *request, enum status status, const struct apply_result *result);
 };
 

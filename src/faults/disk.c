@@ -64,7 +64,7 @@ struct fault_disk {
   unsigned syncing;
   uint64_t journal_bytes;
   struct list dirty;
-  struct buffer kept; /* the files in FAULT_DISK_DIRECTORY, as uint64_t inodes */
+  struct buffer kept; /* inode numbers (uint64_t) of the files in FAULT_DISK_DIRECTORY */
   struct buffer record;
 };
 

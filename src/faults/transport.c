@@ -36,7 +36,7 @@ struct direction {
   struct list waiting; /* struct parcel: delayed or held messages, ordered by due_ms */
   uint32_t waiting_count;
   uint64_t waiting_bytes;
-  struct list withheld; /* struct withheld, oldest first */
+  struct list withheld; /* struct withheld: requests whose replies are withheld, oldest first */
   uint32_t withheld_count;
 };
 

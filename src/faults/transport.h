@@ -19,12 +19,13 @@ struct fault_transport;
 
 enum {
   FAULT_MILLION = 1000000,    /* a probability of 100 %, in parts per million */
-  FAULT_DELAY_MS_MAX = 60000, /* maximum of the delay, and of the jitter */
+  FAULT_DELAY_MS_MAX = 60000, /* upper limit of delay_ms and of jitter_ms */
   /* The maximum number of delayed or held messages per direction. If there are more, the oldest message is dropped. */
   FAULT_WAITING_MAX = 1024,
-  /* The maximum size of the entries in these messages. A single message can exceed it. */
+  /* The maximum total size of the log entries in the delayed or held messages. A single message can exceed it. */
   FAULT_WAITING_BYTES_MAX = 1 << 26,
-  /* The maximum number of withheld replies per direction. The peer's open connections cannot wait for so many. */
+  /* The maximum number of withheld replies per direction. It is larger than the number of requests that can wait on the
+   * peer's open connections. */
   FAULT_WITHHELD_MAX = 256,
   FAULT_TYPES = RAFT_IDENTITY + 1,  /* number of message types; used as a type, it means "any type" */
   FAULT_PEERS_MAX = 2 * MEMBERS_MAX /* number of nodes that can have their own faults */
@@ -35,9 +36,9 @@ struct fault_link {
   bool cut;             /* all messages are lost; a waiting message is lost when it is due */
   uint32_t delay_ms;    /* delay of each message; up to FAULT_DELAY_MS_MAX */
   uint32_t jitter_ms;   /* the largest random addition to the delay; up to FAULT_DELAY_MS_MAX */
-  uint32_t drop_ppm;    /* share of lost messages; up to FAULT_MILLION, like the next two numbers */
-  uint32_t dup_ppm;     /* share of requests that are sent twice */
-  uint32_t reorder_ppm; /* share of requests that can overtake earlier requests with a longer delay */
+  uint32_t drop_ppm;    /* fraction of messages that are lost; all *_ppm fields are at most FAULT_MILLION */
+  uint32_t dup_ppm;     /* fraction of requests that are sent twice */
+  uint32_t reorder_ppm; /* fraction of requests that can overtake earlier requests with a longer delay */
 };
 
 struct fault_link_view {
@@ -53,7 +54,7 @@ struct fault_counts {
   uint64_t dropped;
   uint64_t delayed;
   uint64_t duplicated;
-  uint64_t overtaking; /* messages that were sent before older ones */
+  uint64_t overtaking; /* messages that overtook an earlier message */
   uint64_t held;
 };
 

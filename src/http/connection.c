@@ -21,7 +21,7 @@
 
 enum {
   KEEP_BYTES = 2048,       /* memory that each buffer of an idle connection keeps */
-  SHORT_READ_BYTES = 4096, /* the largest read while memory is short */
+  SHORT_READ_BYTES = 4096, /* maximum size of one read while memory is short */
   SLOTS_SHARE = 512,       /* a connection can use 1/SLOTS_SHARE of the free request slots */
   REFUSAL_TEXT_MAX = 128
 };
@@ -43,13 +43,13 @@ struct stream {
 
 struct http_exchange {
   struct list link;                   /* in connection->exchanges; must be the first member */
-  struct http_connection *connection; /* the connection of the request; NULL: it is closed */
+  struct http_connection *connection; /* the connection of the request; NULL: the connection is closed */
   enum http_effect effect;
   uint32_t route;
   struct http_requests *requests; /* the counters that include this request; NULL: none */
   uint32_t client;                /* hash of the client's address */
   uint32_t token;                 /* hash of the access token (http_exchange_set_token); 0: none */
-  uint64_t started_us;            /* time of the call of the handler, from http_handler.clock_us */
+  uint64_t started_us;            /* time at which the handler was called, from http_handler.clock_us */
   bool answered;
   bool head_only;
   bool close; /* the connection closes after this response */
@@ -78,10 +78,11 @@ struct http_connection {
   const struct http_limits *request_limits; /* the limits of the current or last request */
   struct bytes address;
   uint32_t client;
-  uint32_t token;     /* hash of the access token for which the connection counts (http_exchange_bind_token); 0: none */
+  /* Hash of the access token that this connection is counted against (http_exchange_bind_token); 0: none. */
+  uint32_t token;
   const char *member; /* id of the cluster member at the other end; see http_exchange_member */
   bool encrypted;
-  int refusal;      /* 0, or the status for requests that do not come from a member */
+  int refusal;      /* HTTP status with which requests of non-members are refused; 0: they are accepted */
   bool must_refuse; /* `refusal` is set, and the current request does not come from a member */
   struct http_parser *parser;
 
@@ -94,7 +95,7 @@ struct http_connection {
   struct http_memory *memory;       /* the shared memory budget, request_limits->memory; NULL: no limit */
   struct http_share memory_share;   /* the bytes that `memory` counts for this connection */
   struct http_claim body_claim;     /* memory for the current body; while the claim waits, nothing is parsed */
-  struct http_claim response_claim; /* HTTP_STEP_BYTES for responses; while the claim waits, no response is made */
+  struct http_claim response_claim; /* claim of HTTP_STEP_BYTES for responses; no response is made while it waits */
   bool response_granted;
 
   struct buffer output;
@@ -103,7 +104,7 @@ struct http_connection {
 
   struct http_exchange *yielded;   /* the exchange whose request is read in steps; NULL: none */
   bool has_pending_request;        /* the parser holds a complete request that the handler did not get yet */
-  enum http_effect pending_effect; /* the effect of this request */
+  enum http_effect pending_effect; /* the effect of the pending request */
   bool owes_continue;              /* a 100 Continue must be sent after all earlier responses */
   bool closing;                    /* no more requests are parsed; the pending ones are still answered */
   bool failed;                     /* the rest of a partly sent response cannot be produced */
@@ -134,7 +135,7 @@ static bool may_have_more_requests(const struct http_connection *connection) {
   }
   const struct http_exchange *last = (const struct http_exchange *)connection->exchanges.prev;
   return connection->exchanges_count < HTTP_PIPELINE_MAX &&
-         !last->http_1_0; /* the response to HTTP/1.0 can end the connection */
+         !last->http_1_0; /* the response to an HTTP/1.0 request can end the connection */
 }
 
 static bool can_take_requests(const struct http_connection *connection) {
@@ -171,7 +172,7 @@ static void count_request(struct http_connection *connection, struct http_exchan
   requests->clients[exchange->client]++;
 }
 
-/* Call this once, when the request is answered or will never be answered. */
+/* Stops counting a request as in flight. Call this once, when the request is answered or will never be answered. */
 static void uncount_request(const struct http_exchange *exchange) {
   struct http_requests *requests = exchange->requests;
   if (exchange->connection != NULL) exchange->connection->inflight[exchange->effect]--;
@@ -534,7 +535,8 @@ static void refuse(struct http_connection *connection, int status, const char *t
   connection->closing = true;
   connection->owes_continue = false;
   struct http_exchange *exchange = exchange_create(connection, HTTP_EFFECT_READ);
-  bool has_head = connection->must_refuse || connection->request_limits->refusal != NULL; /* on_path has run */
+  /* In both cases, on_path has run, so the head is valid. */
+  bool has_head = connection->must_refuse || connection->request_limits->refusal != NULL;
   if (has_head) report_request(connection, exchange);
   reply_error(exchange, status, text);
 }
@@ -892,7 +894,8 @@ void http_connection_sent(struct http_connection *connection, size_t len) {
   if (unsent_bytes(connection) == 0) {
     buffer_shrink(&connection->output, KEEP_BYTES);
     connection->output_sent = 0;
-  } else if (connection->output_sent > connection->output.len / 2) { /* moves fewer bytes than were sent */
+  } else if (connection->output_sent > connection->output.len / 2) {
+    /* Compacting is cheap now, because fewer bytes remain than were sent. */
     buffer_consume(&connection->output, connection->output_sent);
     connection->output_sent = 0;
   }

@@ -36,9 +36,9 @@ enum { HTTP_EFFECTS_COUNT = HTTP_EFFECT_WRITE + 1 };
 
 /* A note is memory in which the handler describes a request until its status is known; see http_exchange_note. */
 struct http_notes {
-  size_t bytes; /* the size of a note, which is zero at first */
-  /* Runs before `handle`, and before the connection itself responds to a head with 403, 429 or 503. `context` is that
-   * of the handler. Borrows `head`. */
+  size_t bytes; /* the size of a note; a new note is filled with zeros */
+  /* Runs before `handle`, and before the connection itself responds to a head with 403, 429 or 503. `context` is the
+   * handler's context. Borrows `head`. */
   void (*begin)(void *context, const struct http_message *head, struct http_exchange *exchange);
   /* Runs when a response, or its first piece, is ready. After http_exchange_reply, it runs even if the connection is
    * closed. */
@@ -69,7 +69,8 @@ struct http_handler {
    * 0. */
   uint64_t (*clock_us)(void *context);
   void (*answered)(void *context, uint32_t route, int status, uint64_t duration_us);
-  const struct http_notes *notes; /* optional; must be static, because an exchange can outlive its handler */
+  /* Optional callbacks for notes; must be static, because an exchange can outlive its handler. */
+  const struct http_notes *notes;
 };
 
 /* The requests in flight on all connections with the same limits. A request counts until it is answered, even if its
@@ -87,10 +88,11 @@ struct http_limits {
   uint64_t body_bytes_max;
   /* The time for a whole request to arrive. Each HTTP_BYTES_PER_MS_MIN bytes of the body extend it by 1 ms. */
   uint32_t request_timeout_ms;
-  uint32_t idle_timeout_ms;   /* longest time between two requests, or between two parts of a body */
-  bool is_member;             /* the request can use a connection that is for members only */
-  const char *refusal;        /* NULL, or the message of the 403 that these requests get before their body is read */
-  struct http_memory *memory; /* memory budget of all connections with these limits; NULL: no limit */
+  uint32_t idle_timeout_ms; /* longest time between two requests, or between two parts of a body */
+  bool is_member;           /* the request can use a connection that is for members only */
+  /* Error message of a 403 response that is sent before the body is read; NULL: the requests are accepted. */
+  const char *refusal;
+  struct http_memory *memory;     /* memory budget of all connections with these limits; NULL: no limit */
   struct http_requests *requests; /* request counters of all connections with these limits; NULL: no limit */
 };
 
@@ -120,7 +122,7 @@ void http_connection_tick(struct http_connection *connection, uint64_t now_ms);
 /* Returns the loop time of the next deadline; UINT64_MAX if there is none. */
 uint64_t http_connection_deadline_ms(const struct http_connection *connection);
 /* Stops accepting requests. An idle connection closes at once. Any other connection closes after the responses to the
- * requests in flight. The last response has "Connection: close", unless its head is made already. */
+ * requests in flight. The last response has "Connection: close", unless its head was already written. */
 void http_connection_drain(struct http_connection *connection);
 
 /* Returns the output that was not sent yet. Report the number of sent bytes with http_connection_sent. */
@@ -157,7 +159,8 @@ void http_connection_on_ready(struct http_connection *connection, void (*ready)(
 
 /* Returns the hash of the client's access token (http_exchange_set_token); without a token, the hash of its address. */
 uint32_t http_exchange_client(const struct http_exchange *exchange);
-/* Returns the connection, only to compare it with those of other requests. NULL if it is closed. */
+/* Returns the connection of the request; NULL if it is closed. Use the result only to compare it with the connections
+ * of other requests. */
 const struct http_connection *http_exchange_connection(const struct http_exchange *exchange);
 /* Returns the client's address as 16 bytes; empty if it is unknown, or if the connection is closed. */
 struct bytes http_exchange_address(const struct http_exchange *exchange);
@@ -165,15 +168,15 @@ struct bytes http_exchange_address(const struct http_exchange *exchange);
 const char *http_exchange_member(const struct http_exchange *exchange);
 /* Returns the scheme of the request's URL: "http" or "https". */
 const char *http_exchange_scheme(const struct http_exchange *exchange);
-/* Counts a request for its access token, which many addresses can share. `token` is a hash from 1 to CLIENT_HASHES - 1.
- * Returns false if the token has too many requests in flight (exceeds_share). */
+/* Counts a request against its access token, which many addresses can share. `token` is a hash from 1 to
+ * CLIENT_HASHES - 1. Returns false if the token has too many requests in flight (exceeds_share). */
 bool http_exchange_set_token(struct http_exchange *exchange, uint32_t token);
-/* Counts the connection for the token of this request, instead of the token of an earlier request. Returns false if the
- * token has too many connections; then the connection closes after the response. Call this only in `handle`. */
+/* Counts the connection against the token of this request, instead of the token of an earlier request. Returns false if
+ * the token has too many connections; then the connection closes after the response. Call this only in `handle`. */
 bool http_exchange_bind_token(struct http_exchange *exchange);
 /* Returns the note of a request, which is valid until the reply; NULL if the handler has no `notes`. */
 void *http_exchange_note(struct http_exchange *exchange);
-/* Sets the `route` for http_handler.answered. */
+/* Sets the `route` argument that http_handler.answered gets for this request. */
 void http_exchange_set_route(struct http_exchange *exchange, uint32_t route);
 
 /* Sends the response and frees the exchange. Borrows all views. `extra` has complete header lines, or is empty. The
@@ -190,7 +193,7 @@ bool http_exchange_alive(const struct http_exchange *exchange);
 /* ---- requests that take long to read ---- */
 
 /* Reads the next part of a request. Must then reply, keep the exchange to reply later, or call http_exchange_yield
- * again. Borrows `request`. It is NULL if the connection is closed; then the step must not yield. */
+ * again. Borrows `request`, which is NULL if the connection is closed; then the step must not yield. */
 typedef void http_step(void *context, const struct http_message *request);
 /* Interrupts the reading of a request, so that other connections are served. Call this only in `handle` or in a step.
  * `step` runs once, later. No further request is parsed before a step returns without yielding. Each step should read
@@ -224,7 +227,8 @@ struct http_source {
 #define HTTP_LENGTH_UNKNOWN UINT64_MAX
 void http_exchange_stream(struct http_exchange *exchange, int status, const char *content_type, struct bytes extra,
                           uint64_t length, const struct http_source *source, void *context);
-/* Continues a response after HTTP_NEXT_LATER. Otherwise, has no effect. Do not call this after `end`. */
+/* Continues a response that is paused by HTTP_NEXT_LATER. Has no effect if the response is not paused. Do not call this
+ * after `end`. */
 void http_exchange_wake(struct http_exchange *exchange);
 /* Continues the response at this loop time at the latest. Call this in `next`, before it returns HTTP_NEXT_LATER. */
 void http_exchange_wake_at(struct http_exchange *exchange, uint64_t at_ms);

@@ -36,8 +36,8 @@ static void grant_waiting(struct http_memory *memory, struct list *waiting) {
   }
 }
 
-/* Returns whether the claim fits into the part of the memory that one client can use (CLIENT_PART). Small claims always
- * fit, and so do claims of a client whose other connections use no memory. */
+/* Returns whether the claim fits into the fraction of the memory that one client can use (CLIENT_PART). Small claims
+ * always fit, and so do claims of a client whose other connections use no memory. */
 static bool is_within_part(const struct http_memory *memory, const struct http_claim *claim) {
   size_t others = memory->clients[claim->share->client] - claim->share->bytes;
   return is_small(claim->bytes) || others == 0 || others + claim->bytes <= memory->bytes_max / CLIENT_PART;
@@ -53,8 +53,8 @@ static void enqueue(struct http_memory *memory, struct http_claim *claim) {
   list_push_back(is_small(claim->bytes) ? &memory->small : &memory->large, &claim->link);
 }
 
-/* Moves the claims of a client that now fit into its part of the memory (CLIENT_PART) from `above_part` to `small` or
- * `large`. Call this after the client has freed memory. */
+/* Moves the claims of a client that now fit into its fraction of the memory (CLIENT_PART) from `above_part` to `small`
+ * or `large`. Call this after the client has freed memory. */
 static void continue_client(struct http_memory *memory, uint32_t client) {
   struct list *next = memory->above_part.next;
   while (next != &memory->above_part) {

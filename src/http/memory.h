@@ -23,7 +23,7 @@
 #include <stdint.h>
 
 enum {
-  HTTP_SMALL_BYTES = 8192, /* bytes of each connection that are not counted */
+  HTTP_SMALL_BYTES = 8192, /* number of bytes that each connection can use without being counted */
   HTTP_STEP_BYTES = 65536  /* the usual size of one step of a request, or of one piece of a response */
 };
 
@@ -51,7 +51,7 @@ struct http_claim {
   bool above_part; /* whether the waiting claim is in the list http_memory.above_part */
 };
 
-void http_memory_init(struct http_memory *memory, size_t bytes_max); /* bytes_max: at least HTTP_STEP_BYTES */
+void http_memory_init(struct http_memory *memory, size_t bytes_max); /* bytes_max >= HTTP_STEP_BYTES */
 /* Changes the counted bytes of a connection to `bytes`. If the number shrinks, grants waiting claims that fit into the
  * memory. */
 void http_memory_hold(struct http_memory *memory, struct http_share *share, size_t bytes);

@@ -184,7 +184,7 @@ static int on_value(llhttp_t *llhttp, const char *at, size_t len) {
 
 static int on_head_complete(llhttp_t *llhttp) {
   (void)llhttp;
-  return HPE_PAUSED; /* llhttp does not see the body */
+  return HPE_PAUSED; /* stops llhttp, because this parser reads the body itself */
 }
 
 /* Reads a Content-Length. Only digits are allowed: no sign, space, list or hexadecimal number. */
@@ -203,7 +203,7 @@ static bool read_length(struct http_parser *parser, struct bytes text) {
   return true;
 }
 
-/* Returns whether the last coding of a list such as "gzip, chunked" is "chunked". Such a list is valid but not
+/* Returns whether the last transfer coding of a list such as "gzip, chunked" is "chunked". Such a list is valid but not
  * supported, so the response is 501 (RFC 9112, section 6.1). */
 static bool ends_with_chunked(struct bytes coding) {
   static const char chunked[] = "chunked";

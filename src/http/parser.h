@@ -56,7 +56,7 @@ bool http_parser_expects_continue(const struct http_parser *parser);
 int http_parser_fail_status(const struct http_parser *parser);
 const char *http_parser_fail_text(const struct http_parser *parser);
 
-/* Returns whether a message has arrived in part. Empty lines before a message do not count. */
+/* Returns whether the parser has received an incomplete message. Empty lines before a message do not count. */
 bool http_parser_in_message(const struct http_parser *parser);
 bool http_parser_in_body(const struct http_parser *parser);
 /* Makes the parser expect no body. Call this before you feed it the response to a HEAD request. */

@@ -8,7 +8,7 @@
 #include "httpapi/audit.h"
 
 enum {
-  KNOWN_MAX = 256,          /* number of remembered secrets */
+  KNOWN_MAX = 256,          /* maximum number of cached secrets */
   KEY_SHOWN_BYTES_MAX = 128 /* maximum number of bytes of a key in error messages */
 };
 
@@ -25,7 +25,7 @@ struct access_list {
   struct buffer encoded;
   char console_secret[SECRET_CHARS + 1];
   uint64_t seed;                      /* seed of the hash that selects the slot of a secret in `known` */
-  struct known known[KNOWN_MAX];      /* found in `encoded` */
+  struct known known[KNOWN_MAX];      /* cache of secrets that were found in `encoded` */
   const struct http_message *request; /* the request that is being handled; NULL: none */
   const struct token *identity;       /* the result of access_identify for `request` */
 };
@@ -73,7 +73,8 @@ static bool is_same(const char *a, const uint8_t *b) {
 }
 
 /* Finds the secret in the cookie of the web page. Another page of the same site, such as one on another port, can make
- * a browser send a request with this cookie, but not with the header X-Requested-With. So it cannot change anything. */
+ * a browser send a request with this cookie, but not with the header X-Requested-With. Requests other than GET and HEAD
+ * need this header, so such a page cannot change anything. */
 static bool find_cookie(const struct http_message *request, struct bytes *out) {
   static const char name[] = SESSION_COOKIE "=";
   struct bytes rest, ignored;
@@ -173,14 +174,14 @@ bool access_is_identified(struct httpapi *api, enum access access, const struct 
   struct bytes secret;
   if (api->access == NULL || access == ACCESS_OPEN || access_identify(api, request, member) != NULL) return true;
   if (access_find_secret(request, &secret)) return false;
-  /* Accepts a request without a secret if a member has forwarded it. A member with --tokens has checked the certificate
-   * of the client before. A member without --tokens has checked nothing. */
+  /* Accepts a request without a secret if a member has forwarded it. If that member runs with --tokens, it has already
+   * checked the client's certificate. Otherwise it has checked nothing. */
   if (access == ACCESS_TOKEN) return member[0] != '\0' && members_find(dkv_members(api->dkv), member) != NULL;
   return access == ACCESS_JOIN && certified_id(request, member)[0] != '\0';
 }
 
-/* Counts the request and its connection for the token. If the token has too many of them, responds with an error and
- * returns false. */
+/* Counts the request and its connection against the token. If the token has too many requests or connections, responds
+ * with an error and returns false. */
 static bool check_share(struct httpapi *api, const struct token *token, const struct http_message *request,
                         struct http_exchange *exchange) {
   const char *refusal = NULL;
@@ -212,7 +213,7 @@ bool access_check_route(struct httpapi *api, enum access access, const struct ht
   if (token != NULL) audit_set_identity(exchange, request, token);
   if (token != NULL && token->number != 0 && !check_share(api, token, request, exchange)) return false;
   if (access != ACCESS_ADMIN && access != ACCESS_JOIN) return true;
-  bool allowed = token == NULL || token->admin; /* NULL: a node that joins; see access_check_join */
+  bool allowed = token == NULL || token->admin; /* token is NULL for a joining node; see access_check_join */
   audit_set_administrative(exchange);
   if (allowed) return true;
   api_write_error(api, exchange, ERR_FORBIDDEN, "token: this request needs a token with \"admin\":true");

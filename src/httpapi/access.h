@@ -19,7 +19,7 @@ struct access_list;
 
 struct access_list *access_create(const struct httpapi *api);
 void access_destroy(struct access_list *list);
-/* Copies the tokens from the state if they have changed. Returns whether they have. */
+/* Copies the tokens from the state machine if they have changed. Returns whether they have changed. */
 bool access_refresh(struct httpapi *api);
 
 #define SESSION_COOKIE "kvserver"
@@ -35,7 +35,7 @@ bool access_can_forward(const struct httpapi *api, const struct http_message *re
 /* Returns whether another member has forwarded the request. Then many clients share its connection. Without
  * --tls-required, members need not prove who they are, so the header alone decides. */
 bool access_is_forwarded(const struct httpapi *api, const struct http_message *request, const char *member);
-/* Call this after a request was handled. Until then, access_check_route keeps the identity of the request. */
+/* Forgets the identity that access_check_route has stored for the request. Call this after the request was handled. */
 void access_end_request(struct httpapi *api);
 /* Returns false if the request will be refused because it has no identity. */
 bool access_is_identified(struct httpapi *api, enum access access, const struct http_message *request,
@@ -47,7 +47,7 @@ bool access_check_route(struct httpapi *api, enum access access, const struct ht
 /* The following functions check the rights for parts of a request. Without the right, they set `fault` and return
  * false. */
 
-/* ACCESS_JOIN: checks the right to add the member `id`. */
+/* Checks the right to add the member `id`, for a route with ACCESS_JOIN. */
 bool access_check_join(struct call *call, const struct http_message *request, struct bytes id, struct fault *fault);
 
 /* Checks the right for all keys that begin with `prefix`, which can be a whole key. */

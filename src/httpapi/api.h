@@ -81,12 +81,13 @@ struct body {
   struct buffer text;
 };
 
-/* What a route needs; see access.h. */
+/* The authorization that a route requires; see access.h. */
 enum access {
   ACCESS_OPEN = 1, /* no token */
   ACCESS_TOKEN,    /* any token */
   ACCESS_KEYS,     /* a token with rights for the keys: call_write checks them for a write, the route for a read */
-  ACCESS_JOIN,     /* an admin, or a node that proves its id with a certificate; the route checks what it adds */
+  /* An admin, or a node that proves its id with a certificate; the route checks which member is added. */
+  ACCESS_JOIN,
   ACCESS_ADMIN
 };
 
@@ -99,8 +100,8 @@ struct route {
   enum http_effect effect;
   enum http_method method;
   const char *method_name;
-  const char *path;  /* with its parameter, such as "/kv/{key}" */
-  size_t path_bytes; /* length of the part before the parameter */
+  const char *path;  /* the path, including its parameter, such as "/kv/{key}" */
+  size_t path_bytes; /* length of `path` up to the parameter */
   bool has_parameter;
   enum access access;
   api_route *handle;
@@ -131,11 +132,11 @@ struct httpapi {
   struct list pieces;  /* struct pieces: responses that are sent in pieces, oldest first; see routes_read.c */
   struct list backups; /* struct backup: backups that are being sent, oldest first; see routes_backup.c */
   uint32_t backups_count;
-  struct list watchers;       /* struct watcher: see routes_watch.c */
+  struct list watchers;       /* struct watcher: all running watches; see routes_watch.c */
   struct filters *filters;    /* owned; the watched keys and prefixes */
-  uint64_t watched_index;     /* the last index whose changes have woken their watchers */
+  uint64_t watched_index;     /* log index up to which watchers were woken for changes */
   enum status contact;        /* the last result of dkv_check_contact; watchers wait only while it is STATUS_OK */
-  struct access_list *access; /* owned; NULL without --tokens */
+  struct access_list *access; /* owned; the access tokens; NULL without --tokens */
 
   /* Scratch buffers: */
   struct body body;
@@ -171,7 +172,7 @@ struct watch_params {
 /* A request whose response is sent later. */
 struct call {
   struct dkv_request request;
-  struct list link; /* in httpapi.inflight or .idle; in neither while there is no space for the response */
+  struct list link; /* link in httpapi.inflight or .idle; unlinked while the response waits for space */
   struct httpapi *api;
   struct http_exchange *exchange;
   void (*finish)(struct call *call); /* a read: reads the state and responds; NULL: the call is a write */
@@ -180,7 +181,7 @@ struct call {
   struct buffer text;
   size_t first_bytes; /* length of the key of a get, or of the prefix of a scan, at the start of `text` */
   size_t match_bytes; /* get: length of the ETags of If-Match, which follow the key; those of If-None-Match come last */
-  size_t limit;       /* a scan: the largest number of entries */
+  size_t limit;       /* a scan: the maximum number of entries */
   uint64_t lease;     /* GET /leases/{lease} */
   bool keys_only;     /* a scan: the response has no values */
   bool raw;           /* a get: the body of the response is the value itself, without JSON */

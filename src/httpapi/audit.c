@@ -8,13 +8,13 @@
 
 enum {
   METHOD_BYTES_MAX = 15,
-  TEXT_BYTES_MAX = 128, /* longer paths and keys are truncated */
+  TEXT_BYTES_MAX = 128, /* maximum length of a path or key; longer ones are truncated */
   USER_BYTES_MAX = 32,
   ADDRESS_BYTES = 16,
   FIELDS_MAX = 11
 };
 
-/* The texts are copies, because the request and its connection can end before the response. */
+/* The record of a request. Its texts are copies, because the request and its connection can end before the response. */
 struct record {
   bool is_administrative;
   const char *options; /* static; NULL: none */

@@ -11,13 +11,14 @@
 #include "http/connection.h"
 #include "types/tokens.h"
 
-extern const struct http_notes audit_notes; /* for the http_handler whose context is a struct httpapi */
+/* The value for http_handler.notes; the handler's context must be a struct httpapi. */
+extern const struct http_notes audit_notes;
 
 /* Records the identity of the request (access.h). */
 void audit_set_identity(struct http_exchange *exchange, const struct http_message *request, const struct token *token);
 /* Records the key or prefix for which the client has no right. */
 void audit_set_key(struct http_exchange *exchange, struct bytes key);
-/* Marks the request as an administrative act, which gets a line with any status. */
+/* Marks the request as an administrative act, which is logged whatever the status of its response is. */
 void audit_set_administrative(struct http_exchange *exchange);
 /* Records the id of the token or member that an administrative act concerns. */
 void audit_set_target(struct http_exchange *exchange, struct bytes id);

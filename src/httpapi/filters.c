@@ -7,7 +7,7 @@
 
 enum { BUCKETS_MIN = 64, LENGTHS_MIN = 8 }; /* BUCKETS_MIN is a power of two */
 
-/* A length of watched prefixes, and how many filters have it. */
+/* A prefix length, and the number of filters whose prefix has this length. */
 struct length {
   size_t bytes;
   size_t filters;

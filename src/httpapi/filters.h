@@ -22,7 +22,7 @@ struct filter {
 struct filters *filters_create(uint64_t seed);
 void filters_destroy(struct filters *filters); /* release all filters first */
 
-/* Finds or makes the filter for a key or a prefix. Release it after use. */
+/* Finds or creates the filter for a key or a prefix. Release the filter after use. */
 struct filter *filters_use(struct filters *filters, struct bytes text, bool is_prefix);
 void filters_release(struct filters *filters, struct filter *filter);
 

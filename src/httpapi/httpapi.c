@@ -159,7 +159,7 @@ void call_prepare_write(struct call *call, const struct http_message *request, b
   buffer_append_bytes(&call->text, request->query);
 }
 
-/* Returns the hash of the client for whose limit an asynchronous write counts. For a forwarded write, only the
+/* Returns the hash of the client that an asynchronous write is counted against. For a forwarded write, only the
  * forwarding member knows the address of the client. */
 static uint32_t async_client(const struct call *call, const struct http_message *request, const struct token *token) {
   struct bytes address;

@@ -10,10 +10,11 @@
 
 struct httpapi;
 
-/* A request that a member forwards for a client has this header. The receiver must not forward it again. */
+/* The header that marks a request that a member forwards for a client. The receiver must not forward the request
+ * again. */
 #define FORWARDED_HEADER "X-Forwarded-By-Member"
-/* In a forwarded request, the first header with this name has the client's address. The audit log and the limits per
- * client use this address. */
+/* The header with the client's address in a forwarded request. Only its first occurrence counts. The audit log and the
+ * limits per client use this address. */
 #define CLIENT_ADDRESS_HEADER "X-Client-Address"
 
 /* Functions and limits that the server provides. `context` is passed to all functions that have this argument. */
@@ -62,7 +63,7 @@ extern const int httpapi_statuses[HTTPAPI_STATUSES];
 
 struct httpapi_route_metrics {
   const char *method; /* "": several methods */
-  const char *route;  /* a template such as /kv/{key} */
+  const char *route;  /* a path template such as /kv/{key} */
   uint64_t answers[HTTPAPI_STATUSES];
   struct histogram durations;
 };

@@ -26,7 +26,7 @@ static const struct parameter {
     {"read", "string", "readindex (linearizable) or stale"},
     {"min_index", "integer", "Waits until the node has applied this log index"},
     {"mode", "string", "sync or async; with async, the node responds before the write is durable"},
-    {"forward", "boolean", "The node forwards the request to the member that can answer it, instead of a redirect"},
+    {"forward", "boolean", "Forwards the request to the member that can answer it, instead of redirecting the client"},
     {"raw", "boolean", "The body is the value itself, without JSON"},
     {"ttl", "string", "Deletes the key after this time, such as 60s"},
     {"If-Match", "string", "The request fails if the key has another version; see ETag"},
@@ -58,7 +58,7 @@ static void write_parameters(const struct route *route, struct buffer *out) {
         NAMES_CHARS);
   const char *before = "", *list = names;
   buffer_append_text(out, ",\"parameters\":[");
-  if (route->has_parameter) { /* such as "{lease}/renew" */
+  if (route->has_parameter) { /* the rest of the path is, for example, "{lease}/renew" */
     const char *name = route->path + route->path_bytes + 1;
     buffer_append_format(out, "{\"name\":\"%.*s\",\"in\":\"path\",\"required\":true,\"schema\":{\"type\":\"string\"}}",
                          (int)strcspn(name, "}"), name);

@@ -189,11 +189,12 @@ static void write_leaderless(struct call *call, bool redirect) {
 static struct apply_result read_failure(const struct call *call, enum status status) {
   struct apply_result failure = dkv_write_failure(status, false);
   if (status == STATUS_TIMEOUT) {
-    failure.err_msg = call->request.min_index > 0 ? "this node did not reach min_index in time; nothing was done"
-                                                  : "the read was not confirmed in time; nothing was done";
+    failure.err_msg = call->request.min_index > 0
+                          ? "this node did not reach min_index in time; nothing was done, try again"
+                          : "the read was not confirmed in time; nothing was done, try again";
   } else if (status == STATUS_CLOSED) {
     failure.err_code = ERR_NOT_READY;
-    failure.err_msg = "the node is stopping; nothing was done";
+    failure.err_msg = "the node is stopping; nothing was done, try another node";
   }
   return failure;
 }

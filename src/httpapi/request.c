@@ -625,7 +625,7 @@ bool params_ttl(const struct http_message *request, struct body *body, struct fa
 }
 
 bool params_lease(const struct body *body, struct fault *fault) {
-  if ((body->present & BODY_BIT(BODY_TTL_MS)) != 0 && body->ttl_ms == 0) /* 0 means no TTL in a command */
+  if ((body->present & BODY_BIT(BODY_TTL_MS)) != 0 && body->ttl_ms == 0) /* in a command, 0 would mean "no TTL" */
     return fault_set(fault, ERR_BAD_REQUEST, "ttl_ms: %s", ttl_is_wrong);
   return (body->present & BODY_BIT(BODY_LEASE)) == 0 || body->lease != 0 ||
          fault_set(fault, ERR_BAD_REQUEST, "lease: expected the number of a lease");

@@ -21,7 +21,7 @@ enum {
 struct backup {
   struct list link; /* in httpapi.backups while there is a snapshot; first member */
   struct httpapi *api;
-  struct kvsm_snapshot *snapshot; /* NULL after the backup was ended */
+  struct kvsm_snapshot *snapshot; /* the state that is sent; NULL after the backup was ended */
   struct kvsm_writer writer;
 };
 
@@ -63,7 +63,8 @@ void httpapi_end_slow_backup(struct httpapi *api) {
 static void finish_backup(struct call *call) {
   struct httpapi *api = call->api;
   struct kvsm *sm = api->dkv->sm;
-  if (kvsm_is_applying(sm)) { /* no copy can be taken in the middle of a batch, so the backup waits for its end */
+  /* The state cannot be copied in the middle of a batch, so the backup waits for the end of the batch. */
+  if (kvsm_is_applying(sm)) {
     struct call *next = call_begin(api, call->exchange);
     struct kvsm_stats stats;
     kvsm_stats(sm, &stats);

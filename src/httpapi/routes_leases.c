@@ -105,7 +105,7 @@ static void finish_get(struct call *call) {
     api_write_error(api, call->exchange, ERR_LEASE_NOT_FOUND, lease_is_missing);
     return;
   }
-  if (!access_allows_lease(api, &call->pass, lease.owner)) { /* this node has applied the grant meanwhile */
+  if (!access_allows_lease(api, &call->pass, lease.owner)) { /* the lease may have been granted since the first check */
     api_write_error(api, call->exchange, ERR_FORBIDDEN,
                     "lease: was not granted to this token; use the token that created the lease, or an admin token");
     return;

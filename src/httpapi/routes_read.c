@@ -39,7 +39,7 @@ struct pieces {
   bool in_value;
   bool is_text;                 /* the current value is written as text; false: in Base64 */
   struct bytes value;           /* the part of the value that is not written yet */
-  struct key_versions versions; /* versions of the key, written after the value; `created` is 0: they are not written */
+  struct key_versions versions; /* versions of the key, written after the value unless `created` is 0 */
   struct buffer kept;           /* after lose_view: a copy of the bytes that `value` points to */
   struct buffer first;          /* the first piece, if lose_view had to make it early */
 
@@ -169,7 +169,7 @@ static void respond(struct call *call, const struct pieces *pieces, struct bytes
     return;
   }
   http_exchange_stream(call->exchange, 200, API_JSON, headers, HTTP_LENGTH_UNKNOWN, &source_of_pieces,
-                       keep_pieces(call, pieces)); /* makes the first piece again */
+                       keep_pieces(call, pieces)); /* the stream starts over with the first piece */
 }
 
 /* Releases the view of a response. If the first piece was not made yet, makes it first. Otherwise a listing could end

@@ -108,7 +108,7 @@ static void set_secret(struct call *call, struct token *token, uint64_t expires_
   buffer_append_format(&call->body, ",\"secret\":\"%s\"}", secret);
 }
 
-/* Changes `token`. If `found` is true, this is the current token with the id of the request. Otherwise, it is a new
+/* Changes `token`. If `found` is true, `token` is the existing token with the requested id. Otherwise, it is a new
  * token that has only this id and its number. Returns false and sets `fault` if the request is not valid. */
 typedef bool change_token(struct call *call, const struct body *body, bool found, struct token *token,
                           struct fault *fault);

@@ -40,7 +40,7 @@ struct place {
 
 struct watcher {
   struct list link;        /* in httpapi.watchers; first member */
-  struct list filter_link; /* in filter->waiting while it waits */
+  struct list filter_link; /* link in filter->waiting while the watcher waits */
   struct httpapi *api;
   struct http_exchange *exchange;
   struct filter *filter;
@@ -187,7 +187,7 @@ void httpapi_wake_watchers(struct httpapi *api) {
   if (seen == history_last(history)) return;
   api->watched_index = history_last(history);
   if (list_empty(&api->watchers)) return;
-  if (seen < history_start(history)) { /* some changes are missing: wakes all watchers, which then notice this */
+  if (seen < history_start(history)) { /* the history has a gap: wakes all watchers, so that they detect it */
     for (struct list *link = api->watchers.next; link != &api->watchers; link = link->next)
       if (!list_empty(&((struct watcher *)link)->filter_link)) wake((struct watcher *)link, seen);
     return;

@@ -20,7 +20,7 @@ enum { DIRECTORY_MODE = 0700, FILE_MODE = 0600, REASON_CHARS = 128, PID_CHARS = 
 struct io_disk {
   struct disk base;
   int root;
-  int lock; /* the file LOCK while this disk holds the lock, otherwise -1 */
+  int lock; /* descriptor of the file LOCK while this disk holds the lock, otherwise -1 */
   struct io_disk_watch *watch;
 };
 
@@ -82,7 +82,7 @@ static enum status take_file(int fd, const char *name, struct disk_file **out, s
   }
   if (!S_ISREG(about.st_mode)) {
     close(fd);
-    return error_set(err, STATUS_IO, "open %s: this is not a file", name);
+    return error_set(err, STATUS_IO, "open %s: this is not a regular file", name);
   }
   struct disk_file *file = xmalloc(sizeof *file + strlen(name) + 1);
   file->fd = fd;

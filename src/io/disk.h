@@ -18,16 +18,16 @@ enum io_disk_root {
 enum status io_disk_open(const char *root, enum io_disk_root how, struct disk **out, struct error *err);
 void io_disk_close(struct disk *disk);
 
-/* If other users can write to the directory, changes its mode to 0700, and sets *changed. STATUS_INVALID: they can
- * write to it, and it belongs to another user. */
+/* If other users can write to the directory, changes its mode to 0700, and sets *changed. Returns STATUS_INVALID if
+ * such a directory belongs to another user. */
 enum status io_disk_make_private(struct disk *disk, bool *changed, struct error *err);
 
 /* Lets other threads watch and stop long work on a disk. */
 struct io_disk_watch {
-  atomic_bool stop; /* while it is true, reads and writes return STATUS_CLOSED */
+  atomic_bool stop; /* stop request; while it is set, reads and writes return STATUS_CLOSED */
   atomic_uint_fast64_t got_bytes;
 };
-/* Keeps `watch` until the disk is closed. Call this before the disk is used. */
+/* Attaches `watch` to the disk, and keeps it until the disk is closed. Call this before the disk is used. */
 void io_disk_watch(struct disk *disk, struct io_disk_watch *watch);
 
 /* Locks the directory until the disk is closed or the process ends, with an advisory lock on the file LOCK. Returns

@@ -33,9 +33,9 @@ struct http_client {
   size_t requests_count;
   size_t requests_max;
   size_t requests_bytes;  /* encoded bytes of all `requests`; equal to out.len when nothing was sent */
-  struct io_hook flush;   /* sends new requests; deferred while `out` has some */
-  struct io_timer *timer; /* owned; armed for the nearest deadline */
-  bool *destroyed;        /* a flag for http_client_destroy to set; NULL unless a `done` runs */
+  struct io_hook flush;   /* hook that sends new requests; deferred while `out` contains new requests */
+  struct io_timer *timer; /* owned; timer for the nearest request deadline */
+  bool *destroyed;        /* points to a flag that http_client_destroy sets; NULL unless a `done` callback runs */
 };
 
 struct request {
@@ -149,7 +149,7 @@ static void on_data(void *context, struct bytes data) {
     data = bytes_make(data.data + consumed, data.len - consumed);
     if (progress == HTTP_NEED_MORE) return;
     if (progress == HTTP_FAILED) {
-      char why[FAIL_TEXT_MAX]; /* a copy, because a `done` can destroy the parser with the client */
+      char why[FAIL_TEXT_MAX]; /* the text is copied, because a `done` callback can destroy the client and its parser */
       snprintf(why, sizeof why, "the response is invalid: %s", http_parser_fail_text(client->parser));
       fail_all(client, STATUS_CLOSED, why);
       return;
@@ -168,7 +168,7 @@ static void on_end(void *context) {
 
 static void on_closed(void *context, const char *why) {
   struct http_client *client = context;
-  char reason[FAIL_TEXT_MAX]; /* a copy, because the connection owns `why` */
+  char reason[FAIL_TEXT_MAX]; /* `why` is copied, because the connection owns it */
   snprintf(reason, sizeof reason, "%s", why);
   if (io_tcp_lacks_tls(client->tcp) && !client->tls_required) {
     disconnect(client);
@@ -181,7 +181,7 @@ static void on_closed(void *context, const char *why) {
 static void send_out(struct http_client *client) {
   struct bytes unsent = bytes_make(client->out.data + client->out_sent, client->out.len - client->out_sent);
   client->out_sent += io_tcp_write(client->tcp, unsent);
-  if (client->out_sent * 2 < client->out.len) return; /* move the remaining bytes only when they are the smaller part */
+  if (client->out_sent * 2 < client->out.len) return; /* compacts only after half of the bytes were sent */
   buffer_consume(&client->out, client->out_sent);
   client->out_sent = 0;
   if (client->out.len == 0) buffer_shrink(&client->out, OUT_BYTES_KEPT);

@@ -33,8 +33,8 @@ void http_client_set_requests_max(struct http_client *client, size_t requests_ma
 /* Returns the number of requests in flight. */
 size_t http_client_requests(const struct http_client *client);
 
-/* Runs exactly once, never during http_client_send. The callback can send requests and destroy the client. Borrows
- * `response` and `why`. `response` is NULL unless the status is STATUS_OK. */
+/* The callback for the result of a request. It runs exactly once, never during http_client_send. It can send requests
+ * and destroy the client. Borrows `response` and `why`. `response` is NULL unless the status is STATUS_OK. */
 typedef void http_client_done(void *context, enum status status, const struct http_message *response, const char *why);
 
 /* Queues a request. Borrows all views. `extra` has complete header lines, or is empty. Returns STATUS_OVERLOADED if

@@ -20,13 +20,14 @@
 #include <sys/resource.h>
 
 enum {
-  DRAIN_TURNS = 4,       /* turns of a drain before idle connections close; requests in transit still get a response */
+  /* Number of loop turns before a drain closes idle connections. The delay lets requests in transit get a response. */
+  DRAIN_TURNS = 4,
   SCAN_DISTANCE_MS = 50, /* the shortest time between two scans for passed deadlines */
   SHORT_SCAN_MS = 500,
   CANDIDATES = 64,      /* number of connections that are compared to find one to disconnect */
   OTHER_FILES = 256,    /* descriptors that the process needs in addition to those of clients */
   SHORT_STEPS = 8,      /* number of send-only steps between two readings of the clock */
-  LONG_STEP_US = 150,   /* duration of a step above which its connection moves to READY_LONG */
+  LONG_STEP_US = 150,   /* duration of a long step; a longer step moves its connection to READY_LONG */
   LONG_STAY_US = 100000 /* the time that a connection stays on READY_LONG */
 };
 
@@ -35,25 +36,25 @@ enum ready { READY_MEMBER, READY_SHORT, READY_LONG, READY_LISTS };
 struct http_server {
   struct io_hook end_of_turn; /* first member, so that it can be cast to http_server */
   struct io_loop *loop;
-  struct io_listener *listener; /* owned; NULL while draining */
+  struct io_listener *listener; /* the listening socket, owned; NULL while draining */
   uint16_t port;
   const struct http_handler *handler;
   const struct http_limits *limits;
   struct tls *tls; /* the TLS configuration; NULL: connections are not encrypted */
   bool tls_required;
-  struct list connections;        /* struct connection by `link`, owned */
+  struct list connections;        /* struct connection by `link`: all open connections, owned */
   struct list ready[READY_LISTS]; /* struct connection by `ready`: to be served at the end of the turn */
-  bool long_is_next;              /* if both lists have connections, READY_LONG is next */
+  bool long_is_next;              /* whether READY_LONG is served before READY_SHORT if both have connections */
   uint64_t turn;
   uint64_t served_us;          /* when serve_ready or serve last read the clock */
-  uint32_t short_steps;        /* steps that only sent, since `served_us` */
-  struct list arrived;         /* struct connection by `arrived`: there was no time to read from them */
+  uint32_t short_steps;        /* number of send-only steps since `served_us` */
+  struct list arrived;         /* struct connection by `arrived`: readable connections that wait for a later turn */
   struct io_hook read_arrived; /* reads from `arrived`; deferred while that list is not empty */
   uint64_t reading_since_us;   /* when this turn began to read from clients; 0: not yet */
   size_t connections_count;
   size_t connections_max;
-  size_t member_connections;       /* additional connections, for members of the cluster only */
-  struct list reserved;            /* struct connection by `reserved`, oldest first */
+  size_t member_connections;       /* number of additional connections that only cluster members can use */
+  struct list reserved;            /* struct connection by `reserved`: the reserved connections, oldest first */
   size_t reserved_count;           /* number of open connections that are reserved for members */
   uint32_t clients[CLIENT_HASHES]; /* number of connections, by hash of the client's address */
   uint64_t seed;
@@ -65,7 +66,7 @@ struct http_server {
   bool scan_is_due;
   uint64_t scan_at_ms; /* the time for which scan_timer is armed; UINT64_MAX: none */
   uint64_t scanned_at_ms;
-  struct io_timer *drain_timer;   /* owned; closes the remaining connections */
+  struct io_timer *drain_timer;   /* owned; closes the remaining connections at the deadline of a drain */
   int drain_turns;                /* loop turns until a drain closes the idle connections; 0: no countdown runs */
   void (*drained)(void *context); /* runs when the drain ends; NULL: not draining, or it has run */
   void *drained_context;
@@ -79,7 +80,7 @@ struct connection {
   uint64_t served_turn;
   uint64_t long_until_us;      /* time (clock_us) until which the connection is on READY_LONG */
   bool was_read;               /* bytes of a request were read */
-  int refusal;                 /* 0, or the result of find_refusal: then only a member can use the connection */
+  int refusal;                 /* HTTP status from find_refusal; if it is not 0, only a member can use the connection */
   uint64_t handshake_until_ms; /* the deadline of a TLS handshake; UINT64_MAX: it was checked, or nothing has arrived */
   uint32_t client;
   struct http_server *server;
@@ -184,7 +185,7 @@ static void turn_away(struct http_server *server, struct io_tcp *tcp, int status
   buffer_init(&response);
   server->handler->error_body(server->handler->context, status, text, &body);
   http_encode_response(&response, status, "application/json", bytes_of(extra), buffer_view(&body), false, true);
-  io_tcp_write(tcp, buffer_view(&response)); /* fits into the buffer of a fresh socket */
+  io_tcp_write(tcp, buffer_view(&response)); /* the response fits into the buffer of a new socket */
   io_tcp_close_lingering(tcp);
   buffer_deinit(&response);
   buffer_deinit(&body);
@@ -479,9 +480,9 @@ static void refuse(struct http_server *server, struct io_tcp *tcp, int refusal) 
             refusal == 429 ? HTTP_TOO_MANY_OF_CLIENT : HTTP_TOO_MANY_CONNECTIONS);
 }
 
-/* Returns whether a reserved connection is free for `client`, which may be a member. Nobody keeps a reserved connection
- * before proving to be a member: if all are in use, the oldest unproven one of the address with most connections ends.
- * So strangers cannot keep members out by sending nothing. */
+/* Returns whether a reserved connection is free for `client`, which may be a member. If all reserved connections are in
+ * use, closes one whose peer has not proven to be a member: the oldest one of the address with the most connections. So
+ * non-members cannot keep members out by connecting and sending nothing. */
 static bool free_reserved_for(struct http_server *server, uint32_t client) {
   struct connection *victim = NULL;
   if (server->reserved_count < server->member_connections) return true;

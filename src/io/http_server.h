@@ -17,8 +17,8 @@ struct http_server;
 struct tls;
 
 enum {
-  /* Each of the other members can have three connections, one per lane (raft/core/message.h), and three broken
-   * connections that are not closed yet. */
+  /* The number of connections that are reserved for members. Each of the other members can have three connections, one
+   * per lane (raft/core/message.h), and three broken connections that are not closed yet. */
   HTTP_MEMBER_CONNECTIONS = 96,
   HTTP_TURN_US = 3000
 };

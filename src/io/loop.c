@@ -67,7 +67,7 @@ uint64_t io_clock_us(void) {
 
 struct io_timer {
   uv_timer_t uv;       /* first member, so that it can be cast to io_timer */
-  struct list expired; /* in loop->expired while it is due; otherwise self-linked */
+  struct list expired; /* link in loop->expired while the timer is due; otherwise self-linked */
   struct io_loop *loop;
   void (*fire)(void *context);
   void *context;

@@ -11,7 +11,7 @@ enum { IO_READ_BYTES = 65536 }; /* maximum size of one read from a socket */
 struct io_loop {
   uv_loop_t *uv;        /* owned */
   struct list hooks;    /* struct io_hook */
-  struct list deferred; /* struct io_hook: see io_defer */
+  struct list deferred; /* struct io_hook: hooks that run once; see io_defer */
   struct list expired;  /* struct io_timer: due, but not fired yet */
   bool in_turn;
   bool wake; /* the next turn must not wait for events */
@@ -24,14 +24,14 @@ struct io_loop {
   uint32_t slow_ms; /* minimum duration of a turn that is logged as slow; 0: none are logged */
   struct histogram turns;
 
-  struct io_names *names; /* owned; see names.c */
-  uint8_t *read_buffer;   /* IO_READ_BYTES, owned; all connections share it, and on_data borrows it */
+  struct io_names *names; /* owned; the state of host name lookups (names.c) */
+  uint8_t *read_buffer;   /* owned buffer of IO_READ_BYTES; all connections share it, and on_data borrows it */
   uint8_t *plain_buffer;  /* like read_buffer, for decrypted bytes; NULL until a connection uses TLS */
 
   /* Connections that only wait for the peer's FIN; see io_tcp_close_lingering. */
   struct list lingering; /* struct io_tcp, oldest first */
   size_t lingering_count;
-  struct io_timer *linger_timer; /* owned; armed for the oldest lingering connection */
+  struct io_timer *linger_timer; /* owned; timer for the deadline of the oldest lingering connection */
 };
 
 /* Allows the loop to end while this timer is armed. */

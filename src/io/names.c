@@ -37,7 +37,7 @@ struct name {
   struct list link; /* first member; in the list of names, ordered by the last use */
   struct io_loop *loop;
   struct list waiting;
-  struct io_timer *timer; /* armed while lookups wait */
+  struct io_timer *timer; /* timer for slow lookups; armed while lookups wait */
   bool asked;             /* a thread is looking up this name, or its result is in the mailbox */
   bool warned;            /* a warning was logged since the last result */
   struct io_addresses known;

@@ -36,11 +36,11 @@ const char *io_address_text(const struct sockaddr_storage *address, char out[IO_
 bool io_addresses_are_loopback(const struct io_addresses *addresses);
 
 struct io_lookup;
-/* Runs exactly once, never during io_lookup_start. Gets the addresses (borrowed), or NULL and a static error
- * message. */
+/* The callback for the result of a lookup. It runs exactly once, never during io_lookup_start. It gets the addresses
+ * (borrowed), or NULL and a static error message. */
 typedef void io_lookup_done(void *context, const struct io_addresses *addresses, const char *why);
 /* Looks up the addresses of a name. Keeps the context until `done` runs or the lookup is cancelled. */
 struct io_lookup *io_lookup_start(struct io_loop *loop, const char *host, io_lookup_done *done, void *context);
-void io_lookup_cancel(struct io_lookup *lookup); /* takes; only before `done` has run */
+void io_lookup_cancel(struct io_lookup *lookup); /* takes; do not call this after `done` has run */
 
 #endif

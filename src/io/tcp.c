@@ -41,7 +41,7 @@ struct io_tcp {
   const struct io_tcp_events *events; /* the callbacks of the owner; NULL between accept and io_tcp_set_events */
   void *context;
   enum tcp_state state;
-  int fd; /* owned; -1 before the first address is tried */
+  int fd; /* the socket, owned; -1 before the first address is tried */
   uint8_t peer[16];
   int interest;
   bool reading;   /* the owner wants on_data */
@@ -50,12 +50,13 @@ struct io_tcp {
   bool short_write;      /* the kernel's buffer is full; on_writable runs when there is space */
   struct io_hook failed; /* calls on_closed; deferred after a failure */
   const char *why;       /* TCP_FAILED: the error message */
-  /* TLS configuration that the peer can choose with its first byte; NULL: it has chosen, or cannot. */
+  /* The TLS configuration to use if the peer's first byte starts TLS. NULL: that byte has arrived, or TLS is not
+   * offered. */
   struct tls *offer;
   struct tls_session *tls; /* the TLS session, owned; NULL: not encrypted */
   bool shaking;            /* this side has started a TLS handshake, and on_writable runs when it is complete */
   size_t sealed_bytes;     /* how many bytes of the next write are encrypted already, but not reported as taken */
-  struct dial *dial;       /* TCP_CONNECTING: owned */
+  struct dial *dial;       /* TCP_CONNECTING: the connection attempt, owned */
   struct list linger;      /* TCP_LINGERING: in loop->lingering */
   uint64_t linger_until_ms;
   size_t linger_bytes;
@@ -564,9 +565,9 @@ struct io_listener {
   struct io_loop *loop;
   void (*accept)(void *context, struct io_tcp *tcp);
   void *context;
-  int fd; /* owned; -1 when closed */
+  int fd; /* the listening socket, owned; -1 when closed */
   uint16_t port;
-  struct io_timer *retry; /* owned; armed while accepting pauses */
+  struct io_timer *retry; /* owned; timer that resumes accepting after a pause */
   bool warned;            /* a failure was logged since the last accepted connection */
 };
 
@@ -619,7 +620,7 @@ static bool accept_one(struct io_listener *listener) {
     memcpy(tcp->peer, &peer.v6.sin6_addr, sizeof tcp->peer / 2);
   } else {
     const void *address = peer.any.sa_family == AF_INET6 ? &peer.v6.sin6_addr.s6_addr[12] : (void *)&peer.v4.sin_addr;
-    memset(tcp->peer + 10, 0xff, 2); /* a mapped address: RFC 4291, section 2.5.5.2 */
+    memset(tcp->peer + 10, 0xff, 2); /* an IPv4-mapped address: RFC 4291, section 2.5.5.2 */
     memcpy(tcp->peer + 12, address, sizeof peer.v4.sin_addr);
   }
   if (!set_fd(tcp, fd)) {

@@ -34,7 +34,7 @@ enum {
   ACCEPT_RETRY_MS = 100,             /* pause after a failure to accept, for example without free descriptors */
   LINGER_MS = 2000,                  /* the longest time that io_tcp_close_lingering reads */
   LINGER_BYTES_MAX = BODY_BYTES_CAP, /* maximum number of bytes that io_tcp_close_lingering reads */
-  LINGERING_MAX = 1024 /* maximum number of lingering connections per loop; one more closes the oldest one */
+  LINGERING_MAX = 1024 /* maximum number of lingering connections per loop; above it, the oldest one is closed */
 };
 
 /* Binds and listens. Does not block, so `host` must be an address, or a name that io_lookup_start (names.h) has
@@ -80,10 +80,10 @@ size_t io_tcp_unacknowledged(const struct io_tcp *tcp);
 /* Sends a FIN after the written bytes. The connection can still receive. */
 void io_tcp_shutdown(struct io_tcp *tcp);
 void io_tcp_close(struct io_tcp *tcp); /* takes; sends a FIN after the written bytes */
-/* Closes a connection of a server; takes. Sends a FIN after the written bytes. Then reads and drops the bytes that the
- * peer still sends, until its FIN, LINGER_MS or LINGER_BYTES_MAX, and only then closes the socket. Closing a socket
- * with unread bytes would send a reset, and the peer might lose the response (RFC 9112, section 9.6). The connection
- * does not keep the loop alive. */
+/* Closes a connection of a server. Takes `tcp`. Sends a FIN after the written bytes. Then reads and drops the bytes
+ * that the peer still sends, until its FIN, LINGER_MS or LINGER_BYTES_MAX, and only then closes the socket. Closing a
+ * socket with unread bytes would send a reset, and the peer might lose the response (RFC 9112, section 9.6). The
+ * connection does not keep the loop alive. */
 void io_tcp_close_lingering(struct io_tcp *tcp);
 void io_tcp_reset(struct io_tcp *tcp); /* takes; sends a reset */
 

@@ -21,8 +21,8 @@ static int open_socket(void) {
   return socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
 }
 
-/* Returns whether no process listens on this socket any more. The system refuses a connection only in this case, and
- * not if the listener is busy. */
+/* Returns true if no process listens on this socket any more. Only then does the system refuse a connection; a busy
+ * listener does not cause a refusal. */
 static bool is_stale(const struct sockaddr_un *address) {
   int fd = open_socket();
   if (fd < 0) return false;
@@ -59,10 +59,10 @@ static enum status bind_private(int fd, const struct sockaddr_un *address, struc
 
 enum status io_unix_bind(const char *path, int *out, struct error *err) {
   struct sockaddr_un address = {.sun_family = AF_UNIX};
-  _Static_assert(sizeof address.sun_path == IO_UNIX_PATH_BYTES_MAX + 1, "this is the limit of the system");
+  _Static_assert(sizeof address.sun_path == IO_UNIX_PATH_BYTES_MAX + 1, "the limit must match sun_path");
   size_t len = strlen(path);
   if (len > IO_UNIX_PATH_BYTES_MAX)
-    return error_set(err, STATUS_TOO_LARGE, "%s: the path of a socket has at most %d bytes", path,
+    return error_set(err, STATUS_TOO_LARGE, "%s: the path of a socket must have at most %d bytes", path,
                      IO_UNIX_PATH_BYTES_MAX);
   memcpy(address.sun_path, path, len);
   int fd = open_socket();
@@ -81,7 +81,7 @@ enum status io_unix_send(const char *address, struct bytes text, struct error *e
   if (address[0] != '/' && address[0] != '@')
     return error_set(err, STATUS_INVALID, "%s: expected an absolute path, or @ and a name", address);
   if (len > IO_UNIX_PATH_BYTES_MAX)
-    return error_set(err, STATUS_TOO_LARGE, "%s: the address of a socket has at most %d bytes", address,
+    return error_set(err, STATUS_TOO_LARGE, "%s: the address of a socket must have at most %d bytes", address,
                      IO_UNIX_PATH_BYTES_MAX);
   memcpy(to.sun_path, address, len);
   if (address[0] == '@') to.sun_path[0] = '\0'; /* the name of an abstract socket begins with NUL */

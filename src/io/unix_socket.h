@@ -6,12 +6,12 @@
 #include "base/bytes.h"
 #include "base/status.h"
 
-enum { IO_UNIX_PATH_BYTES_MAX = 107 }; /* the longest path in a socket address, without NUL */
+enum { IO_UNIX_PATH_BYTES_MAX = 107 }; /* maximum length of a socket path, without NUL */
 
 /* Creates a socket at `path` to which only the user of this process can connect. The socket is bound, but does not
  * listen yet. Replaces an existing socket only if no process listens on it. Sets *out to the descriptor, which the
- * caller owns. To remove the socket, close the descriptor and unlink the path. STATUS_TOO_LARGE: the path is too
- * long. STATUS_IO: the path is in use, or an error of the system; `err` gives the reason. */
+ * caller owns. To remove the socket, close the descriptor and unlink the path. STATUS_TOO_LARGE: the path is too long.
+ * STATUS_IO: the path is in use, or a system call failed; `err` has the error message. */
 enum status io_unix_bind(const char *path, int *out, struct error *err);
 
 /* Sends `text` as one datagram to `address`: an absolute path, or "@" and the name of an abstract socket (unix(7)).
@@ -19,13 +19,13 @@ enum status io_unix_bind(const char *path, int *out, struct error *err);
  *   - STATUS_OVERLOADED: the receiver's queue is full.
  *   - STATUS_INVALID: the address has neither of these forms.
  *   - STATUS_TOO_LARGE: the address is too long.
- *   - STATUS_IO: no process receives at this address, or an error of the system. */
+ *   - STATUS_IO: no process receives at this address, or a system call failed. */
 enum status io_unix_send(const char *address, struct bytes text, struct error *err);
 
 /* Checks who listens on the other end of a connected socket, before the caller sends anything. `path` is the path of
  * the socket. The listener must be a process of root, or of the same user as this process. If this process runs as
- * root, the listener can also belong to the owner of the directory that contains the socket. Otherwise, returns
- * STATUS_INVALID. */
+ * root, the listener can also belong to the owner of the directory that contains the socket. Returns STATUS_INVALID for
+ * any other listener. */
 enum status io_unix_check_peer(int fd, const char *path, struct error *err);
 /* Finds the user and the process at the other end of a connected socket. Returns false and sets errno on failure. */
 bool io_unix_peer(int fd, uint32_t *uid, uint32_t *pid);

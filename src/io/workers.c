@@ -12,14 +12,14 @@
 /* ---- a thread ---- */
 
 struct io_thread {
-  /* Wakes the loop after a job; several finished jobs can share one wake-up. First member, so that it can be cast to
-   * io_thread. */
+  /* Wakes the loop after a job; several finished jobs can share one wake-up. It must be the first member, so that a
+   * pointer to it can be cast to io_thread. */
   uv_async_t finished;
   pthread_t pthread;
   pthread_mutex_t mutex;  /* guards the members below */
-  pthread_cond_t arrived; /* there is a new job, or `ending` was set */
+  pthread_cond_t arrived; /* signalled when a job is added or `ending` is set */
   struct list waiting;
-  struct list over; /* struct io_job: finished, but `done` was not called yet */
+  struct list over; /* struct io_job: finished jobs whose `done` has not been called yet */
   bool ending;
 };
 
@@ -41,7 +41,8 @@ static void *run_jobs(void *context) {
   return NULL;
 }
 
-/* Calls `done` for all finished jobs. A `done` can destroy the thread; libuv frees its memory later. */
+/* Calls `done` for all finished jobs. A `done` callback may destroy the thread, because the memory of the thread is
+ * freed later, from a libuv callback. */
 static void on_finished(uv_async_t *uv) {
   struct io_thread *thread = (struct io_thread *)uv;
   for (;;) {
@@ -95,7 +96,7 @@ enum { POOL_NICENESS = 10 };
  * free this struct while libuv has jobs: the last job frees it. Jobs that begin after io_pool_destroy do nothing. */
 struct io_pool {
   struct io_loop *loop;
-  size_t submitted;      /* jobs that libuv has not returned yet; only the loop uses it */
+  size_t submitted;      /* number of jobs that libuv has not returned yet; only the loop uses this counter */
   pthread_mutex_t mutex; /* guards the members below */
   pthread_cond_t idle;   /* `running` is 0 */
   size_t running;
@@ -103,7 +104,7 @@ struct io_pool {
 };
 
 struct pool_job {
-  uv_work_t uv; /* first member, so that it can be cast to pool_job */
+  uv_work_t uv; /* must be the first member, for the cast to pool_job */
   struct io_pool *pool;
   void (*work)(void *subject);
   void (*done)(void *owner, void *subject);

@@ -13,14 +13,14 @@ struct io_thread;
 
 /* A job for an io_thread. The caller must keep it in memory from io_thread_run until `done`. */
 struct io_job {
-  struct list link; /* used by the thread */
+  struct list link; /* node in the thread's lists of jobs */
   void (*work)(struct io_job *job);
   void (*done)(struct io_job *job);
 };
 
 struct io_thread *io_thread_create(struct io_loop *loop); /* returns owned */
 void io_thread_run(struct io_thread *thread, struct io_job *job);
-/* Ends the thread after the running job. */
+/* Waits for the running job, if there is one, and ends the thread. */
 void io_thread_destroy(struct io_thread *thread);
 
 struct io_pool;
@@ -29,7 +29,7 @@ struct io_pool *io_pool_create(struct io_loop *loop); /* returns owned */
 /* Calls `work(subject)` on a thread of the pool, then `done(owner, subject)` on the loop. */
 void io_pool_run(struct io_pool *pool, void (*work)(void *subject), void (*done)(void *owner, void *subject),
                  void *owner, void *subject);
-/* Ends the pool after its running jobs. */
+/* Waits for the running jobs, and destroys the pool. */
 void io_pool_destroy(struct io_pool *pool);
 
 #endif

@@ -22,9 +22,9 @@ struct record {
 struct history {
   uint64_t bytes_max;
   uint64_t bytes; /* size of all records */
-  uint64_t start; /* the result of history_start; there may still be older records */
+  uint64_t start; /* index after which the history is complete (history_start); older records may still exist */
   uint64_t last;
-  uint8_t *memory; /* owned; bytes_max bytes, whose pages the system provides when they are used */
+  uint8_t *memory; /* owned; a buffer of bytes_max bytes, whose pages the system allocates on first use */
   struct record *records;
   uint64_t records_capacity; /* a power of two */
   uint64_t first_number;

@@ -15,7 +15,7 @@ enum change_kind { CHANGE_PUT, CHANGE_DELETE, CHANGE_EXPIRE /* deleted because i
 
 struct change {
   enum change_kind kind;
-  uint64_t created; /* a put: the index at which the key was created */
+  uint64_t created; /* CHANGE_PUT: the log index at which the key was created */
   struct bytes key;
   struct bytes value;
 };
@@ -47,7 +47,7 @@ uint64_t history_start(const struct history *history);
 uint64_t history_bytes(const struct history *history);
 /* Returns the number of the first record after `index`. Records have consecutive numbers. */
 uint64_t history_find(const struct history *history, uint64_t index);
-/* Returns false if there is no record with this number yet. */
+/* Finds a record by its number. Returns false if there is no record with this number yet. */
 bool history_get(const struct history *history, uint64_t number, struct history_record *out);
 /* Removes the first change from `changes`, and returns it in `out`. Returns false if `changes` is empty. */
 bool change_next(struct bytes *changes, struct change *out);

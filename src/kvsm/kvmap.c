@@ -36,7 +36,7 @@ enum {
 };
 
 struct kvmap_entry {
-  uint32_t birth;  /* generation; must be the first member of entries and nodes, for birth_of */
+  uint32_t birth;  /* generation of creation; must be the first member of entries and nodes (birth_of) */
   uint8_t bytes[]; /* varint key length, varint value length, key, value */
 };
 
@@ -57,15 +57,16 @@ struct kvmap_inner {
 struct dead_chunk {
   struct dead_chunk *next;
   uint32_t count;
-  void *item[509]; /* entries and nodes; the chunk has 4 KiB */
+  void *item[509]; /* retired entries and nodes; 509 pointers make the chunk 4 KiB large */
 };
 
 struct kvmap_snapshot {
-  struct list link;              /* in kvmap.snapshots or kvmap.released */
+  struct list link;              /* node in the list kvmap.snapshots or kvmap.released */
   const struct kvmap_node *root; /* NULL when empty */
   uint64_t count;
-  uint32_t generation;     /* the newest generation of nodes and entries that the snapshot needs */
-  struct dead_chunk *dead; /* see Garbage above; only the thread that owns the map may use this list */
+  uint32_t generation; /* the newest generation of nodes and entries that the snapshot needs */
+  /* Garbage that this snapshot needs (see Garbage above); only the thread that owns the map may use this list. */
+  struct dead_chunk *dead;
 };
 
 struct kvmap {
@@ -295,7 +296,7 @@ static void node_remove_slot(struct kvmap_node *node, uint32_t slot) {
   node->count--;
 }
 
-/* Returns the node at *link for a change. If a snapshot shares this node, a copy replaces it first. */
+/* Returns the node at *link, ready to be changed. If a snapshot shares this node, a copy replaces it first. */
 static struct kvmap_node *own_link(struct kvmap *map, struct kvmap_node **link) {
   struct kvmap_node *node = *link;
   if (!kvmap_is_shared(map, node->birth)) return node;
@@ -562,7 +563,7 @@ static void balance_children(struct kvmap *map, struct kvmap_node *parent, uint3
   node_refresh_heads(parent);
 }
 
-/* Removes an empty child. If it is the first child, the next one takes its place, and loses its separator. */
+/* Removes an empty child. If it is the first child, the second child takes its place and loses its separator. */
 static void drop_child(struct kvmap *map, struct kvmap_node *parent, uint32_t slot) {
   struct kvmap_node *child = node_child(parent, slot);
   if (slot > 0) {
@@ -716,7 +717,7 @@ static struct bytes overwrite_at(struct kvmap *map, struct kvmap_cursor *cursor,
   map->bytes -= old_value.len;
   if (old_value.len == head.len + value.len && !kvmap_is_shared(map, old->birth)) {
     uint8_t *stored = (uint8_t *)old_value.data;
-    if (value.len > 0) memmove(stored + head.len, value.data, value.len); /* `value` can be the old value */
+    if (value.len > 0) memmove(stored + head.len, value.data, value.len); /* `value` can overlap the old value */
     copy_bytes(stored, head);
     return old_value;
   }

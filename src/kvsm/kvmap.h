@@ -17,14 +17,14 @@ void kvmap_destroy(struct kvmap *map); /* release all snapshots first */
 uint64_t kvmap_count(const struct kvmap *map);
 uint64_t kvmap_bytes(const struct kvmap *map); /* size of all keys and values */
 
-/* Returns a counter. It grows by the size of each replaced node and entry that stays in memory for a snapshot. So
- * the growth since a snapshot was taken is an upper limit of the memory that this snapshot costs. */
+/* Returns the total size of all replaced nodes and entries that were ever kept in memory for snapshots. The growth of
+ * this counter since a snapshot was taken is an upper bound on the memory that this snapshot costs. */
 uint64_t kvmap_kept_bytes(const struct kvmap *map);
 
 /* Finds the value of a key, borrowed until the map changes. Returns false if the key does not exist. In memory, the
  * key of an entry is directly before its value: see kvmap_content. */
 bool kvmap_get(const struct kvmap *map, struct bytes key, struct bytes *value);
-/* Inserts or overwrites an entry. The key has at most KEY_BYTES_CAP bytes, the value VALUE_BYTES_CAP. */
+/* Inserts or overwrites an entry. The key has at most KEY_BYTES_CAP bytes, and the value at most VALUE_BYTES_CAP. */
 void kvmap_put(struct kvmap *map, struct bytes key, struct bytes value);
 bool kvmap_delete(struct kvmap *map, struct bytes key); /* returns false if the key did not exist */
 /* Finds the entry with the greatest key. Returns false if the map is empty. */

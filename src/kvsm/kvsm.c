@@ -259,9 +259,9 @@ enum {
  * validated, the conditions of a transaction are checked, and the items are executed. */
 struct parts {
   uint64_t index;        /* log index of the command; 0: no command is being applied */
-  size_t checked_bytes;  /* bytes of the items that were validated */
-  size_t decided_bytes;  /* bytes of the items whose conditions were checked */
-  size_t executed_bytes; /* bytes of the items that were executed */
+  size_t checked_bytes;  /* size of the items that were validated */
+  size_t decided_bytes;  /* size of the items whose conditions were checked */
+  size_t executed_bytes; /* size of the items that were executed */
   uint64_t deleted;
   uint32_t conditions; /* number of conditions that were true, up to the first false one */
   bool has_failed;     /* a condition is false */
@@ -508,7 +508,7 @@ static bool compare_and_swap(struct kvsm_state *state, uint64_t index, const str
   return true;
 }
 
-/* Returns the lease of an item. If the item has a TTL, grants a new lease first. */
+/* Returns the number of an item's lease. If the item has a TTL, grants a new lease first. */
 static uint64_t grant_item(struct kvsm *sm, uint64_t index, const struct command *command, uint64_t lease) {
   if (lease < LEASE_NEW) return lease;
   uint64_t id = index;
@@ -547,14 +547,14 @@ static struct apply_result lease_failure(const char *fault) {
                                .err_msg = fault};
 }
 
-/* Finds a lease that exists for this command. The node that answers the client has checked the owner already, but only
- * if the lease existed at that time. */
+/* Finds a lease that the access token of this command may use. The node that answers the client has checked the owner
+ * already, but only if the lease existed at that time. */
 static bool find_lease(const struct kvsm_state *state, const struct command *command, uint64_t id, struct lease *out) {
   uint64_t owner = command_lease_owner(command);
   return leases_find(&state->leases, id, out) && (owner == 0 || out->owner == owner);
 }
 
-/* Returns why the key cannot have this lease; NULL if it can. */
+/* Returns an error message if the key cannot have this lease; otherwise NULL. */
 static const char *lease_fault(const struct kvsm_state *state, const struct command *command, uint64_t id,
                                struct bytes key) {
   struct lease lease;
@@ -662,7 +662,7 @@ static struct apply_result execute(struct kvsm_state *state, uint64_t index, con
   case OP_CAS:
     return client_reply_result(compare_and_swap(state, index, command) ? CLIENT_REPLY_OK : CLIENT_REPLY_CAS_FAILED, 0);
   case OP_MEMBERS:
-    CHECK(members_decode(command->value, &members) == STATUS_OK); /* command_decode has checked it */
+    CHECK(members_decode(command->value, &members) == STATUS_OK); /* command_decode has validated the value */
     kvsm_state_set_members(state, index, &members);
     return client_reply_result(CLIENT_REPLY_OK, 0);
   case OP_LEVEL: /* two leaders can propose the same level; the level never decreases */
@@ -738,7 +738,8 @@ static void remember(struct kvsm *sm, struct kvmap_cursor *cursor, struct bytes 
     forget_oldest_client(state);
 }
 
-/* Lets a client use the seq of `command` again. Smaller ones remain used up. The other arguments are those of remember. */
+/* Lets a client use the seq of `command` again. Lower sequence numbers remain used. The other arguments are the same as
+ * for `remember`. */
 static void free_seq(struct kvsm *sm, struct kvmap_cursor *cursor, struct bytes old, struct bytes client,
                      uint64_t index, const struct command *command) {
   uint8_t index_key[INDEX_KEY_BYTES];
@@ -760,8 +761,8 @@ static void add_version(struct apply_result *result, const struct command *comma
   if (command->op == OP_LEASE) result->ttl_ms = command->ttl_ms;
 }
 
-/* If the result has a lease, adds the TTL of this lease for OP_LEASE and OP_RENEW, and the time until its deadline for
- * other commands. */
+/* Does nothing unless the result has a lease. For OP_LEASE and OP_RENEW, adds the TTL of this lease to the result. For
+ * other commands, adds the time until the deadline of the lease. */
 static void add_lease_time(struct apply_result *result, const struct command *command, const struct leases *leases) {
   struct lease lease;
   if (result->lease == 0 || !leases_find(leases, result->lease, &lease)) return;

@@ -73,7 +73,7 @@ struct kvsm_view;
 struct kvsm_view *kvsm_view_take(struct kvsm *sm);
 void kvsm_view_release(struct kvsm *sm, struct kvsm_view *view);
 uint64_t kvsm_view_index(const struct kvsm_view *view); /* the last applied index when the view was taken */
-/* Returns an upper limit of the memory for values that were overwritten or deleted after this view was taken. */
+/* Returns an upper bound on the memory for values that were overwritten or deleted after this view was taken. */
 uint64_t kvsm_view_bytes(struct kvsm *sm, const struct kvsm_view *view);
 
 /* Finds a key in a view. Returns false if the key does not exist. *value is borrowed until the view is released.
@@ -84,10 +84,10 @@ bool kvsm_view_get(const struct kvsm_view *view, struct bytes key, struct bytes 
  * end, `more` is true if there are further keys. */
 struct kvsm_scan {
   bool more;
-  bool keys_only; /* may be set after kvsm_scan_begin: values do not count for `bytes_max` */
+  bool keys_only; /* if true, values do not count towards `bytes_max`; may be set after kvsm_scan_begin */
   struct kvmap_cursor cursor;
-  struct bytes prefix; /* borrowed during the scan */
-  struct bytes key;    /* the next entry, if `more` */
+  struct bytes prefix; /* the prefix of the keys; borrowed during the scan */
+  struct bytes key;    /* key of the next entry; valid if `more` is true */
   struct bytes value;
   struct key_versions versions;
   size_t limit;
@@ -100,7 +100,7 @@ void kvsm_scan_begin(struct kvsm_scan *scan, const struct kvsm_view *view, struc
                      size_t limit, size_t bytes_max);
 bool kvsm_scan_next(struct kvsm_scan *scan, struct bytes *key, struct bytes *value, struct key_versions *versions);
 
-/* Returns false if the client is unknown. */
+/* Sets *seq to the last sequence number of a client. Returns false if the client is unknown. */
 bool kvsm_last_seen(struct kvsm *sm, struct bytes client_id, uint64_t *seq);
 
 /* The last request of a client, the index at which it was applied, and its result. */
@@ -121,7 +121,7 @@ bool kvsm_clients(struct kvsm *sm, struct bytes prefix, size_t limit, kvsm_found
 struct kvsm_lease {
   uint64_t ttl_ms;
   uint64_t expires_in_ms;
-  uint64_t keys;  /* number of its keys */
+  uint64_t keys;  /* number of keys that have this lease */
   uint64_t owner; /* number of the access token that the lease belongs to; 0: none */
 };
 /* Returns false if the lease does not exist. */
@@ -145,7 +145,7 @@ void kvsm_lease_stats(struct kvsm *sm, struct kvsm_lease_stats *out);
 uint64_t kvsm_members(struct kvsm *sm, struct members *out);
 
 /* Returns the index of the command that has set the access tokens; 0: none. If this index differs from `known`,
- * replaces `out` with the encoded list (types/tokens.h). */
+ * replaces the content of `out` with the encoded list (types/tokens.h). */
 uint64_t kvsm_tokens(struct kvsm *sm, uint64_t known, struct buffer *out);
 
 /* The version of `digest` and `keys_digest` in struct kvsm_stats. Only digests of the same version can be compared. */
@@ -171,7 +171,7 @@ struct kvsm_snapshot; /* an immutable copy of the state */
 struct kvsm_snapshot *kvsm_snapshot_take(struct kvsm *sm);
 void kvsm_snapshot_release(struct kvsm *sm, struct kvsm_snapshot *snapshot);
 uint64_t kvsm_snapshot_index(const struct kvsm_snapshot *snapshot);
-/* Returns an upper limit of the memory for the old keys and values that this snapshot keeps. */
+/* Returns an upper bound on the memory for the old keys and values that this snapshot keeps. */
 uint64_t kvsm_snapshot_bytes(struct kvsm *sm, const struct kvsm_snapshot *snapshot);
 
 /* Writes the snapshot to `sink`, in chunks of at most 256 KiB. Any thread may call this function while commands are
@@ -190,7 +190,7 @@ struct kvsm_writer {
   struct key_versions versions; /* the versions and the lease of the key with this value */
 };
 void kvsm_writer_begin(struct kvsm_writer *writer, const struct kvsm_snapshot *snapshot);
-/* Appends about `bytes` to `out`. Returns false after the last step. */
+/* Appends about `bytes` more bytes of the snapshot to `out`. Returns false after the last step. */
 bool kvsm_writer_next(struct kvsm_writer *writer, size_t bytes, struct buffer *out);
 
 /* Builds a new state from the bytes of a snapshot. Any thread may do this. */

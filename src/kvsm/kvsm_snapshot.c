@@ -435,7 +435,7 @@ struct kvsm_restore {
   size_t cold_bytes;     /* bytes read since the last call of memory_warm */
   struct buffer partial; /* the beginning of a line that continues in the next chunk */
   struct buffer key;     /* scratch, for escapes */
-  struct buffer value;   /* scratch, for escapes and base64 */
+  struct buffer value;   /* scratch buffer for a value with escapes or in base64 */
 };
 
 /* The take_ functions read a part of a line, and return false if it is invalid. The read_ functions read a line or
@@ -517,7 +517,7 @@ static const char *read_header(struct kvsm_restore *restore, struct line *line) 
   if (!line_take_text(line, ",\"last_index\":") || !line_take_number(line, INT64_MAX, &restore->state->last_applied))
     return "last_index: expected a number";
   if (!line_take_text(line, ",\"level\":") || !line_take_number(line, UINT32_MAX, &level) || level == 0)
-    return "level: expected a number from 1 on";
+    return "level: expected a positive number";
   kvsm_state_set_level(restore->state, (uint32_t)level);
   if (level > COMMAND_LEVEL) return "level: unknown to this version";
   if (!take_members(restore, line))
@@ -548,7 +548,7 @@ static const char *read_tokens(struct kvsm_restore *restore, struct line *line) 
 static const char *read_time(struct kvsm_restore *restore, struct line *line) {
   uint64_t time_ms;
   if (restore->phase > PHASE_TIME) return "time_ms: expected before the leases and keys";
-  if (!line_take_number(line, INT64_MAX, &time_ms) || time_ms == 0) return "time_ms: expected a number from 1 on";
+  if (!line_take_number(line, INT64_MAX, &time_ms) || time_ms == 0) return "time_ms: expected a positive number";
   if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
   leases_advance(&restore->state->leases, time_ms);
   restore->phase = PHASE_LEASES;

@@ -41,7 +41,7 @@ struct client_record {
   uint64_t last_seq;   /* 1 to 2^63-1 */
   uint64_t last_index; /* log index at which last_seq was applied */
   enum client_reply reply;
-  uint64_t number;    /* `deleted`, `lease` or, if a condition was false, `modified` of the result; otherwise 0 */
+  uint64_t number;    /* the result's `deleted` or `lease`, or its `modified` if a condition was false; otherwise 0 */
   uint32_t condition; /* TXN_FAILED: `condition` of the result; otherwise 0 */
   uint64_t lease_ms;  /* LEASE: `ttl_ms` of the result; LEASED_PUT: `expires_in_ms`; otherwise 0 */
 };
@@ -51,16 +51,16 @@ struct client_record {
  * they are overwritten in place. */
 enum { CLIENT_RECORD_BYTES = 25, CLIENT_RECORD_BYTES_MAX = 33 };
 
-/* Returns the part of `out` that is used. */
+/* Encodes the record into `out`, and returns the used part of `out`. */
 struct bytes client_record_encode(const struct client_record *record, uint8_t out[CLIENT_RECORD_BYTES_MAX]);
 struct client_record client_record_decode(struct bytes encoded);
 
 /* The key of a client is its client_id. If the client has a token, the byte 0xff and the u64 number of the token
- * follow. A client_id is UTF-8, which never contains 0xff, so no client can choose the key of another token's client. */
+ * follow. A client_id is UTF-8, which never contains 0xff, so no client can choose a client key of another token. */
 enum { CLIENT_KEY_BYTES_MAX = CLIENT_ID_BYTES_MAX + 9 };
-/* Returns a view of `client_id` or of `out`. `token` is 0 for a client without a token. */
+/* Encodes the key of a client. Returns a view of `client_id` or of `out`. `token` is 0 for a client without a token. */
 struct bytes client_key_encode(struct bytes client_id, uint64_t token, uint8_t out[CLIENT_KEY_BYTES_MAX]);
-/* Returns the client_id, and sets *token. */
+/* Decodes the key of a client: returns the client_id, and sets *token. */
 struct bytes client_key_decode(struct bytes key, uint64_t *token);
 
 /* The map of entries stores the versions of a key in front of its value, encoded as u64 created, u64 modified, little
@@ -75,10 +75,12 @@ struct bytes key_versions_split(struct bytes stored, struct key_versions *versio
 enum state_table { STATE_ENTRIES = 1, STATE_CLIENTS = 2 };
 
 struct kvsm_state {
-  struct list link;       /* in kvsm.retired, after it was replaced */
-  struct kvmap *entries;  /* key -> versions, value */
-  struct kvmap *clients;  /* client_key_encode -> encoded record */
-  struct kvmap *by_index; /* last_index, big endian -> key in `clients`; to find the oldest client. Not in snapshots */
+  struct list link;      /* node in the list kvsm.retired, once this state has been replaced */
+  struct kvmap *entries; /* key -> versions, value */
+  struct kvmap *clients; /* client_key_encode -> encoded record */
+  /* Maps last_index (big endian) to the key in `clients`, to find the oldest client. Snapshots do not contain this
+   * map. */
+  struct kvmap *by_index;
   struct leases leases;
   struct hash128 keys_digest; /* digest of `entries` */
   struct hash128 rest_digest; /* digest of `clients`, `members`, `level` and `tokens` */
@@ -89,7 +91,7 @@ struct kvsm_state {
   uint32_t level;             /* level of the commands that the cluster uses; 1 at first */
   uint64_t last_applied;
   uint64_t snapshots_count; /* number of snapshots that are not released yet */
-  struct history *history;  /* records the changes of `entries` (owned by the state machine); NULL: no record */
+  struct history *history;  /* the history of `entries`, owned by the state machine; NULL: changes are not recorded */
 };
 
 struct kvsm_state *kvsm_state_create(void); /* returns owned */
@@ -121,7 +123,7 @@ struct kvsm_snapshot {
   uint64_t index;
 };
 
-/* Takes `state`. The old state is freed by kvsm_reclaim. */
+/* Replaces the state of `sm`. Takes `state`. The old state is freed by kvsm_reclaim. */
 void kvsm_replace_state(struct kvsm *sm, struct kvsm_state *state);
 
 #endif

@@ -5,7 +5,7 @@
 enum {
   ID_BYTES = 8,
   RECORD_BYTES = 25, /* size of a record: u64 deadline_ms, u64 ttl_ms, u64 keys, u8 ends_with_keys; little endian */
-  OWNER_BYTES = 8,   /* size of the u64 owner, which follows the record unless it is 0 */
+  OWNER_BYTES = 8,   /* size of the u64 owner, which follows the record unless the owner is 0 */
   SEED_TIME = 7,
   EMPTIED_KEEP_BYTES = 4096
 };

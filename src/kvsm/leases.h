@@ -36,7 +36,9 @@ struct leases {
   struct kvmap *maps[LEASE_MAPS];
   uint64_t time_ms; /* the cluster time */
   struct hash128 digest;
-  struct buffer emptied; /* u64 each: leases that end unless they get another key in the same command */
+  /* The numbers (u64) of leases that have lost their last key. Each ends unless the same command gives it another
+   * key. */
+  struct buffer emptied;
   struct buffer scratch;
 };
 
@@ -44,7 +46,7 @@ struct lease {
   uint64_t deadline_ms; /* in cluster time */
   uint64_t ttl_ms;
   uint64_t owner;      /* number of the access token that the lease belongs to; 0: none */
-  uint64_t keys;       /* number of its keys */
+  uint64_t keys;       /* number of keys that have this lease */
   bool ends_with_keys; /* the lease ends with its last key; set if a write with `ttl_ms` granted it */
 };
 
@@ -67,7 +69,7 @@ bool leases_first(const struct leases *leases, uint64_t *id, uint64_t *deadline_
 
 /* Returns the lease of a key; 0: none. */
 uint64_t leases_of_key(const struct leases *leases, struct bytes key);
-/* Puts a key under an existing lease. The key must have no lease. */
+/* Attaches a key to an existing lease. The key must not have a lease yet. */
 void leases_attach(struct leases *leases, uint64_t id, struct bytes key);
 /* Ends the leases with `ends_with_keys` that have lost their last key. Call this at the end of each command. */
 void leases_settle(struct leases *leases);
@@ -82,7 +84,7 @@ void leases_seek_key(struct leases *leases, uint64_t id, struct bytes after, str
 bool leases_next_key(struct kvmap_cursor *cursor, uint64_t id, struct bytes *key);
 
 struct leases_snapshot {
-  struct kvmap_snapshot *by_id; /* NULL: there are no leases */
+  struct kvmap_snapshot *by_id; /* snapshot of LEASES_BY_ID; NULL: there are no leases */
   struct kvmap_snapshot *of_keys;
   uint64_t time_ms;
 };

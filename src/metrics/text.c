@@ -90,7 +90,7 @@ void metrics_seconds(struct buffer *out, const char *name, const struct metric_l
   put_sample(out, name, "", labels, seconds_text(us, text));
 }
 
-/* Copies the labels. Returns the address after them, for the label `le`. */
+/* Copies the labels. Returns the position after the last copy, where the caller stores the label `le`. */
 static struct metric_label *copy_labels(struct metric_label *to, const struct metric_label *labels) {
   size_t count = 0;
   for (; labels != NULL && labels[count].name != NULL; count++) {

@@ -11,12 +11,13 @@
 
 enum {
   BUCKETS_MIN = 64,
-  /* Number of expired results that opcache_reserve frees; above 1, so that they do not accumulate. */
+  /* Number of expired results that opcache_reserve frees. It is greater than 1, so expired results do not
+   * accumulate. */
   EXPIRED_PER_RESERVE = 2
 };
 
 struct operation {
-  struct list link; /* in `finished`; a pending operation is in no list */
+  struct list link; /* node in the list `finished`; a pending operation is not in any list */
   struct operation *next;
   uint64_t number;
   uint32_t client;
@@ -34,7 +35,7 @@ struct opcache {
   uint64_t taken;
   uint64_t released;
   uint32_t clients[CLIENT_HASHES];
-  struct list finished; /* struct operation, in the order in which they expire */
+  struct list finished; /* struct operation: the finished operations, in order of expiry */
 };
 
 /* ---- the table ---- */

@@ -18,10 +18,10 @@ struct opcache_limits {
 
 struct opcache_metrics {
   uint64_t pending;
-  uint64_t finished; /* results in memory, including some that have expired */
+  uint64_t finished; /* number of results in memory, including some that have expired */
   uint64_t bytes;
-  uint64_t taken;    /* operations that were created so far; also the number of the newest one */
-  uint64_t released; /* pending operations that opcache_release has removed */
+  uint64_t taken;    /* number of operations created so far, which is also the newest operation's number */
+  uint64_t released; /* number of pending operations that opcache_release has removed */
 };
 
 enum opcache_found {

@@ -2,8 +2,8 @@
 
 #include "base/check.h"
 
-/* Returns false if the entry is not applied completely. Either the time slice has ended, and the next turn
- * continues, or only a newer version understands the entry, and the node has failed. */
+/* Applies an entry. Returns false if the entry is not applied completely, which has two possible causes. If the time
+ * slice has ended, the next turn continues. If only a newer version understands the entry, the node has failed. */
 static bool apply_entry(struct applier *applier, const struct log_entry *entry) {
   struct raft_context *context = applier->context;
   struct apply_result result = {.ok = true, .err_msg = ""};

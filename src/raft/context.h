@@ -29,29 +29,29 @@ enum {
   NODE_RETRY_BYTES_PER_MS = 1024, /* maximum average rate at which failing snapshots write to the disk */
   NODE_SPACE_MIN = 1 << 20,       /* minimum space in the log that a node with a full disk needs to accept entries */
   NODE_TIMED_BATCHES_MAX = 1024,  /* maximum number of uncommitted batches whose duration is measured */
-  NODE_LEADERLESS_TIMEOUTS = 4,   /* election timeouts without a leader after which a node ends its watches */
+  NODE_LEADERLESS_TIMEOUTS = 4,   /* number of election timeouts without a leader after which a node ends its watches */
   NODE_READY_LAG_MAX = 4096       /* maximum number of entries by which a ready node may lag */
 };
 
 struct raft_context {
-  struct raft_node_options options; /* the node owns the list `founders` */
+  struct raft_node_options options; /* a copy of the options; the node owns the list `founders` */
   struct raft_storage *storage;
   struct raft_transport *transport;
   struct kvsm *sm;
   struct raft core; /* the Raft core; only functions of node.c change it */
   /* The configuration in force, in the order of core.members; the founders until the log belongs to a cluster. */
   struct members members;
-  struct node_address addresses[MEMBERS_MAX]; /* where to reach `members`, in their order (membership.c) */
+  struct node_address addresses[MEMBERS_MAX]; /* addresses of `members`, in the same order (membership.c) */
   uint64_t now_ms;
   uint64_t last_applied;         /* index of the last applied entry; the applier sets it */
-  uint64_t level;                /* leader: the level of commands that its log may contain (membership.c) */
+  uint64_t level;                /* leader: the highest command level that its log may contain (membership.c) */
   struct snapshot_mark snapshot; /* the newest snapshot that the storage has recorded; the snapshot taker sets it */
   uint64_t snapshot_bytes;       /* the size of the newest snapshot; 0: unknown */
-  bool failed;                   /* the node writes and acknowledges nothing any more */
-  bool is_removed;               /* a member has said that this node does not belong to the cluster any more */
-  struct error refused;          /* why the node must not use its data directory; "": it can use it */
+  bool failed;                   /* the node has failed: it no longer writes or acknowledges anything */
+  bool is_removed;               /* a member has reported that this node was removed from the cluster */
+  struct error refused;          /* error message if the node must not use its data directory; otherwise "" */
   bool is_outdated;              /* `refused` is set because the data directory is an older copy */
-  bool has_work;                 /* the next turn must come at once */
+  bool has_work;                 /* there is work left, so the next turn must begin at once */
   atomic_bool stopping;          /* the node is stopping; work on other threads checks this, too */
   uint64_t slice_end_us;
   struct raft_node_metrics metrics;

@@ -39,7 +39,7 @@ void digests_fill(const struct digests *digests, struct raft_message *message) {
   }
 }
 
-/* Returns the number of voters with the digest `wanted`. *known gets the number of known digests for this index. */
+/* Returns the number of voters with the digest `wanted`. Sets *known to the number of known digests for its index. */
 static uint32_t count_equal(const struct digests *digests, const struct state_digest *wanted, uint32_t *known) {
   const struct raft *core = &digests->context->core;
   uint32_t equal = 0;

@@ -23,8 +23,8 @@ struct digests {
     uint64_t number; /* the number of the member's disk */
     struct state_digest newest;
     bool differs;         /* the member's digest differs from that of a majority, so it must stop */
-  } members[MEMBERS_MAX]; /* leader only; in the order of the configuration */
-  uint64_t logged_index;  /* the newest index with a logged difference */
+  } members[MEMBERS_MAX]; /* leader: the digests of the members, in the order of the configuration */
+  uint64_t logged_index;  /* the newest index for which a difference was logged */
 };
 
 /* Stores the digest of the state if one is due at this index. Call this after each applied entry. */

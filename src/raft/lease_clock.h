@@ -7,9 +7,9 @@
  *     when it was applied;
  *   - at least every LEASE_CLOCK_MS while leases exist, so that the cluster time loses little when the leader changes.
  *
- * One entry counts ELAPSED_MS_MAX at most, so clients can renew their leases after the leader was paused or has refused
- * writes. Measured by the leader's clock, a lease never ends early. It can end late, because the cluster time stands
- * still while no leader accepts writes, and loses up to LEASE_CLOCK_MS with each change of the leader. */
+ * One entry advances the time by at most ELAPSED_MS_MAX, so clients can renew their leases after the leader was paused
+ * or has refused writes. Measured by the leader's clock, a lease never ends early. It can end late, because the cluster
+ * time stands still while no leader accepts writes, and loses up to LEASE_CLOCK_MS with each change of the leader. */
 #ifndef KV_RAFT_LEASE_CLOCK_H
 #define KV_RAFT_LEASE_CLOCK_H
 
@@ -26,7 +26,7 @@ struct lease_clock {
   uint64_t index;      /* log index of the last OP_TIME of this term; 0: none */
 };
 
-/* Call this in each turn. Writes OP_TIME if it is due. */
+/* Writes OP_TIME if it is due. Call this in each turn. */
 void lease_clock_run(struct lease_clock *clock);
 /* Writes OP_TIME, unless no time has passed. Call this before a command that needs the exact time is appended. */
 void lease_clock_count(struct lease_clock *clock);

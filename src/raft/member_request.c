@@ -32,7 +32,7 @@ void member_request_deinit(struct member_request *request) {
 
 /* ---- beginning ---- */
 
-/* Makes the checks that also apply to a repeated request. Returns the refusal; its err_code is 0 if there is none. */
+/* Runs the checks that also apply to a repeated request. Returns the refusal; its err_code is 0 if all checks pass. */
 static struct apply_result check(const struct member_request *request, const struct member_change *change) {
   const struct raft_context *context = request->context;
   bool keeps_leader = change->kind == MEMBER_LEAD && strcmp(change->at.id, context->options.self.id) == 0;
@@ -46,7 +46,7 @@ static struct apply_result check(const struct member_request *request, const str
   return refusal(ERR_NONE, "");
 }
 
-/* Gives other nodes two election timeouts from now on to reply. */
+/* Sets the deadline for replies from other nodes to two election timeouts from now. */
 static void set_deadline(struct member_request *request) {
   const struct raft_context *context = request->context;
   request->deadline_ms = context->now_ms + 2 * (uint64_t)context->options.election_max_ms;
@@ -225,7 +225,7 @@ static void hand_over(struct member_request *request, const struct member *self)
   }
 }
 
-/* Transfers the leadership to `member` when it has replied. Makes only one attempt, because a transfer blocks writes. */
+/* Transfers the leadership to `member` when it has replied. Tries only once, because a transfer blocks writes. */
 static void make_leader(struct member_request *request, const struct member *member) {
   if (member == NULL || member->role != MEMBER_VOTER) {
     refuse(request, ERR_NOT_FOUND, "id: expected the id of a voter");

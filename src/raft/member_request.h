@@ -11,7 +11,7 @@
  *   LEAD    A transfer of the leadership blocks writes, so the leader first waits for a reply from the member. The
  *           request ends when the member leads.
  *
- * A change ends when the new configuration is applied, or with the reason why it was refused. A configuration is in
+ * A change ends when the new configuration is applied, or with an error if it is refused. A configuration is in
  * force before it is applied, so the leader checks the client_id and the seq before it appends the entry. */
 #ifndef KV_RAFT_MEMBER_REQUEST_H
 #define KV_RAFT_MEMBER_REQUEST_H
@@ -23,7 +23,7 @@ struct member_request {
   struct raft_context *context;
   struct proposals *proposals;
   struct list waits;           /* struct raft_wait: the request that is being handled; empty: none */
-  struct member_change change; /* its client_id is not valid; see `client` */
+  struct member_change change; /* the requested change; its client_id is not valid, use `client` instead */
   struct client_request client;
   struct member found;  /* the node at the new address, as it has described itself; number 0: not known yet */
   uint64_t hello_ms;    /* when to send the next RAFT_HELLO to the new address; 0: none was sent yet */

@@ -37,7 +37,7 @@ static void note_entry(void *context, const struct log_entry *entry) {
   membership_appended(context, entry->index, entry->command);
 }
 
-/* The configuration of an applied entry is in the state machine, any later one in the log. */
+/* If the entry with the configuration is applied, the state machine has the configuration; otherwise the log has it. */
 void membership_reset(struct membership *membership) {
   struct raft_context *context = membership->context;
   struct log_store *log = context->storage->log;
@@ -245,8 +245,9 @@ void membership_meet(struct membership *membership, const struct raft_message *m
   if (from->outdated_start != 0 && from->outdated_start == context->options.start) {
     context->is_outdated = true;
     raft_context_refuse(
-        context, "the data directory is an older copy, or has lost data: the members know a later state of it; start "
-                 "the node with an empty directory, and it gets all data from the other members");
+        context,
+        "the data directory is an older copy, or has lost data: the members have seen a later state of it; start "
+        "the node with an empty directory, and it gets all data from the other members");
   }
   if (!outdated && strcmp(from->at.id, context->options.self.id) != 0)
     note(membership, &(struct seen_node){.at = from->at,
@@ -315,7 +316,7 @@ void membership_found(struct membership *membership, struct buffer *out) {
   struct buffer encoded = {0};
   struct members members = context->members;
   members.cluster =
-      hash64_mix(context->options.new_cluster, context->core.hard_state.term) | 1; /* differs for each attempt */
+      hash64_mix(context->options.new_cluster, context->core.hard_state.term) | 1; /* new number for each attempt */
   members_encode(&members, &encoded);
   command_encode(&(struct command){.op = OP_MEMBERS, .value = buffer_view(&encoded)}, out);
   buffer_deinit(&encoded);
@@ -370,8 +371,8 @@ bool membership_is_settled(const struct raft_context *context) {
          core->members.index <= core->commit_index;
 }
 
-/* Returns whether `seen` has something new for the configuration: a later start of the member, or the version of its
- * program if `member` does not have it yet. */
+/* Returns whether `seen` has information that the configuration lacks: a later start of the member, or the version of
+ * its program if `member` does not have it yet. */
 static bool has_news(const struct member *member, const struct seen_node *seen) {
   if (seen->number != member->number || start_is_older(seen->start, member->start)) return false;
   return seen->start != member->start || (seen->program.level != 0 && member->program.level == 0);

@@ -51,7 +51,7 @@ struct client_request {
   uint64_t seq;
   uint64_t token;
 };
-/* Returns the copy. The copy is empty unless the request has both a valid client_id and a seq. */
+/* Copies the client_id and the seq. The copy is empty unless the request has both a valid client_id and a seq. */
 struct client_request client_request_make(struct bytes client_id, uint64_t seq, uint64_t token);
 
 struct membership {
@@ -70,8 +70,8 @@ struct membership {
   /* The highest commit index that a leader has sent. Leaders send only to members, so this node's disk was not removed
    * up to this index, or has been added again. */
   uint64_t member_index;
-  uint64_t removed_index;                /* the index in the report that has set context->is_removed */
-  struct catch_up learners[MEMBERS_MAX]; /* leader only; in the order of the configuration */
+  uint64_t removed_index;                /* the committed index in the report that set context->is_removed */
+  struct catch_up learners[MEMBERS_MAX]; /* leader: progress of the learners, in the order of the configuration */
 };
 
 void membership_init(struct membership *membership, struct raft_context *context);
@@ -80,12 +80,12 @@ void membership_init(struct membership *membership, struct raft_context *context
 
 void membership_appended(struct membership *membership, uint64_t index, struct bytes encoded);
 void membership_cut(struct membership *membership, uint64_t index);
-/* Finds out which configuration is in force. Call this after a snapshot has replaced the state machine, and perhaps the
- * log. */
+/* Finds out which configuration is in force. Call this after a snapshot has replaced the state machine, whether or not
+ * it has also replaced the log. */
 void membership_reset(struct membership *membership);
 /* Appends the command of the first entry of a new cluster to `out`: the founders are its voters. */
 void membership_found(struct membership *membership, struct buffer *out);
-/* Appends the command of the first entry of a leader's term to `out`, if that entry has one. */
+/* If the first entry of a leader's term needs a command, appends this command to `out`. */
 void membership_begin_term(struct membership *membership, struct buffer *out);
 /* Returns true if the configuration has changed since the last call. Sets context->members, and *out for the core. */
 bool membership_take_change(struct membership *membership, struct raft_members *out);

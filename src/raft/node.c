@@ -49,7 +49,7 @@ struct raft_node {
   struct list works_done; /* struct raft_work */
   struct list late;       /* struct raft_wait: requests whose deadline has passed */
   uint64_t sweep_ms;
-  bool unsupported_logged; /* a command from the leader that this version does not understand was logged */
+  bool unsupported_logged; /* this node has logged that it does not understand a command from the leader */
   uint64_t last_leader;    /* the last known leader, for the metrics; RAFT_NONE: there was none yet */
   uint64_t led_ms;         /* when this node last led or heard from a leader; at first, the time of its start */
   struct node_address founders[MEMBERS_MAX];
@@ -154,7 +154,7 @@ void raft_waits_move_late(struct list *waits, uint64_t now_ms, struct list *late
 static void append_entries(struct raft_node *node, struct bytes entries) {
   const struct raft_output *out = &node->out;
   struct log_store *log = node->context.storage->log;
-  struct buffer own = {0}; /* a command of this node itself */
+  struct buffer own = {0}; /* buffer for a command that this node creates itself */
   if (out->append == RAFT_APPEND_NONE) return;
   buffer_clear(&node->batch);
   if (out->append == RAFT_APPEND_FOUNDING) membership_found(&node->membership, &own);
@@ -323,7 +323,8 @@ static void begin_event(struct raft_node *node, uint64_t now_ms) {
   node->context.has_work = true;
 }
 
-/* Returns false if the bytes are not `count` valid entries, or if only a newer version understands one of them. */
+/* Parses the entries of a message. Returns false if the bytes are not `count` valid entries, or if only a newer version
+ * understands one of them. */
 static bool parse_entries(struct raft_node *node, uint32_t count, struct bytes entries) {
   buffer_clear(&node->terms);
   struct log_entry entry;
@@ -633,7 +634,7 @@ static void start_core(struct raft_node *node, uint64_t now_ms) {
                                .log = {log, log_first_index, log_term_at, log_batch_end}};
   struct raft_start start = {.last_index = log->ops->last_index(log),
                              .snapshot_index = context->snapshot.index,
-                             .unsynced = context->snapshot.index > 0, /* raft_restart can have written a record */
+                             .unsynced = context->snapshot.index > 0, /* raft_restart may have written a record */
                              .start = options->start};
   membership_init(&node->membership, context);
   membership_take_change(&node->membership, &start.members);

@@ -28,8 +28,10 @@ struct raft_node;
 /* A task for a worker thread. It uses no data that the loop thread changes at the same time. */
 struct raft_work {
   struct list link;
-  void (*run)(struct raft_work *work);  /* a worker thread calls it once; then the loop calls raft_node_work_done */
-  void (*done)(struct raft_work *work); /* the node calls it in its next turn, on the loop thread */
+  /* Does the work. A worker thread calls this function once; then the loop calls raft_node_work_done. */
+  void (*run)(struct raft_work *work);
+  /* Completes the task. The node calls this function in its next turn, on the loop thread. */
+  void (*done)(struct raft_work *work);
 };
 struct raft_worker {
   void *context;
@@ -44,8 +46,8 @@ struct raft_node_snapshots {
   uint64_t threshold;
   uint64_t threshold_bytes;
   uint64_t tail;           /* how many entries stay in the log although a snapshot covers them */
-  uint64_t tail_bytes;     /* the maximum size of these entries */
-  uint64_t catch_up_bytes; /* how much of the log a leader keeps for members that are catching up */
+  uint64_t tail_bytes;     /* maximum size of the entries that `tail` keeps */
+  uint64_t catch_up_bytes; /* maximum size of the log that a leader keeps for members that are catching up */
   uint32_t install_bytes;  /* the size of one piece of a snapshot that is sent to another member */
   uint32_t install_window; /* number of unacknowledged bytes at which sending of pieces pauses */
 };
@@ -54,15 +56,16 @@ struct raft_node_snapshots {
 struct raft_observer {
   void *context;
   void (*applied)(void *context, const struct log_entry *entry, const struct apply_result *result);
-  void (*installed)(void *context, struct snapshot_mark mark); /* a leader's snapshot has replaced the state */
+  /* Called after a snapshot from a leader has replaced the state. */
+  void (*installed)(void *context, struct snapshot_mark mark);
 };
 
 struct raft_node_options {
   struct node_address self; /* the id of this node, and its address for the other nodes */
-  uint64_t number;          /* the number of its disk, not 0 */
+  uint64_t number;          /* the number of this node's disk; not 0 */
   uint64_t start;           /* identifies this start; later than all earlier starts with this disk (types/members.h) */
   struct program program;
-  uint64_t new_cluster;                /* a random number; used if this node founds a cluster */
+  uint64_t new_cluster; /* a random number from which the cluster number is derived if this node founds a cluster */
   const struct node_address *founders; /* the founders of a new cluster, including this node; copied */
   uint8_t founders_count;              /* number of `founders`; 0: this node founds no cluster */
   const char *fixed_leader;            /* the id of the fixed leader; "": there are elections; kept */
@@ -75,7 +78,8 @@ struct raft_node_options {
   struct raft_node_snapshots snapshots;
   struct raft_worker worker;
   struct raft_observer observer;
-  /* A monotonic clock for metrics and for the time limits of a turn. NULL: no durations and no limits. */
+  /* A monotonic clock for metrics and for the time limits of a turn. If it is NULL, no durations are measured, and no
+   * time limits apply. */
   uint64_t (*clock_us)(void *context);
   void *clock_context;
 };
@@ -127,7 +131,7 @@ enum status raft_node_create_snapshot(struct raft_node *node, uint64_t now_ms);
 size_t raft_node_writes_waiting(const struct raft_node *node);
 size_t raft_node_reads_waiting(const struct raft_node *node);
 bool raft_node_failed(const struct raft_node *node);
-/* Returns the reason why the node must not use its data directory; NULL if there is none. */
+/* Returns an error message if the node must not use its data directory; otherwise NULL. */
 const char *raft_node_refused(const struct raft_node *node);
 /* Returns whether the node must not use its data directory because the directory is an older copy. */
 bool raft_node_is_outdated(const struct raft_node *node);
@@ -146,7 +150,7 @@ struct raft_snapshot_metrics {
 };
 
 struct raft_node_metrics {
-  uint64_t elections_started; /* by this node; pre-votes do not count */
+  uint64_t elections_started; /* elections that this node has started; pre-votes do not count */
   uint64_t elections_won;
   uint64_t leader_changes; /* how often this node learned of a new leader */
   uint64_t proposals;
@@ -157,9 +161,9 @@ struct raft_node_metrics {
   uint64_t snapshot_sent_bytes;
   uint64_t snapshot_received_bytes;
   struct raft_snapshot_metrics snapshots;
-  struct histogram commit;   /* leader: from appending an entry to committing it */
-  struct histogram apply;    /* reading and applying one batch of committed entries */
-  struct histogram snapshot; /* taking a snapshot, until its file is durable */
+  struct histogram commit;   /* leader: time from appending an entry to committing it */
+  struct histogram apply;    /* time to read and apply one batch of committed entries */
+  struct histogram snapshot; /* time to take a snapshot, until its file is durable */
 };
 const struct raft_node_metrics *raft_node_metrics(const struct raft_node *node);
 

@@ -13,15 +13,15 @@ struct held_message {
 struct outbox {
   struct raft_context *context;
   struct buffer entries;     /* entries of the message that is being sent */
-  struct held_message *held; /* owned; an array of NODE_HELD_MAX, oldest first */
+  struct held_message *held; /* the held messages, oldest first; an owned array of NODE_HELD_MAX elements */
   uint32_t held_count;
 };
 
 void outbox_init(struct outbox *outbox, struct raft_context *context);
 void outbox_deinit(struct outbox *outbox);
-/* Sends a message when its sync is complete. For a reply, `token` identifies the request; for a request, it is NULL. If
- * the node has failed, or the message must wait and NODE_HELD_MAX messages are held already, a request is dropped, and
- * a reply is sent without content. */
+/* Sends a message when its sync is complete. For a reply, `token` identifies the request; for a request, it is NULL.
+ * The message is dropped if the node has failed, or if the message must wait and NODE_HELD_MAX messages are held
+ * already. Instead of a dropped reply, an empty reply is sent. */
 void outbox_send(struct outbox *outbox, const struct raft_message *message, void *token);
 /* Sends the held messages whose sync is complete. Call this after each sync. */
 void outbox_release(struct outbox *outbox);

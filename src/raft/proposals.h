@@ -19,7 +19,7 @@ struct proposals {
   struct raft_context *context;
   uint32_t waiting; /* number of writes that have not ended */
 
-  struct list queued;    /* struct raft_wait, sorted by queue_number; cancelled writes are missing */
+  struct list queued;    /* struct raft_wait: the queued writes, except cancelled ones; sorted by queue_number */
   struct buffer entries; /* the queued commands, also the cancelled ones, encoded as log entries */
   uint32_t queued_count;
   uint64_t queued_first; /* queue_number of the first command */
@@ -36,7 +36,7 @@ struct proposals {
 
 void proposals_init(struct proposals *proposals, struct raft_context *context, struct lease_clock *lease_clock);
 void proposals_deinit(struct proposals *proposals);
-/* Returns STATUS_OK if this node accepts writes now; otherwise the reason for a refusal. */
+/* Returns STATUS_OK if this node accepts writes now; otherwise the status with which it refuses them. */
 enum status proposals_admit(const struct proposals *proposals);
 /* Returns the status for a request at a node that does not lead. */
 enum status proposals_not_leading(const struct raft_context *context);
@@ -54,7 +54,7 @@ void proposals_give_up(struct proposals *proposals, uint64_t index);
 /* Updates the metric for the time from appending to committing. */
 void proposals_measure_commits(struct proposals *proposals);
 /* Ends the writes that wait for `index`, after the entry (index, term) was applied with `result`. A write of another
- * term ends with STATUS_NOT_LEADER, because this entry has replaced its own. */
+ * term ends with STATUS_NOT_LEADER, because the applied entry has replaced the entry of that write. */
 void proposals_applied(struct proposals *proposals, uint64_t index, uint64_t term, const struct apply_result *result);
 /* Ends the writes up to `index` with STATUS_TIMEOUT, because a snapshot has replaced their entries and results. */
 void proposals_skip(struct proposals *proposals, uint64_t index);

@@ -18,7 +18,7 @@ struct reads {
   struct list unsent;                   /* struct raft_wait: new reads, without a round or a request to the leader */
   struct list sent;                     /* reads that wait for their round, or for the leader's reply */
   struct list applying[INDEX_BITS + 1]; /* reads whose index is not applied yet; sorted by reads_await */
-  uint64_t applied;                     /* last_applied when `applying` was sorted */
+  uint64_t applied;                     /* value of last_applied when `applying` was last sorted */
   struct list ready;                    /* struct raft_wait: reads whose index is applied */
 
   uint64_t request_id; /* follower: id of the newest read request to the leader */

@@ -38,7 +38,7 @@ static enum status restore_state(struct snapshot_store *store, struct snapshot_m
   if (complete && kvsm_restore_index(restore) == mark.index) return kvsm_restore_finish(restore, sm, err);
   kvsm_restore_abort(restore);
   if (status == STATUS_OK)
-    return refuse(mark, complete ? "the content belongs to another index" : "the file is incomplete", err);
+    return refuse(mark, complete ? "the index in the file differs from its name" : "the file is incomplete", err);
   return status == STATUS_CORRUPT ? refuse(mark, why.text, err) : error_set(err, status, "%s", why.text);
 }
 

@@ -85,7 +85,8 @@ void snapshot_receiver_install(struct snapshot_receiver *receiver, enum raft_ins
   else
     snapshot_taker_record(receiver->taker, mark, receiver->taken);
   if (context->failed) return;
-  CHECK(kvsm_restore_finish(receiver->restore, context->sm, NULL) == STATUS_OK); /* the worker thread has checked it */
+  /* The worker thread has validated the snapshot. */
+  CHECK(kvsm_restore_finish(receiver->restore, context->sm, NULL) == STATUS_OK);
   receiver->restore = NULL;
   context->metrics.snapshots.installed++;
   LOG_INFO("raft", "snapshot_installed", LOG_U64("index", mark.index), LOG_U64("bytes", receiver->taken));

@@ -21,7 +21,7 @@
 #include "raft/snapshot_taker.h"
 
 enum {
-  QUEUE_BYTES_MAX = 2 * RAFT_PIECE_BYTES_MAX, /* maximum size of the queue; always fits one piece of any size */
+  QUEUE_BYTES_MAX = 2 * RAFT_PIECE_BYTES_MAX, /* maximum size of the queue; a piece of any size fits into it */
   QUEUE_PIECES_MAX = 64                       /* pieces without a reply */
 };
 
@@ -47,15 +47,15 @@ struct snapshot_receiver {
   struct snapshot_writer *writer; /* writes the file; NULL: nothing was written, or the file is complete */
   struct kvsm_restore *restore;   /* the new state; NULL: no bytes were processed */
   struct buffer taking;           /* the bytes that are being processed */
-  bool taking_last;               /* `taking` has the end of the snapshot */
-  uint64_t least_bytes;           /* if the disk had no space: the minimum size of the snapshot, as far as known */
+  bool taking_last;               /* `taking` contains the end of the snapshot */
+  uint64_t least_bytes;           /* after a full disk: the known lower bound on the size of the snapshot */
   enum status status;
   struct error err;
 
   uint64_t term;                                /* term of the leader that began the transfer */
   uint64_t taken;                               /* number of processed bytes */
-  struct buffer queue;                          /* the bytes after `taking`; empty while `busy` is false */
-  bool queue_last;                              /* `queue` has the end of the snapshot */
+  struct buffer queue;                          /* received bytes that follow `taking`; empty unless `busy` */
+  bool queue_last;                              /* `queue` contains the end of the snapshot */
   struct queued_piece pieces[QUEUE_PIECES_MAX]; /* sorted by `end` */
   size_t pieces_count;
   uint64_t retry_ms; /* the earliest time at which a piece is accepted again */

@@ -6,25 +6,25 @@
 #include "base/log.h"
 
 enum {
-  WAIT_MS_MAX = 2000,   /* the longest wait between two pieces without progress */
+  WAIT_MS_MAX = 2000,   /* maximum wait before a piece is sent again, if there is no progress */
   LEARNER_PAUSE_MS = 20 /* the time between two pieces for a learner while clients write */
 };
 
 /* The transfer of one snapshot to one member. Once `reader` is open, the snapshot stays readable even if a newer one
  * replaces it. */
 struct transfer {
-  struct raft_work work; /* must be the first member; reads a piece */
-  struct list link;      /* in snapshot_sender.transfers */
+  struct raft_work work; /* the task that reads a piece; must be the first member */
+  struct list link;      /* node in the list snapshot_sender.transfers */
   struct snapshot_sender *sender;
   struct snapshot_mark mark;
   struct snapshot_reader *reader; /* reads the snapshot; NULL: not open yet */
   uint64_t bytes;
-  uint8_t *piece; /* owned; a buffer of install_bytes (see the options) */
+  uint8_t *piece; /* owned; buffer for one piece, of raft_node_snapshots.install_bytes */
   size_t piece_bytes;
   uint64_t piece_offset;
   enum status status;
   struct error err;
-  bool reading; /* the worker thread uses the members above */
+  bool reading; /* a worker thread is reading a piece, and uses the members above */
   bool opened;  /* `reader` and `bytes` are set */
 
   uint64_t to;       /* the disk number of the receiving member */
@@ -232,7 +232,7 @@ void snapshot_sender_receive(struct snapshot_sender *sender, const struct raft_m
   if (transfer == NULL || reply->index != transfer->mark.index || reply->term != transfer->mark.term) return;
   if (reply->done) {
     context->metrics.snapshots.sent++;
-    if (!transfer->reading) end(transfer); /* otherwise the transfer ends when the piece was read */
+    if (!transfer->reading) end(transfer); /* otherwise the transfer ends after the worker has read the piece */
     return;
   }
   if (!transfer->opened || reply->offset >= transfer->bytes) return; /* a faulty reply */

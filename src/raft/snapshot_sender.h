@@ -33,7 +33,7 @@ void snapshot_sender_link_down(struct snapshot_sender *sender, uint64_t peer);
 /* Returns when a piece must be sent again; UINT64_MAX: never. */
 uint64_t snapshot_sender_deadline_ms(const struct snapshot_sender *sender);
 /* Returns the index after which all entries must stay in the log for members that are catching up; UINT64_MAX: none.
- * Members that need too much log are ignored, because a newer snapshot is better for them. */
+ * Members that need too many entries are ignored, because a newer snapshot is better for them. */
 uint64_t snapshot_sender_needed_after(const struct snapshot_sender *sender);
 
 #endif

@@ -3,7 +3,8 @@
 #include "base/check.h"
 #include "base/log.h"
 
-/* For the estimated size of a snapshot: the bytes that it adds for each key and each client, and a safety factor. */
+/* Constants for estimating the size of a snapshot: the overhead per key and per client in bytes, and a safety
+ * factor. */
 enum { KEY_BYTES = 24, CLIENT_BYTES = 120 };
 #define EXPECTED_MARGIN 1.125
 

@@ -10,16 +10,16 @@ static const struct raft_unready disk_full = {
     "free some space; the node then accepts writes again, and reads still work"};
 static const struct raft_unready no_leader = {
     "no_leader", "no leader is known",
-    "if this lasts, check that a majority of the members is running, and that they can reach each other"};
+    "if this persists, check that a majority of the members is running, and that they can reach each other"};
 static const struct raft_unready not_committed = {
     "not_committed", "the node is the new leader, but has not committed an entry yet",
-    "if this lasts, check that the other members can be reached and that the disks are not slow"};
+    "if this persists, check that the other members can be reached and that the disks are not slow"};
 static const struct raft_unready founding = {"founding", "the node is new, and belongs to no cluster yet",
                                              "to create a cluster, start all nodes that --peers lists; to join one, "
-                                             "start this node with --join; if this lasts, see its log"};
+                                             "start this node with --join; if this persists, see its log"};
 static const struct raft_unready learner = {
     "learner", "the node receives the data, and does not vote yet",
-    "wait; if this lasts, check that the leader and this node can reach each other"};
+    "wait; if this persists, check that the leader and this node can reach each other"};
 static const struct raft_unready removed = {"removed", "the node is not a member of the cluster any more",
                                             "stop it, or add it again (POST /cluster/members)"};
 static const struct raft_unready catching_up = {"catching_up", "the node is catching up", "no action is necessary"};

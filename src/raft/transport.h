@@ -18,8 +18,8 @@ struct raft_transport_ops {
    * (types/limits.h); the last piece can be empty. Borrows all arguments. */
   void (*send)(struct raft_transport *transport, const struct node_address *to, const struct raft_message *message,
                struct bytes entries);
-  /* Replies to the request that came with `token`. Each token gets one reply. `message` NULL: an empty reply. `to` is
-   * the address of the receiver; NULL: unknown. */
+  /* Replies to the request that came with `token`. Each token gets one reply. If `message` is NULL, the reply is empty.
+   * `to` is the address of the receiver; NULL: unknown. */
   void (*reply)(struct raft_transport *transport, const struct node_address *to, void *token,
                 const struct raft_message *message);
 };

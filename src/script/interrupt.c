@@ -76,7 +76,7 @@ void signals_ignore(void) {
   signal(SIGUSR2, SIG_IGN);
 }
 
-static volatile sig_atomic_t interrupts; /* SIGINTs that the loop has not handled yet */
+static volatile sig_atomic_t interrupts; /* number of SIGINTs that the loop has not handled yet */
 static uv_async_t *wake_up;              /* wakes a blocked loop; NULL: no handler is installed */
 
 static void on_sigint(int number) {
@@ -136,7 +136,7 @@ void parent_follow(void) {
   const char *wanted = getenv("KVSERVER_PARENT_PID");
   if (wanted == NULL) return;
   long parent = strtol(wanted, NULL, 10);
-  unsetenv("KVSERVER_PARENT_PID"); /* children must not inherit it */
+  unsetenv("KVSERVER_PARENT_PID"); /* child processes must not inherit this variable */
   if (prctl(PR_SET_PDEATHSIG, SIGKILL) != 0) return;
   if (getppid() != parent) _exit(1); /* the parent died before prctl */
 }

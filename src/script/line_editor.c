@@ -35,7 +35,7 @@ struct line_editor {
   HistoryW *history;
   wchar_t prompt[PROMPT_CHARS_MAX]; /* including escape marks */
   struct buffer input;              /* bytes that were fed and not read yet */
-  bool input_ended;                 /* nothing more will be fed */
+  bool input_ended;                 /* the input has ended: no more bytes will be fed */
   enum line_outcome outcome;        /* the outcome of the current or last read */
   bool reading;
   bool hint_shown; /* a hint is visible after the cursor */

@@ -13,7 +13,7 @@
  *     report = {verdict =, state =, segments = {sequence, ...},
  *               spares = {number, ...},                   unused segment files, which the log will use later
  *               fillings = {number, ...},                 spares that were not completely written
- *               file =, offset =, cut_bytes =, what =,    if the log is torn or damaged: the position and the reason
+ *               file =, offset =, cut_bytes =, what =,    if the log is torn or damaged: where, and what is wrong
  *               error =}                                  if the log is damaged: the error message of a starting node
  *     state = {last_index =, last_term =, snapshot_index =, snapshot_term =,
  *              hard_state = {term =, voted_for = 16 hex digits}}

@@ -35,8 +35,9 @@ struct outcome {
   enum status status;
   int http_status;
   size_t headers_count;
-  struct http_header *headers; /* in the block; names are in lower case */
-  struct bytes body;           /* in the block; the response body, or the error message if status is not STATUS_OK */
+  struct http_header *headers; /* the headers, stored in the same block; names are in lower case */
+  /* The response body, or the error message if status is not STATUS_OK. It is stored in the same block. */
+  struct bytes body;
 };
 
 static struct bytes copy_into(uint8_t **free_space, struct bytes view) {

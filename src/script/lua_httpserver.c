@@ -36,7 +36,7 @@ struct server {
 
 struct request {
   struct list link;               /* must be the first member */
-  struct http_exchange *exchange; /* NULL after the Lua program has taken the exchange */
+  struct http_exchange *exchange; /* the HTTP exchange; NULL after the Lua program has taken it */
   struct buffer method, path, body;
 };
 

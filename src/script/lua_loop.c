@@ -17,7 +17,7 @@ enum { TIMEOUT_MS_MAX = 1000000000 }; /* eleven days */
 
 /* A wait that ends when Lua calls wake() or when its timeout is over. */
 struct waker {
-  struct io_timer *timer;         /* NULL without a timeout, or once closed */
+  struct io_timer *timer;         /* timer for the timeout; NULL if there is no timeout, or after closing */
   struct script_pending *pending; /* the operation that await() waits for, or NULL */
   bool woken;
   bool timed_out;
@@ -79,7 +79,7 @@ static int waker_close(lua_State *L) {
 
 static uint64_t check_ms(lua_State *L, int index) {
   lua_Number ms = luaL_checknumber(L, index);
-  luaL_argcheck(L, ms >= 0 && ms <= TIMEOUT_MS_MAX, index, "expected milliseconds from 0 to 1e9");
+  luaL_argcheck(L, ms >= 0 && ms <= TIMEOUT_MS_MAX, index, "expected a number of milliseconds from 0 to 1e9");
   uint64_t whole = (uint64_t)ms;
   return (lua_Number)whole < ms ? whole + 1 : whole; /* rounded up, so that a timer is never early */
 }

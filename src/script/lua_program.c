@@ -30,7 +30,7 @@
 
 enum { CLOSE_ON_EXEC = 1 << 2 }; /* CLOSE_RANGE_CLOEXEC; linux/close_range.h does not exist on older systems */
 
-/* Pushes the absolute path of this program. Without /proc, it is found from the path in the auxiliary vector. */
+/* Pushes the absolute path of this program. If /proc is not available, uses the path in the auxiliary vector. */
 static int path(lua_State *L) {
   char text[PATH_MAX];
   size_t size = sizeof text;

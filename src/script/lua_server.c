@@ -76,12 +76,12 @@ static int push_serving(lua_State *L, struct server **server) {
 struct opening {
   struct io_job job; /* must be the first member */
   struct io_loop *loop;
-  struct io_thread *thread; /* reads the data directory; NULL once this is done */
-  struct io_timer *timer;   /* fires when a progress message is due; NULL without a thread */
-  struct io_lookup *lookup; /* NULL unless a name is being looked up */
+  struct io_thread *thread; /* the thread that reads the data directory; NULL once it has finished */
+  struct io_timer *timer;   /* timer for the progress messages; NULL if there is no thread */
+  struct io_lookup *lookup; /* the running lookup of the host name; NULL: none */
   struct opening **guard;   /* the pointer in the userdata that owns this struct */
   struct script_pending *pending;
-  struct server *server; /* owned; NULL after it was handed to Lua */
+  struct server *server; /* the server that is being opened; owned; NULL after it was handed to Lua */
   uint64_t start_ns;
   enum status status;
   struct error err;
@@ -247,8 +247,8 @@ static int get_port(lua_State *L) {
 }
 
 /* stats() -> {keys, clients, bytes, last_applied, digest, keys_digest, leases, leases_late_ms, watchers, watch_events,
- * watch_first_index}. The configuration of the cluster is part of `digest`, but not of `keys_digest`. See GET /status for
- * leases and watchers. */
+ * watch_first_index}. The configuration of the cluster is part of `digest`, but not of `keys_digest`. See GET /status
+ * for leases and watchers. */
 static int get_stats(lua_State *L) {
   struct kvsm_stats stats;
   struct kvsm_lease_stats leases;

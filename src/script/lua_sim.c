@@ -144,10 +144,11 @@ static void read_config(lua_State *L, struct sim_config *config) {
   lua_getfield(L, 1, "seed");
   config->seed = (uint64_t)luaL_optinteger(L, -1, (lua_Integer)config->seed);
   uint32_t fixed = lua_sim_field_u32(L, 1, "fixed_leader", 0);
-  luaL_argcheck(L, fixed <= nodes, 1, "fixed_leader: expected the number of a node");
+  luaL_argcheck(L, fixed <= nodes, 1, "fixed_leader: expected the number of a node, at most `nodes`");
   if (fixed > 0) config->fixed_leader = (uint8_t)(fixed - 1);
   uint32_t level = lua_sim_field_u32(L, 1, "command_level", config->command_level);
-  luaL_argcheck(L, level >= 1 && level <= COMMAND_LEVEL, 1, "command_level: this version does not know this level");
+  luaL_argcheck(L, level >= 1 && level <= COMMAND_LEVEL, 1,
+                "command_level: expected 1 to this version's highest level");
   config->command_level = (uint8_t)level;
   read_timing(L, config);
   config->inflight_max = lua_sim_field_u32(L, 1, "inflight_max", config->inflight_max);
@@ -441,7 +442,7 @@ static int world_trace_after(lua_State *L) {
   luaL_argcheck(L, max >= 0, 3, "expected 0 or more");
   struct buffer *text = lua_buffer_push(L);
   const struct sim_trace *trace = sim_world_trace(world);
-  uint64_t lost = trace->count - sim_trace_kept(trace); /* records that were overwritten */
+  uint64_t lost = trace->count - sim_trace_kept(trace); /* number of records that were overwritten */
   uint64_t first = ((uint64_t)after < lost ? lost : (uint64_t)after) + 1;
   lua_newtable(L);
   for (lua_Integer i = 0; i < max; i++) {

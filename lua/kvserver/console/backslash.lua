@@ -104,7 +104,7 @@ M.rows = {
   { name = "\\x", summary = "show records field by field, or as tables again", run = set_expanded },
   { name = "\\w", argument = "COLUMNS", summary = "wrap table cells that are wider than COLUMNS; 0: never",
     run = set_width },
-  { name = "\\timing", summary = "show how long each statement takes, or hide this again", run = set_timing },
+  { name = "\\timing", summary = "turn the timing of statements on or off", run = set_timing },
   { name = "\\watch", argument = "SECONDS [STATEMENT]",
     summary = "repeat STATEMENT (default: the last one) until Ctrl-C", run = watch },
   { name = "\\rw", summary = "allow commands that write, or refuse them again", run = set_rw },

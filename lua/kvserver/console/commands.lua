@@ -3,7 +3,7 @@
 --     local n2 <const> = commands.of(node, session)
 --     print(n2.status().role, n2.kv.get "a")
 --
--- The node has sent the table of its commands (kvserver.admin_commands). A command is one request to the admin
+-- The console gets the table of commands from the node (kvserver.admin_commands). A command is one request to the admin
 -- socket, unless it has a function in `own`. Many of these functions use the HTTP API, which reads and writes keys
 -- without using the Lua VM of the node.
 local client = require "kvserver.client"
@@ -14,7 +14,7 @@ local uv = require "luv"
 
 local M = {}
 
---- The error of a writing command in a read-only console.
+--- The error message for a command that writes, if the console is read-only.
 M.READ_ONLY = "this console is read-only: start it with --rw, or type \\rw, to allow writes"
 local RESPONSE_MS <const> = 1000 -- timeout of a status request to a member
 local SNAPSHOT_MS <const>, TRANSFER_MS <const>, POLL_MS <const> = 30000, 5000, 20
@@ -309,8 +309,8 @@ local function preview(members, id, change)
   return after, voters
 end
 
--- Changes the members with `request`, and returns the new list of members. With dry_run, only returns the list as it
--- would be after the change. `change` is nil if the member is removed.
+-- Changes the cluster membership with `request`, and returns the new list of members. With dry_run, only returns the
+-- list as it would be after the change. `change` is nil if the member is removed.
 local function change_members(node, id, change, dry_run, request)
   local members <const> = expect(node:http():cluster()).members
   if not dry_run then
@@ -413,7 +413,7 @@ local function in_order(result, columns)
   return setmetatable(result, { columns = columns })
 end
 
--- Returns a command as a function. Errors of the function have the position of its call.
+-- Returns a command as a function. Errors of the function report the source position of its caller.
 local function bind(node, session, row)
   local run <const> = own[row.name] or function(_, ...) return expect(node:call(row.name, ...)) end
   local function act(...)

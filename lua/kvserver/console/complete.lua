@@ -45,7 +45,7 @@ local function own_commands(text)
   return found, 1
 end
 
--- The field `completes` of a command -> a function that returns the possible first arguments of the command.
+-- Maps the field `completes` of a command to a function that returns the possible first arguments of the command.
 local words_of <const> = {}
 
 function words_of.command(session)
@@ -79,7 +79,7 @@ end
 
 local function names(text, session)
   local typed <const> = text:match "[%a_][%w_.:]*$" or ""
-  -- The word is a field of an unknown value.
+  -- A field of an expression such as `f().x` cannot be completed, because the value of the expression is unknown.
   if text:sub(1, #text - #typed):find "[%w_)%]\"'][.:]$" then return {}, 1 end
   local path <const>, separator, word = typed:match "^(.*)([.:])([%w_]*)$"
   local subject = session.environment

@@ -12,7 +12,7 @@ local uv = require "luv"
 
 local M = {}
 
-M.ENTRIES_MAX = 2000 -- the number of the newest entries that remain when the file is shortened
+M.ENTRIES_MAX = 2000 -- number of entries that are kept when the file is shortened; the oldest ones are removed
 local ENTRIES_SLACK <const> = 500 -- number of entries by which the file may exceed ENTRIES_MAX before it is shortened
 local ENTRY_BYTES_MAX <const> = 16384 -- maximum length of an entry; longer entries are not stored
 local MODE <const> = 384 -- rw-------

@@ -24,8 +24,8 @@ end
 local Node = {}
 Node.__index = Node
 
--- Copies the response of the commands `attach` and `ping` to `self.about`. Makes its texts safe for terminals, because
--- many functions print them.
+-- Copies the response of the commands `attach` and `ping` to `self.about`. Escapes the strings in the response for
+-- terminals, because many functions print them.
 local function learn(self, about)
   for name, value in pairs(about) do
     self.about[name] = type(value) == "string" and texts.terminal(value) or math.type(value) and value or nil
@@ -43,7 +43,7 @@ function Node:connect(timeout_ms)
   local about <const>, problem = admin:call("attach", user_name(), math.tointeger(uv.os_getpid()))
   if type(about) ~= "table" or type(about.commands) ~= "table" or not about.id then
     admin:close()
-    if problem == "timeout" then problem = ("no response within %g s; the node may hang"):format(timeout_ms / 1000) end
+    if problem == "timeout" then problem = ("no response in %g s; the node may be hung"):format(timeout_ms / 1000) end
     return false, ("%s: %s"):format(self.path, problem or "this is not the admin socket of a node")
   end
   self:close()

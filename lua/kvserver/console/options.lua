@@ -14,7 +14,7 @@ M.formats = { "auto", "json", "lua", "table", "yaml", "csv", "markdown", "raw" }
 local function seconds(text)
   local number <const> = tonumber(text)
   if number and number > 0 and number <= TIMEOUT_S_MAX then return number end
-  return nil, ("seconds, more than 0, up to %d"):format(TIMEOUT_S_MAX)
+  return nil, ("more than 0 and at most %d seconds"):format(TIMEOUT_S_MAX)
 end
 
 M.rows = {
@@ -38,10 +38,11 @@ M.rows = {
   { flag = "--help", key = "help", help = "Print this text and exit" },
 }
 
+--- Reads the command line of the console.
 -- @tparam {string,...} list the arguments after --console
 -- @tparam[opt] function getenv name -> value of an environment variable, or nil
--- @treturn ?table `target` (nil: none), `programs` ({{flag = "-e" or "-f", text =}, ...}), `words`, and the values by
--- the keys of the rows; or nil and a message
+-- @treturn ?table `target` (nil: none), `programs` ({{flag = "-e" or "-f", text =}, ...}), `words`, and the value of
+-- each option under the key of its row; or nil and a message
 function M.read(list, getenv)
   local given <const>, detail = arguments.read(M.rows, list, getenv)
   if not given then return nil, detail end

@@ -22,7 +22,7 @@ local function check(response, kind, text)
   return response
 end
 
--- These commands use the HTTP API. With kvserver.console.node, they use the admin socket.
+-- HTTP implementations of commands that kvserver.console.node sends to the admin socket.
 local calls <const> = {}
 
 function calls.health(self)

@@ -184,7 +184,7 @@ end
 --
 --   terminal   true: a table that is wider than `columns` gets narrow headings, or is shown field by field
 --   expanded   true: records are always shown field by field
---   cell_max   the width of a table cell, after which its text is wrapped
+--   cell_max   the maximum width of a table cell; longer text is wrapped
 --   thousands  true: integers get thousands separators
 --   colour     true: headings are bold
 local function table_text(view, style)

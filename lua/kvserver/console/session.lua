@@ -31,8 +31,8 @@ Session.__index = Session
 
 -- ---- output ----
 
---- Writes to standard output or standard error. Ends the program if this fails, silently if the reader has closed the
--- pipe.
+--- Writes to standard output or standard error. Ends the program if the write fails. If the reader has closed the pipe,
+-- the program ends without a message.
 -- @param file io.stdout or io.stderr
 -- @tparam string text
 function M.write(file, text)
@@ -44,7 +44,7 @@ function M.write(file, text)
   os.exit(EXIT_FAILED)
 end
 
---- Implements the function `print` of statements.
+--- Implements the function `print` that statements call.
 -- @tparam string text
 function Session:print(text)
   local file, to_terminal = io.stdout, self.style.terminal

@@ -7,7 +7,7 @@ local config = require "kvserver.config"
 local M = {}
 
 -- Returns whether a syntax error means that the statement continues on the next line. A string without a closing quote
--- cannot continue there.
+-- cannot continue on the next line.
 local function is_incomplete(why)
   return why ~= nil and why:find "near <eof>$" ~= nil and not why:find("unfinished string near", 1, true)
 end
@@ -115,7 +115,7 @@ local function names_of(subject)
   return names
 end
 
---- Returns a suggestion after the use of a function or table that does not exist.
+--- Suggests a similar name after a statement has used a function or table that does not exist.
 -- @tparam string message the error message
 -- @tparam string code the text of the statement
 -- @tparam table environment the global variables of the statement

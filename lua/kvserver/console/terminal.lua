@@ -52,7 +52,7 @@ local function read_line(self, prompt)
 end
 
 -- Reads the next statement. A blank line or `;;` ends an incomplete statement. If read_line returns nil and a reason,
--- returns the same.
+-- this function returns these values.
 local function read_statement(self)
   local text
   while true do

@@ -7,7 +7,7 @@
 --     { kind = "other", text = "function: 0x55d0" }
 --
 -- The keys of a record are sorted: first those in the field `columns` of the metatable, then numbers, then strings. A
--- table inside itself becomes a view of the kind "other".
+-- cyclic reference to a table becomes a view of the kind "other".
 local json = require "kvserver.json"
 local texts = require "kvserver.texts"
 local types = require "kvserver.types"

@@ -25,7 +25,7 @@ end
 local function text(action, field)
   local value <const> = action[field]
   if type(value) ~= "string" or #value > VALUE_BYTES_MAX then
-    refuse("%s: expected a text of at most %d bytes", field, VALUE_BYTES_MAX)
+    refuse("%s: expected a string of at most %d bytes", field, VALUE_BYTES_MAX)
   end
   return (("%q"):format(value):gsub("\\\n", "\\n"))
 end
@@ -157,7 +157,8 @@ end
 --- Writes a scenario that repeats a session.
 -- @tparam string source the text of the scenario
 -- @tparam table list the actions: {{event=, at=, text=}, ...}
--- @tparam table session seed, event and at (the end), nodes (their ids), declared (the scenario)
+-- @tparam table session `seed`, `event` and `at` (the number and time of the last event), `nodes` (the ids of the
+-- nodes), `declared` (the scenario)
 -- @treturn string
 function M.write_scenario(source, list, session)
   local names, lines = {}, {}

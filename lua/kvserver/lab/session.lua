@@ -1,14 +1,15 @@
---- A scenario that runs under the control of a reader: event by event, forwards and backwards, with faults by hand.
+--- A scenario that runs under the control of a reader: event by event, forwards and backwards. The reader can inject
+-- faults by hand.
 --
 --     local session <const> = assert(session.open { text = text, name = "failover.lua", seed = 7 })
 --     session:step()                            -- runs the next event
 --     session:act { act = "kill", node = "n1" } -- kills a node now
 --     session:go(10)                            -- goes back to event 10
---     io.write(session:save())                  -- a scenario that does all of it again
+--     io.write(session:save())                  -- a scenario that repeats the session
 --
 -- The simulator repeats a run exactly. So the session goes back by running the scenario again from the beginning, with
--- the same actions after the same events, and stopping earlier. Actions after the current event stay, and are repeated
--- when the run gets there, until the reader does something else.
+-- the same actions after the same events, and stopping earlier. Actions after the current event are kept, and are
+-- repeated when the run reaches their events. A new action of the reader discards them.
 --
 -- The run is a coroutine, which the session resumes for each command. Between two commands, the simulation is stopped
 -- between two events.
@@ -20,7 +21,7 @@ local uv = require "luv"
 
 local M = {}
 
-local BUSY_NS <const> = 40e6 -- maximum real time of `run_for`; afterwards, it returns before the next event
+local BUSY_NS <const> = 40e6 -- maximum real time for one call of `run_for`; it is checked before each event
 local JUMP_MS <const> = 60000 -- maximum virtual time for which `jump` searches for an event
 local JUMP_NS <const> = 5e9 -- maximum real time for which `jump` searches for an event
 
@@ -54,7 +55,7 @@ local function repeat_actions(self, cluster)
   local list <const> = table.move(self.actions, 1, #self.actions, 1, {})
   for i, action in ipairs(list) do
     cluster.world:wait_event(action.event)
-    if self.actions[i] ~= action then break end -- the reader has done something else instead
+    if self.actions[i] ~= action then break end -- the reader has replaced or undone this action
     actions.perform(action.text, cluster)
   end
   cluster.world.tasks:wait {}
@@ -180,11 +181,11 @@ local function recorded(self)
   return size
 end
 
---- Returns the records since the last call (src/ui/README.md), one per line.
+--- Returns the records that were added to the recording (src/ui/README.md) since the last call, one per line.
 -- @tparam boolean all true: returns all records
 -- @treturn string
--- @treturn ?integer an event: before adding these records, the page must remove its records of this event and of all
--- later events; nil: it removes none
+-- @treturn ?integer the number of an event: before adding these records, the page must remove its records of this event
+-- and of all later events; nil: it removes none
 function Session:take_records(all)
   if all then self.sent, self.truncated = 0, 0 end
   local truncated <const> = self.truncated
@@ -205,7 +206,7 @@ local function repeat_until(self, event)
 end
 
 --- Goes to the moment after an event.
--- @tparam integer event its number; 0: the beginning
+-- @tparam integer event the number of the event; 0: the beginning
 function Session:go(event)
   if event < self.event then return repeat_until(self, event) end
   return event == self.event or self:step(event - self.event)
@@ -234,8 +235,8 @@ local COUNTS <const> = {
   fault = faults_of,
 }
 
---- Runs events until one of this kind has happened: a node has won an election, an entry was committed, or there was a
--- fault. Returns earlier after JUMP_MS or JUMP_NS, or when the scenario calls kv.mark.
+--- Runs the simulation until an event of the given kind has happened: a node has won an election, an entry was
+-- committed, or there was a fault. Returns earlier after JUMP_MS or JUMP_NS, or when the scenario calls kv.mark.
 -- @tparam string kind "election", "commit" or "fault"
 function Session:jump(kind)
   local count <const>, world <const> = COUNTS[kind], self.cluster.world

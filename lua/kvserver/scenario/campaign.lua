@@ -12,7 +12,7 @@ local M = {}
 
 local PIECE_SEEDS <const> = 10 -- the number of seeds for each child process
 local PIECE_TIMEOUT_MS <const> = 600000
--- Minimum number of seeds for which each event of kv.sometimes must happen at least once.
+-- Minimum number of seeds for checking kv.sometimes. In a campaign of this size, each event must happen at least once.
 local SEEDS_SOMETIMES <const> = 50
 local PROGRESS_MS <const> = 1000
 -- Prefix that distinguishes the lines of JSON from other lines that a scenario prints.
@@ -76,7 +76,7 @@ function Campaign:add(line)
   return one.verdict
 end
 
--- Records a failure, unless a failure with a smaller seed is known. So the result does not depend on timing.
+-- Records a failure, unless a failure with a smaller seed is known. This rule makes the result independent of timing.
 function Campaign:fail(one)
   if not self.failure or one.seed < self.failure.seed then self.failure = one end
 end

@@ -13,7 +13,7 @@ local TIMEOUT <const> = "5s"
 local ATTEMPT_MS <const> = 1000 -- timeout of the first attempt, if retries are allowed
 local PAUSE_MS <const> = 20 -- the pause before a retry
 local OUTCOME_WITHIN <const> = "10s"
-local DELETE_LIMIT <const> = 10000 -- the default of the HTTP API
+local DELETE_LIMIT <const> = 10000 -- default limit of keys for delete_prefix, as in the HTTP API
 local MODES <const> = { sync = true, async = true }
 local RETRY <const> = { none = true, same_seq = true }
 
@@ -72,7 +72,8 @@ local function hint_of(response)
   return id and id ~= "" and id or nil
 end
 
--- Returns the timeout of the next attempt, which is doubled after each timeout, because the cluster may be slow.
+-- Returns the timeout of the next attempt. The timeout doubles after each attempt that times out, because the cluster
+-- may be slow.
 local function attempt_timeout_ms(attempts)
   local ms = ATTEMPT_MS
   for _, tried in ipairs(attempts) do
@@ -81,8 +82,8 @@ local function attempt_timeout_ms(attempts)
   return ms
 end
 
--- Sends the request to one node. Returns "done", "not_done" (the request had no effect) or "unknown"; the response; and
--- the node that answered, or the error if there is no response.
+-- Sends the request to one node. Returns three values: the outcome ("done", "unknown", or "not_done" if the request had
+-- no effect), the response, and the node that answered. If there is no response, the third value is the error.
 local function attempt(self, request, deadline, attempts)
   local node <const> = choose_node(self)
   local left <const> = deadline - self.world:now()
@@ -427,7 +428,7 @@ local function create_session(self)
   return M.new(self.cluster, { via = self.via })
 end
 
---- Reports the changes of keys, without gaps and duplicates, also while nodes fail.
+--- Reports the changes of keys, without gaps or duplicates, even when nodes fail.
 -- @verb client:watch(what)
 -- @tparam string|table what a prefix; or a table with key or prefix, and after (an index; default: now)
 -- @return the watch. `watch:next(within)` waits for the next event: a table with index and changes, a list of
@@ -451,7 +452,7 @@ end
 
 -- ---- outcomes and retries ----
 
--- Asks the node that accepted an asynchronous write for the outcome, until the node returns a final response. Returns
+-- Polls the node that accepted an asynchronous write, until the node returns a final response. Returns
 -- this response; or nil and the last error after a timeout.
 local function await_outcome(self, result, deadline)
   local request <const> = { op = "operation", op_id = result.op_id, is_read = true }
@@ -498,8 +499,8 @@ end
 --- Repeats a write of this client with the same sequence number, as after a timeout. The history gets no new operation.
 -- If the outcome of the write was unknown, the history gets the outcome from the new response.
 -- @verb client:again(seq)
--- @tparam[opt] integer seq the sequence number of the write; the first write of a client has 1 (default: the last
--- write)
+-- @tparam[opt] integer seq the sequence number of the write; the first write of a client has the number 1 (default: the
+-- last write)
 -- @treturn table as for client:get, and replay: "same" if the cluster had already applied the write; "older" if the
 -- cluster had already applied a later write of this client, to which the response belongs
 function Client:again(seq)

@@ -18,7 +18,7 @@ local CONVERGED_WITHIN <const> = "30s"
 
 --- Creates a cluster. In sim, the nodes that create the cluster already run. In other worlds, `start` starts them.
 -- @tparam table spec the arguments of kvserver.world.open, world (its name; default: "sim"), and log (a function that
--- prints a line; it has the arguments of string.format)
+-- prints a line; it takes the same arguments as string.format)
 -- @return the cluster
 function M.new(spec)
   local world = worlds.open(spec.world or "sim", {

@@ -80,8 +80,8 @@ function Run:watch(kind, name, f)
   self.properties[#self.properties + 1] = { kind = kind, name = name, f = f }
 end
 
--- Ends the recording with the verdict. If the scenario has failed, also adds a record of the reason, unless the
--- simulator has found a violation: then it has added this record itself.
+-- Ends the recording with the verdict. If the scenario has failed, also adds a record of the reason. If the simulator
+-- has found a violation, it has already added this record itself.
 local function note_verdict(self, header, result, why)
   local world <const> = self.cluster.world
   if result.verdict == "fail" and not (world.violation and world:violation()) then

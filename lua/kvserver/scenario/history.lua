@@ -55,7 +55,7 @@ local FIELDS <const> = {
   "node", "seq", "op_id", "batch", "stale", "expires", "skipped", "is_prefix", "more",
 }
 
---- Returns the fields of an operation that reports contain.
+--- Returns those fields of an operation that are written to reports.
 -- @tparam table op
 -- @treturn table a record that can be written as JSON
 function M.fields(op)
@@ -86,7 +86,7 @@ end
 -- @tparam table list operations of a history
 -- @tparam[opt] string kind the kind of operations to consider, such as "put" (default: all)
 -- @treturn ?number milliseconds; nil if there are fewer than two responses
--- @treturn ?number the start of this interval
+-- @treturn ?number the time at which this gap began
 function M.longest_gap(list, kind)
   local moments = {}
   for _, op in ipairs(list) do
@@ -117,7 +117,7 @@ end
 local WIDTH <const> = 44
 local VALUE_BYTES_MAX <const> = 24 -- maximum length of a value in a description; longer values are shortened
 local OPERATIONS_MAX <const> = 14
-local MARGIN <const> = 0.15 -- the space before and after the chosen operations, as a fraction of their duration
+local MARGIN <const> = 0.15 -- margin of a timeline on each side of the chosen operations, as a fraction of their span
 
 local function shown(value)
   if value == nil then return "nothing" end
@@ -198,7 +198,7 @@ end
 
 --- Draws a timeline with operations on one key.
 -- @tparam table history
--- @tparam table chosen the operations that the timeline must include; it marks the first one
+-- @tparam table chosen the operations that the timeline must include; the first of them is marked
 -- @treturn string lines
 function M.draw(history, chosen)
   local from, to = math.huge, -math.huge

@@ -156,7 +156,8 @@ function act.lease(self)
   if choice == 1 or result.err_code == "lease_not_found" then self.lease = nil end
 end
 
--- Records the changes of the load's keys in the history. If changes are no longer available, begins a new watch.
+-- Records the changes of the load's keys in the history. If the cluster no longer has the next changes, begins a new
+-- watch.
 local function watch(load)
   local watcher <const> = client.new(load.cluster)
   while true do

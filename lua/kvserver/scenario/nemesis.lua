@@ -12,7 +12,7 @@ local Nemesis = {}
 Nemesis.__index = Nemesis
 
 local CALM_WITHIN <const> = "30s"
-local CHANGE_MS <const> = 1000 -- time to wait for the leader to commit a change of the members
+local CHANGE_MS <const> = 1000 -- time to wait for the leader to commit a membership change
 local EVERY <const> = "2s"
 local LASTS <const> = "1s"
 local RETRANSMIT_US <const> = 400000
@@ -52,7 +52,7 @@ end
 -- Chooses a node for a fault, and marks the node as disturbed. Returns nil if the undisturbed nodes would no longer be
 -- a majority; with the faults of `mixed`, this rule has random exceptions.
 local function claim(self)
-  local leader <const> = draw_leader(self) -- this call can wait, so the node states must be read after it
+  local leader <const> = draw_leader(self) -- draw_leader can wait, so the node states must be read afterwards
   local nodes <const>, healthy = self.cluster:nodes(), {}
   for _, node in ipairs(nodes) do
     if node:state() == "up" and not self.disturbed[node] then healthy[#healthy + 1] = node end
@@ -132,9 +132,9 @@ end
 
 -- ---- faults of simulated nodes ----
 
---- Converts the faults of single messages to faults of connections, on which no message is lost, duplicated or
--- reordered. A connection sends a lost packet again, so a loss becomes a delay.
--- @tparam table net the argument of `net` of a world of kvserver.sim
+--- Converts the faults of individual messages to faults of connections, on which no message is lost, duplicated or
+-- reordered. A connection retransmits a lost packet, so a loss becomes a delay.
+-- @tparam table net the argument for the method `net` of a simulated world (see kvserver.sim)
 -- @treturn table the converted argument
 function M.over_connections(net)
   local loss <const> = net.loss or 0
@@ -237,8 +237,8 @@ function faults.change_members(self)
     request.op, request.role = "update", role == "reader" and "voter" or "reader"
   end
   local ms <const>, world <const> = self.random(500, 2000), self.cluster.world
-  -- After a timeout, the leader may still make the change for another `ms`, because its clock may run at half the
-  -- speed.
+  -- After a timeout, the leader may still make the change within another `ms` milliseconds, because its clock may run
+  -- at half speed.
   if not world:operate(leader.id, request, ms) then world:sleep(ms) end
 end
 
@@ -329,8 +329,8 @@ function faults.late_link(self)
 end
 
 -- Creates two leaders: an old leader keeps its role after the other nodes have elected a new leader, and receives late
--- acknowledgements. For this, the clock of the old leader runs slowly, and the clocks of the other nodes run fast. Some
--- disks are slow. Messages from the old leader are blocked, but it still receives messages.
+-- acknowledgements. To cause this, the clock of the old leader runs slowly, and the clocks of the other nodes run fast.
+-- Some disks are slow. Messages from the old leader are blocked, but it still receives messages.
 function faults.slow_leader(self)
   local leader <const> = self.cluster:leader()
   if not leader then return nil end
@@ -398,7 +398,7 @@ end
 
 -- ---- the tasks ----
 
--- The kinds of faults that scenarios can choose -> names in `faults`.
+-- Maps the kinds of faults that scenarios can choose to names in `faults`.
 local KINDS <const> = {
   kill = { "kill" }, pause = { "pause" }, partition = { "isolate", "oneway", "halves", "flaky" },
   disk = { "slow", "full" },
@@ -443,7 +443,8 @@ local function work(self, kind, options)
   end
 end
 
--- Starts random faults of MIXED. Each fault has its own task, so several faults can be active at the same time.
+-- Starts random faults from the table MIXED. Each fault has its own task, so several faults can be active at the same
+-- time.
 local function work_mixed(self, _, options)
   local every <const>, urn = texts.ms(options.every, EVERY), {}
   for _, row in ipairs(MIXED) do
@@ -513,7 +514,7 @@ local function repair(self)
   end
 end
 
--- Makes all nodes voters. Repeats this until all of them are voters, because an earlier request to change the members
+-- Makes all nodes voters. Repeats this until all of them are voters, because an earlier membership change
 -- can still take effect.
 local function make_all_voters(self)
   local cluster <const>, voters = self.cluster, 0
@@ -534,7 +535,7 @@ function Nemesis:stop()
   self.stopped = true
   for sleeper in pairs(self.sleepers) do sleeper:cancel() end
   local joined = 0
-  while joined < #self.tasks do -- a task can start other tasks
+  while joined < #self.tasks do -- the list can grow, because a task can start other tasks
     joined = joined + 1
     self.tasks[joined]:join()
   end

@@ -88,7 +88,7 @@ end
 function Net:delay_next(which)
   self.cluster:need "net.delay_next"
   self.world:delay_next(which.from.id, which.to.id, texts.ms(which.by), which.type)
-  self.cluster.log("the next %s from %s to %s is late by %s", which.type or "message", which.from.id, which.to.id,
+  self.cluster.log("the next %s from %s to %s is delayed by %s", which.type or "message", which.from.id, which.to.id,
     which.by)
 end
 

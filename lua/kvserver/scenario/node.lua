@@ -111,7 +111,7 @@ function Node:wipe()
   if not survives_loss(self) or self.world:wipe(self.id) == false then
     error(self.id .. ":wipe(): expected a majority of the voters to be ready without this node", 2)
   end
-  self.wiped = (self.wiped or 0) + 1 -- the number of wipes
+  self.wiped = (self.wiped or 0) + 1
   self.cluster.log("the data of %s is deleted", self.id)
 end
 
@@ -136,8 +136,8 @@ end
 
 -- ---- membership ----
 
--- Changes the members of the cluster. `next_request(members)` returns the next request for the leader, false to wait,
--- or nil if the change is complete.
+-- Changes the membership of the cluster. `next_request(members)` returns the next request for the leader, false to
+-- wait, or nil if the change is complete.
 local function change_members(self, within, what, next_request)
   local cluster <const>, why = self.cluster, "no leader"
   local function failure_text() return ("%s has not %s (%s)"):format(self.id, what, why) end

@@ -45,7 +45,7 @@ function Folder:__close()
   if self.temporary and not self.is_settled then files.remove_tree(self.path) end
 end
 
---- Creates an empty folder for a run. The runs of a campaign need one only with `--report`, or if
+--- Creates an empty folder for a run. The runs of a campaign need a folder only with `--report`, or if
 -- `options.is_repeated` is true.
 -- @treturn ?table a `<close>` value with `path` and `temporary`; nil if the run needs no folder
 function M.open(options, scenario, seed)
@@ -77,7 +77,7 @@ local function history_lines(history)
   return lines
 end
 
--- Joins a module of src/ui/ and all modules that it imports into one module. This works because no two of these files
+-- Bundles a module of src/ui/ and all modules that it imports into one module. This works because no two of these files
 -- declare the same name at the top level.
 local function bundle(name, seen)
   if seen[name] then return "" end
@@ -90,7 +90,7 @@ local function bundle(name, seen)
   return table.concat(imported) .. text:gsub("\nexport ", "\n")
 end
 
--- Returns the page that shows a recording. It needs no other files.
+-- Returns a self-contained HTML page that shows a recording.
 local function page(recording)
   local text <const> = ui.read("report.html"):gsub('<link rel="stylesheet" href="([%w.]+)">', function(name)
     return "<style>\n" .. ui.read(name) .. "</style>"

@@ -60,7 +60,7 @@ local function read(list)
   local options <const> = arguments.read_script(M.options, list, USAGE)
   options.world = options.world or worlds.names[1]
   if options.world ~= "sim" and (options.seeds or options["until"]) then
-    usage "--seeds and --until: expected together with --world sim"
+    usage "--seeds and --until: these options require --world sim"
   end
   if options.seed and options.seeds then usage "--seed and --seeds: expected only one of them" end
   if options["until"] and not options.seed then usage "--until: expected together with --seed" end

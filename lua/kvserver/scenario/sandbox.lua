@@ -50,7 +50,7 @@ local function finish(name, ok, ...)
 end
 
 -- Calls the original of a replaced function. The replacement must use a tail call, so that an error about a bad
--- argument has the position at which the script called the replacement.
+-- argument reports the line in which the script called the replacement.
 local function guarded(name, f, ...)
   return finish(name, pcall(f, ...))
 end
@@ -164,8 +164,8 @@ local function add(list, key)
   return list
 end
 
--- Returns the keys of a table in their fixed order, as a number and a list: the first keys are 1 to this number, and
--- the list has the others.
+-- Returns the keys of a table in their fixed order, as a number n and a list. The first keys are the integers 1 to n,
+-- and the list contains the remaining keys.
 local function keys_of(walked)
   local count, numbers, strings, others = 0, NOTHING, NOTHING, NOTHING
   for key in next, walked do
@@ -371,7 +371,7 @@ function M.leave()
   current = nil
 end
 
---- Calls a function with the original global functions. Afterwards, the sandbox continues.
+--- Calls a function with the original global functions. Afterwards, restores the replacements.
 -- @tparam function f may yield
 -- @param ... the arguments of f
 -- @return the results of f

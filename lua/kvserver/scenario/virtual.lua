@@ -9,7 +9,7 @@
 -- tasks and advances the clock itself.
 local M = {}
 
--- A binary heap. The item a comes before b if `heap.before(a, b)` returns true.
+-- A binary heap. Item `a` comes before item `b` if `heap.before(a, b)` returns true.
 local Heap = {}
 Heap.__index = Heap
 
@@ -54,7 +54,7 @@ local Task = {}
 Task.__index = Task
 
 local US_PER_MS <const> = 1000 -- the clock has a resolution of 1 us
-local STEP_MS <const> = 1000 -- the longest time by which the clock advances at once
+local STEP_MS <const> = 1000 -- maximum time by which the clock advances in one step
 
 --- Creates an object that runs the tasks of a world.
 -- @tparam table spec
@@ -83,7 +83,7 @@ local function settle(self, wait, value)
   if wait.task then self.ready[#self.ready + 1] = wait.task end
 end
 
--- Registers a wait. If the task for which it waits has already ended, the wait is over at once.
+-- Registers a wait. A wait for a task that has already ended is over at once.
 local function begin(self, wait)
   self.waits_count = self.waits_count + 1
   wait.number = self.waits_count
@@ -176,7 +176,7 @@ end
 
 -- ---- the run ----
 
--- Runs the tasks that need not wait. After a failure, this includes the main task, which raises the error.
+-- Runs all tasks that are ready. After a failure, also wakes the main task, which raises the error.
 local function run_ready(self)
   while true do
     local main <const>, list <const> = self.main, self.ready
@@ -188,8 +188,8 @@ local function run_ready(self)
 end
 
 -- Advances the clock to the next moment for which a task waits, but not by more than STEP_MS. If the simulation stops
--- before this time, the next call advances the clock to the same time, unless the tasks now wait for another moment
--- first. So a stop does not change when the tasks run.
+-- on the way, the next call continues to the same target time, unless the next awaited moment has changed. So a stop
+-- does not change when the tasks run.
 local function advance(self)
   local moment <const>, now <const>, stopped <const> = next_moment(self), self.now(), self.stopped
   self.stopped = nil
@@ -241,9 +241,9 @@ function Virtual:settle(wait)
   settle(self, wait)
 end
 
---- Runs f as the main task. When it has ended, cancels all other tasks.
+--- Runs f as the main task. When f has ended, cancels all other tasks.
 -- @tparam function f
--- @return the same as pcall; after an error, also the stack trace
+-- @return the same results as pcall; after an error, also the stack trace
 function Virtual:run(f)
   self.main = self:spawn(f)
   local main <const> = self.main

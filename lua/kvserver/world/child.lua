@@ -76,7 +76,7 @@ local function log_bytes(self, id)
   return status and status.size or 0
 end
 
--- Returns why the node ended: the last line of its log, if this is an error message, otherwise the last lines.
+-- Returns why the node ended: the last line of its log if that line is an error message, otherwise the last few lines.
 local function final_message(self, id)
   local lines = {}
   for line in read_log(self, id, self.log_start[id]):gmatch "[^\n]+" do lines[#lines + 1] = line end
@@ -140,7 +140,7 @@ function World:launch(id)
     return true
   end
   local why <const> = child.exit_status and how_it_ended(self, id)
-    or ("it does not serve within %d ms"):format(START_MS)
+    or ("the node did not begin to serve within %d ms"):format(START_MS)
   self:destroy(id, {})
   return false, why
 end
@@ -163,7 +163,7 @@ function World:halt(id)
   local ended <const> = child:wait(END_MS)
   if not ended then
     self:destroy(id, {})
-    error({ failed = ("%s does not stop within %d ms"):format(id, END_MS) }, 0)
+    error({ failed = ("%s did not stop within %d ms"):format(id, END_MS) }, 0)
   end
   if ended.code == 0 and ended.signal == 0 then return forget(self, id) end
   self.serves[id] = true -- the node failed while it stopped, so state() must return "dead"

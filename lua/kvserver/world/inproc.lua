@@ -85,7 +85,7 @@ function World:halt(id)
   stopping:cancel()
   close_node(self, id)
   if not stopped:is_set() and not self.deaths[id] then
-    error({ failed = ("%s does not stop within %d ms"):format(id, STOP_MS) }, 0)
+    error({ failed = ("%s did not stop within %d ms"):format(id, STOP_MS) }, 0)
   end
 end
 

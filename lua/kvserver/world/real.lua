@@ -18,7 +18,7 @@ local M = {}
 -- Size of a log segment; smaller than the default, because each node preallocates a segment.
 local SEGMENT_BYTES <const> = 4 << 20
 local READY_MS <const> = 1000 -- timeout of GET /readyz
-local FLIP_SEED <const> = 11 -- offset from the seed of the world, so that `flip` has its own random numbers
+local FLIP_SEED <const> = 11 -- offset that is added to the seed of the world to give `flip` its own random numbers
 local GIVEN_BY_WORLD <const> = {
   id = true, listen = true, peers = true, data = true, enable_faults = true, admin_socket = true,
 }
@@ -169,7 +169,7 @@ function World:swap_disk(id, other_world, other_id)
   assert(uv.fs_rename(aside, other))
 end
 
--- Sends a fault command to a running node. If the node is paused, stores the command until it resumes.
+-- Sends a fault command to a running node. If the node is paused, stores the command until the node resumes.
 function World:pass_on(id, ...)
   local state <const> = self:state(id)
   if state == "up" then

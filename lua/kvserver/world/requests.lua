@@ -8,7 +8,8 @@ local STATUS_MS <const> = 1000
 local Requests = {}
 Requests.__index = Requests
 
--- @tparam table addresses id -> HOST:PORT
+--- Creates an object that sends requests to nodes.
+-- @tparam table addresses maps the id of each node to its HOST:PORT
 -- @return an object that the caller must close
 function M.new(addresses)
   return setmetatable({
@@ -24,11 +25,11 @@ local function connect(self, id, options)
 end
 
 -- Returns the kvserver.client that sends requests to the node `id`. `who` is the client_id or the task that needs it.
--- Each of them has its own kvserver.client, because requests on the same connection wait for each other.
+-- Each client_id and each task has its own connection, because requests on the same connection wait for each other.
 local function client_of(self, id, who)
   local of_node = self.clients[id]
   if not of_node then
-    of_node = setmetatable({}, { __mode = "k" }) -- a weak table, so that clients of ended tasks are collected
+    of_node = setmetatable({}, { __mode = "k" }) -- the keys are weak, so clients of ended tasks are collected
     self.clients[id] = of_node
   end
   of_node[who] = of_node[who] or connect(self, id, {})
@@ -120,7 +121,7 @@ end
 local NO_RESPONSE <const> = { connect = true, timeout = true, closed = true }
 
 --- Sends a request to a node.
--- @tparam string id
+-- @tparam string id the id of the node
 -- @tparam table op the field `op` is the name of the request. The other fields are its arguments:
 --
 --   * get, put, cas, delete, mget, mput, mdelete, txn: the fields of the HTTP API, also client_id, seq, mode, read and
@@ -160,12 +161,12 @@ function Requests:members(id)
   return roles
 end
 
---- Sends any HTTP request.
--- @tparam string id
+--- Sends an arbitrary HTTP request to a node.
+-- @tparam string id the id of the node
 -- @tparam string method
 -- @tparam string path
--- @tparam[opt] table options headers, body, timeout_ms
--- @treturn ?table status, headers, body; or nil, an error kind and a message
+-- @tparam[opt] table options a table with the fields headers, body and timeout_ms
+-- @treturn ?table the response, with the fields status, headers and body; or nil, an error kind and a message
 function Requests:http(id, method, path, options)
   local given = {}
   for name, value in pairs(options or {}) do given[name] = value end

@@ -10,7 +10,7 @@ local M = {}
 local World = {}
 World.__index = World
 
--- The options of nodes that have an effect in the simulation -> their names in kvserver.sim.
+-- Maps node options that have an effect in the simulation to their names in kvserver.sim.
 local CONFIG <const> = {
   heartbeat_ms = "heartbeat_ms", segment_bytes = "segment_bytes", snapshot_threshold = "snapshot_threshold",
   async_result_ttl = "async_result_ttl", command_level = "command_level",
@@ -18,10 +18,10 @@ local CONFIG <const> = {
 local NET <const> = { delay = "delay_us", jitter = "jitter_us", drop = "loss", dup = "duplicate", reorder = "reorder" }
 local US_PER_MS <const> = 1000
 local POLL_MS <const> = 1
-local WATCH_MS <const> = 10 -- time between two requests for the changes of keys
+local WATCH_MS <const> = 10 -- polling interval of a watch
 local TRACE_RECORDS <const> = 4096
 local TRANSFER_MS <const> = 600 -- timeout for transferring the leadership: the longest election timeout
--- The snapshot threshold divided by this number is how many entries the log keeps after a snapshot, as in real nodes.
+-- Ratio of the snapshot threshold to the number of entries that the log keeps after a snapshot, as in real nodes.
 local TAIL_SHARE <const> = 10
 
 local SUPPORTED <const> = {
@@ -58,7 +58,7 @@ local function on_stop(self)
   stop.f()
 end
 
---- Opens a world. The nodes that create the cluster already run.
+--- Opens a world. When this function returns, the nodes that create the cluster are running.
 -- @tparam table spec the argument of kvserver.world.open
 -- @return the world
 function M.open(spec)
@@ -108,8 +108,8 @@ function World:sleep(ms)
   self.tasks:wait { at = self:now() + ms }
 end
 
--- Waits until a condition holds, but not longer than `ms`. Checks the condition, which can also wait, every
--- millisecond.
+-- Waits until a condition holds, but not longer than `ms`. Checks the condition every millisecond. The condition may
+-- call functions that wait.
 function World:wait_until(condition, ms)
   local deadline <const> = self:now() + ms
   while true do
@@ -133,7 +133,7 @@ function World:events()
 end
 
 --- Stops the simulation before an event, and calls a function.
--- @tparam integer event its number; if the event has already happened, the simulation stops before the next one
+-- @tparam integer event the number of the event; if it has already happened, the simulation stops before the next event
 -- @tparam function f
 function World:stop_at(event, f)
   local place = #self.stops + 1
@@ -143,7 +143,7 @@ function World:stop_at(event, f)
 end
 
 --- Waits until an event has happened. The caller continues before the next event.
--- @tparam integer event its number; 0: the beginning
+-- @tparam integer event the number of the event; 0 stands for the start of the run
 function World:wait_event(event)
   local wait = {}
   self:stop_at(event + 1, function() self.tasks:settle(wait) end)
@@ -151,9 +151,9 @@ function World:wait_event(event)
 end
 
 --- Runs events of a stopped simulation, and the tasks that wait for them. Ends early if the scenario ends.
--- @tparam function is_done called before each event; returns whether the simulation stops. Its argument is the number
--- of the events so far
--- @tparam[opt] integer event `is_done` is not called before this event has happened (default: the last event so far)
+-- @tparam function is_done a function that is called before each event, with the number of events so far; it returns
+-- true to stop the simulation
+-- @tparam[opt] integer event the number of the event after which `is_done` is first called (default: the latest event)
 function World:run_until(is_done, event)
   local wait = { ended = self.tasks.main }
   local function look()
@@ -191,7 +191,7 @@ function World:start(id)
   return ok, why and why:match "^refused: (.*)"
 end
 
--- Of all nodes except `id`, returns the id of the one with the longest log; nil if none of them is up.
+-- Returns the id of the node with the longest log, ignoring the node `id`. Returns nil if no other node is up.
 local function successor(self, id)
   local best
   for _, other in ipairs(self.ids) do
@@ -265,7 +265,7 @@ function World:raft_log(id, from, to)
   return self.inner:raft_log(self.numbers[id], from, to)
 end
 
---- Makes the election timeout of a node end now. Returns false if the node leads, or is not up.
+--- Makes the election timeout of a node end now. Returns false if the node is the leader, or is not up.
 function World:campaign(id)
   return self.inner:campaign(self.numbers[id])
 end
@@ -370,7 +370,7 @@ function World:release(from, to)
   self.inner:release(between(self, from, to))
 end
 
---- Sets the faults of a disk: full, slow_ms, fail_sync, torn_next. A missing field ends this fault.
+--- Sets the faults of a disk: full, slow_ms, fail_sync, torn_next. If a field is missing, its fault ends.
 function World:disk(id, state)
   local n <const> = self.numbers[id]
   self.inner:set_free_space(n, state.full and 0 or nil)
@@ -402,7 +402,7 @@ function World:note(kind, fields)
 end
 
 --- Returns the recording of the run. If the run is very long, the oldest records are missing.
--- @tparam[opt] integer after leaves out this number of bytes at the beginning
+-- @tparam[opt] integer after the number of bytes to skip at the start of the recording
 -- @treturn string one record per line, as src/ui/README.md describes them
 -- @treturn integer the size of the whole recording, in bytes
 function World:recording(after)

@@ -8,7 +8,7 @@ local uv = require "luv"
 local M = {}
 
 local NS_PER_MS <const> = 1e6
-local UNWIND_MS <const> = 1000 -- timeout for a cancelled main task to end if it is waiting in another coroutine
+local UNWIND_MS <const> = 1000 -- time limit for the end of a cancelled main task that waits in another coroutine
 
 local Tasks = {}
 Tasks.__index = Tasks
@@ -40,7 +40,7 @@ function Tasks:sleep(ms)
   pause(self, math.max(0, ms))
 end
 
---- Waits until a condition holds. Checks the condition, which can also wait, every few milliseconds.
+--- Waits until a condition holds. Checks it every few milliseconds. The condition may call functions that wait.
 -- @tparam function condition
 -- @tparam number ms the longest time to wait
 -- @return the result of the condition; nil after a timeout
@@ -111,7 +111,7 @@ end
 --- Runs f as the main task, until it ends or any task fails. Then cancels all tasks.
 -- @tparam function f
 -- @treturn boolean whether there was no error
--- @return the error
+-- @return the error, if there was one
 -- @treturn ?string the stack trace
 function Tasks:run(f)
   self.over = task.event()

@@ -113,7 +113,7 @@ describe("commitment", function()
     assert.equal(2, c:state(3).commit_index)
   end)
 
-  -- These specs follow the steps (b) to (e) of figure 3.7 of the thesis (figure 8 of the paper). There, node 1 is S1.
+  -- These specs follow the steps (b) to (e) of figure 3.7 of the thesis (figure 8 of the paper). Node 1 acts as S1.
   describe("of an entry of an older term", function()
     local c
 
@@ -140,7 +140,7 @@ describe("commitment", function()
       assert.equal(0, c:state(1).commit_index)
     end)
 
-    it("does not follow from copies on a majority, because a new leader can still replace them", function() -- (d)
+    it("needs more than copies on a majority, because a new leader can still replace them", function() -- (d)
       c:crash(1)
       c:take()
       c:heal()

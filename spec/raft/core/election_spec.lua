@@ -1,5 +1,5 @@
--- Elections (thesis 3.4, 3.6.1, 3.8, 3.9), pre-votes (9.6), leaders that lose contact with a majority (6.2), and vote
--- requests while the leader is alive (4.2.3).
+-- Tests elections (thesis 3.4, 3.6.1, 3.8, 3.9), pre-votes (9.6), leaders that lose contact with a majority (6.2), and
+-- vote requests while the leader is alive (4.2.3).
 
 local raft = require "native.raft"
 local cluster = require "spec.support.raft_cluster"

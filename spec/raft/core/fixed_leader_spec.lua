@@ -1,4 +1,4 @@
--- The option `fixed_leader`: only the node that it names can lead, and the other nodes never start an election.
+-- Tests the option `fixed_leader`. Only the node that it names can lead, and the other nodes never start an election.
 
 local cluster = require "spec.support.raft_cluster"
 

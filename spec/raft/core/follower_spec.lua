@@ -27,7 +27,7 @@ describe("a follower", function()
       assert.same({ 1, 1 }, c:log(2))
     end)
 
-  it("refuses entries if its entry before them has another term, and replies with the start of that term", function()
+  it("refuses entries if the preceding entry has another term, and replies with that term's first index", function()
     local c, append = follower({ 1, 2, 2, 2 }, 4)
     local reply = append { prev_index = 4, prev_term = 3, terms = { 4 } }
     assert.is_false(reply.success)
@@ -79,7 +79,7 @@ describe("a follower", function()
   end)
 
   it("has the correct log in the end, even if messages are reordered or duplicated", function()
-    local parts = { { 0, 0, 1 }, { 1, 1, 1 }, { 2, 1, 2 }, { 3, 2, 2 } } -- prev index, prev term, the entry's term
+    local parts = { { 0, 0, 1 }, { 1, 1, 1 }, { 2, 1, 2 }, { 3, 2, 2 } } -- prev_index, prev_term, term of the entry
     for round = 0, 4 ^ 5 - 1 do
       local c, append = follower({ 1, 1, 1 }, 2)
       local digits = round
@@ -133,7 +133,7 @@ describe("a follower", function()
       assert.equal(2, c:state(2).commit_index)
     end)
 
-    it("commits no further than the entry that a heartbeat verifies", function()
+    it("commits no further than the prev_index of a heartbeat", function()
       local c, append = follower({ 1, 1, 1, 1 }, 2)
       append { prev_index = 1, prev_term = 1, commit_index = 4 }
       assert.equal(1, c:state(2).commit_index)

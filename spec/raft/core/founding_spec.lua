@@ -1,6 +1,6 @@
--- How nodes found a cluster. The founders elect the first leader. It writes the first entry: a configuration with the
--- founders' disks. The cluster is founded when its log has a second entry. Until then, all founders must vote for
--- the leader and store its entry, so the attempt can fail. Afterwards, a majority is enough.
+-- Tests the founding of a cluster. The founders elect the first leader, which writes the first entry: a configuration
+-- with the founders' disks. The cluster is founded when its log has a second entry. Until then, all founders must vote
+-- for the leader and store its entry, so the attempt can fail. Afterwards, a majority is enough.
 
 local cluster = require "spec.support.raft_cluster"
 

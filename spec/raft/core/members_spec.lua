@@ -1,5 +1,5 @@
--- Changes of the configuration (thesis 4.1 to 4.4). A member is a disk. A node that has lost its disk gets a new one,
--- which replaces the old member. The new disk of a voter is a learner at first.
+-- Tests changes of the configuration (thesis 4.1 to 4.4). A member is identified by its disk. A node that has lost its
+-- disk gets a new one, which replaces the old member. The new disk of a voter is a learner at first.
 
 local cluster = require "spec.support.raft_cluster"
 

@@ -1,5 +1,5 @@
--- Linearizable reads without a log entry (thesis 6.4). The leader's read index is the commit index at the time of the
--- read. The leader can use this index once a majority has answered a read round that began after the read.
+-- Tests linearizable reads without a log entry (thesis 6.4). The leader's read index is the commit index at the time of
+-- the read. The leader can use this index once a majority has answered a read round that began after the read.
 
 local cluster = require "spec.support.raft_cluster"
 

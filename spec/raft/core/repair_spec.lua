@@ -1,5 +1,5 @@
--- How a leader brings followers up to date (thesis 3.5, 10.2.1): conflicts between logs, several messages in flight,
--- and lost messages.
+-- Tests how a leader brings followers up to date (thesis 3.5, 10.2.1): conflicts between logs, several messages in
+-- flight, and lost messages.
 
 local cluster = require "spec.support.raft_cluster"
 
@@ -28,7 +28,7 @@ describe("a leader", function()
         { 1, 1, 1, 4, 4, 4, 4 },
         { 1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3 },
       }, hard_states = { { term = 7 } } }
-      c:crash(5) -- node 5 would not vote for node 1, because its log is more up to date
+      c:crash(5) -- node 5 has a more up-to-date log than node 1, so it would refuse its vote
       assert.equal(8, c:elect(1))
       c:restart(5)
       c:heartbeat(1)
@@ -153,7 +153,7 @@ describe("a leader", function()
       assert.equal(0, peer(c, 2).inflight)
     end)
 
-    it("resends nothing after a lost acknowledgement, because the next one covers the same entries", function()
+    it("resends nothing after a lost acknowledgement, because a later acknowledgement covers these entries", function()
       c:propose(1)
       c:deliver { to = 2 }
       c:drop { from = 2 }

@@ -199,7 +199,7 @@ local function snapshot(core, index, term)
 end
 
 describe("a follower that receives a snapshot", function()
-  it("accepts the pieces, and the sender as its leader", function()
+  it("accepts the pieces, and recognizes the sender as its leader", function()
     local core = new_follower { 1, 1 }
     local out <const> = piece(core, 9, 2)
     assert.equal("take", out.install)
@@ -228,7 +228,7 @@ describe("a follower that receives a snapshot", function()
     local core = new_follower { 1, 1 }
     assert.is_nil(piece(core, 9, 3).install)
     assert.is_nil(piece(core, 0, 1).install)
-    assert.is_nil(piece(core, 1, 1).install) -- the first entry alone is never committed
+    assert.is_nil(piece(core, 1, 1).install) -- entry 1 is only committed together with entry 2
     assert.is_nil(piece(core, 9, 0).install)
     assert.is_nil(core:state().leader)
   end)

@@ -4,7 +4,7 @@ local nodes = require "spec.raft.node.nodes"
 local seeded = require "spec.support.seeded"
 
 local TURN_MS <const> = 50 -- time by which the clocks advance in one step
-local COUNT_MS <const> = 500 -- LEASE_CLOCK_MS: while leases exist, the leader writes the time at this interval
+local COUNT_MS <const> = 500 -- interval at which the leader writes the time while leases exist (LEASE_CLOCK_MS)
 
 -- Proposes a command at the leader, waits for its outcome, and returns its index and its result.
 local function write(n, leader, command)
@@ -36,7 +36,7 @@ end
 -- Pauses a node until `resume` is called. Messages to the node are lost.
 local function pause(n, number) n.down[number] = true end
 
--- Continues a node, and advances its clock by the length of the pause.
+-- Resumes a paused node, and advances its clock by the length of the pause.
 local function resume(n, number, ms)
   n.down[number] = nil
   n:advance(number, ms)
@@ -174,7 +174,7 @@ describe("a lease", function()
     local n <close> = nodes.new(3)
     n:elect(1)
     local rates <const> = {}
-    for number = 1, 3 do rates[number] = random.pick { 25, 50, 100 } end -- ms that each clock advances per step
+    for number = 1, 3 do rates[number] = random.pick { 25, 50, 100 } end -- clock rates in ms per step
     -- `led` is the time in ms that leaders have counted. `written[key].led` is its value at the last write of the key.
     local led, changes, last_leader, paused, written, waits = 0, 0, 1, nil, {}, {}
     local ended = 0

@@ -1,5 +1,5 @@
--- Each version of the program understands commands up to a level. A leader writes only commands that all members
--- understand.
+-- Each version of the program understands the commands up to a certain command level. A leader writes only commands
+-- that all members understand.
 local nodes = require "spec.raft.node.nodes"
 local raft = require "native.raft"
 

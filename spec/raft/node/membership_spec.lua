@@ -303,7 +303,7 @@ describe("a cluster", function()
     assert.equal(3, n[1]:members().n3.address)
   end)
 
-  it("accepts writes while a client asks to make a silent member the leader", function()
+  it("accepts writes while a client asks to make an unreachable member the leader", function()
     n.down[2] = true
     local change <const> = n[1]:change("lead", 2)
     for _ = 1, 30 do
@@ -411,7 +411,7 @@ describe("a report that a disk was removed", function()
     assert.is_nil(n[3]:status().not_ready)
   end)
 
-  it("is ignored unless the node still uses this disk", function()
+  it("is ignored if it is about a disk that the node does not use", function()
     local n <close> = nodes.new(3)
     n:elect(1)
     for _, case in ipairs { { 103, false }, { 3, true } } do

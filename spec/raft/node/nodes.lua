@@ -29,7 +29,7 @@ end
 --- Starts a cluster without a leader.
 -- @param count number of nodes
 -- @param options additional options of raft.node, for all nodes
--- @param own a table that maps the number of a node to additional options for this node
+-- @param own a table that maps the number of a node to additional options for this node only
 -- @return the cluster; cluster[number] is a node
 function M.new(count, options, own)
   local self = setmetatable({

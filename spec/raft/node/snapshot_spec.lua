@@ -136,7 +136,7 @@ describe("a snapshot", function()
     assert.equal(0, n[1]:status().snapshot_index)
   end)
 
-  it("contains the state at the time when it was begun, without later writes", function()
+  it("contains the state at the time when it was started, without later writes", function()
     write(n, 1, 1, 8)
     write(n, 1, 9, 12)
     run_jobs(n[1])
@@ -219,7 +219,7 @@ describe("a snapshot", function()
 end)
 
 describe("a new member", function()
-  -- Returns the number of milliseconds in which a learner gets a snapshot of a few pieces.
+  -- Returns how many milliseconds a learner needs to install a snapshot of a few pieces.
   local function join(clients_write)
     local n <close> = nodes.new(4, { nodes = 3, snapshot_threshold = 30, snapshot_tail = 2, install_bytes = 200 },
       { [4] = { joins = true } })

@@ -331,7 +331,7 @@ describe("a follower", function()
       assert.equal("2", follower:get("b"))
     end)
 
-  it("ignores a message if its entries are truncated or invalid, or if their number is wrong", function()
+  it("ignores a message if its entries are truncated or invalid, or if their count is wrong", function()
     local whole = raft.encode_entries { { term = 1 }, { term = 1, command = put("a", "1") } }
     local noise = ("\1"):rep(8) .. "\4\0\0\0" .. "\255\255\255\255"
     for _, case in ipairs { { whole:sub(1, -2), 2 }, { whole, 1 }, { whole, 3 }, { noise, 1 }, { "x", 1 } } do
@@ -357,7 +357,7 @@ describe("a follower", function()
   end)
 
   it("answers each request exactly once", function()
-    local replies = {} -- token of a request -> number of its replies
+    local replies = {} -- maps the token of a request to the number of replies to this request
     local function collect()
       for _, message in ipairs(follower:sent()) do
         if message.token then replies[message.token] = (replies[message.token] or 0) + 1 end

@@ -293,7 +293,7 @@ describe("the system's disk", function()
       local d = assert(require("native.disk").open(%q))
       for _, how in ipairs { "read", "write" } do print(d:open("pipe", how)) end
     ]]):format(directory.path))
-    assert.equal(("nil\tio\topen pipe: this is not a file\n"):rep(2), result.stdout)
+    assert.equal(("nil\tio\topen pipe: this is not a regular file\n"):rep(2), result.stdout)
   end)
 
   it("closes all file descriptors, also after errors", function()

@@ -50,7 +50,7 @@ local function workload(world)
   world.store:remove_before(12)
 end
 
--- Runs the workload on a disk on which this fault occurs after `after` calls. Returns the table that `started` has
+-- Runs the workload on a disk on which `fault` occurs after `after` calls. Returns the table that `started` has
 -- created, and whether the fault has occurred.
 local function interrupted(after, fault, seed)
   local d = disk.simulate { seed = seed or after }
@@ -201,7 +201,7 @@ describe("snapshot files", function()
       end
     end)
 
-  it("are not begun if the disk has too little space for their expected size", function()
+  it("are not created if the disk has too little space for their expected size", function()
     local d <close> = disk.simulate()
     local store <close> = assert(snapshots.open(d))
     d:set_capacity(d:used_bytes() + 1000)

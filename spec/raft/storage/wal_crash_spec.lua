@@ -27,7 +27,7 @@ local function run(seed, steps)
   return cuts, kills
 end
 
--- Runs the workload on a disk on which this fault occurs after `after` calls. Returns the wal_world, and whether the
+-- Runs the workload on a disk on which `fault` occurs after `after` calls. Returns the wal_world, and whether the
 -- fault has occurred.
 local function interrupted(after, fault)
   local world = wal_world.new { seed = after }
@@ -97,7 +97,7 @@ describe("a write-ahead log", function()
     assert.is_true(recoveries > 150)
   end)
 
-  it("acknowledges no more writes after an I/O error that makes it fail", function()
+  it("acknowledges no more writes after a fatal I/O error", function()
     local after, struck, terminal = 0, true, 0
     while struck do
       local world <close>, failed = interrupted(after, { status = "io", once = true })
@@ -152,7 +152,7 @@ describe("a write-ahead log", function()
     assert.is_not_nil(w:failure())
     w:close()
     d:heal()
-    d:set_capacity(d:used_bytes() + 150000) -- space for a few segments only, so the log must reuse them
+    d:set_capacity(d:used_bytes() + 150000) -- only a few segments fit, so the log must reuse them
     open()
     for _ = 1, 40 do
       write(10)

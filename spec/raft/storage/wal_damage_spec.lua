@@ -75,7 +75,7 @@ describe("the last segment of a write-ahead log", function()
     assert.matches(("^wal/0000000000000003%%.wal at offset %d: a batch is damaged"):format(damaged.offset), message)
   end)
 
-  it("does not return a torn batch after it was dropped, even if its bytes become valid again", function()
+  it("does not return a torn batch that recovery has dropped, even if its bytes become valid again", function()
     local last = batches[#batches]
     local whole = read(world.disk, segment(3), last.offset, 24 + last.bytes)
     overwrite(world.disk, segment(3), last.offset + 30, "?")

@@ -138,8 +138,8 @@ function World:note_job()
   end
 end
 
--- Checks the result of a call to the log. Returns true, or nil if the storage failed. Any other result is an error of
--- the spec.
+-- Checks the result of a call to the log. Returns true, or nil if the storage failed. Raises an error for any other
+-- result.
 function World:must(result, status)
   if result then return true end
   if status ~= "io" then error(("unexpected status of the log: %s"):format(status), 3) end

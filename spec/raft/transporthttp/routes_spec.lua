@@ -243,7 +243,7 @@ describe("Raft routes", function()
     gone:send(http.request("POST " .. paths.vote, VOTE, { JSON }))
     local came = rpc.take(b)
     gone:__close()
-    -- After this request, the server has noticed the disconnect.
+    -- This request ensures that the server has noticed the disconnect.
     assert.equal(503, ask(b, paths.vote, VOTE, nil, function() end).status)
     b:reply(came.token, { type = "vote_reply", from = 2, to = 1, term = 1 })
     assert.equal(503, ask(b, paths.vote, VOTE, nil, function() end).status)

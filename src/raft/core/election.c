@@ -161,8 +161,8 @@ void raft_handle_vote_reply(struct raft *raft, const struct raft_message *messag
   }
 }
 
-/* Starts an election at the leader's request. The message can arrive after the leader has abandoned the transfer. So
- * this node ignores it, unless it has received another message from the leader recently. */
+/* Starts an election at the leader's request. A delayed TimeoutNow can arrive after the leader has abandoned the
+ * transfer. So this node ignores the request unless it has received another message from the leader recently. */
 void raft_handle_timeout_now(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   if (raft->role != RAFT_FOLLOWER || message->from != raft->leader || !raft_leader_is_alive(raft)) return;
   if (!raft_may_campaign(raft)) return;

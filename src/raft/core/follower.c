@@ -96,7 +96,7 @@ static bool contradicts(const struct raft *raft, const struct raft_append *appen
 
 void raft_truncate(struct raft *raft, uint64_t index, struct raft_output *out) {
   CHECK(index > raft->commit_index);
-  uint64_t term = raft_term_of(raft, index - 1); /* before last_index changes */
+  uint64_t term = raft_term_of(raft, index - 1); /* must be read before last_index changes */
   raft->truncate_sync = raft_sync_number(raft, out);
   raft->truncate_low = raft->truncate_low == 0 ? index : raft_min(raft->truncate_low, index);
   raft->durable_index = raft_min(raft->durable_index, index - 1);
@@ -177,7 +177,7 @@ void raft_handle_install(struct raft *raft, const struct raft_message *message, 
   }
 }
 
-/* Removes all log entries, because the log is too short or has another entry at `index`. A candidate becomes a
+/* Removes all log entries, because the log ends before `index` or has a conflicting entry there. A candidate becomes a
  * follower, because it got its votes for the old log. */
 static void reset_log(struct raft *raft, uint64_t index, uint64_t term, struct raft_output *out) {
   if (raft->role != RAFT_FOLLOWER) raft_become_follower(raft, out, raft->hard_state.term, RAFT_NONE);

@@ -23,7 +23,7 @@ void raft_advance_commit(struct raft *raft, uint64_t index);
 /* Removes the entries from `index` on, none of which is committed. */
 void raft_truncate(struct raft *raft, uint64_t index, struct raft_output *out);
 /* Returns whether these members can elect a leader, commit an entry or confirm a round. `members` has one bit per index
- * in members.list. The result is true for a majority of the voters; while a cluster is founded, only for all voters. */
+ * in members.list. This needs a majority of the voters, or all voters while a cluster is being founded. */
 bool raft_can_decide(const struct raft *raft, uint64_t members);
 static inline bool raft_is_founding(const struct raft *raft) {
   return !raft->members.is_founded;
@@ -64,7 +64,7 @@ void raft_snapshot(struct raft *raft, uint64_t index, uint64_t term, struct raft
 
 void raft_become_leader(struct raft *raft, struct raft_output *out);
 void raft_leader_timeout(struct raft *raft, struct raft_output *out);
-/* Commits the entries that enough members have, or continues to found the cluster. */
+/* Commits the entries that enough members have. While the cluster is being founded, continues the founding instead. */
 void raft_commit_or_complete_founding(struct raft *raft, struct raft_output *out);
 void raft_propose(struct raft *raft, uint32_t count, struct raft_output *out);
 void raft_change(struct raft *raft, const struct raft_members *members, struct raft_output *out);

@@ -29,9 +29,9 @@ static bool is_self(const struct raft *raft, uint8_t position) {
   return raft->members.list[position].number == raft->config.self;
 }
 
-/* Returns the largest value that a majority of the voters has reached; 0 while a cluster is founded. If `rounds` is
- * true, the value of a voter is the newest round to which it has replied, otherwise its match index. `own` is the value
- * of this node. */
+/* Returns the largest value that a majority of the voters has reached; 0 while a cluster is being founded. If `rounds`
+ * is true, the value of a voter is the newest round to which it has replied, otherwise its match index. `own` is the
+ * value of this node. */
 static uint64_t decided_value(const struct raft *raft, uint64_t own, bool rounds) {
   uint64_t values[MEMBERS_MAX]; /* sorted in descending order */
   uint32_t voters = 0;
@@ -292,8 +292,8 @@ static void subtract_own_pause(struct raft *raft) {
   }
 }
 
-/* Returns whether the other members cannot elect a leader without this node's vote. While a cluster is founded, only a
- * fixed leader is irreplaceable. */
+/* Returns whether the other members cannot elect a leader without this node's vote. While a cluster is being founded,
+ * only a fixed leader is irreplaceable. */
 static bool is_irreplaceable(const struct raft *raft) {
   return raft->config.has_fixed_leader || (raft_leads(raft) && !raft_can_decide(raft, ~raft_own_bit(raft)));
 }
@@ -432,7 +432,8 @@ void raft_flush(struct raft *raft, struct raft_output *out) {
   }
 }
 
-/* After a loss of messages, peer->window grows step by step, to avoid an overload. */
+/* Records the progress that a peer has reported. After a loss of messages, peer->window grows step by step, to avoid an
+ * overload. */
 static void advance(const struct raft *raft, struct raft_peer *peer, uint64_t match_index, uint64_t received_index) {
   uint64_t received = raft_max(match_index, received_index);
   if (received > peer->received_index)

@@ -32,10 +32,11 @@ struct raft_append {
   uint64_t prev_term;
   uint64_t commit_index;
   uint64_t round;         /* newest read round of this term; the reply repeats it (thesis 6.4) */
-  uint32_t entries_count; /* entries prev_index+1 .. prev_index+entries_count */
-  bool after_entries;    /* outgoing, no entries: this message must arrive after the entries that were sent before it */
+  uint32_t entries_count; /* number of entries; the first one has the index prev_index + 1 */
+  /* Only for outgoing messages without entries: the message must arrive after the entries that were sent before it. */
+  bool after_entries;
   bool differs;          /* the receiver's state differs from that of most members (raft/digests.h) */
-  const uint64_t *terms; /* incoming: borrows the terms of the entries */
+  const uint64_t *terms; /* incoming: the terms of the entries; borrowed */
 };
 
 struct raft_append_reply {
@@ -43,7 +44,7 @@ struct raft_append_reply {
   uint64_t match_index;    /* success: index up to which the log equals the leader's and is durable */
   uint64_t received_index; /* index up to which the log equals the leader's, durable or not */
   uint64_t prev_index;     /* prev_index of the request; shows the leader whether a refusal is outdated */
-  uint64_t conflict_index; /* refusal: where the leader should continue (thesis 3.5) */
+  uint64_t conflict_index; /* refusal: the index at which the leader should continue (thesis 3.5) */
   uint64_t conflict_term;  /* refusal: the term of the entry at conflict_index; 0: the log is too short */
   uint64_t round;          /* round of the request; 0 if the request has an earlier term */
   bool disk_full;          /* the sender's disk has no space for entries */
@@ -61,9 +62,9 @@ struct raft_install {
 };
 
 struct raft_install_reply {
-  uint64_t index; /* the snapshot's last entry, as in the request */
+  uint64_t index; /* index of the snapshot's last entry, as in the request */
   uint64_t term;
-  uint64_t offset; /* where the leader should continue */
+  uint64_t offset; /* position in the snapshot at which the leader should continue */
   bool done;       /* all entries up to `index` are durable on this node, in this snapshot or in the log */
 };
 
@@ -92,22 +93,23 @@ struct raft_read_reply {
   uint64_t index;
 };
 
-/* Describes the sender of a RAFT_HELLO or a RAFT_IDENTITY. With these messages, nodes learn each other's numbers. */
+/* Describes the sender of a RAFT_HELLO or a RAFT_IDENTITY. With these messages, nodes learn each other's disk
+ * numbers. */
 struct raft_identity {
   struct node_address at;
   struct program program;
-  uint64_t outdated_start; /* the receiver's start if it uses an older copy of its disk; otherwise 0 */
+  uint64_t outdated_start; /* the receiver's start number if it uses an older copy of its disk; otherwise 0 */
   uint64_t removed_index;  /* a committed index at which the receiver's disk is not a member; 0: unknown */
 };
 
 struct raft_message {
   enum raft_message_type type;
   uint64_t from;
-  uint64_t to;         /* the number of the receiver; RAFT_NONE in a hello */
+  uint64_t to;         /* disk number of the receiver; RAFT_NONE in a RAFT_HELLO */
   uint64_t cluster;    /* the cluster of the sender, or the one that it is founding; 0: none */
-  uint64_t start;      /* the current start of the sender (types/members.h) */
+  uint64_t start;      /* number of the sender's current start (types/members.h) */
   uint64_t term;       /* the term of the sender; in a pre-vote: the term of the election */
-  uint64_t after_sync; /* outgoing: the node sends the message when this sync is complete; 0: at once */
+  uint64_t after_sync; /* outgoing: number of the sync that must complete before the message is sent; 0: none */
   union {
     struct raft_append append;
     struct raft_append_reply append_reply;

@@ -60,12 +60,12 @@ struct raft_member {
 /* The configuration in force at a node: the last configuration in its log, committed or not. If the log contains none,
  * the configuration in the snapshot is in force.
  *
- * The first entry of a log founds a cluster. This can fail as long as there is no second entry. So a log with at most
+ * The first entry of a log founds a cluster. The founding can fail until there is a second entry. So a log with at most
  * one entry belongs to no cluster yet. `list` then contains the founders: the current disks of all nodes in --peers.
  * The list is empty as long as one of these disks is unknown, or if the node must not found a cluster. */
 struct raft_members {
-  uint64_t cluster; /* the random number in the first entry; 0: the log is empty */
-  bool is_founded;  /* the log belongs to that cluster */
+  uint64_t cluster; /* the cluster's random number, from the first entry; 0: the log is empty */
+  bool is_founded;  /* the log belongs to `cluster` */
   /* The index of the entry with the configuration, even if the log no longer has this entry. */
   uint64_t index;
   uint64_t founders;     /* if is_founded is false: a hash of the ids of all founders; 0: there are none */
@@ -79,7 +79,8 @@ struct raft_members {
 /* Read access to the log entries first_index .. last_index. */
 struct raft_log_view {
   void *context;
-  /* Returns 1, or more if a snapshot covers earlier entries. The result can increase between steps. */
+  /* Returns the index of the first entry: 1, or more if a snapshot covers earlier entries. The result can increase
+   * between steps. */
   uint64_t (*first_index)(void *context);
   /* Returns the term of an entry in the log, or of the entry directly before first_index. */
   uint64_t (*term_at)(void *context, uint64_t index);
@@ -89,7 +90,7 @@ struct raft_log_view {
 
 struct raft_config {
   uint64_t self;              /* the number of this node's disk; not RAFT_NONE */
-  bool has_fixed_leader;      /* members.fixed_leader always leads, in a new term after each start */
+  bool has_fixed_leader;      /* there is a fixed leader (members.fixed_leader); it begins a new term at each start */
   uint32_t heartbeat_ms;      /* > 0 */
   uint32_t election_min_ms;   /* > heartbeat_ms */
   uint32_t election_max_ms;   /* > election_min_ms; timeouts are drawn from [min, max) */
@@ -129,7 +130,7 @@ enum raft_event_type {
   RAFT_EVENT_TRANSFER,  /* transfer the leadership to `peer` (3.10) */
   RAFT_EVENT_LEARN,     /* a read reply has shown that the leader of `term` has committed `index` */
   RAFT_EVENT_SNAPSHOT,  /* a snapshot up to the entry (`index`, `term`) is durable on this node */
-  RAFT_EVENT_DISK       /* `disk_full` says whether the disk has space for entries */
+  RAFT_EVENT_DISK       /* the disk has become full, or has space for entries again; see `disk_full` */
 };
 
 struct raft_event {
@@ -167,11 +168,11 @@ struct raft_output {
   uint64_t sync; /* number of the sync that covers the changes of this step; 0: no changes */
   bool hard_state_changed;
   struct raft_hard_state hard_state;
-  uint64_t truncate_from;         /* remove the log entries from this index on; 0: remove none */
-  enum raft_append_source append; /* what to append after the truncation */
+  uint64_t truncate_from;         /* index from which log entries must be removed; 0: none */
+  enum raft_append_source append; /* source of the entries to append after the truncation */
   uint64_t append_index;
   uint32_t append_count;
-  /* RECEIVED: do not append the first append_skip entries of the message, because the log has them already. */
+  /* RECEIVED: number of entries at the beginning of the message that the log already has, and that are not appended. */
   uint32_t append_skip;
   uint64_t append_term; /* term of the appended entries; not set for RECEIVED */
   enum raft_install_action install;
@@ -180,9 +181,11 @@ struct raft_output {
   struct raft_message messages[RAFT_MESSAGES_MAX];
 
   uint64_t commit_index; /* never decreases */
-  bool accepted;       /* PROPOSE, CHANGE: append the entries. READ: see the next two fields. TRANSFER: it has begun */
-  uint64_t read_round; /* READ: the round that confirmed_round must reach, in the same term, to confirm the read */
-  uint64_t read_index; /* READ: index of the last entry that the read must see */
+  /* The request was accepted. PROPOSE, CHANGE: the owner appends the entries. READ: see the next two fields. TRANSFER:
+   * the transfer has begun. */
+  bool accepted;
+  uint64_t read_round;      /* READ: the round that confirmed_round must reach, in the same term, to confirm the read */
+  uint64_t read_index;      /* READ: index of the last entry that the read must see */
   uint64_t confirmed_round; /* leader: the newest round to which a majority has replied */
   bool leader_changed;      /* the role, the term or the known leader changed: waiting reads start again */
   uint64_t deadline_ms;     /* the time at which to step RAFT_EVENT_TIMEOUT */
@@ -254,7 +257,8 @@ struct raft {
   uint64_t transfer_deadline_ms;
   uint64_t now_ms;
   uint64_t random;
-  struct raft_peer peers[MEMBERS_MAX]; /* the state of each peer, in the order of members.list; this node's is unused */
+  /* The state of each peer, in the order of members.list. The element for this node is unused. */
+  struct raft_peer peers[MEMBERS_MAX];
 };
 
 /* Initializes the core; copies `config` and `start`. Step RAFT_EVENT_TIMEOUT next, to get the first deadline. */
@@ -262,7 +266,7 @@ void raft_init(struct raft *raft, const struct raft_config *config, const struct
                uint64_t random);
 void raft_step(struct raft *raft, const struct raft_event *event, struct raft_output *out);
 
-/* Returns whether this node leads a cluster. False as long as the node is founding a cluster. */
+/* Returns whether this node leads a cluster. Returns false while the node is still founding the cluster. */
 bool raft_leads(const struct raft *raft);
 /* Returns whether this leader is in contact with a majority: enough members have replied within the shortest election
  * timeout. */

@@ -1,8 +1,8 @@
 /* The interface to the disk, for the write-ahead log and the snapshot files. Implementations: real files (io/disk.c),
  * and a simulated disk with crashes, torn sectors and failures (sim/simdisk.c).
  *
- * The functions block. Any thread may call them, but only one at a time for each file; only `sync` can run beside
- * another function. Names are relative to the root directory of the disk, with '/' between their parts.
+ * The functions block. Any thread may call them, but only one at a time for each file; only `sync` can run at the
+ * same time as another function. Names are relative to the root directory of the disk, with '/' between their parts.
  *
  * After a power cut, the disk has:
  *   - all bytes that were written before a successful `sync` of their file. Of later writes, each sector of 512 bytes
@@ -11,8 +11,8 @@
  *
  * Errors: STATUS_NOT_FOUND; STATUS_DISK_FULL, also for EDQUOT and EFBIG; STATUS_CLOSED after the disk was stopped, or
  * for files that were open during a simulated power cut; otherwise STATUS_IO. `err`, which may be NULL, gets the
- * operation, the file and the reason. After a failed `sync`, the content of the file is unknown: do not use this file
- * any more. */
+ * operation, the file and the error message. After a failed `sync`, the content of the file is unknown: do not use this
+ * file any more. */
 #ifndef KV_RAFT_STORAGE_DISK_H
 #define KV_RAFT_STORAGE_DISK_H
 
@@ -39,7 +39,7 @@ struct disk_ops {
   enum status (*open)(struct disk *disk, const char *name, enum disk_open how, struct disk_file **out,
                       struct error *err);
   void (*close)(struct disk *disk, struct disk_file *file);
-  /* *got is less than `len` only at the end of the file. */
+  /* Reads bytes of the file. *got is less than `len` only at the end of the file. */
   enum status (*read)(struct disk *disk, struct disk_file *file, uint64_t offset, void *data, size_t len, size_t *got,
                       struct error *err);
   /* Writes all of `data`. After an error, the file can contain any part of it. */

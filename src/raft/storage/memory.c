@@ -98,7 +98,7 @@ struct mem_storage {
   struct mem_snapshots *snapshots; /* owned */
   pthread_mutex_t mutex;
   struct mem_state state;
-  uint64_t synced_number; /* the newest sync; 0: mem_storage_take_completed has returned it */
+  uint64_t synced_number; /* number of the newest sync; 0: mem_storage_take_completed has returned it */
   uint64_t synced_index;
 };
 

@@ -1,5 +1,5 @@
 /* The list of snapshots is also in memory, so `newest` does not read the disk. The lock `mutex` protects this list,
- * and is only held briefly. The lock `naming` is held while files are renamed or removed. This can take long. */
+ * and is only held briefly. The lock `naming` is held while files are renamed or removed, which can be slow. */
 #include "raft/storage/snapshot_files.h"
 
 #include <inttypes.h>
@@ -18,7 +18,7 @@ enum { NUMBER_CHARS = 16, DECIMAL_CHARS_MAX = 20 };
 #define WHOLE_SUFFIX   ".snap"
 
 struct snapshot_name {
-  char text[48]; /* relative to the root directory of the disk */
+  char text[48]; /* the file name, relative to the root directory of the disk */
 };
 
 struct snapshot_writer {
@@ -31,7 +31,7 @@ struct snapshot_writer {
   struct disk *disk; /* the disk that `thread` syncs; NULL: the writer has no thread */
   pthread_t thread;
   atomic_bool ending;
-  enum status behind; /* the result of the thread */
+  enum status behind; /* the result of the syncs on `thread` */
   struct error behind_err;
 };
 
@@ -317,7 +317,7 @@ struct listing {
   struct snapshot_files *files;
   struct buffer unfinished; /* names of unfinished snapshots, each terminated by NUL */
   char bad[DISK_NAME_BYTES_MAX + 1];
-  const char *problem; /* problem with the file `bad`; NULL: none */
+  const char *problem; /* error message about the file `bad`; NULL: none */
 };
 
 static void on_name(void *context, const char *name) {

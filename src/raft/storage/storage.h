@@ -34,7 +34,7 @@ bool log_entry_next(struct bytes *encoded, struct log_entry *entry);
 struct stable_store;
 struct stable_store_ops {
   void (*load)(struct stable_store *store, struct raft_hard_state *out);
-  /* The term must not decrease. */
+  /* Saves the term and the vote. The term must not decrease. */
   enum status (*save)(struct stable_store *store, const struct raft_hard_state *state);
 };
 struct stable_store {
@@ -55,12 +55,12 @@ typedef void log_visit(void *context, const struct log_entry *entry); /* borrows
 
 struct log_store;
 struct log_store_ops {
-  uint64_t (*first_index)(struct log_store *store); /* 1 until the first entries are removed */
-  uint64_t (*last_index)(struct log_store *store);  /* first_index - 1 if the log is empty */
+  uint64_t (*first_index)(struct log_store *store); /* index of the first entry; 1 until entries are removed */
+  uint64_t (*last_index)(struct log_store *store);  /* index of the last entry; first_index - 1 if the log is empty */
   /* Finds the term of an entry, from first_index - 1 to last_index. STATUS_NOT_FOUND for 0 and for other indices. */
   enum status (*term_at)(struct log_store *store, uint64_t index, uint64_t *term);
-  /* Copies the entries. STATUS_INVALID: they do not begin at last_index + 1, or have gaps or decreasing terms.
-   * STATUS_TOO_LARGE: a command is too large for the log. */
+  /* Appends copies of the entries. STATUS_INVALID: they do not begin at last_index + 1, or have gaps or decreasing
+   * terms. STATUS_TOO_LARGE: a command is too large for the log. */
   enum status (*append)(struct log_store *store, const struct log_entry *entries, size_t count);
   /* Calls `visit` for the entries lo .. hi. If one is missing, returns STATUS_NOT_FOUND without any call. After any
    * other error, the storage has failed, and `visit` may have run for the first entries. */
@@ -109,15 +109,16 @@ struct snapshot_store_ops {
    * index or the term is 0, or if another snapshot has the same index and a different term. */
   enum status (*publish)(struct snapshot_store *store, struct snapshot_writer *writer, struct snapshot_mark mark,
                          struct error *err);
-  void (*discard)(struct snapshot_store *store, struct snapshot_writer *writer); /* takes; removes the file */
+  /* Takes the writer, and removes its file. */
+  void (*discard)(struct snapshot_store *store, struct snapshot_writer *writer);
   /* Takes the writer, and closes it without removing its file. The next start removes the file. */
   void (*abandon)(struct snapshot_store *store, struct snapshot_writer *writer);
   /* Returns the snapshot with the highest index; STATUS_NOT_FOUND if there is none. */
   enum status (*newest)(struct snapshot_store *store, struct snapshot_mark *out, struct error *err);
-  /* The caller must close *out. STATUS_NOT_FOUND: the snapshot does not exist. */
+  /* Opens a snapshot for reading. The caller must close *out. STATUS_NOT_FOUND: the snapshot does not exist. */
   enum status (*open)(struct snapshot_store *store, struct snapshot_mark mark, struct snapshot_reader **out,
                       uint64_t *bytes, struct error *err);
-  /* *got is less than `len` only at the end of the snapshot. */
+  /* Reads bytes of the snapshot. *got is less than `len` only at the end of the snapshot. */
   enum status (*read)(struct snapshot_store *store, struct snapshot_reader *reader, uint64_t offset, void *data,
                       size_t len, size_t *got, struct error *err);
   void (*close)(struct snapshot_store *store, struct snapshot_reader *reader);
@@ -146,8 +147,8 @@ struct raft_storage_ops {
   enum status (*record_snapshot)(struct raft_storage *storage, struct snapshot_mark mark);
   struct snapshot_mark (*snapshot)(struct raft_storage *storage); /* the newest recorded snapshot */
 
-  /* Returns for how many bytes of encoded entries there is certainly space until the next sync. Entries that are
-   * appended without space wait in memory, and so do all later records. */
+  /* Returns how many bytes of encoded entries are guaranteed to fit until the next sync. Entries that are appended
+   * without space wait in memory, and so do all later records. */
   uint64_t (*space)(struct raft_storage *storage);
   /* Asks for space for `bytes` of entries. Call this if `space` returns less. Soon afterwards, `space` returns enough,
    * or `full` returns true. Returns true if the caller can append the entries now, without waiting for this space,

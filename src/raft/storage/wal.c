@@ -15,14 +15,14 @@ enum { US_PER_MS = 1000 };
 /* A job that writes one batch: either at `offset` of the current segment, or as the first batch of a new segment. */
 struct wal_job {
   struct disk *disk;
-  struct disk_file *file; /* the current segment; if the job starts a segment, it sets the new one */
+  struct disk_file *file; /* file of the current segment; a job that starts a segment stores the new file here */
   uint64_t offset;
   struct bytes data;
   bool starts_segment;
   struct wal_head head;
   uint64_t spare; /* number of the spare that becomes the new segment */
   uint64_t (*clock_us)(void);
-  uint64_t write_us; /* includes the time to start a segment */
+  uint64_t write_us; /* duration of the write, including the time to start a segment */
   uint64_t sync_us;
   bool ran;
   enum status status;
@@ -45,7 +45,7 @@ struct wal {
   struct wal_segments segments;
 
   /* The current segment. The next batch is written at `offset`. */
-  struct disk_file *file; /* while a job starts a new segment: the previous segment */
+  struct disk_file *file; /* the open segment file; still the previous one while a job starts a new segment */
   uint64_t sequence;
   uint64_t segment_id;
   uint64_t bytes;

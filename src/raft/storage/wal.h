@@ -41,13 +41,13 @@ enum {
   WAL_COMMAND_BYTES_MAX = 1 << 29, /* maximum size of a command; larger ones are STATUS_TOO_LARGE */
   WAL_SPARES_MAX = 2,              /* number of spares at which old segments are removed instead of reused */
   WAL_RESERVE_BYTES = 65536,       /* maximum space in a segment that is reserved for hard states and no-ops */
-  WAL_LEAST_SHARE = 16,            /* divisor: on an almost full disk, segments shrink to 1/16 of their usual size */
-  WAL_WORTH_SHARE = 16,            /* divisor: an early snapshot must free at least 1/16 of its own size */
-  WAL_SLOW_MS = 100                /* duration above which a write is logged as slow */
+  WAL_LEAST_SHARE = 16, /* divisor for the minimum segment size: 1/16 of the usual size, on an almost full disk */
+  WAL_WORTH_SHARE = 16, /* divisor for the minimum space that an early snapshot must free: 1/16 of its own size */
+  WAL_SLOW_MS = 100     /* duration above which a write is logged as slow */
 };
 
 struct wal_options {
-  uint64_t segment_bytes;           /* WAL_SEGMENT_BYTES_MIN .. WAL_SEGMENT_BYTES_MAX */
+  uint64_t segment_bytes;           /* usual size of a segment: WAL_SEGMENT_BYTES_MIN .. WAL_SEGMENT_BYTES_MAX */
   uint64_t cache_bytes_max;         /* maximum size of the durable entries that are kept in memory */
   uint64_t seed;                    /* seed for the random numbers in segments; should differ at each start */
   struct snapshot_store *snapshots; /* the store that becomes wal_base(wal)->snapshots; kept; may be NULL */
@@ -80,7 +80,8 @@ enum status wal_close(struct wal *wal, struct error *err);
 /* Frees the log without writing anything. No job may be running, and submitted jobs must not run later. */
 void wal_destroy(struct wal *wal);
 
-/* Returns the interface for the Raft node. Reading old entries blocks; if it fails, the log has failed. */
+/* Returns the interface for the Raft node. Reading old entries blocks. If such a read fails, the whole log has
+ * failed. */
 struct raft_storage *wal_base(struct wal *wal);
 
 void wal_job_run(struct wal_job *job);
@@ -96,6 +97,6 @@ bool wal_take_completed(struct wal *wal, uint64_t *number, uint64_t *last_index)
 void wal_make_space(struct wal *wal);
 bool wal_disk_full(const struct wal *wal); /* the last attempt to make a spare segment found no disk space */
 const struct wal_metrics *wal_metrics(const struct wal *wal);
-const char *wal_failure(const struct wal *wal); /* why the log has failed; NULL if it has not */
+const char *wal_failure(const struct wal *wal); /* error message if the log has failed; otherwise NULL */
 
 #endif

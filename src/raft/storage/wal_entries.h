@@ -23,7 +23,7 @@ struct wal_batch {
   struct wal_sync sync;   /* newest sync that is complete when this batch is durable */
   bool closed;            /* records must not be added any more */
   struct wal_state after; /* state of the log after this batch; valid if `closed` */
-  uint64_t sequence;      /* segment of the batch; set when a job writes it */
+  uint64_t sequence;      /* sequence number of the batch's segment; set when a job writes the batch */
   uint64_t offset;
 };
 
@@ -46,7 +46,7 @@ struct wal_entries {
   struct wal_slot *slots; /* owned */
   size_t slots_capacity;
 
-  struct wal_batch **batches; /* the ring and the batches in it are owned */
+  struct wal_batch **batches; /* ring of the batches in memory; the ring and the batches are owned */
   size_t batches_capacity;
   uint32_t first_batch; /* number of the oldest batch; batch numbers wrap around */
   uint32_t first_waiting;

@@ -236,8 +236,9 @@ static const char *apply_entries(struct wal_state *state, const struct wal_recor
   if (before < state->snapshot_index) return "the record removes entries that a snapshot covers";
   if (before == state->snapshot_index && record->term != state->snapshot_term) return "the term contradicts a snapshot";
   if (before == state->last_index && record->term != state->last_term) return "the term contradicts the last entry";
-  if (before < state->last_index && record->term > state->last_term) return "the term is too high";
-  if (record->count > UINT64_MAX - 1 - before) return "the index is too high";
+  if (before < state->last_index && record->term > state->last_term)
+    return "the term before the entries is higher than that of the last entry";
+  if (record->count > UINT64_MAX - 1 - before) return "the index of the last entry is too high";
   state->last_index = before;
   state->last_term = record->term;
   struct bytes encoded = record->entries;
@@ -253,7 +254,8 @@ static const char *apply_entries(struct wal_state *state, const struct wal_recor
 static const char *apply_snapshot(struct wal_state *state, const struct wal_record *record) {
   if (record->index <= state->snapshot_index) return "a snapshot is not newer than the previous one";
   if (record->index > state->last_index) return "a snapshot covers entries that do not exist";
-  if (record->index == state->last_index && record->term != state->last_term) return "the term of a snapshot is wrong";
+  if (record->index == state->last_index && record->term != state->last_term)
+    return "the term of a snapshot differs from that of its last entry";
   state->snapshot_index = record->index;
   state->snapshot_term = record->term;
   return NULL;

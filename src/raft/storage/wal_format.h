@@ -1,5 +1,5 @@
 /* The format of the write-ahead log on the disk. The log consists of segment files, a segment contains batches, and a
- * batch contains records. This page also explains what a crash at each step leaves on the disk.
+ * batch contains records. This comment also explains what a crash at each step leaves on the disk.
  *
  * FILES in the directory wal/
  *
@@ -130,7 +130,7 @@ static inline uint64_t wal_align(uint64_t bytes) {
 enum wal_file_kind { WAL_FILE_SEGMENT, WAL_FILE_SPARE, WAL_FILE_FILLING, WAL_FILE_FOREIGN };
 
 struct wal_name {
-  char text[40]; /* relative to the root directory of the disk */
+  char text[40]; /* the file name, relative to the root directory of the disk */
 };
 
 /* Returns the name of a file. `number` is the sequence number of a segment, or the number of a spare. */
@@ -152,7 +152,7 @@ uint64_t wal_batch_close(struct buffer *batch, uint64_t segment_id, uint64_t pre
 struct wal_batch_head {
   uint64_t check;
   uint64_t previous;
-  struct bytes payload; /* borrows from the decoded bytes */
+  struct bytes payload; /* the encoded records; borrows from the decoded bytes */
 };
 /* Returns the size of a batch from its head, without padding; 0 if `segment_id` does not match. */
 uint64_t wal_batch_bytes(const uint8_t head[WAL_BATCH_HEAD_BYTES], uint64_t segment_id);

@@ -44,7 +44,7 @@ static enum status damaged(struct reader *reader, uint64_t sequence, uint64_t of
       scan->file.text, offset, what);
 }
 
-/* Adds an item to an array. The first member of each item is its number. */
+/* Appends a zeroed item to an array, and stores `number` in the first member of the item. Returns the grown array. */
 static void *add(void *list, size_t *count, size_t item_bytes, uint64_t number) {
   uint8_t *grown = xrealloc(list, (*count + 1) * item_bytes);
   uint8_t *item = grown + (*count)++ * item_bytes;

@@ -8,9 +8,9 @@
 
 enum wal_verdict {
   WAL_EMPTY,  /* there is no segment */
-  WAL_WHOLE,  /* ends with a valid batch, or with an empty segment */
-  WAL_SEALED, /* ends with a seal, after a clean stop */
-  WAL_TORN,   /* ends with an incomplete batch, which is ignored */
+  WAL_WHOLE,  /* the log ends with a valid batch, or with an empty segment */
+  WAL_SEALED, /* the log ends with a seal, after a clean stop */
+  WAL_TORN,   /* the log ends with an incomplete batch, which is ignored */
   WAL_DAMAGED
 };
 const char *wal_verdict_name(enum wal_verdict verdict); /* "empty", "whole", ...; static */
@@ -39,7 +39,7 @@ struct wal_scan {
   struct wal_position end;     /* end of the log, in the last segment; `check` is 0 if the log is empty */
   struct wal_position settled; /* last position that is certainly durable: before the last batch, if there is one */
   struct buffer tail;          /* owned; payload of the last batch, unless that is a seal */
-  uint64_t *segments;          /* sequence numbers in ascending order; owned, like the lists below */
+  uint64_t *segments;          /* sequence numbers of the segments, ascending; owned, like the lists below */
   size_t segments_count;
   struct wal_spare_found *spares;
   size_t spares_count;
@@ -57,8 +57,8 @@ struct wal_visitor {
                  const struct wal_state *state);
 };
 
-/* Scans the log. STATUS_CORRUPT: the log is damaged, and `err` has the file, the offset, the reason and advice. Always
- * call wal_scan_deinit afterwards. `visitor` may be NULL. */
+/* Scans the log. STATUS_CORRUPT: the log is damaged, and `err` has the file, the offset, a description of the damage
+ * and advice. Always call wal_scan_deinit afterwards. `visitor` may be NULL. */
 enum status wal_scan_run(struct disk *disk, const struct wal_visitor *visitor, struct wal_scan *scan,
                          struct error *err);
 void wal_scan_deinit(struct wal_scan *scan);

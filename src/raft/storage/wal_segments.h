@@ -23,12 +23,12 @@ struct wal_segment {
   uint64_t bytes;
   uint64_t start_last_index; /* last index of the log at the start of the segment */
   uint64_t end;              /* only if `found`: end of the last batch, or of the head if there is no batch */
-  bool found;                /* written before this start of the node, so it never becomes a spare (wal_format.h) */
+  bool found;                /* the segment existed before this start, so it never becomes a spare (wal_format.h) */
 };
 
 struct wal_spare {
   uint64_t number;
-  uint64_t bytes; /* 0: there is no spare */
+  uint64_t bytes; /* size of the file; 0: there is no spare */
 };
 
 struct wal_spare_job {
@@ -52,9 +52,10 @@ enum { WAL_READERS_MAX = 4 };
 struct wal_segments {
   struct disk *disk;
   uint64_t usual_bytes;
-  struct wal_segment *list; /* owned, oldest first; the last one is the current segment */
+  struct wal_segment *list; /* the segments, oldest first; owned; the last one is the current segment */
   size_t count;
-  /* Has space for WAL_SPARES_MAX spares and two large ones: for announced entries, and for a waiting batch. */
+  /* The spares. The array has room for WAL_SPARES_MAX spares and two large ones: one for entries that want_space has
+   * announced, and one for a waiting batch. */
   struct wal_spare spares[WAL_SPARES_MAX + 2];
   size_t spares_count;
   uint64_t next_number;
@@ -66,7 +67,7 @@ struct wal_segments {
 
   struct wal_spare_job job;
   bool job_busy;
-  uint64_t announced_bytes; /* size of the spare for entries that are announced, but not in the log yet; 0: none */
+  uint64_t announced_bytes; /* size of the spare for entries that want_space has announced (storage.h); 0: none */
   uint64_t reserve_bytes;
   uint64_t left_bytes; /* disk space for more spares after the last job */
   bool disk_full;      /* the last attempt to make a spare found no disk space */

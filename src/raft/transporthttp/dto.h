@@ -10,7 +10,7 @@
 #define DTO_NUMBER_MAX ((uint64_t)INT64_MAX) /* the largest term or index; prevents overflows */
 
 struct dto {
-  struct raft_message message; /* append.terms and after_sync are not used */
+  struct raft_message message; /* the message; its fields append.terms and after_sync are not used */
   /* RAFT_APPEND: append.entries_count log entries, encoded as in raft/storage/storage.h. RAFT_INSTALL: a piece of the
    * snapshot. Borrowed. */
   struct bytes entries;
@@ -36,7 +36,7 @@ struct dto_shape {
   bool has_reply;
   enum raft_message_type reply;
   size_t fields_count;
-  const struct dto_field *fields; /* in the order of the binary encoding */
+  const struct dto_field *fields; /* the fields of the message, in the order of the binary encoding */
 };
 
 const struct dto_shape *dto_shape_of(enum raft_message_type type);
@@ -96,7 +96,7 @@ enum status dto_json_encode(const struct dto *dto, struct buffer *out);
 
 /* Buffers for decoding. Use the same struct for many calls, so that its memory is allocated only once. */
 struct dto_json_scratch {
-  struct buffer entries; /* dto.entries of the decoded message borrows from this */
+  struct buffer entries; /* the encoded entries; dto.entries of the decoded message borrows from this buffer */
   struct buffer command;
   struct buffer items; /* items of one command, encoded */
   struct buffer text;

@@ -21,7 +21,7 @@ enum {
   BACKOFF_MIN_MS = 10,
   BACKOFF_MAX_MS = 320,
   RESPONSE_BYTES_MAX = 65536,
-  SCRATCH_KEEP_BYTES = 65536, /* memory that the encoding buffer keeps between messages */
+  SCRATCH_KEEP_BYTES = 65536, /* maximum capacity that the encoding buffer keeps between messages */
   /* maximum number of addresses with connections; a new address replaces the least recently used one */
   PEERS_MAX = 2 * MEMBERS_MAX,
   STATUS_MISDIRECTED = 421, /* HTTP status of a response that is a RAFT_IDENTITY (RFC 9110, section 15.5.20) */
@@ -58,7 +58,7 @@ struct peer {
   struct link links[RAFT_LANES];
 };
 
-/* A request to which the node has not replied yet. The node knows it as a token. */
+/* An incoming request to which the node has not replied yet. A pointer to this struct is the token of the request. */
 struct inbound {
   struct http_exchange *exchange;
   enum raft_message_type type;
@@ -68,14 +68,14 @@ struct inbound {
 struct transporthttp {
   struct raft_transport base; /* must be the first member */
   struct transporthttp_options options;
-  struct transporthttp_events events; /* empty before transporthttp_start */
+  struct transporthttp_events events; /* callbacks of the node; empty before transporthttp_start */
   struct prng prng;
   struct peer peers[PEERS_MAX];
   uint64_t uses;
   struct buffer scratch; /* one encoded message */
   struct dto_json_scratch json;
   size_t inbound_count;
-  uint64_t refusal_log_ms; /* no refused sender is logged before this time */
+  uint64_t refusal_log_ms; /* earliest time at which another refused sender may be logged */
   bool closing;
 };
 
@@ -190,7 +190,7 @@ static void close_peer(struct peer *peer) {
 static void open_peer(struct transporthttp *transport, struct peer *peer, const struct node_address *at) {
   static const char *const lanes[] = {
       [RAFT_LANE_CONTROL] = "control", [RAFT_LANE_ENTRIES] = "entries", [RAFT_LANE_SNAPSHOT] = "snapshot"};
-  transport->closing = true; /* requests in flight end without events */
+  transport->closing = true; /* requests in flight end without calls of `events` */
   close_peer(peer);
   transport->closing = false;
   peer->at = *at;

@@ -30,7 +30,7 @@ struct transporthttp_options {
   bool json;            /* send JSON instead of the binary encoding; incoming requests can have either encoding */
   uint32_t timeout_ms;  /* the timeout of a request to a peer; must be longer than a slow write to the peer's disk */
   uint64_t seed;        /* seed for the random jitter of the delays before reconnecting */
-  struct tls *tls;      /* encrypts the connections to members; NULL: no TLS; kept */
+  struct tls *tls;      /* TLS context for the connections to members; NULL: no TLS; kept */
   bool tls_required;    /* do not connect to members without TLS */
 };
 
