@@ -5,7 +5,7 @@
 --
 --     kvserver --script scenarios/campaign.lua --seeds 1..1000
 --
--- The phases, in virtual time:
+-- A run has these phases, in virtual time:
 --
 --   1. The nodes start for the first time, some of them late. There are random faults, and nodes join and leave the
 --      cluster. At the end of this phase, all nodes become voters.
@@ -46,8 +46,9 @@ end
 
 -- ---- random configurations ----
 
--- With one seed in five, nodes take no snapshots. With the other seeds, nodes take snapshots often. In most of these
--- runs, the number or the size of the new log entries triggers a snapshot; in the others, only their size.
+-- Adds random storage options to `config`. With one seed in five, nodes take no snapshots. With the other seeds, they
+-- take snapshots often. Usually both the number and the size of the new log entries can trigger a snapshot; in some
+-- runs, only their size can.
 local function draw_storage(random, config)
   config.segment_bytes = 1 << random(13, 18)
   config.cache_bytes = 1 << random(9, 16)
@@ -351,7 +352,7 @@ local ways_to_leave <const> = {
     for _, other in ipairs(c:others(node)) do c.net:oneway(other, node) end
     return function() c.net:heal() end
   end,
-  function(c, node) -- the messages of the node are lost
+  function(c, node) -- all messages that the node sends are lost
     for _, other in ipairs(c:others(node)) do c.net:oneway(node, other) end
     return function() c.net:heal() end
   end,
@@ -470,7 +471,7 @@ local function check_history(run)
   if verdict == "undecided" then execution.undecided "the history is too complex to be checked in time" end
 end
 
--- Fails if there were too few operations. Declares the events that must happen with some seeds.
+-- Fails if there were too few operations. Declares the events that must happen with at least one seed.
 local function check_coverage(run)
   local stats <const> = run.world:stats()
   run.c:count("write", stats.acked_writes)

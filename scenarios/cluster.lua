@@ -44,7 +44,7 @@ local function print_guide(nodes, leader)
   io.stdout:flush()
 end
 
--- Removes --data from the arguments and returns the directory; nil with --memory.
+-- Removes --data from the arguments and returns the data directory. Returns nil if --memory is given.
 local function data_directory(arguments)
   for i, argument in ipairs(arguments) do
     if argument == "--memory" then return nil end

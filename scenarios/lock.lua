@@ -4,14 +4,14 @@
 --
 -- A scenario would fail if two clients had the lock at the same time, if a token were not greater than all earlier
 -- ones, if a client lost the lock although it renewed it, or if the other clients had to wait for a dead holder for
--- longer than the TTL plus two seconds. In the last scenario, the clocks of the nodes run at half to twice the speed.
+-- longer than the TTL plus two seconds. In the last scenario, each node's clock runs at half, normal or double speed.
 --
 --     kvserver --script scenarios/lock.lua [--world sim|inproc|child]
 local kv = require "kvserver.scenario"
 local check = require "kvserver.check"
 
 local TTL <const>, TTL_MS <const>, TAKEOVER_MS <const> = "2s", 2000, 4000
-local RATE_MAX <const> = 2 -- the speed of the fastest clock
+local RATE_MAX <const> = 2 -- the speed of the fastest clock, relative to normal speed
 local CLOCK_SLACK_MS <const> = 20 -- tolerance for the duration of a lease: a node reads its clock only once per turn
 
 -- Returns a store that checks fencing tokens, as every resource that a lock protects should do.

@@ -95,7 +95,7 @@ local CHANGES <const> = { ms = 2500, pause_ms = 100, undo_ms = 60, faults = {
   "lose_disk", "use_copy", "use_copy", "crash", "crash", "cut_off", "transfer", "write", "change", "change", "change",
 } }
 
--- Returns the role of each node in the committed configuration, as a text.
+-- Returns the role of each node in the committed configuration, as a string.
 local function roles_of(world, nodes)
   local roles <const> = {}
   for node = 1, nodes do roles[node] = world:membership(node) or "no member" end
@@ -137,7 +137,7 @@ kv.scenario("a cluster survives changes of its members and the loss of disks",
         c.world:sleep(random(phase.pause_ms))
         local before <const> = roles
         roles = roles_of(world, nodes)
-        -- The loss of a disk does not change the configuration.
+        -- Counts a voter that has lost its disk as a voter, because the loss does not change the configuration.
         if roles:gsub("lost", "voter") ~= before:gsub("lost", "voter") then c:count "committed changes" end
         local name <const> = phase.faults[random(#phase.faults)]
         local undo <const> = faults[name](world, random(nodes), random(nodes), may_stop)

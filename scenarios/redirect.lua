@@ -3,7 +3,7 @@
 local kv = require "kvserver.scenario"
 local check = require "kvserver.check"
 
--- Returns the nodes to which a client has sent a request, with their responses.
+-- Returns a string that lists each attempt of a request: the node that the client tried, and its response.
 local function way(response)
   local steps = {}
   for i, attempt in ipairs(response.attempts) do steps[i] = attempt.node .. " " .. attempt.response end

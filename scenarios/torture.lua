@@ -4,10 +4,14 @@
 --     kvserver --script scenarios/torture.lua [--calls N] [--rounds N] [--size 1|3] [--disk kept|lossy] [--seed N]
 --         [--folder DIR]
 --
--- First, a single node is killed at many of its disk calls, in a new run for each call: at the first N (--calls) calls
--- that change file names or sync a directory, at N calls of any kind, and at the calls that reuse a log segment. Then
--- nodes are killed at random times, in several rounds. --rounds is the number of rounds for each number of nodes
--- (--size) and each kind of disk (--disk).
+-- First, a single node is killed at many of its disk calls, in a new run for each call. With --calls N, the calls are:
+--
+--   * the first N calls that change file names or sync a directory
+--   * N calls of any kind
+--   * the calls that reuse a log segment
+--
+-- Then nodes are killed at random times, in several rounds. --rounds is the number of rounds for each combination of
+-- cluster size (--size) and kind of disk (--disk).
 local arguments = require "kvserver.arguments"
 local options_table = require "kvserver.options"
 local rounds = require "spec.torture.rounds"

@@ -111,7 +111,7 @@ kv.scenario("a copy of the keys stays correct, whatever fails", {
   kv.sleep "3s" -- waits until all keys with a TTL have expired
   c:client():put("k0", "the end")
   for _, watcher in ipairs(watchers) do watcher:join() end
-  kv.mark(("%d times, a watcher had to read all keys again"):format(new_copies))
+  kv.mark(("watchers had to read all keys again %d times"):format(new_copies))
   kv.sometimes("a node no longer has all changes in its history", function() return new_copies > 0 end)
   local values <const> = c:client():mget(keys).values
   for i = 1, WATCHERS do assert.same(values, copies[i]) end

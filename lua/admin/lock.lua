@@ -62,7 +62,7 @@ end
 local function read(list)
   local help <const> = arguments.help(ROWS, "kvserver lock.lua [OPTIONS] NAME -- COMMAND [ARG...]",
     "Runs a command while holding the lock NAME, so that only one such command runs at a time in the whole cluster. "
-    .. "The environment variable KVSERVER_LOCK_TOKEN has a number that increases with each new holder of the lock.")
+    .. "The environment variable KVSERVER_LOCK_TOKEN contains a fencing token, which increases with each new holder.")
   local words_at = 1
   while list[words_at] and list[words_at]:find "^%-" do
     words_at = select(3, arguments.read_option(ROWS, list, words_at)) or #list + 1
@@ -78,8 +78,8 @@ local function read(list)
   return given, list[words_at], table.move(list, command_at, #list, 1, {})
 end
 
--- Passes signals on to the command, whose process is `running.handle`. Before the command runs, a signal ends this
--- process. The terminal itself sends Ctrl-C to the command, so this function does not send it again.
+-- Forwards signals to the command, whose process is `running.handle`. Before the command runs, a signal ends this
+-- process. Signals such as Ctrl-C are not forwarded if there is a terminal, which already sends them to the command.
 local function pass_on_signals(running)
   for _, name in ipairs(SIGNALS) do
     local handle <const> = uv.new_signal()

@@ -27,9 +27,9 @@ local function fail(format, ...)
   error(format:format(...), 0)
 end
 
--- Waits until `condition` returns a true value. Until then, `condition` returns nil or false, and a message. If its
--- third result is true, the wait fails at once. An error raised by `condition` does not end the wait, because the admin
--- socket is closed while a node restarts.
+-- Waits until `condition` returns a true value. Otherwise, `condition` returns nil or false, a message, and optionally
+-- true to make the wait fail at once. An error raised by `condition` does not end the wait, because the admin socket is
+-- closed while a node restarts.
 local function wait(what, timeout_ms, condition)
   local why, hopeless = "timeout", false
   local function holds()
@@ -45,7 +45,7 @@ end
 
 -- ---- choosing the nodes ----
 
--- Returns the members according to a node: a list of {id =, address =}, and a text that identifies the cluster.
+-- Asks a node for the members. Returns a list of {id =, address =}, and a text that identifies the cluster.
 local function members_of(commands)
   local list, names = {}, {}
   for i, row in ipairs(commands.raft.peers()) do

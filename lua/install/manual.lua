@@ -54,8 +54,8 @@ local function option_entries(rows)
   return table.concat(entries)
 end
 
--- Describes the valid values of an option. The description is the parser's error message for an invalid value. The
--- invalid value is a function, because no option accepts a function.
+-- Describes the valid values of an option. Passes a function to the parser, which no option accepts, and uses the
+-- resulting error message as the description.
 local function expected(row)
   local _, what = row.parse(print)
   return row.default ~= nil and ("%s (default: %s)"):format(what, row.default) or what
@@ -180,12 +180,12 @@ local SEE_ALSO <const> = [[
 
 local EXIT_STATUS <const> = {
   { "0", "Done." },
-  { "1", "Failed: the storage failed, the address cannot be used, a Lua file or a statement had an error, or a "
+  { "1", "The storage failed, the address cannot be used, a Lua file or a statement had an error, or a "
     .. "scenario failed." },
   { "2", "The command line or the configuration file is wrong." },
   { "3", "The console could not connect to a node, or lost the connection." },
-  { "4", "The data directory is refused: it is damaged, in use, an older copy, or belongs to another node. Or the "
-    .. "backup is damaged, or the cluster refused the node." },
+  { "4", "The data directory is refused: it is damaged, in use or an older copy, or it belongs to another node. "
+    .. "This code is also used if the backup is damaged, or if the cluster refused the node." },
   { "130", "Interrupted by a second signal, or by a signal while a Lua file or a statement ran." },
   { "141", "The reader of the console's output has closed the pipe." },
 }
@@ -207,8 +207,8 @@ ENVIRONMENT[#ENVIRONMENT + 1] = { "PAGER", "The program that shows long results 
 
 local FILES <const> = {
   { "/etc/kvserver.lua", "The configuration file of the service: see CONFIGURATION FILE." },
-  { "./kvdata", "The default data directory: wal has the log, snap has the newest snapshot, and FORMAT says to which "
-    .. "node the directory belongs." },
+  { "./kvdata", "The default data directory: wal contains the log, snap contains the newest snapshot, and FORMAT "
+    .. "identifies the node that owns the directory." },
   { "./kvdata/admin.sock", "The admin socket of a running node." },
   { "~/.kvserverrc.lua", "Lua statements that the console runs before its first prompt." },
   { "~/.kvserver_history", "Statements typed at the prompt, except those that begin with a space or may "

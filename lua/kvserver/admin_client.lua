@@ -37,8 +37,8 @@ local function restore(result)
   return result
 end
 
--- Handles a line from the node, which is normally a response. If no call is waiting, the line says why the node closes
--- the connection.
+-- Handles a line from the node, which is normally a response. If no call is waiting, the line says why the node is
+-- closing the connection.
 local function take_response(self, line)
   local response <const>, waiting = json.decode(line), self.waiting[1]
   if type(response) ~= "table" or not waiting and type(response.err_msg) ~= "string" then

@@ -16,7 +16,7 @@ local EXIT_FAILED <const> = 1
 local EXIT_USAGE <const> = 2
 local EXIT_REFUSED <const> = 4
 
--- The errors that mean that the backup or the data directory cannot be used.
+-- The error codes for a backup or a data directory that cannot be used.
 local REFUSED <const> = { invalid = true, corrupt = true, unsupported = true, not_found = true }
 
 local function fail(message, code)

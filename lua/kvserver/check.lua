@@ -46,8 +46,8 @@ local function place(key, value)
   return key .. "\0" .. (value or "")
 end
 
--- Returns a function (key, version) that looks up the value of the key in this version. Its first result is true if the
--- value is unknown. Its second result is the value, or nil if the value is unknown or the key did not exist.
+-- Returns a function (key, version) that looks up the value that the key had at this version. The function returns
+-- whether the value is unknown, and the value (nil if it is unknown, or if the key did not exist).
 local function versions_of(history)
   local values <const> = {}
   for _, op in ipairs(history) do
@@ -216,8 +216,8 @@ local function reads_by_key(history)
   return keys, lists
 end
 
--- Looks for three reads that returned, one after the other, a value, another value, and the first value again. The
--- reads do not overlap, so the first value was written twice. Returns the three reads, or nil.
+-- Looks for three reads that do not overlap in time, and that returned the values A, B and A, in this order. Such reads
+-- prove that A was written twice. Returns the three reads, or nil.
 local function find_return(list)
   local last_seen, current = {}, nil
   for _, op in ipairs(list) do
@@ -431,7 +431,7 @@ end
 
 local STATES_MAX <const> = 10000
 
--- Returns the condition of M.raft for a world that checks the guarantees of Raft itself.
+-- Returns the condition of M.raft for a world that has its own checks of the guarantees of Raft.
 local function condition_of(world)
   return function()
     local why <const> = world:violation()

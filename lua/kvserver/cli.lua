@@ -92,7 +92,7 @@ local function console_arguments(list)
   return target and table.move(list, 2, #list, 2, { target })
 end
 
---- Does what the command line asks for.
+--- The entry point of the program: reads the command line, and runs a node, a script, the console or another command.
 -- @tparam string name the name of the program (argv[0])
 -- @param ... the arguments
 function M.main(name, ...)

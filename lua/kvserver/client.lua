@@ -376,7 +376,7 @@ function Client:scan(options)
 end
 
 --- Sends one request for the changes of a key, or of all keys with a prefix. The function `watch` sends such requests
--- again and again. The node responds as soon as a key has changed: `events` = {{index=, changes={{op="put", key=,
+-- in a loop. The node responds as soon as a key has changed: `events` = {{index=, changes={{op="put", key=,
 -- value=, created=, modified=} or {op="delete", key=, reason=}, ...}}, ...}. If no key changes during the time
 -- `wait_ms`, `events` is empty. `index` is the value of `after` for the next request.
 -- @tparam table options key or prefix ("": all keys), after (default: from now on), wait_ms (default: 30000), and the

@@ -7,7 +7,7 @@ local texts = require "kvserver.texts"
 
 local M = {}
 
--- Maximum length of a value in a message; a longer value is cut to QUOTED_BYTES_KEPT.
+-- Maximum length of a value in a message; a longer value is truncated to QUOTED_BYTES_KEPT bytes.
 local QUOTED_BYTES_MAX <const> = 100
 local QUOTED_BYTES_KEPT <const> = 80
 

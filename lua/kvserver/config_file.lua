@@ -25,8 +25,8 @@ local LEFT_OUT <const> = {
   math = { random = true, randomseed = true }, string = { dump = true }, table = { move = true },
 }
 
--- Makes the use of an unknown name an error. Otherwise, an option with a misspelled name as value would be nil, and
--- therefore ignored.
+-- Makes the use of an undefined name an error. Otherwise, a misspelled variable would evaluate to nil, and an option
+-- with this value would be ignored.
 local function strict(names, prefix)
   return setmetatable(names, {
     __index = function(_, name)
@@ -168,8 +168,8 @@ local function returned_table(tokens)
   return nil
 end
 
--- Returns the key of the table entry at token i, and the index of its value. Without a written key, the key is the
--- position of the entry in the table.
+-- Returns the key of the table entry at token i, and the index of its value. If the entry has no explicit key, its
+-- key is its position in the table.
 local function entry_at(tokens, i, count)
   if text_at(tokens, i + 1) == "=" then return tokens[i].text, i + 2 end
   if tokens[i].text == "[" then
@@ -226,8 +226,8 @@ end
 
 local FILE_BYTES_MAX <const> = 1024 * 1024
 
--- Returns nil, a message that begins with the name of the wrong option, and this name. The functions that check options
--- return their errors in this form.
+-- Builds the error result of the functions that check options: nil, a message, and the name of the invalid option. The
+-- message begins with this name.
 local function problem_at(name, message, ...)
   return nil, name .. ": " .. message:format(...), name
 end

@@ -33,7 +33,7 @@ local function read_file(path, name, bytes_max)
   if not file then return nil, ("%s: %s"):format(name, code == ENOENT and "missing" or "the file cannot be opened") end
   local text, why = file:read(bytes_max)
   if why then return nil, ("%s: the file cannot be read: %s"):format(name, why) end
-  return text or "" -- nil: the file is empty
+  return text or "" -- `read` returns nil for an empty file
 end
 
 local function names_in(path)
@@ -147,7 +147,7 @@ local function collector(how)
       count = count + 1
     end
   end
-  -- Converts votes only after the scan, because the configuration with the ids of the members may follow after a vote.
+  -- Converts votes only after the scan, because the configuration with the ids of the members may come after a vote.
   function seen.records()
     local last = {}
     for place = math.max(0, count - how.keep), count - 1 do

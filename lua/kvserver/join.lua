@@ -10,7 +10,7 @@ local REQUEST_MS <const> = 10000
 local RETRY_MS <const> = 500
 local FIRST_ENTRIES_MS <const> = 5000 -- timeout for the new member to receive the configuration from the leader
 
--- Errors after which a retry is useless.
+-- Permanent errors, after which a retry cannot succeed.
 local FINAL <const> = {
   bad_request = true, forbidden = true, foreign = true, foreign_site = true, id_used = true, unauthorized = true,
   unsupported = true,
@@ -26,7 +26,7 @@ local function address_of(node, config)
   return (address:gsub(":0$", ":" .. node:port()))
 end
 
--- Asks one member to add the node. Returns true; or nil, an error message, and whether a retry is useless.
+-- Asks one member to add the node. Returns true; or nil, an error message, and whether the error is permanent.
 local function ask(member, node, config)
   local http <close> = client.connect(member, {
     timeout_ms = REQUEST_MS, ca = config.tls_ca, cert = config.tls_cert, key = config.tls_key,

@@ -19,8 +19,8 @@ local EXIT_FAILED <const> = 1
 local SEED <const> = 1
 local RUN_MS_MAX <const> = 10000
 
---- The lessons, in their order. lua/lessons has a scenario for each of them. The first lesson is only a cluster,
--- without a task for the reader.
+--- The lessons, in their order. lua/lessons has a scenario for each of them. The first lesson only starts a
+-- cluster, and has no task for the reader.
 M.lessons = {
   "cluster", "election", "replication", "partition", "repair", "commit", "stale_read", "snapshots", "members",
 }
@@ -194,7 +194,7 @@ local function respond(self, request)
 end
 
 --- Serves the page until the program is interrupted.
--- @tparam ?string path the path of a scenario; nil: the first lesson, which is only a cluster
+-- @tparam ?string path the path of a scenario; nil: the first lesson, which only starts a cluster
 -- @tparam ?integer seed
 function M.run(path, seed)
   local source

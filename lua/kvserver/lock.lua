@@ -1,4 +1,4 @@
---- Locks. Only one client at a time can have the lock with a certain name.
+--- Distributed locks. Only one client at a time can hold the lock with a given name.
 --
 --     local lock <close> = assert(c:lock("locks/report", { ttl = "10s", wait = "30s" }))
 --     upload(report, lock.token)
@@ -6,7 +6,7 @@
 -- A lock is a key with a lease. Only one client can create the key. A background task renews the lease. If the client
 -- fails, the lease ends, and another client can get the lock.
 --
--- A client that was paused can wrongly assume that it still has the lock. For this case, pass `lock.token` to the
+-- A client that was paused can wrongly assume that it still has the lock. So pass `lock.token` to the
 -- resource that the lock protects. The token increases with each new holder, so the resource can refuse lower tokens.
 -- If the resource is a key of this cluster, write it in a transaction with the condition { key = lock.name, created =
 -- lock.token }.
@@ -19,7 +19,7 @@ local M = {}
 
 local TTL <const> = "10s"
 local RENEWALS <const> = 3 -- number of renewals of the lease per TTL
-local ATTEMPTS <const> = 6 -- number of request timeouts that must fit into the TTL
+local ATTEMPTS <const> = 6 -- minimum number of attempts per TTL; it limits the timeout of a request
 local ATTEMPT_MS <const> = 1000 -- maximum timeout of a request; afterwards, the client asks another node
 
 local Lock = {}

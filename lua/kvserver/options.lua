@@ -37,7 +37,7 @@ function M.integer(min, max)
   end
 end
 
---- Returns a parser that accepts only these texts.
+--- Returns a parser that accepts only the given strings.
 -- @treturn function text -> the same text; or nil and what was expected
 function M.one_of(names)
   return function(value)
@@ -231,7 +231,7 @@ M.rows = {
   { name = "tls-ca", argument = "FILE", parse = path, completes = "file",
     help = "PEM file with the certificate authorities that sign the certificates of members" },
   { name = "tls-required", parse = flag, default = false,
-    help = "Refuse connections without TLS. Members must have a certificate with their id" },
+    help = "Refuse connections without TLS. Each member must have a certificate that names its id" },
   { name = "tokens", parse = flag, default = false,
     help = "Refuse requests without an access token. Create the first token in the console: token.create('ops', "
       .. "{ admin = true })" },
@@ -295,7 +295,7 @@ M.rows = {
     help = "Seed of all random choices of this process (default: from the operating system)" },
   { name = "log-level", of_process = true, argument = "LEVEL", choices = { "debug", "info", "warn", "error" },
     default = "info",
-    help = "Lowest level of the log lines that are written: debug, info, warn or error" },
+    help = "Minimum level of logged messages: debug, info, warn or error" },
   { name = "log-format", of_process = true, argument = "FORMAT", choices = { "logfmt", "json" }, default = "logfmt",
     help = "Format of the log on stderr: logfmt or json" },
   { name = "admin-socket", of_process = true, argument = "PATH", parse = M.socket_path, completes = "file",

@@ -65,7 +65,7 @@ function M.run(directory, members)
   for _, member in ipairs(members) do
     local id <const>, host <const> = member:match "^([^=]+)=([^=]+)$"
     if not id or not options.by_key.id.parse(id) then fail(("expected ID=HOST, got %s"):format(member), EXIT_USAGE) end
-    if id == "." or id == ".." then fail(("the id %s cannot be the name of a directory"):format(id), EXIT_USAGE) end
+    if id == "." or id == ".." then fail(("expected an id other than . and .., got %s"):format(id), EXIT_USAGE) end
     if host:find "^[^:]+:%d+$" or host:find "^%[.*%]:%d+$" then
       fail(("expected a host without a port, got %s"):format(member), EXIT_USAGE)
     end

@@ -189,8 +189,8 @@ end
 
 -- ---- a torn write ----
 
--- Returns the last write to each file, if this write was not synced, with the written bytes. The newest write is the
--- first.
+-- Returns the last write to each file, newest first. Omits writes that were synced. Each item includes the written
+-- bytes.
 local function last_writes(records, file_of)
   local seen, writes = {}, {}
   for i = #records, 1, -1 do
@@ -207,8 +207,8 @@ local function last_writes(records, file_of)
   return writes
 end
 
--- Repeats a part of the newest unsynced write whose file still exists in the data directory. Such a file has several
--- hard links, because the directory of the journal also links to it.
+-- Simulates a torn write: applies only the first bytes of the newest unsynced write whose file still exists in the data
+-- directory. Such a file has several hard links, because the directory of the journal also links to it.
 local function tear(writes)
   for _, write in ipairs(writes) do
     if assert(uv.fs_fstat(write.file.fd)).nlink > 1 then

@@ -13,7 +13,7 @@ local uv = require "luv"
 
 local M = {}
 
-local GRACE_MS <const> = 1500 -- time to transfer the leadership and to answer requests before the node stops
+local GRACE_MS <const> = 1500 -- time limit for a stopping node to transfer the leadership and answer requests
 local END_MS <const> = 1900 -- maximum time from a signal to the end of the process, even if a disk hangs
 -- Timeout for reading and applying the log; practically unlimited, because a large log on a slow disk takes long.
 local OPEN_MS <const> = 1000000000
@@ -78,8 +78,8 @@ local function absolute(path)
   return options.socket_path(whole) or path
 end
 
--- Opens the admin socket. If this fails, the node runs without an admin socket. But if the user has chosen the path,
--- the program ends with an error.
+-- Opens the admin socket. If this fails for the default path, the node runs without an admin socket. If it fails for a
+-- path that the user has chosen, the program ends with an error.
 local function open_admin_socket(node, config, over, executable)
   local path <const> = config.admin_socket
   local socket, why
@@ -90,7 +90,7 @@ local function open_admin_socket(node, config, over, executable)
     }
     if not socket and path ~= (config.data or "") .. "/admin.sock" then fail(why, EXIT_FAILED) end
   elseif config.data then
-    why = "the path of the data directory is too long for a Unix socket"
+    why = "the path of the data directory is too long for a Unix socket; set --admin-socket to a shorter path"
   end
   if why then log.write("warn", "admin", "no_socket", { why = why }) end
   return socket

@@ -31,7 +31,7 @@ function M.open(client, what)
     Watch)
 end
 
---- Does the same as `next`, but with a deadline on the client's clock.
+--- Waits for the next event, as `next` does, but takes a deadline on the client's clock instead of a duration.
 function Watch:next_before(deadline_ms)
   local clock <const> = self.client.clock
   while self.at == #self.events do

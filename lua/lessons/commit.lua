@@ -32,7 +32,7 @@ entry, another node leads for a moment, and then the first node leads again.]],
   local index <const>, term <const> = status.last_index + 1, status.term
   kv.spawn(function() cluster:client { via = a, retry = "none", timeout = "100ms" }:put("x", "1") end)
   kv.eventually("a follower has the entry", "1s", function() return has_entry(b, index, term) end)
-  a:kill { last_work = "done" } -- the entry reaches the disk of `a`
+  a:kill { last_work = "done" } -- `a` finishes writing the entry to disk before it dies
   kv.mark([[
 Only %s and %s have the entry at index %d. Now %s becomes the leader, with the votes of %s and %s.]],
     a, b, index, e, c, d)

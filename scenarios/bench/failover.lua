@@ -1,5 +1,5 @@
---- Measures the time from kill -9 of the leader to the next acknowledged write, without keys, and with many keys that
--- each have a lease. The arguments are options of the nodes, such as --election-ms.
+--- Measures the time from kill -9 of the leader to the next acknowledged write: first in an empty cluster, then with
+-- many keys that each have a lease. The arguments are options of the nodes, such as --election-ms.
 local cluster = require "kvserver.cluster"
 local fill = require "scenarios.bench.fill"
 local goals = require "scenarios.bench.goals"

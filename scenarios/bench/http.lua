@@ -66,7 +66,7 @@ local function run_job(node, signal)
   return tonumber(bytes), tonumber(seconds)
 end
 
--- Measures PUTs, and calls `during` meanwhile.
+-- Measures PUTs, and calls `during` while the load runs.
 local function probe(node, during)
   return wrk.run(node.url, { method = "PUT", connections = 4, seconds = ROUND_SECONDS, keys = ALL_KEYS }, function(load)
     loop.sleep(500)

@@ -1,5 +1,5 @@
---- Lets 100,000 keys expire in the same second, and measures how late they are deleted, and how much slower writes are
--- meanwhile.
+--- Lets 100,000 keys expire in the same second. Measures how late they are deleted, and how much their expiry slows
+-- down writes.
 local cluster = require "kvserver.cluster"
 local fill = require "scenarios.bench.fill"
 local goals = require "scenarios.bench.goals"

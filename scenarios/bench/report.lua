@@ -22,7 +22,7 @@ end)
 local EVENTS <const>, ROUNDS <const> = 100000, 5
 local RUN_TIMEOUT_MS <const> = 120000
 
--- Drags the diagram to and fro for 60 frames. Returns the number of frames per second.
+-- Drags the diagram back and forth for 60 frames. Returns the number of frames per second.
 local DRAG <const> = [[
   const stage = document.querySelector(".diagram-stage"), { top } = stage.getBoundingClientRect();
   const send = (type, x) => stage.dispatchEvent(

@@ -99,8 +99,8 @@ local function check_leader(nodes, leader, term)
   assert(now == leader or now_term ~= term)
 end
 
--- Sends `bytes` over a new connection to the leader, and again one second after a response. If the connection ends
--- before `attack.is_over` is true, opens another one.
+-- Sends `bytes` over a new connection to the leader, and sends them again one second after each response. If the
+-- connection ends before `attack.is_over` is true, opens a new connection.
 local function attack_with(attack, bytes)
   local socket <const>, timer <const> = uv.new_tcp(), uv.new_timer()
   assert(socket:bind(ATTACKER, 0))
@@ -180,7 +180,7 @@ end
 local MESSAGES_AT_ONCE <const> = 4
 local MESSAGE_PAUSE_MS <const> = 10
 
--- Sends Raft messages without a certificate until `attack.is_over`.
+-- Sends Raft messages without a certificate until `attack.is_over` is true.
 local function forge_messages(attack, url, ca)
   local body <const> = '{"term":99,"candidate_id":"n2","leader_id":"n2","last_log_index":1000000,"last_log_term":99}'
   local c <close> = client.connect(url, { ca = ca })

@@ -23,9 +23,9 @@ local OPTIONS <const> = {
 
 local function name_of(number) return ("key-%012d"):format(number) end
 
--- Opens a stream of the changes of one key, whose name is the watched prefix. The result has the number of changes
--- (`count`), the index of the last one (`last`), and `is_ordered`, which becomes false if a change comes twice or in
--- the wrong order. With `is_silent`, nothing is read from the connection.
+-- Watches the prefix `key`, which matches only one key. Returns a table with the number of received changes (`count`),
+-- the index of the last change (`last`), and `is_ordered`, which becomes false if a change arrives twice or in the
+-- wrong order. If `is_silent` is true, nothing is read from the connection.
 local function watch(address, key, is_silent, on_change)
   local host <const>, port <const> = address:match "^(.*):(%d+)$"
   local watcher <const> = { count = 0, last = 0, is_ordered = true, socket = uv.new_tcp() }

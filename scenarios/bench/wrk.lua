@@ -11,8 +11,9 @@ local M = {}
 
 --- Sends requests for some seconds. Raises an error if a request fails.
 -- @param url the URL of the server
--- @param options method (PUT, GET or ETCD_PUT), connections, seconds, keys (each request uses a random one of this many
--- keys), pause_ms (between two requests on a connection; default: 0), token (the secret of an access token)
+-- @param options a table with the fields method (PUT, GET or ETCD_PUT), connections, seconds, keys (the number of keys;
+-- each request picks one at random), pause_ms (the pause between two requests on a connection; default: 0) and token
+-- (the secret of an access token)
 -- @param during a function to call while wrk runs, or nil. It gets the handle of wrk (kvserver.process)
 -- @return a table with the fields rate (requests per second), requests, p50_us, p99_us, max_us
 function M.run(url, options, during)

@@ -42,7 +42,7 @@ describe("lock.lua", function()
     assert.equal("not_found", c:get("a").err_code)
   end)
 
-  it("has the exit code of the command", function()
+  it("exits with the exit code of the command", function()
     assert.equal(7, run(address, "a", "--", "sh", "-c", "exit 7").code)
     assert.equal(128 + 9, run(address, "a", "--", "sh", "-c", "kill -9 $$").code)
     local missing <const> = run(address, "a", "--", "/no/such/program")

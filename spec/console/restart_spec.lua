@@ -22,7 +22,7 @@ local function start(dir, ...)
   return node, node.stdout:match("http://(%S+)")
 end
 
--- Starts a node with a copy of the program, which specs can replace or delete. Also returns the path of the copy.
+-- Starts a node from a copy of the program, which specs can replace or delete. Returns the process and the copy's path.
 local function start_copy(dir)
   local path <const> = dir.path .. "/program"
   assert(uv.fs_copyfile(process.self(), path))

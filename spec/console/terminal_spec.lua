@@ -301,7 +301,7 @@ describe("the prompt of the console", function()
     t:expect "\n7\nn2 leader> "
   end)
 
-  it("shows that the connection to the node is lost or restored, and variables keep their values", function()
+  it("shows when the connection to the node is lost or restored; variables keep their values", function()
     local fake <close> = fake_node.listen(function(session) session:answer(7) end)
     local t <close> = at_fake(fake)
     t:press "x = health()\r"

@@ -196,7 +196,7 @@ static const char *on_end(void *context) {
 
 static const struct json_events events = {on_scalar, on_begin, on_field, on_end};
 
-/* Returns whether json_read refused the text for a reason that is not in the grammar. */
+/* Returns whether json_read refused the text because of a duplicate field or a limit, not a syntax error. */
 static bool refused_by_rule(const char *message) {
   return strstr(message, ": duplicate field \"") != NULL || strstr(message, ": more than 131072 fields") != NULL ||
          strstr(message, ": the number is longer than 4095 characters") != NULL;

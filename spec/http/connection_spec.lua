@@ -621,8 +621,8 @@ describe("a streamed response", function()
     assert.are.equal(1, world.ends)
   end)
 
-  --- Opens a connection whose responses wait until the time 1000, or until the client has sent its FIN. Then the
-  -- response is "time" or "ended", with status 410.
+  --- Opens a connection whose responses wait until the time 1000, or until the client has sent its FIN. The
+  -- response then has status 410. Its body is "ended" after a FIN, and otherwise "time".
   local function open_patient()
     local connection
     local calls = 0
@@ -929,7 +929,7 @@ describe("the end of a connection", function()
     assert.is_true(connection:finished())
   end)
 
-  it("does not follow an HTTP/1.0 request with Connection: keep-alive; the response has the same header", function()
+  it("does not occur after an HTTP/1.0 request with Connection: keep-alive; the response repeats the header", function()
     local connection = open_echo()
     connection:feed("GET /a HTTP/1.0\r\nConnection: keep-alive\r\n\r\n", 0)
     local _, events = parse(connection:output())
@@ -1263,7 +1263,7 @@ describe("a request whose client has disconnected", function()
 end)
 
 describe("an access token with too many requests in flight", function()
-  it("allows no further requests until some of them are answered, even from other addresses", function()
+  it("allows no further requests, even from other addresses, until some of its requests are answered", function()
     local shared <const> = http.shared(1 << 20)
     local exchanges <const> = {}
     local function ask(client)

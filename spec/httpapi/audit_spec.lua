@@ -43,7 +43,7 @@ local function line_of(event, request, status, more)
 end
 
 describe("the audit log", function()
-  it("has a JSON line for each administrative act, with its token, target and status", function()
+  it("has a JSON line for each administrative action, with its token, target and status", function()
     assert.same({
       line_of("admin", "POST /tokens", 200, { target = "ops", options = "admin" }),
       line_of("admin", "DELETE /tokens/nobody", 404, { token = "ops", target = "nobody" }),
@@ -61,7 +61,7 @@ describe("the audit log", function()
       node:ask("GET /backup", nil, ops)]])
   end)
 
-  it("has a line for an administrative act whose client has disconnected before the response", function()
+  it("has a line for an administrative action whose client has disconnected before the response", function()
     local lines <const> = audit_of [[
       local node <close>, console = start { request_timeout_ms = 60000 }
       local socket <const> = require("luv").new_tcp()
@@ -131,7 +131,7 @@ describe("the audit log", function()
     assert.same({ 5, "forbidden" }, { #lines, lines[2].event })
   end)
 
-  it("suppresses frequent refusals, but never an administrative act", function()
+  it("suppresses frequent refusals, but never an administrative action", function()
     local counts <const> = { admin = 0, unauthorized = 0 }
     for _, line in ipairs(audit_of [[
       local node <close>, console = start {}
@@ -165,7 +165,7 @@ describe("the audit log", function()
     }, { table.unpack(lines, 2) })
   end)
 
-  it("has the commands of the console, with its user", function()
+  it("records the commands of the console, and the user who ran them", function()
     local dir <close> = directory.new()
     local data <const> = dir.path .. "/data"
     local node <close> = child.node { "--data", data, "--tokens", "--log-level", "error" }

@@ -30,7 +30,7 @@ describe("GET /backup", function()
     assert.equal(200, node:ask("HEAD /backup").status)
   end)
 
-  it("returns the state of one moment, even if keys change while the client receives it", function()
+  it("returns the state at a single point in time, even if keys change during the download", function()
     local node <close> = http.node()
     for i = 1, 20 do node:put("k" .. i, ("a"):rep(MIB)) end
     local digest <const> = node.server:stats().digest

@@ -440,7 +440,7 @@ describe("a large response", function()
       ('{"keys":[%s]}'):format(table.concat(keys, ","))
   end
 
-  it("has the state of one moment, even if keys are written while the client receives it", function()
+  it("shows the state at a single point in time, even if keys are written while the client receives it", function()
     local node <close> = http.node()
     local values, entries, keys = fill(node, "a")
     local index = node:ask("GET /kv/none").headers["x-raft-index"]

@@ -241,7 +241,7 @@ local function condition_failed(modified)
     "the condition is false; `modified` is the current version of the key (0: the key does not exist)",
     (',"modified":%d'):format(modified))
 end
-local ONE_TAG <const> = bad 'If-Match: a write accepts * or one ETag in quotes, such as "17"; no list'
+local ONE_TAG <const> = bad 'If-Match: a write accepts * or one ETag in quotes, such as "17", but not a list'
 local OTHER_VERSION <const> =
   '{"ok":false,"err_code":"condition_failed","err_msg":'
   .. '"the condition is false; `modified` is the current version of the key","modified":3}'
@@ -297,7 +297,7 @@ groups["conditions"] = {
   { "two If-Match headers", "PUT /kv/a", '{"value":"2"}', 400, bad "If-Match: was sent 2 times, expected once", nil,
     { 'If-Match: "3"', 'If-Match: "4"' } },
   { "a write with an ETag in If-None-Match", "PUT /kv/a", '{"value":"2"}', 400,
-    bad "If-None-Match: a write accepts only *, which requires that the key is missing", nil,
+    bad "If-None-Match: a write accepts only *, which requires that the key does not exist", nil,
     { 'If-None-Match: "3"' } },
   { "both If-Match and If-None-Match", "PUT /kv/a", '{"value":"2"}', 400,
     bad "If-None-Match: If-Match and If-None-Match are mutually exclusive", nil,
@@ -329,7 +329,7 @@ local function txn(index, results, succeeded)
   return ('{"ok":true,"succeeded":%s,"index":%d,"results":%s}'):format(succeeded ~= false, index, results)
 end
 local ONE_CONDITION <const> = "expected exactly one of exists, value, modified and created"
-local ONE_OPERATION <const> = "expected put with value, delete, or get"
+local ONE_OPERATION <const> = "expected exactly one operation: put (with a value), delete or get"
 local ONCE <const> = '{"client_id":"c","seq":1,"if":[{"key":"a","exists":false}],"then":[{"put":"a","value":"1"}]}'
 
 groups["transactions"] = {

@@ -9,8 +9,9 @@ local task = require "kvserver.task"
 
 local NO_TOKEN <const>, FORBIDDEN <const> = 401, 403
 
--- Requests for each route of the API. A request begins with what it needs: "nothing", "token" (any token), "read",
--- "write" or "both" (these rights for the prefix app/), "writer" (the right to write at least one key), or "admin".
+-- Requests for each route of the API. The first element of each request is the permission that it needs: "nothing",
+-- "token" (any token), "read", "write" or "both" (these rights for the prefix app/), "writer" (the right to write at
+-- least one key), or "admin".
 local REQUESTS <const> = {
   ["GET /kv/{key}"] = { { "read", "GET /kv/app%2Fa" }, { "read", "HEAD /kv/app/a" } },
   ["PUT /kv/{key}"] = {
@@ -240,7 +241,7 @@ describe("an access token", function()
     assert.equal("bad_request", c:put("k", "1", { client_id = ("c"):rep(257), seq = 1 }).err_code)
   end)
 
-  it("replaces all other tokens if it is created with remove_others, even one with the same id", function()
+  it("replaces all other tokens, even one with the same id, if it is created with remove_others", function()
     local old <const> = {}
     for i, id in ipairs { "ops", "app" } do old[i] = console:create_token({ id = id, admin = true }).secret end
     local c <close> = connect(old[2])

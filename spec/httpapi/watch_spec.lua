@@ -150,7 +150,7 @@ describe("GET /watch", function()
     assert.matches("after: the cluster has not reached this index", node:ask("GET /watch?key=a&after=13").body, 1, true)
   end)
 
-  it("returns a change to a client that has waited for longer than the history covers", function()
+  it("returns a change to a waiting client, even if changes of other keys have overflowed the history", function()
     local node <close> = http.node { watch_history_bytes = 4096 }
     local watcher <close> = node:connect()
     watcher:start(http.request "GET /watch?key=quiet")

@@ -82,7 +82,7 @@ describe("a node whose disk is slow", function()
 end)
 
 describe("a node whose syncs fail", function()
-  it("acknowledges no more writes, and reports the reason", function()
+  it("acknowledges no more writes, and reports the error", function()
     local w <close> = world()
     assert.is_true(w.client:put("k", "kept").ok)
     w.node:fault_disk { fail_sync = true }

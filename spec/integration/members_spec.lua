@@ -128,7 +128,7 @@ describe("the members of a cluster", function()
     return connection
   end
 
-  it("send their clients to other nodes after their removal", function()
+  it("refuse requests after their removal, so that their clients continue at other nodes", function()
     local id <const> = followers[1]
     local stream <const> = open_stream(id)
     local http <close> = client.connect(c.peers[id] .. "," .. c.peers[leader], { retry_ms = TIMEOUT_MS })

@@ -196,7 +196,7 @@ describe("HTTP server", function()
       assert.equal(200, c:request({ target = "/healthz" }).status) -- other clients are served
       local probe <close> = connect(node)
       probe:send(GET)
-      cut = status(probe) == "200" -- the greedy connection is closed, so a new one is allowed
+      cut = status(probe) == "200" -- a new connection is accepted only after the server has closed the old one
     end
     assert_grown_less(20000, before_kib)
     assert.is_true(cut, "still connected")

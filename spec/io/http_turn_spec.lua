@@ -7,8 +7,8 @@ local function get(path)
   return ("GET %s HTTP/1.1\r\nHost: h\r\n\r\n"):format(path)
 end
 
---- Connects `count` clients and sends one request from each client. The server prefers the first request of a
--- connection, so the specs must use later requests. Returns the clients.
+--- Connects `count` clients and sends one request from each client. Returns the clients. The server gives priority
+-- to the first request of a connection, so the specs must use later requests.
 local function clients(server, count, path)
   local list = {}
   for i = 1, count do

@@ -85,7 +85,7 @@ describe("the history of the state machine", function()
     assert.same({ { index = 10, { key = "b" } } }, sm:changes(9))
   end)
 
-  it("contains every change since each index that it covers", seeded.run(function(random)
+  it("contains all changes after any index that it covers", seeded.run(function(random)
     local sm <close> = kvsm.new { clients_max = state_machine.CLIENTS_MAX, history_bytes = 3000 }
     local model <const> = state_machine.new_model()
     local states <const> = { [0] = model:copy() }

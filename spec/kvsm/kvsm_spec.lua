@@ -124,7 +124,7 @@ describe("kvsm", function()
   describe("the versions of a key", function()
     local function versions(sm, key) return { select(2, sm:get(key)) } end
 
-    it("are the indices of the commands that created it and wrote it last", function()
+    it("are the indices of the commands that created the key and last wrote it", function()
       local sm <close> = kvsm.new()
       sm:apply(5, { op = "put", key = "a", value = "1" })
       assert.same({ 5, 5 }, versions(sm, "a"))
@@ -375,7 +375,7 @@ describe("kvsm", function()
         assert.equal(digest, sm:stats().digest)
       end)
 
-    it("returns the same outcome to a retry, but without results, even after a restore", function()
+    it("returns the same outcome to a retry, even after a restore, but omits the results of its operations", function()
       local sm <close>, apply = machine()
       local other <close> = kvsm.new()
       local function txn(client_id, exists, has_else)

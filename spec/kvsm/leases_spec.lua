@@ -164,7 +164,7 @@ describe("a lease", function()
     assert.same({ "w", "v" }, { (sm:get "k"), (sm:get "d") })
   end)
 
-  it("that a write has granted ends with its last key; a lease that was granted separately remains", function()
+  it("ends with its last key if a write has granted it, but remains if it was granted separately", function()
     local sm <close>, apply = machine()
     apply { op = "lease", ttl_ms = 900 }
     apply(put("a", { lease = 1 }))
@@ -232,7 +232,7 @@ describe("a lease", function()
     assert_restores(sm)
   end)
 
-  it("must exist only if the transaction executes the operation that uses it", function()
+  it("need not exist if a transaction does not execute the operation that uses it", function()
     local sm <close>, apply = machine()
     local txn <const> = {
       op = "txn", ["if"] = { { key = "a", exists = true } }, ["then"] = { { put = "b", value = "1", lease = 7 } },
@@ -414,7 +414,8 @@ describe("a state machine with leases", function()
 
   it("agrees with a simple model, and is the same after a restore at any time", seeded.run(function(random)
     local sm, apply = machine()
-    local now, leases, keys, index = 0, {}, {}, 0 -- leases: id -> {deadline, ttl, own}; keys: key -> lease or 0
+    -- `leases` maps each lease id to {deadline, ttl, own}. `keys` maps each key to its lease id, or to 0.
+    local now, leases, keys, index = 0, {}, {}, 0
     local function own_ends(before)
       if not before or before == 0 or not leases[before].own then return end
       for _, lease in pairs(keys) do if lease == before then return end end

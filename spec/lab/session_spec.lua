@@ -81,7 +81,7 @@ describe("a manual action", function()
     s:run_for(500)
     assert.is_true(s:undo())
     assert.same({ 50, 0, "up" }, { s.event, #s.actions, (s.cluster:node(1):state()) })
-    assert.same({ nil, "Nothing was done by hand." }, { s:undo() })
+    assert.same({ nil, "There is no action to undo." }, { s:undo() })
   end)
 end)
 

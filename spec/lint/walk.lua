@@ -28,8 +28,8 @@ local function check_file(path, check)
 end
 
 --- Checks all files and exits.
--- @param what table: `find`, a shell command that lists the files; `check(path, line)`, which returns nil or the error
--- message
+-- @param what a table with the fields `find` (a shell command that lists the files) and `check` (a function that gets
+-- a path and a line, and returns nil or an error message)
 function M.run(what)
   local paths, offences = paths_of(what.find), 0
   for _, path in ipairs(paths) do offences = offences + check_file(path, what.check) end

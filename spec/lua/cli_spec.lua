@@ -84,7 +84,7 @@ describe("a usage error", function()
 end)
 
 describe("a node that other machines can reach, without TLS and tokens", function()
-  it("does not start, and says how to protect it or how to start it anyway", function()
+  it("does not start; the error message says how to protect the node, or how to start it anyway", function()
     local result <const> = child.run { "--memory", "--listen", "0.0.0.0:0" }
     assert.same({ 2, "" }, { result.code, result.stdout })
     assert.matches("^kvserver: [^\n]*%-%-tls%-required and %-%-tokens[^\n]*\nor add %-%-insecure[^\n]*\n$",

@@ -5,8 +5,8 @@ local config = require "kvserver.config"
 local config_file = require "kvserver.config_file"
 local options = require "kvserver.options"
 
--- Loads a configuration file with this text. Returns its options, or nil and the error message. In the message, F
--- replaces the path of the file.
+-- Loads a configuration file with this text. Returns its options, or nil and the error message. In the message,
+-- the path of the file is replaced by "F".
 local function load(text, flags)
   local file <close> = child.file(text)
   local given, why = config_file.load(file.path, flags or {})

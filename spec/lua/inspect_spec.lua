@@ -34,7 +34,7 @@ local function commands(term, first, count, bytes)
   return entries
 end
 
--- Returns the encoded command with a configuration. `numbers` maps the ids of the members to their numbers.
+-- Returns an encoded command that contains a configuration. `numbers` maps each member's id to its disk number.
 local function configuration(cluster, numbers)
   local ids, parts = {}, {}
   for id in pairs(numbers) do ids[#ids + 1] = id end
@@ -110,7 +110,7 @@ local function report(code)
   return decoded
 end
 
--- Returns the report without starting a process.
+-- Inspects the directory in this process, and returns the report.
 local function look()
   return (assert(inspector.look(directory)))
 end

@@ -1,9 +1,9 @@
 --- Known bugs of Raft implementations, including this one, as changes to this code. `make mutants` applies one change
 -- at a time.
 --
--- `bug` describes the bug. `seen` says where this bug, or a similar one, has occurred: a project with the commit that
--- fixed the bug, or with the issue. For other bugs, `seen` is the source of the rule that the bug breaks: a section of
--- the thesis, or this project.
+-- `bug` describes the bug. `seen` names the project in which this bug or a similar one has occurred, and the issue or
+-- the commit that fixed it. If no such case is known, `seen` is the source of the rule that the bug breaks: a section
+-- of the thesis, or this project.
 --
 -- `expect` names the detectors of the campaign that can find the bug first; they are in detectors.lua. The campaign is
 -- scenarios/campaign.lua, unless `campaign` names another scenario. The campaign cannot find bugs that only cost time,
@@ -1173,7 +1173,7 @@ return {
     name = "scan-uses-old-view", seen = "this project",
     bug = "a scan uses the older view of another reader, which lacks the last writes",
     spec = "spec/httpapi/httpapi_spec.lua",
-    expect = { "has the state of one moment, even if keys are written while the client receives it" },
+    expect = { "shows the state at a single point in time, even if keys are written while the client receives it" },
     edits = { { "src/kvsm/kvsm.c", " || view->index != state->last_applied) {", ") {" } },
   },
 
@@ -1305,7 +1305,7 @@ return {
     name = "quiet-watcher-falls-behind", seen = "this project",
     bug = "a watcher of keys that do not change stays at an old index until the history no longer covers it",
     spec = "spec/httpapi/watch_spec.lua",
-    expect = { "returns a change to a client that has waited for longer than the history covers" },
+    expect = { "returns a change to a waiting client, even if changes of other keys have overflowed the history" },
     edits = { { "src/httpapi/routes_watch.c", "  if (watcher->seen < seen) watcher->seen = seen;", "  (void)seen;" } },
   },
 

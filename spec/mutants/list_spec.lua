@@ -40,7 +40,7 @@ end)
 -- Returns the lines of a source file that sync a file or a directory.
 local function sync_lines(path)
   local lines = {}
-  if path == "src/server/restore.c" then return lines end -- not tested: an interrupted restore begins again
+  if path == "src/server/restore.c" then return lines end -- skips this file: an interrupted restore starts over
   for line in directory.read_file(path):gmatch("[^\n]+") do
     if line:find("ops->sync_directory(", 1, true) or line:find("disk->ops->sync(", 1, true) then
       lines[#lines + 1] = line

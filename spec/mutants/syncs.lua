@@ -26,8 +26,8 @@ local function without_call(name, bug, from, to)
   }
 end
 
--- Returns a bug that removes a sync of FORMAT. Then a node can forget the number of its last start, although it has
--- reported this number to the other members.
+-- Returns a bug that removes a sync of the FORMAT file. With this bug, a node can forget the number of its last start,
+-- although it has reported this number to the other members.
 local function without_start(name, bug, from, to)
   return {
     name = "no-" .. name, seen = "etcd#6368", bug = bug, spec = "spec/server/format_spec.lua",

@@ -30,11 +30,11 @@ int luaopen_native_disk(lua_State *L);
 enum { READ_BYTES_MAX = 1 << 30 };
 
 struct disk_handle {
-  struct lua_disk *shared; /* NULL once closed */
+  struct lua_disk *shared; /* the wrapped disk; NULL once closed */
 };
 
 struct file_handle {
-  struct lua_disk *shared; /* NULL once closed */
+  struct lua_disk *shared; /* the disk that contains the file; NULL once closed */
   struct disk_file *file;
   bool writable;
 };
@@ -73,7 +73,7 @@ struct lua_disk *lua_disk_check(lua_State *L, int arg) {
   return handle->shared;
 }
 
-/* Returns whether the name is relative, without empty parts and without "..". */
+/* Returns whether the name is a relative path, and none of its components is empty or "..". */
 static bool name_is_relative(const char *name, size_t len) {
   if (len == 0 || name[0] == '/' || name[len - 1] == '/' || strstr(name, "//") != NULL) return false;
   for (const char *part = name; part != NULL; part = strchr(part, '/')) {

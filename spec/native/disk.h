@@ -29,7 +29,7 @@ void lua_disk_drop(struct lua_disk *disk);
 
 /* Pushes the userdata of a new disk, and sets `users` to 1. The caller sets the other fields. */
 struct lua_disk *lua_disk_push(lua_State *L);
-/* Returns the file name at `arg`. Raises an error unless the name is relative, without empty parts and without "..". */
+/* Returns the file name at `arg`. Raises an error if the name is absolute, or has an empty or ".." component. */
 const char *lua_disk_check_name(lua_State *L, int arg);
 int lua_disk_simulate(lua_State *L);
 /* Adds the methods of simulated disks to the metatable at the top of the stack. */

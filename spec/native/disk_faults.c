@@ -55,14 +55,16 @@ static void fill(struct lua_disk *disk, struct simdisk *simulated) {
 int lua_disk_simulate(lua_State *L) {
   struct simdisk_config config = {.capacity_bytes = SIMDISK_UNLIMITED, .torn_ppm = SIMDISK_TORN_PPM};
   read_config(L, &config);
-  struct lua_disk *disk = lua_disk_push(L); /* can raise an error, so it comes before simdisk_create */
+  /* lua_disk_push can raise an error, so it is called before the simulated disk is allocated. */
+  struct lua_disk *disk = lua_disk_push(L);
   fill(disk, simdisk_create(&config));
   return 1;
 }
 
 static int disk_clone(lua_State *L) {
   struct simdisk *from = check_simulated(L);
-  struct lua_disk *disk = lua_disk_push(L); /* can raise an error, so it comes before simdisk_clone */
+  /* lua_disk_push can raise an error, so it is called before the clone is allocated. */
+  struct lua_disk *disk = lua_disk_push(L);
   fill(disk, simdisk_clone(from));
   return 1;
 }

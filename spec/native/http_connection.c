@@ -44,10 +44,10 @@ static const char *const exchange_type = "kvserver.http.exchange";
 static const char *const shared_type = "kvserver.http.shared";
 
 enum { OPTIONS_SLOT = 1, ERROR_SLOT, SLOTS };                /* indices of a connection's user values */
-enum { REQUEST_TIMEOUT_MS = 5000, IDLE_TIMEOUT_MS = 60000 }; /* defaults */
+enum { REQUEST_TIMEOUT_MS = 5000, IDLE_TIMEOUT_MS = 60000 }; /* default timeouts of a connection */
 
 struct lua_connection {
-  struct http_connection *connection; /* NULL once closed */
+  struct http_connection *connection; /* the wrapped connection; NULL once closed */
   struct http_handler handler;
   struct http_limits limits;
   struct http_limits member_limits;
@@ -368,7 +368,7 @@ static int wake(lua_State *L) {
   return 0;
 }
 
-/* Returns the exchange at index 1, for methods that need a response that is sent in pieces. */
+/* Returns the exchange at stack index 1. Raises an error unless its response is being sent in pieces. */
 static struct http_exchange *check_stream(lua_State *L) {
   struct lua_exchange *exchange = luaL_checkudata(L, 1, exchange_type);
   luaL_argcheck(L, exchange->exchange != NULL && exchange->kept, 1,

@@ -21,7 +21,7 @@ struct shared_map {
 };
 
 struct map_handle {
-  struct shared_map *shared; /* NULL once closed */
+  struct shared_map *shared; /* the wrapped map; NULL once closed */
 };
 
 struct snapshot_handle {

@@ -42,7 +42,7 @@ struct shared_machine {
 };
 
 struct machine_handle {
-  struct shared_machine *shared; /* NULL once closed */
+  struct shared_machine *shared; /* the wrapped state machine; NULL once closed */
 };
 
 struct view_handle {

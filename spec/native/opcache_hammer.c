@@ -24,8 +24,9 @@
 
 int luaopen_native_opcache_hammer(lua_State *L);
 
-/* With these limits, two things do not depend on thread scheduling: pending operations alone never fill the cache
- * (THREADS_MAX * OWN_MAX < OPS_MAX), and even a single thread sometimes fills it (TTL_MS + OWN_MAX > OPS_MAX). */
+/* These limits guarantee two properties, however the threads are scheduled:
+ *   - Pending operations alone never fill the cache (THREADS_MAX * OWN_MAX < OPS_MAX).
+ *   - Even a single thread sometimes fills the cache (TTL_MS + OWN_MAX > OPS_MAX). */
 enum { THREADS_MAX = 8, OWN_MAX = 4, OPS_MAX = 48, TTL_MS = 46 };
 
 struct hammer {

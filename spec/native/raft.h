@@ -31,7 +31,7 @@ void lua_raft_check_message(lua_State *L, int table, struct raft_message *out);
 
 void lua_raft_push_hard_state(lua_State *L, const struct raft_hard_state *state);
 struct raft_hard_state lua_raft_check_hard_state(lua_State *L, int table);
-/* Pushes a table with the important fields of a core. */
+/* Pushes a table with the fields of a Raft core that specs inspect. */
 void lua_raft_push_core(lua_State *L, const struct raft *raft);
 
 /* Pushes true for STATUS_OK, otherwise nil and the name of the status. Returns the number of pushed values. */
@@ -48,7 +48,8 @@ struct lua_raft_storage {
 
 /* Returns the storage at `arg`, or NULL for other values. */
 struct lua_raft_storage *lua_raft_test_storage(lua_State *L, int arg);
-struct lua_raft_storage *lua_raft_storage_create(void); /* returns owned; free it with lua_raft_storage_drop */
+/* Creates a memory storage. Returns owned: release the storage with lua_raft_storage_drop. */
+struct lua_raft_storage *lua_raft_storage_create(void);
 void lua_raft_storage_drop(struct lua_raft_storage *storage);
 /* Adds the methods of every storage (raft/storage/storage.h) to the metatable at the top of the stack. */
 void lua_raft_add_storage_methods(lua_State *L);

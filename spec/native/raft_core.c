@@ -13,7 +13,7 @@
  *     The event has the fields of struct raft_event, and the output those of struct raft_output. The names of times
  *     lack the suffix _ms. The types of events are in event_names. An append message has the `terms` of its entries.
  *
- *   core:state() -> the important fields of struct raft, and peers[n]
+ *   core:state() -> the fields of struct raft that specs inspect; peers[n] is the state of peer n
  *   core:log() -> the terms of the entries in the log
  *   core:term_at(index) -> term | nil */
 #include <lauxlib.h>

@@ -79,13 +79,13 @@ struct sent_head {
   struct raft_message message;
   uint16_t port; /* the port of the receiver; 0: unknown */
   bool nothing;  /* whether this record means that the node does not reply to the request */
-  size_t token;  /* 0: none */
+  size_t token;  /* the token of the request that this message answers; 0: none */
   size_t entries_bytes;
 };
 
 struct node_handle {
   struct raft_transport transport;  /* first member */
-  struct raft_node *node;           /* NULL once closed */
+  struct raft_node *node;           /* the wrapped node; NULL once closed */
   struct node_address fixed_leader; /* address of the fixed leader; its id is "" if leaders are elected */
   struct kvsm *sm;
   struct lua_raft_storage *storage;
@@ -121,7 +121,7 @@ static void submit_work(void *context, struct raft_work *work) {
 
 static struct node_address address_at(uint64_t node, uint64_t place) {
   struct node_address address = {.host = "127.0.0.1", .port = (uint16_t)(FIRST_PORT + place - 1)};
-  snprintf(address.id, sizeof address.id, "n%x", (unsigned)node); /* hexadecimal, so that ids sort like numbers */
+  snprintf(address.id, sizeof address.id, "n%x", (unsigned)node); /* hexadecimal ids sort in numeric order */
   return address;
 }
 
@@ -206,7 +206,7 @@ static int node_receive(lua_State *L) {
   if (message.type == RAFT_APPEND) {
     message.as.append.entries_count = (uint32_t)lua_raft_integer_or(L, 2, "entries_count", count_entries(entries));
   }
-  /* Each request needs a token. tokens[0] is for requests for which the spec gives no token. */
+  /* Each request needs a token. If the spec gives none, the request gets tokens[0]. */
   void *pointer = raft_is_reply(&message) ? NULL : &handle->tokens[token];
   raft_node_receive(handle->node, &message, entries, pointer, handle->now_ms);
   return 0;

@@ -37,7 +37,7 @@
 #define STORAGE_TYPE "kvserver.raft.storage"
 
 struct storage_handle {
-  struct lua_raft_storage *shared; /* NULL once closed */
+  struct lua_raft_storage *shared; /* the wrapped storage; NULL once closed */
 };
 
 struct lua_raft_storage *lua_raft_storage_create(void) {

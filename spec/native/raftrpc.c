@@ -191,7 +191,7 @@ struct event {
 
 struct lua_transport {
   struct lua_cluster cluster;
-  struct transporthttp *http; /* NULL once closed */
+  struct transporthttp *http; /* the wrapped transport; NULL once closed */
   struct http_server *server;
   struct http_handler handler;
   struct http_limits limits;

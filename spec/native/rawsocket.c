@@ -21,8 +21,8 @@ int luaopen_native_rawsocket(lua_State *L);
 static const char *const raw_type = "kvserver.httpclient.raw";
 
 enum {
-  RECEIVED_BYTES_MAX = 67108864, /* maximum number of bytes per receive; with more, it returns "too_large" */
-  RECEIVE_TIMEOUT_MS = 30000     /* default */
+  RECEIVED_BYTES_MAX = 67108864, /* maximum size of one receive; above this size, receive returns "too_large" */
+  RECEIVE_TIMEOUT_MS = 30000     /* default timeout of a receive */
 };
 
 /* The condition that ends a call of receive. */
@@ -37,7 +37,7 @@ struct goal {
 
 /* A socket, stored in a userdata. The callbacks use its address until io_tcp_close is called. */
 struct raw {
-  struct io_tcp *tcp;     /* NULL after close */
+  struct io_tcp *tcp;     /* the TCP connection; NULL after close */
   struct io_timer *timer; /* timer for the deadline of a receive; NULL after close */
   bool connected;
   bool shutdown_after_out; /* whether to close the sending side once `out` is empty */

@@ -678,7 +678,7 @@ static const struct {
 
 static int run(lua_State *L) {
   lua_Integer number = lua_tointeger(L, lua_upvalueindex(1));
-  static struct fixture fixture; /* static, because the Raft cores are large */
+  static struct fixture fixture; /* the Raft cores are too large for the stack */
   open_fixture(&fixture);
   cases[number].run(&fixture);
   lua_pushstring(L, sim_check_failed(&fixture.check) ? fixture.check.violation : NULL);

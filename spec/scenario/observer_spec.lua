@@ -3,7 +3,7 @@ local observer = require "kvserver.observer"
 
 local LOOK_MS <const> = 30
 
--- Returns the status of a node, with these fields replaced.
+-- Returns the status of a node. The values in `fields` override the defaults.
 local function status_with(fields)
   local status = { role = "follower", term = 1, starts = 1, first_index = 1, last_index = 10, last_term = 1 }
   for name, value in pairs(fields) do status[name] = value end

@@ -64,7 +64,7 @@ end
 -- Maps an LDoc tag to the field of a verb's table in which the texts of this tag are collected.
 local LISTS <const> = { tparam = "given", param = "given", treturn = "returns", ["return"] = "returns" }
 
--- Returns a tag as the reference shows it: "[opt] table options among (...)" becomes "`options`: among (...)". Returns
+-- Formats an LDoc tag for the reference: "[opt] table options among (...)" becomes "`options`: among (...)". Returns
 -- nil for a parameter without a description.
 local function shown_tag(item)
   local text = item.text:gsub("^%[[^%]]*%]%s*", "")

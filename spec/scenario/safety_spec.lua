@@ -1,7 +1,7 @@
 -- Tests check.raft outside of the simulator, where it polls the status of the nodes and compares the responses.
 local check = require "kvserver.check"
 
--- Returns the status of a healthy node, with these fields replaced.
+-- Returns the status of a healthy node. The values in `fields` override the defaults.
 local function status_with(fields)
   local status = {
     role = "follower", term = 2, starts = 1, commit_index = 7, last_applied = 7, snapshot_index = 0,

@@ -175,7 +175,7 @@ describe("a follower", function()
     local c <close> = nodes.cluster { forward_writes = true, fixed_leader = "n1", request_timeout_ms = 60000 }
     c:wait_leader()
     local connections <const> = {}
-    for i = 1, 40 do connections[i] = c:connect "n2" end -- more than n2 has connections to the leader
+    for i = 1, 40 do connections[i] = c:connect "n2" end -- n2 has fewer than 40 connections to the leader
     for _, connection in ipairs(connections) do connection:send(http.request("DELETE /kv/k"):rep(40)) end
     assert.equal(200, c:ask("n2", "DELETE /kv/k").status)
     for _, connection in ipairs(connections) do

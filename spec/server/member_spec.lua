@@ -57,8 +57,8 @@ describe("a member that starts with an older copy of its data directory", functi
     assert_refused()
     -- A refused node sets its number of starts to 0 (datadir_reset_starts).
     assert.matches('"starts":0', dir:read "data/n3/FORMAT", 1, true)
-    -- If the node crashes before that, the copy has counted as many starts as the original, and its next start has a
-    -- higher number. The other members then recognize the copy only by its missing entries.
+    -- If the node crashes before this reset, the copy has the same start count as the original. So its next start has a
+    -- higher count. The other members then recognize the copy only by its missing entries.
     dir:write("data/n3/FORMAT", (format:gsub('"starts":1', '"starts":2')))
     for _ = 1, 3 do assert_refused() end -- each further start must be refused, too
     c:wipe "n3"

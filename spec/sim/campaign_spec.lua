@@ -10,7 +10,7 @@ local function campaign(...)
 end
 
 describe("the campaign of random faults", function()
-  it("passes with forty seeds; all their runs together have every kind of fault and load", function()
+  it("passes with forty seeds; together, the runs cover every kind of fault and load", function()
     -- ThreadSanitizer would need minutes and find nothing, because a simulated cluster has only one thread.
     if sanitizer.name() == "tsan" then return end
     local done <const> = campaign("--seeds", "1..40")

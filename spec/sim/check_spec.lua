@@ -2,7 +2,7 @@
 
 local cases = require "native.sim_check"
 
--- Maps each case to a part of the expected message.
+-- Maps the name of each case to a substring of the expected error message.
 local planted <const> = {
   ["two nodes lead in one term"] = "election safety: the node leads in term 3, but n1 was already leader in this term",
   ["a restarted leader leads again in the same term"] = "election safety",

@@ -56,7 +56,7 @@ describe("a connection between simulated nodes", function()
       end
     end
     assert.is_true(last > 40)
-    local falls, previous = 0, 0 -- how often the match index decreases: at most once per heartbeat
+    local falls, previous = 0, 0 -- the match index may decrease at most once per heartbeat
     for _, record in ipairs(seen(leader, follower, "append_reply")) do
       local index <const> = math.tointeger(record.text:match "match=(%d+)")
       if index < previous then falls = falls + 1 end

@@ -85,7 +85,7 @@ describe("a run of a simulated world that waits for a response", function()
     assert.equal("2", ask(world, leader, { op = "get", key = "a" }).value)
   end)
 
-  it("rejects strings other than `response`", function()
+  it("rejects any string other than `response` as its stop condition", function()
     local world <close> = make_world()
     assert.error_matches(function() world:run(1, "responses") end, "expected a function or \"response\"")
   end)

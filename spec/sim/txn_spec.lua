@@ -57,7 +57,7 @@ local function random_write(random, client)
   }
 end
 
--- Sends the next request of a client, or the last one again if it was refused or its outcome is unknown.
+-- Sends the next request of a client. Repeats the last request instead if it was refused or its outcome is unknown.
 local function send(world, random, client, newest_index)
   if not client.command then
     client.seq = client.seq + 1

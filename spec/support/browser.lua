@@ -137,8 +137,8 @@ function Browser:run(script, ...)
   return call(self, "POST", "/execute/sync", { script = script, args = json.array { ... } })
 end
 
--- Repeats `try` until its result is neither nil nor false, and returns this result. `what` describes the result in the
--- error message.
+-- Repeats `try` until its result is neither nil nor false, and returns this result. `what` names the expected result in
+-- the error message after a timeout.
 local function wait_for(self, what, try, timeout_ms)
   local found
   if task.wait_until(function()

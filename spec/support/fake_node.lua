@@ -75,8 +75,8 @@ end
 --- Starts a fake node.
 -- @tparam[opt] function handle `handle(session, request)` is called for all requests except `attach` and `ping`. By
 -- default, these requests get no response
--- @tparam[opt] table|string about changes to the default responses. A table replaces fields of the response to `attach`
--- and `ping`. A string replaces the whole response to `attach`
+-- @tparam[opt] table|string about overrides for the default responses. A table replaces fields of the response to
+-- `attach` and `ping`. A string replaces the whole response to `attach`
 -- @return a `<close>` value with `path`, `about`, `requests` (without pings), `sessions`, `die()` and `listen()`
 function M.listen(handle, about)
   local dir <const>, rows = directory.new(), {}

@@ -49,14 +49,14 @@ function Connection:send(bytes)
   assert(self.socket:send(bytes))
 end
 
---- Sends a request and returns when the node has received it. To detect this, it also sends GET /healthz before the
--- request, in the same TCP segment, and waits for the response to GET /healthz.
+--- Sends a request and returns when the node has received it. To detect this, the function sends GET /healthz before
+-- the request, in the same TCP segment, and waits for the response to GET /healthz.
 function Connection:start(bytes)
   self:send(M.request("GET /healthz") .. bytes)
   assert(self:receive().status == 200)
 end
 
--- Receives `goal` bytes, or all bytes up to the text `goal`.
+-- If `goal` is a number, receives that many bytes. If it is a string, receives all bytes up to that string.
 function Connection:expect(goal)
   local bytes, why = self.socket:receive { until_ = goal, timeout_ms = TIMEOUT_MS }
   return not why and bytes or error(("expected more data, received only %d bytes (%s)"):format(#bytes, why), 2)

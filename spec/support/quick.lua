@@ -4,7 +4,7 @@ local busted = require "busted"
 local compatibility = require "busted.compatibility"
 local luassert = require "luassert"
 
--- ---- assertions: luassert is slow, so it only gets the assertions that may be false ----
+-- ---- assertions: luassert is slow, so it is called only for assertions that may fail ----
 
 local DEPTH_MAX <const> = 20 -- maximum depth of a comparison; stops the recursion in a table with a cycle
 

@@ -86,8 +86,8 @@ end
 
 -- ---- configurations ----
 --
--- The logs of the cores contain only the terms of the entries. This table has the configurations, by the cluster, index
--- and term of the entry that contains the configuration:
+-- The logs of the cores contain only the terms of the entries. So the configurations are stored in a separate table.
+-- Its keys are the cluster number, and the index and term of the entry that contains the configuration:
 --
 --   self.configurations[cluster]["INDEX/TERM"] = { index =, list = { { number =, role = }, ... } }
 
@@ -117,8 +117,8 @@ local function hash_of(founders)
   return hash
 end
 
--- Returns the current configuration: from the last entry that has one, or from the snapshot. Before the cluster is
--- founded, it consists of the founders. `log` has the terms of the entries after node.base.
+-- Returns the configuration of the last entry that has one, or else that of the snapshot. Before the cluster is
+-- founded, the configuration consists of the founders. `log` has the terms of the entries after node.base.
 local function members_of(self, node, log)
   local of_cluster = self.configurations[node.cluster]
   local members = { cluster = node.cluster, founded = true, index = node.first.index, list = node.first.list,
@@ -314,7 +314,7 @@ local function check_commit(self, number, output, state)
   self.committed[node.cluster] = committed
   local newest = self.newest[node.cluster]
   if node.base > node.commit then node.commit = node.base - 1 end -- the snapshot covers the earlier entries
-  for offset = 1, output.commit_index - node.commit do -- loops over offsets: an index can exceed a Lua integer
+  for offset = 1, output.commit_index - node.commit do -- uses offsets, because an index can exceed a Lua integer
     local index = node.commit + offset
     local term = node.core:term_at(index)
     if committed[index] == nil then
@@ -542,8 +542,8 @@ end
 
 -- ---- members and disks ----
 
---- Appends an entry that changes the configuration, and ends the turn. `changes` has the new roles by number; `false`
--- removes a member. Returns whether the core accepted the change.
+--- Appends an entry that changes the configuration, and ends the turn. `changes` maps a disk number to its new role;
+-- `false` removes the member. Returns whether the core accepted the change.
 function Cluster:change(number, changes)
   local list, parts = {}, {}
   for _, member in ipairs(self.nodes[number].members.list) do
@@ -574,8 +574,8 @@ function Cluster:lose(number, founders)
   return new
 end
 
---- Returns whether the cluster must survive if a node loses its disk now. It must if only a minority of the voters
--- would be lost, in the newest committed configuration and in all later ones. Before the cluster is founded, the
+--- Returns whether the cluster must survive if a node loses its disk now. This is the case if only a minority of the
+-- voters would be lost, in the newest committed configuration and in all later ones. Before the cluster is founded, the
 -- founders count as its voters. `id` is the number of the node's first disk.
 function Cluster:tolerates_loss(id)
   local function keeps_majority(list)
@@ -598,8 +598,8 @@ function Cluster:tolerates_loss(id)
   return true
 end
 
---- Informs the node with disk `number` that another node now uses the disk `other`, and which cluster this disk belongs
--- to.
+--- Informs the node with disk `number` that another node now uses the disk `other`. Also reports the cluster of that
+-- disk.
 function Cluster:meet(number, other)
   local node, from = self.nodes[number], self.nodes[other]
   node.seen[from.id] = { number = other, cluster = from.members.founded and from.cluster or nil }

@@ -233,9 +233,9 @@ function Model:apply(index, command)
     local result = {}
     for field, value in pairs(record.result) do result[field] = value end
     result.replay = record.seq == command.seq and "same" or "older"
-    -- A real client repeats a seq only with the same command, but here the second command can differ from the first. If
-    -- the first is not a transaction, the result has `modified` only if the second is a put or a cas, and the first
-    -- has written a key.
+    -- A real client repeats a seq only with the same command, but here the second command can differ from the first.
+    -- The stored result of a transaction always gets `modified`. Any other result gets this field only if the first
+    -- command wrote a key and the second command is a put or a cas.
     local is_write <const> = (command.op == "put" or command.op == "cas") and not result.deleted and not result.ttl_ms
     if result.succeeded ~= nil then
       result.modified, result.results = record.index, nil

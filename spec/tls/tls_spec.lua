@@ -99,7 +99,7 @@ describe("a node with a certificate", function()
     assert.is_true(tls_client.flood(node.port, COUNT) < COUNT)
   end)
 
-  it("keeps serving if a client closes its connection before the response, and without a TLS close message", function()
+  it("keeps serving if a client closes its connection before the response, and without a TLS close_notify", function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0" })))
     for _ = 1, 10 do

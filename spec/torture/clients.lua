@@ -14,7 +14,7 @@ local uv = require "luv"
 local M = {}
 
 local REQUEST_MS <const> = 1000
-local PATIENCE_MS <const> = 40000 -- the test fails if the outcome of a write is still unknown after this time
+local PATIENCE_MS <const> = 40000 -- maximum time to learn the outcome of a write; then the test fails
 local PAUSE_MS <const> = 5 -- time before a retry
 local SHARED_KEYS <const> = 8
 local VALUE_BYTES_MAX <const> = 1500
@@ -38,7 +38,7 @@ local function outcome(kind, result)
   return { saw = kind == "cas" or nil }
 end
 
--- Returns the connection to the next node of the cluster, in turn.
+-- Returns the connection to the next node of the cluster, in round-robin order.
 local function next_node(self)
   local ids <const> = self.load.cluster.ids
   self.at = (self.at or math.random(#ids)) % #ids + 1

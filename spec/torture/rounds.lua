@@ -58,7 +58,8 @@ local function options_of(self, id)
   }
 end
 
--- With `self_kills`, about half of the started nodes kill themselves just before a random disk call, if they reach it.
+-- Returns the environment variables for the start of a node, or nil. With `self_kills`, about half of the started nodes
+-- kill themselves just before a random disk call, if they reach that call.
 local function env_of(self)
   if not self.self_kills or math.random(2) == 1 then return nil end
   return { KVSERVER_KILL_AT = tostring(math.random(KILL_CALLS_MAX)) }
@@ -91,7 +92,7 @@ local function kill(self, id)
   self.counts.kills = self.counts.kills + 1
 end
 
--- Simulates a power cut of a killed node in three of four cases, if the run is `lossy`.
+-- If the run is `lossy`, simulates a power cut of a killed node with a probability of 75 %.
 local function lose(self, id)
   if not self.lossy or math.random(4) == 1 then return end
   local seed = math.random(2) == 1 and math.random(1 << 30) or nil
@@ -189,7 +190,8 @@ end
 
 -- ---- a round ----
 
--- In half of the rounds of a cluster, kills one node and starts it again later. This node can then need a snapshot.
+-- With a probability of 50 %, kills one node and restarts it later, so that it may need a snapshot. Does nothing if
+-- there is only one node.
 local function send_away(self)
   if #self.cluster.ids == 1 or math.random(2) == 1 then return end
   local id <const> = one_of(self.cluster.ids)

@@ -141,7 +141,8 @@ function Case:go_on(writes)
   end
 end
 
--- Starts the node, which kills itself at this call. If it does not reach the call, kills it after one write.
+-- Starts the node, which kills itself at the disk call with the number `call`. If the node does not reach that call,
+-- this function kills it after one write.
 local function kill_a_start(self, call)
   if self.reused then self.segment_bytes = 3 * SEGMENT_BYTES end
   self.names = true

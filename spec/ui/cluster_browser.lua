@@ -30,7 +30,7 @@ describe("the page of a cluster", function()
       b:go(("http://%s/ui/"):format(processes.addresses[old == "n1" and "n2" or "n1"]))
       b:wait(old .. " leads in term")
       b:wait "All members answer. The cluster survives the loss of 1 voter."
-      -- The page notes the time itself, because each command to the browser can take long.
+      -- A script in the page records the time, because each command to the browser can be slow.
       b:run([[const [old] = arguments, summary = document.getElementById("summary");
         window.noticed = new Promise(resolve => new MutationObserver(() => {
           const leader = summary.textContent.match(/(n\d) leads/)?.[1] ?? old;
@@ -105,7 +105,7 @@ describe("the page of a cluster", function()
       assert.equal(2, #c:client((c:wait_leader())):cluster().members)
     end)
 
-    it("replaces a member only after the new one votes", function()
+    it("replaces a member only after the new member has become a voter", function()
       local leader <const>, others <const> = c:wait_leader()
       c.servers.n4 = assert(server.start { id = "n4", listen = c.host .. ":7004", join = "127.0.0.1:1" })
       b:go(("http://%s/ui/"):format(c.peers[leader]))
@@ -256,7 +256,7 @@ describe("the page of a cluster", function()
       assert.equal("not_found", c:get("a/b c?%").err_code)
     end)
 
-    it("keys after a folder whose keys begin with the last character of Unicode", function()
+    it("keys after a folder whose keys begin with the highest Unicode code point", function()
       local entries <const> = {}
       for i = 1, 1200 do entries[i] = { key = ("a/\u{10ffff}%04d"):format(i), value = "" } end
       assert(c:mput(entries).ok)

@@ -4,7 +4,7 @@
 --
 -- Each page is shown 1280 and 390 pixels wide, light and dark. All pictures are in build/ui/. Those that the documents
 -- show are also in src/ui/pictures/. SECONDS is how long the cluster works before the pictures are taken, so that its
--- charts have lines.
+-- charts show data.
 local browser = require "spec.support.browser"
 local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
@@ -84,7 +84,8 @@ b:click "JSON"
 take("data", b)
 for number = 1, WRITES do tasks[number]:join() end
 
--- The report of a run in which a node wins an election, although the scenario says that there must be none.
+-- Takes pictures of the report of a run in which a node wins an election, although the scenario says that there must be
+-- none.
 local scenario <const> = dir.path .. "/scenario.lua"
 dir:write("scenario.lua", [[
 local kv = require "kvserver.scenario"
@@ -102,7 +103,7 @@ b:go("file://" .. dir.path .. "/latest/report.html")
 b:find "body[data-ready]"
 take("report", b)
 
--- The laboratory, after a write, the failure of the leader, and an election.
+-- Takes pictures of the laboratory after a write, the failure of the leader, and an election.
 local lab <const> = process.spawn { args = { process.self(), "--lab" }, stderr = "inherit" }
 b:show {} -- uses a wide screen; on a narrow one, the page would at first show a shorter time range
 b:go(lab:wait_line("ready on (http://127%.0%.0%.1:%d+)\n", LAB_START_MS))

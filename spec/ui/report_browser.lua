@@ -90,7 +90,7 @@ describe("report.html", function()
     assert.same({ "follower", "follower", "leader" }, before)
   end)
 
-  it("can be used with the keyboard: the arrows go from event to event", function()
+  it("can be used with the keyboard: the arrow keys move from event to event", function()
     open(VIOLATION)
     b:run 'document.querySelector(".diagram-stage").focus()'
     local function event()

@@ -49,7 +49,7 @@ describe("README.md", function()
 end)
 
 describe("spec/README.md", function()
-  it("has an example of a spec that passes", function()
+  it("has an example spec, and this spec passes", function()
     local dir <close> = directory.new()
     dir:write("greeting_spec.lua", examples.open("spec/README.md").text:match "\n```lua\n(.-)```")
     local result <const> = process.run {

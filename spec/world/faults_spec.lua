@@ -61,7 +61,7 @@ describe("a node that starts", function()
     }, of_first)
   end)
 
-  it("gets a missed command to drop the next message, but does not get it again at later starts", function()
+  it("gets a `drop_next` command that it has missed, but does not get it again at later starts", function()
     local f <const>, sent = recorded()
     f:drop_next("n1", "n2", "vote", true)
     assert.same({ { "n1", "drop_next", "n2", "vote", 1 } }, sent)

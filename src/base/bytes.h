@@ -7,7 +7,7 @@
 #include <stdint.h>
 #include <string.h>
 
-/* A view of bytes that another object owns. The bytes can contain NUL, and need no NUL at the end. */
+/* A view of bytes that another object owns. The bytes can contain NUL, and need not be NUL-terminated. */
 struct bytes {
   const uint8_t *data; /* the first byte; may be NULL only when len is 0 */
   size_t len;

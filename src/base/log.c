@@ -48,7 +48,7 @@ struct sink {
   bool known; /* whether `device` and `inode` are set; they are used to detect that `fd` refers to another file */
   dev_t device;
   ino_t inode;
-  int own;   /* a second descriptor of the file, which does not block; -1: none */
+  int own;   /* a second, non-blocking descriptor of the same file; -1: none */
   bool torn; /* only a part of the last line was written; the next write begins with a newline */
 };
 

@@ -45,7 +45,7 @@ void log_write(enum log_level level, const char *module, const char *event, cons
                size_t fields_count);
 
 /* The type of an audit line. The rate limit applies to refusals, because any client can cause them. Lines about
- * administrative acts are never suppressed. */
+ * administrative actions are never suppressed. */
 enum log_audit_type { LOG_AUDIT_ACT, LOG_AUDIT_REFUSAL };
 /* Writes a line of the module "audit". */
 void log_audit(enum log_audit_type type, const char *event, const struct log_field *fields, size_t fields_count);

@@ -55,7 +55,7 @@ struct raft_unready {
 };
 
 struct raft_status {
-  const char *role; /* "leader", "follower", "candidate"; static */
+  const char *role; /* the Raft role as a static string: "leader", "follower" or "candidate" */
   uint64_t term;
   char voted_for[NODE_ID_BYTES_MAX + 1];
   uint64_t commit_index;
@@ -80,8 +80,8 @@ enum member_change_kind { MEMBER_ADD, MEMBER_UPDATE, MEMBER_REMOVE, MEMBER_LEAD 
 struct member_change {
   enum member_change_kind kind;
   struct node_address at; /* the id of the member, and its new address; UPDATE: port 0 keeps the old address */
-  enum member_role role;  /* the new role. 0 keeps the role of a member, and adds a new node as a voter */
-  struct bytes client_id; /* borrowed; `client_id`, `seq` and `token` mean the same as in struct command */
+  enum member_role role;  /* the new role; with 0, a member keeps its role, and a new node becomes a voter */
+  struct bytes client_id; /* id of the client, borrowed; see struct command, also for `seq` and `token` */
   uint64_t seq;
   uint64_t token;
 };
@@ -100,8 +100,8 @@ struct consensus_ops {
   enum status (*change_members)(struct consensus *node, const struct member_change *change, struct raft_wait *wait,
                                 struct apply_result *refused);
   enum status (*create_snapshot)(struct consensus *node); /* see raft_node_create_snapshot (raft/node.h) */
-  /* Returns whether this node still learns of new writes. STATUS_REMOVED: it is not a member any more.
-   * STATUS_NO_LEADER: it has had no leader for several election timeouts. */
+  /* Returns STATUS_OK if this node still receives new writes. Returns STATUS_REMOVED if it is not a member any more,
+   * and STATUS_NO_LEADER if it has had no leader for several election timeouts. */
   enum status (*check_contact)(struct consensus *node);
   /* Cancels a request; its `done` will not run. A write can still be applied. */
   void (*cancel)(struct consensus *node, struct raft_wait *wait);

@@ -87,8 +87,8 @@ static void on_ended(struct raft_wait *wait, enum status status, const struct ap
   end_write(write);
 }
 
-/* Returns the status for a write that the cache has refused with `status`. Only the leader returns this status; other
- * nodes would refuse the write in any case, so they direct the client to the leader. */
+/* Returns the status for a write that the cache has refused with `status`. Only the leader returns `status` itself.
+ * Other nodes would refuse the write in any case, so they direct the client to the leader. */
 static enum status refuse_full(const struct distributedkv *dkv, enum status status, const char **why) {
   struct leader_hint hint;
   if (dkv->node->ops->is_leader(dkv->node)) {

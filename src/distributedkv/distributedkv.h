@@ -16,12 +16,12 @@
 #include "types/config.h"
 
 struct dkv_options {
-  enum read_policy read_policy; /* default for requests without their own read policy */
+  enum read_policy read_policy; /* read policy for requests that do not specify one */
   enum write_mode write_mode;
   uint32_t async_result_ttl_seconds; /* how long results of asynchronous writes are kept; at least 1 */
   uint32_t async_ops_max;            /* limit for pending asynchronous writes and kept results; 1 .. ASYNC_OPS_MAX */
   const char *id;                    /* id of this node; DistributedKV keeps the string */
-  uint64_t start;                    /* identifies this start of the node in the ids of asynchronous writes */
+  uint64_t start;                    /* random id of this start of the node; part of the ids of asynchronous writes */
   uint64_t (*now_ms)(void *context); /* returns the time of the event loop */
   void *now_context;
 };
@@ -43,7 +43,7 @@ void dkv_deinit(struct distributedkv *dkv);
 /* A read or a write. The caller sets the members marked "in", and keeps the memory until `done` runs or dkv_cancel is
  * called. An asynchronous write needs the memory only during dkv_write. */
 struct dkv_request {
-  struct raft_wait wait;     /* in: the caller sets only wait.deadline_ms */
+  struct raft_wait wait;     /* the request to the Raft node; in: only wait.deadline_ms */
   struct distributedkv *dkv; /* private */
   uint64_t min_index;        /* in, reads: index that this node must apply before the read; 0: do not wait */
   bool follows_async;        /* private: asynchronous writes were pending when the read began */
@@ -58,11 +58,12 @@ struct dkv_request {
 };
 
 /* Writes `command`; borrows it. The caller must have checked the keys of a batch (key_validate). If the status is
- * STATUS_INVALID or STATUS_OVERLOADED, *why can be set to a static message. */
+ * STATUS_INVALID or STATUS_OVERLOADED, the function may set *why to a static error message. */
 enum status dkv_write(struct distributedkv *dkv, struct dkv_request *request, const struct command *command,
                       const char **why);
 
-/* Returns the error for a failed write. `deduped`: the write had a client_id and a seq, so a retry is safe. */
+/* Returns the error for a failed write. `deduped` says whether the write had a client_id and a seq, which make a retry
+ * safe. */
 struct apply_result dkv_write_failure(enum status status, bool deduped);
 
 enum op_found {
@@ -79,7 +80,7 @@ void dkv_operations(struct distributedkv *dkv, struct opcache_metrics *out);
 
 /* Starts a read. `done` runs when the state of this node is new enough for `policy` and request->min_index. */
 enum status dkv_read(struct distributedkv *dkv, struct dkv_request *request, enum read_policy policy);
-/* Reads a key, like kvsm_get. Call this only in the `done` of a read. */
+/* Reads a key, like kvsm_get. Call this only in the `done` callback of a read. */
 bool dkv_get(struct distributedkv *dkv, struct bytes key, struct buffer *out, struct key_versions *versions);
 
 /* Cancels a request; its `done` will not run. A write can still be applied. */

@@ -56,7 +56,7 @@ struct fault_disk {
   uint64_t kill_at; /* 0: never */
   bool kill_names;
   pthread_mutex_t mutex; /* protects all members below, and the changes of the inner disk */
-  pthread_cond_t woken;  /* wakes slow syncs, which then read the state again */
+  pthread_cond_t woken;  /* condition variable on which delayed syncs wait for a change of the faults */
   struct fault_disk_view view;
   bool hurried;
   uint64_t records;
@@ -208,7 +208,7 @@ static void kept_name(uint64_t inode, char out[KEPT_CHARS]) {
   snprintf(out, KEPT_CHARS, FAULT_DISK_DIRECTORY "/%" PRIu64, inode);
 }
 
-/* Gives a file a second name, derived from its inode, so that its content stays after the file was removed.
+/* Creates a hard link to a file, named after its inode, so that the content stays after the file was removed.
  * `directory` and `name` are arguments of linkat. */
 static enum status keep(struct fault_disk *disk, int directory, const char *name, uint64_t inode, struct error *err) {
   char kept[KEPT_CHARS];

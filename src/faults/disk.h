@@ -3,7 +3,7 @@
  *
  * Power cuts. Before each change, the disk writes a record to a journal (DIR/faults/journal) that says how to undo the
  * change. Syncs are recorded, too. To simulate a power cut, lua/kvserver/power_cut.lua undoes all changes that no sync
- * covers. The journal stays when the process ends, because the system's cache of written files stays, too. So the power
+ * covers. The journal stays when the process ends, because the kernel's page cache stays, too. So the power
  * can also be cut after the process was killed or restarted. Removed files stay in DIR/faults. When all changes are
  * durable, the journal is emptied, and these files are deleted.
  *
@@ -20,7 +20,7 @@
  * If the process ended after it wrote a record, and before it made the change, the last record has no effect.
  *
  * For specs: with KVSERVER_KILL_AT=N in its environment, the process kills itself (SIGKILL) instead of writing its
- * Nth record; with KVSERVER_KILL_NAMES=1, only the last five kinds count.
+ * Nth record; with KVSERVER_KILL_NAMES=1, only records of the last five kinds in the list above are counted.
  *
  * Any thread may call these functions. A lock allows only one change at a time. */
 #ifndef KV_FAULTS_DISK_H
@@ -58,7 +58,7 @@ struct disk *fault_disk_base(struct fault_disk *disk);
 const char *fault_disk_directory(const struct fault_disk *disk); /* the path that was passed to fault_disk_open */
 
 void fault_disk_set(struct fault_disk *disk, const struct fault_disk_state *state);
-/* Ends the delay of all syncs, also of those that wait now. */
+/* Turns off the delay of syncs. Syncs that are already waiting continue at once. */
 void fault_disk_hurry(struct fault_disk *disk);
 /* Simulates the beginning of a power cut: all later calls return STATUS_CLOSED, and power_cut.lua can undo the changes
  * that are not durable. */

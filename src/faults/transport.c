@@ -259,7 +259,7 @@ static void transport_send(struct raft_transport *base, const struct node_addres
 static void transport_reply(struct raft_transport *base, const struct node_address *to, void *token,
                             const struct raft_message *message) {
   struct fault_transport *transport = transport_of(base);
-  if (message == NULL || to == NULL) { /* replies to nodes without a known address have no faults */
+  if (message == NULL || to == NULL) { /* injects no faults into replies to nodes without a known address */
     transport->inner->ops->reply(transport->inner, to, token, message);
     return;
   }

@@ -4,9 +4,9 @@
  *
  * HTTP sends the responses of a connection in order, so a missing reply would block all later replies. Therefore, an
  * empty response (204) replaces a lost reply; the peer's transport ignores it. But while the direction to a peer is
- * cut, replies are really withheld, so that the peer's requests time out as without a network. When the cut ends, empty
- * responses replace the withheld replies. Because responses must stay in order, only requests can be duplicated or
- * reordered.
+ * cut, no response is sent at all, so that the peer's requests time out as in a real partition. When the cut ends,
+ * empty responses replace the withheld replies. Because responses must stay in order, only requests can be duplicated
+ * or reordered.
  *
  * Call all functions on the loop thread. */
 #ifndef KV_FAULTS_TRANSPORT_H
@@ -27,7 +27,7 @@ enum {
   /* The maximum number of withheld replies per direction. It is larger than the number of requests that can wait on the
    * peer's open connections. */
   FAULT_WITHHELD_MAX = 256,
-  FAULT_TYPES = RAFT_IDENTITY + 1,  /* number of message types; used as a type, it means "any type" */
+  FAULT_TYPES = RAFT_IDENTITY + 1,  /* number of message types; as a `type` argument, it means "any type" */
   FAULT_PEERS_MAX = 2 * MEMBERS_MAX /* number of nodes that can have their own faults */
 };
 
@@ -69,7 +69,8 @@ struct raft_transport *fault_transport_base(struct fault_transport *transport);
 /* In the following functions, `peer` is the id of another node. */
 
 /* Replaces the faults of the messages to `peer`. Messages that are already waiting get at most the new delay, counted
- * from now. With NULL, all faults end, including those of fault_transport_hold and fault_transport_drop_next. */
+ * from now. If `link` is NULL, all faults end, including those of fault_transport_hold and
+ * fault_transport_drop_next. */
 void fault_transport_link(struct fault_transport *transport, const char *peer, const struct fault_link *link);
 /* Drops the next `count` messages of this type (FAULT_TYPES: of any type). */
 void fault_transport_drop_next(struct fault_transport *transport, const char *peer, unsigned type, uint32_t count);

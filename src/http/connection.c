@@ -22,7 +22,7 @@
 enum {
   KEEP_BYTES = 2048,       /* memory that each buffer of an idle connection keeps */
   SHORT_READ_BYTES = 4096, /* maximum size of one read while memory is short */
-  SLOTS_SHARE = 512,       /* a connection can use 1/SLOTS_SHARE of the free request slots */
+  SLOTS_SHARE = 512,       /* divisor: one connection can use 1/SLOTS_SHARE of the free request slots */
   REFUSAL_TEXT_MAX = 128
 };
 
@@ -42,7 +42,7 @@ struct stream {
 };
 
 struct http_exchange {
-  struct list link;                   /* in connection->exchanges; must be the first member */
+  struct list link;                   /* element of connection->exchanges; must be the first member */
   struct http_connection *connection; /* the connection of the request; NULL: the connection is closed */
   enum http_effect effect;
   uint32_t route;
@@ -55,13 +55,13 @@ struct http_exchange {
   bool close; /* the connection closes after this response */
   bool http_1_0;
   struct buffer held;            /* the complete response, kept until all earlier responses are complete */
-  struct list space_link;        /* in connection->space_queue */
+  struct list space_link;        /* element of connection->space_queue */
   void (*answer)(void *context); /* callback that must reply; runs once, when there is space or the connection closes */
   void *answer_context;
   struct stream *stream; /* state of a response in pieces, owned; NULL: the response is sent as a whole */
   http_step *step;       /* reads the next part of the request; see http_exchange_yield */
   void *step_context;
-  const struct http_notes *notes; /* NULL: there is no note */
+  const struct http_notes *notes; /* callbacks and size of `note`; NULL: the request has no note */
   max_align_t note[];
 };
 
@@ -104,12 +104,12 @@ struct http_connection {
 
   struct http_exchange *yielded;   /* the exchange whose request is read in steps; NULL: none */
   bool has_pending_request;        /* the parser holds a complete request that the handler did not get yet */
-  enum http_effect pending_effect; /* the effect of the pending request */
+  enum http_effect pending_effect; /* whether the pending request reads or writes (from `classify`) */
   bool owes_continue;              /* a 100 Continue must be sent after all earlier responses */
   bool closing;                    /* no more requests are parsed; the pending ones are still answered */
   bool failed;                     /* the rest of a partly sent response cannot be produced */
   bool input_ended;                /* the client has sent its FIN */
-  bool entered;                    /* the owner is calling a function of this connection, so `ready` is not needed */
+  bool entered;                    /* the owner is inside a function of this connection; `ready` is not called */
 
   enum awaited awaited;
   uint64_t awaited_since_ms;
@@ -467,8 +467,8 @@ static void append_piece(struct http_exchange *exchange, bool is_last) {
   if (stream->chunked && is_last) buffer_append_text(output, "0\r\n\r\n");
 }
 
-/* Writes the next piece of a response. Returns true if the response is complete. HEAD needs the first piece, too, to
- * know whether the response has a Content-Length. */
+/* Writes the next piece of a response. Returns true if the response is complete. The first piece is also made for a
+ * HEAD request, because it determines whether the response has a Content-Length. */
 static bool make_piece(struct http_exchange *exchange) {
   struct http_connection *connection = exchange->connection;
   struct stream *stream = exchange->stream;
@@ -535,7 +535,7 @@ static void refuse(struct http_connection *connection, int status, const char *t
   connection->closing = true;
   connection->owes_continue = false;
   struct http_exchange *exchange = exchange_create(connection, HTTP_EFFECT_READ);
-  /* In both cases, on_path has run, so the head is valid. */
+  /* If either of these conditions is true, on_path has run, so the head is valid. */
   bool has_head = connection->must_refuse || connection->request_limits->refusal != NULL;
   if (has_head) report_request(connection, exchange);
   reply_error(exchange, status, text);
@@ -639,8 +639,9 @@ static void dispatch(struct http_connection *connection) {
   call_handler(connection, connection->pending_effect);
 }
 
-/* Handles a complete head before its body is read, if the body is large or the client expects a 100 Continue. `waits`:
- * the client sends the body only after the 100 Continue. The handler is called now, without the body, in two cases:
+/* Handles a complete head before its body is read, if the body is large or the client expects a 100 Continue. `waits`
+ * is true if the client sends the body only after the 100 Continue. The handler is called now, without the body, in two
+ * cases:
  * - The client has no right to send the body.
  * - The client waits, and the response does not depend on the body. */
 static void take_head(struct http_connection *connection, bool waits) {

@@ -55,21 +55,22 @@ struct http_handler {
    * and the connection closes (RFC 9110, section 10.1.1). */
   bool (*needs_body)(void *context, const struct http_message *head);
   /* Optional. Runs before a large body is read. Returns true if the client has no right to send it. Then `handle` is
-   * called as above. `member` is as in http_exchange_member. */
+   * called without the body, as described for `needs_body`. `member` is the id of the sender (see
+   * http_exchange_member). */
   bool (*refuses_body)(void *context, const struct http_message *head, const char *member);
   /* Appends the JSON body of an error response to `out`, for errors that the connection detects (400, 408, 413,
    * ...). */
   void (*error_body)(void *context, int status, const char *text, struct buffer *out);
   /* Optional. Returns the limits for requests to this path (as sent, without the query), or NULL for the limits of
    * the connection. Without this function, the limits of the connection apply to all paths. The limits must stay
-   * valid until the connection is destroyed. `member` is as in http_exchange_member. */
+   * valid until the connection is destroyed. `member` is the id of the sender (see http_exchange_member). */
   const struct http_limits *(*limits_of)(void *context, struct bytes path, const char *member);
   /* `clock_us` and `answered` measure the requests; set both or neither. `answered` runs when a response, or its
    * first piece, is ready, but not if the connection is closed. `route` is the value from http_exchange_set_route, or
    * 0. */
   uint64_t (*clock_us)(void *context);
   void (*answered)(void *context, uint32_t route, int status, uint64_t duration_us);
-  /* Optional callbacks for notes; must be static, because an exchange can outlive its handler. */
+  /* Optional callbacks for notes. The struct must be static, because an exchange can outlive its handler. */
   const struct http_notes *notes;
 };
 
@@ -79,7 +80,7 @@ struct http_requests {
   size_t count;
   uint32_t clients[CLIENT_HASHES]; /* number of requests of each client, by the hash of its address */
   uint32_t tokens[CLIENT_HASHES];  /* number of requests with each access token; see http_exchange_set_token */
-  size_t connections;              /* number of connections that clients can use */
+  size_t connections;              /* number of open connections, except those for members only */
   size_t connections_max;
   uint32_t token_connections[CLIENT_HASHES]; /* number of connections of each token; see http_exchange_bind_token */
 };
@@ -89,7 +90,7 @@ struct http_limits {
   /* The time for a whole request to arrive. Each HTTP_BYTES_PER_MS_MIN bytes of the body extend it by 1 ms. */
   uint32_t request_timeout_ms;
   uint32_t idle_timeout_ms; /* longest time between two requests, or between two parts of a body */
-  bool is_member;           /* the request can use a connection that is for members only */
+  bool is_member;           /* the limits are for cluster members, who can use reserved connections */
   /* Error message of a 403 response that is sent before the body is read; NULL: the requests are accepted. */
   const char *refusal;
   struct http_memory *memory;     /* memory budget of all connections with these limits; NULL: no limit */
@@ -133,13 +134,14 @@ bool http_connection_wants_input(const struct http_connection *connection);
  * the body is reserved already. */
 size_t http_connection_read_bytes(const struct http_connection *connection);
 bool http_connection_wants_resume(const struct http_connection *connection);
-/* Returns whether a response in pieces has failed. Then the owner must reset the connection at once. */
+/* Returns whether a streamed response (http_exchange_stream) has failed. Then the owner must reset the connection at
+ * once. */
 bool http_connection_failed(const struct http_connection *connection);
 /* Returns whether the connection takes no more requests, and everything is answered and sent. Then the owner must send
  * a FIN. If the client has not sent its FIN yet, the owner must also read and drop bytes for a limited time. Otherwise,
  * closing the socket with unread bytes sends a reset, and the client may lose the response (RFC 9112, section 9.6). */
 bool http_connection_finished(const struct http_connection *connection);
-/* Returns http_limits.is_member for the last request. */
+/* Returns whether the last request had the limits of a cluster member (http_limits.is_member). */
 bool http_connection_is_member(const struct http_connection *connection);
 /* Returns the number of bytes that the connection holds in memory, without the body of the current request. */
 size_t http_connection_memory(const struct http_connection *connection);
@@ -205,7 +207,7 @@ void http_exchange_yield(struct http_exchange *exchange, http_step *step, void *
 enum http_next {
   HTTP_NEXT_MORE, /* call `next` again, even if it appended nothing */
   HTTP_NEXT_LAST,
-  HTTP_NEXT_LATER, /* nothing more to send until http_exchange_wake or _wake_at continues the response */
+  HTTP_NEXT_LATER, /* the response pauses until http_exchange_wake or http_exchange_wake_at continues it */
   HTTP_NEXT_FAILED /* the rest cannot be produced; the connection is reset, so that the client notices */
 };
 

@@ -3,8 +3,8 @@
 #include "base/check.h"
 
 enum {
-  SMALL_SHARE = 8, /* 1/SMALL_SHARE of the memory is reserved for small claims */
-  CLIENT_PART = 2  /* one client can use 1/CLIENT_PART of the memory */
+  SMALL_SHARE = 8, /* divisor: 1/SMALL_SHARE of the memory is reserved for small claims */
+  CLIENT_PART = 2  /* divisor: one client can use 1/CLIENT_PART of the memory */
 };
 
 static bool is_small(size_t bytes) {

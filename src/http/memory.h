@@ -33,8 +33,8 @@ struct http_memory {
   struct list small;             /* struct http_claim: waiting claims of up to HTTP_STEP_BYTES, oldest first */
   struct list large;             /* struct http_claim: larger waiting claims, oldest first */
   struct list above_part;        /* struct http_claim: large claims that wait until their client has freed memory */
-  size_t clients[CLIENT_HASHES]; /* bytes of each client, by the hash of its address, including its waiting claims in
-                                  * `small` and `large` */
+  size_t clients[CLIENT_HASHES]; /* bytes that each client holds, plus its waiting claims in `small` and `large`;
+                                  * indexed by the hash of its address */
 };
 
 /* The counted memory of a connection. */
@@ -44,14 +44,14 @@ struct http_share {
 };
 
 struct http_claim {
-  struct list link;                          /* first member; links to itself while the claim does not wait */
+  struct list link;                          /* element of a queue, or self-linked; must be the first member */
   struct http_share *share;                  /* the counted memory of the claiming connection */
   void (*granted)(struct http_claim *claim); /* runs when a waiting claim is granted; must not call this module */
   size_t bytes;
   bool above_part; /* whether the waiting claim is in the list http_memory.above_part */
 };
 
-void http_memory_init(struct http_memory *memory, size_t bytes_max); /* bytes_max >= HTTP_STEP_BYTES */
+void http_memory_init(struct http_memory *memory, size_t bytes_max); /* requires bytes_max >= HTTP_STEP_BYTES */
 /* Changes the counted bytes of a connection to `bytes`. If the number shrinks, grants waiting claims that fit into the
  * memory. */
 void http_memory_hold(struct http_memory *memory, struct http_share *share, size_t bytes);

@@ -34,8 +34,8 @@ struct http_message {
 };
 
 /* Characters that are allowed in parts of a message, in addition to letters and digits. */
-#define HTTP_TOKEN      "-!#$%&'*+.^_`|~"     /* methods and names of header fields: RFC 9110, section 5.6.2 */
-#define HTTP_HOST       ".-:[]_~%!$&'()*+,;=" /* HOST or HOST:PORT: RFC 3986, section 3.2.2 */
+#define HTTP_TOKEN      "-!#$%&'*+.^_`|~"     /* in methods and header names: RFC 9110, section 5.6.2 */
+#define HTTP_HOST       ".-:[]_~%!$&'()*+,;=" /* in HOST or HOST:PORT: RFC 3986, section 3.2.2 */
 #define HTTP_UNRESERVED "-._~"                /* characters that are never percent-encoded: RFC 3986, section 2.3 */
 /* Returns the number of bytes at the beginning of `text` that are letters, digits or characters in `others`. */
 size_t http_prefix_bytes(struct bytes text, const char *others);
@@ -67,8 +67,8 @@ void http_percent_encode(struct bytes text, struct buffer *out);
 bool http_query_find(struct bytes query, const char *name, struct bytes *raw);
 
 enum { HTTP_ADDRESS_CHARS = 48 };
-/* Formats the result of http_exchange_address; "" if it is empty. For an IPv6 address, only the network prefix is
- * available (io/tcp.h). */
+/* Formats a client address from http_exchange_address as text. An empty address gives "". For an IPv6 address, only the
+ * network prefix is available (io/tcp.h). */
 void http_address_format(struct bytes address, char out[HTTP_ADDRESS_CHARS]);
 
 /* Returns the reason phrase of a status, such as "Not Found"; "Unknown" for other numbers. The text is static. */

@@ -14,7 +14,7 @@
 #include "types/limits.h"
 
 enum {
-  KEEP_BYTES = 2048, /* memory that each buffer of an idle parser keeps */
+  KEEP_BYTES = 2048, /* capacity that each buffer of an idle parser keeps */
   HEADERS_INITIAL = 16,
   FAIL_TEXT_MAX = 128,
   CHUNK_SIZE_DIGITS_MAX = 16,
@@ -317,8 +317,8 @@ static bool read_response(struct http_parser *parser) {
   return read_framing(parser);
 }
 
-/* Splits the complete head into its fields with llhttp. llhttp gets every request as a POST, because it does not know
- * all methods, and stops parsing HTTP after some of them. */
+/* Splits the complete head into its fields with llhttp. The method is always passed to llhttp as POST, because llhttp
+ * rejects unknown methods, and stops parsing HTTP after some known ones. */
 static bool read_head(struct http_parser *parser) {
   static const char method[] = "POST";
   struct http_message *message = &parser->message;

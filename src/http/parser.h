@@ -23,7 +23,7 @@
 enum http_kind { HTTP_REQUESTS, HTTP_RESPONSES };
 
 enum http_progress {
-  HTTP_NEED_MORE,     /* all bytes were consumed, the message is not complete */
+  HTTP_NEED_MORE,     /* all bytes were consumed, but the message is not complete */
   HTTP_MESSAGE,       /* a message is complete; the bytes after it were not consumed */
   HTTP_HEAD_COMPLETE, /* requests only: a large body follows, or the client waits for a 100 Continue */
   HTTP_FAILED         /* the input is invalid, and the parser cannot continue; see http_parser_fail_text */
@@ -47,7 +47,7 @@ enum http_progress http_parser_finish(struct http_parser *parser);
 
 /* Returns the message after HTTP_MESSAGE, or its head without the body after HTTP_HEAD_COMPLETE. It is valid until
  * the next call of http_parser_feed. After HTTP_FAILED, the method, the path and the headers are valid only if the
- * function of http_parser_limit_by_path has run for this message. */
+ * callback set with http_parser_limit_by_path has run for this message. */
 const struct http_message *http_parser_message(const struct http_parser *parser);
 /* After HTTP_HEAD_COMPLETE, returns whether the client waits for a 100 Continue. */
 bool http_parser_expects_continue(const struct http_parser *parser);

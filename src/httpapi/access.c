@@ -12,12 +12,12 @@ enum {
   KEY_SHOWN_BYTES_MAX = 128 /* maximum number of bytes of a key in error messages */
 };
 
-/* A cached secret that a client has used. Hashing a secret takes longer than all other checks together. */
+/* A secret that a client has used. It is cached, because hashing takes longer than all other checks together. */
 struct known {
   char secret[SECRET_CHARS];
   bool is_used;
   uint64_t expires_ms; /* 0: never */
-  struct token token;  /* its views point into access_list.encoded */
+  struct token token;  /* the token that has this secret; its views point into access_list.encoded */
 };
 
 struct access_list {
@@ -104,7 +104,8 @@ bool access_find_secret(const struct http_message *request, struct bytes *out) {
   return true;
 }
 
-/* Returns the id in the certificate of the client; "" if a member forwards the request of somebody else. */
+/* Returns the id in the certificate of the client; "" if the client is a member that forwards another client's
+ * request. */
 static const char *certified_id(const struct http_message *request, const char *member) {
   struct bytes forwarded;
   return http_header_find(request, FORWARDED_HEADER, &forwarded) ? "" : member;
@@ -250,7 +251,7 @@ bool access_check_join(struct call *call, const struct http_message *request, st
   const struct token *token = identify(call, request);
   const char *member = certified_id(request, http_exchange_member(call->exchange));
   if (token->admin || (member[0] != '\0' && bytes_equal(id, bytes_of(member)))) return true;
-  return fault_set(fault, ERR_FORBIDDEN, "id: the certificate of the joining node is for \"%s\"", member);
+  return fault_set(fault, ERR_FORBIDDEN, "id: expected \"%s\", the id in the certificate of the joining node", member);
 }
 
 static bool may_use_lease_of(const struct token *token, uint64_t owner) {

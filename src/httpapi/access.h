@@ -37,7 +37,7 @@ bool access_can_forward(const struct httpapi *api, const struct http_message *re
 bool access_is_forwarded(const struct httpapi *api, const struct http_message *request, const char *member);
 /* Forgets the identity that access_check_route has stored for the request. Call this after the request was handled. */
 void access_end_request(struct httpapi *api);
-/* Returns false if the request will be refused because it has no identity. */
+/* Returns whether the request has the identity that its route needs. Without it, the request will be refused. */
 bool access_is_identified(struct httpapi *api, enum access access, const struct http_message *request,
                           const char *member);
 /* Checks the right to use a route. Without the right, responds with an error and returns false. */
@@ -50,10 +50,10 @@ bool access_check_route(struct httpapi *api, enum access access, const struct ht
 /* Checks the right to add the member `id`, for a route with ACCESS_JOIN. */
 bool access_check_join(struct call *call, const struct http_message *request, struct bytes id, struct fault *fault);
 
-/* Checks the right for all keys that begin with `prefix`, which can be a whole key. */
+/* Checks that the client has `right` for all keys that begin with `prefix`. The prefix can be a whole key. */
 bool access_check(struct call *call, const struct http_message *request, enum token_right right, struct bytes prefix,
                   struct fault *fault);
-/* Checks that the token is the owner of the lease, or an admin. Succeeds if the lease does not exist now. */
+/* Checks that the token owns the lease or is an admin token. Succeeds if the lease does not exist now. */
 bool access_check_lease(struct call *call, const struct http_message *request, uint64_t lease, struct fault *fault);
 /* Checks the right for all keys in the items of a batch; see struct command. The items of a transaction need different
  * rights, so `right` has no effect for them. */
@@ -63,7 +63,8 @@ bool access_check_items(struct call *call, const struct http_message *request, e
 bool access_check_command(struct call *call, const struct http_message *request, const struct command *command,
                           struct fault *fault);
 
-/* Returns whether a client may see the result of an asynchronous write: it has the same token, or it is an admin. */
+/* Returns whether a client may see the result of an asynchronous write. The client needs the token that sent the write,
+ * or an admin token. */
 bool access_allows_result(struct httpapi *api, const struct http_message *request, const char *member,
                           const struct op_result *result);
 

@@ -64,7 +64,7 @@ struct body {
     struct kvmap *written; /* owned; the keys that the operations write; NULL: none */
   } txn[TXN_PARTS];        /* `if`, `then` and `else`, which can be in any order in the body */
   bool is_leased;          /* `items` has the encoding of OP_BATCH_PUT_LEASED */
-  bool grants_leases;      /* a transaction: an operation has a TTL */
+  bool grants_leases;      /* an operation of the transaction has a TTL */
   uint64_t ttl_ms;
   uint64_t lease;
   struct bytes entry_key;
@@ -85,7 +85,8 @@ struct body {
 enum access {
   ACCESS_OPEN = 1, /* no token */
   ACCESS_TOKEN,    /* any token */
-  ACCESS_KEYS,     /* a token with rights for the keys: call_write checks them for a write, the route for a read */
+  /* A token with rights for the keys. call_write checks the rights of a write; the route checks those of a read. */
+  ACCESS_KEYS,
   /* An admin, or a node that proves its id with a certificate; the route checks which member is added. */
   ACCESS_JOIN,
   ACCESS_ADMIN
@@ -109,7 +110,7 @@ struct route {
   const char *parameters; /* names of query parameters and headers, with spaces in between */
   uint32_t required;      /* bit mask (BODY_BIT) of the fields that the JSON body must contain */
   uint32_t optional;
-  const char *answer; /* the media type of the response; or the fields of its JSON object, see openapi.c */
+  const char *answer; /* the media type of the response, or the fields of its JSON object (see openapi.c) */
 };
 
 struct filters;
@@ -120,7 +121,7 @@ struct httpapi {
   struct distributedkv *dkv;
   const struct config *config;
   struct httpapi_options options;
-  struct http_limits stranger_limits; /* limits for requests that non-members send to the paths for members */
+  struct http_limits stranger_limits; /* limits for requests of non-members to the cluster-internal paths */
   uint64_t started_ms;
   struct http_handler handler;
   const struct route *route; /* the route whose function is running */
@@ -175,9 +176,9 @@ struct call {
   struct list link; /* link in httpapi.inflight or .idle; unlinked while the response waits for space */
   struct httpapi *api;
   struct http_exchange *exchange;
-  void (*finish)(struct call *call); /* a read: reads the state and responds; NULL: the call is a write */
-  /* Parts of the request, depending on its kind. A get: the key and the ETags of If-None-Match. A scan: `prefix` and
-   * `after`. An mget: the keys. A write: its raw path and query. */
+  void (*finish)(struct call *call); /* callback that reads the state and responds; NULL for a write */
+  /* Parts of the request, depending on its kind. A get: the key and the ETags of If-Match and If-None-Match. A scan:
+   * `prefix` and `after`. An mget: the keys. A write: its raw path and query. */
   struct buffer text;
   size_t first_bytes; /* length of the key of a get, or of the prefix of a scan, at the start of `text` */
   size_t match_bytes; /* get: length of the ETags of If-Match, which follow the key; those of If-None-Match come last */
@@ -185,7 +186,7 @@ struct call {
   uint64_t lease;     /* GET /leases/{lease} */
   bool keys_only;     /* a scan: the response has no values */
   bool raw;           /* a get: the body of the response is the value itself, without JSON */
-  bool deduped;       /* a write: has client_id and seq */
+  bool deduped;       /* a write: the request has a client_id and a seq */
   bool forwards;      /* a write: the client does not want to be redirected; see params_forward */
   struct buffer body; /* a write: the body of a successful response; empty: the usual one (api_write_result) */
   struct watch_params watch;
@@ -218,7 +219,7 @@ void call_write(struct call *call, const struct http_message *request, struct co
 void body_deinit(struct body *body);
 void body_clear(struct body *body);
 
-/* Runs after a body was decoded. Borrows `request` and `body`. */
+/* A callback that runs after a body was decoded. Borrows `request` and `body`. */
 typedef void body_decoded(struct call *call, const struct http_message *request, struct body *body);
 /* Decodes the JSON body of a request, then calls `then`. If the body is invalid, refuses the call instead. Ignores
  * fields that the table of routes does not list for this route. A large body is decoded in several steps, so that other

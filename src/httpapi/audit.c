@@ -81,7 +81,7 @@ void audit_set_token_options(struct http_exchange *exchange, bool admin, bool re
   if (record != NULL) record->options = names[admin][remove_others];
 }
 
-/* Writes the line, if the request is an administrative act or was refused. */
+/* Writes a line to the audit log if the request is an administrative action or was refused. */
 static void end_record(const void *note, int status) {
   const struct record *record = note;
   const char *refusal = status == 401   ? "unauthorized"

@@ -18,9 +18,9 @@ extern const struct http_notes audit_notes;
 void audit_set_identity(struct http_exchange *exchange, const struct http_message *request, const struct token *token);
 /* Records the key or prefix for which the client has no right. */
 void audit_set_key(struct http_exchange *exchange, struct bytes key);
-/* Marks the request as an administrative act, which is logged whatever the status of its response is. */
+/* Marks the request as an administrative action, which is logged regardless of the status of its response. */
 void audit_set_administrative(struct http_exchange *exchange);
-/* Records the id of the token or member that an administrative act concerns. */
+/* Records the id of the token or member that an administrative action affects. */
 void audit_set_target(struct http_exchange *exchange, struct bytes id);
 /* Records the options `admin` and `remove_others` of a new token. */
 void audit_set_token_options(struct http_exchange *exchange, bool admin, bool remove_others);

@@ -5,7 +5,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 
-enum { BUCKETS_MIN = 64, LENGTHS_MIN = 8 }; /* BUCKETS_MIN is a power of two */
+enum { BUCKETS_MIN = 64, LENGTHS_MIN = 8 }; /* BUCKETS_MIN must be a power of two */
 
 /* A prefix length, and the number of filters whose prefix has this length. */
 struct length {

@@ -13,7 +13,7 @@ struct filter {
   struct filter *next; /* the next filter in the same bucket */
   uint64_t hash;
   size_t users;
-  struct list waiting; /* used by the caller: the watchers that wait for changes */
+  struct list waiting; /* the watchers that wait for changes; the caller manages this list */
   bool is_prefix;
   size_t text_bytes;
   uint8_t text[];

@@ -23,7 +23,7 @@ struct httpapi_options {
   uint64_t (*now_ms)(void *context); /* the loop's time, for deadlines */
   uint64_t (*clock_us)(void);
   uint64_t (*wall_ms)(void);                                /* milliseconds since 1970, for the expiry of tokens */
-  void (*write_metrics)(void *context, struct buffer *out); /* appends the body of GET /metrics */
+  void (*write_metrics)(void *context, struct buffer *out); /* appends the response to GET /metrics */
   /* Returns whether a path is for requests of other members of the cluster. `handle_member` handles these requests. */
   bool (*is_member_path)(struct bytes path);
   void (*handle_member)(void *context, const struct http_message *request, struct http_exchange *exchange);

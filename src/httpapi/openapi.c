@@ -17,7 +17,7 @@ static const struct parameter {
   const char *schema;
   const char *help;
 } parameters[] = {
-    {"prefix", "string", "Only keys that begin with this text"},
+    {"prefix", "string", "Selects the keys that begin with this text"},
     {"after", "string", "Continues after this key; for a watch, after this log index"},
     {"limit", "integer", "The maximum number of keys"},
     {"keys_only", "boolean", "Leaves out the values"},
@@ -31,7 +31,7 @@ static const struct parameter {
     {"ttl", "string", "Deletes the key after this time, such as 60s"},
     {"If-Match", "string", "The request fails if the key has another version; see ETag"},
     {"If-None-Match", "string",
-     "For a read: responds with 304 if the key still has this version. For a write: *, which fails if the key exists"},
+     "A read gets 304 if the key still has this version. A write accepts only *, and then fails if the key exists"},
     {"Last-Event-ID", "string", "For server-sent events: continues after this log index"},
     {"X-Client-Id", "string", "The client_id of a write, if the body has none"},
     {"X-Seq", "integer", "The sequence number (seq) of a write, if the body has none"},
@@ -162,7 +162,7 @@ void openapi_write(const struct route *routes, size_t count, const char *version
       out,
       "},\"components\":{\"securitySchemes\":{\"token\":{\"type\":\"apiKey\",\"in\":\"header\",\"name\":\"X-Token\"},"
       "\"bearer\":{\"type\":\"http\",\"scheme\":\"bearer\"}},"
-      "\"responses\":{\"Error\":{\"description\":\"err_code is for programs, err_msg for people\",\"content\":{"
+      "\"responses\":{\"Error\":{\"description\":\"err_code names the error; err_msg explains it\",\"content\":{"
       "\"" API_JSON "\":{\"schema\":{\"type\":\"object\",\"properties\":{\"ok\":{\"type\":\"boolean\"},"
       "\"err_code\":{\"type\":\"string\"},\"err_msg\":{\"type\":\"string\"}},"
       "\"required\":[\"ok\",\"err_code\",\"err_msg\"]}}}}}}}");

@@ -12,7 +12,7 @@
 /* ---- the fields of a body ---- */
 
 struct decoder {
-  struct json_object object; /* must be the first member; its target is a struct body */
+  struct json_object object; /* the reader, whose target is a struct body; must be the first member */
   struct json_shape shape;
   const struct config *config;
   enum err_code code;
@@ -165,7 +165,7 @@ static const char *add_operation(struct json_object *object, uint32_t present, e
     item.op = TXN_GET;
     break;
   default:
-    return json_object_refuse(object, NULL, "expected put with value, delete, or get");
+    return json_object_refuse(object, NULL, "expected exactly one operation: put (with a value), delete or get");
   }
   if (item.op != TXN_PUT && (has_ttl || has_lease))
     return json_object_refuse(object, has_ttl ? "ttl_ms" : "lease", "only a put can have this field");
@@ -678,15 +678,15 @@ bool params_condition(const struct http_message *request, struct body *body, str
   if (has_match && has_none_match)
     return fault_set(fault, ERR_BAD_REQUEST, "If-None-Match: If-Match and If-None-Match are mutually exclusive");
   if (has_none_match) {
-    condition->type = CONDITION_MODIFIED; /* `index` is 0: the key must not exist */
+    condition->type = CONDITION_MODIFIED; /* with `index` 0, this requires that the key does not exist */
     return bytes_equal(none_match, bytes_of("*")) ||
            fault_set(fault, ERR_BAD_REQUEST,
-                     "If-None-Match: a write accepts only *, which requires that the key is missing");
+                     "If-None-Match: a write accepts only *, which requires that the key does not exist");
   }
   if (has_match && bytes_equal(match, bytes_of("*"))) condition->type = CONDITION_EXISTS;
   return !has_match || condition->type == CONDITION_EXISTS || read_etag(match, condition) ||
          fault_set(fault, ERR_BAD_REQUEST,
-                   "If-Match: a write accepts * or one ETag in quotes, such as \"17\"; no list");
+                   "If-Match: a write accepts * or one ETag in quotes, such as \"17\", but not a list");
 }
 
 bool etags_include(struct bytes etags, uint64_t modified, bool accepts_weak) {

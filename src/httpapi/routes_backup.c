@@ -19,7 +19,7 @@ enum {
 };
 
 struct backup {
-  struct list link; /* in httpapi.backups while there is a snapshot; first member */
+  struct list link; /* link in httpapi.backups while `snapshot` is set; must be the first member */
   struct httpapi *api;
   struct kvsm_snapshot *snapshot; /* the state that is sent; NULL after the backup was ended */
   struct kvsm_writer writer;

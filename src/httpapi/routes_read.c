@@ -25,7 +25,7 @@ enum {
 
 /* A response that is made in pieces. */
 struct pieces {
-  struct list link; /* in httpapi.pieces while there is a view; first member */
+  struct list link; /* link in httpapi.pieces while `view` is set; must be the first member */
   struct httpapi *api;
   struct kvsm_view *view; /* the state that the response shows; NULL after lose_view */
   struct buffer text;     /* the text of the call: the requested key, keys or prefix */
@@ -33,7 +33,7 @@ struct pieces {
   /* Appends the text before the next value and calls begin_value. After the last value, appends the end of the body
    * and returns HTTP_NEXT_LAST. Can append nothing if the next value was not found yet. */
   enum http_next (*next_item)(struct pieces *pieces, struct buffer *out);
-  size_t written;    /* number of entries, or of fields in the current JSON object */
+  size_t written;    /* number of written entries, or of written fields in the current JSON object */
   size_t work_bytes; /* the cost of this piece so far, as a number of bytes read */
 
   bool in_value;

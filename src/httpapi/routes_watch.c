@@ -25,21 +25,22 @@
 #define API_EVENTS "text/event-stream"
 
 enum {
-  DEADLINE_STEP_MS = 250, /* granularity of deadlines; rounding them up saves scans of all connections */
-  CHANGE_WORK_BYTES = 16  /* the cost of comparing a change with the filter, as a number of bytes written */
+  /* Deadlines are rounded up to a multiple of this time, so that connections are scanned less often. */
+  DEADLINE_STEP_MS = 250,
+  CHANGE_WORK_BYTES = 16 /* the cost of comparing a change with the filter, as a number of bytes written */
 };
 
 /* The position in a record that is being written. */
 struct place {
   size_t at;      /* offset of the current change */
-  size_t written; /* number of changes */
+  size_t written; /* number of changes that were written */
   bool in_value;  /* a part of the value of the current change was written */
   bool is_text;   /* the current value is written as text; false: in Base64 */
   size_t value_at;
 };
 
 struct watcher {
-  struct list link;        /* in httpapi.watchers; first member */
+  struct list link;        /* link in httpapi.watchers; must be the first member */
   struct list filter_link; /* link in filter->waiting while the watcher waits */
   struct httpapi *api;
   struct http_exchange *exchange;

@@ -357,6 +357,6 @@ enum status io_disk_lock_to_read(struct disk *disk, struct error *err) {
   struct io_disk *system = io_disk_of(disk);
   CHECK(system->lock < 0);
   int fd = open_inside(system->root, LOCK_NAME, O_RDONLY);
-  if (fd < 0 && errno == ENOENT) return STATUS_OK; /* no node has used the directory: it would have created LOCK */
+  if (fd < 0 && errno == ENOENT) return STATUS_OK; /* without LOCK, no node has ever used the directory */
   return fd < 0 ? failed(err, "open", LOCK_NAME) : lock_file(system, fd, LOCK_SH, err);
 }

@@ -22,7 +22,7 @@ void io_disk_close(struct disk *disk);
  * such a directory belongs to another user. */
 enum status io_disk_make_private(struct disk *disk, bool *changed, struct error *err);
 
-/* Lets other threads watch and stop long work on a disk. */
+/* Lets other threads monitor and stop long-running work on a disk. */
 struct io_disk_watch {
   atomic_bool stop; /* stop request; while it is set, reads and writes return STATUS_CLOSED */
   atomic_uint_fast64_t got_bytes;

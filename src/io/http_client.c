@@ -32,7 +32,7 @@ struct http_client {
   struct list requests; /* struct request, oldest first, owned */
   size_t requests_count;
   size_t requests_max;
-  size_t requests_bytes;  /* encoded bytes of all `requests`; equal to out.len when nothing was sent */
+  size_t requests_bytes;  /* encoded size of all `requests`; equal to out.len when nothing was sent */
   struct io_hook flush;   /* hook that sends new requests; deferred while `out` contains new requests */
   struct io_timer *timer; /* owned; timer for the nearest request deadline */
   bool *destroyed;        /* points to a flag that http_client_destroy sets; NULL unless a `done` callback runs */
@@ -82,7 +82,8 @@ static void disconnect(struct http_client *client) {
 }
 
 /* Closes the connection and ends all requests. Requests whose deadline has passed end with STATUS_TIMEOUT, the others
- * with `status`. Keeps new requests that a `done` sends during this call. `done` can destroy the client. */
+ * with `status`. New requests that a `done` callback sends during this call stay queued. A `done` callback can destroy
+ * the client. */
 static void fail_all(struct http_client *client, enum status status, const char *why) {
   struct list failed;
   uint64_t now = io_loop_now_ms(client->loop);
@@ -120,7 +121,7 @@ static void connection_lost(struct http_client *client, enum status status, cons
 /* Handles a complete response. Returns true if the connection stays in use. */
 static bool take_response(struct http_client *client) {
   const struct http_message *response = http_parser_message(client->parser);
-  if (response->status < 200 && response->status != 101) return true; /* 100, 103: the final response follows */
+  if (response->status < 200 && response->status != 101) return true; /* skips an interim response, such as 100 */
   bool keep_alive = response->keep_alive;
   client->answered = true;
   bool destroyed = false;
@@ -260,7 +261,7 @@ void http_client_destroy(struct http_client *client) {
   if (client->destroyed != NULL) *client->destroyed = true;
   list_remove(&client->flush.link);
   fail_all(client, STATUS_CLOSED, "the client was closed");
-  CHECK(list_empty(&client->requests)); /* a `done` must not send on a client that is being destroyed */
+  CHECK(list_empty(&client->requests)); /* a `done` callback must not send while the client is being destroyed */
   if (client->parser != NULL) http_parser_destroy(client->parser);
   io_timer_destroy(client->timer);
   buffer_deinit(&client->out);

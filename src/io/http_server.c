@@ -25,16 +25,16 @@ enum {
   SCAN_DISTANCE_MS = 50, /* the shortest time between two scans for passed deadlines */
   SHORT_SCAN_MS = 500,
   CANDIDATES = 64,      /* number of connections that are compared to find one to disconnect */
-  OTHER_FILES = 256,    /* descriptors that the process needs in addition to those of clients */
+  OTHER_FILES = 256,    /* number of descriptors that the process needs in addition to those of clients */
   SHORT_STEPS = 8,      /* number of send-only steps between two readings of the clock */
-  LONG_STEP_US = 150,   /* duration of a long step; a longer step moves its connection to READY_LONG */
+  LONG_STEP_US = 150,   /* step duration above which a connection moves to READY_LONG */
   LONG_STAY_US = 100000 /* the time that a connection stays on READY_LONG */
 };
 
 enum ready { READY_MEMBER, READY_SHORT, READY_LONG, READY_LISTS };
 
 struct http_server {
-  struct io_hook end_of_turn; /* first member, so that it can be cast to http_server */
+  struct io_hook end_of_turn; /* the hook that serves ready connections; must be the first member */
   struct io_loop *loop;
   struct io_listener *listener; /* the listening socket, owned; NULL while draining */
   uint16_t port;
@@ -49,7 +49,7 @@ struct http_server {
   uint64_t served_us;          /* when serve_ready or serve last read the clock */
   uint32_t short_steps;        /* number of send-only steps since `served_us` */
   struct list arrived;         /* struct connection by `arrived`: readable connections that wait for a later turn */
-  struct io_hook read_arrived; /* reads from `arrived`; deferred while that list is not empty */
+  struct io_hook read_arrived; /* hook that reads from `arrived`; deferred while that list is not empty */
   uint64_t reading_since_us;   /* when this turn began to read from clients; 0: not yet */
   size_t connections_count;
   size_t connections_max;
@@ -66,15 +66,15 @@ struct http_server {
   bool scan_is_due;
   uint64_t scan_at_ms; /* the time for which scan_timer is armed; UINT64_MAX: none */
   uint64_t scanned_at_ms;
-  struct io_timer *drain_timer;   /* owned; closes the remaining connections at the deadline of a drain */
-  int drain_turns;                /* loop turns until a drain closes the idle connections; 0: no countdown runs */
-  void (*drained)(void *context); /* runs when the drain ends; NULL: not draining, or it has run */
+  struct io_timer *drain_timer;   /* owned; timer that closes the remaining connections when a drain times out */
+  int drain_turns;                /* turns left until a drain closes the idle connections; 0: no countdown */
+  void (*drained)(void *context); /* callback for the end of the drain; NULL: not draining, or it has already run */
   void *drained_context;
 };
 
 struct connection {
-  struct list link;     /* first member, so that it can be cast to connection */
-  struct list ready;    /* link in a ready list; self-linked when on none */
+  struct list link;     /* link in server->connections; must be the first member */
+  struct list ready;    /* link in a ready list; self-linked when not on any of these lists */
   struct list arrived;  /* link in server->arrived; self-linked when not on this list */
   struct list reserved; /* link in server->reserved if `refusal` is set; otherwise self-linked */
   uint64_t served_turn;

@@ -35,7 +35,8 @@ enum {
 enum status http_server_open(struct io_loop *loop, const char *host, uint16_t port, uint32_t connections_max,
                              const struct http_handler *handler, const struct http_limits *limits,
                              struct http_server **out, struct error *err);
-/* Serves connections with TLS on the same port. `required`: connections without TLS get a 400. Keeps `tls`. */
+/* Serves connections with TLS on the same port. If `required` is true, connections without TLS get a 400. Keeps
+ * `tls`. */
 void http_server_use_tls(struct http_server *server, struct tls *tls, bool required);
 uint16_t http_server_port(const struct http_server *server);
 size_t http_server_connections(const struct http_server *server);
@@ -44,6 +45,6 @@ uint64_t http_server_refused(const struct http_server *server);
 /* Stops listening, and closes each connection after its requests were answered. At `deadline_ms` (loop time), closes
  * the remaining connections at once. `drained` runs once, when no connection is left, and never during this call. */
 void http_server_drain(struct http_server *server, uint64_t deadline_ms, void (*drained)(void *context), void *context);
-void http_server_close(struct http_server *server); /* takes; closes all connections */
+void http_server_close(struct http_server *server); /* takes `server`; closes all its connections */
 
 #endif

@@ -66,7 +66,7 @@ uint64_t io_clock_us(void) {
 /* ---- timers ---- */
 
 struct io_timer {
-  uv_timer_t uv;       /* first member, so that it can be cast to io_timer */
+  uv_timer_t uv;       /* the libuv timer; must be the first member, for the cast to io_timer */
   struct list expired; /* link in loop->expired while the timer is due; otherwise self-linked */
   struct io_loop *loop;
   void (*fire)(void *context);
@@ -87,7 +87,7 @@ struct io_timer *io_timer_create(struct io_loop *loop, void (*fire)(void *contex
  * reads from sockets, but after a long turn, a message that should stop the timer may still be in a socket. */
 static void on_timeout(uv_timer_t *uv) {
   struct io_timer *timer = (struct io_timer *)uv;
-  uv_stop(timer->loop->uv); /* otherwise UV_RUN_ONCE would still wait for an event after the timers */
+  uv_stop(timer->loop->uv); /* keeps UV_RUN_ONCE from waiting for an event after the timers */
   list_push_back(&timer->loop->expired, &timer->expired);
 }
 

@@ -12,12 +12,12 @@ struct io_loop {
   uv_loop_t *uv;        /* owned */
   struct list hooks;    /* struct io_hook */
   struct list deferred; /* struct io_hook: hooks that run once; see io_defer */
-  struct list expired;  /* struct io_timer: due, but not fired yet */
+  struct list expired;  /* struct io_timer: timers that are due, but have not fired yet */
   bool in_turn;
   bool wake; /* the next turn must not wait for events */
 
   /* The time of each part of a turn is measured, to log which part made a turn slow. */
-  uint64_t part_end_ns; /* the end of the last part; 0: no part has ended yet */
+  uint64_t part_end_ns; /* the time at which the last part ended; 0: no part has ended yet */
   uint64_t turn_ns;
   uint64_t longest_ns;
   const char *longest;
@@ -40,7 +40,7 @@ void io_timer_unref(struct io_timer *timer);
 /* ---- names.c ---- */
 
 struct io_names *io_names_create(struct io_loop *loop); /* returns owned */
-void io_names_destroy(struct io_names *names);          /* takes; call it after all lookups have ended */
+void io_names_destroy(struct io_names *names);          /* takes `names`; all lookups must have ended */
 
 /* ---- tcp.c ---- */
 

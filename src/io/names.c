@@ -34,7 +34,7 @@ struct question {
 };
 
 struct name {
-  struct list link; /* first member; in the list of names, ordered by the last use */
+  struct list link; /* link in the list of names, which is ordered by last use; must be the first member */
   struct io_loop *loop;
   struct list waiting;
   struct io_timer *timer; /* timer for slow lookups; armed while lookups wait */

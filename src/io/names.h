@@ -41,6 +41,6 @@ struct io_lookup;
 typedef void io_lookup_done(void *context, const struct io_addresses *addresses, const char *why);
 /* Looks up the addresses of a name. Keeps the context until `done` runs or the lookup is cancelled. */
 struct io_lookup *io_lookup_start(struct io_loop *loop, const char *host, io_lookup_done *done, void *context);
-void io_lookup_cancel(struct io_lookup *lookup); /* takes; do not call this after `done` has run */
+void io_lookup_cancel(struct io_lookup *lookup); /* takes `lookup`; do not call this after `done` has run */
 
 #endif

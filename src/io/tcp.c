@@ -26,7 +26,7 @@
 enum {
   ACCEPTS_PER_TURN_MAX = 128, /* maximum number of accepts per turn; leaves time for existing connections */
   KEPT_FILES = 64,            /* number of descriptors that are reserved for files */
-  KEPT_FRACTION = 3,          /* if the process has few descriptors, only 1/KEPT_FRACTION of them are reserved */
+  KEPT_FRACTION = 3,          /* divisor that limits the reserve: at most 1/KEPT_FRACTION of all descriptors */
   ATTEMPT_MS = 1000,          /* time to connect to an address before the next one is tried */
   REST_READS_MAX = 16,        /* maximum number of reads after a failed write, of IO_READ_BYTES each */
   SEALED_BYTES_MAX = 65536,   /* number of bytes that are encrypted before they are sent together */
@@ -36,7 +36,7 @@ enum {
 enum tcp_state { TCP_CONNECTING, TCP_OPEN, TCP_FAILED, TCP_LINGERING, TCP_CLOSED };
 
 struct io_tcp {
-  uv_poll_t poll; /* first member, so that it can be cast to io_tcp; in use while fd >= 0 */
+  uv_poll_t poll; /* the libuv handle, in use while fd >= 0; must be the first member, for the cast to io_tcp */
   struct io_loop *loop;
   const struct io_tcp_events *events; /* the callbacks of the owner; NULL between accept and io_tcp_set_events */
   void *context;
@@ -48,7 +48,7 @@ struct io_tcp {
   bool postponed; /* on_readable has returned 0; reading pauses until io_tcp_receive */
   bool ended;
   bool short_write;      /* the kernel's buffer is full; on_writable runs when there is space */
-  struct io_hook failed; /* calls on_closed; deferred after a failure */
+  struct io_hook failed; /* hook that calls on_closed; deferred after a failure */
   const char *why;       /* TCP_FAILED: the error message */
   /* The TLS configuration to use if the peer's first byte starts TLS. NULL: that byte has arrived, or TLS is not
    * offered. */
@@ -57,7 +57,7 @@ struct io_tcp {
   bool shaking;            /* this side has started a TLS handshake, and on_writable runs when it is complete */
   size_t sealed_bytes;     /* how many bytes of the next write are encrypted already, but not reported as taken */
   struct dial *dial;       /* TCP_CONNECTING: the connection attempt, owned */
-  struct list linger;      /* TCP_LINGERING: in loop->lingering */
+  struct list linger;      /* TCP_LINGERING: link in loop->lingering */
   uint64_t linger_until_ms;
   size_t linger_bytes;
 };
@@ -302,7 +302,7 @@ static void on_open_event(struct io_tcp *tcp, int status, int events) {
     fail(tcp, socket_error(tcp->fd));
     return;
   }
-  if (status < 0 || (events & UV_READABLE) != 0) { /* reading returns the error of the socket */
+  if (status < 0 || (events & UV_READABLE) != 0) { /* if the socket has an error, the read reports it */
     size_t bytes_max = tcp->events->on_readable == NULL ? IO_READ_BYTES : tcp->events->on_readable(tcp->context);
     tcp->postponed = bytes_max == 0;
     if (!tcp->postponed) read_once(tcp, bytes_max);
@@ -484,7 +484,7 @@ void io_tcp_close(struct io_tcp *tcp) {
 
 void io_tcp_reset(struct io_tcp *tcp) {
   struct linger at_once = {.l_onoff = 1, .l_linger = 0};
-  tls_close(tcp->tls); /* sends no close_notify, which could make the response look complete */
+  tls_close(tcp->tls); /* omits close_notify, because that alert could make the response look complete */
   tcp->tls = NULL;
   if (tcp->fd >= 0) setsockopt(tcp->fd, SOL_SOCKET, SO_LINGER, &at_once, sizeof at_once);
   io_tcp_close(tcp);
@@ -524,7 +524,7 @@ void io_lingering_deinit(struct io_loop *loop) {
 
 void io_tcp_close_lingering(struct io_tcp *tcp) {
   struct io_loop *loop = tcp->loop;
-  end_tls(tcp); /* the connection can fail here; then on_closed must not run any more */
+  end_tls(tcp); /* can make the connection fail; on_closed must not run in that case */
   if (tcp->state != TCP_OPEN || tcp->ended) {
     io_tcp_close(tcp);
     return;
@@ -561,7 +561,7 @@ static void on_poll(uv_poll_t *poll, int status, int events) {
 /* ---- listening ---- */
 
 struct io_listener {
-  uv_poll_t poll; /* first member, so that it can be cast to io_listener */
+  uv_poll_t poll; /* the libuv handle; must be the first member, for the cast to io_listener */
   struct io_loop *loop;
   void (*accept)(void *context, struct io_tcp *tcp);
   void *context;
@@ -633,7 +633,7 @@ static bool accept_one(struct io_listener *listener) {
 }
 
 static void on_connections(uv_poll_t *poll, int status, int events) {
-  (void)status; /* accept returns the error */
+  (void)status; /* if the socket has an error, accept reports it */
   (void)events;
   struct io_listener *listener = (struct io_listener *)poll;
   for (int i = 0; i < ACCEPTS_PER_TURN_MAX && accept_one(listener); i++)

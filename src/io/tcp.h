@@ -31,7 +31,7 @@ struct io_tcp_events {
 enum {
   LISTEN_BACKLOG = 1024,
   ACCEPTED_UNSENT_BYTES = 262144,    /* limit of unsent bytes in the kernel, per accepted connection */
-  ACCEPT_RETRY_MS = 100,             /* pause after a failure to accept, for example without free descriptors */
+  ACCEPT_RETRY_MS = 100,             /* pause after accept has failed, for example for lack of descriptors */
   LINGER_MS = 2000,                  /* the longest time that io_tcp_close_lingering reads */
   LINGER_BYTES_MAX = BODY_BYTES_CAP, /* maximum number of bytes that io_tcp_close_lingering reads */
   LINGERING_MAX = 1024 /* maximum number of lingering connections per loop; above it, the oldest one is closed */
@@ -57,7 +57,8 @@ void io_tcp_set_events(struct io_tcp *tcp, const struct io_tcp_events *events, v
 struct bytes io_tcp_peer(const struct io_tcp *tcp);
 
 /* Encrypts a connection of io_connect. Call this right after io_connect. on_writable then runs when the handshake is
- * complete. `id` is the member to call, or ""; see tls_connect (tls/tls.h). Keeps `tls`. */
+ * complete. `id` is the id of the member that is expected at the other end, or ""; see tls_connect (tls/tls.h). Keeps
+ * `tls`. */
 void io_tcp_start_tls(struct io_tcp *tcp, struct tls *tls, const char *host, const char *id);
 /* Lets the peer of an accepted connection choose TLS: its first byte tells whether it does. Call this before
  * io_tcp_set_events. Keeps `tls`. */
@@ -79,7 +80,7 @@ size_t io_tcp_write(struct io_tcp *tcp, struct bytes data);
 size_t io_tcp_unacknowledged(const struct io_tcp *tcp);
 /* Sends a FIN after the written bytes. The connection can still receive. */
 void io_tcp_shutdown(struct io_tcp *tcp);
-void io_tcp_close(struct io_tcp *tcp); /* takes; sends a FIN after the written bytes */
+void io_tcp_close(struct io_tcp *tcp); /* takes `tcp`; sends a FIN after the written bytes */
 /* Closes a connection of a server. Takes `tcp`. Sends a FIN after the written bytes. Then reads and drops the bytes
  * that the peer still sends, until its FIN, LINGER_MS or LINGER_BYTES_MAX, and only then closes the socket. Closing a
  * socket with unread bytes would send a reset, and the peer might lose the response (RFC 9112, section 9.6). The

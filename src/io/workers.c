@@ -104,7 +104,7 @@ struct io_pool {
 };
 
 struct pool_job {
-  uv_work_t uv; /* must be the first member, for the cast to pool_job */
+  uv_work_t uv; /* the libuv request; must be the first member, for the cast to pool_job */
   struct io_pool *pool;
   void (*work)(void *subject);
   void (*done)(void *owner, void *subject);

@@ -11,7 +11,7 @@
 
 struct history;
 
-enum change_kind { CHANGE_PUT, CHANGE_DELETE, CHANGE_EXPIRE /* deleted because its lease has ended */ };
+enum change_kind { CHANGE_PUT, CHANGE_DELETE, CHANGE_EXPIRE /* the lease of the key has ended */ };
 
 struct change {
   enum change_kind kind;

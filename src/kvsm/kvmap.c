@@ -36,7 +36,7 @@ enum {
 };
 
 struct kvmap_entry {
-  uint32_t birth;  /* generation of creation; must be the first member of entries and nodes (birth_of) */
+  uint32_t birth;  /* the generation in which the entry was created; must be the first member (see birth_of) */
   uint8_t bytes[]; /* varint key length, varint value length, key, value */
 };
 
@@ -138,7 +138,7 @@ static inline bool kvmap_is_shared(const struct kvmap *map, uint32_t birth) {
 /* ---- garbage ---- */
 
 static uint32_t birth_of(const void *item) {
-  return *(const uint32_t *)item; /* the first member of entries and nodes */
+  return *(const uint32_t *)item; /* `birth` is the first member of entries and nodes */
 }
 
 static struct kvmap_snapshot *snapshot_of(struct list *link) {

@@ -68,7 +68,7 @@ static enum client_reply client_reply_of(const struct apply_result *result) {
   return CLIENT_REPLY_CAS_FAILED;
 }
 
-/* Makes the result of a command. `number` is as in struct client_record. */
+/* Makes the result of a command. `number` has the same meaning as in struct client_record. */
 static struct apply_result client_reply_result(enum client_reply reply, uint64_t number) {
   static const char condition_failed[] =
       "the condition is false; `modified` is the current version of the key (0: the key does not exist)";
@@ -269,8 +269,8 @@ struct parts {
   size_t read_bytes;   /* size of the values in kvsm.results */
   uint64_t lease;      /* a lease with many keys that is being ended; 0: none */
   uint64_t numbered;   /* how many lease numbers were used or skipped for items with a TTL */
-  /* For each list of a transaction (TXN_THEN, TXN_ELSE): the error if an item cannot have its lease; otherwise NULL. A
-   * batch uses TXN_THEN. */
+  /* For each list of a transaction (TXN_THEN, TXN_ELSE): the error message if an item cannot be attached to its lease;
+   * otherwise NULL. A batch uses TXN_THEN. */
   const char *lease_faults[TXN_PARTS];
   struct kvsm_view *before; /* the state before the command, for readers while the command is executed */
   struct kvsm_stats stats;  /* statistics of the state before the command */
@@ -554,7 +554,7 @@ static bool find_lease(const struct kvsm_state *state, const struct command *com
   return leases_find(&state->leases, id, out) && (owner == 0 || out->owner == owner);
 }
 
-/* Returns an error message if the key cannot have this lease; otherwise NULL. */
+/* Returns an error message if the key cannot be attached to this lease; otherwise NULL. */
 static const char *lease_fault(const struct kvsm_state *state, const struct command *command, uint64_t id,
                                struct bytes key) {
   struct lease lease;
@@ -761,8 +761,8 @@ static void add_version(struct apply_result *result, const struct command *comma
   if (command->op == OP_LEASE) result->ttl_ms = command->ttl_ms;
 }
 
-/* Does nothing unless the result has a lease. For OP_LEASE and OP_RENEW, adds the TTL of this lease to the result. For
- * other commands, adds the time until the deadline of the lease. */
+/* Adds a time to a result that has a lease: the TTL of the lease for OP_LEASE and OP_RENEW, and the time until its
+ * deadline for other commands. */
 static void add_lease_time(struct apply_result *result, const struct command *command, const struct leases *leases) {
   struct lease lease;
   if (result->lease == 0 || !leases_find(leases, result->lease, &lease)) return;

@@ -27,7 +27,7 @@
 
 struct kvsm;
 
-struct kvsm *kvsm_create(void); /* returns owned; index 0, empty */
+struct kvsm *kvsm_create(void); /* returns owned; the state is empty, at index 0 */
 void kvsm_destroy(struct kvsm *sm);
 
 /* Sets how many clients are remembered. Only specs use this function. */
@@ -62,7 +62,7 @@ struct key_versions {
   uint64_t expires_in_ms; /* the time from the last OP_TIME until the lease ends; 0 without a lease */
 };
 
-/* Appends the value to `out`. Returns false if the key does not exist. `versions` may be NULL. */
+/* Appends the value of a key to `out`. Returns false if the key does not exist. `versions` may be NULL. */
 bool kvsm_get(struct kvsm *sm, struct bytes key, struct buffer *out, struct key_versions *versions);
 
 /* ---- views: an immutable state of all keys, for reads of several keys ---- */
@@ -124,7 +124,7 @@ struct kvsm_lease {
   uint64_t keys;  /* number of keys that have this lease */
   uint64_t owner; /* number of the access token that the lease belongs to; 0: none */
 };
-/* Returns false if the lease does not exist. */
+/* Finds a lease, and copies its data to *out. Returns false if the lease does not exist. */
 bool kvsm_lease(struct kvsm *sm, uint64_t lease, struct kvsm_lease *out);
 /* Calls `found`, with the lock held, for the keys of a lease that are greater than `after`, in byte order, until
  * `found` returns false. */

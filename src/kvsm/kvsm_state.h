@@ -31,8 +31,8 @@ enum client_reply {
   CLIENT_REPLY_TXN_THEN,    /* a transaction whose conditions were true */
   CLIENT_REPLY_TXN_ELSE,    /* a transaction with a false condition, and with `else` */
   CLIENT_REPLY_TXN_FAILED,  /* a transaction with a false condition, and without `else` */
-  CLIENT_REPLY_PREFIX_MORE, /* delete_prefix; there were more keys */
-  CLIENT_REPLY_PREFIX_LAST, /* delete_prefix; there were no more keys */
+  CLIENT_REPLY_PREFIX_MORE, /* a delete_prefix that left some matching keys */
+  CLIENT_REPLY_PREFIX_LAST, /* a delete_prefix that deleted all matching keys */
   CLIENT_REPLY_LEASE,       /* lease, renew */
   CLIENT_REPLY_LEASED_PUT   /* a put with a TTL or a lease */
 };
@@ -77,7 +77,7 @@ enum state_table { STATE_ENTRIES = 1, STATE_CLIENTS = 2 };
 struct kvsm_state {
   struct list link;      /* node in the list kvsm.retired, once this state has been replaced */
   struct kvmap *entries; /* key -> versions, value */
-  struct kvmap *clients; /* client_key_encode -> encoded record */
+  struct kvmap *clients; /* maps a client's key (client_key_encode) to its encoded record */
   /* Maps last_index (big endian) to the key in `clients`, to find the oldest client. Snapshots do not contain this
    * map. */
   struct kvmap *by_index;

@@ -25,10 +25,10 @@
 enum { LEASE_KEYS_MAX = 100000 };
 
 enum lease_map {
-  LEASES_BY_ID,       /* lease, big endian -> record */
-  LEASES_OF_KEYS,     /* key -> lease */
-  LEASES_BY_DEADLINE, /* deadline_ms and lease, big endian -> nothing; derived from LEASES_BY_ID */
-  LEASES_KEYS,        /* lease, big endian, and key -> nothing; derived from LEASES_OF_KEYS */
+  LEASES_BY_ID,       /* maps a lease number (big endian) to its record */
+  LEASES_OF_KEYS,     /* maps a key to its lease number */
+  LEASES_BY_DEADLINE, /* set of (deadline_ms, lease number), both big endian; derived from LEASES_BY_ID */
+  LEASES_KEYS,        /* set of (lease number, key), with the number in big endian; derived from LEASES_OF_KEYS */
   LEASE_MAPS
 };
 
@@ -54,7 +54,7 @@ void leases_init(struct leases *leases);
 void leases_deinit(struct leases *leases);
 void leases_advance(struct leases *leases, uint64_t elapsed_ms);
 
-/* Returns false if the lease does not exist. `out` may be NULL. */
+/* Finds a lease, and copies it to *out, unless `out` is NULL. Returns false if the lease does not exist. */
 bool leases_find(const struct leases *leases, uint64_t lease, struct lease *out);
 /* Adds a lease, without keys. */
 void leases_add(struct leases *leases, uint64_t id, const struct lease *lease);

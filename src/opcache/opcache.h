@@ -35,8 +35,8 @@ struct opcache;
 struct opcache *opcache_create(const struct opcache_limits *limits); /* returns owned */
 void opcache_destroy(struct opcache *cache);
 
-/* Creates a pending operation for `client` (below CLIENT_HASHES). Returns STATUS_TOO_MANY if this client has too
- * many operations (exceeds_share), and otherwise STATUS_OVERLOADED if the cache is full. */
+/* Creates a pending operation. `client` is the hash of the client, less than CLIENT_HASHES. Returns STATUS_TOO_MANY if
+ * this client has too many operations (exceeds_share), and otherwise STATUS_OVERLOADED if the cache is full. */
 enum status opcache_reserve(struct opcache *cache, uint32_t client, uint64_t now_ms, uint64_t *number);
 /* Removes a pending operation whose number was not given to a client. */
 void opcache_release(struct opcache *cache, uint64_t number);

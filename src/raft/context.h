@@ -1,6 +1,6 @@
 /* The state and the functions that the parts of a Raft node share: membership, member_request, lease_clock, proposals,
  * reads, outbox, digests, applier, status, snapshot_taker, snapshot_receiver and snapshot_sender. node.c owns these
- * parts, and calls them in a fixed order in each turn. Only code in src/raft/ may include their headers. Other threads
+ * parts, and calls them in a fixed order in each turn. Only code in src/raft/ may include their headers. Threads other
  * than the loop thread use only `options`, `storage` and `stopping`. */
 #ifndef KV_RAFT_CONTEXT_H
 #define KV_RAFT_CONTEXT_H
@@ -39,7 +39,8 @@ struct raft_context {
   struct raft_transport *transport;
   struct kvsm *sm;
   struct raft core; /* the Raft core; only functions of node.c change it */
-  /* The configuration in force, in the order of core.members; the founders until the log belongs to a cluster. */
+  /* The configuration in force, in the order of core.members. Until the log belongs to a cluster, it lists the
+   * founders. */
   struct members members;
   struct node_address addresses[MEMBERS_MAX]; /* addresses of `members`, in the same order (membership.c) */
   uint64_t now_ms;
@@ -52,7 +53,7 @@ struct raft_context {
   struct error refused;          /* error message if the node must not use its data directory; otherwise "" */
   bool is_outdated;              /* `refused` is set because the data directory is an older copy */
   bool has_work;                 /* there is work left, so the next turn must begin at once */
-  atomic_bool stopping;          /* the node is stopping; work on other threads checks this, too */
+  atomic_bool stopping;          /* the node is stopping; worker threads read this flag, too */
   uint64_t slice_end_us;
   struct raft_node_metrics metrics;
 };
@@ -83,7 +84,8 @@ enum status raft_context_read_entries(struct raft_context *context, uint64_t fir
 enum status raft_context_decode(const struct raft_context *context, struct bytes encoded, struct command *out,
                                 char why[COMMAND_REASON_MAX]);
 
-/* Stops the node permanently, because it must not use its data directory. The arguments are the error message. */
+/* Stops the node permanently, because it must not use its data directory. `format` and its arguments give the error
+ * message. */
 void raft_context_refuse(struct raft_context *context, const char *format, ...) __attribute__((format(printf, 2, 3)));
 uint64_t raft_context_clock_us(const struct raft_context *context); /* returns 0 without a clock */
 void raft_context_add_duration(const struct raft_context *context, struct histogram *histogram, uint64_t since_us);

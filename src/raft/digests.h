@@ -12,8 +12,10 @@
 enum { DIGEST_INTERVAL = 64, DIGESTS_KEPT = 64 };
 
 struct state_digest {
-  uint64_t index;  /* 0: none */
-  uint64_t digest; /* the upper 8 bits are KVSM_DIGEST_VERSION; only digests of the same version are compared */
+  uint64_t index; /* 0: none */
+  /* The digest of the state at `index`. Its upper 8 bits are KVSM_DIGEST_VERSION; only digests of the same version are
+   * compared. */
+  uint64_t digest;
 };
 
 struct digests {

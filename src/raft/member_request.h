@@ -23,7 +23,7 @@ struct member_request {
   struct raft_context *context;
   struct proposals *proposals;
   struct list waits;           /* struct raft_wait: the request that is being handled; empty: none */
-  struct member_change change; /* the requested change; its client_id is not valid, use `client` instead */
+  struct member_change change; /* the requested change; use `client` instead of its client_id, which is not valid */
   struct client_request client;
   struct member found;  /* the node at the new address, as it has described itself; number 0: not known yet */
   uint64_t hello_ms;    /* when to send the next RAFT_HELLO to the new address; 0: none was sent yet */

@@ -73,8 +73,8 @@ static bool is_founder(const struct membership *membership, const char *id) {
   return find_founder(membership, id) != NULL;
 }
 
-/* Finds out where to send messages to the members. A member that has changed its address reports the new one. A leader
- * stores it in the configuration, but the nodes can need the new address before they can elect a leader. */
+/* Finds out where to send messages to the members. A member that has changed its address reports the new one. Only a
+ * leader can store this address in the configuration, but the nodes may need the address to elect a leader. */
 static void find_addresses(struct membership *membership) {
   struct raft_context *context = membership->context;
   for (uint8_t i = 0; i < context->members.count; i++) {
@@ -175,7 +175,7 @@ bool membership_accepts(struct membership *membership, const struct raft_message
   }
   const struct member *member = members_find_number(&context->members, message->from);
   if (member == NULL && message->type == RAFT_READ && removed_index(context, message->from) > 0) {
-    reply_identity(context, message, token, 0); /* a removed disk would wait for entries that nobody sends */
+    reply_identity(context, message, token, 0); /* a removed member would otherwise wait for entries forever */
     return false;
   }
   if (member == NULL) return true;
@@ -316,7 +316,7 @@ void membership_found(struct membership *membership, struct buffer *out) {
   struct buffer encoded = {0};
   struct members members = context->members;
   members.cluster =
-      hash64_mix(context->options.new_cluster, context->core.hard_state.term) | 1; /* new number for each attempt */
+      hash64_mix(context->options.new_cluster, context->core.hard_state.term) | 1; /* each attempt gets a new number */
   members_encode(&members, &encoded);
   command_encode(&(struct command){.op = OP_MEMBERS, .value = buffer_view(&encoded)}, out);
   buffer_deinit(&encoded);

@@ -47,7 +47,7 @@ struct catch_up {
 /* A copy of the client_id and the seq of a request. */
 struct client_request {
   uint8_t client_id[CLIENT_ID_BYTES_MAX];
-  size_t client_id_bytes; /* 0: the request is not deduplicated */
+  size_t client_id_bytes; /* length of `client_id`; 0: the request is not deduplicated */
   uint64_t seq;
   uint64_t token;
 };

@@ -35,7 +35,7 @@ struct raft_work {
 };
 struct raft_worker {
   void *context;
-  /* Lets another thread run `work`, never the caller itself. Keeps `work` until it is done. */
+  /* Passes `work` to another thread; it never runs on the calling thread. Keeps `work` until it is done. */
   void (*submit)(void *context, struct raft_work *work);
 };
 
@@ -68,7 +68,7 @@ struct raft_node_options {
   uint64_t new_cluster; /* a random number from which the cluster number is derived if this node founds a cluster */
   const struct node_address *founders; /* the founders of a new cluster, including this node; copied */
   uint8_t founders_count;              /* number of `founders`; 0: this node founds no cluster */
-  const char *fixed_leader;            /* the id of the fixed leader; "": there are elections; kept */
+  const char *fixed_leader;            /* the id of the fixed leader (kept); "": the leader is elected */
   uint32_t heartbeat_ms;
   uint32_t election_min_ms;
   uint32_t election_max_ms;
@@ -143,20 +143,20 @@ uint64_t raft_node_snapshot_bytes(const struct raft_node *node); /* size of the 
 
 struct raft_snapshot_metrics {
   uint64_t taken;
-  uint64_t installed; /* snapshots that were received from a leader and installed */
-  uint64_t sent;      /* snapshots that were sent completely to another member */
-  uint64_t resumed;   /* transfers that continued at a position greater than 0 */
+  uint64_t installed; /* number of snapshots that were received from a leader and installed */
+  uint64_t sent;      /* number of snapshots that were sent completely to another member */
+  uint64_t resumed;   /* number of transfers that continued at a position greater than 0 */
   uint64_t cut;       /* how often covered entries were removed from the log */
 };
 
 struct raft_node_metrics {
-  uint64_t elections_started; /* elections that this node has started; pre-votes do not count */
+  uint64_t elections_started; /* number of elections that this node has started; pre-votes do not count */
   uint64_t elections_won;
   uint64_t leader_changes; /* how often this node learned of a new leader */
   uint64_t proposals;
-  uint64_t proposals_overloaded; /* writes that were refused with STATUS_OVERLOADED */
-  uint64_t proposals_disk_full;  /* writes that were refused because of a full disk */
-  uint64_t reads_overloaded;     /* reads that were refused with STATUS_OVERLOADED */
+  uint64_t proposals_overloaded; /* number of writes that were refused with STATUS_OVERLOADED */
+  uint64_t proposals_disk_full;  /* number of writes that were refused because of a full disk */
+  uint64_t reads_overloaded;     /* number of reads that were refused with STATUS_OVERLOADED */
   uint64_t applied;
   uint64_t snapshot_sent_bytes;
   uint64_t snapshot_received_bytes;

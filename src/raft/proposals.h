@@ -29,7 +29,7 @@ struct proposals {
   struct list appended; /* struct raft_wait, sorted by index: writes whose entries are in the log */
   struct list orphans;  /* sorted by index: writes whose entries were removed; another leader can still commit them */
 
-  struct timed_batch batches[NODE_TIMED_BATCHES_MAX]; /* a ring, sorted by index */
+  struct timed_batch batches[NODE_TIMED_BATCHES_MAX]; /* ring of the uncommitted batches, sorted by index */
   uint32_t batches_first;
   uint32_t batches_count;
 };

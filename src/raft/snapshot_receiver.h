@@ -44,7 +44,7 @@ struct snapshot_receiver {
   bool drop_first;                /* drop the bytes of the previous transfer before `taking` is processed */
   bool only_drop;                 /* drop the received bytes, and process no new ones */
   struct snapshot_mark mark;      /* the snapshot that is being received; index 0: none */
-  struct snapshot_writer *writer; /* writes the file; NULL: nothing was written, or the file is complete */
+  struct snapshot_writer *writer; /* the writer of the file; NULL: nothing was written, or the file is complete */
   struct kvsm_restore *restore;   /* the new state; NULL: no bytes were processed */
   struct buffer taking;           /* the bytes that are being processed */
   bool taking_last;               /* `taking` contains the end of the snapshot */
@@ -59,7 +59,7 @@ struct snapshot_receiver {
   struct queued_piece pieces[QUEUE_PIECES_MAX]; /* sorted by `end` */
   size_t pieces_count;
   uint64_t retry_ms; /* the earliest time at which a piece is accepted again */
-  uint32_t failures; /* failed transfers since the last success */
+  uint32_t failures; /* number of failed transfers since the last success */
 };
 
 void snapshot_receiver_init(struct snapshot_receiver *receiver, struct raft_context *context, struct outbox *outbox,

@@ -17,7 +17,7 @@ struct transfer {
   struct list link;      /* node in the list snapshot_sender.transfers */
   struct snapshot_sender *sender;
   struct snapshot_mark mark;
-  struct snapshot_reader *reader; /* reads the snapshot; NULL: not open yet */
+  struct snapshot_reader *reader; /* the reader of the snapshot; NULL: not open yet */
   uint64_t bytes;
   uint8_t *piece; /* owned; buffer for one piece, of raft_node_snapshots.install_bytes */
   size_t piece_bytes;
@@ -232,7 +232,7 @@ void snapshot_sender_receive(struct snapshot_sender *sender, const struct raft_m
   if (transfer == NULL || reply->index != transfer->mark.index || reply->term != transfer->mark.term) return;
   if (reply->done) {
     context->metrics.snapshots.sent++;
-    if (!transfer->reading) end(transfer); /* otherwise the transfer ends after the worker has read the piece */
+    if (!transfer->reading) end(transfer); /* if the worker is reading a piece, the transfer ends after that read */
     return;
   }
   if (!transfer->opened || reply->offset >= transfer->bytes) return; /* a faulty reply */

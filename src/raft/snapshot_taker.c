@@ -137,7 +137,7 @@ static void done(struct raft_work *work) {
     /* the node no longer writes anything */
   } else if (taker->status != STATUS_OK) {
     give_up(taker);
-  } else if (taker->mark.index > context->snapshot.index) { /* otherwise a leader has sent a newer snapshot */
+  } else if (taker->mark.index > context->snapshot.index) { /* false if a leader has sent a newer snapshot */
     LOG_INFO("raft", "snapshot_taken", LOG_U64("index", taker->mark.index), LOG_U64("bytes", taker->bytes));
     raft_context_add_duration(context, &context->metrics.snapshot, taker->start_us);
     context->metrics.snapshots.taken++;

@@ -18,7 +18,7 @@ static const struct raft_unready founding = {"founding", "the node is new, and b
                                              "to create a cluster, start all nodes that --peers lists; to join one, "
                                              "start this node with --join; if this persists, see its log"};
 static const struct raft_unready learner = {
-    "learner", "the node receives the data, and does not vote yet",
+    "learner", "the node is still receiving the data, and does not vote yet",
     "wait; if this persists, check that the leader and this node can reach each other"};
 static const struct raft_unready removed = {"removed", "the node is not a member of the cluster any more",
                                             "stop it, or add it again (POST /cluster/members)"};

@@ -77,7 +77,7 @@ void signals_ignore(void) {
 }
 
 static volatile sig_atomic_t interrupts; /* number of SIGINTs that the loop has not handled yet */
-static uv_async_t *wake_up;              /* wakes a blocked loop; NULL: no handler is installed */
+static uv_async_t *wake_up;              /* handle that wakes a blocked loop; NULL: no handler is installed */
 
 static void on_sigint(int number) {
   (void)number;

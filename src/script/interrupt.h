@@ -10,7 +10,7 @@ enum { EXIT_INTERRUPTED = 130 }; /* the exit code that shells report after SIGIN
 /* Makes SIGUSR1 and SIGUSR2 have no effect, and blocks SIGHUP until signals_outlive_terminal is called. Call this first
  * in main. */
 void signals_open(void);
-/* Sets whether the process survives the end of its terminal, and unblocks SIGHUP:
+/* Sets whether the process keeps running when its terminal closes, and unblocks SIGHUP:
  *   - true, for nodes: neither SIGHUP nor a stdout without a reader ends the process;
  *   - false, for scripts and consoles: both end the process, but nohup still protects it from SIGHUP. */
 void signals_outlive_terminal(bool outlive);

@@ -27,7 +27,7 @@ enum {
 static const char paste_on[] = "\033[?2004h";
 static const char paste_off[] = "\033[?2004l";
 static const wchar_t paste_end[] = L"\033[201~";
-static const wchar_t escape_mark = L'\1'; /* encloses the zero-width escape sequences in a prompt */
+static const wchar_t escape_mark = L'\1'; /* delimiter around the zero-width escape sequences in a prompt */
 
 struct line_editor {
   const struct line_editor_host *host; /* kept */
@@ -316,7 +316,7 @@ static unsigned char on_paste(EditLine *el, int key) {
     length++;
   }
   if (end_seen == end_length) length -= end_length;
-  size_t count = length < PASTE_CHARS_MAX ? length : PASTE_CHARS_MAX; /* longer text is cut */
+  size_t count = length < PASTE_CHARS_MAX ? length : PASTE_CHARS_MAX; /* truncates longer text */
   while (count > 0 && text[count - 1] == L'\n')
     count--;
   text[count] = 0;

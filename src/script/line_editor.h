@@ -19,7 +19,7 @@ struct line_editor;
 struct line_completion {
   size_t erase_chars;   /* number of characters to delete before the cursor */
   struct buffer insert; /* UTF-8 text that replaces the deleted characters */
-  struct buffer list;   /* UTF-8, lines to show below the input line; empty: none */
+  struct buffer list;   /* lines of UTF-8 text to show below the input line; empty: none */
 };
 
 struct line_editor_host {

@@ -27,7 +27,7 @@ static struct bytes check_string(lua_State *L, struct field_name name) {
   return bytes_make(text, len);
 }
 
-/* Leaves the field's value on the stack, which keeps the returned view valid. */
+/* Reads a string field. Leaves its value on the stack, so that the returned view stays valid. */
 static struct bytes push_string_field(lua_State *L, int table, const char *field) {
   lua_getfield(L, table, field);
   return check_string(L, (struct field_name){.field = field});
@@ -54,7 +54,7 @@ static uint64_t check_seq(lua_State *L, int table) {
   return (uint64_t)lua_tointeger(L, -1); /* a negative number wraps around, and command_validate rejects it */
 }
 
-/* Reads an integer; 0 if the field is absent. */
+/* Reads an integer field. Returns 0 if the field is absent. */
 static uint64_t opt_number(lua_State *L, int table, const char *field) {
   if (lua_getfield(L, table, field) == LUA_TNIL) {
     lua_pop(L, 1);

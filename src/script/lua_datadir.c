@@ -14,7 +14,7 @@
  *               spares = {number, ...},                   unused segment files, which the log will use later
  *               fillings = {number, ...},                 spares that were not completely written
  *               file =, offset =, cut_bytes =, what =,    if the log is torn or damaged: where, and what is wrong
- *               error =}                                  if the log is damaged: the error message of a starting node
+ *               error =}                                  if the log is damaged: the error that a starting node gives
  *     state = {last_index =, last_term =, snapshot_index =, snapshot_term =,
  *              hard_state = {term =, voted_for = 16 hex digits}}
  *
@@ -73,7 +73,7 @@ struct item {
   const struct wal_state *state;
 };
 
-/* Sets the field `configurations` if the record has entries that contain one. */
+/* Sets the field `configurations` if entries of the record contain a cluster configuration. */
 static void set_configurations(lua_State *L, const struct wal_record *record) {
   struct bytes entries = record->entries;
   struct log_entry entry = {.index = record->index};

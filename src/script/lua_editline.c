@@ -2,7 +2,7 @@
  *
  *   width(text) -> the number of columns of the text on a terminal
  *   size() -> columns and rows of the terminal on stdout; nothing if stdout is not a terminal
- *   lock(fd) -> true; or nil and a message. Locks a file against other processes until it is closed
+ *   lock(fd) -> true; or nil and a message. Locks a file against other processes until the file is closed
  *   open{complete =, hint =} -> editor; or nil and a message
  *     complete(before) -> number of characters to delete before the cursor, text to insert, lines to show below or nil
  *     hint(text) -> text to show in grey after the line, or nil
@@ -34,7 +34,7 @@ enum { CALL_STACK_SLOTS = 8 };
 struct editor {
   struct line_editor *line; /* owned; NULL when closed */
   struct line_editor_host host;
-  lua_State *L; /* the state that runs editor:read, with the editor at index 1 */
+  lua_State *L; /* the Lua state that runs editor:read, with the editor at index 1 */
   bool fed;
 };
 

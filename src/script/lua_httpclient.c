@@ -218,7 +218,7 @@ static int client_start(lua_State *L) {
   lua_insert(L, -2);
   lua_setiuservalue(L, -2, 1);
   lua_pushvalue(L, 1);
-  lua_setiuservalue(L, -2, 2); /* keeps the client alive as long as the call */
+  lua_setiuservalue(L, -2, 2); /* keeps the client alive while the call exists */
   luaL_setmetatable(L, call_type);
   return 1;
 }
@@ -261,7 +261,7 @@ static int httpclient_open(lua_State *L) {
   client->http = NULL;
   luaL_setmetatable(L, client_type);
   lua_pushvalue(L, -2);
-  lua_setiuservalue(L, -2, 1); /* keeps the certificates alive as long as the client */
+  lua_setiuservalue(L, -2, 1); /* keeps the certificates alive while the client exists */
   client->http = http_client_create(script_loop(L), host, (uint16_t)port, (uint64_t)max_body);
   if (tls != NULL) http_client_use_tls(client->http, tls, member, true);
   return 1;

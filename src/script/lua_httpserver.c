@@ -7,7 +7,7 @@
  *   local request = server:accept()                        waits for the next request: method, path, body
  *   request.exchange:reply(200, "text/plain", "hello")     status, media type, body [, header lines]
  *
- * Requests that web pages of other sites have caused are refused (httpapi/site.h). */
+ * Cross-site requests from other web pages are refused (httpapi/site.h). */
 #include <lauxlib.h>
 #include <stdlib.h>
 #include <string.h>
@@ -29,7 +29,7 @@ struct server {
   struct http_server *http; /* NULL when closed */
   struct http_handler handler;
   struct http_limits limits;
-  struct config config;            /* the names of this server, for site_check */
+  struct config config;            /* the host names of this server, for site_check */
   struct list requests;            /* requests that accept has not returned yet */
   struct script_pending *accepted; /* the operation that accept waits for; NULL: none */
 };

@@ -3,7 +3,7 @@
  *   configure(level, format)                       `level`: debug, info, warn, error or none; `format`: logfmt or json
  *   write(level, module, event, {key = value...})  writes a log line with at most FIELDS_MAX fields. Values are strings
  *                                                  or non-negative integers
- *   audit(event, {key = value...})                 writes the line of an administrative act to the audit log
+ *   audit(event, {key = value...})                 records an administrative action in the audit log
  *   disable_audit()                                turns the audit log off (log_disable_audit)
  *   say(text)                                      writes a message to the user (log_say)
  *   print(line) -> false when stdout is full       writes `line`, which must end with a newline, to stdout
@@ -43,7 +43,7 @@ static struct log_field check_field(lua_State *L) {
   return LOG_U64(key, lua_tointeger(L, -1));
 }
 
-/* Reads the optional table of fields at `index`, which keeps their strings alive. Returns their number. */
+/* Reads the optional table of log fields at `index`, and returns their number. The table keeps their strings alive. */
 static size_t check_fields(lua_State *L, int index, struct log_field fields[FIELDS_MAX]) {
   size_t count = 0;
   if (lua_isnoneornil(L, index)) return 0;

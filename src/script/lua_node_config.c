@@ -9,7 +9,7 @@
 #include "base/check.h"
 #include "types/command.h"
 
-/* These functions read fields of the checked table, which is at the top of the stack. */
+/* These functions read fields of the validated configuration table, which is at the top of the stack. */
 
 static void read_text(lua_State *L, const char *name, char *out, size_t size) {
   lua_getfield(L, -1, name);

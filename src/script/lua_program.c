@@ -1,7 +1,7 @@
 /* kvserver.program: the program that this process runs.
  *
  *   path() -> the absolute path of this program; works without /proc, too
- *   outlive_terminal(boolean)      sets whether the process survives the end of its terminal (interrupt.h)
+ *   outlive_terminal(boolean)      sets whether the process keeps running when its terminal closes (interrupt.h)
  *   end_on_interrupt()             lets SIGINT end the process at once, also while a C function blocks the loop
  *   lua_text(module)               -> the text of a Lua module that is part of the program; nil if there is none
  *   end_within(ms)                 ends the process with exit code 0 if it still runs after this time

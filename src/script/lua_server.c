@@ -79,7 +79,7 @@ struct opening {
   struct io_thread *thread; /* the thread that reads the data directory; NULL once it has finished */
   struct io_timer *timer;   /* timer for the progress messages; NULL if there is no thread */
   struct io_lookup *lookup; /* the running lookup of the host name; NULL: none */
-  struct opening **guard;   /* the pointer in the userdata that owns this struct */
+  struct opening **guard;   /* address of the guard's pointer to this struct */
   struct script_pending *pending;
   struct server *server; /* the server that is being opened; owned; NULL after it was handed to Lua */
   uint64_t start_ns;

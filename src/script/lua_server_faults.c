@@ -19,7 +19,7 @@
  *                     counts = {dropped =, delayed =, duplicated =, overtaking =, held =},
  *                     disk = {full =, ..., lost =, unsynced =, refused_full =, slow_syncs =, failed_syncs =}}
  *                                       shows the current faults. `waiting` is the number of delayed or held messages,
- *                                       `withheld` the number of replies that a cut keeps back. `disk` is absent if
+ *                                       `withheld` the number of replies that a cut holds back. `disk` is absent if
  *                                       the node has no data directory
  *
  * Probabilities are numbers from 0 to 1, times are milliseconds up to 60000. See faults/transport.h and faults/disk.h

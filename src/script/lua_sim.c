@@ -148,7 +148,7 @@ static void read_config(lua_State *L, struct sim_config *config) {
   if (fixed > 0) config->fixed_leader = (uint8_t)(fixed - 1);
   uint32_t level = lua_sim_field_u32(L, 1, "command_level", config->command_level);
   luaL_argcheck(L, level >= 1 && level <= COMMAND_LEVEL, 1,
-                "command_level: expected 1 to this version's highest level");
+                "command_level: expected an integer from 1 to kvserver.types.command_level");
   config->command_level = (uint8_t)level;
   read_timing(L, config);
   config->inflight_max = lua_sim_field_u32(L, 1, "inflight_max", config->inflight_max);

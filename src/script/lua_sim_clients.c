@@ -20,7 +20,7 @@
  *                                              each with policy = "readindex" | "stale", and min_index
  *                                          a command (lua_command.h), with mode = "sync" | "async"
  *                                          {op = "operation", op_id =}
- *                                          {op = "add", node =, role = "voter" | "reader"}      changes of the members
+ *                                          {op = "add", node =, role = "voter" | "reader"}      membership changes
  *                                          {op = "update", node =, role =}  {op = "remove", node =}
  *   world:ended() -> {number, ...}       the requests that have ended since the last call, in the order of completion
  *   world:forget(number)                 frees a request; otherwise it is kept until the world is closed
@@ -28,7 +28,7 @@
  *       status       "ok", "not_leader", ...
  *       failure      why there is no response: "connect" (the node was down; the request had no effect), "closed" (the
  *                    node ended), "timeout" (the request may still take effect); nil if there is a response
- *       index        of the write, or of the state that was read; 0: unknown
+ *       index        the log index of the write, or of the state that was read; 0: unknown
  *     and with a response, as in the HTTP API:
  *       ok, err_code, err_msg
  *       leader_hint  {leader_id =, leader_addr =}, with not_leader and no_leader
@@ -321,7 +321,7 @@ static bool read_change(lua_State *L, const char *op, struct sim_request *reques
   return false;
 }
 
-/* Reads the request at index 3. Leaves the values to which `request` points on the stack. */
+/* Reads the request at index 3. `request` points to Lua values, which this function leaves on the stack. */
 static void read_request(lua_State *L, struct sim_request *request) {
   static const struct {
     const char *op;
@@ -543,7 +543,7 @@ static void set_response(lua_State *L, const struct sim_outcome *outcome) {
   }
 }
 
-/* Returns the error code of the HTTP API. Only writes and changes of the members get not_leader, because any node can
+/* Returns the error code of the HTTP API. Only writes and membership changes get not_leader, because any node can
  * answer a read. */
 static enum err_code code_of(const struct sim_outcome *outcome) {
   bool is_change = outcome->kind == SIM_WRITE || outcome->kind == SIM_CHANGE;

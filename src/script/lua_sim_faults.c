@@ -7,9 +7,9 @@
  *   world:restart(n)             -> true; false and "refused: ..." if the node runs, or if its disk is full, faulty or
  *                                damaged
  *   world:cut_start(n, calls)    starts the node, and cuts its power after this number of disk calls
- *   world:wipe(n [, "always"])   deletes all data on the disk if the cluster keeps its data without this disk. With
- *                                "always", one other disk of the cluster is enough
- *   world:use_copy(n)            replaces the disk with an older copy, if the other nodes can recognize it
+ *   world:wipe(n [, "always"])   deletes all data on the disk if the cluster can survive the loss of this disk.
+ *                                With "always", it is enough that one other disk belongs to the cluster
+ *   world:use_copy(n)            replaces the disk with an older copy, if the other nodes can detect that it is a copy
  *   world:rot(n)                 flips some bits on the disk and starts the node; if the start fails, wipes the disk
  *                                and starts the node again
  *   world:pause(n)  world:resume(n)
@@ -31,7 +31,7 @@
  *   world:clock_rate(n, rate)    makes the clock of the node run `rate` times as fast as virtual time
  *
  *   world:cut(from, to)          blocks all messages in this direction until world:reconnect(from, to) or world:heal().
- *                                Then the messages arrive; without `connections`, they are lost
+ *                                The blocked messages then arrive; in a world without `connections`, they are lost
  *   world:link_down(n, peer)     reports to node n that its connection to `peer` broke
  *   world:net{delay_us =, jitter_us =, tail =, tail_us =, loss =, duplicate =, reorder =}     between all nodes
  *   world:net({...}, from, to)                                                                in one direction

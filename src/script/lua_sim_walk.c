@@ -15,7 +15,7 @@ enum { REST_MAX = 32 };
 struct key {
   bool is_number;
   lua_Integer number;
-  struct bytes string; /* owned by the table */
+  struct bytes string; /* the key, if it is a string; owned by the Lua table */
 };
 
 struct keys {

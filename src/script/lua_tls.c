@@ -19,7 +19,7 @@ struct tls *lua_tls_check(lua_State *L, int index) {
   return *(struct tls **)luaL_checkudata(L, index, type_name);
 }
 
-/* Pushes {cert =, key =}. Frees the certificate. */
+/* Pushes the certificate as {cert =, key =}, and frees it. */
 static int push_certificate(lua_State *L, struct certificate *certificate) {
   lua_createtable(L, 0, 2);
   lua_pushlstring(L, (const char *)certificate->cert.data, certificate->cert.len);

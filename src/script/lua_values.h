@@ -13,9 +13,9 @@
 void lua_set_integer(lua_State *L, const char *field, uint64_t value);
 void lua_set_boolean(lua_State *L, const char *field, bool value);
 void lua_set_string(lua_State *L, const char *field, const char *value);
-void lua_set_hex(lua_State *L, const char *field, uint64_t number); /* a string of 16 hex digits */
+void lua_set_hex(lua_State *L, const char *field, uint64_t number); /* stores `number` as 16 hex digits */
 
-struct bytes lua_check_bytes(lua_State *L, int arg); /* borrowed from the string argument `arg` */
+struct bytes lua_check_bytes(lua_State *L, int arg); /* returns the string argument `arg`, borrowed */
 void lua_push_bytes(lua_State *L, struct bytes view);
 
 /* Pushes a userdata that owns an empty buffer. Lua frees the buffer, so code that fills it can raise errors. The
@@ -26,8 +26,8 @@ void lua_buffer_push_string(lua_State *L, const struct buffer *buffer);
 /* Pushes {cluster = 16 hex digits, members = {{id =, address =, role =, number = 16 hex digits}, ...}}. */
 void lua_push_members(lua_State *L, const struct members *members);
 
-/* Sets the fields role, term, voted_for, commit_index, last_applied, first_index, last_index, last_term, snapshot_index,
- * snapshot_term, and not_ready (nil if the node is ready). */
+/* Sets the fields role, term, voted_for, commit_index, last_applied, first_index, last_index, last_term,
+ * snapshot_index, snapshot_term, and not_ready (nil if the node is ready). */
 void lua_set_raft_status(lua_State *L, const struct raft_status *status);
 /* Sets peers = {[id] = {match_index =, next_index =, inflight =, last_contact_ms =}, ...}. */
 void lua_set_raft_peers(lua_State *L, const struct raft_status *status);

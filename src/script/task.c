@@ -13,7 +13,7 @@ enum task_phase { TASK_READY, TASK_RUNNING, TASK_WAITING, TASK_CANCELLING, TASK_
 
 static const char *const phase_names[] = {"ready", "running", "waiting", "cancelling", "done", "failed", "cancelled"};
 
-enum { SLOT_COROUTINE = 1, SLOT_TRACEBACK = 2, SLOTS_COUNT = 2 }; /* user values of a handle */
+enum { SLOT_COROUTINE = 1, SLOT_TRACEBACK = 2, SLOTS_COUNT = 2 }; /* Lua user value slots of a task handle */
 
 /* A task. This struct is a Lua userdata, which scripts use as the handle of the task. The registry refers to the
  * userdata until the task has ended, so that it is not collected earlier. */
@@ -47,7 +47,7 @@ struct script_pending {
   struct task *waiter; /* the task that waits for this operation, or NULL */
   bool completed;      /* the operation does not use this struct any more */
   bool collected;      /* the userdata does not use this struct any more */
-  bool has_results;    /* `push` and `release` were not called yet */
+  bool has_results;    /* the results are available: `push` and `release` have not been called yet */
   script_push_results *push;
   void *data;
   void (*release)(void *data);
@@ -58,7 +58,7 @@ static const char *const pending_type = "kvserver.pending";
 
 /* ---- slices ---- */
 
-enum { HOOK_INSTRUCTIONS = 10000 }; /* Lua instructions between two checks of the clock: about 0.1 ms */
+enum { HOOK_INSTRUCTIONS = 10000 }; /* number of Lua instructions between two checks of the clock: about 0.1 ms */
 
 /* Returns the CPU time of this thread, which does not depend on other processes. */
 static uint64_t cpu_now_ns(void) {

@@ -55,8 +55,8 @@ void script_check_wait(lua_State *L);
 /* Waits for the operation at the top of the stack and returns the number of its results. */
 int script_await(lua_State *L, struct script_pending *pending);
 
-/* Runs the loop and the tasks until a callback or a task sets *done. Returns false if none of the remaining tasks and
- * operations could set *done. */
+/* Runs the loop and the tasks until a callback or a task sets *done. Returns false if no task or operation is left
+ * that could set *done. */
 bool script_run_until(lua_State *L, const bool *done);
 
 /* Returns the loop for a new operation. Raises an error while the VM closes, because the operation would never end. */

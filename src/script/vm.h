@@ -37,9 +37,9 @@ struct script_vm {
   struct script_pending *interrupt_awaited; /* the operation that waits for SIGINT; NULL: SIGINT ends the program */
 
   /* vm.c */
-  bool exiting;    /* the program ends after this turn: os.exit, a failed callback or SIGINT */
+  bool exiting;    /* the program ends after this turn, because of os.exit, a failed callback or SIGINT */
   bool closing;    /* shutdown has begun: callbacks, waits and new tasks are refused */
-  bool finalizing; /* lua_close runs: operations that finalizers start would never end, so they are refused */
+  bool finalizing; /* lua_close is running: new operations are refused, because they would never end */
   bool failed;     /* an error was reported, so the exit code must not be 0 */
   int exit_code;   /* valid if `exiting` */
 };

@@ -198,7 +198,7 @@ struct names {
   bool has_format;
   bool has_temporary;
   bool has_snapshots;                    /* the directory snap/ */
-  char foreign[DISK_NAME_BYTES_MAX + 1]; /* name of a file that no node creates before FORMAT; "": none */
+  char foreign[DISK_NAME_BYTES_MAX + 1]; /* name of an unexpected file in a directory without FORMAT; "": none */
 };
 
 static void on_name(void *context, const char *name) {

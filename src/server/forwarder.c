@@ -15,7 +15,7 @@ enum {
   LATE_MS = 1000, /* extra time after the request timeout, in which a member can respond with its own timeout error */
   WHY_BYTES_MAX = 256,
   LINK_REQUESTS_MAX = 1024, /* maximum number of requests in flight on one connection to a member */
-  OWN_HEADERS = 4,          /* this node adds FORWARDED_HEADER, CLIENT_ADDRESS_HEADER, Host and Content-Length */
+  OWN_HEADERS = 4,          /* number of added headers: FORWARDED_HEADER, CLIENT_ADDRESS_HEADER, Host, Content-Length */
   OWN_HEAD_BYTES = 1024     /* upper bound for the size of these headers and the request line, without the path */
 };
 
@@ -23,7 +23,7 @@ enum {
 struct target {
   struct node_address at;
   size_t inflight;
-  struct http_client *links[FORWARDER_LINKS]; /* links[0] is for reads; NULL: not used yet */
+  struct http_client *links[FORWARDER_LINKS]; /* the connections; links[0] is for reads; NULL: not used yet */
 };
 
 /* The requests in flight of one client. */
@@ -37,7 +37,7 @@ struct forwarder {
   struct tls *tls;
   const struct config *config;
   size_t bytes;                        /* total size of the requests in flight */
-  struct usage clients[CLIENT_HASHES]; /* by http_exchange_client */
+  struct usage clients[CLIENT_HASHES]; /* usage of each client, indexed by http_exchange_client */
   struct target targets[MEMBERS_MAX];
   struct buffer path;    /* the path and query of a request */
   struct buffer headers; /* the header lines of a request or response */
@@ -90,7 +90,7 @@ static bool is_local_header(const struct http_message *message, struct bytes nam
   if (!http_header_find(message, "Connection", &options)) return false;
   for (size_t i = 0; i < sizeof credentials / sizeof *credentials; i++)
     if (http_text_equal(name, credentials[i])) return false;
-  while (options.len > 0) { /* Connection names further hop-by-hop headers: RFC 9110, section 7.6.1 */
+  while (options.len > 0) { /* the Connection header lists more hop-by-hop headers (RFC 9110, section 7.6.1) */
     size_t separators = 0;
     while (separators < options.len && strchr(", \t", options.data[separators]) != NULL)
       separators++;
@@ -186,7 +186,7 @@ static struct http_client *find_link(struct forwarder *forwarder, struct target 
 void forwarder_send(struct forwarder *forwarder, const struct node_address *to, const struct http_message *request,
                     struct http_exchange *exchange) {
   static const char *const methods[] = {[HTTP_METHOD_GET] = "GET",
-                                        [HTTP_METHOD_HEAD] = "GET", /* the exchange leaves out the body */
+                                        [HTTP_METHOD_HEAD] = "GET", /* the reply to the client omits the body */
                                         [HTTP_METHOD_PUT] = "PUT",
                                         [HTTP_METHOD_POST] = "POST",
                                         [HTTP_METHOD_DELETE] = "DELETE"};
@@ -215,7 +215,7 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
   buffer_clear(&forwarder->headers);
   buffer_append_text(&forwarder->headers, FORWARDED_HEADER ": 1\r\n");
   buffer_append_format(&forwarder->headers, CLIENT_ADDRESS_HEADER ": %s\r\n", address);
-  /* After a request whose head is too large, the member would close the connection, which other clients use, too. */
+  /* Refuses an oversized head. Otherwise the member would close the connection, which other clients share. */
   if (append_headers(request, &forwarder->headers) + OWN_HEADERS > HTTP_HEADERS_MAX ||
       forwarder->path.len + forwarder->headers.len + OWN_HEAD_BYTES > HTTP_HEAD_BYTES_MAX) {
     refuse(exchange, 431, ERR_TOO_LARGE, "the headers are too large to be forwarded; send the request to the leader");

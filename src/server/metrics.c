@@ -23,7 +23,7 @@ static void put(struct buffer *out, const char *name, const char *label, const c
 
 static void write_tls(const struct tls *tls, struct buffer *out) {
   metrics_gauge(out, "kvserver_tls_certificate_expires_seconds",
-                "End of the validity of this node's certificate, in seconds since 1970; 0 without TLS.",
+                "Expiry time of this node's certificate, in seconds since 1970; 0 without TLS.",
                 tls == NULL ? 0 : (uint64_t)tls_expires_at(tls));
 }
 
@@ -84,8 +84,8 @@ static void write_status(const struct metrics_sources *sources, struct buffer *o
                 raft.snapshot_index);
   write_peers(&raft, out);
   metrics_gauge(out, "kvserver_state_keys", "Keys in the state.", state.keys);
-  metrics_gauge(out, "kvserver_state_bytes", "Bytes of all keys and values in the state.", state.bytes);
-  metrics_gauge(out, "kvserver_state_clients", "Clients whose last request is remembered.", state.clients);
+  metrics_gauge(out, "kvserver_state_bytes", "Total size of all keys and values in the state.", state.bytes);
+  metrics_gauge(out, "kvserver_state_clients", "Clients in the deduplication table.", state.clients);
   write_leases(sources->dkv->sm, out);
 }
 
@@ -138,7 +138,7 @@ static void write_raft(const struct raft_node *node, struct buffer *out) {
 static void write_log(const struct wal_metrics *log, struct buffer *out) {
   metrics_counter(out, "kvserver_wal_batches_total", "Batches written to the log.", log->batches);
   metrics_counter(out, "kvserver_wal_written_bytes_total", "Bytes written to the log.", log->bytes);
-  metrics_counter(out, "kvserver_wal_segments_total", "Segments of the log started.", log->segments);
+  metrics_counter(out, "kvserver_wal_segments_total", "Log segments started.", log->segments);
   metrics_durations(out, "kvserver_wal_append_duration_seconds", "Time to write one batch and sync it.", &log->append);
   metrics_durations(out, "kvserver_wal_fsync_duration_seconds", "Time of one fdatasync of the log.", &log->sync);
 }
@@ -187,7 +187,7 @@ static void write_watchers(const struct metrics_sources *sources, struct buffer 
   const struct httpapi_metrics *http = httpapi_metrics(sources->api);
   metrics_gauge(out, "kvserver_watch_watchers", "Requests to /watch that are open.", http->watchers);
   metrics_counter(out, "kvserver_watch_events_total", "Events sent to watchers.", http->watch_events);
-  metrics_gauge(out, "kvserver_watch_history_first_index", "The first log index whose changes the history still has.",
+  metrics_gauge(out, "kvserver_watch_history_first_index", "The first log index whose changes watchers can still get.",
                 history_start(history) + 1);
   metrics_gauge(out, "kvserver_watch_history_bytes", "Memory for the changes that watchers can still get.",
                 history_bytes(history));
@@ -221,8 +221,8 @@ static void write_memory(struct buffer *out) {
   uint64_t total = strtoull(at, &at, 10); /* in pages */
   uint64_t resident = strtoull(at, &at, 10);
   uint64_t page_bytes = (uint64_t)sysconf(_SC_PAGESIZE);
-  metrics_gauge(out, "process_resident_memory_bytes", "Memory of the process in RAM.", resident * page_bytes);
-  metrics_gauge(out, "process_virtual_memory_bytes", "Address space of the process.", total * page_bytes);
+  metrics_gauge(out, "process_resident_memory_bytes", "Resident memory of the process.", resident * page_bytes);
+  metrics_gauge(out, "process_virtual_memory_bytes", "Virtual memory of the process.", total * page_bytes);
 }
 
 static uint64_t count_open_files(void) {
@@ -246,7 +246,7 @@ static uint64_t clock_us(clockid_t clock) {
 static void write_start_time(struct buffer *out) {
   char text[PROC_TEXT_MAX];
   if (!read_proc("/proc/self/stat", text)) return;
-  const char *field = strrchr(text, ')'); /* the second field is a name in parentheses, with any characters */
+  const char *field = strrchr(text, ')'); /* the second field, a name in parentheses, can contain any character */
   for (int i = 2; field != NULL && i < START_TIME_FIELD; i++)
     field = strchr(field + 1, ' ');
   if (field == NULL) return;
@@ -255,7 +255,7 @@ static void write_start_time(struct buffer *out) {
   uint64_t start_us = boot_us + strtoull(field, NULL, 10) * tick_us;
   /* Rounds to ticks. Otherwise the result would change between calls, because the clocks are not read at the same
    * moment. */
-  metrics_family(out, "process_start_time_seconds", METRIC_GAUGE, "Start of the process, in seconds since 1970.");
+  metrics_family(out, "process_start_time_seconds", METRIC_GAUGE, "Process start time, in seconds since 1970.");
   metrics_seconds(out, "process_start_time_seconds", NULL, (start_us + tick_us / 2) / tick_us * tick_us);
 }
 

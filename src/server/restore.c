@@ -68,7 +68,7 @@ static uint64_t *end_of(struct survivor *survivor, size_t record) {
   return (uint64_t *)(void *)survivor->ends.data + record;
 }
 
-/* Appends an index to survivor->ends. From this index on, the record replaces the entries of earlier records. */
+/* Appends to survivor->ends the index from which this record replaces the entries of earlier records. */
 static void note_record(void *context, uint64_t sequence, uint64_t offset, const struct wal_record *record,
                         const struct wal_state *state) {
   struct survivor *survivor = context;
@@ -271,7 +271,7 @@ static enum status make_empty(struct disk *disk, struct error *err) {
   return status;
 }
 
-/* Adds the path at the beginning of the message. */
+/* Adds the path at the beginning of the error message. */
 static enum status failed(enum status status, const char *path, struct error *err) {
   struct error why = *err;
   return error_set(err, status, "%s: %s", path, why.text);

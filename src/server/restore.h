@@ -5,8 +5,8 @@
  * has a new id. So members of the old cluster and of the new cluster ignore each other.
  *
  * The keys, their versions and the last requests of clients stay the same. The index increases by RESTORE_INDEX_STEP,
- * which is more than the number of entries that the old cluster can have written after the backup. So no index means
- * two different writes, and a client can recognize the restore by this large step.
+ * which is more than the number of entries that the old cluster can have written after the backup. So an index
+ * never refers to two different writes. A client can recognize the restore by this large step.
  *
  * There are three steps. Each step is durable before the next one begins:
  *   1. The directory snap/ and FORMAT.tmp are written. From now on, no node starts from the directory.
@@ -32,7 +32,7 @@ enum status restore_read_backup(struct disk *disk, const char *name, struct kvsm
 struct restore_report {
   uint64_t source_index; /* the last index in the source */
   uint64_t source_bytes; /* size of the backup, or of the snapshot in the directory */
-  uint64_t log_entries;  /* entries that came from the log of the directory */
+  uint64_t log_entries;  /* number of entries that came from the log of the directory */
   uint64_t cluster;
   struct kvsm_stats stats; /* statistics of the restored state */
 };

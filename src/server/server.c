@@ -32,7 +32,7 @@ enum {
   INSTALL_BYTES = 1 << 18,                 /* size of the pieces in which a snapshot is sent to another member */
   INSTALL_WINDOW = 1 << 22,                /* limit for snapshot bytes in flight: 50 MB/s at a round trip of 80 ms */
   SNAPSHOT_LOG_BYTES = 1 << 26,            /* log size that triggers a snapshot, whatever the number of entries */
-  SNAPSHOT_TAIL_SHARE = 10,                /* the log tail kept after a snapshot is 1/10 of the snapshot thresholds */
+  SNAPSHOT_TAIL_SHARE = 10,                /* divisor of the snapshot thresholds that gives the log tail to keep */
   CATCH_UP_BYTES = 2 * SNAPSHOT_LOG_BYTES, /* bytes of log that a leader keeps for members that catch up */
   LINK_TIMEOUT_ELECTIONS = 5               /* the timeout of a message to another member, in election timeouts */
 };
@@ -40,7 +40,7 @@ enum {
 /* The lookup of the name of another member, to warn about loopback addresses. */
 struct member_lookup {
   const struct node_address *member;
-  struct io_lookup *lookup; /* NULL: done, or never started */
+  struct io_lookup *lookup; /* the running lookup; NULL: done, or never started */
 };
 
 struct server {
@@ -49,14 +49,14 @@ struct server {
   struct kvsm *sm;
   struct storage *storage;
 
-  /* Set by server_serve; before that, `raft` is NULL. */
-  struct io_pool *pool; /* runs the work of the Raft node */
+  /* server_serve sets the following members. Until then, `raft` is NULL. */
+  struct io_pool *pool; /* thread pool for the background work of the Raft node */
   struct tls *tls;      /* NULL: not configured */
   struct transporthttp *transport;
   struct fault_transport *faults; /* NULL: not enabled */
   struct raft_node *raft;
   struct io_hook raft_hook;
-  struct io_timer *raft_timer;               /* wakes the loop for a turn; its callback does nothing */
+  struct io_timer *raft_timer;               /* timer that only wakes the loop; its callback does nothing */
   uint64_t raft_timer_ms;                    /* the deadline of raft_timer; UINT64_MAX: none */
   char logged_leader[NODE_ID_BYTES_MAX + 1]; /* the id in the last log line about leaders; "": none */
 
@@ -68,13 +68,13 @@ struct server {
   struct http_requests requests;
   struct http_limits member_limits;
   struct http_memory member_memory;
-  struct http_server *http; /* NULL: the address could not be bound */
+  struct http_server *http; /* the HTTP server; NULL: the address could not be bound */
   struct member_lookup lookups[MEMBERS_MAX];
   struct io_hook end_hook;
 
   void (*failed)(void *context); /* callback for a failure of the node; NULL: not set, or already called */
   void *failed_context;
-  void (*stopped)(void *context); /* runs when the server has stopped; set while it is stopping */
+  void (*stopped)(void *context); /* callback for the end of the stop; set while the server is stopping */
   void *stopped_context;
   uint64_t stop_deadline_ms; /* end of the grace period; then all connections are closed */
   bool is_transferring;
@@ -144,7 +144,7 @@ void server_stop(struct server *server, uint32_t grace_ms, void (*stopped)(void 
   server->stopped = stopped;
   server->stopped_context = context;
   server->stop_deadline_ms = now_ms + grace_ms;
-  /* This comes first, so that load balancers have time to choose another node. */
+  /* Reports `stopping` on /readyz first, so that load balancers have time to choose another node. */
   httpapi_set_stopping(server->api);
   server->is_transferring = transfer_leadership(server, now_ms);
   if (!server->is_transferring) {

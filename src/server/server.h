@@ -43,8 +43,8 @@ enum status server_reload_tls(struct server *server, struct error *err);
  * server answers the requests in flight, and accepts no new requests. `stopped` runs after `grace_ms` at the latest,
  * and never inside this call. Then call server_destroy. */
 void server_stop(struct server *server, uint32_t grace_ms, void (*stopped)(void *context), void *context);
-/* Destroys the server. Takes `server`. Waits for the disk write that is running. After `stopped` has run, this is a
- * clean end, and the log is sealed. Otherwise, it is an abrupt end: connections are closed, and if
+/* Destroys the server. Takes `server`. Waits for the disk write that is running. If `stopped` has already run, the
+ * shutdown is clean, and the log is sealed. Otherwise, the shutdown is abrupt: connections are closed, and if
  * server_stop was called, `stopped` runs inside this call. Do not call this function while server_open runs. */
 void server_destroy(struct server *server);
 

@@ -38,8 +38,8 @@ struct storage {
 
   struct io_job job;
   struct wal_job *wal_job; /* NULL: none */
-  bool wal_job_ran;        /* set by `thread` after it has run wal_job */
-  bool closing;            /* storage_close runs the jobs itself */
+  bool wal_job_ran;        /* true once `thread` has run wal_job */
+  bool closing;            /* storage_close is in progress, and runs the remaining jobs itself */
 };
 
 struct storage *storage_create(const struct config *config) {
@@ -194,7 +194,7 @@ static void close_log(struct storage *storage, bool clean) {
     wal_destroy(storage->wal);
     return;
   }
-  while (storage->wal_job != NULL) { /* a job that is done can submit the next one */
+  while (storage->wal_job != NULL) { /* completing a job can submit another job */
     if (!storage->wal_job_ran) wal_job_run(storage->wal_job);
     on_job_done(&storage->job);
   }

@@ -164,7 +164,7 @@ bool sim_check_is_replaced(const struct sim_check *check, const struct sim_confi
          check->committed[check->committed_last].link.members > index;
 }
 
-/* Stores the configuration in `entry`, unless it is known. Checks that no disk has changed to another member. */
+/* Stores the configuration in `entry`, unless it is known. Checks that no disk has moved to another member. */
 static void add_configuration(struct sim_check *check, uint8_t node, const struct log_entry *entry, uint64_t chain) {
   struct command command;
   struct members members;
@@ -653,7 +653,7 @@ void sim_check_found(struct sim_check *check, uint8_t node, const struct sim_fou
 static uint64_t pack_result(const struct apply_result *result) {
   uint64_t bits = (uint64_t)result->ok | (uint64_t)result->has_deleted << 1 | (uint64_t)result->err_code << 2 |
                   (uint64_t)result->replay << 8 | (uint64_t)result->more << 10;
-  bits |= (result->deleted | result->modified) << 16; /* at least one of them is 0 */
+  bits |= (result->deleted | result->modified) << 16; /* `deleted` or `modified` is always 0 */
   if (!result->is_txn) return bits;
   return hash64_mix(hash64_of(result->results, bits), (uint64_t)result->condition << 1 | (uint64_t)result->succeeded);
 }
@@ -724,7 +724,7 @@ void sim_check_applied(struct sim_check *check, uint8_t node, const struct log_e
   }
 }
 
-/* Applies changes to `keys`. */
+/* Applies the changes of the entry at `index` to check->keys. */
 static void follow_changes(struct sim_check *check, uint64_t index, struct bytes changes) {
   struct buffer *content = &check->scratch;
   for (struct change change; change_next(&changes, &change);) {

@@ -28,7 +28,7 @@ struct sim_checked_disk {
   uint8_t node;
   bool is_copy;             /* the disk is an older copy of the node's previous disk, with the same number */
   bool is_gone;             /* the node has another disk now */
-  struct sim_chain durable; /* owned; if is_gone is true: the durable log of the disk */
+  struct sim_chain durable; /* the durable log of the disk, set only if is_gone is true; owned */
 };
 
 struct sim_configuration {
@@ -43,7 +43,7 @@ struct sim_table {
     uint64_t key; /* 0: free */
     uint64_t value;
   } * slots;       /* owned */
-  size_t capacity; /* a power of two, or 0 */
+  size_t capacity; /* number of slots: a power of two, or 0 */
   size_t count;
 };
 
@@ -84,12 +84,12 @@ struct sim_checked_node {
   struct sim_checked_peer {
     uint64_t number; /* number of the disk; 0: this element is free */
     uint64_t match_index;
-  } peers[MEMBERS_MAX]; /* if the node leads: the match indices in this term */
+  } peers[MEMBERS_MAX]; /* the match index of each peer in this term, if the node is the leader */
 };
 
 struct sim_check {
   char violation[SIM_VIOLATION_BYTES_MAX]; /* "": none */
-  enum sim_rule violated_rule;             /* this and the next member are only valid after a violation */
+  enum sim_rule violated_rule;             /* the broken rule; like violated_by, only valid after a violation */
   uint8_t violated_by;                     /* the node that broke the rule; SIM_NO_NODE: no single node */
   uint64_t now_us;
   uint8_t nodes_count;
@@ -115,8 +115,8 @@ struct sim_check {
   struct buffer scratch;
   uint64_t acked_index;
   uint64_t elections;
-  struct sim_election *newest_elections; /* owned; a ring: election n, from 0, is at n % SIM_ELECTIONS_KEPT */
-  uint64_t leader_changes;               /* elections in which the leader changed to another node */
+  struct sim_election *newest_elections; /* owned; ring buffer: election n (from 0) is at n % SIM_ELECTIONS_KEPT */
+  uint64_t leader_changes;               /* number of elections in which the leader changed to another node */
   uint64_t last_leader;
   enum sim_expectation expectation;
 };
@@ -162,8 +162,8 @@ struct sim_link *sim_check_resetting(struct sim_check *check, uint8_t node, stru
 /* ---- other events of a node; call each function directly after its event ---- */
 
 void sim_check_installed(struct sim_check *check, uint8_t node, uint64_t index, struct hash128 state);
-/* Checks the log that a start found on a damaged disk. It can lack entries, but must contain only entries that a node
- * has written. */
+/* Checks the log that a starting node found on a damaged disk. The log can lack entries, but must contain only entries
+ * that a node has written. */
 void sim_check_found(struct sim_check *check, uint8_t node, const struct sim_found *found);
 /* Checks a message that the node sends. */
 void sim_check_sent(struct sim_check *check, uint8_t node, const struct raft_message *message);

@@ -42,7 +42,7 @@ void sim_chain_copy(struct sim_chain *to, const struct sim_chain *from);
 enum sim_change_kind {
   SIM_CHANGE_STATE,    /* hard_state */
   SIM_CHANGE_ENTRY,    /* index, link */
-  SIM_CHANGE_CUT,      /* index of the first entry that is removed */
+  SIM_CHANGE_CUT,      /* index: the first entry that is removed */
   SIM_CHANGE_SNAPSHOT, /* index, term */
   SIM_CHANGE_RESET,    /* index, term */
   SIM_CHANGE_BOUNDARY  /* index: number of the sync that ends here, or 0 */
@@ -78,7 +78,7 @@ void sim_ledger_snapshot(struct sim_ledger *ledger, struct snapshot_mark mark);
 /* Replaces the log with the entries of a snapshot: links[1] .. links[mark.index]. */
 void sim_ledger_reset(struct sim_ledger *ledger, struct snapshot_mark mark, const struct sim_link *links);
 
-/* Records that a snapshot file is durable. A start finds the file, even if the log has no record of it. */
+/* Records that a snapshot file is durable. A starting node finds the file, even if the log has no record of it. */
 void sim_ledger_publish(struct sim_ledger *ledger, struct snapshot_mark mark);
 /* Returns the index up to which all entries survive a crash, in the log or in a snapshot. */
 uint64_t sim_ledger_safe_index(const struct sim_ledger *ledger);
@@ -98,9 +98,10 @@ struct sim_found {
   uint64_t base_term;           /* the term of the entry before the first one */
   const struct sim_link *links; /* the entries, from first_index on; only term and command are set */
 };
-/* Compares the log that a start found with the ledger. The log must contain all durable changes, and can contain later
- * changes up to a boundary. Returns true if the ledger agrees with this log, and sets *more to true if there were later
- * changes. After it has returned false, the ledger is invalid until sim_ledger_wipe or sim_ledger_copy replaces it. */
+/* Compares the ledger with the log that a starting node found. The log must contain all durable changes, and can
+ * contain later changes up to a boundary. Returns true if the ledger agrees with this log, and sets *more to true if
+ * there were later changes. After a result of false, the ledger is invalid until sim_ledger_wipe or sim_ledger_copy
+ * replaces it. */
 bool sim_ledger_found(struct sim_ledger *ledger, const struct sim_found *found, bool *more);
 void sim_ledger_wipe(struct sim_ledger *ledger);
 /* Copies the durable part of `from`. */

@@ -17,8 +17,8 @@ enum linear_kind {
 
 enum linear_outcome {
   LINEAR_OK,
-  LINEAR_FAIL,   /* never took effect, so it is ignored */
-  LINEAR_UNKNOWN /* can take effect at any time after its call, or never */
+  LINEAR_FAIL,   /* the operation never took effect, so it is ignored */
+  LINEAR_UNKNOWN /* the operation can take effect at any time after its call, or never */
 };
 
 struct linear_op {

@@ -30,8 +30,8 @@ enum {
   SMALL_BYTES = 64,
   EXPIRING_KEYS = 32,
   EXPIRING_STEP_MS = 37,
-  EXPIRING_MS = 5000, /* range of the TTLs, which begins at LEASE_TTL_MS_MIN */
-  LEASE_ONE_IN = 8    /* every eighth write of a client uses its lease */
+  EXPIRING_MS = 5000, /* width of the range of TTLs, which begins at LEASE_TTL_MS_MIN */
+  LEASE_ONE_IN = 8    /* interval, in writes of a client, between two operations on its lease */
 };
 
 struct sim_operation {
@@ -43,15 +43,14 @@ struct sim_operation {
   uint32_t keys_count;
   uint64_t value;    /* the value to write; no other operation writes the same value */
   uint64_t expected; /* cas; 0: no value */
-  /* Some cas operations are sent as an equivalent put or transaction with this condition. For all other operations, it
-   * is CONDITION_NONE. */
+  /* The condition of a cas that is sent as an equivalent put or transaction; CONDITION_NONE for other operations. */
   struct condition condition;
-  /* Some puts also write another key, which expires after this time; 0: no such key. Clients never read this key. */
+  /* The TTL of an extra key that some puts write, or of a new lease; 0: none. Clients never read the extra key. */
   uint64_t ttl_ms;
-  /* Some deletes are sent as OP_DELETE_PREFIX, which is equivalent, because no other key has this prefix. */
+  /* True if this delete is sent as OP_DELETE_PREFIX. That is equivalent, because no other key has this prefix. */
   bool by_prefix;
-  /* A command for the lease of the client, or a put of a key with this lease; 0: another operation. It is not part of
-   * the history, because only the checks of the state see its effects. */
+  /* The type of a lease operation: a command for the client's lease, or a put of a key with this lease; 0: not a lease
+   * operation. Lease operations are not part of the history, because only the checks of the state see their effects. */
   enum op_type lease_op;
   uint64_t record_id; /* number of the operation on keys[0] in the recording; the next keys have the next numbers */
 };
@@ -68,20 +67,20 @@ struct sim_attempt {
 struct sim_client {
   bool nameless;
   bool busy;
-  bool waiting;  /* the client waits for a response; false: it pauses */
+  bool waiting;  /* true: the client is waiting for a response; false: it is pausing */
   bool asking;   /* the client asks for the result of its asynchronous write */
   uint64_t wake; /* sequence number of the event that wakes the client; older events are ignored */
   uint64_t attempt;
   uint64_t next_seq;
   uint8_t leader; /* node for the next write; SIM_NO_NODE: any node */
   struct sim_operation operation;
-  struct op_id op_id; /* asking: id of the asynchronous write */
-  uint8_t asked;      /* asking: the node that accepted this write */
-  uint64_t command;   /* asking: hash of the command of this write */
+  struct op_id op_id; /* while `asking`: id of the asynchronous write */
+  uint8_t asked;      /* while `asking`: the node that accepted this write */
+  uint64_t command;   /* while `asking`: hash of the command of this write */
   uint64_t called_us;
   uint64_t lease;                  /* 0: none */
   uint64_t seen[SIM_KEYS_MAX];     /* for each key, the newest value that the client has seen */
-  uint64_t versions[SIM_KEYS_MAX]; /* for each key, the `modified` of this value; 0: unknown */
+  uint64_t versions[SIM_KEYS_MAX]; /* for each key, the `modified` index of this value; 0: unknown */
 };
 
 struct sim_clients {
@@ -137,7 +136,7 @@ static struct name name_of(char kind, uint32_t number) {
   return name;
 }
 
-/* Encodes a value as its number and filler bytes. Their length and content depend only on the number. */
+/* Encodes a value as its number and filler bytes. The length and content of the filler depend only on the number. */
 static struct bytes value_bytes(const struct sim_clients *clients, uint64_t value, struct buffer *out) {
   buffer_clear(out);
   if (value == 0) return bytes_make(NULL, 0);

@@ -2,8 +2,8 @@
  *
  * - Without connections, each message travels separately. It can be lost, delayed, duplicated or overtaken. This is
  *   harder for Raft than a real network.
- * - With connections, messages travel as in production (raft/transporthttp/, io/http_client.c). There is one
- *   connection for each pair of nodes and lane. Requests arrive in order, and responses are sent in the order of the
+ * - With connections, messages travel as in production (raft/transporthttp/, io/http_client.c). Each pair of
+ *   nodes has one connection per lane. Requests arrive in order, and responses are sent in the order of the
  *   requests. So a response that waits for a disk delays all later responses. While a link is cut, its packets wait. A
  *   connection breaks when a response is late, or when the receiver stops or restarts. The sender notices the break
  *   once, and then sends nothing for a while. Requests that were on their way can still arrive.
@@ -25,7 +25,7 @@ enum {
   TIMEOUT_ELECTIONS = 5,      /* timeout of a response, in election timeouts (as in server/server.c) */
   BACKOFF_MIN_US = 10000,     /* as in transporthttp.c */
   BACKOFF_MAX_US = 320000,    /* as in transporthttp.c */
-  LARGE_MESSAGES_MAX = 32,    /* limit for the entry bytes in flight, in messages of the largest size */
+  LARGE_MESSAGES_MAX = 32,    /* limit for the entry bytes in flight, as a multiple of message_bytes_max */
   RESET_NOTICED_US = 2000,    /* longest time until a node notices a reset */
   RETRANSMITTED_US = 1000000, /* longest time until packets continue after a cut */
   ARRIVES_STILL_PPM = 500000  /* fraction of requests on a broken connection that still arrive */

@@ -17,7 +17,7 @@
 enum {
   TURN_US = 20,
   WORK_US = 10,            /* fixed time per message, request, entry and response; the time for its bytes is added */
-  BINARY_FASTER = 4,       /* binary entries are processed this many times faster than JSON */
+  BINARY_FASTER = 4,       /* factor by which binary entries are processed faster than JSON */
   CLIENTS_US = 2000,       /* time for client requests in one turn; other requests wait for the next turn */
   SPARE_SLOWER = 3,        /* longest time to prepare a segment, as a multiple of the sync time */
   WORK_SLOWER = 2,         /* longest time for a snapshot job, as a multiple of the sync time */
@@ -51,7 +51,7 @@ static void schedule(struct sim_node *node) {
   struct sim_world *world = node->world;
   uint64_t at_us = when_local(node, deadline_ms);
   if (at_us < node->busy_until_us) at_us = node->busy_until_us;
-  if (at_us >= node->timer_at_us) return; /* an earlier event will schedule the next one */
+  if (at_us >= node->timer_at_us) return; /* an earlier timer event is pending, and will set the timer again */
   struct sim_event event = {.at_us = at_us, .kind = SIM_TIMER, .node = node->number, .number = node->start};
   node->timer_at_us = at_us;
   node->timer_sequence = sim_events_push(&world->events, &event);
@@ -300,7 +300,8 @@ static void run_all(struct sim_node *node) {
 static void end_work(struct sim_node *node, enum sim_last_work last) {
   if (last == SIM_WORK_CUT_SHORT && !node->storage.faulty) {
     struct prng *random = &node->world->disk_random;
-    uint64_t after = prng_below(random, 1 + prng_below(random, CUT_SHORT_CALLS)); /* most jobs make few calls */
+    /* Favours small numbers, because most jobs make few disk calls. */
+    uint64_t after = prng_below(random, 1 + prng_below(random, CUT_SHORT_CALLS));
     struct simdisk_fault fault = {.call = SIMDISK_CALLS, .after = after, .status = STATUS_IO};
     sim_storage_fail(&node->storage, &fault);
     run_all(node);

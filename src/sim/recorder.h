@@ -19,8 +19,8 @@ void sim_record_entry(struct sim_world *world, uint8_t number, const struct log_
 /* Records that an operation of the load begins or ends. `id` is the same both times; seq is 0 without a client id. */
 void sim_record_operation(struct sim_world *world, uint64_t id, uint64_t seq, const struct linear_op *op,
                           bool has_ended, uint8_t node);
-/* Records a violation, if there is one, and the state of all nodes at this moment. The recorder then ignores everything
- * else that the simulator reports, because the world goes on until the end of the event. */
+/* Records a violation, if there is one, and the state of all nodes at this moment. The simulator still finishes the
+ * current event, but the recorder ignores everything that it reports after the violation. */
 void sim_record_violation(struct sim_world *world);
 void sim_record_fault(struct sim_world *world, const char *name, uint8_t node, uint8_t peer, uint64_t value);
 void sim_recorder_deinit(struct sim_recorder *recorder);

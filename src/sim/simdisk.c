@@ -23,7 +23,7 @@ struct simname {
 };
 
 struct simname_table {
-  struct simname *entries; /* owned, in no order */
+  struct simname *entries; /* the names and their files, unordered; owned */
   size_t count;
   size_t capacity;
 };
@@ -238,7 +238,7 @@ static void simnames_crash(struct simnames *names, struct prng *prng) {
 }
 
 struct disk_file {
-  struct simfile *content; /* holds one reference; NULL after a crash */
+  struct simfile *content; /* the file's content; holds one reference; NULL after a crash */
   bool writable;
   struct disk_file *next;
   char name[DISK_NAME_BYTES_MAX + 1];

@@ -46,7 +46,7 @@ enum simdisk_call {
 const char *simdisk_call_name(enum simdisk_call call); /* "open", "sync_directory", ...; static */
 
 struct simdisk *simdisk_create(const struct simdisk_config *config); /* returns owned */
-void simdisk_destroy(struct simdisk *disk);                          /* all files must be closed first */
+void simdisk_destroy(struct simdisk *disk);                          /* close all files before this call */
 /* Copies all files to a new disk, where they are durable. Returns owned. */
 struct simdisk *simdisk_clone(const struct simdisk *disk);
 struct disk *simdisk_base(struct simdisk *disk);
@@ -94,6 +94,6 @@ bool simdisk_file_bytes(const struct simdisk *disk, const char *name, uint64_t *
 
 /* Starts a new trace with a line for each call, such as "write wal/spare-1.wal 0 512" or "rename a b: io". */
 void simdisk_trace_start(struct simdisk *disk);
-struct bytes simdisk_trace(const struct simdisk *disk); /* borrowed until the next call */
+struct bytes simdisk_trace(const struct simdisk *disk); /* returns the trace, borrowed until the next call */
 
 #endif

@@ -14,7 +14,7 @@
 enum { PAGE_BYTES = 4096, MILLION = 1000000, CAPACITY_MIN = 8 };
 
 struct page {
-  size_t dirty; /* index in simfile.dirty plus 1; 0: the page is the same on the disk */
+  size_t dirty; /* index in simfile.dirty plus 1; 0: the page equals its durable content */
   uint8_t bytes[PAGE_BYTES];
 };
 
@@ -37,7 +37,7 @@ struct simfile {
   bool frozen; /* a sync failed, so the disk ignores later changes */
   uint64_t size;
   uint64_t durable_size;
-  struct page **pages; /* owned; NULL and missing pages contain zeros */
+  struct page **pages; /* the content that readers see; owned; a NULL or missing page contains zeros */
   size_t pages_count;
   struct dirty **dirty; /* owned */
   size_t dirty_count;

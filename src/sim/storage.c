@@ -7,8 +7,8 @@
 
 enum {
   FLIPS_MAX = 3,
-  FRONT_BYTES = 8192, /* size of the front part of a file; the remaining bytes are mostly zeros */
-  FRONT_ONE_IN = 2    /* one in two flips is aimed at the front part of a large file */
+  FRONT_BYTES = 8192, /* size of the front part of a file, where the data is; the rest is mostly zeros */
+  FRONT_ONE_IN = 2    /* one in this many bit flips in a large file is limited to the front part */
 };
 
 static struct sim_storage *of_base(struct raft_storage *base) {

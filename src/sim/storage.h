@@ -27,7 +27,7 @@ struct sim_storage {
   struct sim_node *node;
   struct prng random;
   struct simdisk *files;            /* owned */
-  struct snapshot_files *snapshots; /* owned; NULL while the storage is closed, like the next two members */
+  struct snapshot_files *snapshots; /* owned; this member, `wal` and `inner` are NULL while the storage is closed */
   struct wal *wal;                  /* owned */
   struct raft_storage *inner;
   struct wal_job *log_job;

@@ -74,7 +74,7 @@ struct sim_trace {
   uint64_t low, high;
   uint64_t event;
   uint64_t count;
-  struct sim_trace_record *records; /* owned; a ring of SIM_TRACE_RECORDS elements */
+  struct sim_trace_record *records; /* the newest records, in a ring buffer of SIM_TRACE_RECORDS elements; owned */
 };
 
 void sim_trace_init(struct sim_trace *trace);

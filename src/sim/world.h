@@ -70,7 +70,7 @@ struct sim_stats {
   uint64_t commits;  /* committed entries */
   uint64_t elections;
   uint64_t leader_changes;
-  uint64_t acked_writes; /* this and the next four numbers only count requests of the load */
+  uint64_t acked_writes; /* acknowledged writes; this and the next four counters only cover the load */
   uint64_t async_writes; /* number of asynchronous writes in acked_writes */
   uint64_t answered_reads;
   uint64_t operations;     /* ended operations, with any outcome */
@@ -112,11 +112,11 @@ struct sim_node_view {
   bool faulty;         /* an injected fault makes disk calls fail, now or later */
   bool failed;         /* the node has stopped, because its disk failed or is an older copy */
   bool is_on_copy;     /* the disk is an older copy, so the other nodes refuse messages from it */
-  bool disk_full;      /* its log found no space for a spare segment */
+  bool disk_full;      /* the node's log found no space for a spare segment */
   uint64_t disk_bytes; /* size of all files */
 
   /* Only valid while the node is up: */
-  bool votes; /* the disk is a voter in the newest configuration, and the node knows that this is committed */
+  bool votes; /* the disk is a voter in the newest configuration, which the node knows to be committed */
   struct raft_status status;
   struct hash128 state;
   struct leader_hint hint;
@@ -162,10 +162,10 @@ const struct sim_election *sim_world_election(const struct sim_world *world, uin
 /* What happens to the running disk jobs of a node that goes down. */
 enum sim_last_work {
   SIM_WORK_NOT_BEGUN,
-  SIM_WORK_DONE,     /* complete, but the node did not notice */
-  SIM_WORK_CUT_SHORT /* interrupted after some disk calls */
+  SIM_WORK_DONE,     /* the jobs complete, but the node does not notice */
+  SIM_WORK_CUT_SHORT /* the jobs are interrupted after some disk calls */
 };
-/* Stops a node. `power`: its power is cut, so unsynced writes can be lost; otherwise only its process ends. */
+/* Stops a node. If `power` is true, cuts its power, so unsynced writes can be lost. Otherwise only ends its process. */
 bool sim_world_crash(struct sim_world *world, uint8_t number, enum sim_last_work last, bool power);
 /* Starts a node. Returns false and sets *why if it is already up, or if its disk is full, faulty or damaged. */
 bool sim_world_restart(struct sim_world *world, uint8_t number, struct error *why);
@@ -183,8 +183,8 @@ bool sim_world_use_copy(struct sim_world *world, uint8_t number);
  * node. If the start fails because of the damage, wipes the disk and starts the node again. */
 bool sim_world_rot(struct sim_world *world, uint8_t number);
 /* Flips a random bit in the file `name` of a node that is down, and sets *offset to the position of the changed byte.
- * Returns false if the file is missing or empty. If a start finds the damage, the node cannot start until its disk is
- * wiped. */
+ * Returns false if the file is missing or empty. If the node detects the damage when it starts, it cannot start until
+ * its disk is wiped. */
 bool sim_world_flip(struct sim_world *world, uint8_t number, const char *name, uint64_t *offset);
 bool sim_world_pause(struct sim_world *world, uint8_t number);
 bool sim_world_resume(struct sim_world *world, uint8_t number);

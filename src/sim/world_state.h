@@ -53,7 +53,7 @@ void sim_push(struct sim_world *world, uint64_t at_us, enum sim_event_kind kind,
 /* ---- network.c ---- */
 
 struct sim_packet {
-  struct sim_packet *next; /* in a struct sim_packets, or in the list of free packets */
+  struct sim_packet *next; /* next packet in a struct sim_packets, or in the list of free packets */
   struct sim_packet *next_all;
   struct sim_exchange *exchange; /* with connections: the exchange of the packet; NULL: a new request */
   uint8_t from;                  /* the node that sends the packet */
@@ -82,7 +82,7 @@ enum sim_exchange_state {
 struct sim_exchange {
   struct sim_exchange *next_free;
   struct sim_exchange *next_all;
-  struct sim_connection *connection; /* NULL: the connection broke */
+  struct sim_connection *connection; /* the connection that carries the exchange; NULL: it broke */
   enum sim_exchange_state state;
   uint64_t deadline_us;
   size_t bytes;
@@ -92,9 +92,9 @@ struct sim_exchange {
 struct sim_connection {
   uint8_t from;
   uint8_t to;
-  struct sim_exchange *exchanges[HTTP_PIPELINE_MAX]; /* a ring, in the order of the requests */
+  struct sim_exchange *exchanges[HTTP_PIPELINE_MAX]; /* ring buffer of open exchanges, in request order */
   uint32_t first, count;
-  uint32_t returning; /* number of responses on their way; their exchanges are the first of the ring */
+  uint32_t returning; /* number of responses on their way; their exchanges are the oldest in the ring buffer */
   size_t bytes;
   uint64_t newest_us[2]; /* arrival times of the newest request and of the newest response */
   uint64_t peer_start;   /* start number of `to` when the first request arrived; 0: none has arrived */
@@ -137,8 +137,8 @@ void sim_connections_reset(struct sim_world *world, uint8_t from, uint8_t to);
 
 /* An older copy of a node's disk. */
 struct sim_copy {
-  struct simdisk *files;    /* owned; NULL: there is none */
-  struct sim_ledger ledger; /* describes only durable data */
+  struct simdisk *files;    /* the files of the copy; owned; NULL: there is no copy */
+  struct sim_ledger ledger; /* the ledger of the copy; describes only durable data */
   uint64_t disk;            /* the number of the disk */
   uint32_t starts;
 };
@@ -159,7 +159,7 @@ struct sim_node {
   /* The machine has power. Without power, the machine of a stopped node cannot refuse connections. */
   bool has_power;
   bool paused;
-  uint64_t start; /* number of the current start, from 1; counts the starts with all disks */
+  uint64_t start; /* number of the current start, from 1; keeps counting when the disk is replaced */
   struct sim_clock clock;
   struct node_address address;
   uint64_t disk;   /* the number of its disk, made by sim_disk_make */
@@ -167,7 +167,7 @@ struct sim_node {
   /* The nodes in the --peers of this node, one bit each; 0: it was started with --join. Only used with an empty
    * disk. */
   uint8_t founders;
-  bool is_on_copy; /* its disk was replaced with the older copy */
+  bool is_on_copy; /* the node's disk was replaced with the older copy */
   struct sim_copy copy;
   struct raft_transport transport;
   struct sim_storage storage;
@@ -248,7 +248,7 @@ void sim_call_arrive(struct sim_node *node, struct sim_call *call);
 void sim_call_drop(struct sim_call *call, enum sim_failure failure);
 
 struct sim_submissions {
-  struct sim_submitted **items; /* owned; request number n at [n - 1], NULL once its memory is free */
+  struct sim_submitted **items; /* the submitted requests, number n at [n - 1]; owned; NULL once freed */
   uint64_t count, capacity;
   struct list ended; /* ended requests that sim_world_next_ended has not returned yet */
   bool has_news;     /* a request has ended since the last run */
@@ -321,8 +321,8 @@ struct sim_world {
   uint64_t stop_at; /* number of the event before which runs stop; 0: none */
   uint64_t messages_count;
   uint64_t faults[SIM_FAULTS];
-  struct raft_snapshot_metrics snapshots; /* sum over the earlier starts of all nodes */
-  struct sim_clients *clients;            /* owned; NULL: no load */
+  struct raft_snapshot_metrics snapshots; /* snapshot metrics, summed over the earlier starts of all nodes */
+  struct sim_clients *clients;            /* the clients of the load; owned; NULL: no load */
   uint32_t leaving;                       /* number of pending requests that remove a voter */
   struct sim_submissions submissions;
   struct sim_recorder recorder;

@@ -54,7 +54,7 @@ static void take_text(BIO *bio, struct buffer *out) {
   BIO_free(bio);
 }
 
-/* Signs the certificate and writes the texts. Takes `cert` and `key`. */
+/* Signs the certificate, and writes it and its key as PEM. Takes `cert` and `key`. */
 static void finish(X509 *cert, EVP_PKEY *key, EVP_PKEY *signer, struct certificate *out) {
   CHECK(X509_sign(cert, signer, EVP_sha256()) > 0);
   BIO *text = BIO_new(BIO_s_mem());

@@ -14,7 +14,7 @@
 enum { OUTPUT_KEEP_BYTES = 4096 }; /* capacity of the output buffer that an idle session keeps */
 
 struct tls {
-  SSL_CTX *context; /* can be replaced, because each session keeps its own reference */
+  SSL_CTX *context; /* OpenSSL context for new sessions; replaceable, as each session keeps its own reference */
   BIO_METHOD *bio;
   int64_t expires_at;
   struct error defect; /* why members refuse the certificate; "": they accept it */
@@ -100,7 +100,8 @@ static enum status load_files(SSL_CTX *context, const struct tls_files *files, s
     return file_error(err, "--tls-cert", files->cert);
   if (has_own && SSL_CTX_use_PrivateKey_file(context, files->key, SSL_FILETYPE_PEM) != 1)
     return file_error(err, "--tls-key", files->key);
-  if (has_own && SSL_CTX_check_private_key(context) != 1) /* OpenSSL has only compared keys of the same type so far */
+  /* The call above compares the key with the certificate only if both have the same key type. */
+  if (has_own && SSL_CTX_check_private_key(context) != 1)
     return error_set(err, STATUS_INVALID, "--tls-key: cannot use %s: it is not the key of %s", files->key, files->cert);
   STACK_OF(X509_NAME) *authorities = SSL_load_client_CA_file(files->ca);
   if (authorities == NULL || SSL_CTX_load_verify_locations(context, files->ca, NULL) != 1) {

@@ -22,7 +22,7 @@ struct tls_files {
   const char *cert; /* --tls-cert: the certificate of this node, then those of intermediate CAs */
   const char *key;  /* --tls-key: its private key, not encrypted */
   const char *ca;   /* --tls-ca: the certificate authorities that sign the certificates of members */
-  const char *id;   /* the member that uses the files; NULL: the process is not a node */
+  const char *id;   /* id of the member that uses the files; NULL: the process is not a node */
 };
 
 enum {
@@ -53,8 +53,8 @@ void tls_close(struct tls_session *session); /* takes `session`, which can be NU
 enum tls_state {
   TLS_HANDSHAKE,
   TLS_OPEN,
-  TLS_ENDED, /* the peer sends nothing more */
-  TLS_FAILED /* tls_failure gives the reason; the output can contain an alert for the peer */
+  TLS_ENDED, /* the peer has closed its side and sends no more data */
+  TLS_FAILED /* the session has failed (see tls_failure); the output can contain an alert for the peer */
 };
 enum tls_state tls_state(const struct tls_session *session);
 const char *tls_failure(const struct tls_session *session);

@@ -79,7 +79,8 @@ static bool take_counted(struct bytes *cursor, struct bytes *out) {
   return bytes_take_le(cursor, 4, &len) && bytes_take(cursor, (size_t)len, out);
 }
 
-/* Also accepts operations that this version does not know, because all versions use the same head. */
+/* Reads the head of a command. Also accepts operations that this version does not know, because all versions use
+ * the same head. */
 static bool take_head(struct bytes *cursor, struct command *command) {
   struct bytes head;
   if (!bytes_take(cursor, COMMAND_HEAD_BYTES, &head)) return false;

@@ -64,7 +64,7 @@ enum op_type {
  * this level, and uses the new commands only after that. A node that does not understand the level in an OP_LEVEL stops
  * with an error message. */
 enum { COMMAND_LEVEL = 3 };
-enum { MEMBERS_SEQ_LEVEL = 3 }; /* the level of an OP_MEMBERS with a client_id */
+enum { MEMBERS_SEQ_LEVEL = 3 }; /* the command level that an OP_MEMBERS with a client_id needs */
 
 const char *op_type_name(enum op_type op);     /* "put", "mdelete", ...; otherwise "unknown" */
 enum op_type op_type_parse(struct bytes name); /* 0: there is none */
@@ -90,27 +90,27 @@ struct condition {
  * lease. */
 #define LEASE_NEW     (UINT64_C(1) << 63)
 #define LEASE_FURTHER (UINT64_C(1) << 52)
-#define LEASE_STEP    (UINT64_C(1) << 17) /* more than BATCH_ITEMS_MAX */
+#define LEASE_STEP    (UINT64_C(1) << 17) /* lease numbers reserved per log entry; more than BATCH_ITEMS_MAX */
 enum { LEASE_TTL_MS_MIN = 500, ELAPSED_MS_MAX = 1000 };
 #define LEASE_TTL_MS_MAX     (UINT64_C(10) * 365 * 24 * 3600 * 1000)
 #define LEASED_KEY_BYTES_MAX (KEY_BYTES_CAP - 8) /* maximum size of a key with a lease; see kvsm/leases.h */
 
 struct command {
-  struct bytes client_id; /* at most CLIENT_ID_BYTES_MAX; empty: no deduplication */
-  uint64_t seq;           /* 0: no deduplication; at most 2^63-1 */
+  struct bytes client_id; /* id of the client, at most CLIENT_ID_BYTES_MAX bytes; empty: no deduplication */
+  uint64_t seq;           /* the client's sequence number, at most 2^63-1; 0: no deduplication */
   uint64_t token;         /* number of the client's access token, which has its own client_ids; 0: none */
   bool is_admin;          /* the token is an admin token; see command_lease_owner */
   enum op_type op;
-  struct condition condition; /* put, delete; tokens: CONDITION_MODIFIED with the index of the current list */
-  struct bytes key;           /* put, delete, cas; delete_prefix: the prefix, which can be empty */
+  struct condition condition; /* put, delete: optional; tokens: CONDITION_MODIFIED with the current list's index */
+  struct bytes key;           /* put, delete, cas: the key; delete_prefix: the prefix, which can be empty */
   struct bytes value;         /* put, cas: the new value; other ops: the encoded configuration or tokens */
   struct bytes expected;
   uint32_t items_count; /* mput, mdelete, txn */
   struct bytes items;   /* mput, mdelete, txn: the encoded items; read them with command_next_item or txn_next_item */
   bool has_else;        /* txn: a false condition selects TXN_ELSE; if not set, a false condition is an error */
   bool grants_leases;   /* txn: at least one item has a TTL */
-  uint64_t level;       /* level: 1 to COMMAND_LEVEL */
-  uint64_t lease;       /* renew, release; put: the lease of the key, 0: none */
+  uint64_t level;       /* level: the new command level, 1 to COMMAND_LEVEL */
+  uint64_t lease;       /* renew, release: the lease; put: the lease of the key, 0: none */
   uint64_t ttl_ms;      /* lease: its TTL; put: the TTL of a new lease for the key, 0: no new lease */
   uint64_t elapsed_ms;  /* time: the advance of the cluster time, at most ELAPSED_MS_MAX */
   uint64_t limit;       /* delete_prefix: maximum number of keys to delete, 1 to SCAN_LIMIT_MAX */
@@ -174,9 +174,9 @@ struct txn_item {
   enum txn_part part;
   struct condition condition; /* TXN_IF */
   enum txn_op op;             /* TXN_THEN, TXN_ELSE */
-  uint64_t lease;             /* TXN_PUT: as in command_append_leased_item; otherwise 0 */
+  uint64_t lease;             /* TXN_PUT: the lease, as in command_append_leased_item; otherwise 0 */
   struct bytes key;
-  struct bytes value; /* TXN_PUT, CONDITION_VALUE; otherwise empty */
+  struct bytes value; /* TXN_PUT: the new value; CONDITION_VALUE: the expected value; otherwise empty */
 };
 void txn_append_item(struct buffer *items, const struct txn_item *item);
 bool txn_next_item(struct bytes *cursor, struct txn_item *item);
@@ -190,7 +190,7 @@ struct txn_result {
   struct bytes value;
 };
 void txn_append_result(struct buffer *results, const struct txn_result *result);
-/* Like txn_next_item. `cursor` starts as apply_result.results. */
+/* Reads the next result of a transaction, like txn_next_item. `cursor` starts as apply_result.results. */
 bool txn_next_result(struct bytes *cursor, struct txn_result *result);
 
 #endif

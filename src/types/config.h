@@ -20,10 +20,10 @@ enum { VERSION_BYTES_MAX = 31, DATA_PATH_BYTES_MAX = 4095, HOST_NAMES_BYTES_MAX 
 struct config {
   char id[NODE_ID_BYTES_MAX + 1];
   char version[VERSION_BYTES_MAX + 1];       /* version of the program, as /status reports it */
-  char listen_host[HOST_BYTES_MAX + 1];      /* an IP address or a name */
-  uint16_t listen_port;                      /* 0: the system picks a free port */
+  char listen_host[HOST_BYTES_MAX + 1];      /* IP address or host name to listen on */
+  uint16_t listen_port;                      /* port to listen on; 0: the system picks a free port */
   struct node_address peers[MEMBERS_MAX];    /* --peers: the founders of a new cluster, in any order */
-  uint8_t peers_count;                       /* 1: a cluster of one node; then peers[0].port is 0 if listen_port is 0 */
+  uint8_t peers_count;                       /* number of peers; if 1, peers[0].port is 0 when listen_port is 0 */
   struct node_address self;                  /* the id of this node, and its address for other nodes */
   bool joins;                                /* --join: this node joins a cluster instead of founding one */
   char host_names[HOST_NAMES_BYTES_MAX + 1]; /* --host-names: separated by commas; "": none */
@@ -52,7 +52,7 @@ struct config {
   uint64_t key_bytes_max;            /* --max-key-bytes */
   uint64_t value_bytes_max;          /* --max-value-bytes */
   uint32_t connections_max;          /* --max-connections */
-  uint32_t request_timeout_ms;       /* --request-timeout-ms: limit for a request to arrive, and for its response */
+  uint32_t request_timeout_ms;       /* --request-timeout-ms: time limit to receive a request, and to respond */
   uint32_t idle_timeout_ms;          /* --idle-timeout-ms: how long a connection can stay without a request */
   uint64_t connections_bytes;        /* --connections-bytes: memory for requests and responses of all clients */
   uint64_t watch_history_bytes;      /* --watch-history-bytes: memory for the latest changes */

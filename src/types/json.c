@@ -45,7 +45,7 @@ struct json_reader {
   bool in_string;    /* `at` is inside a string, after its opening quote */
   bool is_unescaped; /* the current string is in `unescaped`; otherwise it is a view of the text */
   size_t string_at;
-  struct buffer unescaped; /* names of open objects, then the string that is being read */
+  struct buffer unescaped; /* unescaped field names of the open objects, then the string that is being read */
 
   struct name *names; /* the fields of all open objects, outermost first; points to `few`, or is owned */
   size_t names_count;

@@ -53,7 +53,7 @@ enum { JSON_LEVELS_MAX = 8, JSON_MESSAGE_BYTES_MAX = 256 };
 struct json_object {
   void *target;
   uint32_t present;                     /* JSON_BIT of each field that the outermost object had */
-  char message[JSON_MESSAGE_BYTES_MAX]; /* the error; "" if there is none */
+  char message[JSON_MESSAGE_BYTES_MAX]; /* the error message; "" if there is none */
   unsigned depth;
   struct json_level {
     const struct json_field *field; /* the field whose value is this object or array; NULL: the outermost object */
@@ -62,7 +62,7 @@ struct json_object {
     uint32_t items;    /* array: number of complete items */
     size_t text_bytes; /* object: length of json_object.text when the object began */
   } levels[JSON_LEVELS_MAX];
-  struct buffer *text;            /* strings, until their object ends */
+  struct buffer *text;            /* buffer for the decoded strings; each stays until its object ends */
   unsigned skipping;              /* number of open objects and arrays inside an ignored value */
   const struct json_field *field; /* the field whose value comes next; NULL: the value is ignored */
   const char *name;               /* the name of that field in the JSON text */

@@ -16,7 +16,7 @@ enum {
   ASYNC_BYTES_MAX = 1 << 27,  /* memory limit for all asynchronous writes, without their commands */
   CLIENT_HASHES = 4096,       /* number of hash buckets for client addresses, for the limits per client */
   CLIENT_SHARE = 8,           /* maximum ratio of one client's connections to the free ones (exceeds_share) */
-  CLIENT_ALWAYS = 64,         /* connections, and requests in flight, that each client address can always have */
+  CLIENT_ALWAYS = 64,         /* number of connections, or of requests in flight, always allowed per address */
   ASYNC_WAIT_MS = 30000,      /* minimum timeout of a pending asynchronous write */
   KEY_BYTES_CAP = 65535,      /* highest allowed value of --max-key-bytes */
   VALUE_BYTES_CAP = 16777215, /* highest allowed value of --max-value-bytes */

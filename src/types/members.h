@@ -1,6 +1,6 @@
 /* The configuration of a cluster: the list of its members. Log entries and snapshots contain it.
  *
- * A member is a disk. Its number consists of 64 random bits, which are drawn when the data directory is created. So a
+ * A member is identified by the number of its disk: 64 random bits, drawn when the data directory is created. So a
  * node that lost its disk is a new member, although it keeps its id. Any thread may call these functions. */
 #ifndef KV_TYPES_MEMBERS_H
 #define KV_TYPES_MEMBERS_H
@@ -9,7 +9,7 @@
 #include "base/status.h"
 #include "types/limits.h"
 
-enum { HOST_BYTES_MAX = 255, ADDRESS_CHARS_MAX = HOST_BYTES_MAX + 9 /* "[HOST]:PORT" with its NUL */ };
+enum { HOST_BYTES_MAX = 255, ADDRESS_CHARS_MAX = HOST_BYTES_MAX + 9 /* size of "[HOST]:PORT" with its NUL */ };
 
 /* The id of a node, and its address for other nodes. */
 struct node_address {
@@ -40,7 +40,7 @@ struct member {
 struct members {
   uint64_t cluster; /* id of the cluster: random, not 0, and the same in all its configurations */
   uint8_t count;
-  struct member list[MEMBERS_MAX]; /* sorted by id, each id once */
+  struct member list[MEMBERS_MAX]; /* the members, sorted by id; ids are unique */
 };
 
 const char *member_role_name(enum member_role role); /* "voter", "learner", "reader" */

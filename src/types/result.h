@@ -62,10 +62,10 @@ struct apply_result {
   uint64_t ttl_ms;        /* the TTL of a lease that was granted or renewed; otherwise 0 */
   uint64_t expires_in_ms; /* the time until `lease` ends, after a put */
   enum replay replay;
-  bool is_txn;          /* the members below belong to a transaction */
+  bool is_txn;          /* this is the result of a transaction; only then are the members below set */
   bool succeeded;       /* all conditions were true */
   uint32_t condition;   /* after condition_failed: the number of the first false condition, from 0 */
-  bool has_results;     /* false for a repeated transaction, because results are not stored */
+  bool has_results;     /* `results` is set; false for a repeated transaction, because results are not stored */
   struct bytes results; /* the encoded results (txn_next_result); borrowed until the next command is applied */
 };
 
@@ -92,7 +92,7 @@ struct op_id {
 
 struct op_result {
   uint64_t owner;             /* number of the access token of the write; 0: none */
-  bool ready;                 /* false: pending, and the members below are not set */
+  bool ready;                 /* the write has ended; while it is pending, the members below are not set */
   struct apply_result result; /* the result that a synchronous write would have had */
   uint64_t index;             /* the log index of the write; 0: unknown, or it is not in the log */
 };

@@ -20,7 +20,7 @@ static bool take_number(struct bytes *cursor, size_t bytes, uint64_t *out) {
   return true;
 }
 
-/* Takes a text whose length is stored before it in `bytes` bytes. */
+/* Reads a text with a length prefix, and advances the cursor. `bytes` is the size of the prefix. */
 static bool take_text(struct bytes *cursor, size_t bytes, struct bytes *out) {
   uint64_t len;
   return take_number(cursor, bytes, &len) && take(cursor, (size_t)len, out);

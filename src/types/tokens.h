@@ -26,15 +26,15 @@ struct token_secret {
 };
 
 struct token {
-  struct bytes id; /* can contain the same characters as the id of a node */
-  /* Distinguishes the token from all earlier and later ones, even with the same id: 1 plus the log index of the list to
-   * which it was added. A rotation keeps the number. */
+  struct bytes id; /* name of the token; allows the same characters as the id of a node */
+  /* The number of the token: 1 plus the log index of the list to which it was added. It distinguishes the token from
+   * all earlier and later ones, even with the same id. A rotation keeps the number. */
   uint64_t number;
   bool admin; /* the token allows everything */
   uint8_t secrets_count;
   struct token_secret secrets[TOKEN_SECRETS_MAX];
   uint16_t grants_count;
-  struct bytes grants; /* encoded; see token_next_grant */
+  struct bytes grants; /* the encoded grants; read them with token_next_grant */
 };
 
 /* Appends a grant to `grants`, the buffer for token.grants. `rights` is a bit mask of enum token_right. The grant
@@ -51,7 +51,7 @@ bool tokens_next(struct bytes *cursor, struct token *out);
 bool tokens_find(struct bytes list, struct bytes id, struct token *out);
 /* Finds the token with this secret. Returns false if there is none, or if the secret has expired. */
 bool tokens_find_secret(struct bytes list, const uint8_t hash[SECRET_HASH_BYTES], uint64_t now_ms, struct token *out);
-/* Returns whether the bytes are a list in the right order, within the limits. */
+/* Returns whether the bytes are an encoded list of tokens that is sorted by id and within the limits. */
 bool tokens_valid(struct bytes list);
 /* These functions write a changed copy of the list to `out`. tokens_put adds or replaces a token. */
 void tokens_put(struct bytes list, const struct token *token, struct buffer *out);

@@ -29,7 +29,7 @@ async function send(method, path, { headers = {}, body, timeout = TIMEOUT_MS } =
 }
 
 async function decode(response) {
-  // The time limit can end, or the connection can break, between the head of a response and the end of its body.
+  // The timeout can expire, or the connection can break, between the head of a response and the end of its body.
   const body = await response.json().catch(response.ok ? throwNoResponse : () => ({}));
   if (!response.ok) throw new ApiError(response.status, body);
   const index = Number(response.headers.get("X-Raft-Index"));
@@ -90,8 +90,8 @@ export function pathOf(key) {
 }
 
 // Sets a key if `version` is still its current version; 0 means that the key must not exist. Otherwise, throws an
-// ApiError with the code "condition_failed". `value` has the field `value`, and also `lease` if the key has one: without
-// this field, the key would not expire any more.
+// ApiError with the code "condition_failed". `value` has the field `value`. If the key has a lease, `value` must also
+// have the field `lease`, or the key would no longer expire.
 export function put(key, version, value) {
   return write("PUT", key, version, value);
 }

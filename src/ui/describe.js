@@ -9,7 +9,7 @@ const FAULT_TEXTS = {
   fail_sync: "has a disk whose syncs fail", rot: "has flipped bits on its disk", flip: "has a flipped bit on its disk",
   rot_found: "finds damage on its disk and does not start", cut_short: "stops in the middle of a disk write",
   start_cut: "loses power while it starts", full_start: "cannot start, because its disk is full",
-  untold: "finds more log entries on its disk than it knew to be durable", clock_rate: "has a clock with another speed",
+  untold: "finds more log entries on its disk than it knew to be durable", clock_rate: "changes its clock rate",
 };
 
 const LOSSES = {

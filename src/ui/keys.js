@@ -37,7 +37,8 @@ function compare(a, b) {
   return a.length - b.length;
 }
 
-// The keys with one prefix. `items` maps a key, or the prefix of a folder, which ends with "/", to its element.
+// A folder: the keys with one prefix. `items` maps each key, and each subfolder's prefix (ending in "/"), to its
+// element.
 class Folder {
   constructor(prefix, shownFrom) {
     this.prefix = prefix;

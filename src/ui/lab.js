@@ -326,7 +326,7 @@ function openLesson(name) {
   return send({ do: "lesson", name });
 }
 
-// The list has the scenarios of the file, if there is one, and the lessons.
+// Fills the list with the scenarios of the scenario file, if there is one, and with the lessons.
 function showLessons() {
   const list = byId("lesson"), scenarios = state.scenarios ?? [];
   list.replaceChildren();

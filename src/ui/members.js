@@ -23,7 +23,7 @@ function isReachable(member, state) {
   return member.reachable ?? (member.id === state.node.id ? true : null);
 }
 
-// Returns a short word for the state of a member, its kind (good, warn, bad), and what it means or what to do.
+// Returns a label for the state of a member, its severity (good, warn, bad), and an explanation or advice.
 function judge(member, state) {
   const { node, ready, cluster } = state;
   const behind = member.match_index === null ? 0 : Math.max(0, cluster.index - member.match_index);
@@ -56,7 +56,7 @@ function listText(ids) {
   return ids.length < 2 ? ids.join("") : `${ids.slice(0, -1).join(", ")} and ${ids.at(-1)}`;
 }
 
-// Returns the kind, the headline and the explanation of the summary.
+// Returns the severity, the headline and the explanation of the summary.
 function summarize(state) {
   const { node, ready, cluster } = state;
   const voters = cluster?.members.filter(member => member.role !== "reader" && member.role !== "learner") ?? [];
@@ -69,7 +69,7 @@ function summarize(state) {
   }
   if (!state.leader) {
     if (["founding", "removed"].includes(ready?.reason)) return ["bad", "No leader", sentence(ready.err_msg)];
-    return ["bad", "No leader", "The cluster accepts no writes. If this lasts, check that at least "
+    return ["bad", "No leader", "The cluster accepts no writes. If this persists, check that at least "
       + `${majority} of the ${plural(voters.length, "voter")} run and can reach each other.`];
   }
   const leads = `${state.leader} leads in term ${node.term}`;

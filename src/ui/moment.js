@@ -45,7 +45,7 @@ export class MomentTable {
       "hint");
   }
 
-  // Shows the state of the nodes at the time `at`. The logs include the entry `index`, if there is one.
+  // Shows the state of the nodes at the time `at`. If `index` is given, the logs are scrolled to that entry.
   show(at, index = 0) {
     const { run } = this;
     const nodes = run.nodes.map((id) => {

@@ -152,7 +152,7 @@ export function closeValue() {
   root.replaceChildren(h("p", { className: "muted empty" }, "Choose a key to see its value."));
 }
 
-// Shows a change of the open key, which the list has received.
+// Shows a change of the open key. The list of keys receives these changes.
 export function followValue(change) {
   const isOwn = draft?.disabled || change.modified !== undefined && change.modified === entry?.modified;
   if (isOwn) return;
@@ -173,7 +173,7 @@ function edit(text) {
   lineEnd = lineEnds.length === 1 ? lineEnds[0] : "\n";
   controls = null;
   draft = h("textarea", { value: text, rows: 14, spellcheck: false, "aria-label": "New value" });
-  showMessage(lineEnds.length > 1 ? "warn" : "", "The line ends of this value differ. Saving makes them equal.");
+  showMessage(lineEnds.length > 1 ? "warn" : "", "This value has mixed line endings. Saving converts them to LF.");
   body.replaceChildren(draft, h("div", { className: "row" },
     h("button", { className: "primary", onclick: () => save(entry.modified) }, "Save"),
     h("button", { onclick: discard }, "Cancel"),

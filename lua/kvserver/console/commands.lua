@@ -19,7 +19,7 @@ M.READ_ONLY = "this console is read-only: start it with --rw, or type \\rw, to a
 local RESPONSE_MS <const> = 1000 -- timeout of a status request to a member
 local SNAPSHOT_MS <const>, TRANSFER_MS <const>, POLL_MS <const> = 30000, 5000, 20
 local COUNT_PAGE <const>, LOG_ENTRIES_MAX <const> = 1000, 1000
--- Options for requests. They override the options --write-mode async and --read-policy stale of the node.
+-- Request options that make writes synchronous and reads linearizable, whatever the defaults of the node are.
 local SYNC <const>, LINEARIZABLE <const> = { mode = "sync" }, { read = "readindex" }
 
 -- ---- helpers ----

@@ -14,7 +14,7 @@ local M = {}
 local Remote = {}
 Remote.__index = Remote
 
--- Takes the results of a function of kvserver.client. Returns the response; or nil and an error message if there is no
+-- Checks the results of a call to kvserver.client. Returns the response; or nil and an error message if there is no
 -- response, or if the response is an error.
 local function check(response, kind, text)
   if not response then return nil, ("%s: %s"):format(kind, text) end

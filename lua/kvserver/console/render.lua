@@ -39,7 +39,7 @@ end
 
 local add_yaml
 
--- Adds a value after `mark`, which is its key or a dash.
+-- Adds one YAML item to `lines`. `mark` precedes the value: the key of a field, or the dash of a list item.
 local function add_item(lines, indent, mark, view, show)
   if not views.has_parts(view) then
     lines[#lines + 1] = indent .. mark .. " " .. show(view)
@@ -324,7 +324,7 @@ function formats.lua(view, _, indent)
   indent = indent or ""
   if view == json.null then return "nil" end
   if type(view) == "string" then return lua_string(view) end
-  -- Uses the short form if it is exact; otherwise %q, which also writes inf as valid Lua.
+  -- Writes a float with 14 digits if they represent it exactly. Otherwise uses %q, which also writes inf as valid Lua.
   if math.type(view) == "float" then
     local short <const> = ("%.14g"):format(view)
     return tonumber(short) == view and tostring(view) or ("%q"):format(view)

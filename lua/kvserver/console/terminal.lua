@@ -51,8 +51,8 @@ local function read_line(self, prompt)
   return line, why
 end
 
--- Reads the next statement. A blank line or `;;` ends an incomplete statement. If read_line returns nil and a reason,
--- this function returns these values.
+-- Reads the next statement. A blank line or `;;` ends an incomplete statement. After Ctrl-C or at the end of the input,
+-- returns nil and a reason, as read_line does.
 local function read_statement(self)
   local text
   while true do

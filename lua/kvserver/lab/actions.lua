@@ -105,7 +105,7 @@ local WRITERS <const> = {
   end,
 }
 
--- The states of a node in which an action is possible.
+-- Maps an action to the node states in which the action is possible.
 local STATES <const> = {
   kill = "up paused dead", power_cut = "up paused dead", start = "down dead", restart = "up", pause = "up",
   resume = "paused", wipe = "down", campaign = "up", leave = "up", transfer = "up",

@@ -30,9 +30,9 @@ Session.__index = Session
 
 -- ---- one run of the scenario ----
 
--- Executes the file again for each run, because its functions can have changed its variables.
+-- Loads the scenario. The file is executed again for each run, because an earlier run may have changed its variables.
 local function load_scenario(self)
-  local text <const> = self.text:gsub("^#", "--#") -- the first line can name the program, as in `#!/bin/kvserver`
+  local text <const> = self.text:gsub("^#", "--#") -- comments out a shebang line such as `#!/bin/kvserver`
   local chunk <const>, why = load(text, "@" .. self.name, "t")
   if not chunk then return nil, why end
   local before <const> = scenario.list
@@ -66,7 +66,7 @@ local function update_position(self)
   self.event, self.at = world:events(), world:now()
 end
 
--- Runs when the simulation stops before its first event. Executes the commands of the session until the run ends.
+-- Executes the commands of the session until the run ends. It is called when the run stops before its first event.
 local function obey(self, run, cluster)
   self.cluster, self.nodes = cluster, cluster.world.ids
   repeat
@@ -283,7 +283,7 @@ end
 --- Goes back to the moment of the last action, and forgets this action.
 function Session:undo()
   local action <const> = table.remove(self.actions)
-  if not action then return nil, "Nothing was done by hand." end
+  if not action then return nil, "There is no action to undo." end
   return repeat_until(self, action.event)
 end
 

@@ -13,7 +13,7 @@ local TIMEOUT <const> = "5s"
 local ATTEMPT_MS <const> = 1000 -- timeout of the first attempt, if retries are allowed
 local PAUSE_MS <const> = 20 -- the pause before a retry
 local OUTCOME_WITHIN <const> = "10s"
-local DELETE_LIMIT <const> = 10000 -- default limit of keys for delete_prefix, as in the HTTP API
+local DELETE_LIMIT <const> = 10000 -- default maximum number of keys for delete_prefix, as in the HTTP API
 local MODES <const> = { sync = true, async = true }
 local RETRY <const> = { none = true, same_seq = true }
 
@@ -189,7 +189,7 @@ local function write(self, request, ops, see, options)
   request.mode = mode
   request.retry_ms, request.timeout_ms = options and options.retry_ms, options and options.timeout_ms
   local result <const> = run(self, request, ops, see)
-  request.mode = nil -- client:again sends the request synchronously
+  request.mode = nil -- if client:again repeats this request, it must be synchronous
   return result
 end
 

@@ -125,8 +125,8 @@ function Cluster:others(...)
   return rest
 end
 
---- Returns the role of each member: "voter", "reader" (never votes), "learner" (becomes a voter when it has the data)
--- or, only in sim, "lost" (a member whose disk was lost).
+--- Returns the role of each member: "voter", "reader" (never votes), "learner" (becomes a voter when it has caught
+-- up) or, only in sim, "lost" (a member whose disk was lost).
 -- @verb c:members()
 -- @treturn ?table id -> role; nil if no leader responds
 function Cluster:members()

@@ -185,7 +185,7 @@ function M.run(name, options, f, how)
     local world <const> = self.cluster.world
     header.nodes = world.ids
     world:note("run", header)
-    if world.virtual then -- runs must be reproducible, so Lua must be deterministic
+    if world.virtual then -- the sandbox makes Lua code deterministic, so that runs are reproducible
       sandbox.enter { seed = world.seed, now_ms = function() return world:now() end }
     end
     if how.stop_at then

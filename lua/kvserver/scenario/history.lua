@@ -117,7 +117,7 @@ end
 local WIDTH <const> = 44
 local VALUE_BYTES_MAX <const> = 24 -- maximum length of a value in a description; longer values are shortened
 local OPERATIONS_MAX <const> = 14
-local MARGIN <const> = 0.15 -- margin of a timeline on each side of the chosen operations, as a fraction of their span
+local MARGIN <const> = 0.15 -- time shown before and after the chosen operations, as a fraction of their time span
 
 local function shown(value)
   if value == nil then return "nothing" end

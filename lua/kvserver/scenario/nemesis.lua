@@ -50,7 +50,7 @@ local function draw_any(self)
 end
 
 -- Chooses a node for a fault, and marks the node as disturbed. Returns nil if the undisturbed nodes would no longer be
--- a majority; with the faults of `mixed`, this rule has random exceptions.
+-- a majority. With the faults of `mixed`, this rule is ignored with a probability of 1/8.
 local function claim(self)
   local leader <const> = draw_leader(self) -- draw_leader can wait, so the node states must be read afterwards
   local nodes <const>, healthy = self.cluster:nodes(), {}
@@ -176,7 +176,7 @@ local function restart(self, node)
   node:try_start()
 end
 
--- Crashes a node, which ends its disk errors, and starts it again.
+-- Ends the disk errors of a node by crashing the node and starting it again.
 local function repair_disk(self, node)
   if node:state() ~= "up" then self.sim:restart(node.number) end
   self.sim:crash(node.number)
@@ -403,8 +403,8 @@ local KINDS <const> = {
   kill = { "kill" }, pause = { "pause" }, partition = { "isolate", "oneway", "halves", "flaky" },
   disk = { "slow", "full" },
 }
--- The faults of the kind `mixed`: name, relative frequency and, unless the fault ends by itself, the shortest and
--- longest duration in ms.
+-- The faults of the kind `mixed`. Each row has a name, a relative frequency, and the shortest and longest duration in
+-- ms. A fault that ends by itself has no durations.
 local MIXED <const> = {
   { "crash", 8, 20, 4000 }, { "crash_and_restart", 3 }, { "power_cut", 1 }, { "wipe", 4, 1, 1500 },
   { "pause", 5, 20, 3000 }, { "isolate", 4, 100, 4000 }, { "oneway_link", 4, 100, 5000 }, { "oneway", 2, 100, 3000 },

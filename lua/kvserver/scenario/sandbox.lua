@@ -35,7 +35,7 @@ local setmetatable <const>, create <const> = setmetatable, coroutine.create
 local time <const>, clock <const>, date <const> = os.time, os.clock, os.date
 local random <const>, randomseed <const> = math.random, math.randomseed
 local rawget <const>, select <const>, type <const> = rawget, select, type
-local getmetatable <const> = debug.getmetatable -- ignores the field __metatable
+local getmetatable <const> = debug.getmetatable -- unlike the global function, this one ignores __metatable
 local quick_walk <const> = sim.walk
 
 local current -- the state of the sandbox; nil if it is not active

@@ -188,8 +188,8 @@ local function run_ready(self)
 end
 
 -- Advances the clock to the next moment for which a task waits, but not by more than STEP_MS. If the simulation stops
--- on the way, the next call continues to the same target time, unless the next awaited moment has changed. So a stop
--- does not change when the tasks run.
+-- before this target time, the next call keeps the target, unless the earliest wake-up time has changed. So a stop does
+-- not affect the times at which the tasks run.
 local function advance(self)
   local moment <const>, now <const>, stopped <const> = next_moment(self), self.now(), self.stopped
   self.stopped = nil

@@ -43,7 +43,7 @@ function Faults:cut(from, to)
   send_link(self, from, to)
 end
 
---- Ends the effect of `cut`, but not that of `link`.
+--- Reconnects a link that `cut` has cut. The faults that `link` has set stay active.
 function Faults:reconnect(from, to)
   local link <const> = direction(self, from, to)
   if not link.cut then return end

@@ -14,7 +14,7 @@ World.__index = World
 
 local FIRST_PORT <const> = 7001
 local POLL_MS <const> = 5
-local GRACE_MS <const> = 2000 -- time for a node to answer requests before it stops
+local GRACE_MS <const> = 2000 -- time limit for a stopping node to answer its pending requests
 local STOP_MS <const> = 10000
 local LOG_LEVEL <const> = "error" -- log level of the nodes; lines of lower levels would mix with the scenario's output
 
@@ -50,7 +50,7 @@ local function options_of(self, id)
   return given
 end
 
--- Closes a node when it fails. In the other worlds, such a node ends by itself.
+-- Closes a node when it fails. In the other worlds, a failed node ends by itself.
 local function watch(self, id, node)
   self.deaths[id] = node:wait_failed()
   self.servers[id] = nil

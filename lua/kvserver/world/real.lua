@@ -160,7 +160,7 @@ function World:wipe(id)
   files.remove_tree(self:data_of(id))
 end
 
---- Exchanges the data directories of two nodes that are down, and that can belong to different worlds.
+--- Exchanges the data directories of two nodes that are down. The nodes can belong to different worlds.
 function World:swap_disk(id, other_world, other_id)
   local own <const>, other <const> = self:data_of(id), other_world:data_of(other_id)
   local aside <const> = own .. ".aside"

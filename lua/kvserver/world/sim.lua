@@ -158,7 +158,7 @@ function World:run_until(is_done, event)
   local wait = { ended = self.tasks.main }
   local function look()
     local events <const>, other <const> = self:events(), self.stops[1]
-    local is_due <const> = other ~= nil and other.event <= events + 1 -- tasks that wait for this event come first
+    local is_due <const> = other ~= nil and other.event <= events + 1 -- a task that waits for the next event runs first
     if not is_due and is_done(events) then return self.tasks:settle(wait) end
     self:stop_at(is_due and events + 1 or events + 2, look)
   end

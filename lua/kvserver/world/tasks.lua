@@ -8,7 +8,8 @@ local uv = require "luv"
 local M = {}
 
 local NS_PER_MS <const> = 1e6
-local UNWIND_MS <const> = 1000 -- time limit for the end of a cancelled main task that waits in another coroutine
+-- Maximum time to wait for a cancelled main task to end. The end can be delayed if the task waits in another coroutine.
+local UNWIND_MS <const> = 1000
 
 local Tasks = {}
 Tasks.__index = Tasks

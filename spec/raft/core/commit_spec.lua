@@ -140,7 +140,7 @@ describe("commitment", function()
       assert.equal(0, c:state(1).commit_index)
     end)
 
-    it("needs more than copies on a majority, because a new leader can still replace them", function() -- (d)
+    it("needs more than replication to a majority, because a new leader can still replace the entry", function() -- (d)
       c:crash(1)
       c:take()
       c:heal()

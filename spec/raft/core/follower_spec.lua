@@ -79,7 +79,8 @@ describe("a follower", function()
   end)
 
   it("has the correct log in the end, even if messages are reordered or duplicated", function()
-    local parts = { { 0, 0, 1 }, { 1, 1, 1 }, { 2, 1, 2 }, { 3, 2, 2 } } -- prev_index, prev_term, term of the entry
+    -- Each message is { prev_index, prev_term, the term of its only entry }.
+    local parts = { { 0, 0, 1 }, { 1, 1, 1 }, { 2, 1, 2 }, { 3, 2, 2 } }
     for round = 0, 4 ^ 5 - 1 do
       local c, append = follower({ 1, 1, 1 }, 2)
       local digits = round

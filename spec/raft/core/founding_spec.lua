@@ -12,7 +12,7 @@ local function new(options)
   return cluster.new(options)
 end
 
--- Sends a node a vote request of another founder. Returns the reply, or nil.
+-- Sends a vote request from the founder `from` to the node `to`. Returns the reply, or nil.
 local function ask(c, from, to, term, fields)
   local message = { type = "vote", from = from, to = to, term = term, cluster = 0, founders = 2 | 4 | 8 }
   for field, value in pairs(fields or {}) do message[field] = value end

@@ -83,7 +83,7 @@ local ACTIONS <const> = {
     end
   end },
   { 6, add_or_remove },
-  { 1, function(c, _, number) -- loses a disk; if a cluster exists, the new disk gets no founders and can only join
+  { 1, function(c, _, number) -- wipes a disk; if a cluster exists, the node can then only join, not found one
     local may_lose = c:tolerates_loss(c.nodes[number].id) or c.may_lose_majority and c.clusters[1]
     if may_lose then c:lose(number, c.clusters[1] and {}) end
   end },

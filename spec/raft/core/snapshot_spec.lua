@@ -180,7 +180,7 @@ describe("a leader whose log begins after a snapshot", function()
   end)
 end)
 
--- Returns a follower in term 2. Its log has entries with these terms, from index 1 on.
+-- Returns a follower in term 2. `terms` lists the terms of its log entries, starting at index 1.
 local function new_follower(terms, fields)
   local options = { nodes = 3, self = 2, log = terms, hard_state = { term = 2 } }
   for key, value in pairs(fields or {}) do options[key] = value end

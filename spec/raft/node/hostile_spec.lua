@@ -55,8 +55,7 @@ function Victim:one_of(...)
   return (select(self.random(select("#", ...)), ...))
 end
 
--- Returns a random index. It is often an important index of the node, such as the commit index, or the one before or
--- after that.
+-- Returns a random index. It often differs by at most 1 from an important index of the node, such as the commit index.
 function Victim:index()
   local state <const> = self.state
   local index <const> = self:one_of(0, state.first_index, state.snapshot_index, state.commit_index, state.last_index,

@@ -396,7 +396,7 @@ describe("a leader that cannot commit a change because a voter is lost", functio
 end)
 
 describe("a report that a disk was removed", function()
-  it("is ignored if it is older than the last message of the leader, and is corrected by a later one", function()
+  it("is ignored if it is older than the leader's last message, and a later message overrides it", function()
     local n <close> = nodes.new(3)
     n:elect(1)
     for _, ahead in ipairs { 0, 1 } do

@@ -291,7 +291,7 @@ describe("a member that needs entries which are no longer in the leader's log", 
         if message.type ~= "install" then return false end
         assert.is_true(#message.entries <= 100)
         sent[#sent + 1] = message
-        return true -- the piece is delivered below, once the leader sends no more
+        return true -- the piece is delivered below, when the leader has stopped sending
       end)
       if not n[1]:work() and not n[3]:work() then
         if #sent == 0 then break end
@@ -610,7 +610,7 @@ describe("a member that needs entries which are no longer in the leader's log", 
 end)
 
 describe("a write whose index is covered by an installed snapshot", function()
-  it("ends with timeout, because its outcome is unknown", function()
+  it("ends with the status `timeout`, because its outcome is unknown", function()
     local n <close> = nodes.new(3, { snapshot_threshold = 10, snapshot_tail = 0, install_bytes = 4096 })
     n:elect(1)
     n:heartbeat(1)

@@ -142,7 +142,7 @@ describe("a proposal", function()
     assert.same({ nil, "no_leader" }, { fresh:propose(put("k", "v")) })
   end)
 
-  it("ends with timeout at its deadline, but can be applied later", function()
+  it("ends with the status `timeout` at its deadline, but can be applied later", function()
     n.down[2], n.down[3] = true, true
     local wait = n[1]:propose(put("k", "v"), n.clock[1] + 100)
     n:settle()
@@ -287,7 +287,7 @@ describe("a proposal", function()
       assert.is_nil(n[1]:outcome(wait))
     end)
 
-    it("ends with ok if the old leader is elected again and commits the entry", function()
+    it("ends with the status `ok` if the old leader is elected again and commits the entry", function()
       n:lose_contact(1)
       n.down = {}
       n:elect(1)

@@ -16,8 +16,8 @@ local function put(d, name, bytes)
   assert(file:sync())
 end
 
--- Opens a store and returns a table with it. In this table, `saved` is the index of the last snapshot that was saved
--- successfully, and `tried` has the indices of all attempts.
+-- Opens a snapshot store, and returns a table with the fields `disk`, `store`, `saved` and `tried`. `saved` is the
+-- index of the last snapshot that was saved successfully, and `tried` has the indices of all attempts.
 local function started(d)
   return { disk = d, store = snapshots.open(d), saved = 0, tried = {} }
 end

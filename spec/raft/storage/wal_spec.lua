@@ -181,7 +181,7 @@ describe("a write-ahead log as the storage of a node", function()
     assert.equal(3, w:last_index())
   end)
 
-  it("can be reset to an empty log that begins after a snapshot, and keeps this state in a restart", function()
+  it("can be reset to an empty log that begins after a snapshot, and keeps this state after a restart", function()
     w:append(entries(1, 1, "a", "b", "c"))
     assert.is_true(w:reset(2, 5))
     assert.same({ nil, "invalid" }, { w:reset(2, 5) })
@@ -507,7 +507,7 @@ describe("a write-ahead log's space", function()
     assert.is_true(#sizes >= 8 and sizes[#sizes] == 262144 / 16)
   end)
 
-  it("is reported as short while the log uses most of the disk, until a snapshot covers the log", function()
+  it("is reported as low while the log uses most of the disk, until a snapshot covers the log", function()
     d = disk.simulate { seed = 1 }
     d:set_capacity(1000000)
     w = assert(wal.open(d, with { segment_bytes = 65536 }))

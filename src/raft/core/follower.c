@@ -42,8 +42,8 @@ static bool accept_leader(struct raft *raft, const struct raft_message *message,
   return true;
 }
 
-/* Returns the first uncommitted entry that has the same term as the entry at `index`. The leader can then skip all
- * entries of this term at once. */
+/* Returns the index of the first uncommitted entry that has the same term as the entry at `index`. The leader can then
+ * skip all entries of this term at once. */
 static uint64_t first_of_term(const struct raft *raft, uint64_t index) {
   uint64_t term = raft_term_of(raft, index);
   uint64_t low = raft->commit_index + 1;

@@ -22,8 +22,9 @@ void raft_set_hard_state(struct raft *raft, struct raft_output *out, uint64_t te
 void raft_advance_commit(struct raft *raft, uint64_t index);
 /* Removes the entries from `index` on, none of which is committed. */
 void raft_truncate(struct raft *raft, uint64_t index, struct raft_output *out);
-/* Returns whether these members can elect a leader, commit an entry or confirm a round. `members` has one bit per index
- * in members.list. This needs a majority of the voters, or all voters while a cluster is being founded. */
+/* Returns whether these members can elect a leader, commit an entry or confirm a round. Such a decision needs a
+ * majority of the voters, or all voters while a cluster is being founded. `members` has one bit per index in
+ * members.list. */
 bool raft_can_decide(const struct raft *raft, uint64_t members);
 static inline bool raft_is_founding(const struct raft *raft) {
   return !raft->members.is_founded;

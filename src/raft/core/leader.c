@@ -198,8 +198,8 @@ static bool can_take_back(const struct raft *raft) {
          !have_same_voters(&raft->members, &raft->settled);
 }
 
-/* Returns whether a majority of these voters may be running. Disks that are not members any more count as running,
- * because this leader cannot know whether they are. */
+/* Returns whether a majority of these voters may be running. Disks that are no longer members count as running, because
+ * this leader cannot know their state. */
 static bool may_decide(const struct raft *raft, const struct raft_members *members) {
   uint32_t voters = 0, count = 0;
   for (uint8_t i = 0; i < members->count; i++) {
@@ -486,7 +486,7 @@ static void handle_refusal(struct raft *raft, struct raft_peer *peer, const stru
   probe(raft, peer, agreed_at_most(raft, peer, reply) + 1);
 }
 
-/* Handles a reply from another start of the peer: the peer has restarted, and can have lost entries that were not
+/* Handles a reply with a different start number: the peer has restarted, and may have lost entries that were not
  * durable. Ignores delayed replies from an earlier start. */
 static void restarted(struct raft *raft, struct raft_peer *peer, uint64_t start) {
   bool is_first = peer->start == 0;

@@ -11,7 +11,7 @@
 
 #include "types/members.h"
 
-enum { RAFT_NONE = 0 /* no disk has this number; it means: no vote, no leader, or no receiver */ };
+enum { RAFT_NONE = 0 /* an invalid disk number, which stands for no vote, no leader, or no receiver */ };
 
 enum raft_message_type {
   RAFT_APPEND,

@@ -91,10 +91,10 @@ struct raft_log_view {
 struct raft_config {
   uint64_t self;              /* the number of this node's disk; not RAFT_NONE */
   bool has_fixed_leader;      /* there is a fixed leader (members.fixed_leader); it begins a new term at each start */
-  uint32_t heartbeat_ms;      /* > 0 */
-  uint32_t election_min_ms;   /* > heartbeat_ms */
-  uint32_t election_max_ms;   /* > election_min_ms; timeouts are drawn from [min, max) */
-  uint32_t inflight_max;      /* 1 .. RAFT_INFLIGHT_MAX */
+  uint32_t heartbeat_ms;      /* interval between heartbeats; > 0 */
+  uint32_t election_min_ms;   /* lower bound of the random election timeout; > heartbeat_ms */
+  uint32_t election_max_ms;   /* exclusive upper bound of the election timeout; > election_min_ms */
+  uint32_t inflight_max;      /* maximum number of AppendEntries in flight per peer; 1 .. RAFT_INFLIGHT_MAX */
   uint64_t message_bytes_max; /* maximum size of the entries in one AppendEntries; one entry can be larger */
   struct raft_log_view log;
 };
@@ -120,8 +120,8 @@ struct raft_start {
 enum raft_event_type {
   RAFT_EVENT_TIMEOUT, /* the deadline of the last output has passed; an earlier or later event does no harm */
   RAFT_EVENT_MESSAGE, /* `message` has arrived; it is well-formed, and this disk is its receiver */
-  RAFT_EVENT_PROPOSE, /* `count` new entries; a leader accepts them unless it is transferring its leadership */
-  RAFT_EVENT_CHANGE,  /* one new entry, which changes the configuration to `members` (raft_change in leader.c) */
+  RAFT_EVENT_PROPOSE, /* append `count` entries; a leader accepts them unless it is transferring its leadership */
+  RAFT_EVENT_CHANGE,  /* append an entry that changes the configuration to `members` (raft_change in leader.c) */
   RAFT_EVENT_MEMBERS, /* `members` is the configuration in force from now on */
   RAFT_EVENT_READ,
   RAFT_EVENT_FLUSH,     /* the end of a turn: the leader sends the new entries */
@@ -194,9 +194,10 @@ struct raft_output {
 /* ---- state; the owner can read it, but only the core changes it ---- */
 
 enum raft_peer_state {
-  RAFT_PEER_REPLICATE, /* receives new entries at once */
-  RAFT_PEER_PROBE,     /* receives only heartbeats: the logs can differ before next_index, or the peer's disk is full */
-  RAFT_PEER_SNAPSHOT   /* needs entries that the leader's log no longer has, so the owner sends a snapshot */
+  RAFT_PEER_REPLICATE, /* the peer receives new entries at once */
+  /* The peer receives only heartbeats, because the logs can differ before next_index, or because its disk is full. */
+  RAFT_PEER_PROBE,
+  RAFT_PEER_SNAPSHOT /* the peer needs entries that were removed from the log, so the owner sends a snapshot */
 };
 
 struct raft_peer {
@@ -283,6 +284,7 @@ bool raft_has_space(const struct raft *raft);
 /* Returns the index of a disk in members.list; -1 if the list does not contain the disk. */
 int raft_position_of(const struct raft_members *members, uint64_t number);
 const char *raft_message_type_name(enum raft_message_type type); /* "append", "append_reply", ... */
-const char *raft_role_name(enum raft_role role); /* "leader", "follower", "candidate" (also for a pre-candidate) */
+/* Returns "leader", "follower" or "candidate". A pre-candidate is reported as "candidate". */
+const char *raft_role_name(enum raft_role role);
 
 #endif

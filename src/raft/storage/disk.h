@@ -28,9 +28,9 @@ struct disk;
 struct disk_file;
 
 enum disk_open {
-  DISK_OPEN_READ,  /* the file must exist; only for reading */
-  DISK_OPEN_WRITE, /* the file must exist; for reading and writing */
-  DISK_CREATE      /* creates an empty file, which must not exist yet; for reading and writing */
+  DISK_OPEN_READ,  /* opens an existing file for reading only */
+  DISK_OPEN_WRITE, /* opens an existing file for reading and writing */
+  DISK_CREATE      /* creates an empty file for reading and writing; the file must not exist yet */
 };
 
 typedef void disk_name(void *context, const char *name); /* borrows `name` */

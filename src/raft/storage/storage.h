@@ -22,7 +22,7 @@ enum { LOG_ENTRY_HEAD_BYTES = 12 };
 struct log_entry {
   uint64_t index; /* from 1 */
   uint64_t term;
-  struct bytes command; /* empty: the no-op entry of a new leader */
+  struct bytes command; /* the encoded command; empty in the no-op entry of a new leader */
 };
 
 void log_entry_encode(struct buffer *out, uint64_t term, struct bytes command);
@@ -44,7 +44,7 @@ struct stable_store {
 uint64_t stable_get_current_term(struct stable_store *store);
 /* Sets the current term. A higher term removes the vote. Returns STATUS_INVALID for a lower term. */
 enum status stable_set_current_term(struct stable_store *store, uint64_t term);
-/* Returns false if there is no vote in the current term. */
+/* Sets *number to the candidate that got the vote in the current term. Returns false if there is no such vote. */
 bool stable_get_voted_for(struct stable_store *store, uint64_t *number);
 /* Records a vote in the current term. Returns STATUS_INVALID if there is another vote. */
 enum status stable_set_voted_for(struct stable_store *store, uint64_t number);
@@ -96,9 +96,10 @@ struct snapshot_mark {
 
 struct snapshot_store;
 struct snapshot_writer;
-struct snapshot_reader; /* stays readable until it is closed, even if the store removes the snapshot */
+struct snapshot_reader; /* an open snapshot; stays readable until it is closed, even if the store removes it */
 
-/* These functions block. Any thread may call them, but only one per writer or reader. `err` may be NULL. */
+/* These functions block. Any thread may call them, but only one thread at a time may use each writer or reader. `err`
+ * may be NULL. */
 struct snapshot_store_ops {
   /* Begins a snapshot of about `bytes`. Returns STATUS_DISK_FULL if there is not enough space. */
   enum status (*create)(struct snapshot_store *store, uint64_t bytes, struct snapshot_writer **out, struct error *err);

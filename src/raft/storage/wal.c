@@ -467,7 +467,7 @@ static uint64_t storage_space(struct raft_storage *base) {
 static bool storage_want_space(struct raft_storage *base, uint64_t bytes) {
   struct wal *wal = wal_of(base);
   uint64_t need = bytes + overhead(wal, 2 * bytes);
-  if (largest_space(wal) < need) { /* otherwise there is enough space as soon as the waiting batches are written */
+  if (largest_space(wal) < need) { /* if false, there is enough space once the waiting batches are written */
     wal->segments.announced_bytes = wal_align(WAL_HEAD_BYTES + need);
     keep_spares(wal, false);
   }

@@ -38,7 +38,7 @@ enum {
   WAL_SEGMENT_BYTES_MIN = 4096,
   WAL_FIRST_BYTES_MAX = 1 << 22,   /* maximum size of the first segment after a start, if no spare exists */
   WAL_BATCH_BYTES_MAX = 1 << 22,   /* size above which a batch accepts no more records */
-  WAL_COMMAND_BYTES_MAX = 1 << 29, /* maximum size of a command; larger ones are STATUS_TOO_LARGE */
+  WAL_COMMAND_BYTES_MAX = 1 << 29, /* maximum size of a command; a larger one causes STATUS_TOO_LARGE */
   WAL_SPARES_MAX = 2,              /* number of spares at which old segments are removed instead of reused */
   WAL_RESERVE_BYTES = 65536,       /* maximum space in a segment that is reserved for hard states and no-ops */
   WAL_LEAST_SHARE = 16, /* divisor for the minimum segment size: 1/16 of the usual size, on an almost full disk */
@@ -71,7 +71,8 @@ struct wal_owner {
 };
 
 /* Recovers the log and starts a new segment, on the calling thread. Keeps `disk`. Returns owned in *out.
- * STATUS_CORRUPT: the log is damaged, and `err` says where, why and what to do. STATUS_INVALID: wrong options. */
+ * STATUS_CORRUPT: the log is damaged, and `err` says where, why and what to do. STATUS_INVALID: the options are
+ * invalid. */
 enum status wal_open(struct disk *disk, const struct wal_options *options, const struct wal_owner *owner,
                      struct wal **out, struct error *err);
 /* Writes the remaining batches and a seal (wal_format.h), on the calling thread. Frees the log, even after an error. No
@@ -95,7 +96,8 @@ bool wal_take_completed(struct wal *wal, uint64_t *number, uint64_t *last_index)
 
 /* Makes a spare segment if one is needed. Call this after wal_open, and regularly while wal_disk_full returns true. */
 void wal_make_space(struct wal *wal);
-bool wal_disk_full(const struct wal *wal); /* the last attempt to make a spare segment found no disk space */
+/* Returns whether the last attempt to make a spare segment failed for lack of disk space. */
+bool wal_disk_full(const struct wal *wal);
 const struct wal_metrics *wal_metrics(const struct wal *wal);
 const char *wal_failure(const struct wal *wal); /* error message if the log has failed; otherwise NULL */
 

@@ -21,7 +21,7 @@ struct wal_sync {
 struct wal_batch {
   struct buffer bytes;    /* head, payload, padding */
   struct wal_sync sync;   /* newest sync that is complete when this batch is durable */
-  bool closed;            /* records must not be added any more */
+  bool closed;            /* the batch is complete, and accepts no more records */
   struct wal_state after; /* state of the log after this batch; valid if `closed` */
   uint64_t sequence;      /* sequence number of the batch's segment; set when a job writes the batch */
   uint64_t offset;
@@ -70,7 +70,7 @@ void wal_entries_drop(struct wal_entries *entries, uint64_t index);
 /* Updates the positions of entries. Call this after the entries from `offset` on in segment `from` were copied to
  * `to_offset` in segment `to`. */
 void wal_entries_move(struct wal_entries *entries, uint64_t from, uint64_t offset, uint64_t to, uint64_t to_offset);
-/* Returns false if the entry is neither in the log nor directly before it. */
+/* Finds the term of an entry. Returns false if the entry is neither in the log nor directly before it. */
 bool wal_entries_term(const struct wal_entries *entries, uint64_t index, uint64_t *term);
 /* These functions implement the members of log_store_ops with the same names. */
 uint64_t wal_entries_last_members(const struct wal_entries *entries, uint64_t lo, uint64_t hi);

@@ -11,7 +11,7 @@ static const uint8_t magic[8] = {'K', 'V', 'W', 'A', 'L', 0, 0, WAL_VERSION};
 
 enum {
   HEAD_CHECK_AT = WAL_HEAD_BYTES - 8,
-  CHECKED_AT = 8 /* position in a batch where the checked bytes begin */
+  CHECKED_AT = 8 /* position in a batch of the first byte that the checksum covers */
 };
 
 struct wal_name wal_name_of(enum wal_file_kind kind, uint64_t number) {

@@ -106,7 +106,8 @@ static enum status make_spare(struct disk *disk, const struct wal_spare *spare, 
   return status;
 }
 
-/* Returns the size of a new spare: at most a quarter of `left`, unless that is too small. 0: no space. */
+/* Returns the size of a new spare: at most a quarter of the free space `left`, unless that is too small for a segment.
+ * Returns 0 if there is no space. */
 static uint64_t spare_size(uint64_t usual, uint64_t least, uint64_t left) {
   uint64_t bytes = usual;
   while (bytes > left / 4 && bytes / 2 >= least)

@@ -27,7 +27,7 @@ struct dto_field {
   const char *name;
   enum dto_kind kind;
   bool required; /* the field must be present in JSON; a missing optional field is 0 */
-  size_t offset; /* position in struct raft_message */
+  size_t offset; /* offset of the field in struct raft_message */
 };
 
 struct dto_shape {
@@ -71,7 +71,8 @@ enum status dto_identify(struct dto *dto, const struct members *members, uint64_
 #define DTO_BINARY_TYPE "application/x-kvserver-raft"
 
 void dto_binary_encode(const struct dto *dto, struct buffer *out);
-/* Returns STATUS_INVALID if the body is not one valid message of this type. out->entries borrows from `body`. */
+/* Decodes a binary body. Returns STATUS_INVALID if the body is not exactly one valid message of this type. out->entries
+ * borrows from `body`. */
 enum status dto_binary_decode(struct bytes body, enum raft_message_type type, struct dto *out, struct error *err);
 
 /* ---- JSON ---- */
@@ -91,7 +92,8 @@ enum status dto_binary_decode(struct bytes body, enum raft_message_type type, st
  * from, to, start, round, ...) are optional: a missing number is 0. Integers have 64 bits. Unknown fields are ignored.
  * Any thread may call these functions. */
 
-/* Replaces the content of `out`. Returns STATUS_INVALID if an entry contains no valid command. */
+/* Encodes a message as JSON, replacing the content of `out`. Returns STATUS_INVALID if an entry contains no valid
+ * command. */
 enum status dto_json_encode(const struct dto *dto, struct buffer *out);
 
 /* Buffers for decoding. Use the same struct for many calls, so that its memory is allocated only once. */

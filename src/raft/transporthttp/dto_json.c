@@ -406,7 +406,7 @@ static void write_command(struct buffer *out, const struct command *command) {
   } else if (command->items_count > 0) {
     write_items(out, command);
   } else if (command->op == OP_LEASE || command->op == OP_RENEW || command->op == OP_RELEASE) {
-    /* all fields are written above */
+    /* The fields of these operations were already written above. */
   } else if (command->op == OP_MEMBERS) {
     write_bytes(out, "value", command->value);
   } else if (command->op == OP_TOKENS) {

@@ -47,7 +47,7 @@ struct link {
   uint32_t sent_first;
   uint32_t sent_count;
   size_t sent_bytes;
-  uint32_t failures; /* failures since the last success */
+  uint32_t failures; /* number of failures since the last success */
   uint64_t retry_ms; /* time of the next attempt; nothing is sent earlier */
 };
 
@@ -154,7 +154,7 @@ static bool has_space(const struct link *link, struct bytes entries) {
 static void fill(const struct transporthttp *transport, struct dto *dto, const struct raft_message *message,
                  struct bytes entries) {
   *dto = (struct dto){.message = *message, .entries = entries};
-  memcpy(dto->from_id, transport->options.id, strlen(transport->options.id) + 1); /* snprintf is much slower */
+  memcpy(dto->from_id, transport->options.id, strlen(transport->options.id) + 1); /* much faster than snprintf */
 }
 
 static void link_send(struct link *link, const struct raft_message *message, struct bytes entries) {
@@ -190,7 +190,7 @@ static void close_peer(struct peer *peer) {
 static void open_peer(struct transporthttp *transport, struct peer *peer, const struct node_address *at) {
   static const char *const lanes[] = {
       [RAFT_LANE_CONTROL] = "control", [RAFT_LANE_ENTRIES] = "entries", [RAFT_LANE_SNAPSHOT] = "snapshot"};
-  transport->closing = true; /* requests in flight end without calls of `events` */
+  transport->closing = true; /* do not call `events` for the requests in flight that now end */
   close_peer(peer);
   transport->closing = false;
   peer->at = *at;
@@ -253,7 +253,7 @@ static void transport_reply(struct raft_transport *base, const struct node_addre
     if (!inbound->json)
       dto_binary_encode(&dto, &transport->scratch);
     else
-      CHECK(dto_json_encode(&dto, &transport->scratch) == STATUS_OK); /* only entries can be invalid */
+      CHECK(dto_json_encode(&dto, &transport->scratch) == STATUS_OK); /* cannot fail: a reply has no entries */
     http_exchange_reply(exchange, expected ? 200 : STATUS_MISDIRECTED, inbound->json ? json_type : DTO_BINARY_TYPE,
                         none, buffer_view(&transport->scratch));
   } else if (!inbound->json) {
@@ -267,8 +267,8 @@ static void transport_reply(struct raft_transport *base, const struct node_addre
   free(inbound);
 }
 
-/* Checks that a message comes from the member whose certificate the connection has. If the sender became a member a
- * short time ago, this node may not know its id yet. Then the certificate of any member is accepted. */
+/* Checks that the sender of a message is the member in the certificate of the connection. If the sender has just
+ * joined, this node may not know its id yet. Then the certificate of any member is accepted. */
 static enum status check_certificate(const struct transporthttp *transport, const struct http_exchange *exchange,
                                      const struct dto *dto, struct error *err) {
   const char *proven = http_exchange_member(exchange);

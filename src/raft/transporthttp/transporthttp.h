@@ -21,7 +21,7 @@ struct transporthttp;
 enum {
   /* limit for the size of unanswered requests on a connection; above it, no entries are sent */
   LINK_INFLIGHT_BYTES_MAX = 33554432,
-  LINK_BYTES_PER_MS_MIN = 1024 /* lowest speed between members that the timeouts allow for */
+  LINK_BYTES_PER_MS_MIN = 1024 /* lowest transfer rate between members that the timeouts tolerate */
 };
 
 struct transporthttp_options {
@@ -40,7 +40,7 @@ struct transporthttp_events {
   /* Called for each incoming message. For a request, the node must reply with `token`. For a reply, `token` is NULL. */
   void (*receive)(void *context, const struct raft_message *message, struct bytes entries, void *token,
                   uint64_t now_ms);
-  /* Called when requests to the node with the disk `peer` fail, so that messages to `peer` can be lost. */
+  /* Called when requests to a node fail. Messages to it may have been lost. `peer` is the number of its disk. */
   void (*peer_down)(void *context, uint64_t peer, uint64_t now_ms);
   uint64_t self; /* the number of this node's disk */
   /* the configuration in force, used to complete hand-written JSON messages (dto_identify); kept */
@@ -53,7 +53,7 @@ void transporthttp_destroy(struct transporthttp *transport);
 struct raft_transport *transporthttp_base(struct transporthttp *transport);
 /* Starts to send messages, and to pass incoming ones to `events`. Before this call, all messages are dropped. */
 void transporthttp_start(struct transporthttp *transport, const struct transporthttp_events *events);
-/* Sends the messages of this turn, with one write per connection. */
+/* Sends the messages that were queued in this turn of the loop, with one write per connection. */
 void transporthttp_flush(struct transporthttp *transport);
 
 /* Returns true if requests for this path must be passed to transporthttp_handle. The HTTP server must classify these
