@@ -1,4 +1,4 @@
---- Runs all scenarios in the simulator, with many seeds, and then the short ones with real processes.
+--- Runs all scenarios in the simulator, with many seeds, and then the short scenarios with real processes.
 --
 --     kvserver --script scenarios/all.lua [--seeds A..B] [--only WORD] [--world W]
 --
@@ -10,7 +10,7 @@ local runner = require "kvserver.scenario.runner"
 local task = require "kvserver.task"
 
 local TIMEOUT_MS <const> = 900000
--- Number of scenarios with real processes that run in parallel; each uses little CPU time.
+-- Number of scenarios that run in parallel when the nodes are real processes. Each scenario uses little CPU time.
 local RUNS_AT_A_TIME <const> = 3
 local SEEDS <const> = { first = 1, last = 100 }
 local OPTIONS <const> = {
@@ -38,7 +38,7 @@ local DIRECTORY <const> = arg[0]:match "^(.*)/[^/]*$" or "."
 
 local total = { passed = 0, failed = 0 }
 
--- Prints the results of a run of the scenario runner, and adds them to the totals. A run without results counts as a
+-- Prints the results of one scenario file, and adds them to the totals. A run that printed no results counts as a
 -- failure.
 local function add(name, done)
   local passed, failed, undecided = done.stdout:match "(%d+) passed, (%d+) failed, (%d+) undecided, %d+ skipped\n$"

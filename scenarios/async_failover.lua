@@ -1,14 +1,17 @@
 -- A leader responds to an asynchronous write as soon as it has accepted the write. Later, only this node can report the
 -- outcome. The scenarios check that the outcome is correct after the leader has failed:
 --
---   * The leader is isolated, and the next leader replaces the writes in the log. The old leader must report that they
---     had no effect.
---   * The followers receive the writes, but the leader does not receive their replies. The leader must report later
+--   * The leader is isolated, and the next leader replaces the writes in the log. The old leader must report that the
+--     writes had no effect.
+--   * The followers receive the writes, but their replies do not reach the leader. The old leader must later report
 --     that the writes were applied.
 --   * The leader loses power. The outcome stays unknown. A retry with the same seq must apply each write exactly once.
 --
--- A scenario would fail if a node reported a success before the write was applied, reported a failure only because it
--- lost its leadership, or reported outcomes of writes that it had accepted before a restart.
+-- A scenario would fail if a node reported:
+--
+--   * a success before the write was applied
+--   * a failure only because the node had lost its leadership
+--   * the outcome of a write that the node had accepted before a restart
 --
 --     kvserver --script scenarios/async_failover.lua [--world sim|inproc|child]
 local kv = require "kvserver.scenario"
@@ -18,7 +21,7 @@ local WRITES <const> = 5
 -- The election timeout is long, so that an isolated leader can accept the writes before it steps down.
 local CONFIG <const> = { election_ms = "1000-2000" }
 
--- Sends asynchronous writes of different keys to the leader. Returns the client and the responses.
+-- Sends WRITES asynchronous writes to the leader, each with its own key. Returns the client and the responses.
 local function write_async(c, leader)
   local client, accepted = c:client { via = leader, retry = "none" }, {}
   for i = 1, WRITES do

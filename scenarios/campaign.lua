@@ -1,7 +1,9 @@
--- Runs simulated clusters with random faults of every kind. The seed determines the size of the cluster, its timing,
--- network, storage and load, and all faults. The scenario would fail if an event violated any guarantee of Raft, if the
--- history of the clients were not linearizable, or if the cluster made no progress although a majority of the nodes can
--- work.
+-- Runs simulated clusters with random faults of every kind. The seed determines the faults, and the cluster's size,
+-- timing, network, storage and load. The scenario would fail if:
+--
+--   * an event violated any guarantee of Raft
+--   * the client history were not linearizable
+--   * the cluster made no progress while a majority of the nodes was available
 --
 --     kvserver --script scenarios/campaign.lua --seeds 1..1000
 --
@@ -26,18 +28,18 @@ local LOAD_ENDS_MS <const> = 54000
 local END_MS <const> = 60000
 local PROGRESS_MS <const> = 10000 -- time limit for progress while a majority of the nodes is available
 local SETTLE_MS <const> = 3000    -- time to wait for delayed messages after the last fault
-local RECONNECT_MS <const> = 1000 -- time to wait for blocked messages after a partition
+local RECONNECT_MS <const> = 1000 -- time to wait, after a partition ends, for the messages that it blocked
 local AWAY_MS <const> = 1500
 local CALM_MS <const> = 2500
 -- Time limit for a leader to step down: the shortest election timeout plus a heartbeat, on a clock at half speed.
 local STEP_DOWN_MS <const> = 800
 local DRAIN_MS <const> = 10000
 local POLL_MS <const> = 20
-local LOG_SLACK <const> = 500     -- number of entries by which a log may exceed the limit of the snapshot options
-local SEGMENTS_MAX <const> = 8    -- the largest number of segments of a log, including spare ones
+local LOG_SLACK <const> = 500     -- number of entries by which a log may exceed snapshot_threshold + snapshot_tail
+local SEGMENTS_MAX <const> = 8    -- maximum number of segments in a log, including spare segments
 local DISK_BYTES_SLACK <const> = 200000
 local OPERATIONS_MIN <const> = 100
--- Number of bytes that clients write during one round trip between nodes; an estimate that is rarely exceeded.
+-- Estimated number of bytes that clients write during one round trip between nodes. Clients rarely write more.
 local ROUND_TRIP_BYTES <const> = 1024
 
 local function fail(text, ...)
@@ -48,7 +50,7 @@ end
 
 -- Adds random storage options to `config`. With one seed in five, nodes take no snapshots. With the other seeds, they
 -- take snapshots often. Usually both the number and the size of the new log entries can trigger a snapshot; in some
--- runs, only their size can.
+-- runs, only the size can.
 local function draw_storage(random, config)
   config.segment_bytes = 1 << random(13, 18)
   config.cache_bytes = 1 << random(9, 16)
@@ -60,8 +62,8 @@ local function draw_storage(random, config)
   config.install_bytes = 1 << random(7, 13)
   config.install_window = 1 << random(7, 15)
   config.catch_up_bytes = random(3) == 1 and 0 or 1 << random(10, 20)
-  -- If clients write faster than a follower receives a snapshot, the leader must keep all entries that they write
-  -- during the transfer. Otherwise the leader removes these entries, and must begin again with a newer snapshot.
+  -- If clients write faster than a follower receives a snapshot, the leader must keep all entries that are written
+  -- during the transfer. If the leader removed these entries, it would have to start over with a newer snapshot.
   if math.max(config.install_window, config.install_bytes) < ROUND_TRIP_BYTES then config.catch_up_bytes = 1 << 20 end
   return config
 end
@@ -101,8 +103,13 @@ end
 
 -- ---- one run ----
 
--- A run has the fields c (the cluster), world (the simulation, see kvserver.sim), random, config, and load (the options
--- of the load).
+-- The fields of a run:
+--
+--   * c: the cluster
+--   * world: the simulation (see kvserver.sim)
+--   * random: the random number generator
+--   * config: the configuration of the simulation
+--   * load: the options of the client load
 local Run = {}
 Run.__index = Run
 
@@ -120,7 +127,7 @@ end
 
 function Run:await_writes_and_reads()
   local before <const> = self.world:stats()
-  self:await(PROGRESS_MS, "no leader, no acknowledged write or no answered read", function()
+  self:await(PROGRESS_MS, "expected a leader, an acknowledged write and an answered read", function()
     local now <const> = self.world:stats()
     return self.world:leader() ~= nil and now.acked_writes > before.acked_writes
       and now.answered_reads > before.answered_reads
@@ -130,7 +137,7 @@ end
 function Run:await_progress()
   self:await_writes_and_reads()
   local commits <const> = self.world:stats().commits
-  self:await(PROGRESS_MS, "a node has not become a voter, or has not applied all committed entries", function()
+  self:await(PROGRESS_MS, "expected every node to be a voter and to apply all committed entries", function()
     for node = 1, self.config.nodes do
       local status <const> = self.world:status(node)
       if not status.votes or (status.last_applied or 0) < commits then return false end
@@ -141,14 +148,14 @@ end
 
 -- ---- stress ----
 
-local LARGE_BYTES <const> = 4096    -- the size of a value that takes a node 5 ms to receive or send
-local READ_MS <const> = 50          -- timeout of a read at the leader, which waits only for the network
+local LARGE_BYTES <const> = 4096    -- a node needs 5 ms to receive or send a value of this size
+local READ_MS <const> = 50          -- timeout of a read at the leader; such a read waits only for the network
 local WRITE_MS <const> = 6000       -- timeout of a write that waits for slow disks
 local CATCH_UP_MS <const> = 10000   -- timeout of a catch-up; some snapshots are sent serially in 128-byte pieces
-local LAG_ENTRIES <const> = 20      -- lag in entries below which a follower counts as caught up
+local LAG_ENTRIES <const> = 20      -- a follower counts as caught up if it lags by fewer entries than this
 local REQUEST_MS <const> = 10000
 
--- Returns randomly chosen followers that form the largest possible minority of the cluster.
+-- Returns a random set of followers that is the largest possible minority of the cluster.
 local function minority(run, leader)
   local list <const> = run.c:others(leader)
   while #list > (run.config.nodes - 1) // 2 do table.remove(list, run.random(#list)) end
@@ -217,8 +224,8 @@ local stresses <const> = {
     run:sleep(300)
   end,
 
-  -- The leader is paused for up to 1 s, so another node can become leader. If no other node does, the leader must not
-  -- step down after the pause.
+  -- The leader is paused for up to 1 s, so another node can become leader. If no other node is elected, the leader must
+  -- not step down after the pause.
   long_pause = function(run, leader)
     run.world:expect "persistence"
     leader:pause()
@@ -259,7 +266,7 @@ local stresses <const> = {
     local function sent(node) return run.world:entry_bytes(leader.number, node.number) end
     local before, before_other = sent(full), sent(other)
     -- The follower with the full disk may still get some entries: its log can have some space left, and the leader
-    -- repeats lost messages.
+    -- resends lost messages.
     full.disk:full()
     run:sleep(2500)
     local bytes <const>, bytes_other <const> = sent(full) - before, sent(other) - before_other
@@ -271,8 +278,8 @@ local stresses <const> = {
     run:sleep(500)
   end,
 
-  -- A follower is down until the leader has removed log entries that the follower lacks, but for at most 3 s. Then the
-  -- follower must catch up over slow links.
+  -- A follower stays down until the leader has removed log entries that the follower lacks, or until 3 s have passed.
+  -- Then the follower must catch up over slow links.
   distant_follower = function(run, leader)
     local away <const> = minority(run, leader)[1]
     if not away or run.config.snapshot_threshold == 0 then return end
@@ -363,7 +370,7 @@ local function make_unavailable(run, node)
 end
 
 -- Makes a minority of the nodes unavailable, often including the leader. The other nodes must make progress, even if
--- their leader is asked to transfer its leadership to an unavailable node.
+-- the current leader is asked to transfer its leadership to an unavailable node.
 local function without_a_minority(run)
   local nodes <const>, returns = run.config.nodes, {}
   local first <const> = run.random(2) == 1 and run.world:leader() or run.random(nodes)
@@ -408,7 +415,7 @@ local function calm_under_load(run)
   end
 end
 
--- Blocks all messages to the leader, which must step down, so that clients use another leader.
+-- Blocks all messages to the leader. The leader must step down, so that clients can switch to a new leader.
 local function step_down(run)
   local leader <const> = run.c:leader()
   for _, node in ipairs(run.c:others(leader)) do run.c.net:oneway(node, leader) end
@@ -434,7 +441,7 @@ end
 -- Waits until all nodes have applied the same index. There can be new entries even without clients: while leases exist,
 -- the leader writes the time to the log.
 local function await_same_index(run)
-  run:await(DRAIN_MS, "the nodes did not reach the same index", function()
+  run:await(DRAIN_MS, "the nodes did not reach the same applied index", function()
     for node = 2, run.config.nodes do
       if run.world:status(node).last_applied ~= run.world:status(1).last_applied then return false end
     end
@@ -486,7 +493,8 @@ local function check_coverage(run)
     ["a snapshot is installed"] = snapshots.installed, ["a snapshot transfer resumes"] = snapshots.resumed,
     ["old entries are removed from a log"] = snapshots.cut, ["a crash interrupts a write to a disk"] = faults.cut_short,
     ["a node finds more log entries on its disk than it knew to be durable"] = faults.untold,
-    ["the power fails during a start"] = faults.start_cut, ["a node detects damage on its disk"] = faults.rot_found,
+    ["the power fails while a node starts"] = faults.start_cut,
+    ["a node detects damage on its disk"] = faults.rot_found,
   } do
     kv.sometimes(text, function() return times > 0 end)
   end

@@ -1,13 +1,13 @@
 -- Causes many kinds of faults at the same time: kills, power cuts, pauses, network partitions, full and slow disks.
--- Acknowledged writes must not be lost or applied twice, and reads must not return old values. Within 20 s after the
+-- Acknowledged writes must not be lost or applied twice, and reads must not return stale values. Within 20 s after the
 -- last fault, all nodes must have the same state. Then a write must succeed. Run the scenario with many seeds, or for a
 -- long time:
 --
 --     kvserver --script scenarios/chaos.lua --seeds 1..5000
 --     kvserver --script scenarios/chaos.lua --world child --for 10m
 --
--- With 50 or more seeds, the scenario also fails if an event of kv.sometimes never happens, such as the installation of
--- a snapshot.
+-- With 50 or more seeds, the scenario also fails if an event declared with kv.sometimes never happens. One such event
+-- is the installation of a snapshot.
 local kv = require "kvserver.scenario"
 local check = require "kvserver.check"
 local observer = require "kvserver.observer"

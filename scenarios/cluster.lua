@@ -1,6 +1,6 @@
 --- Runs three nodes on this machine until Ctrl-C. `make run` starts this script. HOST is the address of the nodes
--- (default: 127.0.0.1). DIR is the directory for their data (default: ./kvdata-cluster). All nodes get the OPTIONS,
--- such as --log-level warn.
+-- (default: 127.0.0.1). DIR is the data directory (default: ./kvdata-cluster). OPTIONS, such as --log-level warn, are
+-- passed to every node.
 --
 --     kvserver --script scenarios/cluster.lua [HOST] [--data DIR | --memory] [OPTIONS]
 local cluster = require "kvserver.cluster"
@@ -59,7 +59,7 @@ end
 local function start_nodes(host, data, options)
   local ok, nodes = pcall(cluster.start, { host = host, data = data, options = options, show_log = true })
   if ok then return nodes end
-  io.stderr:write(("The nodes did not start; see the log lines above. The ports 7001 to 7003 of %s must be free.\n")
+  io.stderr:write(("The nodes did not start; see the log lines above. Ports 7001 to 7003 on %s must be free.\n")
     :format(host))
   os.exit(1, true)
 end

@@ -1,8 +1,8 @@
 -- Ten clients increment one counter. Each client writes the next number with If-Match, so the write only succeeds if
--- nobody else has changed the counter. Meanwhile, three leaders lose power.
+-- nobody else has changed the counter. Meanwhile, the current leader loses power three times.
 --
--- The scenario would fail if an increment were lost or applied twice: then the counter would not equal the number of
--- increments at the end. INCREMENTS is the number of increments of each client.
+-- The scenario would fail if an increment were lost or applied twice, because the final value of the counter must equal
+-- the number of increments. INCREMENTS is the number of increments per client.
 --
 --     INCREMENTS=10000 kvserver --script scenarios/counter.lua [--world sim|inproc|child]
 local kv = require "kvserver.scenario"

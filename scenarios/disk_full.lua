@@ -1,7 +1,7 @@
 -- If the disk of one node is full, reads and writes must continue. If the disks of a majority are full, the cluster
 -- must refuse writes, but answer reads. When the disks have free space again, writes must work without a restart. The
--- scenario would fail if a full disk ended a node, if a refused write took effect, or if a node never checked again
--- whether its disk has free space.
+-- scenario would fail if a full disk made a node exit, if a refused write took effect, or if a node never noticed that
+-- its disk has free space again.
 local kv = require "kvserver.scenario"
 local check = require "kvserver.check"
 

@@ -1,13 +1,13 @@
--- A client that does not know the outcome of a write repeats it with the same seq. The cluster must apply the write
--- only once, even if another node has become leader, or if all nodes have restarted. In the second scenario, the leader
--- sends its log entries, but receives no replies, so the clients repeat writes that the next leader already has in its
--- log. The scenarios would fail if the table with the last request of each client were not part of the replicated
+-- A client that does not know the outcome of a write retries the write with the same seq. The cluster must apply the
+-- write only once, even if the leader has changed, or if all nodes have restarted. In the second scenario, the leader
+-- sends its log entries, but receives no replies. So the clients retry writes that the next leader already has in its
+-- log. The scenarios would fail if the dedupe table (the last request of each client) were not part of the replicated
 -- state.
 local kv = require "kvserver.scenario"
 local check = require "kvserver.check"
 
--- Writes a key, and then overwrites it with another client. Returns a function that repeats the first write, and checks
--- that the value does not change.
+-- `client` writes a key, and then a second client overwrites the key. Returns a function that retries the first write
+-- and checks that the value does not change.
 local function write_and_overwrite(c, client)
   local response <const> = client:cas("k", "", "mine")
   assert.is_true(response.ok)
@@ -15,37 +15,37 @@ local function write_and_overwrite(c, client)
   return function()
     local again <const> = client:again()
     assert.is_true(again.ok)
-    assert.equal("same", again.replay, "the repeated write was applied again")
+    assert.equal("same", again.replay, "the retried write was applied again")
     assert.equal("of another client", c:client():get("k").value)
   end
 end
 
-kv.scenario("a repeated request is applied only once", { nodes = 3, timeout = "60s" }, function(c)
+kv.scenario("a retried request is applied only once", { nodes = 3, timeout = "60s" }, function(c)
   kv.always("raft safety", check.raft(c))
   local first <const> = c:wait_leader()
   local client = c:client()
   client:put("other", "x")
   assert.equal(1, client:delete("other").deleted)
-  assert.equal(1, client:again().deleted, "the repeated delete was applied again")
+  assert.equal(1, client:again().deleted, "the retried delete was applied again")
   local check_repeated_write <const> = write_and_overwrite(c, client)
   check_repeated_write()
   assert.equal("older", client:again(1).replay)
   assert.is_nil(c:client():get("other").value)
 
-  kv.mark "the client repeats the write at another leader"
+  kv.mark "the client retries the write at a new leader"
   first:kill()
   c:wait_leader { among = c:others(first) }
   check_repeated_write()
   first:start()
   c:wait_converged()
 
-  kv.mark "the client repeats the write after a restart of all nodes"
+  kv.mark "the client retries the write after a restart of all nodes"
   for _, node in ipairs(c:nodes()) do node:kill() end
   c:start()
   check_repeated_write()
 end)
 
-kv.scenario("a request that is repeated at the next leader is applied only once", { nodes = 3, timeout = "60s" },
+kv.scenario("a request that is retried at the next leader is applied only once", { nodes = 3, timeout = "60s" },
   function(c)
     kv.always("raft safety", check.raft(c))
     local load = c:load { clients = 12, keys = 2, mix = { put = 4, cas = 2, get = 6 }, think = "30ms", timeout = "20s" }
@@ -67,7 +67,7 @@ kv.scenario("a request that is repeated at the next leader is applied only once"
         if in_doubt and op.outcome == "ok" then repeated = repeated + 1 end
       end
     end
-    kv.mark(("the clients repeated %d writes after a timeout"):format(repeated))
+    kv.mark(("the clients retried %d writes after a timeout"):format(repeated))
     assert.is_true(repeated > 0)
     check.exactly_once(load.history)
     check.linearizable(load.history)

@@ -1,6 +1,6 @@
 -- The leader loses power while clients read and write. Another node must become leader within three seconds, and the
 -- cluster must apply every acknowledged write exactly once. The scenario would fail if a leader acknowledged a write
--- before a majority had it on disk, or if the next leader applied a repeated write twice.
+-- before a majority had it on disk, or if the next leader applied a retried write twice.
 --
 --     kvserver --script scenarios/failover.lua [--world sim|inproc|child]
 local kv = require "kvserver.scenario"

@@ -1,6 +1,6 @@
--- A cluster grows from one member to five and shrinks to one again, while clients read and write. The first member also
--- leaves. The scenario would fail if a change of the members lost or repeated a write, or if no client got a response
--- for three seconds.
+-- A cluster grows from one member to five and shrinks to one again, while clients read and write. Even the founding
+-- member leaves. The scenario would fail if a write were lost or applied twice during a membership change, or if no
+-- client got a response for three seconds.
 --
 --     kvserver --script scenarios/grow_and_shrink.lua [--world sim|inproc|child]
 local kv = require "kvserver.scenario"

@@ -9,7 +9,7 @@ local check = require "kvserver.check"
 local CHANGES <const> = tonumber(arg[1]) and tonumber(table.remove(arg, 1)) or 6
 local MEMBERS_MIN <const>, MEMBERS_MAX <const> = 3, 5
 
-kv.scenario("a cluster survives kills of all nodes while its members change", {
+kv.scenario("a cluster recovers if all nodes are killed during membership changes", {
   nodes = MEMBERS_MAX, founders = MEMBERS_MIN, timeout = "900s",
 }, function(c)
   kv.always("raft safety", check.raft(c))

@@ -1,7 +1,7 @@
--- A follower is down until the leader has removed log entries that the follower lacks. After its start, it must get a
--- snapshot, and then the entries after the snapshot. Later, it becomes leader, and a client repeats an old write, which
--- must not be applied again. The scenario would fail if the snapshot did not include the last write of each client, or
--- if the log did not continue at the end of the snapshot.
+-- A follower is down until the leader has removed log entries that the follower lacks. After a restart, the follower
+-- must get a snapshot, and then the entries after the snapshot. Later, this follower becomes leader, and a client
+-- retries an old write, which must not be applied again. The scenario would fail if the snapshot did not include the
+-- last write of each client, or if the log did not continue at the end of the snapshot.
 local kv = require "kvserver.scenario"
 local check = require "kvserver.check"
 
@@ -30,11 +30,11 @@ kv.scenario("a follower that lacks removed log entries gets a snapshot", options
   c:wait_converged()
   load:stop()
 
-  kv.mark(("%s, which has the snapshot of index %d, becomes leader and gets a repeated write"):format(away, snapshot))
+  kv.mark(("%s, which has the snapshot of index %d, becomes leader and gets a retried write"):format(away, snapshot))
   assert.is_true(leader:transfer(away))
   away:wait_role("leader", { within = "5s" })
   local again <const> = client:again()
-  assert.equal("same", again.replay, "the repeated write was applied again")
+  assert.equal("same", again.replay, "the retried write was applied again")
   assert.equal(away.id, again.node)
   assert.equal("second", client:get("once").value)
 

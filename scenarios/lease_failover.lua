@@ -1,8 +1,11 @@
 -- The leader loses power while there are keys with a TTL. A client renews the leases of half of the keys. While there
--- is no leader, no time passes for the leases, because nobody can renew them.
+-- is no leader, the leases do not count down, because nobody can renew them.
 --
--- The scenario would fail if a key expired before its TTL had passed since its last renewal, if a lease were lost with
--- the leader, or if a key lived for much longer than its TTL plus the time without a leader.
+-- The scenario would fail if:
+--
+--   * a key expired less than one TTL after its last renewal
+--   * a lease were lost when the leader failed
+--   * a key lived much longer than its TTL plus the time without a leader
 --
 --     kvserver --script scenarios/lease_failover.lua [--world sim|inproc|child]
 local kv = require "kvserver.scenario"
@@ -12,7 +15,7 @@ local KEYS <const> = 30
 local TTL_MS <const> = 3000
 -- Maximum delay of an expiry: one second for each change of the leader, plus the time without a leader.
 local LATE_MS <const> = 3000
-local TOLERANCE_MS <const> = 20 -- greatest difference between the clocks of the scenario and of a node
+local TOLERANCE_MS <const> = 20 -- maximum difference between the scenario's clock and a node's clock
 
 kv.scenario("keys survive a failure of the leader, and expire in time", { nodes = 3, timeout = "60s" }, function(c)
   kv.always("raft safety", check.raft(c))
@@ -40,7 +43,7 @@ kv.scenario("keys survive a failure of the leader, and expire in time", { nodes 
   end
   kv.sleep "1s"
   leader:kill { lose_unsynced = true }
-  for i = 1, KEYS, 2 do -- every second key is renewed, as soon as there is a new leader
+  for i = 1, KEYS, 2 do -- half of the keys are renewed as soon as there is a new leader
     local key <const>, start = "session/" .. i, kv.now()
     assert.equal("ok", client:renew_lease(leases[key]).outcome)
     renewed_at[key] = start

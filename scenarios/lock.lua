@@ -1,10 +1,15 @@
 -- A lock protects a store outside of the cluster, even if a holder of the lock is paused, the leader loses power, or
--- holders die. The store refuses writes with a lower token than one that it has already seen (fencing). So a paused
+-- holders die. The store refuses a write if it has already seen a higher token (fencing). So a paused
 -- holder, which does not know yet that it has lost the lock, cannot overwrite the work of the next holder.
 --
--- A scenario would fail if two clients had the lock at the same time, if a token were not greater than all earlier
--- ones, if a client lost the lock although it renewed it, or if the other clients had to wait for a dead holder for
--- longer than the TTL plus two seconds. In the last scenario, each node's clock runs at half, normal or double speed.
+-- A scenario would fail if:
+--
+--   * two clients held the lock at the same time
+--   * a token were not greater than all earlier tokens
+--   * a client lost the lock despite renewing the lease
+--   * a dead holder blocked the other clients for longer than the TTL plus two seconds
+--
+-- In the last scenario, each node's clock runs at half, normal or double speed.
 --
 --     kvserver --script scenarios/lock.lua [--world sim|inproc|child]
 local kv = require "kvserver.scenario"
@@ -40,7 +45,7 @@ kv.scenario("a store refuses the writes of a former holder that was paused", { n
   local since <const> = kv.now()
   local next_holder <const> = assert(c:client():lock("store", { ttl = TTL }))
   kv.mark(("the next client has the lock after %.1f s"):format((kv.now() - since) / 1000))
-  assert.is_true(kv.now() - since >= TTL_MS / 2, "the lock ended too early")
+  assert.is_true(kv.now() - since >= TTL_MS / 2, "the lock expired too early")
   assert.is_true(next_holder.token > paused.token)
   assert.is_true(store.write(next_holder.token, "from the next holder"))
 
@@ -52,7 +57,7 @@ kv.scenario("a store refuses the writes of a former holder that was paused", { n
   check.linearizable(c.history)
 end)
 
-kv.scenario("one client at a time has a lock, while holders die and the leader fails", {
+kv.scenario("only one client at a time holds a lock, while holders die and the leader fails", {
   nodes = 3, timeout = "2m",
 }, function(c)
   kv.always("raft safety", check.raft(c))
@@ -62,7 +67,7 @@ kv.scenario("one client at a time has a lock, while holders die and the leader f
   local function work(number)
     while not over do
       local lock = assert(c:client():lock("store", { ttl = TTL, on_lost = function(why)
-        error(("client %d has lost the lock, although it renewed it: %s"):format(number, why))
+        error(("client %d lost the lock despite renewing the lease: %s"):format(number, why))
       end }))
       assert.is_nil(holder, "two clients have the lock")
       if free_since then longest_ms = math.max(longest_ms, kv.now() - free_since) end
@@ -87,7 +92,7 @@ kv.scenario("one client at a time has a lock, while holders die and the leader f
   over = true
   for _, worker in ipairs(workers) do worker:join() end
 
-  kv.mark(("the lock was held %d times, %d holders died, the next holder had to wait for at most %.1f s"):format(
+  kv.mark(("the lock was held %d times, %d holders died, and the longest takeover took %.1f s"):format(
     turns, deaths, longest_ms / 1000))
   assert.is_true(turns > 10 and deaths > 0)
   assert.is_true(longest_ms < TAKEOVER_MS, "a dead holder kept the lock for too long")
@@ -101,7 +106,7 @@ kv.scenario("two clients never have a lock at the same time, whatever fails", {
 }, function(c)
   kv.always("raft safety", check.raft(c))
   c:wait_leader()
-  local locks, last_token, turns, lost = {}, 0, 0, 0 -- the latest lock of each client
+  local locks, last_token, turns, lost = {}, 0, 0, 0 -- `locks` holds the latest lock of each client
   kv.always("at most one client has the lock", function()
     local count = 0
     for _, lock in pairs(locks) do
@@ -141,14 +146,14 @@ kv.scenario("two clients never have a lock at the same time, whatever fails", {
 end)
 
 -- A fast clock shortens a lease, so two clients can believe that they have the lock. Only the tokens protect the store.
-kv.scenario("a store never accepts an earlier holder after a later one, whatever the clocks do", {
+kv.scenario("a store refuses a former holder once a later holder has written, whatever the clocks do", {
   nodes = 3, timeout = "3m", needs = { "clock" },
 }, function(c)
   kv.always("raft safety", check.raft(c))
   c:wait_leader()
   for _, node in ipairs(c:nodes()) do node.clock:rate(({ 0.5, 1, RATE_MAX })[math.random(3)]) end
   local store <const>, paused <const> = make_store(), {}
-  local accepted_ms = 0 -- time of the latest lock request among the holders whose writes the store has accepted
+  local accepted_ms = 0 -- time of the latest lock request that led to an accepted write
   local function hold(lock, asked_ms)
     local granted_ms <const> = kv.now()
     for earlier in pairs(paused) do
@@ -157,7 +162,7 @@ kv.scenario("a store never accepts an earlier holder after a later one, whatever
     end
     local function write()
       if not store.write(lock.token, asked_ms) then return end
-      assert(granted_ms >= accepted_ms, "the store accepts an earlier holder after a later one")
+      assert(granted_ms >= accepted_ms, "the store accepted a former holder after a later holder had written")
       accepted_ms = math.max(accepted_ms, asked_ms)
     end
     write()
@@ -187,5 +192,5 @@ kv.scenario("a store never accepts an earlier holder after a later one, whatever
   nemesis:stop()
   for _, worker in ipairs(workers) do worker:join() end
   kv.mark(("the store has accepted %d writes, and refused %d"):format(#store.values, store.refused))
-  kv.sometimes("the store refuses a former holder", function() return store.refused > 0 end)
+  kv.sometimes("the store refuses a write of a former holder", function() return store.refused > 0 end)
 end)

@@ -5,15 +5,15 @@
 --     kvserver --script scenarios/members.lua --seeds 1..10000
 --
 -- The scenario would fail if an event violated any guarantee of Raft, or if the cluster did not work after the last
--- fault: it needs a leader, and every member must be ready and have the leader's state. With one seed in six, a
--- majority of the voters can lose their disks at the same time. In this case, the cluster may stop working.
+-- fault. A working cluster has a leader, and every member is ready and has the leader's state. With one seed in six, a
+-- majority of the voters can lose their disks at the same time. With such a seed, the cluster may stop working.
 local kv = require "kvserver.scenario"
 local sim = require "kvserver.sim"
 
 local REPAIR_MS <const> = 10000
 
 -- The election timeouts are short, so that there are many elections. Some messages are so slow that several
--- elections happen before they arrive.
+-- elections happen while such a message is in flight.
 local function draw_config(seed)
   local random <const> = sim.prng(seed)
   local nodes <const> = random(5) == 1 and random(7) or random(2, 5)
@@ -35,12 +35,12 @@ local function start(world, node)
   world:restart(node)
 end
 
--- Each function causes a fault or sends a request. If a fault does not end by itself, the function returns another
--- function that ends it.
+-- Each function causes a fault or sends a request. If a fault does not end by itself, the function returns a second
+-- function that ends the fault.
 local faults <const> = {
   lose_disk = function(world, node, _, may_stop)
     world:crash(node)
-    -- Unless `may_stop` is set, the disk is wiped only if the cluster can continue without it.
+    -- Unless `may_stop` is set, the disk is wiped only if the cluster can survive the loss.
     world:wipe(node, may_stop and "always" or nil)
     return function() start(world, node) end
   end,
@@ -84,9 +84,13 @@ local faults <const> = {
   end,
 }
 
--- The two phases of a run. `ms` is the duration, `pause_ms` the longest time between two faults, and `undo_ms` the
--- longest duration of a fault. In the first phase, the cluster is created, and rarely has time to commit anything. In
--- the second phase, the network works and faults are shorter, so many changes are committed.
+-- The two phases of a run:
+--
+--   1. STORM: the cluster is created, and rarely has time to commit anything.
+--   2. CHANGES: the network works and faults are shorter, so many membership changes are committed.
+--
+-- `ms` is the duration of the phase, `pause_ms` the longest time between two faults, and `undo_ms` the longest duration
+-- of a fault.
 local STORM <const> = { ms = 3000, pause_ms = 100, undo_ms = 400, faults = {
   "lose_disk", "lose_disk", "lose_disk", "use_copy", "crash", "crash", "cut_off", "cut_off", "cut_oneway",
   "transfer", "write", "write", "change", "change", "change",
@@ -102,8 +106,8 @@ local function roles_of(world, nodes)
   return table.concat(roles, ", ")
 end
 
--- Returns nil if there is a leader, and every member is ready, has its final role, and has the state of the leader.
--- Otherwise returns the first problem.
+-- Returns a description of the first problem found, or nil if the cluster works. A working cluster has a leader, and
+-- every member is ready, has its final role, and has the leader's state.
 local function find_problem(world, nodes)
   local leader <const> = world:leader()
   if not leader then return "the cluster has no leader" end
@@ -112,7 +116,7 @@ local function find_problem(world, nodes)
     local role <const>, status <const> = world:membership(node), world:status(node)
     if role == "lost" or role == "learner" then return ("n%d is a learner or has lost its disk"):format(node) end
     if role and (not status.up or status.not_ready or status.votes ~= (role == "voter")) then
-      return ("n%d is not ready as a %s: %s"):format(node, role, status.not_ready or "it is down or has another role")
+      return ("n%d is not ready as a %s: %s"):format(node, role, status.not_ready or "it is down or has the wrong role")
     end
     if role and (status.last_applied ~= wanted.last_applied or status.state_digest ~= wanted.state_digest) then
       return ("n%d does not have the state of the leader"):format(node)
@@ -120,7 +124,7 @@ local function find_problem(world, nodes)
   end
 end
 
-kv.scenario("a cluster survives changes of its members and the loss of disks",
+kv.scenario("a cluster survives membership changes and the loss of disks",
   { worlds = { "sim" }, sim = draw_config }, function(c)
     local world <const>, nodes <const>, random <const> = c.world.inner, #c:nodes(), sim.prng(kv.seed() + 1)
     local tasks <const>, may_stop <const> = {}, random(6) == 1
@@ -137,7 +141,7 @@ kv.scenario("a cluster survives changes of its members and the loss of disks",
         c.world:sleep(random(phase.pause_ms))
         local before <const> = roles
         roles = roles_of(world, nodes)
-        -- Counts a voter that has lost its disk as a voter, because the loss does not change the configuration.
+        -- A voter that has lost its disk still counts as a voter, because the loss does not change the configuration.
         if roles:gsub("lost", "voter") ~= before:gsub("lost", "voter") then c:count "committed changes" end
         local name <const> = phase.faults[random(#phase.faults)]
         local undo <const> = faults[name](world, random(nodes), random(nodes), may_stop)

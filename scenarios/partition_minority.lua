@@ -1,11 +1,11 @@
--- The network is partitioned, and the leader is in the minority. The nodes in the majority must elect another leader
+-- The network is partitioned, and the leader is in the minority. The nodes in the majority must elect a new leader
 -- and continue. The old leader must acknowledge nothing, and must step down. When the network works again, there must
 -- be no further election. The scenario would fail if a minority committed entries, if the old leader never stepped
 -- down, or if a node of the minority made the new leader step down.
 local kv = require "kvserver.scenario"
 local check = require "kvserver.check"
 
-kv.scenario("the minority of a partition stops, and the majority continues", { nodes = 5, timeout = "60s" }, function(c)
+kv.scenario("in a partition, only the majority makes progress", { nodes = 5, timeout = "60s" }, function(c)
   kv.always("raft safety", check.raft(c))
   local old <const> = c:wait_leader()
   local minority <const> = { old, c:followers()[1] }
@@ -29,8 +29,8 @@ kv.scenario("the minority of a partition stops, and the majority continues", { n
   c:wait_converged { within = "10s" }
   kv.sleep "1s"
   load:stop()
-  assert.equal(new.id, c:wait_leader().id, "the leader changed after the partition")
-  assert.equal(term, new:status().term, "there was an election after the partition")
+  assert.equal(new.id, c:wait_leader().id, "the leader changed after the partition ended")
+  assert.equal(term, new:status().term, "there was an election after the partition ended")
 
   check.linearizable(load.history)
   check.exactly_once(load.history)

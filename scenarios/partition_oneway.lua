@@ -4,7 +4,8 @@
 -- working leader. The first scenario would fail without pre-votes.
 --
 -- If this node is the leader, it cannot commit entries, but its heartbeats keep the other nodes from electing a new
--- leader. So it must step down. The second scenario would fail if a leader did not check that a majority responds.
+-- leader. So the node must step down. The second scenario would fail if a leader did not check that a majority
+-- responds.
 local kv = require "kvserver.scenario"
 local check = require "kvserver.check"
 

@@ -1,6 +1,6 @@
 -- All nodes lose power at the same moment, several times, while clients write. Every node loses the data that was not
--- synced to disk. Acknowledged writes must survive. The scenario would fail if a node acknowledged an entry or gave a
--- vote before it had synced the entry or the vote to disk.
+-- synced to disk. Acknowledged writes must survive. The scenario would fail if a node acknowledged an entry or granted
+-- a vote before it had synced the entry or the vote to disk.
 local kv = require "kvserver.scenario"
 local check = require "kvserver.check"
 

@@ -3,7 +3,7 @@
 local kv = require "kvserver.scenario"
 local check = require "kvserver.check"
 
--- Returns a string that lists each attempt of a request: the node that the client tried, and its response.
+-- Returns a string that lists each attempt of a request: the node that the client tried, and that node's response.
 local function way(response)
   local steps = {}
   for i, attempt in ipairs(response.attempts) do steps[i] = attempt.node .. " " .. attempt.response end
@@ -38,7 +38,7 @@ kv.scenario("a follower redirects writes to the leader", { nodes = 3, timeout = 
   c.net:heal()
   c:wait_converged()
 
-  kv.mark "a client finds the new leader, although followers still redirect it to the old one"
+  kv.mark "a client finds the new leader, although followers still redirect to the old leader"
   local old <const> = c:wait_leader()
   old:kill()
   local sender <const> = old == other and client or patient

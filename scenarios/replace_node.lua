@@ -1,7 +1,11 @@
--- Two machines are replaced while clients read and write. The first machine, a follower, loses its disk. The node
--- starts with an empty disk, and must get all data from the other nodes before it votes again. The second machine is
--- the leader: a new node joins, and then the leader leaves. The scenario would fail if a node with an empty disk could
--- vote before it has the data, or if the cluster lost a write.
+-- Two machines are replaced while clients read and write:
+--
+--   1. A follower loses its disk and restarts with an empty disk. The follower must get all data from the other nodes
+--      before it votes again.
+--   2. A new node joins, and then the leader leaves.
+--
+-- The scenario would fail if a node with an empty disk could vote before it had the data, or if the cluster lost a
+-- write.
 --
 --     kvserver --script scenarios/replace_node.lua [--world sim|inproc|child]
 local kv = require "kvserver.scenario"

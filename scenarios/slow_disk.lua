@@ -1,6 +1,6 @@
--- If one of three disks is slow, requests must not wait for it, even if it is the leader's disk. If two disks are slow,
--- writes wait, but reads must not wait, and the leader must stay the same. The scenario would fail if a leader waited
--- for its own disk or for all disks, or if reads or heartbeats waited for a disk.
+-- If one of three disks is slow, requests must not wait for that disk, even if it belongs to the leader. If two disks
+-- are slow, writes wait, but reads must not wait, and the leader must stay the same. The scenario would fail if a
+-- leader waited for its own disk or for all disks, or if reads or heartbeats waited for a disk.
 local kv = require "kvserver.scenario"
 local check = require "kvserver.check"
 
@@ -19,7 +19,7 @@ local function median(count, f)
   return times[(count + 1) // 2]
 end
 
-kv.scenario("one slow disk delays no request, and two do not cause an election", {
+kv.scenario("one slow disk delays no request, and two slow disks cause no election", {
   nodes = 3, timeout = "90s", needs = { "disk.slow" },
 }, function(c)
   kv.always("raft safety", check.raft(c))

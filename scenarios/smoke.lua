@@ -55,7 +55,7 @@ assert.are.equal(1, again.deleted)
 assert.are.equal("same", again.replay)
 assert.are.equal(2, alice:mdelete({ "fruit/a", "fruit/b", "fruit/c" }).deleted)
 
-step "The status shows that two keys remain, that the node leads, and that all committed entries are applied."
+step "The status shows that two keys remain, that the node is leader, and that all committed entries are applied."
 local status = alice:status()
 assert.are.equal("leader", status.role)
 assert.are.equal(2, status.keys)

@@ -1,7 +1,7 @@
--- An old leader may not know yet that another node has become leader. It must not answer linearizable reads, because
--- the new leader may have acknowledged a newer value. In these scenarios, the old leader is isolated or paused. The
--- scenarios would fail if a leader answered reads without asking a majority, or if it relied on its clock, which the
--- first scenario slows down.
+-- An old leader may not know yet that another node has become leader. The old leader must not answer linearizable
+-- reads, because the new leader may have acknowledged a newer value. In these scenarios, the old leader is isolated or
+-- paused. The scenarios would fail if a leader answered reads without asking a majority, or if it relied on its clock.
+-- The first scenario slows down the clock of the old leader.
 local kv = require "kvserver.scenario"
 local check = require "kvserver.check"
 
@@ -46,7 +46,7 @@ kv.scenario("an isolated leader answers no linearizable read", { nodes = 3, time
     assert.equal("new", c:client { via = old }:get("k").value)
   end)
 
-kv.scenario("a leader that was paused returns no old value", { nodes = 3, timeout = "60s", needs = { "pause" } },
+kv.scenario("a leader that was paused returns no stale value", { nodes = 3, timeout = "60s", needs = { "pause" } },
   function(c)
     kv.always("raft safety", check.raft(c))
     local old <const> = c:wait_leader()

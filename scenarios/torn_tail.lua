@@ -1,6 +1,6 @@
 -- The power fails during a write to the disk, and only a part of the written batch of log entries is on the disk. At
--- its next start, the node must remove the incomplete batch from its log, and keep all entries before it. The scenario
--- would fail if the node accepted the incomplete batch, refused to start, or removed more entries.
+-- its next start, the node must remove the incomplete batch from its log, and keep all earlier entries. The scenario
+-- would fail if the node accepted the incomplete batch, refused to start, or also removed earlier entries.
 local kv = require "kvserver.scenario"
 local check = require "kvserver.check"
 

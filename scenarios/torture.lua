@@ -4,7 +4,8 @@
 --     kvserver --script scenarios/torture.lua [--calls N] [--rounds N] [--size 1|3] [--disk kept|lossy] [--seed N]
 --         [--folder DIR]
 --
--- First, a single node is killed at many of its disk calls, in a new run for each call. With --calls N, the calls are:
+-- First, a single node is killed at many of its disk calls, in a new run for each call. With --calls N, the node is
+-- killed at:
 --
 --   * the first N calls that change file names or sync a directory
 --   * N calls of any kind
@@ -19,12 +20,12 @@ local sweep = require "spec.torture.sweep"
 
 local OPTIONS <const> = {
   { flag = "--calls", argument = "N", parse = options_table.integer(0, 1000000),
-    help = "Kill a single node at each of its first N disk calls that change file names or sync a directory, and at N "
-      .. "disk calls of any kind (default: 100)" },
+    help = "Kill a single node at each of its first N disk calls that change file names or sync a directory. Also kill "
+      .. "it at N disk calls of any kind (default: 100)" },
   { flag = "--rounds", argument = "N", parse = options_table.integer(0, 1000000),
-    help = "Number of rounds for each number of nodes and kind of disk (default: 50)" },
+    help = "Number of rounds for each combination of --size and --disk (default: 50)" },
   { flag = "--size", argument = "1|3", parse = options_table.integer(1, 3),
-    help = "Number of nodes (default: one, then three nodes)" },
+    help = "Number of nodes (default: first 1, then 3)" },
   { flag = "--disk", argument = "KIND", choices = { "kept", "lossy" },
     help = "kept: a kill loses no written data; lossy: a kill loses all data that was not synced (default: both)" },
   { flag = "--seed", argument = "N", parse = options_table.integer(0, math.maxinteger),

@@ -1,11 +1,11 @@
--- A node of one cluster and a node of another cluster exchange their disks, and start. Both nodes have the same id.
--- Each of them must detect that its disk belongs to the other cluster, and end. The scenario would fail if a node with
--- a disk of another cluster could vote, or if data could get from one cluster to the other.
+-- Two nodes with the same id, but from different clusters, swap their disks and start. Each node must detect that its
+-- disk belongs to the other cluster, and exit. The scenario would fail if a node could vote with a disk from a
+-- different cluster, or if data could get from one cluster to the other.
 --
 --     kvserver --script scenarios/two_clusters.lua --world inproc|child
 local kv = require "kvserver.scenario"
 
-kv.scenario("a disk of another cluster is refused", { nodes = 3, needs = { "swap_disk" } }, function(rome)
+kv.scenario("a disk from a different cluster is refused", { nodes = 3, needs = { "swap_disk" } }, function(rome)
   local oslo <close> = kv.cluster { nodes = 3, world = rome.world.name }
   oslo:start()
   assert.equal("ok", rome:client():put("city", "Rome").outcome)

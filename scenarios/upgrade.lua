@@ -1,6 +1,6 @@
--- Three nodes of an older version are upgraded one after the other, while clients read and write. The cluster must
--- refuse a request that only the new version understands, until all nodes have the new version. The scenario would fail
--- if a cluster with both versions lost a write or stopped working.
+-- Three nodes of an older version are upgraded one after the other, while clients read and write. Until all nodes are
+-- upgraded, the cluster must refuse requests that only the new version understands. The scenario would fail if a
+-- cluster with mixed versions lost a write or stopped working.
 --
 --     kvserver --script scenarios/upgrade.lua [--world sim|inproc|child]
 --     kvserver --script scenarios/upgrade.lua OLD --world child
@@ -13,7 +13,7 @@ local old <const> = arg[1] and not arg[1]:find "^%-" and table.remove(arg, 1) or
 local options <const> = { nodes = 3, timeout = "60s", first_program = old, config = { election_ms = "1000-2000" } }
 if not old then options.config.command_level = 1 end
 
--- Creates a key with a condition that the older version does not know: the key must not exist. Returns the HTTP status.
+-- Creates a key only if it does not exist. The older version does not support this condition. Returns the HTTP status.
 local function create(node, key)
   return node:http("PUT", "/kv/" .. key, { headers = { ["If-None-Match"] = "*" }, body = '{"value":"v"}' }).status
 end

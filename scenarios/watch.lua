@@ -1,9 +1,12 @@
--- Watchers follow the changes of keys, while one leader after the other loses power, or while there are random faults.
+-- Watchers follow the changes of keys, while several leaders lose power in turn, or while there are random faults.
 -- If a watcher's node fails, the watcher must continue at another node.
 --
--- The scenarios would fail if a watcher missed a change or got one twice, if the changes did not come in the order of
--- the log, if the watcher did not continue after a failure, or if a node did not tell the watcher that changes
--- are missing from its history.
+-- The scenarios would fail if:
+--
+--   * a watcher missed a change, or got a change twice
+--   * the changes did not arrive in log order
+--   * a watcher did not continue after a failure
+--   * a node did not tell a watcher that the node's history lacks some changes
 --
 --     kvserver --script scenarios/watch.lua [--world sim|inproc|child]
 local kv = require "kvserver.scenario"
@@ -34,7 +37,7 @@ kv.scenario("a watcher gets each change once, even if leaders fail", { nodes = 3
     watchers[i] = { copy = {}, list = {}, task = kv.spawn(function()
       for event in changes do
         local list <const> = watchers[i].list
-        assert.is_true(event.index > (list[#list] or 0), "an event came twice, or in the wrong order")
+        assert.is_true(event.index > (list[#list] or 0), "an event arrived twice or out of order")
         list[#list + 1] = event.index
         apply(watchers[i].copy, event)
         if event.index == last_event then return end
@@ -71,7 +74,7 @@ kv.scenario("a watcher gets each change once, even if leaders fail", { nodes = 3
   check.same_state(c)
 end)
 
-kv.scenario("a copy of the keys stays correct, whatever fails", {
+kv.scenario("a watcher's copy of the keys stays correct, whatever fails", {
   nodes = 5, timeout = "3m", config = { snapshot_threshold = 60, segment_bytes = 16384 },
 }, function(c)
   kv.always("raft safety", check.raft(c))
@@ -111,7 +114,7 @@ kv.scenario("a copy of the keys stays correct, whatever fails", {
   kv.sleep "3s" -- waits until all keys with a TTL have expired
   c:client():put("k0", "the end")
   for _, watcher in ipairs(watchers) do watcher:join() end
-  kv.mark(("watchers had to read all keys again %d times"):format(new_copies))
+  kv.mark(("watchers had to reread all keys %d times"):format(new_copies))
   kv.sometimes("a node no longer has all changes in its history", function() return new_copies > 0 end)
   local values <const> = c:client():mget(keys).values
   for i = 1, WATCHERS do assert.same(values, copies[i]) end

@@ -3,16 +3,19 @@
 --     kvserver lock.lua [OPTIONS] NAME -- COMMAND [ARG...]
 --     kvserver lock.lua --wait 0s locks/backup -- ./backup.sh
 --
--- NAME is a key, which exists while the command runs. Its value names the machine and the process that have the lock.
+-- NAME is a key, which exists while the command runs. Its value names the machine and the process that hold the lock.
 --
 -- The environment variable KVSERVER_LOCK_TOKEN contains a fencing token, which increases with each new holder.
 -- If the machine is paused for too long, another command can get the lock. So pass the token to the resource that the
 -- lock protects, and let the resource refuse any token below the highest one that it has seen.
 --
--- If the lock is lost, the command gets SIGTERM, and later SIGKILL. The command also gets the signals that this
--- process receives. If this process is killed by SIGKILL, the command gets SIGTERM. The exit code is that of the
--- command, or 128 + the number of the signal that has ended the command. If the command did not run, the exit code is 1
--- (the lock was not free in time), 2 (wrong command line) or 3 (no connection).
+-- If the lock is lost, the command gets SIGTERM, and later SIGKILL. This process forwards the signals that it receives
+-- to the command. If this process is killed by SIGKILL, the command gets SIGTERM.
+--
+-- Exit code:
+-- * If the command exited: the exit code of the command.
+-- * If a signal ended the command: 128 + the number of the signal.
+-- * If the command did not run: 1 (the lock was not free in time), 2 (wrong command line) or 3 (no connection).
 local arguments = require "kvserver.arguments"
 local client = require "kvserver.client"
 local options = require "kvserver.options"
@@ -41,7 +44,7 @@ end
 
 local ROWS <const> = {
   { flag = "--ttl", key = "ttl", argument = "DURATION", parse = duration,
-    help = "If this machine fails, another one can get the lock after this time (default: 10s)" },
+    help = "If this machine fails, another machine can get the lock after this time (default: 10s)" },
   { flag = "--wait", key = "wait", argument = "DURATION", parse = duration,
     help = "Give up if the lock is not free after this time (default: never)" },
   { flag = "--endpoints", key = "endpoints", argument = "HOST:PORT,...", parse = endpoints,
@@ -79,8 +82,8 @@ local function read(list)
 end
 
 -- Forwards signals to the command, whose process is `running.handle`. Before the command runs, a signal ends this
--- process. Signals such as Ctrl-C are not forwarded if there is a terminal, which already sends them to the command.
-local function pass_on_signals(running)
+-- process. If stdin is a terminal, SIGINT and SIGQUIT are not forwarded: the terminal sends them to the command.
+local function forward_signals(running)
   for _, name in ipairs(SIGNALS) do
     local handle <const> = uv.new_signal()
     handle:start(name, function()
@@ -105,7 +108,7 @@ end
 
 local given <const>, name, command = read(arg)
 local running <const> = { ended = task.event() }
-pass_on_signals(running)
+forward_signals(running)
 
 local c <close> = client.connect(given.endpoints or ENDPOINTS, { ca = given.ca })
 local lock <const>, kind, text = c:lock(name, {

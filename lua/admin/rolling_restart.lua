@@ -3,19 +3,19 @@
 --     kvserver --console n1.data -f rolling_restart.lua [TARGET...]
 --
 -- A TARGET is the data directory or admin socket of a node on this machine. Without a TARGET, the script restarts all
--- members of the cluster that the console is attached to; they must all run on this machine. After each restart, the
--- script waits until the node is ready and has caught up. The leader is restarted last; before it stops, it transfers
--- the leadership. The script stops at the first problem.
+-- members of the cluster that the console is attached to. All members must then run on this machine. After each
+-- restart, the script waits until the node is ready and has caught up. The leader is restarted last, and transfers its
+-- leadership before it stops. The script stops at the first problem.
 --
--- During the restarts, a client writes to a separate key, which it deletes at the end. The script reports the longest
--- time without an acknowledged write, and how many writes failed.
+-- During the restarts, a client keeps writing to a key of its own, and deletes this key at the end. The script reports
+-- the longest time without an acknowledged write, and how many writes failed.
 local client = require "kvserver.client"
 local task = require "kvserver.task"
 local uv = require "luv"
 
 local HEALTHY_MS <const> = 20000 -- timeout for all members to agree on a leader, and for each node to become ready
-local BACK_MS <const> = 60000 -- timeout for each step after a restart: responding, becoming ready, catching up
-local ATTEMPT_MS <const> = 1000 -- timeout of a write at one member; afterwards, the client tries the next member
+local RESTART_STEP_MS <const> = 60000 -- timeout for each step after a restart: responding, becoming ready, catching up
+local ATTEMPT_MS <const> = 1000 -- timeout of a write at one member, before the client tries the next member
 local WRITE_MS <const> = 15000 -- timeout of a write with all its attempts
 local PAUSE_MS <const> = 5 -- pause between two writes
 
@@ -27,9 +27,9 @@ local function fail(format, ...)
   error(format:format(...), 0)
 end
 
--- Waits until `condition` returns a true value. Otherwise, `condition` returns nil or false, a message, and optionally
--- true to make the wait fail at once. An error raised by `condition` does not end the wait, because the admin socket is
--- closed while a node restarts.
+-- Waits until `condition` returns a true value. While the condition does not hold, the function `condition` returns nil
+-- or false, and a message. If its third result is true, the wait fails at once. An error raised by `condition` does not
+-- end the wait, because the admin socket is closed while a node restarts.
 local function wait(what, timeout_ms, condition)
   local why, hopeless = "timeout", false
   local function holds()
@@ -60,8 +60,8 @@ local function cluster_at(path)
   return (select(2, members_of(there)))
 end
 
--- Returns the admin sockets of all members, which must run on this machine. Compares the lists of members, because
--- another cluster may use the same ids.
+-- Returns the admin sockets of all members, which must run on this machine. Recognizes the cluster by its list of
+-- members with their addresses, because a different cluster may use the same ids.
 local function find_all(members, cluster)
   local found, targets, missing = {}, {}, {}
   for _, node in ipairs(nodes()) do
@@ -73,8 +73,8 @@ local function find_all(members, cluster)
     if not found[member.id] then missing[#missing + 1] = member.id end
   end
   if #missing > 0 then
-    fail("cannot find %s: each member must run on this machine, and this user must have access to it. To restart only "
-      .. "some members, give their data directories as arguments", table.concat(missing, ", "))
+    fail("cannot find %s: each member must run on this machine, and this user must have access to its admin socket. "
+      .. "To restart only some members, give their data directories as arguments", table.concat(missing, ", "))
   end
   return targets
 end
@@ -85,7 +85,8 @@ local function attach_all(targets, cluster)
   for _, target in ipairs(targets) do
     local there <const> = connect(target)
     if select(2, members_of(there)) ~= cluster then
-      fail("%s: this is a node of another cluster; expected a member of the cluster of the console's node", target)
+      fail("%s: this is a node of another cluster; expected a node of the cluster that the console is attached to",
+        target)
     end
     attached[there.about.id] = { id = there.about.id, path = target, commands = there }
   end
@@ -123,7 +124,7 @@ end
 -- Waits until the node has restarted, and connects to it. A restart does not change the process id, so only `uptime_ms`
 -- shows whether the node has restarted.
 local function reconnect(node, pid, since_ms)
-  return wait(node.id .. " is back", BACK_MS, function()
+  return wait(node.id .. " is back", RESTART_STEP_MS, function()
     if not uv.kill(pid, 0) then return nil, "its process has ended; see its log", true end
     local there <const> = connect(node.path)
     if there.status().uptime_ms <= task.now_ms() - since_ms then return there end
@@ -138,11 +139,11 @@ local function restart(node)
   node.commands.close()
   node.commands = reconnect(node, pid, start_ms)
   local there <const> = node.commands
-  wait(node.id .. " is ready", BACK_MS, function()
+  wait(node.id .. " is ready", RESTART_STEP_MS, function()
     local health <const> = there.health()
     return health.ready, health.reason
   end)
-  wait(node.id .. " has caught up", BACK_MS, function()
+  wait(node.id .. " has caught up", RESTART_STEP_MS, function()
     local lag
     for _, row in ipairs(there.status "all") do
       if row.id == node.id then lag = row.trails_leader_by end

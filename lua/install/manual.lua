@@ -8,7 +8,7 @@ local version = require "kvserver.version"
 
 local M = {}
 
--- Escapes text for roff: backslashes, hyphens (which become dashes otherwise), and a dot or quote that begins a line.
+-- Escapes text for roff: backslashes, a leading dot or quote, and hyphens (which roff would print as dashes).
 local function plain(text)
   return (text:gsub("\\", "\\e"):gsub("%-", "\\-"):gsub("^[.']", "\\&%0"))
 end
@@ -54,8 +54,8 @@ local function option_entries(rows)
   return table.concat(entries)
 end
 
--- Describes the valid values of an option. Passes a function to the parser, which no option accepts, and uses the
--- resulting error message as the description.
+-- Describes the valid values of an option. The description is the error message of the option's parser for an invalid
+-- value. A function such as `print` is invalid for every option.
 local function expected(row)
   local _, what = row.parse(print)
   return row.default ~= nil and ("%s (default: %s)"):format(what, row.default) or what
@@ -184,15 +184,15 @@ local EXIT_STATUS <const> = {
     .. "scenario failed." },
   { "2", "The command line or the configuration file is wrong." },
   { "3", "The console could not connect to a node, or lost the connection." },
-  { "4", "The data directory is refused: it is damaged, in use or an older copy, or it belongs to another node. "
+  { "4", "The data directory is damaged, is in use, is an outdated copy, or belongs to a different node. "
     .. "This code is also used if the backup is damaged, or if the cluster refused the node." },
   { "130", "Interrupted by a second signal, or by a signal while a Lua file or a statement ran." },
   { "141", "The reader of the console's output has closed the pipe." },
 }
 
 local ENVIRONMENT <const> = {
-  { "NOTIFY_SOCKET", "The socket of the service manager that started the node. The node sends READY=1 when it serves, "
-    .. "and STOPPING=1 when it stops." },
+  { "NOTIFY_SOCKET", "The socket of the service manager that started the node. The node sends READY=1 when it is "
+    .. "ready to serve, and STOPPING=1 when it stops." },
   { "KVSERVER_LUA", "A directory with Lua modules, which are used instead of the built-in ones." },
 }
 

@@ -7,9 +7,9 @@
 -- `{"ok":true,"result":...}` or `{"ok":false,"err_msg":"..."}`. A client can send several requests at once, and gets
 -- the responses in the same order. kvserver.admin_commands defines the commands, and kvserver.admin_client is a client.
 --
--- Each connection is a task. All tasks together get only a fraction of each iteration of the event loop, so they cannot
--- block the node. A connection keeps at most one response in memory, because it reads the next request only after it
--- has sent the response.
+-- A task serves each connection. All tasks together get only a fraction of each iteration of the event loop, so they
+-- cannot block the node. A connection keeps at most one response in memory, because its task reads the next request
+-- only after sending the response.
 local commands = require "kvserver.admin_commands"
 local json = require "kvserver.json"
 local lines = require "kvserver.lines"
@@ -23,13 +23,13 @@ local M = {}
 local LINE_BYTES_MAX <const> = 65536 -- maximum length of a request; a longer request closes the connection
 local CONNECTIONS_MAX <const> = 64
 local BACKLOG <const> = 64
-local TAKE_MS <const> = 10000 -- timeout for sending a response; afterwards, the connection closes
+local SEND_TIMEOUT_MS <const> = 10000 -- a connection closes if sending a response takes longer
 
 local function refusal(why)
   return json.encode { ok = false, err_msg = why }
 end
 
--- Runs a request. Returns the response and, for some commands, a function that must be called after sending it.
+-- Runs a request. Returns the response and, for some commands, a function to call after the response is sent.
 local function answer(context, line)
   local request <const>, why = json.decode(line)
   if request == nil then return refusal("request: " .. why) end
@@ -46,9 +46,9 @@ Connection.__index = Connection
 
 -- Sends a line, and waits until the kernel has accepted all of it. Returns false after an error or a timeout.
 function Connection:send(text)
-  local taken <const> = task.event()
-  self.pipe:write({ text, "\n" }, function(failed) taken:set(not failed) end)
-  local in_time <const>, ok = taken:wait(self.socket.take_ms)
+  local sent <const> = task.event()
+  self.pipe:write({ text, "\n" }, function(failed) sent:set(not failed) end)
+  local in_time <const>, ok = sent:wait(self.socket.send_timeout_ms)
   return in_time and ok
 end
 
@@ -62,9 +62,9 @@ function Connection:serve()
   local input <const> = lines.open(self.pipe, LINE_BYTES_MAX)
   for line in input.next, input do
     local text <const>, afterwards = answer(context, line)
-    local taken <const> = self:send(text)
+    local sent <const> = self:send(text)
     if afterwards then afterwards() end
-    if not taken then return end
+    if not sent then return end
   end
   if input.too_long then self:send(refusal(("request: expected a line of up to %d bytes"):format(LINE_BYTES_MAX))) end
 end
@@ -97,17 +97,20 @@ end
 
 --- Opens the admin socket. Replaces a socket file left by a process that has ended. Any other file at the path is an
 -- error.
--- @tparam table options `path`, `node` (the node, see kvserver.server), `config` (all options of the node, from
--- kvserver.config.complete), `restart` and `stop` (functions that restart or stop the node; nil if the process cannot
--- do this), `program` (the path of the program that a restart runs), `take_ms` (timeout for sending a response;
--- default: 10000)
+-- @tparam table options
+--   path             the path of the socket
+--   node             the node (see kvserver.server)
+--   config           all options of the node, from kvserver.config.complete
+--   restart, stop    functions that restart or stop the node; nil if the process cannot do this
+--   program          the path of the program that a restart runs
+--   send_timeout_ms  the timeout for sending a response (default: 10000)
 -- @return the socket, a `<close>` value; or nil and an error message
 function M.listen(options)
   local fd <const>, why = unixsocket.bind(options.path)
   if not fd then return nil, why end
   local self <const> = setmetatable({
     path = options.path, identity = identity(options.path), listener = uv.new_pipe(false), connections = {}, count = 0,
-    take_ms = options.take_ms or TAKE_MS,
+    send_timeout_ms = options.send_timeout_ms or SEND_TIMEOUT_MS,
   }, Socket)
   self.context = commands.context(self, options)
   assert(self.listener:open(fd))

@@ -50,7 +50,7 @@ local function take_response(self, line)
   waiting:set(nil, tostring(response.err_msg))
 end
 
--- Collects received data. Joins the pieces of a response only when it is complete, because a response can be long.
+-- Collects received data. A response can be long, so its pieces are joined only once, when all have arrived.
 local function take(self, data)
   local from = 1
   for finish in data:gmatch "()\n" do
@@ -109,8 +109,8 @@ end
 --- Sends a command and waits for the response.
 -- @tparam string name the name of the command (see kvserver.admin_commands)
 -- @param ... the arguments of the command
--- @return the result; or nil and an error message, which is the error of the command, "timeout", or the reason why the
--- connection is closed
+-- @return the result; or nil and an error message. The message is the error of the command, "timeout", or the reason
+-- why the connection is closed
 function Client:call(name, ...)
   if self.why_closed then return nil, self.why_closed end
   local arguments <const> = table.pack(...)

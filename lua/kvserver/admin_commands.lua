@@ -1,6 +1,6 @@
 --- The table of all admin commands. Each command is run by the admin socket (kvserver.admin) or by the console. The
--- manual is generated from this table. The console gets the table from its node, and derives its functions, help and
--- completion from it.
+-- manual is generated from this table. The console gets the table from its node. The functions, help and completion of
+-- the console are derived from the table.
 --
 -- To add a command, add a row:
 --
@@ -97,8 +97,8 @@ local STATUS_COLUMNS <const> = {
   "uptime_ms", "version",
 }
 
--- Returns the members of the cluster, sorted by id. If the node belongs to no cluster yet, returns the nodes of
--- --peers; without --peers, only this node.
+-- Returns the members of the cluster, sorted by id. If the node belongs to no cluster yet, returns the nodes listed in
+-- --peers, or only this node if --peers is not set.
 local function members_of(context)
   local known <const>, config, members = context.node:members(), context.config, {}
   if known then return known.members end
@@ -146,8 +146,9 @@ local function health(context)
   }
 end
 
--- Returns the options of kvserver.client that give the console all rights. With TLS, they name the certificate files of
--- the node, because members have all rights. With tokens, they also contain a secret that only this node knows.
+-- Returns the options of kvserver.client that give the console all rights. With TLS, the options name the certificate
+-- files of the node, because members have all rights. With tokens, the options also contain a secret that only this
+-- node knows.
 local function access_of(context)
   local config <const>, secret = context.config, context.node:console_secret()
   local access <const> = {
@@ -295,7 +296,7 @@ local function config_set(context, name, value)
   local checked <const>, why = config_check.check(row, value, name)
   if checked == nil then error(why, 0) end
   local old <const> = context.config[name]
-  context.temporary[name] = nil -- otherwise, the expiry of a temporary log.level would overwrite the new value
+  context.temporary[name] = nil -- keeps the expiry of a temporary log.level from overwriting the new value
   set_option(context, name, checked)
   return { name = name, old = old, new = checked, survives_restart = false }
 end
@@ -376,7 +377,7 @@ end
 
 -- ---- the process ----
 
--- Calls `f` after the response was sent, or could not be sent.
+-- Schedules `f` to run after the response is sent. `f` also runs if sending fails.
 local function end_process(context, f)
   context.afterwards = f or error("this node runs inside another program; only that program can stop it", 0)
   return true
@@ -445,14 +446,14 @@ M.rows = {
     returns = "a record: deleted is 0 or 1; index is the position in the log",
     help = "Deleting a missing key is not an error." },
   { name = "kv.cas", arguments = "key, expected, value", writes = true, example = "kv.cas('greeting', '', 'hello')",
-    summary = "Sets a key if it has the expected value", returns = "true; false if the key has another value",
+    summary = "Sets a key if it has the expected value", returns = "true; false if the key has a different value",
     help = "A missing key counts as the empty string." },
   { name = "kv.txn", arguments = "conditions, operations [, otherwise]", writes = true,
     example = "kv.txn({{key='a', exists=true}}, {{get='a'}, {delete='a'}, {put='b', value='1'}})",
     summary = "Atomically writes and reads several keys if conditions are true",
     returns = "whether all conditions are true, and the results of the executed operations",
-    help = "otherwise: the operations to execute if a condition is false. A condition has a key and one of exists, "
-      .. "value, modified and created, as in POST /txn." },
+    help = "otherwise: the operations to execute if a condition is false. A condition has a key and one of the "
+      .. "fields exists, value, modified and created, as in POST /txn." },
   { name = "kv.scan", arguments = "[prefix | {prefix=, after=, limit=, keys_only=}]",
     example = "kv.scan('greet')", columns = { "key", "value", "created", "modified" },
     summary = "Lists keys and values in byte order",
@@ -465,16 +466,16 @@ M.rows = {
   { name = "kv.watch", arguments = "[prefix | {key=, prefix=, after=, for_='1m'}]", shows = true,
     example = "kv.watch { prefix = 'greet', for_ = '10ms' }", summary = "Shows the changes of keys as they happen",
     returns = "nothing",
-    help = "The command runs until Ctrl-C, or until the duration for_ is over. after: a log index; the command begins "
-      .. "with the changes after it (default: now). If this node fails, the command continues at another one." },
+    help = "The command runs until Ctrl-C, or until the duration for_ is over. after: show the changes after this "
+      .. "log index (default: only new changes). If this node fails, the command continues at another node." },
   { name = "lease.grant", arguments = "ttl", writes = true, example = "lease.grant('1m')",
     columns = { "lease", "ttl_ms" }, summary = "Creates a lease",
     returns = "a record with the number of the lease and its TTL",
-    help = "kv.put(key, value, {lease=}) adds keys to the lease. They are deleted when the lease ends." },
+    help = "kv.put(key, value, {lease=}) adds keys to the lease. These keys are deleted when the lease ends." },
   { name = "lease.get", arguments = "lease", example = "lease.get(1)",
     columns = { "lease", "ttl_ms", "expires_in_ms", "keys_count", "keys" }, summary = "Shows a lease",
     returns = "a record; nil if the lease does not exist",
-    help = "keys: the first 100 keys of the lease. keys_count: the number of all its keys." },
+    help = "keys: the first 100 keys of the lease. keys_count: the total number of its keys." },
   { name = "lease.renew", arguments = "lease", writes = true, example = "lease.renew(lease.grant('1m').lease)",
     columns = { "lease", "ttl_ms" }, summary = "Renews a lease for its whole TTL",
     returns = "a record with the number of the lease and its TTL",
@@ -518,8 +519,8 @@ M.rows = {
     example = "token.create('app', { grants = { ['app/'] = 'rw', ['conf/'] = 'r' } })", columns = { "id", "secret" },
     summary = "Creates an access token",
     returns = "a record with the id and the secret of the token; the secret is shown only once",
-    help = "grants: a table prefix -> r, w or rw, the rights for all keys with this prefix. The prefix '' means all "
-      .. "keys. admin=true: all rights, also for members, tokens and backups." },
+    help = "grants: a table that maps a prefix to the rights (r, w or rw) for all keys with this prefix. The prefix "
+      .. "'' means all keys. admin=true: all rights, also for members, tokens and backups." },
   { name = "token.rotate", arguments = "id [, {expires_in_ms=}]", writes = true, example = "token.rotate('app')",
     columns = { "id", "secret" }, summary = "Creates a new secret for a token",
     returns = "a record with the id and the new secret", help = "The old secret is valid for another hour." },
@@ -535,8 +536,8 @@ M.rows = {
       "trails_leader_by" },
     summary = "Lists the members of the cluster, and how much of the leader's log each has",
     returns = "a list of records",
-    help = "Only the leader knows the progress of the members. At other nodes, the columns from match_index on are "
-      .. "empty." },
+    help = "Only the leader knows the progress of the members. At other nodes, match_index and the following "
+      .. "columns are empty." },
   { name = "raft.log", arguments = "[from [, to]]", run = raft_log, example = "raft.log(1, 10)",
     columns = { "index", "term", "op", "key", "value", "expected", "entries", "keys", "cluster", "members", "client_id",
       "seq" },
@@ -550,7 +551,7 @@ M.rows = {
       .. "an election if the leader stays silent. Both are 0 at the leader." },
   { name = "raft.votes", arguments = "", run = raft_votes, example = "raft.votes()",
     columns = { "term", "role", "voted_for", "granted", "needed" },
-    summary = "Shows for whom this node voted in the current term, and who voted for it", returns = "a record",
+    summary = "Shows the votes that this node has cast and received in the current term", returns = "a record",
     help = "granted: the members that voted for this node. needed: the number of votes required to win an election." },
   { name = "raft.snapshot", arguments = "", writes = true, run = raft_snapshot, example = "raft.snapshot()",
     columns = { "snapshot_index" }, summary = "Takes a snapshot of this node's state now",
@@ -559,8 +560,8 @@ M.rows = {
   { name = "raft.transfer", arguments = "id", writes = true, run = raft_transfer, example = "raft.transfer('n2')",
     completes = "node", columns = { "leader_id", "term" }, summary = "Transfers the leadership to another member",
     returns = "a record with the new leader and its term",
-    help = "The command works only at the leader. The console waits until the other member leads, for at most five "
-      .. "seconds." },
+    help = "The command works only at the leader. The console waits up to five seconds for the other member to "
+      .. "become the leader." },
 
   { name = "config", arguments = "", run = config_show, example = "config()",
     columns = { "name", "value", "live", "default" }, summary = "Lists the options of this node",
@@ -599,7 +600,7 @@ M.rows = {
   { name = "fault.disk", arguments = "{full=, slow_ms=, fail_sync=, torn_next=, for_='1m'}", writes = true,
     faults = true, run = fault_disk, columns = FAULT_COLUMNS, example = "fault.disk { slow_ms = 1, for_ = '1s' }",
     returns = "a record with the fault and its duration", summary = "Makes the disk of this node full, slow or faulty",
-    help = "slow_ms: the delay of each sync. fail_sync: the syncs fail, so the node ends. torn_next: a part of the "
+    help = "slow_ms: the delay of each sync. fail_sync: the syncs fail, so the node exits. torn_next: a part of the "
       .. "last write survives fault.lose_power(). " .. ENDS },
   { name = "fault.get", arguments = "", faults = true, run = function(context) return context.node:faults() end,
     example = "fault.get()", summary = "Shows the faults of this node, and how often each took effect",
@@ -607,7 +608,7 @@ M.rows = {
   { name = "fault.heal", arguments = "", writes = true, faults = true, run = fault_heal, example = "fault.heal()",
     summary = "Ends all faults now", returns = "the number of faults that were active", help = "" },
   { name = "fault.lose_power", arguments = "", writes = true, faults = true, run = fault_lose_power,
-    example = "fault.lose_power()", summary = "Ends this node as a power cut does", returns = "never",
+    example = "fault.lose_power()", summary = "Simulates a power cut of this node", returns = "never",
     help = "All changes that were not synced to disk are undone, and the process kills itself." },
 
   { name = "node.restart", arguments = "", writes = true, run = node_restart, example = "node.restart()",
@@ -616,8 +617,8 @@ M.rows = {
       .. "program runs." },
   { name = "node.stop", arguments = "", writes = true, run = node_stop, example = "node.stop()",
     summary = "Stops this node cleanly, as SIGTERM does", returns = "true, before the node stops",
-    help = "A leader first transfers its leadership. The transfer and the requests in flight have 1.5 seconds in "
-      .. "total." },
+    help = "A leader first transfers its leadership. The node waits up to 1.5 seconds in total for the transfer and "
+      .. "the requests in flight." },
 }
 
 M.by_name = {}
@@ -653,7 +654,7 @@ function M.run(context, name, list)
   if name == "attach" then return attach(context, table.unpack(list or {})) end
   if type(name) ~= "string" then error("do: expected the name of a command", 0) end
   local row <const> = M.by_name[FORMER[name] or name:gsub("^faults%.", "fault.")]
-  if not row then error(("do: no command is called %q"):format(name), 0) end
+  if not row then error(("do: unknown command %q"):format(name), 0) end
   if not row.run then error(row.name .. ": only the console has this command; use the HTTP API", 0) end
   if row.faults and not context.config.enable_faults then
     error("faults are not enabled: the node was started without --enable-faults", 0)

@@ -9,7 +9,7 @@
 -- Fields of a row:
 --
 --   flag         the name of the option, with its dashes: "--rounds" or "-r"
---   key          the key of the option in the result (default: the flag without leading dashes, with _ for -)
+--   key          the key of the option in the result (default: the flag without leading dashes, with _ instead of -)
 --   argument     the name of the value in the help; without `argument`, the option is a switch and has no value
 --   parse        function(text) -> value; or nil and a description of the expected value
 --   choices      a list of all valid values, instead of `parse`
@@ -65,12 +65,13 @@ function M.read_option(rows, list, i)
   return row, value, i + 1
 end
 
---- Reads all arguments. An argument that is not part of an option is a word. After `--`, all arguments are words.
+--- Reads all arguments. Collects the positional arguments in the list `words`. After `--`, all arguments are
+-- positional.
 -- @tparam table rows
 -- @tparam {string,...} list
 -- @tparam[opt] function getenv name -> value of an environment variable, or nil
 -- @treturn ?table key -> value, and `words`; or nil and a message
--- @treturn integer the number of words before `--`
+-- @treturn integer the number of positional arguments before `--`
 function M.read(rows, list, getenv)
   local given <const>, i, plain = { words = {} }, 1, nil
   while i <= #list do
@@ -128,7 +129,7 @@ function M.fail(why, help)
   os.exit(EXIT_USAGE, true)
 end
 
---- Reads the options of a script without positional arguments. Ends the program if the command line is wrong.
+--- Reads the options of a script that takes no positional arguments. Ends the program if the command line is wrong.
 -- @tparam table rows
 -- @tparam {string,...} list
 -- @tparam string usage the synopsis (see M.help)

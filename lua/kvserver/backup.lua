@@ -1,6 +1,7 @@
---- Implements `kvserver --inspect FILE`, which checks a backup, and `kvserver --restore FILE|DIR --data NEW`, which
--- creates the data directory of a new cluster from a backup or from the data directory of another node. A backup has
--- the format of a snapshot.
+--- Implements the commands for backups. A backup has the format of a snapshot.
+-- * `kvserver --inspect FILE` checks a backup.
+-- * `kvserver --restore FILE|DIR --data NEW` creates the data directory of a new cluster, from a backup or from the
+--   data directory of another node.
 --
 --     local report = assert(require("kvserver.backup").look("kv.backup"))
 --     print(report.ok, report.index, report.keys)
@@ -69,7 +70,7 @@ function M.inspect(given)
   if not report.ok then os.exit(EXIT_REFUSED, true) end
 end
 
---- Writes the data directory of a new cluster, and prints how to start its nodes.
+--- Writes the data directory of a new cluster, and prints how to start the nodes of this cluster.
 -- @tparam table complete the configuration of the new node
 -- @tparam string source a backup, or the data directory of a node whose cluster has lost its quorum
 function M.restore(complete, source)

@@ -1,5 +1,5 @@
---- Keeps the certificates of a running node up to date. Reads their files again when they change, after SIGHUP, and
--- once a day. Each time, the node logs a warning if its certificate expires soon.
+--- Keeps the certificates of a running node up to date. Reloads the certificate files when they change, after SIGHUP,
+-- and once a day. Each time, the node logs a warning if its certificate expires soon.
 local log = require "kvserver.log"
 local task = require "kvserver.task"
 local uv = require "luv"
@@ -7,7 +7,7 @@ local uv = require "luv"
 local M = {}
 
 local POLL_MS <const> = 2000
--- Delay between a change and reading the files, because a certificate and its key are not replaced at the same moment.
+-- Time to wait after a change before the files are read. A certificate and its key are not replaced at the same moment.
 local SETTLE_MS <const> = 1000
 local DAY_MS <const> = 24 * 3600 * 1000
 

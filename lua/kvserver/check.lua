@@ -46,8 +46,8 @@ local function place(key, value)
   return key .. "\0" .. (value or "")
 end
 
--- Returns a function (key, version) that looks up the value that the key had at this version. The function returns
--- whether the value is unknown, and the value (nil if it is unknown, or if the key did not exist).
+-- Returns a function (key, version) that looks up the value that the key had at this version. That function has two
+-- results: whether the value is unknown, and the value. The value is nil if it is unknown, or if the key did not exist.
 local function versions_of(history)
   local values <const> = {}
   for _, op in ipairs(history) do
@@ -69,10 +69,10 @@ local function changed(op, kind, expected, saw)
   return copy
 end
 
--- Converts a put or delete with a condition to an operation without one:
+-- Converts a conditional put or delete to an operation without a condition:
 -- * If the response says that the condition was false, the operation becomes a get. The version of the key in the
 --   response determines the value. If this value is unknown, returns nil.
--- * Otherwise, a put becomes a cas, if the condition determines the old value and this value is known.
+-- * Any other put becomes a cas if its condition determines the old value, and this value is known.
 -- * In all other cases, only the condition is removed.
 local function without_condition(op, value_of)
   local is_unknown, value
@@ -93,8 +93,8 @@ local function without_condition(op, value_of)
   return changed(op, "cas", value, op.outcome == "ok" or nil)
 end
 
--- Converts the deletion of a prefix to a delete for each key of the history with this prefix, and appends them to
--- `list`. If the request did not delete all keys with the prefix, it is unknown which of these deletes took effect.
+-- Expands the deletion of a prefix: appends to `list` one delete for each key of the history that has this prefix.
+-- If the request did not delete all keys with the prefix, it is unknown which of these deletes took effect.
 local function add_deletes(list, history, op)
   local seen <const> = {}
   for _, other in ipairs(history) do
@@ -130,9 +130,9 @@ local function plain(history)
   return list
 end
 
--- Converts the operations of a history to those of kvserver.linear, without stale reads. The field `original` of each
--- result is the operation of the history. If it is unknown whether a deleted key existed, the delete becomes a put of
--- nil.
+-- Converts the operations of a history to the format of kvserver.linear, and omits stale reads. In each converted
+-- operation, the field `original` is the operation of the history. If it is unknown whether a deleted key existed, the
+-- delete becomes a put of nil.
 local function registers(history)
   local ops = {}
   for _, op in ipairs(plain(history)) do
@@ -165,7 +165,7 @@ local function explain_register(history, report)
   local op <const> = report.op.original
   local around = { op }
   local lines = {
-    ("not linearizable: no order of the operations on %s explains the result of this one:"):format(op.key),
+    ("not linearizable: no order of the operations on %s explains the result of this operation:"):format(op.key),
     "  " .. histories.sentence(op),
     ("  during this operation, the value of %s could only be %s"):format(op.key,
       values_text(report.states, report.count)),
@@ -236,9 +236,10 @@ local function find_return(list)
   return nil
 end
 
--- Looks for a cas and a read that prove that a write was applied twice: either a read returned the new value of a
--- refused cas, or a later read returned the value that a cas had replaced. Returns the cas, the read, and a
--- description; or nil.
+-- Looks for a cas and a read that prove that a write was applied twice. There are two cases:
+-- * The cas was refused, but the read returned the new value of the cas.
+-- * The cas replaced a value, but a later read returned this value.
+-- Returns the cas, the read, and a description; or nil.
 local function find_odd_cas(history)
   local refused, replaced = {}, {}
   for _, op in ipairs(history) do
@@ -255,8 +256,8 @@ local function find_odd_cas(history)
   return nil
 end
 
---- Checks that no write took effect twice: no read returns a value that was overwritten before, or the new value of a
--- refused cas. The clients must not write the same value twice; those of c:load never do.
+--- Checks that no write took effect twice: no read returns a value that was already overwritten, and no read returns
+-- the new value of a refused cas. The clients must not write the same value twice. The clients of c:load never do.
 -- @verb check.exactly_once(history)
 -- @tparam table history
 function M.exactly_once(history)
@@ -281,7 +282,7 @@ function M.exactly_once(history)
   passed "no write took effect twice"
 end
 
--- Returns the keys, sorted, and for each key all writes that may have taken effect.
+-- Returns the sorted keys, and a table that maps each key to all writes that may have taken effect.
 local function writes_by_key(history)
   local by_key, keys = {}, {}
   for _, op in ipairs(history) do
@@ -358,8 +359,8 @@ local function check_watch(history, watch)
   return #watch.events
 end
 
---- Checks that each watcher of c:load got its events in the order of the log and only once, and that it missed no
--- acknowledged value up to its last event.
+--- Checks that each watcher of c:load got each event once, in the order of the log. Also checks that the watcher
+-- missed no acknowledged value up to its last event.
 -- @verb check.watches(history)
 -- @tparam table history
 function M.watches(history)
@@ -461,7 +462,7 @@ local function check_state(seen, id, status)
   end
 end
 
--- Checks that the term of a node never decreases, and that its indices do not decrease between two restarts.
+-- Checks that the term of a node never decreases, and that its indices do not decrease unless the node restarts.
 local function check_forward(seen, node, status)
   local last <const> = seen.last[node.id]
   seen.last[node.id] = status
@@ -481,10 +482,11 @@ local function forget_wiped(seen, node)
   seen.wiped[node.id], seen.last[node.id] = node.wiped, nil
 end
 
---- Returns a condition for kv.always that checks the guarantees of Raft. In sim, the world checks all of them after
--- every event: a term has one leader; a leader only appends to its log and has all committed entries; the logs match;
--- an index has one command; no index decreases; votes and acknowledgements are durable; acknowledged writes are kept
--- and applied once. In other worlds, the condition only checks the status of the nodes, every 20 to 50 ms.
+--- Returns a condition for kv.always that checks the guarantees of Raft. The world sim checks all guarantees after
+-- every event. A term has at most one leader. A leader only appends to its log, and has all committed entries. The logs
+-- match. An index has only one command. No index decreases. Votes and acknowledgements are durable. Acknowledged writes
+-- are kept, and are applied once. In other worlds, the condition only checks the status of the nodes, every 20 to
+-- 50 ms.
 -- @verb check.raft(c)
 -- @treturn function
 function M.raft(cluster)

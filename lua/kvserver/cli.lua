@@ -23,7 +23,7 @@ local function help_text()
     .. "       kvserver [OPTIONS] FILE [ARG...]   run a Lua file in the embedded VM, as `lua FILE` would\n"
     .. "       kvserver --console [TARGET] ...    open a console on a running node: see --console --help",
     "A key-value store over HTTP, with an embedded Lua VM.",
-    "SIGINT and SIGTERM stop a node cleanly, a second signal stops it at once. Exit codes: 0 done, 1 failed, "
+    "SIGINT and SIGTERM stop a node cleanly. A second signal stops it at once. Exit codes: 0 done, 1 failed, "
     .. "2 wrong command line or configuration, 3 the console found no node, 4 the data directory or the backup cannot "
     .. "be used, or the cluster refused the node, 130 interrupted.")
 end
@@ -34,10 +34,10 @@ end
 -- @treturn ?integer index of the script in the list
 function M.read(list)
   local given, i = {}, 1
-  while i <= #list and list[i]:match("^%-.") do -- a lone "-" is the script on stdin
+  while i <= #list and list[i]:match("^%-.") do -- a lone "-" means that the script is read from stdin
     local row, value, following = arguments.read_option(options.rows, list, i)
     if not row then usage_error(value) end
-    if row.key == "console" then usage_error("--console: expected as the first argument") end
+    if row.key == "console" then usage_error("--console: must be the first argument") end
     given[row.key], i = value, following
     if row.key == "script" then return given, i - 1 end
   end

@@ -11,9 +11,14 @@
 -- Every operation returns the response as a table, even if the node responds with an error (`ok = false`, `err_code`).
 -- The table has the fields of the JSON body, with base64 decoded to bytes, and `status` (the HTTP status). If the
 -- response has the corresponding headers, the table also has `index` (X-Raft-Index), `modified` (ETag) and `replay`
--- (X-Replay: "same" or "older"). Without a valid response, an operation returns nil, an error kind and a message. The
--- kind is "connect" (the node has not handled the request), "timeout" or "closed" (a write may have been applied),
--- "overloaded" (this client has too many requests in flight) or "bad_response".
+-- (X-Replay: "same" or "older").
+--
+-- Without a valid response, an operation returns nil, an error kind and a message. The error kinds are:
+--
+--   "connect"            the node has not handled the request
+--   "timeout", "closed"  a write may have been applied
+--   "overloaded"         this client has too many requests in flight
+--   "bad_response"       the response is invalid
 --
 -- The last argument of every operation is a table of options:
 --
@@ -31,8 +36,8 @@
 --     local c <close> = client.connect("n1:7000,n2:7000,n3:7000", { client_id = "c1", retry_ms = 10000 })
 --
 -- If a node cannot be reached or cannot serve at the moment, this client sends the request to the next node. After a
--- timeout or a closed connection, the client only repeats reads, and writes with a client_id, because the cluster
--- applies such a write only once.
+-- timeout or a closed connection, the client retries a request only if it is a read or a write that has a client_id.
+-- The cluster applies such a write only once.
 local httpclient = require "kvserver.httpclient"
 local json = require "kvserver.json"
 local locks = require "kvserver.lock"
@@ -96,14 +101,19 @@ local function read_targets(target)
 end
 
 --- Creates a client. The client connects when it sends its first request.
--- @tparam string|table target "http://HOST:PORT", "HOST:PORT", several of them with commas, or {host=, port=}
--- @tparam[opt] table options client_id (added to every write, with an increasing seq), timeout_ms (for each attempt;
--- default: 5000), retry_ms (for how long the client repeats a failed request; default: 0), max_body (the largest
--- response in bytes), follow (false: does not follow redirects, but returns them as errors: "not_leader", with
--- `leader_hint`), token (the secret of an access token; default: the environment variable KVSERVER_TOKEN), ca (for
--- https://: the path of a PEM file with the certificate authorities that the client trusts), cert and key (with `ca`:
--- PEM files with the certificate of a member), members (with `ca`: "HOST:PORT" -> id; the certificate of a node at such
--- an address must name this id instead of the address), user (the user of the console, for the audit log)
+-- @tparam string|table target "http://HOST:PORT", "HOST:PORT", a comma-separated list of these, or {host=, port=}
+-- @tparam[opt] table options
+--   client_id   added to every write, with an increasing seq
+--   timeout_ms  the timeout of each attempt (default: 5000)
+--   retry_ms    for how long the client retries a failed request (default: 0)
+--   max_body    the maximum size of a response in bytes
+--   follow      false: the client does not follow a redirect, but returns the error "not_leader" with `leader_hint`
+--   token       the secret of an access token (default: the environment variable KVSERVER_TOKEN)
+--   ca          for https://: the path of a PEM file with the certificate authorities that the client trusts
+--   cert, key   with `ca`: PEM files with the certificate and the key of a member
+--   members     with `ca`: "HOST:PORT" -> id. The certificate of the node at such an address must name the id instead
+--               of the address
+--   user        the user of the console, for the audit log
 -- @return the client, a `<close>` value
 function M.connect(target, options)
   options = options or {}
@@ -123,7 +133,7 @@ function M.connect(target, options)
     seq = 0, -- the sequence number of the last write
     timeout_ms = options.timeout_ms or TIMEOUT_MS,
     retry_ms = options.retry_ms or 0,
-    retries = 0, -- the number of repeated requests
+    retries = 0, -- the number of retries
     clock = clock,
     max_body = options.max_body,
     follow = options.follow,
@@ -222,8 +232,10 @@ local function use_next_target(self)
 end
 
 -- Sends a request. After an error that can be temporary, retries the request for up to `retry_ms`, at the next node if
--- there are several. If the outcome is unknown, for example after a timeout, repeats only reads, writes with client_id
--- and seq, and requests for which `is_safe` is true.
+-- there are several. If the outcome is unknown, for example after a timeout, only these requests are retried:
+-- * a read
+-- * a write that has a client_id and a seq
+-- * a request for which `is_safe` is true
 local function call(self, method, path, body, options, is_safe)
   local deadline_ms <const> = clock.now() + (options and options.retry_ms or self.retry_ms)
   is_safe = is_safe or method == "GET" or body and body.client_id and body.seq
@@ -256,7 +268,7 @@ local function copy_items(items)
 end
 
 -- Sends a write. If there is a client_id, adds it and a sequence number to `body`, so that the cluster applies a
--- repeated write only once.
+-- retried write only once.
 local function write(self, method, path, body, options)
   options = options or {}
   body.client_id = options.client_id or self.client_id
@@ -277,8 +289,8 @@ function Client:operation(op_id, options)
   return call(self, "GET", "/ops/" .. httpclient.percent_encode(op_id), nil, options)
 end
 
---- Reads a key. The response has `value`, and `created` and `modified`: the log indices at which the key was created
--- and last written. If the key expires, the response also has `lease` and `expires_in_ms`.
+--- Reads a key. The response has `value`, `created` and `modified`. The last two are the log indices at which the key
+-- was created and last written. If the key expires, the response also has `lease` and `expires_in_ms`.
 function Client:get(key, options)
   local result, kind, text = call(self, "GET", path_of(key) .. query(options, READ_OPTIONS), nil, options)
   if not result then return nil, kind, text end
@@ -300,7 +312,7 @@ function Client:cas(key, expected, value, options)
   return write(self, "POST", "/kv/cas", { key = key, expected = expected, value = value }, options)
 end
 
---- Reads several keys. `values` maps keys to values, without the missing keys.
+--- Reads several keys. `values` maps each existing key to its value.
 function Client:mget(keys, options)
   local body = { keys = copy_items(keys) }
   local result, kind, text = call(self, "POST", "/kv/mget" .. query(options, READ_OPTIONS), body, options, true)
@@ -314,8 +326,8 @@ function Client:mget(keys, options)
 end
 
 --- Sets several keys. Either all of them are set, or none.
--- @tparam table entries {{key=, value=, ttl_ms=, lease=}, ...}, in this order; or {key = value, ...}, in byte order of
--- the keys
+-- @tparam table entries a list {{key=, value=, ttl_ms=, lease=}, ...}, which is written in list order; or a table
+-- {key = value, ...}, which is written in byte order of the keys
 function Client:mput(entries, options)
   local list = {}
   for i, entry in ipairs(entries) do
@@ -328,8 +340,9 @@ function Client:mput(entries, options)
   return write(self, "POST", "/kv/mput", { entries = json.array(list) }, options)
 end
 
---- Deletes the first keys with a prefix. `deleted` is their number. If `more` is true, call this function again.
--- @tparam[opt] table options limit (at most 10000, the default), and the options of every write
+--- Deletes the first `limit` keys that have a prefix. `deleted` is the number of deleted keys. If `more` is true, call
+-- this function again.
+-- @tparam[opt] table options limit (default and maximum: 10000), and the options of every write
 function Client:delete_prefix(prefix, options)
   local all <const> = { prefix = prefix }
   for name, value in pairs(options or {}) do all[name] = value end
@@ -350,7 +363,7 @@ end
 --
 -- If a condition is false, the operations of "else" are executed, and `succeeded` is false. Without "else", `err_code`
 -- is "condition_failed", and `condition` is the position of the false condition, counted from 0.
--- @tparam table txn if, then, else; a condition has a key and one of modified, created, exists and value
+-- @tparam table txn if, then, else; a condition has a key and one of the fields modified, created, exists and value
 function Client:txn(txn, options)
   local body <const> = {
     ["if"] = copy_items(txn["if"] or {}), ["then"] = copy_items(txn["then"] or {}),
@@ -398,8 +411,9 @@ function Client:changes(options)
   return json.restore_bytes(result)
 end
 
--- Creates a client of the whole cluster for a background task. This client has its own client_id, because a client_id
--- can only have one request in flight. Returns nil, an error kind and a message if no node responds.
+-- Creates a client for a background task. The new client knows all members of the cluster. It has its own client_id,
+-- because a client_id can only have one request in flight.
+-- Returns nil, an error kind and a message if no node responds.
 local function create_session(self)
   local id <const> = uv.random(8):gsub(".", function(byte) return ("%02x"):format(byte:byte()) end)
   local session <const> = M.connect({ host = self.host, port = self.port }, {
@@ -456,15 +470,15 @@ function Client:renew_lease(lease, options)
   return write(self, "POST", ("/leases/%d/renew"):format(lease), {}, options)
 end
 
---- Returns `ttl_ms` and `expires_in_ms` of a lease, `keys_count`, and the first `keys` in byte order. `next` is the
--- value of `after` for the next keys, or "" at the end.
+--- Reads a lease. The response has `ttl_ms`, `expires_in_ms`, `keys_count` and `keys` (the first keys of the lease, in
+-- byte order). If `next` is not "", there are more keys: call the function again with `after` = `next`.
 -- @tparam[opt] table options after, limit, and the options of every read
 function Client:lease(lease, options)
   local path <const> = ("/leases/%d"):format(lease) .. query(options, { "after", "limit", "read", "min_index" })
   return call(self, "GET", path, nil, options)
 end
 
---- Ends a lease and deletes its keys. `deleted` is the number of keys.
+--- Ends a lease and deletes its keys. `deleted` is the number of deleted keys.
 function Client:release_lease(lease, options)
   return write(self, "DELETE", ("/leases/%d"):format(lease), {}, options)
 end

@@ -1,4 +1,4 @@
---- A cluster of kvserver processes on this machine, which are children of this process.
+--- Runs a cluster on this machine. Each node is a child process of this process.
 --
 --     local cluster = require "kvserver.cluster"
 --     local c <close> = cluster.start { size = 3 }
@@ -27,8 +27,8 @@ Cluster.__index = Cluster
 
 local clusters_count = 0
 
---- Returns a loopback address that other clusters on this machine are unlikely to use, so that the nodes can have fixed
--- ports. The address is derived from the process id and a counter.
+--- Returns a loopback address that is derived from the process id and a counter. Other clusters on this machine are
+-- unlikely to use the same address, so the nodes can have fixed ports.
 -- @treturn string
 function M.own_host()
   clusters_count = clusters_count + 1
@@ -66,25 +66,28 @@ local function make_directory(path)
   if not made and code ~= "EEXIST" then error(why, 0) end
 end
 
---- Starts the nodes that create the cluster, and waits until they serve.
+--- Starts the founding members of a new cluster, and waits until they are ready.
 -- @tparam[opt] table spec all fields are optional
 -- @tparam integer spec.size the number of nodes (default: 3)
--- @tparam integer spec.founders the number of nodes that create the cluster (default: all). The other nodes join it
+-- @tparam integer spec.founders the number of founding members (default: all nodes). The other nodes join the cluster
 -- when they are started
 -- @tparam string spec.host the address of all nodes (default: own_host())
 -- @tparam integer spec.first_port the port of n1 (default: 7001)
 -- @tparam string spec.data a directory for the data of all nodes. It is created if necessary, but its parent must
 -- exist. Without `data` and `options`, the nodes keep everything in memory
--- @tparam table|function spec.options arguments for all nodes, or a function id -> arguments, called at each start
--- @tparam function spec.program id -> the path of the program that the node runs, or nil for this program; called at
--- each start
+-- @tparam table|function spec.options command-line arguments for all nodes; or a function id -> arguments, which is
+-- called each time a node starts
+-- @tparam function spec.program id -> the path of the node's executable, or nil for the current executable. The
+-- function is called each time a node starts
 -- @tparam function spec.env id -> additional environment variables of the node
 -- @tparam boolean spec.show_log true: the nodes log to the stderr of this process
 -- @tparam string spec.logs a directory; each node appends its log to the file ID.log in it
 -- @tparam table spec.access options of kvserver.client.connect, for a cluster with TLS or tokens
--- @tparam boolean spec.idle true: starts no node
--- @return the cluster, a `<close>` value: `ids` ({"n1", ...}), `addresses` (id -> HOST:PORT), `processes` (id -> a
--- handle of kvserver.process; nil after `stop` or `kill`). All functions that take an id expect one of `ids`
+-- @tparam boolean spec.idle true: does not start any node
+-- @return the cluster, a `<close>` value with these fields:
+--   - `ids`: {"n1", ...}, the ids that the methods accept
+--   - `addresses`: id -> HOST:PORT
+--   - `processes`: id -> a handle of kvserver.process; nil after `stop` or `kill`
 function M.start(spec)
   spec = spec or {}
   local self = setmetatable({
@@ -118,7 +121,7 @@ function Cluster:log_path(id)
   return self.logs .. "/" .. id .. ".log"
 end
 
---- Starts a member. Does not wait until it serves.
+--- Starts a member. Does not wait until it is ready.
 function Cluster:spawn(id)
   assert(not self.processes[id], id .. " is already running")
   self.processes[id] = process.spawn {
@@ -127,18 +130,18 @@ function Cluster:spawn(id)
   }
 end
 
---- Waits until a member serves. Call `spawn` before this function.
+--- Waits until a member is ready to accept requests. Call `spawn` first.
 function Cluster:wait_ready(id)
   self.processes[id]:wait_line("ready on https?://", START_MS)
 end
 
---- Starts a member again after `kill` or `stop`, and waits until it serves.
+--- Restarts a member after `kill` or `stop`, and waits until it is ready.
 function Cluster:restart(id)
   self:spawn(id)
   self:wait_ready(id)
 end
 
---- Ends a member at once (SIGKILL).
+--- Kills a member with SIGKILL.
 function Cluster:kill(id)
   local child = self.processes[id]
   self.processes[id] = nil
@@ -146,9 +149,9 @@ function Cluster:kill(id)
   assert(child:wait(STOP_MS))
 end
 
---- Deletes the data directory of a member that does not run.
+--- Deletes the data directory of a stopped member.
 function Cluster:wipe(id)
-  assert(not self.processes[id], id .. " runs")
+  assert(not self.processes[id], id .. " is still running; stop or kill it first")
   local ended = process.run { args = { "rm", "-rf", "--", self.data .. "/" .. id } }
   assert(ended.code == 0, ended.stderr)
 end
@@ -167,7 +170,7 @@ function Cluster:stop(...)
   return table.unpack(results)
 end
 
---- Pauses a member (SIGSTOP) until `resume`.
+--- Pauses a member with SIGSTOP until `resume` is called.
 function Cluster:pause(id)
   self.processes[id]:kill("sigstop")
 end
@@ -181,7 +184,7 @@ function Cluster:url(id)
   return (self.access.ca and "https://" or "http://") .. self.addresses[id]
 end
 
---- Creates a client of one member. `options` are those of kvserver.client.connect.
+--- Creates a client that connects to one member. `options` is passed to kvserver.client.connect.
 function Cluster:client(id, options)
   local all <const> = {}
   for _, from in ipairs { self.access, options or {} } do
@@ -218,7 +221,7 @@ function Cluster:leader()
   return nil
 end
 
---- Waits until a majority of the members follows a leader. Returns its id and term.
+--- Waits until a majority of the members follows the same leader. Returns the leader's id and term.
 function Cluster:wait_leader(timeout_ms)
   local id, term
   local function known()

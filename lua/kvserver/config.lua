@@ -64,19 +64,19 @@ end
 
 --- Returns the name of a value in nested tables, for messages: "peers.n1", "peers[2]" or "id".
 -- @tparam string parent the name of the table that contains the value; "" for the outermost table
--- @param key the key of the value in this table
+-- @param key the key of the value in the containing table
 -- @treturn string
 function M.join(parent, key)
   if type(key) ~= "string" then return ("%s[%s]"):format(parent, M.quote(key)) end
   return parent == "" and key or parent .. "." .. key
 end
 
---- Checks one value.
+--- Parses and checks the value of one option.
 -- @tparam table row the row of the option in options.rows
 -- @param value the text of a flag, or a value from a configuration file
 -- @tparam string name the name of the option in messages: "--listen" or "listen"
 -- @return the parsed value, or nil and a message
--- @treturn ?string after an error: the name of the wrong value, which can be an entry of the option, such as "peers.n1"
+-- @treturn ?string after an error: the name of the invalid option, or of its invalid entry, such as "peers.n1"
 function M.check(row, value, name)
   local parsed, expected, below, actual = row.parse(value)
   if parsed ~= nil then return parsed end
@@ -89,8 +89,8 @@ local function port_of(address)
   return address:match(":(%d+)$")
 end
 
--- Checks --join together with the other options. A node that joins sends its address to the cluster, so other nodes
--- must be able to connect to this address.
+-- Checks that --join is consistent with the other options. A joining node sends its address to the cluster, so other
+-- nodes must be able to connect to this address.
 local function check_join(config)
   if not config.join then return true end
   if config.peers then return nil, "--join: cannot be used with --peers, which is only for a new cluster" end
@@ -101,8 +101,9 @@ local function check_join(config)
   return nil, ("--advertise: required with --join, because other nodes cannot connect to %s"):format(config.listen)
 end
 
--- Checks --peers together with the other options. The address of this node in --peers can have a different host than
--- --listen, because --listen can be a wildcard address. Without --advertise, both addresses must have the same port.
+-- Checks that --peers is consistent with the other options. This node's address in --peers and its --listen address
+-- can have different hosts, because --listen can be a wildcard address. Without --advertise, the two addresses must
+-- have the same port.
 local function check_peers(config)
   local peers, id = config.peers, config.id
   if not peers then return true end
@@ -111,7 +112,7 @@ local function check_peers(config)
       table.concat(M.sorted_keys(peers), ", "))
   end
   if not config.advertise and port_of(peers[id]) ~= port_of(config.listen) then
-    return nil, ("--peers: expected %s at port %s, as --listen says, got %s=%s"):format(id, port_of(config.listen), id,
+    return nil, ("--peers: expected %s at port %s (from --listen), got %s=%s"):format(id, port_of(config.listen), id,
       peers[id])
   end
   local taken = {}
@@ -172,8 +173,10 @@ local function choose_admin_socket(config)
   return true
 end
 
---- Merges the options of the file and the flags. A flag overrides the same option of the file, and also the option that
--- excludes it: --data and `memory` exclude each other, and so do --join and `peers`.
+--- Merges the options from the file with the flags. A flag overrides the same option in the file. If two options are
+-- mutually exclusive, a flag for one of them also removes the file's value for the other. There are two such pairs:
+--   - `data` and `memory`
+--   - `join` and `peers`
 -- @tparam table file key -> checked value
 -- @tparam table flags key -> checked value
 -- @treturn table key -> checked value
@@ -212,18 +215,19 @@ function M.complete(given)
   return config
 end
 
---- Checks that a node which other machines can reach has --tls-required and --tokens, or --insecure.
+--- Checks that the node is protected if other machines can reach it. Such a node needs both --tls-required and
+-- --tokens, unless it has --insecure.
 -- @tparam table config the result of M.complete
--- @treturn ?boolean true; or nil and a message of two lines that says what to do
+-- @treturn ?boolean true; or nil and a two-line message that says what to do
 function M.check_protection(config)
   if options.is_loopback(config.listen) or config.insecure or config.tls_required and config.tokens then return true end
   local host <const> = options.is_wildcard(config.listen) and "HOST" or config.listen:match "^(.+):%d+$"
   return nil, ("--listen: other machines can reach %s, so add --tls-required and --tokens (`kvserver --pki certs "
-    .. "%s=%s` makes the files for --tls-cert, --tls-key and --tls-ca);\nor add --insecure, to serve everybody without "
-    .. "encryption and tokens"):format(config.listen, config.id, host)
+    .. "%s=%s` creates the files for --tls-cert, --tls-key and --tls-ca);\nor add --insecure to allow access without "
+    .. "encryption or tokens"):format(config.listen, config.id, host)
 end
 
---- Returns those options of a configuration that kvserver.server accepts.
+--- Returns the subset of the options that kvserver.server accepts.
 -- @tparam table config the result of M.complete
 -- @treturn table key -> value
 function M.of_node(config)
@@ -232,7 +236,7 @@ function M.of_node(config)
   return chosen
 end
 
---- Checks the options of kvserver.server.start and adds the defaults. Raises an error that names the wrong key.
+--- Checks the options of kvserver.server.start and adds the defaults. Raises an error that names the invalid key.
 -- @tparam table given key -> value; without `data`, the node keeps everything in memory
 -- @treturn table key -> value
 function M.node(given)

@@ -3,7 +3,7 @@
 --
 --     local given = assert(require("kvserver.config_file").load("cluster.lua", { id = "n2" }))
 --
--- The field `nodes` of the table can contain per-node options, by node id. They override the common options.
+-- The optional field `nodes` maps node ids to per-node options, which override the common options.
 -- Paths are relative to the working directory.
 local config = require "kvserver.config"
 local options = require "kvserver.options"
@@ -19,14 +19,16 @@ local MEMORY_MIB_MAX <const> = 64
 -- Chunk name in Lua's error messages; the path is not used, because Lua truncates long paths.
 local CHUNK <const> = "config"
 
--- Library functions that files cannot use: random numbers differ between runs, `dump` returns bytecode, and a single
--- call of `move` can run for a very long time.
+-- Library functions that configuration files cannot use:
+--   - `random` and `randomseed`, because random numbers differ between runs
+--   - `dump`, because it returns bytecode
+--   - `move`, because a single call can run for a very long time
 local LEFT_OUT <const> = {
   math = { random = true, randomseed = true }, string = { dump = true }, table = { move = true },
 }
 
 -- Makes the use of an undefined name an error. Otherwise, a misspelled variable would evaluate to nil, and an option
--- with this value would be ignored.
+-- that is set to nil would be ignored.
 local function strict(names, prefix)
   return setmetatable(names, {
     __index = function(_, name)
@@ -75,14 +77,16 @@ function M.run(text)
   if not chunk then return nil, split_message(why) end
   local thread <const> = coroutine.create(chunk)
   debug.sethook(thread, function()
-    error(("expected a file that ends within %d instructions"):format(STEPS_MAX), 2)
+    error(("expected the file to finish within %d Lua instructions"):format(STEPS_MAX), 2)
   end, "", STEPS_MAX)
   local ok, result = program.limit_memory(MEMORY_MIB_MAX << 20, coroutine.resume, thread)
   if not ok and result == "not enough memory" then
     return nil, ("expected a file that needs at most %d MiB of memory"):format(MEMORY_MIB_MAX)
   end
   if not ok then return nil, split_message(result) end
-  if type(result) ~= "table" then return nil, ("expected to return a table, got %s"):format(config.quote(result)) end
+  if type(result) ~= "table" then
+    return nil, ("expected the file to return a table, got %s"):format(config.quote(result))
+  end
   return result
 end
 
@@ -168,8 +172,8 @@ local function returned_table(tokens)
   return nil
 end
 
--- Returns the key of the table entry at token i, and the index of its value. If the entry has no explicit key, its
--- key is its position in the table.
+-- Returns the key of the table entry at token i, and the index of the token at which the value begins. An entry
+-- without an explicit key has its position in the table as the key.
 local function entry_at(tokens, i, count)
   if text_at(tokens, i + 1) == "=" then return tokens[i].text, i + 2 end
   if tokens[i].text == "[" then
@@ -187,7 +191,7 @@ local function after_value(tokens, i)
   return i
 end
 
--- Adds the lines of all entries of a table to `found`. `opened` is the index of the opening bracket of the table, and
+-- Adds the line number of each entry of a table to `found`. `opened` is the index of the table's opening bracket, and
 -- `name` is the name of the table in messages.
 local function add_lines(tokens, opened, name, found)
   local i, count = opened + 1, 0
@@ -209,10 +213,10 @@ local function add_lines(tokens, opened, name, found)
   end
 end
 
---- Finds the lines of the options in a configuration file.
--- @tparam string text Lua without syntax errors
+--- Finds the line numbers of the options in a configuration file.
+-- @tparam string text Lua code without syntax errors
 -- @treturn {[string]=integer} name of the option -> line, for all options in the returned table
--- @treturn ?table the first duplicate key: name, line, first_line
+-- @treturn ?table the first duplicate key, as a table with `name`, `line` and `first_line`
 function M.lines(text)
   local found <const> = { lines = {} }
   local tokens <const> = tokens_of(text)
@@ -326,7 +330,7 @@ local function choose_node(common, nodes, flags)
   end
   local merged <const> = config.merge(common, nodes[id] or {})
   if next(known, next(known)) and not (merged.peers or flags.peers or merged.join or flags.join) then
-    return problem_at("nodes", "expected `peers`, too, with the address of each node: %s", list(known))
+    return problem_at("nodes", "also requires `peers`, with the addresses of these nodes: %s", list(known))
   end
   return merged
 end
@@ -353,7 +357,7 @@ end
 
 --- Reads a configuration file.
 -- @tparam string path
--- @tparam table flags key -> checked value; `id` selects the options of the node
+-- @tparam table flags key -> checked value; `id` selects the per-node options
 -- @treturn ?table key -> checked value; or nil and a message with the file and, if it is known, the line
 function M.load(path, flags)
   local text <const>, unreadable = read(path)

@@ -46,11 +46,11 @@ local function each_statement(run)
     if state == "complete" and not run(text, first) then return end
     if state ~= "incomplete" then text = nil end
   end
-  if text then run(text, first) end -- the last statement is incomplete, and its error says what is missing
+  if text then run(text, first) end -- runs an incomplete last statement, so that its syntax error is reported
 end
 
--- Runs the statements of -e and the files of -f. Without these options, runs the statements of standard input. Returns
--- the exit code.
+-- Runs the statements given with -e and the files given with -f. Without these options, reads statements from standard
+-- input and runs them. Returns the exit code.
 local function run_batch(session, given)
   local worst = EXIT_DONE
   local function goes_on(outcome)
@@ -85,7 +85,7 @@ function M.run(list)
   local node <const>, problem = console_node.attach(path, given.timeout_s and given.timeout_s * 1000, given.ca)
   if not node then fail(problem, EXIT_NO_NODE, given.format) end
   if node.about.version ~= version then
-    io.stderr:write(("kvserver: the node has version %s, the console has version %s: some commands can fail\n")
+    io.stderr:write(("kvserver: the node has version %s, but the console has version %s; some commands may fail\n")
       :format(node.about.version, version))
   end
   local to_terminal <const> = is_terminal(STDOUT)

@@ -16,7 +16,7 @@ function M.make_directory(path)
 end
 
 --- Creates a new directory in /tmp. The path is short, so that the directory can contain Unix sockets.
--- @tparam string purpose a word for the name of the directory
+-- @tparam string purpose a word that becomes part of the directory's name
 -- @treturn string the path
 function M.make_temporary(purpose)
   return assert(uv.fs_mkdtemp(("/tmp/kvserver-%s-XXXXXX"):format(purpose)))
@@ -69,7 +69,7 @@ end
 
 --- Returns the regular files in a directory and its subdirectories.
 -- @tparam string path
--- @treturn {string,...} paths relative to the directory, sorted; empty if it does not exist
+-- @treturn {string,...} paths relative to the directory, sorted; empty if the directory does not exist
 function M.list(path)
   local list = {}
   add_files(path, "", list)
@@ -83,7 +83,7 @@ end
 function M.tree_bytes(path)
   local bytes = 0
   for _, name in ipairs(M.list(path)) do
-    local about <const> = uv.fs_lstat(path .. "/" .. name) -- the file may have been removed meanwhile
+    local about <const> = uv.fs_lstat(path .. "/" .. name) -- the file may have been removed since it was listed
     bytes = bytes + (about and about.size or 0)
   end
   return bytes

@@ -14,9 +14,9 @@ local M = {}
 local EXIT_REFUSED <const> = 4
 local FORMAT_VERSION <const> = 2
 local FORMAT_BYTES_MAX <const> = 65536
-local RECORDS_SHOWN <const> = 100 -- number of records from the end of the log that are shown without --records
+local RECORDS_SHOWN <const> = 100 -- without --records, only this many of the newest log records are shown
 local ENOENT <const> = 2
-local TRIES <const> = 5 -- maximum number of attempts to read the directory, which a running node can change meanwhile
+local TRIES <const> = 5 -- maximum number of attempts, because a running node can change the files while they are read
 local RETRY_MS <const> = 20
 local ADVICE <const> = "move the data directory away and start the node again: it gets all data from the other "
   .. "members. A cluster of one node must be restored from a backup"
@@ -46,8 +46,8 @@ end
 
 -- ---- the process that uses the directory ----
 
--- Returns the id of the process that uses the directory, or nil. Reads /proc/locks instead of trying to take the lock,
--- because a node that starts at the same moment would find the directory locked.
+-- Returns the id of the process that uses the directory, or nil. Reads /proc/locks instead of trying to take the lock.
+-- Taking the lock could prevent a node from starting at the same moment.
 local function holder(path)
   local about <const> = uv.fs_stat(path .. "/LOCK")
   local pid <const> = about and (read_file(path, "LOCK", 16) or ""):match("^%d+")
@@ -85,8 +85,8 @@ end
 
 -- ---- the log ----
 
--- Converts the hard state for the report: replaces the number of a member in `voted_for` by its id, if `ids` (number ->
--- id) has it.
+-- Converts the hard state for the report. Replaces the member number in `voted_for` with the member's id, if the id is
+-- known. `ids` maps member numbers to ids.
 local function hard_state_of(state, ids)
   return { term = state.term, voted_for = ids[state.voted_for] or state.voted_for }
 end
@@ -117,12 +117,14 @@ local function record_of(record)
   return item
 end
 
--- Collects the results of a scan of the log: the totals of each segment, the configurations of the cluster, and the
--- last `how.keep` records, converted by `how.show`.
+-- Returns an object that collects these results during a scan of the log:
+--   - the totals of each segment
+--   - the configurations of the cluster
+--   - the last `how.keep` records, each converted by `how.show`
 local function collector(how)
   local seen = { segments = list(), first_index = 1, ids = {}, configurations = {} }
   local records, count = {}, 0
-  -- New entries replace all entries with the same or a higher index, including their configurations.
+  -- New entries replace all entries with the same or a higher index. Configurations in replaced entries are dropped.
   local function note_configurations(record)
     local known <const> = seen.configurations
     while #known > 0 and (record.type == "reset" or known[#known].index >= record.index) do known[#known] = nil end
@@ -163,7 +165,7 @@ local function collector(how)
   return seen
 end
 
--- Scans the log. Returns the field `log` of the report, and the collector; or nil, the error status and its message.
+-- Scans the log. Returns the report's field `log` and the collector. On failure, returns nil, a status and a message.
 local function scan(path, how)
   local seen = collector(how)
   local found, status, message = datadir.scan_log(path, seen.visit)
@@ -210,8 +212,10 @@ local function look_at_snapshot(path, file, index, term)
   }
 end
 
--- Returns all snapshots, the oldest first; the problems; and whether a snapshot file disappeared before it could be
--- read.
+-- Checks the snapshot files. Returns three values:
+--   - the list of snapshots, oldest first
+--   - the list of problems
+--   - whether a snapshot file disappeared before it could be read
 local function look_at_snapshots(path)
   local found, problems, gone = list(), {}, false
   for _, name in ipairs(names_in(path .. "/snap") or {}) do
@@ -236,7 +240,7 @@ local function look_at_snapshots(path)
   return found, problems, gone
 end
 
--- Reads the snapshots again if one of them was removed before it was read: a running node removes old snapshots.
+-- Checks the snapshot files, and retries if one of them has disappeared, because a running node removes old snapshots.
 local function look_at_snapshots_with_retries(path)
   for try = 1, TRIES do
     local found, problems, gone = look_at_snapshots(path)
@@ -255,8 +259,8 @@ end
 
 -- ---- the whole directory ----
 
--- Adds the fields that depend on both the log and the snapshots: the cluster, its members, and the ids in votes.
--- Returns the records.
+-- Adds the fields that depend on both the log and the snapshots: the cluster, its members, and the member ids in
+-- `voted_for`. Returns the kept log records.
 local function finish_log(report, seen)
   local newest <const> = report.snapshots[#report.snapshots]
   local current <const> = seen.configurations[#seen.configurations] or newest or {}
@@ -355,9 +359,9 @@ local function verdict_text(report)
   return log.verdict
 end
 
--- Describes the last entry in the directory. If the log ends before the newest snapshot, or has a lower last term, the
--- next start removes all entries from the log. Then the last entry is the last one that the snapshot covers
--- (raft/restart.c).
+-- Describes the last log entry in the directory. If the newest snapshot has a higher index or term than the end of the
+-- log, the node discards all log entries at its next start (raft/restart.c). In that case, the function describes the
+-- last entry that the snapshot covers.
 local function last_entry_text(log, newest)
   local index <const>, term <const> = log.last_index or 0, log.last_term or 0
   if newest and (newest.index > index or newest.term > term) then
@@ -423,7 +427,7 @@ local function report_text(report, records)
   local function add(format, ...) lines[#lines + 1] = format:format(...) end
   add("%s: %s", report.data, whose_text(report))
   if report.in_use_by then
-    add("in use by process %d: its newest writes may be missing in this report", report.in_use_by)
+    add("in use by process %d: its newest writes may be missing from this report", report.in_use_by)
   end
   if #(report.members or {}) > 0 then add("cluster %s: %s", report.cluster, members_text(report)) end
   if #report.others > 0 then add("other files: %s", table.concat(report.others, ", ")) end
@@ -446,7 +450,7 @@ end
 function M.run(given)
   local about <const> = uv.fs_stat(given.inspect)
   if about and about.type ~= "directory" then return require("kvserver.backup").inspect(given) end
-  -- Converts each record to text during the scan, because tables need far more memory.
+  -- Converts each record to text during the scan, because keeping the records as tables needs far more memory.
   local show <const> = given.json and function(record) return json.encode(record) end or record_text
   local report <const>, records = M.look(given.inspect, { records = given.records, show = show })
   if not report then

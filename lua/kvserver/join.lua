@@ -1,5 +1,6 @@
---- Makes a new node a member of a running cluster (`kvserver --join HOST:PORT,...`). The node asks one member after the
--- other until it has received the configuration of the cluster. Afterwards, it does not need --join any more.
+--- Makes a new node a member of a running cluster (`kvserver --join HOST:PORT,...`). The new node asks the listed
+-- members in turn to add it, until it receives the configuration of the cluster. A node that has this configuration no
+-- longer needs --join.
 local client = require "kvserver.client"
 local log = require "kvserver.log"
 local task = require "kvserver.task"
@@ -8,10 +9,10 @@ local M = {}
 
 local REQUEST_MS <const> = 10000
 local RETRY_MS <const> = 500
-local FIRST_ENTRIES_MS <const> = 5000 -- timeout for the new member to receive the configuration from the leader
+local CONFIGURATION_TIMEOUT_MS <const> = 5000 -- timeout for the new member to receive the configuration from the leader
 
--- Permanent errors, after which a retry cannot succeed.
-local FINAL <const> = {
+-- After these errors, a retry cannot succeed.
+local PERMANENT_ERRORS <const> = {
   bad_request = true, forbidden = true, foreign = true, foreign_site = true, id_used = true, unauthorized = true,
   unsupported = true,
 }
@@ -38,7 +39,7 @@ local function ask(member, node, config)
     return nil, "that node does not belong to a cluster yet; the first nodes of a cluster start without --join", false
   end
   local why <const> = (reply.err_msg or ("HTTP status %d"):format(reply.status)) .. (ADVICE[reply.err_code] or "")
-  return nil, why, FINAL[reply.err_code] == true
+  return nil, why, PERMANENT_ERRORS[reply.err_code] == true
 end
 
 --- Joins the cluster. Returns at once if the node already belongs to a cluster.
@@ -53,7 +54,7 @@ function M.run(node, config)
       if final then return nil, ("--join: %s refuses this node: %s"):format(member, why) end
       if added then
         log.write("info", "join", "added", { by = member })
-        task.wait_until(function() return node:members() ~= nil end, FIRST_ENTRIES_MS)
+        task.wait_until(function() return node:members() ~= nil end, CONFIGURATION_TIMEOUT_MS)
         break
       end
       if logged[member] ~= why then log.write("warn", "join", "not_added", { by = member, why = why }) end

@@ -1,5 +1,7 @@
---- Reads and writes JSON. In contrast to lua-cjson, on which this module is based, it reads whole numbers as integers,
--- sorts the fields of objects, and writes fields with arbitrary bytes as base64.
+--- Reads and writes JSON. This module is based on lua-cjson, with three differences:
+--   - It reads whole numbers as integers.
+--   - It writes the fields of objects in sorted order.
+--   - It writes fields with arbitrary bytes as base64.
 --
 --     json.decode '{"a":[1,null]}'                    --> { a = { 1, json.null } }; or nil and an error message
 --     json.encode { b = "\xff", a = json.array {} }   --> '{"a":[],"b_base64":"/w=="}'
@@ -48,7 +50,7 @@ function M.decode(text)
   return with_integers(value)
 end
 
--- Writes a float with 15 digits, or with 17 if 15 do not represent it exactly.
+-- Writes a number. A float gets 15 digits, or 17 digits if 15 would lose precision.
 local function number_text(value)
   if math.type(value) == "integer" then return ("%d"):format(value) end
   if value ~= value or value == math.huge or value == -math.huge then
@@ -111,7 +113,7 @@ function M.encode(value)
   return table.concat(parts)
 end
 
---- Replaces all fields NAME_base64 by NAME, with the decoded bytes. Do not use this function if users choose the names
+--- Decodes each field NAME_base64, and renames the field to NAME. Do not use this function if users choose the names
 -- of the fields.
 -- @param value the result of decode; it is modified in place
 -- @return value

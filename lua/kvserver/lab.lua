@@ -1,12 +1,12 @@
---- The laboratory: `kvserver --lab [SCENARIO.lua]`. A page on this machine controls a simulated cluster.
+--- The laboratory: `kvserver --lab [SCENARIO.lua]`. It serves a local web page that controls a simulated cluster.
 --
 -- The page sends each command as `POST /do`, such as {"do":"step"}. The first line of the response is a JSON object
 -- with the new state of the session (kvserver.lab.session). The other lines are the new records of the recording
 -- (src/ui/README.md). The simulation runs only during a request, so an idle laboratory uses no processor time.
 --
--- The response to a command contains the next revision number of the session. If a request does not carry the newest
--- revision, the response contains the whole recording. This happens if the page is new, or if another page has sent a
--- command.
+-- Each command increments the revision number of the session, and the response contains the new number. If a request
+-- does not carry the newest revision, the response contains the whole recording. This happens if the page was just
+-- loaded, or if another page has sent a command.
 local httpserver = require "kvserver.httpserver"
 local json = require "kvserver.json"
 local program = require "kvserver.program"
@@ -19,7 +19,7 @@ local EXIT_FAILED <const> = 1
 local SEED <const> = 1
 local RUN_MS_MAX <const> = 10000
 
---- The lessons, in their order. lua/lessons has a scenario for each of them. The first lesson only starts a
+--- The lessons, in order. lua/lessons has a scenario for each of them. The first lesson only starts a
 -- cluster, and has no task for the reader.
 M.lessons = {
   "cluster", "election", "replication", "partition", "repair", "commit", "stale_read", "snapshots", "members",
@@ -57,7 +57,7 @@ local function open_session(self, source, seed)
 end
 
 --- Creates a laboratory.
--- @tparam table source `text` and `name` of the scenario file; `lesson` (the name of the lesson, if the file is one)
+-- @tparam table source the `text` and `name` of the scenario file. For a lesson, `lesson` is the name of the lesson
 -- @tparam[opt] integer seed
 -- @return the laboratory, a `<close>` value; or nil and an error message
 function M.new(source, seed)
@@ -94,7 +94,7 @@ local COMMANDS <const> = {
   run = function(lab, command)
     local ms <const> = tonumber(command.ms)
     if not ms or ms <= 0 or ms > RUN_MS_MAX then
-      return nil, ("ms: expected a number above 0, up to %d"):format(RUN_MS_MAX)
+      return nil, ("ms: expected a number above 0 and at most %d"):format(RUN_MS_MAX)
     end
     return lab.session:run_for(ms)
   end,
@@ -157,8 +157,9 @@ local function state_of(self)
   }
 end
 
---- Executes a command of the page.
--- @tparam table command `do` (a name in COMMANDS) and its arguments; revision
+--- Executes a command that the page has sent.
+-- @tparam table command `do` (a name in COMMANDS), the command's arguments, and `revision` (the last revision number
+-- that the page has received)
 -- @treturn table the state of the session
 -- @treturn string the new records, one per line
 function Lab:execute(command)

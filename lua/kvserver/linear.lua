@@ -20,8 +20,8 @@ local sim = require "kvserver.sim"
 
 local M = {}
 
--- Returns a function value -> number, and the list of all numbered values. The function numbers different values from
--- 1; nil has the number 0.
+-- Returns a function that assigns a number to each distinct value, and a list that maps these numbers back to the
+-- values. The numbers start at 1; nil has the number 0.
 local function numbering()
   local numbers, things = {}, {}
   return function(thing)
@@ -64,7 +64,7 @@ end
 
 --- Describes an operation whose result is impossible in a linearizable history.
 -- @tparam table op
--- @tparam table states the values that the key could have had, at 1 .. `count`; nil means no value
+-- @tparam table states the values that the key could have had, at the indexes 1 to `count`; nil means no value
 -- @tparam integer count
 -- @treturn string
 function M.explain(op, states, count)
@@ -81,7 +81,7 @@ end
 -- "undecided"
 -- @treturn string "pass", "fail" or "undecided"
 -- @treturn ?string after "fail": the description of an operation that no order explains
--- @treturn ?table after "fail": the arguments of M.explain, `op`, `states` and `count`
+-- @treturn ?table after "fail": the arguments for M.explain, in the fields `op`, `states` and `count`
 function M.check(history, steps)
   local ops, values = as_numbers(history)
   local verdict, report = sim.linear(ops, steps)
@@ -92,7 +92,7 @@ function M.check(history, steps)
   return verdict, M.explain(op, states, count), { op = op, states = states, count = count }
 end
 
--- Converts an operation of a simulated world, in which values are numbers, and 0 means no value.
+-- Converts an operation of a simulated world for M.explain. In the world, values are numbers, and 0 means no value.
 local function from_world(op)
   local function value(number)
     return number ~= 0 and number or nil

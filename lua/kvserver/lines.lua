@@ -1,4 +1,4 @@
---- Reads lines from a stream of libuv. While a task waits for a line, the event loop continues.
+--- Reads lines from a libuv stream. While a task waits for a line, the event loop continues.
 --
 --     local input <const> = lines.open(pipe, 65536)
 --     for line in input.next, input do print(line) end
@@ -37,7 +37,7 @@ function Lines:next()
 end
 
 --- Creates a line reader for a stream.
--- @param stream a pipe or terminal handle of luv
+-- @param stream a luv handle for a pipe or terminal
 -- @tparam[opt] integer bytes_max the maximum length of a line (default: no limit)
 -- @return an object with `next()` and `too_long` (true if the last line was longer than `bytes_max`)
 function M.open(stream, bytes_max)
@@ -46,7 +46,7 @@ function M.open(stream, bytes_max)
 end
 
 --- Opens standard input, which can be a terminal, a pipe or a file.
--- @return an object as `open` returns it
+-- @return a line reader (see `open`)
 function M.open_stdin()
   local kind <const> = uv.guess_handle(STDIN)
   if kind == "tty" then return M.open(uv.new_tty(STDIN, true)) end

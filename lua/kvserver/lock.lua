@@ -4,12 +4,12 @@
 --     upload(report, lock.token)
 --
 -- A lock is a key with a lease. Only one client can create the key. A background task renews the lease. If the client
--- fails, the lease ends, and another client can get the lock.
+-- fails, the lease expires, and another client can get the lock.
 --
 -- A client that was paused can wrongly assume that it still has the lock. So pass `lock.token` to the
 -- resource that the lock protects. The token increases with each new holder, so the resource can refuse lower tokens.
--- If the resource is a key of this cluster, write it in a transaction with the condition { key = lock.name, created =
--- lock.token }.
+-- If the resource is a key of this cluster, write the key in a transaction with the condition
+-- { key = lock.name, created = lock.token }.
 --
 -- kvserver.client and the clients of scenarios use this module.
 local texts = require "kvserver.texts"
@@ -18,15 +18,15 @@ local watch = require "kvserver.watch"
 local M = {}
 
 local TTL <const> = "10s"
-local RENEWALS <const> = 3 -- number of renewals of the lease per TTL
-local ATTEMPTS <const> = 6 -- minimum number of attempts per TTL; it limits the timeout of a request
-local ATTEMPT_MS <const> = 1000 -- maximum timeout of a request; afterwards, the client asks another node
+local RENEWALS_PER_TTL <const> = 3
+local ATTEMPTS_PER_TTL <const> = 6 -- requests time out early enough to allow at least this many attempts
+local ATTEMPT_MS <const> = 1000 -- maximum timeout of a request; after a timeout, the client tries another node
 
 local Lock = {}
 Lock.__index = Lock
 
--- Waits until the key `name` is deleted after the index `after`. Also returns true if the watch ends, so that the
--- caller tries again. Returns false after the deadline.
+-- Waits until the key `name` is deleted at a log index above `after`, and returns true. Also returns true if the watch
+-- ends, so that the caller tries again. Returns false if the deadline passes.
 local function wait_until_free(client, name, after, deadline_ms)
   local changes <const> = watch.open(client, { key = name, after = after })
   while true do
@@ -36,11 +36,11 @@ local function wait_until_free(client, name, after, deadline_ms)
   end
 end
 
--- Renews the lease until the lock is released or lost. Repeats a failed request as long as the lease can still exist.
+-- Renews the lease until the lock is released or lost. Retries a failed request until the lease may have expired.
 local function keep(self)
   local clock <const> = self.client.clock
   while true do
-    clock:sleep(math.max(0, self.renewed_ms + self.ttl_ms / RENEWALS - clock:now()))
+    clock:sleep(math.max(0, self.renewed_ms + self.ttl_ms / RENEWALS_PER_TTL - clock:now()))
     local start_ms <const> = clock:now()
     local left_ms <const> = self.renewed_ms + self.ttl_ms - start_ms
     local renewed, kind
@@ -58,7 +58,7 @@ local function keep(self)
 end
 
 --- Waits until no other client has the lock, and acquires it.
--- @param client a client that only this lock uses, and which the lock closes
+-- @param client a client that is used only for this lock. Releasing the lock closes the client
 -- @tparam string name the key of the lock
 -- @tparam[opt] table options
 -- @tparam string options.ttl if the client fails, other clients can get the lock after this time (default: "10s")
@@ -70,7 +70,7 @@ end
 function M.acquire(client, name, options)
   options = options or {}
   local clock <const>, ttl_ms <const> = client.clock, math.ceil(texts.ms(options.ttl, TTL))
-  local attempt_ms <const> = math.min(ttl_ms // ATTEMPTS, ATTEMPT_MS)
+  local attempt_ms <const> = math.min(ttl_ms // ATTEMPTS_PER_TTL, ATTEMPT_MS)
   local deadline_ms <const> = options.wait and clock:now() + texts.ms(options.wait) or math.huge
   while true do
     local start_ms <const> = clock:now()
@@ -83,7 +83,7 @@ function M.acquire(client, name, options)
         client = client, name = name, token = taken.modified, lease = taken.lease, ttl_ms = ttl_ms,
         attempt_ms = attempt_ms, renewed_ms = start_ms, on_lost = options.on_lost,
       }, Lock)
-      if self:is_held() then -- the lease may have ended before the response arrived
+      if self:is_held() then -- the lease may have expired before the response arrived
         self.keeper = clock:spawn(keep, self)
         return self
       end
@@ -95,8 +95,8 @@ function M.acquire(client, name, options)
   end
 end
 
---- Returns whether the client still has the lock, without sending a request. The client can lose the lock directly
--- after this call, so resources should check `token`.
+--- Returns whether the client still has the lock, without sending a request. The client can lose the lock right
+-- after this call, so the protected resource should check `token`.
 -- @treturn boolean
 function Lock:is_held()
   return not self.why and self.client.clock:now() < self.renewed_ms + self.ttl_ms

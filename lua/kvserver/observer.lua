@@ -1,4 +1,4 @@
---- Conditions for kv.sometimes. Each detects an event that a scenario should cause with some seeds.
+--- Conditions for kv.sometimes. Each condition detects an event that a scenario should cause in some runs.
 --
 --     local observer = require "kvserver.observer"
 --     local seen = observer.watch(c)
@@ -10,7 +10,8 @@ local M = {}
 
 local READ_MS <const> = 30 -- the shortest time between two reads of the status
 
--- Detects that a node has installed a snapshot: there is a gap between the former end of its log and the new beginning.
+-- Detects that a node has installed a snapshot: there is a gap between the previous last index of its log and the
+-- current first index.
 local function detect_snapshot(self, id, status)
   local last <const> = self.last[id]
   if last and status.first_index > last.last_index + 1 then self.seen.snapshot_installed = true end
@@ -30,7 +31,7 @@ local function detect_truncation(self, id, status)
   end
 end
 
--- Detects two leaders. Returns the status of the leader with the highest term.
+-- Detects that two nodes lead at the same time. Returns the status of the leader with the highest term.
 local function detect_leaders(self, all)
   local leader, count
   count = 0
@@ -44,8 +45,8 @@ local function detect_leaders(self, all)
   return leader
 end
 
--- Detects that a leader was elected while a node needed a snapshot, because the log of the former leader no longer had
--- the next entry of this node.
+-- Detects that a leader was elected while a node needed a snapshot. A node needs a snapshot if the leader's log no
+-- longer has the next entry for that node.
 local function detect_lagging(self, all, leader)
   if not leader then return end
   if self.lagging_in_term and leader.term > self.lagging_in_term then self.seen.election_while_one_lags = true end
@@ -68,7 +69,7 @@ local function read_status(self)
   detect_lagging(self, all, detect_leaders(self, all))
 end
 
---- Detects events of a cluster from now on.
+--- Starts to detect events in a cluster.
 -- @verb observer.watch(c)
 -- @tparam table cluster
 -- @treturn table functions for kv.sometimes. Each returns whether its event has happened: snapshot_installed (a node
@@ -87,7 +88,7 @@ function M.watch(cluster)
   return conditions
 end
 
---- Returns whether a client has repeated a request.
+--- Returns whether a client has retried a request.
 -- @verb observer.retried(history)
 -- @treturn boolean
 function M.retried(history)
@@ -99,7 +100,7 @@ end
 
 --- Returns which outcomes occurred among the asynchronous writes of a history.
 -- @verb observer.outcomes(history)
--- @treturn table ok, fail, unknown: whether a write with this outcome exists
+-- @treturn table ok, fail and unknown. Each field is true if a write has that outcome
 function M.outcomes(history)
   local outcomes = { ok = false, fail = false, unknown = false }
   for _, op in ipairs(history) do

@@ -1,4 +1,5 @@
---- The table of all options. The command line, configuration files, help, manual and completion use it.
+--- The table of all options. It is the source for the command line, configuration files, help, manual and shell
+-- completion.
 --
 -- Fields of a row:
 --
@@ -24,7 +25,7 @@ local MEMBERS_MAX <const> = 16
 local HOST_NAMES_BYTES_MAX <const> = 4095
 local DAY_SECONDS <const> = 86400
 
---- Returns a parser for whole numbers in a range.
+--- Returns a parser for integers in a range.
 -- @treturn function value -> number; or nil and what was expected
 function M.integer(min, max)
   local expected <const> = ("an integer from %d to %d"):format(min, max)
@@ -81,8 +82,8 @@ local function size(map)
   return count
 end
 
--- Converts a list of "ID=HOST:PORT" to a table {n1 = "HOST:PORT"}. If an item is wrong, returns nil, what was expected,
--- the index of the item, and the item.
+-- Converts a list of "ID=HOST:PORT" to a table {n1 = "HOST:PORT"}. If an item is invalid, returns nil, what was
+-- expected, the index of the item, and the item.
 local function members_of(items)
   local members = {}
   for i, item in ipairs(items) do
@@ -101,7 +102,7 @@ local function items_of(value)
   return items
 end
 
---- Parses a HOST:PORT, in which an IPv6 address needs brackets. Returns the text, or nil and what was expected.
+--- Parses a HOST:PORT. An IPv6 address must be in brackets. Returns the text, or nil and what was expected.
 function M.address(value)
   local host, port = tostring(value):match("^(.+):(%d+)$")
   port = tonumber(port)
@@ -148,8 +149,8 @@ local function join(value)
   return table.concat(list, ",")
 end
 
--- Parses --peers: a text "n1=HOST:PORT,...", a list of such items, or a table {n1 = "HOST:PORT"}. Returns the table; or
--- nil, what was expected and, if they are known, the key of the wrong entry and the wrong value.
+-- Parses --peers: a text "n1=HOST:PORT,...", a list of such items, or a table {n1 = "HOST:PORT"}. Returns the table. On
+-- an error, returns nil and what was expected, followed by the key and the invalid value if these are known.
 local function peers(value)
   local list = value
   if type(value) == "string" then
@@ -173,7 +174,7 @@ end
 
 -- Parses --host-names: a text "kv.example.com,..." or a list of names. Returns the text.
 local function host_names(value)
-  local expected <const> = ("names of hosts, without ports, separated by commas, up to %d bytes"):format(
+  local expected <const> = ("host names without ports, separated by commas, up to %d bytes in total"):format(
     HOST_NAMES_BYTES_MAX)
   local list = value
   if type(value) == "table" then
@@ -213,38 +214,38 @@ M.rows = {
       .. "With --peers, the default is the address of this node in --peers" },
   { name = "advertise", argument = "HOST:PORT", parse = reachable,
     help = "Address to which the other members connect (default: the address of this node in --peers, otherwise "
-      .. "--listen). After a change, restart the node: it sends the new address to the cluster" },
+      .. "--listen). To change the address, restart the node, which then sends the new address to the cluster" },
   { name = "peers", argument = "ID=HOST:PORT,...", parse = peers,
-    help = "The first members of a new cluster, including this node, in any order (default: only this node). To create "
-      .. "the cluster, start all of them" },
+    help = "The initial members of a new cluster, including this node, in any order (default: only this node). To "
+      .. "create the cluster, start all of these members" },
   { name = "join", argument = "HOST:PORT,...", parse = join,
-    help = "Join a running cluster; the addresses are those of one or more members. Has no effect if the node already "
-      .. "belongs to a cluster. Cannot be used together with --peers" },
+    help = "Join a running cluster through the members at these addresses. Has no effect if the node already belongs "
+      .. "to a cluster. Cannot be used together with --peers" },
   { name = "host-names", argument = "NAME,...", parse = host_names,
-    help = "Additional host names of this node. The node refuses a request if its Host header has an unknown name that "
-      .. "contains a dot" },
+    help = "Additional host names of this node. The node refuses a request if the name in the Host header contains a "
+      .. "dot and is unknown" },
   { name = "tls-cert", argument = "FILE", parse = path, completes = "file",
     help = "PEM file with the certificate of this node. With --tls-cert, --tls-key and --tls-ca, clients can use "
-      .. "https, and connections to members are encrypted. `kvserver --pki` makes these files" },
+      .. "https, and connections to members are encrypted. `kvserver --pki` creates these files" },
   { name = "tls-key", argument = "FILE", parse = path, completes = "file",
-    help = "PEM file with the private key of --tls-cert" },
+    help = "PEM file with the private key for the certificate in --tls-cert" },
   { name = "tls-ca", argument = "FILE", parse = path, completes = "file",
     help = "PEM file with the certificate authorities that sign the certificates of members" },
   { name = "tls-required", parse = flag, default = false,
-    help = "Refuse connections without TLS. Each member must have a certificate that names its id" },
+    help = "Refuse connections without TLS. Each member must have a certificate that contains the id of the member" },
   { name = "tokens", parse = flag, default = false,
     help = "Refuse requests without an access token. Create the first token in the console: token.create('ops', "
       .. "{ admin = true })" },
   { name = "insecure", of_process = true, parse = flag, default = false,
-    help = "Serve other machines without encryption and tokens. Unless --listen is a loopback address, a node needs "
-      .. "either this option, or --tls-required and --tokens" },
+    help = "Serve other machines without requiring encryption or tokens. Unless --listen is a loopback address, a "
+      .. "node needs either this option or both --tls-required and --tokens" },
   { name = "heartbeat-ms", argument = "MS", parse = M.integer(1, ELECTION_MS_MAX), default = 50,
     help = "Time between two heartbeats of the leader" },
   { name = "election-ms", argument = "MIN-MAX", parse = election_range, default = "300-600",
     help = "Range of the election timeout, which is chosen at random. A follower that gets no message from the leader "
       .. "for this time starts an election" },
   { name = "fixed-leader", argument = "ID", parse = node_id,
-    help = "Turn elections off: this member is always the leader, and begins a new term at each start" },
+    help = "Turn elections off. The member with this id is always the leader, and begins a new term at each start" },
   { name = "data", argument = "DIR", parse = path, completes = "directory", default = "./kvdata",
     help = "Data directory. If it does not exist, the node creates it; its parent directory must exist" },
   { name = "memory", of_process = true, parse = flag, default = false,
@@ -252,19 +253,19 @@ M.rows = {
   { name = "segment-bytes", argument = "N", parse = M.integer(4096, GIB), default = 64 * MIB,
     help = "Size of one segment of the write-ahead log" },
   { name = "snapshot-threshold", argument = "N", parse = M.integer(0, math.maxinteger), default = 100000,
-    help = "Take a snapshot after this many new log entries, or after 64 MiB of them. If the last snapshot is larger "
-      .. "than the new entries, the node waits until they are as large as the snapshot. 0: take no snapshots" },
+    help = "Take a snapshot after this many new log entries, or after 64 MiB of new entries. The node postpones the "
+      .. "snapshot while the new entries are smaller in total than the last snapshot. 0: take no snapshots" },
   { name = "config", argument = "FILE", parse = text, completes = "file", flag_only = true,
     help = "Read options from this Lua file. Options on the command line override those in the file" },
   { name = "print-config", parse = flag, flag_only = true,
     help = "Print the resulting options as a configuration file, and exit" },
   { name = "script", argument = "FILE", parse = text, completes = "lua", flag_only = true,
-    help = "Run this Lua file; the arguments after FILE belong to it. `kvserver FILE` does the same" },
+    help = "Run this Lua script, and pass it the arguments after FILE. `kvserver FILE` does the same" },
   { name = "read-policy", argument = "POLICY", choices = { "readindex", "stale" }, default = "readindex",
     help = "How the node answers reads: readindex (linearizable) or stale (faster, but may return old data). A request "
       .. "can override this with ?read=" },
   { name = "write-mode", argument = "MODE", choices = { "sync", "async" }, default = "sync",
-    help = "When the node responds to a write: sync (when the write is applied) or async (at once, with an id for GET "
+    help = "How the node answers writes: sync (after the write is applied) or async (at once, with an id for GET "
       .. "/ops/{id}). A request can override this with ?mode=" },
   { name = "forward-writes", parse = flag, default = false,
     help = "As a follower, forward writes to the leader and return its response, instead of redirecting the client. A "
@@ -278,16 +279,17 @@ M.rows = {
   { name = "max-value-bytes", argument = "N", parse = M.integer(1, 16777215), default = MIB,
     help = "Maximum size of a value" },
   { name = "max-connections", argument = "N", parse = M.integer(1, 1000000), default = 10000,
-    help = "Maximum number of client connections. At this limit, a new connection replaces an idle connection of a "
-      .. "client that has more connections than the new client. If there is no such connection, the new one gets 503" },
+    help = "Maximum number of client connections. At this limit, the node makes room for a new connection by closing "
+      .. "an idle one. The idle connection must belong to a client with more connections than the new client. If "
+      .. "there is none, the new connection gets status 503" },
   { name = "request-timeout-ms", argument = "MS", parse = M.integer(1, 3600000), default = 5000,
-    help = "Timeout for a request to arrive, and then for the node to respond. A large body gets more time while it "
-      .. "arrives at 16 kB/s or faster" },
+    help = "Timeout for receiving a request, and separately for responding to it. A large body gets more time as "
+      .. "long as it arrives at 16 kB/s or faster" },
   { name = "idle-timeout-ms", argument = "MS", parse = M.integer(1, 3600000), default = 60000,
     help = "Close a connection after this time without a request, or if the client does not read a response in this "
       .. "time" },
   { name = "connections-bytes", argument = "N", parse = M.integer(MIB, math.maxinteger), default = 128 * MIB,
-    help = "Memory for the requests and responses of all clients together. When it is used up, new requests wait" },
+    help = "Memory limit for the requests and responses of all clients together. At this limit, new requests wait" },
   { name = "watch-history-bytes", argument = "N", parse = M.integer(4096, 1024 * GIB), default = 64 * MIB,
     help = "Memory for the latest changes of keys. After an interruption, a client of GET /watch gets the missed "
       .. "changes from this memory" },
@@ -304,24 +306,24 @@ M.rows = {
   { name = "enable-faults", parse = flag, default = false,
     help = "Allow clients of the admin socket to simulate failures of the network and the disk of this node" },
   { name = "command-level", argument = "N", parse = M.integer(1, types.command_level),
-    help = "Behave like an older version, which only understands commands up to this level. Only for tests of "
-      .. "upgrades, together with --enable-faults" },
+    help = "Behave like an older version, which only understands commands up to this level. Use this option only to "
+      .. "test upgrades, and only with --enable-faults" },
   { name = "console", argument = "[TARGET] ...", parse = text, completes = "directory", flag_only = true,
     help = "Open a console on a running node. TARGET is the data directory, the admin socket or the URL of the node. "
-      .. "--console must be the first argument. `kvserver --console --help` lists its options" },
+      .. "--console must be the first argument. `kvserver --console --help` lists the options of the console" },
   { name = "inspect", argument = "DATA", parse = path, completes = "directory", flag_only = true,
-    help = "Show the content of a data directory or a backup, without changing it, and whether it is complete and "
-      .. "undamaged" },
+    help = "Show the content of a data directory or a backup, and report whether the data is complete and undamaged. "
+      .. "Changes nothing" },
   { name = "restore", argument = "FILE|DIR", parse = path, completes = "file", flag_only = true,
     help = "Write the data directory of a new cluster with this node as its only member, and exit. FILE is a backup. "
-      .. "DIR is the data directory of a node whose cluster has lost its quorum. The directory of --data must be empty "
-      .. "or new" },
+      .. "DIR is the data directory of a node whose cluster has lost its quorum. The target directory (--data) must "
+      .. "be empty or new" },
   { name = "pki", argument = "DIR ID=HOST ...", parse = path, completes = "directory", flag_only = true,
-    help = "Make certificates for the members of a cluster, and exit: DIR/ca.pem, DIR/ca.key, and DIR/ID/cert.pem and "
-      .. "DIR/ID/key.pem for each member" },
+    help = "Create certificates for the members of a cluster, and exit. The certificate authority is in DIR/ca.pem "
+      .. "and DIR/ca.key. Each member gets DIR/ID/cert.pem and DIR/ID/key.pem" },
   { name = "lab", parse = flag, flag_only = true,
-    help = "Open a laboratory on 127.0.0.1: a page that controls a simulated cluster of three nodes, with lessons. "
-      .. "`kvserver --lab FILE` simulates the cluster of a scenario instead" },
+    help = "Serve the laboratory on 127.0.0.1. This web page offers lessons and controls a simulated cluster of "
+      .. "three nodes. `kvserver --lab FILE` simulates the cluster of a scenario instead" },
   { name = "json", parse = flag, flag_only = true, help = "With --inspect: print JSON" },
   { name = "records", parse = flag, flag_only = true,
     help = "With --inspect: show all records of the log instead of the last 100" },
@@ -340,8 +342,8 @@ for _, row in ipairs(M.rows) do
 end
 M.of_node.async_ops_max = { parse = M.integer(1, 1000000), default = 1000000 } -- an option for specs only
 
---- Describes an option: its help, with its default or the environment variable that also sets it.
--- @tparam table row a row of M.rows, or of another table for kvserver.arguments
+--- Returns the help text of an option, followed by its environment variable or its default value.
+-- @tparam table row a row of M.rows, or of another table of options that kvserver.arguments accepts
 -- @treturn string
 function M.describe(row)
   if row.environment then return ("%s (also: %s)"):format(row.help, row.environment) end

@@ -1,8 +1,8 @@
---- `kvserver --pki DIR n1=HOST n2=HOST ...`: makes the certificates of a cluster.
+--- `kvserver --pki DIR n1=HOST n2=HOST ...`: creates the certificates of a cluster.
 --
--- A certificate authority (CA) signs the certificates of the members. Its certificate and key are DIR/ca.pem and
--- DIR/ca.key. The CA is created if DIR has none. So the same command can later add a member, or replace certificates
--- before they expire. Each member gets DIR/ID/cert.pem, DIR/ID/key.pem and a copy of ca.pem.
+-- A certificate authority (CA) signs the certificates of the members. The CA's certificate and key are DIR/ca.pem and
+-- DIR/ca.key. The command creates a CA only if DIR has none. So you can run it again to add a member, or to replace
+-- certificates before they expire. Each member gets DIR/ID/cert.pem, DIR/ID/key.pem and a copy of ca.pem.
 local files = require "kvserver.files"
 local options = require "kvserver.options"
 local tls = require "kvserver.tls"
@@ -50,7 +50,9 @@ local function authority_in(directory)
   local cert_path <const>, key_path <const> = directory .. "/ca.pem", directory .. "/ca.key"
   local authority = { cert = read_file(cert_path), key = read_file(key_path) }
   if authority.cert and authority.key then return authority end
-  if authority.cert or authority.key then fail(("expected both %s and %s, or neither"):format(cert_path, key_path)) end
+  if authority.cert or authority.key then
+    fail(("expected both %s and %s to exist, or neither"):format(cert_path, key_path))
+  end
   authority = tls.authority()
   write_file(key_path, authority.key, SECRET)
   write_file(cert_path, authority.cert, PUBLIC)
@@ -65,7 +67,7 @@ function M.run(directory, members)
   for _, member in ipairs(members) do
     local id <const>, host <const> = member:match "^([^=]+)=([^=]+)$"
     if not id or not options.by_key.id.parse(id) then fail(("expected ID=HOST, got %s"):format(member), EXIT_USAGE) end
-    if id == "." or id == ".." then fail(("expected an id other than . and .., got %s"):format(id), EXIT_USAGE) end
+    if id == "." or id == ".." then fail(('expected an id other than "." and "..", got %s'):format(id), EXIT_USAGE) end
     if host:find "^[^:]+:%d+$" or host:find "^%[.*%]:%d+$" then
       fail(("expected a host without a port, got %s"):format(member), EXIT_USAGE)
     end

@@ -3,8 +3,8 @@
 --     local power_cut = require "kvserver.power_cut"
 --     power_cut.undo("kvdata")
 --
--- With `--enable-faults`, a node writes a journal of its changes, which src/faults/disk.h describes. The node must not
--- write while this module undoes changes. src/raft/storage/disk.h defines which changes can survive a power cut.
+-- With `--enable-faults`, a node writes a journal of its changes (see src/faults/disk.h). The node must not write while
+-- this module undoes changes. src/raft/storage/disk.h defines which changes can survive a power cut.
 local files = require "kvserver.files"
 local uv = require "luv"
 
@@ -19,8 +19,7 @@ local MODE <const> = 420 -- rw-r--r--
 
 local NEVER <const> = { survives = function() return false end }
 
--- Returns functions that choose which changes survive although they were not synced. Without a seed, none of them
--- survives.
+-- Returns functions that choose which unsynced changes survive. Without a seed, no unsynced change survives.
 local function random_choices(seed)
   local state = seed
   local function draw()
@@ -58,8 +57,8 @@ end
 
 local is_name_change <const> = { create = true, rename = true, remove = true, make = true }
 
--- Marks the changes that survive. All synced changes survive. In each directory, a random number of the oldest unsynced
--- changes of names (files that were created, renamed or removed) also survive.
+-- Marks the changes that survive. All synced changes survive. In each directory, the oldest unsynced name changes also
+-- survive, and their number is random. A name change creates, renames or removes a file.
 local function mark_durable(records, random)
   local synced_files, synced_directories, waiting, order = {}, {}, {}, {}
   for _, record in ipairs(records) do
@@ -85,10 +84,10 @@ local function mark_durable(records, random)
   end
 end
 
--- ---- undoing changes of bytes ----
+-- ---- undoing content changes ----
 
 -- A file whose changes are being undone, beginning with the newest change. Changes survive in the sectors that `kept`
--- lists, and in all sectors from `kept_from` on. `kept_end` is the end of the last byte that survives.
+-- lists, and in all sectors from `kept_from` on. `kept_end` is the offset after the last byte that survives.
 local File = {}
 File.__index = File
 
@@ -105,12 +104,12 @@ function File:restore(from, bytes)
   if #bytes > 0 then assert(uv.fs_write(self.fd, bytes, from)) end
 end
 
--- Replaces the bytes [at, stop) of a sector with the old bytes, `known`. If the old file ended inside this range,
--- `known` is shorter. Then zeros fill the rest of the range, up to the end of the last byte that survives.
-function File:undo_sector(at, stop, known)
-  self:restore(at, known)
-  local zeros <const> = math.min(stop, self.kept_end) - (at + #known)
-  if zeros > 0 then self:restore(at + #known, ("\0"):rep(zeros)) end
+-- Replaces the bytes [at, stop) of a sector with `old_bytes`. If the old file ended inside this range, `old_bytes` is
+-- shorter than the range. Zeros then fill the rest of the range, but not beyond `kept_end`.
+function File:undo_sector(at, stop, old_bytes)
+  self:restore(at, old_bytes)
+  local zeros <const> = math.min(stop, self.kept_end) - (at + #old_bytes)
+  if zeros > 0 then self:restore(at + #old_bytes, ("\0"):rep(zeros)) end
 end
 
 -- Restores the bytes [from, to) that were overwritten or cut off, except in sectors that survive. Begins with the last
@@ -158,14 +157,14 @@ function undo_bytes.truncate(file, record, random)
   end
 end
 
--- ---- undoing changes of names ----
+-- ---- undoing name changes ----
 
 local function exists(path)
   return uv.fs_lstat(path) ~= nil
 end
 
--- Functions that undo a change of a name. They do nothing if the node ended after it had written the change to the
--- journal, but before it made the change.
+-- Functions that undo a name change. They do nothing if the node wrote the change to the journal, but ended before
+-- making the change.
 local undo_name = {}
 
 function undo_name.create(root, record)
@@ -219,8 +218,8 @@ end
 
 -- ---- the whole data directory ----
 
--- Returns a function inode -> File, which returns nil if the file does not exist any more, and a `<close>` value that
--- closes the opened files.
+-- Returns a function inode -> File, and a `<close>` value that closes the opened files. The function returns nil if the
+-- file no longer exists.
 local function open_files(kept)
   local opened = {}
   local function open(inode)
@@ -239,8 +238,8 @@ end
 --- Undoes the changes that were not synced, as if the power had failed at the end of the journal.
 -- @tparam string directory the data directory
 -- @tparam[opt] table options
--- @tparam integer options.seed the seed that chooses which changes survive although they were not synced. Without a
--- seed, none survives
+-- @tparam integer options.seed the seed that chooses which unsynced changes survive. Without a seed, no unsynced change
+-- survives
 -- @tparam boolean options.torn true: a part of the last write survives
 -- @treturn integer the number of changes that were not durable
 function M.undo(directory, options)

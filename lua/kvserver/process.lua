@@ -8,7 +8,7 @@
 --     local port = node:wait_line("ready on http://[^:]+:(%d+)", 5000)
 --
 -- A child is killed when its handle is closed. If this program ends without closing the handle, for example after a
--- SIGKILL, its children keep running, except those that run the same kvserver program.
+-- SIGKILL, the children keep running. Only children that run the same kvserver program end with their parent.
 local loop = require "kvserver.loop"
 local program = require "kvserver.program"
 local task = require "kvserver.task"
@@ -17,7 +17,7 @@ local uv = require "luv"
 local M = {}
 
 local TIMEOUT_MS_DEFAULT <const> = 30000
-local DESTROY_MS <const> = 5000 -- timeout for a killed process to end, which can take long on a busy machine
+local KILL_TIMEOUT_MS <const> = 5000 -- time to wait for a killed process to end; a busy machine can be slow
 local STDERR <const> = 2
 local LOG_MODE <const> = 420 -- rw-r--r--
 
@@ -65,8 +65,10 @@ function Process:changed()
   for waker in pairs(self.waiters) do waker:wake() end
 end
 
--- Returns three values: the stderr for a child; the pipe from which this process reads that stderr, or nil; and a file
--- descriptor that the caller must close after the start of the child, or nil.
+-- Returns three values:
+--   * the stderr for a child
+--   * the pipe from which this process reads that stderr, or nil
+--   * a file descriptor that the caller must close after starting the child, or nil
 local function open_stderr(wanted)
   if wanted == "inherit" then return STDERR end
   if wanted then
@@ -78,10 +80,14 @@ local function open_stderr(wanted)
 end
 
 --- Starts a child.
--- @tparam table spec `args` (the program and its arguments), `stdin` (text; default: empty), `env` (name -> value,
--- added to the environment of this process; false removes a variable), `cwd`, `stderr` (default: collected; "inherit":
--- the stderr of this process; {path =}: appended to this file), `detached` (true: Ctrl-C in the terminal does not end
--- the child)
+-- @tparam table spec
+-- @tparam {string,...} spec.args the program and its arguments
+-- @tparam string spec.stdin the input of the child (default: empty)
+-- @tparam table spec.env name -> value, added to the inherited environment; false removes a variable
+-- @tparam string spec.cwd the working directory
+-- @tparam string|table spec.stderr "inherit" uses the stderr of this process, and {path =} appends to a file. By
+-- default, the output is collected
+-- @tparam boolean spec.detached true: Ctrl-C in the terminal does not end the child
 -- @return the handle of the child, a `<close>` value
 function M.spawn(spec)
   local stderr, stderr_pipe, stderr_file = open_stderr(spec.stderr)
@@ -119,8 +125,8 @@ function Process:kill(signal)
   if not self.exit_status then self.handle:kill(signal or "sigkill") end
 end
 
--- Returns whether a process has released its ports and files: it does not exist any more, or it is a zombie without
--- other threads.
+-- Returns whether a process has released its ports and files. This is the case if the process no longer exists, or is a
+-- zombie without other threads.
 local function is_gone(pid)
   local file <close> = io.open(("/proc/%d/stat"):format(pid))
   local state, rest = (file and file:read "a" or ""):match "%) (%a) (.*)"
@@ -129,12 +135,12 @@ local function is_gone(pid)
   return state == "Z" and tonumber(threads) <= 1
 end
 
---- Kills the child and blocks until it has ended. This function does not use the event loop, so it also works while the
--- program is ending. Afterwards, the ports and files of the child are free.
+--- Kills the child and blocks until it has ended. The ports and files of the child are then free. This function does
+-- not use the event loop, so it also works while this program is exiting.
 function Process:destroy()
   self:kill()
   local tries = 0
-  while not self.exit_status and not is_gone(self.pid) and tries < DESTROY_MS do
+  while not self.exit_status and not is_gone(self.pid) and tries < KILL_TIMEOUT_MS do
     tries = tries + 1
     uv.sleep(1)
   end
@@ -176,7 +182,7 @@ function Process:__close()
   self:kill()
 end
 
---- Runs a program, and waits for its end. After a timeout, kills the program and raises an error.
+--- Runs a program, and waits until it exits. After a timeout, kills the program and raises an error.
 -- @tparam table spec the options of M.spawn, and `timeout_ms`
 -- @treturn table code, signal, stdout, stderr
 function M.run(spec)

@@ -27,7 +27,7 @@ local KNOWN_OPTIONS <const> = {
 
 M.list = {} -- the declared scenarios: {{name=, options=, f=}, ...}
 
--- Scenarios can use the assertions of luassert, as specs do, if it is installed.
+-- If luassert is installed, scenarios can use its assertions, as specs do.
 local has_luassert, luassert = pcall(require, "luassert")
 if has_luassert then _G.assert = luassert end
 
@@ -40,8 +40,8 @@ end
 
 local last_cluster -- the last result of kv.cluster
 
--- Returns the world whose clock kv.now and kv.sleep use: the world of the running scenario, otherwise the world of
--- `last_cluster`, otherwise nil.
+-- Returns the world whose clock kv.now and kv.sleep use. This is the world of the running scenario or, outside a
+-- scenario, the world of `last_cluster`. Returns nil if there is no such world.
 local function world()
   local run <const> = execution.current()
   local current_cluster <const> = run and run.cluster or last_cluster
@@ -55,21 +55,21 @@ end
 -- @tparam string name a sentence about the tested behaviour
 -- @tparam table options
 -- @tparam integer options.nodes the number of nodes
--- @tparam integer options.founders the number of nodes that create the cluster (default: all). The other nodes do not
--- run until the scenario starts them
--- @tparam table options.config the options of all nodes, as in a configuration file. `command_level` only has an effect
--- until the first restart of a node, which simulates an upgrade
+-- @tparam integer options.founders the number of nodes that create the cluster (default: all). The other nodes stay
+-- down until the scenario starts them
+-- @tparam table options.config the options of all nodes, as in a configuration file. `command_level` applies only until
+-- the first restart of a node, so this restart simulates an upgrade
 -- @tparam string options.first_program the path of an older kvserver, which each node runs until its first restart
 -- (only in child)
--- @tparam boolean options.at_once true: f begins at once. Otherwise, it begins when all nodes are ready
+-- @tparam boolean options.at_once true: f begins at once. By default, f begins when all nodes are ready
 -- @tparam string options.text an introduction, which the laboratory shows
--- @tparam string options.task what the reader of a lesson must do in the laboratory. The scenario waits until this is
--- done
--- @tparam string options.timeout the longest duration of the scenario, on its own clock
--- @tparam table options.needs a list of features. A world that lacks one of them skips the scenario. The features are
--- "pause", "clock", "lose_unsynced", "wipe", "swap_disk", "http", "log", "raft_log", "transfer", "campaign", "net.cut",
--- "net.link", "net.drop_next", "net.hold", "net.delay_next", "disk.full", "disk.slow", "disk.fail_fsync",
--- "disk.torn_next" and "disk.flip"
+-- @tparam string options.task what the reader of a lesson must do in the laboratory. The scenario waits until the
+-- reader has done this task
+-- @tparam string options.timeout the time limit, measured on the scenario's clock
+-- @tparam table options.needs a list of required features. The scenario is skipped in a world that lacks one of them.
+-- The features are "pause", "clock", "lose_unsynced", "wipe", "swap_disk", "http", "log", "raft_log", "transfer",
+-- "campaign", "net.cut", "net.link", "net.drop_next", "net.hold", "net.delay_next", "disk.full", "disk.slow",
+-- "disk.fail_fsync", "disk.torn_next" and "disk.flip"
 -- @tparam table options.worlds a list of the worlds in which the scenario can run (default: all)
 -- @tparam function options.sim seed -> the configuration of a simulated world, which replaces `nodes` and `config`
 -- @tparam function f runs the scenario; its argument is the cluster
@@ -84,11 +84,12 @@ function M.scenario(name, options, f)
   M.list[#M.list + 1] = { name = name, options = options, f = f }
 end
 
---- Declares what was done by hand in the laboratory while a scenario ran. "Save as scenario" writes this call. The
--- function runs beside the scenario, from the first event on. Other scenarios of the file do not run.
+--- Declares the actions that a user performed in the laboratory while a scenario ran. "Save as scenario" writes this
+-- call. The function f runs concurrently with the scenario, from the first event on. Other scenarios of the file do not
+-- run.
 -- @verb kv.by_hand(name, seed, function(c) ... end)
 -- @tparam string name the name of the scenario
--- @tparam integer seed the seed of the run, if the command line has none
+-- @tparam integer seed the seed of the run, unless the command line gives a seed
 -- @tparam function f performs the actions; its argument is the cluster. The function must not wait, except in kv.at
 function M.by_hand(name, seed, f)
   for _, scenario in ipairs(M.list) do
@@ -107,8 +108,9 @@ function M.finish(arguments)
   return require("kvserver.scenario.runner").run(M.list, arguments)
 end
 
---- Creates a cluster, for specs, the console, and scenarios with a second cluster. In sim, its nodes run from the
--- start; in other worlds, c:start starts them. Outside a scenario, kv.now and kv.sleep use the clock of this cluster.
+--- Creates a cluster. Use this function in specs, in the console, or in a scenario that needs a second cluster. In sim,
+-- the nodes start at once. In other worlds, c:start starts them. Outside a scenario, kv.now and kv.sleep use the clock
+-- of this cluster.
 -- @verb kv.cluster{nodes=3, world="sim", config=, seed=1}
 -- @return the cluster, a `<close>` value
 function M.cluster(spec)
@@ -148,7 +150,8 @@ function M.sleep(text)
   if here then here:sleep(ms) else task.sleep(ms) end
 end
 
---- Waits until a simulated event has happened. In worlds with real nodes, waits for a time on the scenario's clock.
+--- Waits until a simulated event has happened. In worlds with real nodes, waits until the scenario's clock reaches
+-- `time`.
 -- @verb kv.at(event, "399.2ms")
 -- @tparam integer event the number of the event
 -- @tparam string time the time of the event, since the start of the scenario
@@ -165,8 +168,8 @@ function M.wait_by_hand()
   if hand then hand:join() end
 end
 
---- Returns how long a part of the scenario must take: the value of the option --for, or the default. A larger value of
--- --for also extends the timeout of the scenario.
+--- Returns how long a part of the scenario must take: the value of the option --for, or the default. If --for exceeds
+-- the default, the timeout of the scenario grows by the difference.
 -- @verb kv.duration("20s")
 -- @tparam string default
 -- @treturn string a duration for kv.sleep
@@ -178,7 +181,7 @@ end
 -- @verb kv.spawn(f, ...)
 -- @tparam function f the function
 -- @param ... the arguments of the function
--- @return a handle: `:join()` waits for the function and returns its results, `:cancel()` ends it
+-- @return a handle: `:join()` waits for the function and returns its results, `:cancel()` stops the function
 function M.spawn(f, ...)
   return current().cluster.world:spawn(f, ...)
 end
@@ -196,12 +199,12 @@ end
 --- Declares a condition that must hold until the end of the scenario. The runner checks it every 10 to 50 ms.
 -- @verb kv.always(name, f)
 -- @tparam string name
--- @tparam function f returns whether the condition holds, and if not, the reason
+-- @tparam function f returns true if the condition holds; otherwise false and the reason
 function M.always(name, f)
   current():watch("always", name, f)
 end
 
---- Declares an event that must not happen during the scenario. The runner checks this every 10 to 50 ms.
+--- Declares an event that must not happen during the scenario. The runner checks for the event every 10 to 50 ms.
 -- @verb kv.never(name, f)
 -- @tparam string name
 -- @tparam function f returns whether the event has happened
@@ -213,7 +216,7 @@ end
 -- with none of them, the scenario fails.
 -- @verb kv.sometimes(name, f)
 -- @tparam string name
--- @tparam function f returns whether the event has happened. The runner calls it every 10 to 50 ms and at the end
+-- @tparam function f returns whether the event has happened. The runner calls f every 10 to 50 ms and at the end
 function M.sometimes(name, f)
   current():watch("sometimes", name, f)
 end

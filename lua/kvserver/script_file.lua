@@ -6,8 +6,8 @@ local uv = require "luv"
 local M = {}
 
 --- Loads a script without running it.
--- @tparam string name a file, or "-" for standard input. If the file does not exist, the admin script with this name is
--- loaded
+-- @tparam string name the path of a file, or "-" for standard input. If the file does not exist, the admin script with
+-- this name is loaded
 -- @tparam[opt] table environment the global variables of the script
 -- @treturn ?function the script; nil after an error
 -- @treturn ?string the error message

@@ -14,17 +14,18 @@ local uv = require "luv"
 local M = {}
 
 local GRACE_MS <const> = 1500 -- time limit for a stopping node to transfer the leadership and answer requests
-local END_MS <const> = 1900 -- maximum time from a signal to the end of the process, even if a disk hangs
--- Timeout for reading and applying the log; practically unlimited, because a large log on a slow disk takes long.
-local OPEN_MS <const> = 1000000000
-local LEADER_MS <const> = 60000 -- timeout for a single node to become leader; only a very slow disk takes this long
+local EXIT_TIMEOUT_MS <const> = 1900 -- maximum time between a signal and the exit of the process, even if a disk hangs
+-- Practically unlimited, because reading and applying a large log can take a long time on a slow disk.
+local RECOVERY_TIMEOUT_MS <const> = 1000000000
+-- A single node needs this long to become leader only if its disk is very slow.
+local LEADER_TIMEOUT_MS <const> = 60000
 local SEND_RETRY_MS <const> = 100
 local EXIT_FAILED <const> = 1
 local EXIT_REFUSED <const> = 4
 local EXIT_INTERRUPTED <const> = 130
 
--- Returns an event that is set when SIGINT or SIGTERM arrives. Then its field `signalled` is true. A second signal ends
--- the process at once.
+-- Returns an event that is set when SIGINT or SIGTERM arrives. The signal also sets the event's field `signalled` to
+-- true. A second signal ends the process at once.
 local function stop_signal()
   local over = task.event()
   for _, name in ipairs { "sigint", "sigterm" } do
@@ -32,7 +33,7 @@ local function stop_signal()
     handle:start(name, function()
       if over.signalled then os.exit(EXIT_INTERRUPTED) end
       over.signalled = true
-      program.end_within(END_MS)
+      program.end_within(EXIT_TIMEOUT_MS)
       over:set()
     end)
   end
@@ -50,7 +51,7 @@ end
 local function start(config, over)
   local started = task.event()
   local starting = task.spawn(function() started:set(server.start(configuration.of_node(config))) end)
-  task.wait_until(function() return started:is_set() or over:is_set() end, OPEN_MS)
+  task.wait_until(function() return started:is_set() or over:is_set() end, RECOVERY_TIMEOUT_MS)
   if not started:is_set() then
     starting:cancel()
     return nil
@@ -60,18 +61,18 @@ local function start(config, over)
   return node
 end
 
--- Waits until the only member of a cluster leads and has applied its log. Does not wait if there are other members.
+-- In a single-node cluster, waits until the node is leader and has applied its log. In a larger one, returns at once.
 local function wait_until_serving(node, config, over)
   local known <const> = node:members()
   if known and #known.members > 1 then return end
   if not known and (config.join or config.peers and next(config.peers, next(config.peers))) then return end
-  assert(task.wait_until(function() return node:status().role == "leader" or over:is_set() end, LEADER_MS))
+  assert(task.wait_until(function() return node:status().role == "leader" or over:is_set() end, LEADER_TIMEOUT_MS))
   local index <const> = node:status().last_index
-  task.wait_until(function() return node:status().last_applied >= index or over:is_set() end, OPEN_MS)
+  task.wait_until(function() return node:status().last_applied >= index or over:is_set() end, RECOVERY_TIMEOUT_MS)
 end
 
--- Makes the path of a socket absolute, unless it would then be too long. With an absolute path, the console finds the
--- socket in /proc/net/unix, which lists the path as given.
+-- Makes the path of a socket absolute, unless the result would be too long. The console needs an absolute path, because
+-- it looks for sockets in /proc/net/unix, which does not resolve relative paths.
 local function absolute(path)
   if path:sub(1, 1) == "/" then return path end
   local whole <const> = assert(uv.cwd()) .. "/" .. path:gsub("^%./", "")
@@ -100,8 +101,8 @@ local function url(config, port)
   return ("%s://%s:%d"):format(config.tls_required and "https" or "http", config.listen:match("^(.+):%d+$"), port)
 end
 
--- Notifies the service manager, such as systemd, of the state of the process: see sd_notify(3). Returns false if the
--- caller must try again, because the socket of the manager is full.
+-- Reports the state of the process to a service manager such as systemd: see sd_notify(3). Returns false if the
+-- manager's socket buffer is full. In this case, the caller must retry.
 local function notify(state)
   local address <const> = os.getenv "NOTIFY_SOCKET"
   if not address or address == "" then return true end
@@ -110,15 +111,15 @@ local function notify(state)
   return sent ~= false
 end
 
--- Notifies the service manager that the node stops or restarts. For a restart, sends RELOADING, because the manager
--- expects the process to end after STOPPING.
+-- Notifies the service manager that the node is stopping or restarting. A restart is reported as RELOADING, because
+-- after STOPPING the manager would expect the process to exit.
 local function notify_end(restart)
   if not restart then return notify "STOPPING=1" end
   notify(("RELOADING=1\nMONOTONIC_USEC=%d"):format(uv.hrtime() // 1000))
 end
 
 -- Calls `send(text)` until it succeeds.
-local function repeat_until_sent(send, text)
+local function retry_until_sent(send, text)
   while not send(text) do task.sleep(SEND_RETRY_MS) end
 end
 
@@ -160,8 +161,8 @@ function M.run(config, executable)
   if config.join then task.spawn(join_cluster, node, config, over) end
   wait_until_serving(node, config, over)
   if not over:is_set() then
-    task.spawn(repeat_until_sent, log.print, ("kvserver %s ready on %s\n"):format(config.id, url(config, node:port())))
-    task.spawn(repeat_until_sent, notify, "READY=1")
+    task.spawn(retry_until_sent, log.print, ("kvserver %s ready on %s\n"):format(config.id, url(config, node:port())))
+    task.spawn(retry_until_sent, notify, "READY=1")
   end
   local _, failure, kind = over:wait()
   local restart <const> = kind == "restart"

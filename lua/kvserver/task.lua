@@ -5,8 +5,8 @@
 --     print(worker:join())  --> 42
 --
 -- The main script is a task, too. When it returns, the program ends, and the other tasks are cancelled. A task, or a
--- coroutine in a task, can call functions that wait, such as `sleep` or an HTTP request. In a callback of libuv, these
--- functions raise an error. A task that computes for a long time is interrupted, so that other tasks can run.
+-- coroutine in a task, can call functions that wait, such as `sleep` or an HTTP request. In a libuv callback, these
+-- functions raise an error. A task that computes for a long time is preempted, so that other tasks can run.
 local loop = require "kvserver.loop"
 
 local M = {}
@@ -38,7 +38,7 @@ M.now_ms = loop.now_ms
 local Event = {}
 Event.__index = Event
 
---- Creates an event, with which a callback of libuv can pass values to a task.
+--- Creates an event. A libuv callback can use it to pass values to a task.
 -- @return the event: `:set(...)`, `:is_set()`, `:wait([timeout_ms])`
 function M.event()
   return setmetatable({ waiters = setmetatable({}, { __mode = "k" }) }, Event)

@@ -10,7 +10,7 @@ local M = {}
 
 --- Converts bytes to UTF-8. Bytes that are not UTF-8 become `\xNN`.
 -- @tparam string bytes
--- @tparam[opt] function convert called with each part that is UTF-8; returns the replacement for this part
+-- @tparam[opt] function convert called with each valid UTF-8 substring; returns its replacement
 -- @treturn string
 function M.printable(bytes, convert)
   convert = convert or function(text) return text end
@@ -25,10 +25,10 @@ function M.printable(bytes, convert)
   return table.concat(parts)
 end
 
---- Converts bytes as `printable` does, and cuts long texts.
+--- Converts bytes as `printable` does, and truncates a long result.
 -- @tparam string bytes
--- @tparam integer bytes_max the length of the longest text that is not cut
--- @tparam integer kept_max how many bytes of a longer text remain, before "..."
+-- @tparam integer bytes_max a text that is longer than this is truncated
+-- @tparam integer kept_max the maximum number of bytes that a truncated text keeps; "..." is appended to them
 -- @treturn string
 function M.short(bytes, bytes_max, kept_max)
   local text <const> = M.printable(bytes)
@@ -51,7 +51,7 @@ end
 --- Makes bytes safe for a terminal. The resulting text cannot move the cursor, change colours, ring the bell, or change
 -- the direction of other text.
 -- @tparam string bytes
--- @tparam[opt=false] boolean keep_lines true: does not escape line ends and tabs
+-- @tparam[opt=false] boolean keep_lines if true, newlines and tabs are not escaped
 -- @treturn string UTF-8
 function M.terminal(bytes, keep_lines)
   return M.printable(bytes, function(text)
@@ -65,8 +65,8 @@ end
 
 local MS <const> = { ms = 1, s = 1000, m = 60000, h = 3600000 }
 
---- Reads a duration such as "80ms", "1.5s", "2m" or "1h". If the text is not a duration, raises an error. The error has
--- the position of the caller's caller (level 3).
+--- Parses a duration such as "80ms", "1.5s", "2m" or "1h". If the text is not a duration, raises an error at level 3,
+-- so that the message points to the caller's caller.
 -- @tparam ?string text
 -- @tparam[opt] string default used if `text` is nil
 -- @treturn number milliseconds
@@ -87,7 +87,7 @@ end
 
 local COUNTS_WIDTH <const> = 100
 
---- Describes the counts of one or several runs of a scenario, such as "operations: 120, kill: 1, leaders: 2".
+--- Formats the counters of one or more runs of a scenario. Example: "operations: 120, kill: 1, leaders: 2".
 -- @tparam table counts name -> number
 -- @tparam integer operations the number of client operations
 -- @tparam ?number gap_ms the longest time without a response to a client

@@ -1,4 +1,4 @@
---- Reports the changes of keys, without gaps or duplicates, even when nodes fail.
+--- Reports changes to keys, without gaps or duplicates, even when nodes fail.
 --
 --     local changes = assert(c:watch "config/")
 --     for event in changes do print(event.index, event.changes[1].key) end
@@ -9,15 +9,17 @@ local texts = require "kvserver.texts"
 
 local M = {}
 
-local WAIT_MS <const> = 30000 -- the longest time for which a node waits for changes before it responds
+local LONG_POLL_MS <const> = 30000 -- a node waits at most this long for changes before it responds
 
 local Watch = {}
 Watch.__index = Watch
 
 --- Begins to watch keys.
--- @param client a client that only this watch uses, and which the watch closes
--- @tparam string|table what a prefix; or a table with `key` or `prefix`, and `after`: the watch reports changes after
--- this log index (default: changes after this call)
+-- @param client a client for the exclusive use of this watch. Closing the watch closes the client
+-- @tparam string|table what a prefix, or a table with these fields:
+--
+--   * key or prefix: the keys to watch
+--   * after: the watch reports the changes after this log index (default: the changes after this call)
 -- @return the watch; or nil, an error kind and a message
 function M.open(client, what)
   if type(what) ~= "table" then what = { prefix = what } end
@@ -39,7 +41,7 @@ function Watch:next_before(deadline_ms)
     local left_ms <const> = deadline_ms - clock:now()
     if left_ms <= 0 then return nil, "timeout" end
     local news <const>, kind = self.client:changes {
-      key = self.key, prefix = self.prefix, after = self.after, wait_ms = math.min(left_ms, WAIT_MS),
+      key = self.key, prefix = self.prefix, after = self.after, wait_ms = math.min(left_ms, LONG_POLL_MS),
       retry_ms = left_ms,
     }
     if news and news.ok then
@@ -54,8 +56,9 @@ end
 
 --- Waits for the next event.
 -- @tparam[opt] string within the longest time to wait, such as "5s" (default: no limit)
--- @treturn ?table all changes of one command: index, changes = {{op="put", key=, value=, created=, modified=} or
--- {op="delete", key=, reason=}, ...}; or nil and an error. After the error "timeout", `next` can be called again
+-- @treturn ?table the event; or nil and an error. After the error "timeout", `next` can be called again. An event has
+-- the fields `index` and `changes`. `changes` lists all changes that one command made. Each change is either
+-- {op="put", key=, value=, created=, modified=} or {op="delete", key=, reason=}
 function Watch:next(within)
   return self:next_before(within and self.client.clock:now() + texts.ms(within) or math.huge)
 end
@@ -67,7 +70,7 @@ end
 
 Watch.__close = Watch.close
 
---- Makes the watch an iterator for loops. After the loop, the field `why` says why the watch ended.
+--- Lets a `for` loop use the watch as an iterator. After the loop, the field `why` says why the watch ended.
 function Watch:__call()
   return (self:next())
 end

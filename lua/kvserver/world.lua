@@ -1,7 +1,7 @@
 --- A world is the environment in which a scenario runs its nodes: a simulation, this process, or child processes.
 -- Scenarios use worlds through kvserver.scenario.
 --
--- All worlds have these functions, except for features that they do not support:
+-- Every world has the following functions, unless it does not support the corresponding feature:
 --
 --   time     now (milliseconds since the world was opened), spawn, sleep, wait_until, run, fail (ends the main task)
 --   nodes    start, stop, kill, pause, resume, wipe, swap_disk, state, status, ready, raft_log, transfer, members
@@ -23,7 +23,7 @@ local function is_known(name)
   return false
 end
 
---- Opens a world. In sim, the nodes that create the cluster already run. In other worlds, `start` starts them.
+--- Opens a world. In sim, this also starts the nodes that create the cluster. In other worlds, call `start` for them.
 -- @tparam string name one of M.names
 -- @tparam table spec
 -- @tparam integer spec.nodes the number of nodes

@@ -37,8 +37,8 @@ entry, another node leads for a moment, and then the first node leads again.]],
 Only %s and %s have the entry at index %d. Now %s becomes the leader, with the votes of %s and %s.]],
     a, b, index, e, c, d)
 
-  -- Figure 8 (b): e becomes leader, and appends another entry at the same index. Only e can ask for votes, and no other
-  -- node gets its entry.
+  -- Figure 8 (b): e becomes leader, and appends a different entry at the same index. Only e can ask for votes, and no
+  -- other node gets e's entry.
   for _, node in ipairs { b, c, d } do hold(cluster, node, "vote", cluster:others(node)) end
   hold(cluster, e, "append", cluster:others(e))
   kv.eventually("a node without the entry leads", "1m", function()
@@ -52,7 +52,7 @@ Only %s and %s have the entry at index %d. Now %s becomes the leader, with the v
   kv.eventually("another follower has the entry", "1m", function()
     return cluster:leader() == a and has_entry(c, index, term)
   end)
-  -- The held messages of e now have an old term, so the nodes refuse them.
+  -- The messages from e that were held back now have an old term, so the other nodes reject them.
   for _, node in ipairs(cluster:others(e)) do cluster.world:release(e.id, node.id) end
   kv.mark([[
 %s leads again, and has sent the entry of term %d to %s. Now %s, %s and %s have it: a majority. But the leader does

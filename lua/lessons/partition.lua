@@ -20,7 +20,7 @@ leads.]],
 %s leads now, because two of three nodes reach each other. Write a key through %s, and write another value through %s,
 which is cut off.]], new, new, old)
 
-  kv.eventually("one part answers and the other does not", "24h", function()
+  kv.eventually("one side of the partition answers a write, and the other side does not", "24h", function()
     local answered, waiting = false, false
     for _, op in ipairs(c.history) do
       local is_new <const> = op.kind == "put" and op.called >= cut_at

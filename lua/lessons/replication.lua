@@ -1,11 +1,11 @@
 -- Lesson: a write is committed when a majority has it.
 local kv = require "kvserver.scenario"
 
--- Waits for a put that began at `time` or later, and for which `holds` returns true. Returns the put.
-local function wait_put(c, name, time, holds)
+-- Waits for a put that began at `time` or later and satisfies `predicate`. Returns the put.
+local function wait_put(c, name, time, predicate)
   return kv.eventually(name, "24h", function()
     for _, op in ipairs(c.history) do
-      if op.kind == "put" and op.called >= time and holds(op) then return op end
+      if op.kind == "put" and op.called >= time and predicate(op) then return op end
     end
   end)
 end
@@ -32,7 +32,7 @@ Run the cluster until a node leads. Then write a key, and follow the messages un
 The write took %.1f ms: the leader needed the acknowledgement of one other node. Now kill a node that does not lead,
 and write again.]], first.returned - first.called)
 
-  local second <const> = wait_put(c, "a write succeeds without one node", kv.now(), function(op)
+  local second <const> = wait_put(c, "a write succeeds while one node is down", kv.now(), function(op)
     return op.outcome == "ok" and running(c) == 2
   end)
   kv.mark [[

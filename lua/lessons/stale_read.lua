@@ -1,11 +1,12 @@
--- Lesson: a read can return an old value, unless the leader asks a majority first (section 6.4 of Ongaro's thesis).
+-- Lesson: a read can return an old value, unless the leader first confirms its leadership with a majority (section 6.4
+-- of Ongaro's thesis).
 local kv = require "kvserver.scenario"
 
--- Waits for an operation that began at `time` or later, and for which `holds` returns true. Returns the operation.
-local function wait_op(c, name, time, holds)
+-- Waits for an operation that began at `time` or later and satisfies `predicate`. Returns the operation.
+local function wait_op(c, name, time, predicate)
   return kv.eventually(name, "24h", function()
     for _, op in ipairs(c.history) do
-      if op.called >= time and holds(op) then return op end
+      if op.called >= time and predicate(op) then return op end
     end
   end)
 end

@@ -26,7 +26,7 @@ local function directory_bytes(path)
   return math.tointeger(tonumber(process.run({ args = { "du", "-sb", path } }).stdout:match("%d+")))
 end
 
--- Waits until a node has applied all entries that the leader has applied at the time of the call.
+-- Waits until the node `id` reaches the index that the leader had applied when this function was called.
 local function wait_caught_up(nodes, id)
   local applied <const> = nodes.cluster:status(nodes.leader).last_applied
   assert(task.wait_until(function()
@@ -65,16 +65,16 @@ local during_ms <const> = slowest_put_ms(nodes.url, function()
   seconds = (uv.hrtime() - start_ns) / 1e9
 end)
 goals.note("time until the follower has caught up", ("%.1f s"):format(seconds))
-goals.note("slowest PUT before and during the catch-up", ("%.1f %.1f ms"):format(before_ms, during_ms))
+goals.note("slowest PUT: before and during the catch-up", ("%.1f %.1f ms"):format(before_ms, during_ms))
 goals.at_most("slowest PUT: increase during the catch-up", during_ms - before_ms, 100, "%.1f ms")
 wait_same_state(nodes)
 assert(nodes.cluster:status(away).snapshot_index > 0, "the follower caught up without a snapshot")
 local _, leader_high <const> = peers.rss_bytes(nodes.cluster.processes[nodes.leader].pid)
 local _, follower_high <const> = peers.rss_bytes(nodes.cluster.processes[away].pid)
-goals.note("leader's memory before the catch-up, and its maximum",
+goals.note("leader's memory: before the catch-up, and peak",
   ("%.0f %.0f MB"):format(leader_rss / MB, leader_high / MB))
-goals.note("memory of the follower, maximum", ("%.0f MB"):format(follower_high / MB))
-goals.at_most("maximum memory, follower relative to leader", follower_high / leader_high, 2, "%.2fx")
+goals.note("follower's memory: peak", ("%.0f MB"):format(follower_high / MB))
+goals.at_most("peak memory of the follower, relative to the leader", follower_high / leader_high, 2, "%.2fx")
 
 local one <close> = client.connect(nodes.cluster.addresses[nodes.leader])
 local before <const> = directory_bytes(nodes.directory .. "/" .. nodes.leader)
@@ -82,7 +82,7 @@ local last <const> = nodes.cluster:status(nodes.leader).last_index
 while nodes.cluster:status(nodes.leader).last_index < last + ALL_KEYS do
   wrk.run(nodes.url, { method = "PUT", connections = 64, seconds = LOAD_SECONDS, keys = 1 })
 end
-assert(one:status().role == "leader", "another node has become leader")
+assert(one:status().role == "leader", "the leader changed during the measurement")
 local after <const> = directory_bytes(nodes.directory .. "/" .. nodes.leader)
 goals.note("data directory before and after 1,000,000 overwrites", ("%.0f %.0f MB"):format(before / MB, after / MB))
 goals.at_most("growth of the data directory", (after - before) / MB, 512, "%.0f MB")

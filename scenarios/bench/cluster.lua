@@ -1,5 +1,5 @@
---- Compares three nodes that keep their data in memory with three nodes of etcd (JSON gateway, data in memory), and
--- with nginx, which returns constant responses.
+--- Compares a three-node kvserver cluster with a three-node etcd cluster (JSON gateway) and with nginx. Both clusters
+-- keep their data in memory. nginx returns constant responses.
 
 local cluster = require "kvserver.cluster"
 local fill = require "scenarios.bench.fill"
@@ -51,5 +51,5 @@ local url = "http://" .. nodes.addresses[leader]
 compare_puts(url)
 compare_gets(url)
 local _, term_now = nodes:wait_leader()
-goals.at_most("new leaders during the measurement", term_now - term, 0, "%d")
+goals.at_most("leader changes during the measurement", term_now - term, 0, "%d")
 os.exit(goals.all_met())

@@ -1,6 +1,10 @@
---- Compares three durable nodes with three nodes of etcd (JSON gateway and gRPC), with one Redis that syncs every
--- write, and with programs that only append to a file. All of them use the same disk. The arguments select parts of the
--- benchmark: puts, latency, restart.
+--- Compares a cluster of three durable nodes with:
+--
+--   * a three-node etcd cluster (JSON gateway and gRPC)
+--   * one Redis server that syncs every write
+--   * programs that only append to a file
+--
+-- All programs use the same disk. The arguments select parts of the benchmark: puts, latency, restart.
 
 local fill = require "scenarios.bench.fill"
 local goals = require "scenarios.bench.goals"
@@ -46,8 +50,8 @@ local function redis_sets(redis)
   return { rate = tonumber(rate), p50_us = p50 * 1000 // 1, p99_us = p99 * 1000 // 1, max_us = max * 1000 // 1 }
 end
 
--- Measures PUTs to kvserver. Adds the CPU time per PUT and the bytes written to the disk per PUT to the lists in
--- `used`.
+-- Measures one round of PUTs to kvserver. Appends the CPU time per PUT to `used.cpu_us`, and the disk bytes per PUT to
+-- `used.bytes`.
 local function own_round(nodes, used)
   local before <const> = usage.of(nodes:pids(), disk)
   local results <const> = load(nodes.url, "PUT", CONNECTIONS)
@@ -87,8 +91,7 @@ end
 
 -- ---- PUT, one connection ----
 
--- Runs three programs that append to files (appender.lua) at the same time. Returns the median duration of an append in
--- microseconds.
+-- Runs three instances of appender.lua in parallel. Returns the median duration of an append in microseconds.
 local function append_p50()
   local children, medians = {}, {}
   for i = 1, APPENDERS do
@@ -122,8 +125,8 @@ end
 
 -- ---- restarts ----
 
--- Starts a node several times after kill -9. Returns the median time in seconds from the start until the ready message,
--- which the node prints after applying its log.
+-- Kills a node with SIGKILL and restarts it, several times. Returns the median startup time in seconds. The startup
+-- ends when the node has applied its log and prints its ready message.
 local function restart_seconds(nodes)
   local seconds = {}
   for i = 1, RESTARTS do

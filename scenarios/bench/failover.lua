@@ -1,5 +1,5 @@
 --- Measures the time from kill -9 of the leader to the next acknowledged write: first in an empty cluster, then with
--- many keys that each have a lease. The arguments are options of the nodes, such as --election-ms.
+-- many keys that each have a lease. The arguments, such as --election-ms, are passed to the nodes.
 local cluster = require "kvserver.cluster"
 local fill = require "scenarios.bench.fill"
 local goals = require "scenarios.bench.goals"
@@ -13,7 +13,7 @@ local LEASE_ROUNDS <const> = 3
 local LEASE_MS <const> = 3600000
 local GOAL_MS <const> = 1000
 local ATTEMPT_MS <const> = 1000
-local PAUSE_MS <const> = 2 -- pause between two attempts to write
+local PAUSE_MS <const> = 2 -- pause before a write is retried
 local READY_MS <const> = 20000
 
 local function acknowledged(client, key)
@@ -48,10 +48,10 @@ local function rejoin(nodes, old_leader)
   assert(task.wait_until(function() return client:readyz().ok end, READY_MS),
     "the old leader did not become ready after its restart")
   local leader_now, term_now = nodes:wait_leader()
-  assert(leader_now == leader and term_now == term, "the old leader caused another election")
+  assert(leader_now == leader and term_now == term, "the restart of the old leader caused an election")
 end
 
--- Writes `leases` keys with a TTL, then measures `rounds` failovers. Returns their durations in milliseconds, sorted.
+-- Writes `leases` keys with a TTL, then measures `rounds` failovers. Returns the sorted failover times in ms.
 local function measure(rounds, leases)
   local nodes <close> = cluster.start { options = table.move(arg, 1, #arg, 4, { "--memory", "--log-level", "error" }) }
   local times <const> = {}

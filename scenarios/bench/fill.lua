@@ -12,7 +12,7 @@ local TIMEOUT_MS <const> = 30000
 --- Writes the keys with the numbers 1 to `count`, in batches.
 -- @param address the HOST:PORT of the leader
 -- @param count the number of keys
--- @param ttl_ms nil, or a function that is called for each request and returns the TTL of its keys
+-- @param ttl_ms nil, or a function that is called for each request and returns the TTL of the keys in that request
 -- @param token nil, or the secret of an access token
 function M.run(address, count, ttl_ms, token)
   local host <const>, port <const> = address:match("^(.*):(%d+)$")

@@ -14,7 +14,7 @@ local function show(name, text, goal, met)
   io.stdout:flush()
 end
 
---- Prints a value that must be at least its goal.
+--- Prints a value whose goal is a lower bound.
 -- @param name the label
 -- @param value the measured value
 -- @param goal the lowest acceptable value
@@ -23,7 +23,7 @@ function M.at_least(name, value, goal, format)
   show(name, format:format(value), ">= " .. format:format(goal), value >= goal)
 end
 
---- Prints a value that must not exceed its goal. The arguments are those of `at_least`.
+--- Prints a value whose goal is an upper bound. Takes the same arguments as `at_least`.
 function M.at_most(name, value, goal, format)
   show(name, format:format(value), "<= " .. format:format(goal), value <= goal)
 end
@@ -41,7 +41,7 @@ function M.all_met()
   return missed == 0
 end
 
---- Runs the parts of a benchmark that are named on the command line (default: all parts), and ends the program.
+--- Runs the benchmark parts that the command line names (default: all parts), and exits.
 -- @param parts list of {name, function}
 function M.run_parts(parts)
   local by_name <const>, names <const> = {}, {}

@@ -1,4 +1,4 @@
---- Measures puts to etcd through gRPC, with the program h2load, which always sends the same request.
+--- Uses the program h2load to measure puts to etcd over gRPC. h2load always sends the same request.
 --
 --   local results = h2load.puts(etcd.url, { connections = 64, seconds = 5 })
 
@@ -32,7 +32,7 @@ local function put_call()
   return string.pack(">I1 I4", 0, #message) .. message
 end
 
--- Returns the current revision of etcd, which each put increases by one.
+-- Returns the current revision of etcd. Each put increments the revision.
 local function revision(url)
   local host, port = url:match("//(.*):(%d+)$")
   local client <close> = httpclient.open { host = host, port = math.tointeger(tonumber(port)) }
@@ -44,8 +44,8 @@ local function percentile(sorted, percent)
   return sorted[math.max(1, math.ceil(#sorted * percent / 100))]
 end
 
--- Returns the sorted durations in the log of h2load. A line of this log has the start of a request in microseconds, the
--- HTTP status, and the duration in microseconds.
+-- Reads the log of h2load, and returns the request durations, sorted. Each line has the start time, the HTTP status and
+-- the duration of one request. Times are in microseconds.
 local function read_log(path)
   local durations = {}
   for line in io.lines(path) do
@@ -69,7 +69,7 @@ end
 
 --- Measures puts, and checks that etcd has applied all of them.
 -- @param url the URL of etcd
--- @param options a table with `connections` (their number) and `seconds` (the duration)
+-- @param options a table with `connections` (the number of connections) and `seconds` (the duration)
 -- @return the results in the format of wrk.run
 function M.puts(url, options)
   local body <const>, log <const> = os.tmpname(), os.tmpname()

@@ -1,4 +1,4 @@
---- Compares the throughput of one node with that of nginx, and measures the memory and the snapshots of the node. The
+--- Compares the throughput of one node and of nginx. Also measures the node's memory use and the cost of snapshots. The
 -- arguments select parts of the benchmark: throughput, memory, snapshot.
 
 local fill = require "scenarios.bench.fill"
@@ -40,19 +40,20 @@ end
 
 -- ---- memory ----
 
--- Size of one write in the log: the key and the value, each preceded by its length. This node keeps its log in memory.
+-- Size of one write in the log: the key and the value, each preceded by its length. The measured node keeps its log
+-- in memory.
 local LOGGED_BYTES <const> = 4 + 16 + 4 + fill.VALUE_BYTES
 
 local function memory()
   print(("memory: %d keys"):format(ALL_KEYS))
-  -- This node takes no snapshots and keeps few changes for watchers, because both need additional memory.
+  -- Snapshots are disabled and the watch history is small, because both features need additional memory.
   local node <close> = peers.node("--snapshot-threshold", "0", "--watch-history-bytes", "4096")
   goals.note("memory of a new node", ("%.1f MB"):format(peers.rss_bytes(node.process.pid) / MB))
   fill.run(node.address, ALL_KEYS)
   local bytes = peers.rss_bytes(node.process.pid)
   goals.note("memory with all keys", ("%.1f MB"):format(bytes / MB))
-  goals.note("bytes for each key in the log, which is in memory", ("%d"):format(LOGGED_BYTES))
-  goals.at_most("bytes of memory for each key, without the log", bytes / ALL_KEYS - LOGGED_BYTES, 330, "%.0f")
+  goals.note("bytes per key in the in-memory log", ("%d"):format(LOGGED_BYTES))
+  goals.at_most("bytes of memory per key, excluding the log", bytes / ALL_KEYS - LOGGED_BYTES, 330, "%.0f")
 end
 
 -- ---- snapshots ----
@@ -71,7 +72,7 @@ local function probe(node, during)
   return wrk.run(node.url, { method = "PUT", connections = 4, seconds = ROUND_SECONDS, keys = ALL_KEYS }, function(load)
     loop.sleep(500)
     during()
-    if load.exit_status then error("the load ended before the snapshot") end
+    if load.exit_status then error("the load ended before the snapshot or copy was done; increase ROUND_SECONDS") end
   end)
 end
 
@@ -123,7 +124,7 @@ local function snapshot()
   local before = peers.rss_bytes(node.process.pid)
   write_and_read(node)
   local _, highest = peers.rss_bytes(node.process.pid)
-  goals.note("memory before these snapshots, and its maximum", ("%.0f, %.0f MB"):format(before / MB, highest / MB))
+  goals.note("memory: before the snapshots without load, and peak", ("%.0f, %.0f MB"):format(before / MB, highest / MB))
 end
 
 goals.run_parts { { "throughput", throughput }, { "memory", memory }, { "snapshot", snapshot } }

@@ -7,7 +7,7 @@ local task = require "kvserver.task"
 local wrk = require "scenarios.bench.wrk"
 
 local EXPIRING <const> = 100000
--- Time until the keys expire; long enough to write them and to measure PUTs before the expiry.
+-- Time until the keys expire. It must be long enough to write the keys and then to measure PUTs.
 local EXPIRE_IN_MS <const> = 20000
 local LATE_MS <const> = 5000
 local READY_MS <const> = 30000
@@ -36,10 +36,10 @@ local function expire_together()
     until gone_ms
   end)
   local during <const> = load(url)
-  assert(task.wait_until(function() return gone_ms end, READY_MS), "not all keys have expired")
+  assert(task.wait_until(function() return gone_ms end, READY_MS), "some keys did not expire in time")
   wrk.show("PUT, while no key expires", { before })
   wrk.show(("PUT, while %d keys expire in one second"):format(EXPIRING), { during })
-  goals.at_most("p99 of PUT, relative to that without expiry", during.p99_us / before.p99_us, 2, "%.2fx")
+  goals.at_most("p99 of PUT, ratio with/without expiry", during.p99_us / before.p99_us, 2, "%.2fx")
   goals.at_most("time from the deadline to the last deletion", gone_ms, LATE_MS, "%.0f ms")
   goals.note("longest delay of an expiry, from /status", ("%.0f ms"):format(late_ms))
 end

@@ -1,5 +1,8 @@
---- Measures a cluster with 1,000,000 keys: the speed of backups and restores, the time until a new member votes, and
--- how much a backup and a new member slow down the writes of clients.
+--- Measures, in a cluster with 1,000,000 keys:
+--
+--   * the speed of backups and restores
+--   * the time until a new member becomes a voter
+--   * how much a backup or a joining member slows down client writes
 
 local fill = require "scenarios.bench.fill"
 local goals = require "scenarios.bench.goals"
@@ -41,8 +44,8 @@ local function speed_of(args, bytes)
   return (bytes or tonumber(ended.stdout)) / MB / seconds
 end
 
--- Downloads a backup to the file `path`. Returns the speed in MB/s. Without `path`, discards the backup, because
--- writing it would slow down the disk of the nodes.
+-- Downloads a backup to the file `path`. Returns the speed in MB/s. If `path` is nil, the backup is discarded, so that
+-- the download does not slow down the disk of the nodes.
 local function back_up(path)
   return speed_of { "curl", "-sSf", "-o", path or "/dev/null", "-w", "%{size_download}", leader .. "/backup" }
 end
@@ -51,7 +54,7 @@ end
 local function restore()
   local path <const> = nodes.directory .. "/backup"
   back_up(path)
-  -- Sync the backup now, so that the restore does not wait for it to reach the disk.
+  -- Sync the backup now, so that the restore does not have to wait until the backup is on disk.
   process.run { args = { "sync", "-f", path }, timeout_ms = JOIN_MS }
   local restore_args <const> = { process.self(), "--restore", path, "--data", nodes.directory .. "/restored" }
   return speed_of(restore_args, uv.fs_stat(path).size)
@@ -77,10 +80,10 @@ goals.note("rate of PUT under load", ("%.0f/s"):format(before.rate))
 local speed
 local during_backup <const> = run_load(function() speed = back_up() end)
 goals.at_least("backup under load", speed, 50, "%.0f MB/s")
-goals.at_most("p99 of PUT during a backup, relative to before", during_backup.p99_us / before.p99_us, 2, "%.2fx")
+goals.at_most("p99 of PUT, ratio during/before a backup", during_backup.p99_us / before.p99_us, 2, "%.2fx")
 
 local seconds
 local during_join <const> = run_load(function() seconds = seconds_of(add_member) end)
-goals.at_most("time until a new member votes", seconds, 20, "%.1f s")
-goals.at_most("p99 of PUT while a member joins, relative to before", during_join.p99_us / before.p99_us, 2, "%.2fx")
+goals.at_most("time until a new member becomes a voter", seconds, 20, "%.1f s")
+goals.at_most("p99 of PUT, ratio during/before a join", during_join.p99_us / before.p99_us, 2, "%.2fx")
 os.exit(goals.all_met())

@@ -1,5 +1,5 @@
 --- Starts the servers that the benchmarks compare: kvserver, nginx, etcd and Redis. A function that starts a server
--- returns a `<close>` value that ends it.
+-- returns a `<close>` value that stops the server when it is closed.
 --
 --   local node <close> = peers.node()
 --   print(node.url, peers.rss_bytes(node.process.pid))
@@ -25,7 +25,7 @@ function Peer:__close()
   if self.directory then os.execute(("rm -rf '%s'"):format(self.directory)) end
 end
 
---- Starts a program. When this process ends, the system sends SIGTERM to the program, even if this process was killed.
+--- Starts a program. The kernel sends SIGTERM to the program when the benchmark exits or is killed.
 -- @param args the program and its arguments
 -- @return the handle of the process (see kvserver.process)
 function M.spawn(args)
@@ -58,7 +58,7 @@ end
 
 --- Starts a kvserver node that takes a snapshot after a signal: see snapshot_node.lua.
 -- @param path the file for the snapshot
--- @return a `<close>` value with the fields url, address (HOST:PORT), process and jobs (the number of sent signals)
+-- @return a `<close>` value with the fields url, address (HOST:PORT), process and jobs (the number of signals sent)
 function M.snapshot_node(path)
   local self = start_node { process.self(), "scenarios/bench/snapshot_node.lua", path }
   self.jobs = 0
@@ -128,7 +128,7 @@ function Etcd:__close()
   os.execute(("rm -rf '%s'"):format(self.directory))
 end
 
---- Starts three nodes of etcd, and waits until one of them leads.
+--- Starts three nodes of etcd, and waits until they have elected a leader.
 -- @param parent the directory for their data (default: /dev/shm, which is in memory)
 -- @return a `<close>` value; its field url is the URL of the leader
 function M.etcd(parent)
@@ -160,7 +160,7 @@ local function spawn_redis(self)
   }
 end
 
---- Runs redis-cli with these arguments, and returns its output.
+--- Runs redis-cli with the given arguments, and returns its output.
 function Redis:cli(...)
   local args = { "redis-cli", "-h", self.host, "-p", tostring(self.port), ... }
   return process.run({ args = args, timeout_ms = 120000 }).stdout
@@ -179,7 +179,7 @@ function Redis:restart()
   wait_for_redis(self)
 end
 
---- Starts a Redis that syncs each write to disk before it responds.
+--- Starts a Redis server that syncs each write to disk before it responds.
 -- @param parent the directory for the data
 -- @return a `<close>` value with the fields host, port and process
 function M.redis(parent)
@@ -211,7 +211,7 @@ end
 --- Starts kvserver nodes that store their data on disk, and waits for a leader.
 -- @param parent the directory for the data
 -- @param size the number of nodes
--- @param options additional arguments of all nodes, or nil
+-- @param options additional command-line arguments for every node, or nil
 -- @param founders the number of nodes that create the cluster (default: all); the other nodes are not started
 -- @return a `<close>` value with the fields url (the URL of the leader), leader (the id of the leader), cluster (see
 -- kvserver.cluster) and directory
@@ -229,7 +229,7 @@ function M.durable(parent, size, options, founders)
   return self
 end
 
---- Returns the directory for data on disk: TMPDIR, or /tmp. Raises an error if this directory is in memory.
+--- Returns the directory for durable data: TMPDIR, or /tmp. Raises an error if the directory is on a tmpfs or ramfs.
 function M.disk()
   local path <const> = os.getenv("TMPDIR") or "/tmp"
   local kind = process.run { args = { "stat", "-f", "-c", "%T", path } }.stdout:match("%S+")

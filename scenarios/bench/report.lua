@@ -41,7 +41,7 @@ local DRAG <const> = [[
   };
   return drag();]]
 
-do -- The end of this block closes the browser before the program exits.
+do -- The browser is closed at the end of this block, before the program exits.
   local home <close> = directory.new()
   home:write("long.lua", SCENARIO:format(EVENTS))
   process.run {
@@ -58,7 +58,7 @@ do -- The end of this block closes the browser before the program exits.
     return goals.median(values)
   end
 
-  goals.at_most("report of 100,000 events: time until it is open", median(function()
+  goals.at_most("time to open a report of 100,000 events", median(function()
     b:run "location.reload()"
     b:find "body[data-ready]"
     return b:run "return Number(document.body.dataset.ready)"
@@ -66,7 +66,7 @@ do -- The end of this block closes the browser before the program exits.
   assert(b:run "return Number(document.body.dataset.events)" >= EVENTS)
   for _, zoom in ipairs { "Whole run", "Zoom in", "Zoom in", "Zoom in" } do
     b:click(zoom)
-    goals.at_least("frames while its diagram is dragged: " .. zoom, median(function() return b:run(DRAG) end), 30,
+    goals.at_least("frame rate while dragging the diagram: " .. zoom, median(function() return b:run(DRAG) end), 30,
       "%.0f/s")
   end
 end

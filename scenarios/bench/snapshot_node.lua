@@ -1,6 +1,9 @@
---- Runs a node whose snapshots can be measured: `kvserver snapshot_node.lua FILE`. After SIGUSR1, the node takes a
--- snapshot, and FILE becomes a link to the snapshot. After SIGUSR2, the node reads and checks this snapshot. Each time,
--- the node prints a line: "job", the job's number, "snapshot" or "restore", the size in bytes, and the time in seconds.
+--- Runs a node for snapshot measurements: `kvserver snapshot_node.lua FILE`. Each signal starts a job:
+--
+--   * SIGUSR1: the node takes a snapshot, and FILE becomes a link to the snapshot.
+--   * SIGUSR2: the node reads and checks the snapshot in FILE.
+--
+-- After each job, the node prints the line `job NUMBER snapshot|restore BYTES SECONDS`.
 --
 -- The node has its own process because the benchmark starts other programs. Each fork makes all memory pages of the
 -- benchmark copy-on-write, which would slow down a node in the same process.

@@ -1,5 +1,5 @@
---- Measures what TLS and access tokens cost, and how well a cluster that has both is protected from other clients. The
--- arguments select parts of the benchmark: throughput, handshakes, forgery, greed.
+--- Measures the cost of TLS and access tokens, and how well a cluster that uses both withstands hostile clients. The
+-- arguments select parts of the benchmark: throughput, handshakes, forgery, overload.
 local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
 local fill = require "scenarios.bench.fill"
@@ -18,9 +18,10 @@ local THROUGHPUT_SECONDS <const> = 8 -- duration of a round; long enough to make
 local KEYS <const> = 100000
 local TIMEOUT_MS <const> = 30000
 
--- Creates certificates for three members at an address. Returns a `<close>` value with two fields: `options(id)`
--- returns the TLS options of a member, and `access` has the TLS options of a client that uses the certificate of n1,
--- and therefore has all rights.
+-- Creates certificates for three members on `host`. Returns a `<close>` value with two fields:
+--
+--   * `options(id)` returns the TLS options of a member.
+--   * `access` holds the TLS options of a client. This client has all rights, because it uses the certificate of n1.
 local function make_certificates(host)
   local directory <const> = assert(uv.fs_mkdtemp("/tmp/kvserver-bench-XXXXXX"))
   local made <const> = process.run { args = {
@@ -74,7 +75,7 @@ local function throughput()
   compare("PUT", open, protected, token)
 end
 
--- ---- a cluster that other clients attack ----
+-- ---- a cluster under attack ----
 
 -- Starts three nodes with TLS and tokens. Returns the cluster, the id of the leader, the term and a token.
 local function start_cluster(certificates, host, ...)
@@ -164,7 +165,7 @@ local function handshakes()
   check_leader(nodes, leader, term)
 end
 
--- Measures the PUTs of an honest client, which has 16 connections and pauses after each PUT. Returns their p99 in
+-- Measures the PUTs of an honest client, which has 16 connections and pauses after each PUT. Returns the p99 latency in
 -- microseconds.
 local function measure_honest(name, url, token)
   local rounds <const> = {}
@@ -180,7 +181,7 @@ end
 local MESSAGES_AT_ONCE <const> = 4
 local MESSAGE_PAUSE_MS <const> = 10
 
--- Sends Raft messages without a certificate until `attack.is_over` is true.
+-- Connects without a client certificate, and sends Raft messages until `attack.is_over` is true.
 local function forge_messages(attack, url, ca)
   local body <const> = '{"term":99,"candidate_id":"n2","leader_id":"n2","last_log_index":1000000,"last_log_term":99}'
   local c <close> = client.connect(url, { ca = ca })
@@ -197,7 +198,7 @@ local function forge_messages(attack, url, ca)
 end
 
 local function forgery()
-  print "an honest client, while others send Raft messages without a certificate"
+  print "an honest client, while attackers without a certificate send Raft messages"
   local host <const> = cluster.own_host()
   local certificates <close> = make_certificates(host)
   local nodes <close>, leader <const>, term <const>, token <const> =
@@ -210,7 +211,7 @@ local function forgery()
   attack.is_over = true
   for _, each in ipairs(tasks) do each:join() end
   goals.note("refused messages", tostring(attack.sent))
-  goals.at_most("p99 of PUT, relative to that without forged messages", attacked_us / alone_us, 2, "%.2fx")
+  goals.at_most("p99 of PUT, ratio with/without forged messages", attacked_us / alone_us, 2, "%.2fx")
   check_leader(nodes, leader, term)
 end
 
@@ -218,23 +219,23 @@ local GREEDY_CONNECTIONS <const> = 5000
 local WAITING_ON_EACH <const> = 12
 local WAITING_READ <const> = "GET /kv/a?read=stale&min_index=999999999999 HTTP/1.1\r\nHost: kv\r\nX-Token: %s\r\n\r\n"
 
-local function greed()
-  print "an honest client, while another address has too many requests in flight"
+local function overload()
+  print "an honest client, while an attacker at a different address has too many requests in flight"
   local host <const> = cluster.own_host()
   local certificates <close> = make_certificates(host)
   local nodes <close>, leader <const>, term <const>, token <const> = start_cluster(certificates, host)
   local url <const> = "http://" .. nodes.addresses[leader]
-  local alone_us <const> = measure_honest("PUT, without requests of the other address", url, token)
+  local alone_us <const> = measure_honest("PUT, without the attack", url, token)
   local other_token <const> = create_token(nodes:url(leader), certificates.access, "greedy")
   local attack <const> = start_attack(nodes, leader, GREEDY_CONNECTIONS,
     WAITING_READ:format(other_token):rep(WAITING_ON_EACH))
-  local attacked_us <const> = measure_honest("PUT, with requests of the other address", url, token)
+  local attacked_us <const> = measure_honest("PUT, during the attack", url, token)
   attack.is_over = true
-  goals.at_least("refused requests of the other address (429)", attack.refused, 1, "%d")
-  goals.at_most("PUT p99, relative to that without these requests", attacked_us / alone_us, 2, "%.2fx")
+  goals.at_least("attacker's requests refused with 429", attack.refused, 1, "%d")
+  goals.at_most("p99 of PUT, ratio with/without the attack", attacked_us / alone_us, 2, "%.2fx")
   check_leader(nodes, leader, term)
 end
 
 goals.run_parts {
-  { "throughput", throughput }, { "handshakes", handshakes }, { "forgery", forgery }, { "greed", greed },
+  { "throughput", throughput }, { "handshakes", handshakes }, { "forgery", forgery }, { "overload", overload },
 }

@@ -5,7 +5,7 @@
 --   local used = usage.since(before)  --> cpu_s, disk_bytes
 --
 -- The number of bytes comes from the counters of the disk. /proc/PID/io is not exact: a small write can count as a
--- whole folio of the page cache, which has up to 2 MiB.
+-- whole page cache folio, and a folio can be as large as 2 MiB.
 local uv = require "luv"
 
 local M = {}
@@ -35,7 +35,7 @@ local function disk_bytes(directory)
   return sectors and math.tointeger(tonumber(sectors)) * SECTOR_BYTES or 0
 end
 
---- Returns the CPU time and the bytes written so far. Pass the result to `since`.
+--- Returns the CPU time and the bytes written so far. Pass the result to `usage.since`.
 -- @param pids a list of process ids
 -- @param directory a directory on the disk to measure
 function M.of(pids, directory)
@@ -44,7 +44,7 @@ function M.of(pids, directory)
   return sum
 end
 
---- Returns the CPU time in seconds and the number of bytes written since `before`, an earlier result of `of`.
+--- Returns the CPU seconds used and the bytes written since `usage.of` returned `before`.
 function M.since(before)
   local now = M.of(before.pids, before.directory)
   return { cpu_s = now.cpu_s - before.cpu_s, disk_bytes = now.disk_bytes - before.disk_bytes }

@@ -1,5 +1,5 @@
---- Measures writes while 10,000 clients watch 1,000 prefixes. 1,000 of these clients never read. One write in a hundred
--- changes a watched key. Each client that reads must get each change once, and in order.
+--- Measures writes while 10,000 clients watch 1,000 prefixes. One write in a hundred changes a watched key. Of the
+-- clients, 1,000 never read from their connection. The other clients must get each change once, and in order.
 local cluster = require "kvserver.cluster"
 local fill = require "scenarios.bench.fill"
 local goals = require "scenarios.bench.goals"
@@ -12,7 +12,7 @@ local WATCHED <const> = 1000
 local CLIENTS_PER_KEY <const> = 10 -- number of watchers of each key; the last watcher never reads
 local KEYS <const> = 100 * WATCHED
 local AT_ONCE <const> = 200        -- number of connections that are opened at the same time
-local SAMPLES <const> = 20         -- number of keys whose changes are compared with the history
+local SAMPLES <const> = 20         -- number of keys whose change count is checked against the leader's watch history
 local FOLLOWER_WRITES <const> = 50
 local HEARTBEAT_MS <const> = 50
 local MEMORY_MB <const> = 256
@@ -23,9 +23,12 @@ local OPTIONS <const> = {
 
 local function name_of(number) return ("key-%012d"):format(number) end
 
--- Watches the prefix `key`, which matches only one key. Returns a table with the number of received changes (`count`),
--- the index of the last change (`last`), and `is_ordered`, which becomes false if a change arrives twice or in the
--- wrong order. If `is_silent` is true, nothing is read from the connection.
+-- Watches the prefix `key`, which matches only one key. If `is_silent` is true, nothing is read from the connection.
+-- Returns a table with these fields:
+--
+--   * `count`: the number of changes received
+--   * `last`: the index of the last change
+--   * `is_ordered`: becomes false if a change arrives twice or out of order
 local function watch(address, key, is_silent, on_change)
   local host <const>, port <const> = address:match "^(.*):(%d+)$"
   local watcher <const> = { count = 0, last = 0, is_ordered = true, socket = uv.new_tcp() }
@@ -79,7 +82,7 @@ local function resident_mb(address)
   return response.body:match "\nprocess_resident_memory_bytes (%d+)" / (1 << 20)
 end
 
--- Returns the number of watchers with missing, repeated or reordered changes. Ignores the watchers that never read.
+-- Returns the number of watchers with missing, duplicate or reordered changes. Ignores the watchers that never read.
 local function count_wrong(client, watchers)
   local versions <const>, counts <const> = {}, {}
   for number, entry in ipairs(client:scan({ limit = WATCHED, keys_only = true }).entries) do
@@ -109,8 +112,8 @@ local function count_wrong(client, watchers)
   return wrong
 end
 
--- Returns a sorted list of delays: each is the time from the response to a write until a watcher at a follower gets
--- the change.
+-- Writes a key several times. Each time, measures the delay between the acknowledgement and the arrival of the change
+-- at a watcher on a follower. Returns the delays, sorted.
 local function delays_at_follower(nodes, leader)
   local follower <const> = leader == "n1" and "n2" or "n1"
   local client <close>, times <const> = nodes:client(leader), {}
@@ -121,7 +124,7 @@ local function delays_at_follower(nodes, leader)
     changed_ns = nil
     client:put("near", tostring(i))
     local done_ns <const> = uv.hrtime()
-    assert(task.wait_until(function() return changed_ns end, TIMEOUT_MS), "the follower has sent no change")
+    assert(task.wait_until(function() return changed_ns end, TIMEOUT_MS), "the watcher at the follower got no change")
     times[i] = math.max(0, changed_ns - done_ns) / 1e6
   end
   watcher.socket:close()
@@ -147,10 +150,10 @@ watchers.started = started
 local during <const>, during_mb <const> = load(url), resident_mb(nodes.addresses[leader])
 wrk.show("PUT, without watchers", { before })
 wrk.show(("PUT, with %d watchers"):format(#watchers), { during })
-goals.at_least("PUT rate, relative to that without watchers", during.rate / before.rate, 0.8, "%.2fx")
-goals.at_most("watchers with missing, repeated or reordered changes", count_wrong(client, watchers), 0, "%d")
+goals.at_least("PUT rate, ratio with/without watchers", during.rate / before.rate, 0.8, "%.2fx")
+goals.at_most("watchers with lost, duplicate or reordered changes", count_wrong(client, watchers), 0, "%d")
 goals.at_most("additional memory of the leader", during_mb - before_mb, MEMORY_MB, "%.0f MB")
 goals.at_most("delay of a change at a follower, median", goals.median(times), HEARTBEAT_MS, "%.1f ms")
-goals.at_most("delay of a change at a follower, slowest", times[#times], 2 * HEARTBEAT_MS, "%.1f ms")
+goals.at_most("delay of a change at a follower, maximum", times[#times], 2 * HEARTBEAT_MS, "%.1f ms")
 for _, watcher in ipairs(watchers) do watcher.socket:close() end
 os.exit(goals.all_met())

@@ -9,12 +9,16 @@ local peers = require "scenarios.bench.peers"
 
 local M = {}
 
---- Sends requests for some seconds. Raises an error if a request fails.
+--- Sends requests for `options.seconds` seconds. Raises an error if a request fails.
 -- @param url the URL of the server
--- @param options a table with the fields method (PUT, GET or ETCD_PUT), connections, seconds, keys (the number of keys;
--- each request picks one at random), pause_ms (the pause between two requests on a connection; default: 0) and token
--- (the secret of an access token)
--- @param during a function to call while wrk runs, or nil. It gets the handle of wrk (kvserver.process)
+-- @param options a table with these fields:
+--   * method: PUT, GET or ETCD_PUT
+--   * connections: the number of connections
+--   * seconds: the duration
+--   * keys: the number of keys; each request picks one at random
+--   * pause_ms: the pause between two requests on a connection (default: 0)
+--   * token: the secret of an access token
+-- @param during nil, or a function to call while wrk runs. Its argument is the wrk process (see kvserver.process)
 -- @return a table with the fields rate (requests per second), requests, p50_us, p99_us, max_us
 function M.run(url, options, during)
   local args <const> = {
@@ -35,7 +39,7 @@ end
 
 --- Returns the median of one measured value over several rounds.
 -- @param rounds a list of the results of `run`
--- @param name the field of the results that contains the value, such as "rate"
+-- @param name the name of a result field, such as "rate"
 -- @return the median
 function M.median(rounds, name)
   local numbers = {}

@@ -36,7 +36,7 @@ describe("buffer", function()
     assert.equal(expected, buffer:view())
   end)
 
-  it("keeps its memory when it is cleared, and reduces it to the given size when it is shrunk", function()
+  it("keeps its memory when it is cleared, and reduces its capacity to the given size when it is shrunk", function()
     local buffer = probe.buffer()
     buffer:append(("x"):rep(5000))
     local grown = buffer:capacity()

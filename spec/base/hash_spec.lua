@@ -25,7 +25,7 @@ describe("hash128", function()
     assert.equal(("0"):rep(16) .. ("f"):rep(16), types.hash_sub(("0"):rep(15) .. "1" .. ("0"):rep(16), ONE))
   end)
 
-  it("gives zero if all hashes of a sum are subtracted from it, in any order", seeded.run(function()
+  it("gives zero if hashes are added and then subtracted again, in any order", seeded.run(function()
     local parts = {}
     local sum = ZERO
     for i = 1, 200 do

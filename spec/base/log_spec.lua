@@ -71,7 +71,7 @@ describe("log", function()
     assert.same({ "two", "four", "five" }, events)
   end)
 
-  it("writes JSON if this format is configured", function()
+  it("writes JSON if the format is set to json", function()
     local text = run([[
       log.configure("info", "json")
       log.write("info", "m", "e", { text = "a \"quoted\" \xff \1 text", number = math.maxinteger })]]).stderr
@@ -82,7 +82,7 @@ describe("log", function()
       number = math.maxinteger }, value)
   end)
 
-  it("truncates long values between characters, and omits fields that do not fit into a line", function()
+  it("truncates long values at a character boundary, and omits fields that do not fit into a line", function()
     local source = [[
       log.configure("info", "json")
       log.write("info", "m", "e", { v = ("\u{20ac}"):rep(1000) })
@@ -96,7 +96,7 @@ describe("log", function()
     assert.equal(1024, #value.a)
   end)
 
-  it("drops lines instead of blocking on a full pipe, and logs their number later", function()
+  it("drops lines instead of blocking on a full pipe, and later logs how many it has dropped", function()
     -- File descriptor 3 keeps the pipe open. The pipe fills up until the child process empties it with dd.
     local result = run([[
       for i = 1, 3000 do log.write("info", "m", "e" .. i % 60, { i = i, padding = ("x"):rep(100) }) end
@@ -206,14 +206,14 @@ describe("an event that is logged very often", function()
 
   -- The log reports the number of suppressed lines after 10 s, or earlier if another event replaces this one in the
   -- table of rate limits. The second loop causes such a replacement.
-  it("gets a separate line with the number of its suppressed lines", function()
+  it("has the number of its suppressed lines reported in a separate line", function()
     local text = run([[
       for i = 1, 150 do log.write("warn", "m", "storm", { i = i }) end
       for i = 1, 3000 do log.write("error", "m", "e" .. i) end]]).stderr
     assert.matches("level=warn module=m event=storm suppressed_lines=50\n", text)
   end)
 
-  it("gets a line with the number of its suppressed lines before the first event that is logged after 10 s", function()
+  it("has the number of its suppressed lines reported after 10 s, before the next event is logged", function()
     local text = run([[
       local probe = require "native.log"
       for _ = 1, 120 do probe.pass("warn", "m", "storm", 1) end -- the last argument is the monotonic time in ms

@@ -1,4 +1,4 @@
--- Tests the validation of UTF-8 (RFC 3629) with examples, and compares it with utf8.len of Lua.
+-- Tests the validation of UTF-8 (RFC 3629) with examples, and compares the results with Lua's utf8.len.
 
 local seeded = require "spec.support.seeded"
 local types = require "kvserver.types"
@@ -34,7 +34,7 @@ describe("utf8_valid", function()
     it("refuses " .. name, function() assert.is_false(types.utf8_valid(text)) end)
   end
 
-  -- Returns the first text for which utf8_valid is wrong, or nil.
+  -- Returns the first text for which utf8_valid gives the wrong result, or nil.
   local function first_wrong(texts)
     for text, is_valid in texts do
       if types.utf8_valid(text) ~= is_valid then return ("%q"):format(text) end

@@ -1,4 +1,4 @@
--- Tests the commands of the console, run in a cluster of three nodes: their examples, their results and their errors.
+-- Tests the examples, results and errors of the console commands in a cluster of three nodes.
 local admin = require "kvserver.admin"
 local admin_commands = require "kvserver.admin_commands"
 local config = require "kvserver.config"
@@ -188,7 +188,7 @@ describe("commands of the console", function()
     assert.equal(math.maxinteger, c:run("sessions('spec-')")[1].last_seq)
   end)
 
-  it("raise an error that explains the cause when they fail", function()
+  it("fail with an error that explains the cause", function()
     w:lead()
     local cases <const> = {
       { other, "raft.transfer('n3')", "console:1: raft.transfer: this node is not the leader; the leader is n1" },
@@ -226,10 +226,10 @@ describe("commands of the console", function()
     wait_until(function() return w.log.written[#w.log.written].event == "undone" end)
     assert.equal("error", level())
     c:run "log.level('debug', { for_ = '1m' }) log.level('warn', { for_ = '1ms' })"
-    wait_until(function() return level() == "error" end) -- the level from before both calls is restored
+    wait_until(function() return level() == "error" end) -- the level that was set before both calls is restored
   end)
 
-  it("list the clients with their last write", function()
+  it("list the clients and the last write of each client", function()
     local asker <const> = w.cluster:client("n1", { client_id = "client-7" })
     assert.is_true(asker:put("by", "me").ok)
     local clients <const> = c:run "sessions('client-')"
@@ -291,7 +291,7 @@ describe("commands on a node without a leader", function()
   end)
   teardown(function() w:close() end)
 
-  it("show the state of this node, and which other nodes do not answer", function()
+  it("show the state of this node and report the nodes that do not answer", function()
     c.node:refresh()
     assert.same({ "n3", "" }, { c.node.about.id, c.node.about.leader_id })
     local all <const> = c:run "status('all')"

@@ -1,4 +1,4 @@
--- Tests completion with Tab in the console, and the hint that shows the arguments of a command.
+-- Tests tab completion in the console, and the hint that shows the arguments of a command.
 local complete = require "kvserver.console.complete"
 local console = require "spec.support.console"
 local directory = require "spec.support.directory"

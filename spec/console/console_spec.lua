@@ -155,7 +155,7 @@ describe("kvserver --console", function()
     end)(console({ data }, "\\p\n")))
   end)
 
-  it("answers confirm() with yes if --yes is given, and otherwise fails if there is no terminal", function()
+  it("answers confirm() with yes if --yes is given; without --yes, confirm() needs a terminal", function()
     home:write("asks.lua", "local yes = confirm 'Really?' return yes")
     assert_output({ stdout = "true\n" }, console { data, "--yes", "-f", home.path .. "/asks.lua" })
     local result <const> = process.run {
@@ -210,7 +210,7 @@ describe("kvserver --console", function()
       console { fake.path, "-e", "status()" })
   end)
 
-  it("exits with 3 if the program at the socket is not a node, does not answer, or refuses the connection", function()
+  it("exits with 3 if the socket's server is not a node, does not answer, or refuses the connection", function()
     for answer, expected in pairs {
       ["hello\n"] = "the node sent an invalid response: hello",
       ['{"ok":true,"result":7}\n'] = "this is not the admin socket of a node",
@@ -236,7 +236,7 @@ describe("kvserver --console", function()
     end
   end)
 
-  it("warns if the node has another version, and continues", function()
+  it("warns if the node has a different version, and continues", function()
     local fake <close> = fake_node.listen(nil, { version = "9.9.9" })
     local result <const> = console { fake.path, "-e", "1" }
     assert.same({ 0, "1\n" }, { result.code, result.stdout })

@@ -33,7 +33,7 @@ describe("lock.lua", function()
     nodes:close()
   end)
 
-  it("runs a command with a token, and releases the lock afterwards", function()
+  it("runs a command with a fencing token, and releases the lock when the command ends", function()
     local done <const> = run(address, "a", "--", "sh", "-c", 'echo "$KVSERVER_LOCK_NAME $KVSERVER_LOCK_TOKEN"')
     assert.same({ 0, "" }, { done.code, done.stderr })
     local token <const> = tonumber(done.stdout:match "^a (%d+)\n$")
@@ -50,7 +50,7 @@ describe("lock.lua", function()
     assert.matches("/no/such/program", missing.stderr, 1, true)
   end)
 
-  it("does not run the command if the lock is not free in time", function()
+  it("does not run the command if the lock does not become free in time", function()
     local holder <close> = spawn(address, "--ttl", "1s", "a", "--", "sleep", "60")
     wait_until(function() return c:get("a").ok end)
     assert.matches(("process %d$"):format(holder.pid), c:get("a").value)
@@ -58,7 +58,7 @@ describe("lock.lua", function()
     assert.same({ 1, "", "kvserver: a: another client has this lock\n" }, { done.code, done.stdout, done.stderr })
   end)
 
-  it("gives the lock to the next command within two seconds after the TTL if the holder is killed", function()
+  it("gives the lock of a killed holder to the next command within the TTL plus two seconds", function()
     local holder <const> = spawn(address, "--ttl", "1s", "b", "--", "sh", "-c", "echo $$; exec sleep 60")
     local command <const> = holder:wait_line "^(%d+)\n"
     local next_one <const> = spawn(address, "b", "--", "echo", "mine")
@@ -82,7 +82,7 @@ describe("lock.lua", function()
     end
   end)
 
-  it("ends the command if the lock is lost, with SIGKILL if necessary", function()
+  it("terminates the command if the lock is lost, with SIGKILL if necessary", function()
     local source <const> = "trap 'echo asked' TERM; echo begun; while :; do sleep 0.1; done"
     local holder <const> = spawn(address, "--ttl", "900ms", "--kill-after", "300ms", "a", "--", "bash", "-c", source)
     holder:wait_line "begun"
@@ -92,7 +92,7 @@ describe("lock.lua", function()
     assert.matches("a: the lock is lost (lease_not_found), so the command must end", done.stderr, 1, true)
   end)
 
-  it("ends the command after a pause of lock.lua that was longer than the TTL", function()
+  it("terminates the command if lock.lua was suspended for longer than the TTL", function()
     local holder <const> = spawn(address, "--ttl", "900ms", "a", "--", "sh", "-c", "echo begun; exec sleep 60")
     holder:wait_line "begun"
     holder:kill "sigstop"
@@ -120,7 +120,7 @@ describe("lock.lua", function()
 end)
 
 describe("lock.lua with a node that requires TLS", function()
-  it("trusts the certificate authority in the file of --ca", function()
+  it("trusts the certificate authority in the file given with --ca", function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0", tls_required = true })))
     local at <const> = "127.0.0.1:" .. node:port()
@@ -131,7 +131,7 @@ describe("lock.lua with a node that requires TLS", function()
 end)
 
 describe("lock.lua in a cluster", function()
-  it("keeps the lock after the leader was killed, even if --endpoints has only the leader", function()
+  it("keeps the lock after the leader was killed, even if --endpoints lists only the leader", function()
     local home <close> = directory.new()
     local c <close> = cluster.start { data = home.path }
     local leader <const> = c:wait_leader()

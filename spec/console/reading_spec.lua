@@ -12,7 +12,7 @@ local function read(list, environment)
 end
 
 describe("the arguments of the console", function()
-  it("are a target, code and scripts to run in the given order, and arguments for the scripts", function()
+  it("are parsed into a target, an ordered list of code and scripts, and script arguments", function()
     local given <const> = read { "n1.data", "-e", "1", "-f", "x.lua", "-e", "-2", "--rw", "a", "--", "-b", "c" }
     assert.equal("n1.data", given.target)
     assert.same({ { flag = "-e", text = "1" }, { flag = "-f", text = "x.lua" }, { flag = "-e", text = "-2" } },
@@ -109,7 +109,7 @@ describe("the history of the console", function()
     assert.same({ a = 200, b = 200, c = 200 }, count)
   end)
 
-  it("works without the file if another process keeps it locked", function()
+  it("works without its file if another process keeps the file locked", function()
     local dir <close> = directory.new()
     dir:write("history", "a\n")
     local fd <const> = assert(uv.fs_open(dir.path .. "/history", "a+", 384))
@@ -121,7 +121,7 @@ describe("the history of the console", function()
     assert.equal("a\n", dir:read "history")
   end)
 
-  it("works without a file if it cannot open one", function()
+  it("works without its file if the file cannot be opened", function()
     local none <const> = history.open "/nowhere/history"
     assert.same({}, none.entries)
     assert.is_true(none:add "a")

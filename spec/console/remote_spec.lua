@@ -46,7 +46,7 @@ describe("the console with a URL", function()
     assert.equal(others[2], evaluate("https://" .. c.peers[others[1]], transfer, options))
   end)
 
-  it("has only commands that need no access to the machine of the node", function()
+  it("offers only the commands that need no access to the node's machine", function()
     local node <close> = http.node()
     assert.is_true(evaluate(node:url(), "not (raft.log or config or node or fault)", {}))
     local help <const> = console(node:url(), "help()", {}).stderr

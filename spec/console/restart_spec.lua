@@ -22,7 +22,8 @@ local function start(dir, ...)
   return node, node.stdout:match("http://(%S+)")
 end
 
--- Starts a node from a copy of the program, which specs can replace or delete. Returns the process and the copy's path.
+-- Starts a node from a copy of the program, so that specs can replace or delete the file. Returns the process and the
+-- path of the copy.
 local function start_copy(dir)
   local path <const> = dir.path .. "/program"
   assert(uv.fs_copyfile(process.self(), path))
@@ -31,7 +32,8 @@ local function start_copy(dir)
   return node, path
 end
 
--- Starts a read that waits for an index that is never reached, so the node stops only at the end of its grace period.
+-- Starts a read that waits for an index that is never reached. This read delays a stop of the node until the end of
+-- the grace period.
 local function start_endless_read(address)
   local host <const>, port = address:match "^(.+):(%d+)$"
   local reader <const> = httpclient.open { host = host, port = tonumber(port) }
@@ -95,7 +97,7 @@ describe("node.restart", function()
     assert.equal("STOPPING=1", datagram(manager))
   end)
 
-  it("is refused if the program file is missing; if the file is deleted later, the process exits with 1", function()
+  it("is refused if the program file is missing, and exits with 1 if the file is deleted during the stop", function()
     local dir <close> = directory.new()
     local node <close>, path = start_copy(dir)
     local c <close> = console.attach(dir.path .. "/data/admin.sock", { rw = true })

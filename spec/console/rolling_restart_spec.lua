@@ -11,7 +11,7 @@ local function console(target, ...)
 end
 
 describe("a rolling restart", function()
-  it("restarts all nodes, the leader last, and loses no write, even if a member does not vote", function()
+  it("restarts all nodes, the leader last, and loses no write, even with a non-voting member", function()
     local home <close> = directory.new()
     local c <close> = cluster.start { size = 4, data = home.path }
     local leader <const> = c:wait_leader()
@@ -45,7 +45,7 @@ describe("a rolling restart", function()
     assert.matches("cannot find " .. victim, json.decode(result.stderr).message, 1, true)
   end)
 
-  it("stops if a node does not restart, and does not restart any other node", function()
+  it("is aborted if a node fails to restart, and does not restart the remaining nodes", function()
     local home <close> = directory.new()
     local c <close> = cluster.start { data = home.path }
     local leader <const> = c:wait_leader()
@@ -76,7 +76,7 @@ describe("a rolling restart", function()
     assert.is_not_nil(c:status "n1")
   end)
 
-  it("needs --rw if the console reads the script from a file instead of using the copy in the program", function()
+  it("needs --rw if the console runs the script from a file instead of the built-in copy", function()
     local home <close> = directory.new()
     local c <close> = cluster.start { size = 1, data = home.path }
     local start_ms <const> = task.now_ms()

@@ -8,7 +8,7 @@ local function run(code, line)
 end
 
 describe("a statement of the console", function()
-  it("is complete, incomplete or empty", function()
+  it("is classified as complete, incomplete or empty", function()
     for _, text in ipairs { "1 + 1", "=1", "x = 1", "for i = 1, 2 do end", "return 1", "f(\n1)", "a.b:c{}", "goto = 1",
       "x = = 1", "end", "'unfinished", "\\o json", "? kv" } do
       assert.equal("complete", statement.state(text), text)
@@ -32,13 +32,13 @@ describe("a statement of the console", function()
     assert.same({ n = 0 }, run "")
   end)
 
-  it("causes an error message with the line number if its syntax is wrong", function()
+  it("reports a syntax error with its line number", function()
     local chunk <const>, why = statement.compile("1 +", "=stdin", 7, environment)
     assert.is_nil(chunk)
     assert.matches("^stdin:7: ", why)
   end)
 
-  it("causes an error with a traceback, without stack frames of the console itself, if it fails at runtime", function()
+  it("reports a runtime error with a traceback that omits the console's own stack frames", function()
     local _, failure = run("local function f()\n  error('no')\nend\nf()", 3)
     assert.equal("console:4: no", failure.message)
     assert.equal("stack traceback:\n\tconsole:4: in local 'f'\n\tconsole:6: in main chunk", failure.traceback)

@@ -44,7 +44,7 @@ describe("the console at a terminal", function()
     home:remove()
   end)
 
-  it("shows the name of the node, evaluates statements, and finally prints that the node is still running", function()
+  it("shows the name of the node, evaluates statements, and says on exit that the node is still running", function()
     local t <const> = console(home.path .. "/data")
     local _ <close> = t
     t:expect(("kvserver %s, node n1 (leader, term 1), 1 member\n"):format(require "kvserver.version"))
@@ -152,7 +152,7 @@ describe("the console at a terminal", function()
     t:expect "raft.transfer('n1"
   end)
 
-  it("keeps a history across sessions, without statements that begin with a space", function()
+  it("keeps a history across sessions, and omits statements that begin with a space", function()
     do
       local t <close> = at_prompt()
       t:press "'first'\r"
@@ -187,7 +187,7 @@ describe("the console at a terminal", function()
     t:expect "\npasted\t1\npasted\t2\nn1 leader> "
   end)
 
-  it("accepts keys after a paste of more than a million characters", function()
+  it("accepts keystrokes after a paste of more than a million characters", function()
     local t <close> = at_prompt()
     t:expect_raw "\27[?2004h"
     t:press("\27[200~" .. ("x"):rep(1 << 20) .. "y\27[201~")
@@ -290,7 +290,7 @@ describe("the console at a terminal", function()
 end)
 
 describe("the prompt of the console", function()
-  it("shows the current role of the node, even while a line is typed", function()
+  it("shows the current role of the node, even while the user is typing a line", function()
     local fake <close> = fake_node.listen(function(session) session:answer(7) end)
     local t <close> = at_fake(fake)
     t:press "health()"
@@ -329,7 +329,7 @@ describe("the prompt of the console", function()
     t:expect "cancelled\nn2 follower> "
   end)
 
-  it("can be left by pressing Ctrl-C twice if a statement cannot be cancelled", function()
+  it("can be exited by pressing Ctrl-C twice if a statement cannot be cancelled", function()
     if sanitizer.name() == "tsan" then return end -- ThreadSanitizer delays signals while C code runs
     local fake <close> = fake_node.listen()
     local t <close> = at_fake(fake)
@@ -346,7 +346,7 @@ describe("the prompt of the console", function()
     assert.is_true(t:is_as_found())
   end)
 
-  it("can be left with Ctrl-D, even if the node is disconnected", function()
+  it("can be exited with Ctrl-D, even if the node is disconnected", function()
     local fake <close> = fake_node.listen()
     local t <close> = at_fake(fake)
     fake:die()

@@ -100,7 +100,7 @@ describe("DistributedKV", function()
     end
   end)
 
-  it("also waits for min_index if that index is higher than the read index", function()
+  it("also waits for min_index if min_index is higher than the read index", function()
     local fake = fake_node.create()
     fake:hold_reads(true)
     local node <close> = http.node(nil, fake)
@@ -121,7 +121,7 @@ describe("DistributedKV", function()
     assert.equal(0, #fake:held_reads())
   end)
 
-  it("makes a read at the leader wait for earlier asynchronous writes that are not complete", function()
+  it("makes a read at the leader wait until earlier asynchronous writes have completed", function()
     local fake = fake_node.create()
     fake:hold_reads(true)
     fake:set_last_index(12)

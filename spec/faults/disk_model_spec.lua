@@ -5,7 +5,7 @@ local sim = require "kvserver.sim"
 
 local SEEDS <const> = 100
 local CALLS_MAX <const> = 60
-local CUTS <const> = 3 -- number of power cuts per directory
+local POWER_CUTS_PER_DIRECTORY <const> = 3
 local NAMES <const> = { "a", "b", "c", "d/a", "d/b", "e/a" }
 local DIRECTORIES <const> = { "d", "e" }
 local BYTES_MAX <const> = 40
@@ -197,7 +197,7 @@ local function close_all(w)
 end
 
 -- Makes random calls. Then cuts the power or only closes the disk, and compares the files with the model. If the disk
--- was only closed, its unsynced changes remain, and the next power cut must undo them, too.
+-- was only closed, its unsynced changes remain, and the next power cut must undo these changes as well.
 local function play(w, dir)
   w.disk = assert(disk.faulty(dir.path))
   for _ = 1, w.random(CALLS_MAX) do call[CALLS[w.random(#CALLS)]](w, NAMES[w.random(#NAMES)]) end
@@ -215,7 +215,7 @@ describe("a disk after a power cut", function()
     for seed = 1, SEEDS do
       local dir <close> = directory.new()
       local w = { model = model(), open = {}, random = sim.prng(seed), count = 0 }
-      for _ = 1, CUTS do
+      for _ = 1, POWER_CUTS_PER_DIRECTORY do
         local ok <const>, why = pcall(play, w, dir)
         if not ok then error(("seed %d: %s"):format(seed, tostring(why)), 0) end
       end

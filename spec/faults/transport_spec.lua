@@ -235,7 +235,7 @@ describe("a node that is closed", function()
     end)
     for _, to in ipairs(followers) do c.servers[leader]:fault_link(to, { delay_ms = 60000 }) end
     wait_until(function() return c.servers[leader]:faults().links[followers[1]].waiting > 0 end)
-    for _, id in ipairs { "n1", "n2", "n3" } do c:crash(id) end -- a reply that is not freed would fail a check
+    for _, id in ipairs { "n1", "n2", "n3" } do c:crash(id) end -- a leaked reply would fail a check
   end)
 end)
 

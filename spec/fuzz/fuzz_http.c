@@ -4,11 +4,13 @@
  *   - A parsed request and its path are unchanged after they are encoded and parsed again.
  *   - A connection sends one well-formed response per request, in the order of the requests.
  *   - A connection never handles a read and a write at the same time.
- *   - A connection ends after its last response, when the client has closed its sending side.
+ *   - If the client has closed its sending side, the connection ends after the last response.
  *
  * The handler of the connection answers immediately or later, in any order, and in one or several pieces. It handles
- * some requests in steps. The first byte of the input selects requests or responses. This byte is also the seed for the
- * sizes of the pieces and for the handler. */
+ * some requests in steps.
+ *
+ * The first byte of the input selects whether the other bytes are parsed as requests or as responses. This byte is also
+ * the seed for the sizes of the pieces and for the choices of the handler. */
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -20,10 +22,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 enum { BODY_BYTES_MAX = 4096, ANSWERS_MAX = 4096, REQUEST_TIMEOUT_MS = 100, IDLE_TIMEOUT_MS = 1000 };
 
-/* Returns a random number less than `below`. The seed comes from the input, so the same input gives the same run. */
-static uint32_t draw(uint32_t *state, uint32_t below) {
+/* Returns a random number less than `limit`. The seed comes from the input, so the same input gives the same run. */
+static uint32_t draw(uint32_t *state, uint32_t limit) {
   *state = *state * 1664525 + 1013904223;
-  return (*state >> 8) % below;
+  return (*state >> 8) % limit;
 }
 
 enum cuts { CUT_NOWHERE, CUT_EVERYWHERE, CUT_SOMEWHERE };
@@ -150,10 +152,10 @@ static void check_accepted(const struct http_message *request) {
   check_written_again(request);
 }
 
-/* Feeds a piece to the parser, logs each message, and adds the consumed bytes to `consumed`. With `again`, also checks
- * each message with check_accepted. Returns false if the parser failed. */
+/* Feeds a piece to the parser, logs each message, and adds the consumed bytes to `consumed`. If `check_messages` is
+ * true, also calls check_accepted for each message. Returns false if the parser failed. */
 static bool feed_piece(struct http_parser *parser, struct bytes piece, size_t *consumed, struct buffer *log,
-                       bool again) {
+                       bool check_messages) {
   size_t at = 0;
   enum http_progress progress;
   do {
@@ -164,7 +166,7 @@ static bool feed_piece(struct http_parser *parser, struct bytes piece, size_t *c
     CHECK(progress != HTTP_NEED_MORE || at == piece.len);
     if (progress == HTTP_MESSAGE) buffer_append_format(log, "at %zu: ", *consumed + at);
     log_progress(log, parser, progress);
-    if (again && progress == HTTP_MESSAGE) check_accepted(http_parser_message(parser));
+    if (check_messages && progress == HTTP_MESSAGE) check_accepted(http_parser_message(parser));
   } while (progress != HTTP_FAILED && at < piece.len);
   *consumed += at;
   return progress != HTTP_FAILED;
@@ -172,13 +174,13 @@ static bool feed_piece(struct http_parser *parser, struct bytes piece, size_t *c
 
 static void run_parser(enum http_kind kind, struct bytes in, enum cuts cuts, uint32_t random, struct buffer *log) {
   struct http_parser *parser = http_parser_create(kind, BODY_BYTES_MAX);
-  bool again = kind == HTTP_REQUESTS && cuts == CUT_NOWHERE;
+  bool check_messages = kind == HTTP_REQUESTS && cuts == CUT_NOWHERE;
   size_t consumed = 0;
   bool alive = true;
   for (size_t at = 0; at < in.len && alive;) {
     size_t len = next_cut(cuts, &random, in.len - at);
     struct bytes piece = copy_exactly(bytes_make(in.data + at, len));
-    alive = feed_piece(parser, piece, &consumed, log, again);
+    alive = feed_piece(parser, piece, &consumed, log, check_messages);
     free((void *)piece.data);
     at += len;
     if (cuts == CUT_SOMEWHERE && draw(&random, 4) == 0) http_parser_trim(parser);
@@ -206,14 +208,14 @@ struct world {
   uint32_t random;
   bool closed;               /* whether the connection is closed; if so, responses are discarded */
   bool is_head[ANSWERS_MAX]; /* for each expected response: whether its request was HEAD */
-  size_t due_count;          /* number of responses that the client must receive */
+  size_t expected_count;     /* number of responses that the client must receive */
   struct http_exchange *waiting[HTTP_PIPELINE_MAX];
-  enum http_effect effect; /* whether the requests in flight read or write */
+  enum http_effect effect; /* whether the requests in flight are reads or writes */
   size_t waiting_count;
   size_t streams_count; /* number of streamed responses that are not complete */
-  uint32_t steps_left;  /* remaining steps of `read_in_steps`; 0: no request is handled in steps */
-  struct http_exchange *read_in_steps;
-  struct bytes body; /* the request body of the exchange `read_in_steps` */
+  uint32_t steps_left;  /* steps that remain for `stepped_exchange`; 0 if no request is handled in steps */
+  struct http_exchange *stepped_exchange;
+  struct bytes body; /* the request body of `stepped_exchange` */
   size_t handled_count;
   struct buffer sent; /* all output that the client received */
 };
@@ -285,7 +287,7 @@ static void answer_now_or_later(struct world *world, struct http_exchange *excha
 
 static void read_step(void *context, const struct http_message *request) {
   struct world *world = context;
-  struct http_exchange *exchange = world->read_in_steps;
+  struct http_exchange *exchange = world->stepped_exchange;
   CHECK(world->steps_left > 0);
   if (request == NULL) {
     CHECK(!http_exchange_alive(exchange));
@@ -306,12 +308,12 @@ static void handle(void *context, const struct http_message *request, struct htt
   size_t inflight = world->waiting_count + world->streams_count;
   CHECK(world->steps_left == 0);
   CHECK(inflight == 0 || world->effect == effect);
-  CHECK(inflight < HTTP_PIPELINE_MAX && world->due_count < ANSWERS_MAX);
-  world->is_head[world->due_count++] = request->method == HTTP_METHOD_HEAD;
+  CHECK(inflight < HTTP_PIPELINE_MAX && world->expected_count < ANSWERS_MAX);
+  world->is_head[world->expected_count++] = request->method == HTTP_METHOD_HEAD;
   world->handled_count++;
   world->effect = effect;
   if (draw(&world->random, 8) == 0) {
-    world->read_in_steps = exchange;
+    world->stepped_exchange = exchange;
     world->body = request->body;
     world->steps_left = 1 + draw(&world->random, 4);
     http_exchange_yield(exchange, read_step, world);
@@ -325,8 +327,8 @@ static void handle(void *context, const struct http_message *request, struct htt
 
 static void error_body(void *context, int status, const char *text, struct buffer *out) {
   struct world *world = context;
-  CHECK(world->due_count < ANSWERS_MAX);
-  world->is_head[world->due_count++] = false;
+  CHECK(world->expected_count < ANSWERS_MAX);
+  world->is_head[world->expected_count++] = false;
   buffer_append_format(out, "%d %s", status, text);
 }
 
@@ -337,7 +339,7 @@ static void take_output(struct world *world, size_t len) {
   http_connection_sent(world->connection, len);
 }
 
-/* Performs random actions that the owner of a connection can perform between two reads. */
+/* Simulates the owner of the connection between two reads, with random actions. */
 static void turn(struct world *world, uint64_t *now_ms) {
   while (world->waiting_count > 0 && draw(&world->random, 2) == 0)
     answer_one_of_waiting(world);
@@ -353,7 +355,7 @@ static void check_answers(struct world *world) {
   size_t answers_count = 0;
   for (size_t at = 0; at < world->sent.len;) {
     size_t used;
-    if (answers_count < world->due_count && world->is_head[answers_count]) http_parser_expect_head(parser);
+    if (answers_count < world->expected_count && world->is_head[answers_count]) http_parser_expect_head(parser);
     enum http_progress progress =
         http_parser_feed(parser, bytes_make(world->sent.data + at, world->sent.len - at), &used);
     at += used;
@@ -362,7 +364,7 @@ static void check_answers(struct world *world) {
     CHECK(progress == HTTP_MESSAGE);
     if (http_parser_message(parser)->status >= 200) answers_count++;
   }
-  CHECK(answers_count == world->due_count);
+  CHECK(answers_count == world->expected_count);
   http_parser_destroy(parser);
 }
 

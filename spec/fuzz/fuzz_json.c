@@ -1,7 +1,7 @@
 /* libFuzzer target of the JSON parser. It checks for every input:
  *
- *   - json_read accepts the same texts as a second, very simple parser of the RFC 8259 grammar, except for duplicate
- *     fields, too many fields, and numbers that are too long: json_read refuses these.
+ *   - json_read accepts the same texts as a second, very simple parser of the RFC 8259 grammar. The exceptions are
+ *     duplicate fields, too many fields, and numbers that are too long, which json_read refuses.
  *   - Parsing in steps gives the same result.
  *   - An accepted text can be written in canonical form, and parsing this form gives the same events.
  *   - json_number_u64 returns the exact value of unsigned integers, and refuses all other numbers. */
@@ -196,7 +196,7 @@ static const char *on_end(void *context) {
 
 static const struct json_events events = {on_scalar, on_begin, on_field, on_end};
 
-/* Returns whether json_read refused the text because of a duplicate field or a limit, not a syntax error. */
+/* Returns whether json_read refused the text for a duplicate field or a limit rather than for a syntax error. */
 static bool refused_by_rule(const char *message) {
   return strstr(message, ": duplicate field \"") != NULL || strstr(message, ": more than 131072 fields") != NULL ||
          strstr(message, ": the number is longer than 4095 characters") != NULL;

@@ -1,7 +1,7 @@
 /* libFuzzer target of the binary and the JSON encoding of Raft messages. The first byte selects the encoding and the
  * type of the message. A message that can be decoded must satisfy dto_check, and must be the same after it is encoded
- * and decoded again. For the binary encoding, the target first corrects the checksum. Then the encoded message must be
- * equal to the input, because each message has only one binary form. */
+ * and decoded again. For the binary encoding, the target corrects the checksum before decoding. Encoding the message
+ * again must give the corrected input, because each message has only one binary form. */
 #include <stdlib.h>
 
 #include "base/check.h"

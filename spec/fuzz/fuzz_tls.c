@@ -2,8 +2,8 @@
  *
  *   - A server or a client receives the input. Its session fails with an error message, or waits for more bytes. The
  *     session never opens, because the input has no valid key exchange.
- *   - A client sends a request to a server, and the input changes some of the bytes between them. The server never
- *     reads data that the client has not sent. Without changes, it reads the whole request.
+ *   - A client sends a request to a server, and the input selects bytes that are corrupted in transit. The server
+ *     never reads data that the client has not sent. If no byte is corrupted, the server reads the whole request.
  *
  * All bytes arrive in pieces of random size. The first byte of the input is also the seed for these sizes. */
 #include <stdio.h>
@@ -50,8 +50,8 @@ static struct tls *make_member(void) {
   return tls;
 }
 
-/* Passes bytes to a session in pieces of random size, and appends what it decrypts to `plain`. Each piece is a block of
- * exactly its size, so that the address sanitizer detects reads beyond its end. */
+/* Passes bytes to a session in pieces of random size, and appends the decrypted data to `plain`. Each piece is copied
+ * to a block of exactly its size, so that the address sanitizer detects reads beyond its end. */
 static void feed(struct tls_session *session, struct bytes in, uint32_t *random, struct buffer *plain) {
   for (size_t at = 0; at < in.len;) {
     size_t len = 1 + draw(random, (uint32_t)(in.len - at));
@@ -78,8 +78,9 @@ static void run_stranger(struct tls *tls, struct bytes in, bool is_server, uint3
   buffer_deinit(&plain);
 }
 
-/* Moves the output of one session to the other. Returns whether there was any output. If so, also removes the first
- * byte of `changes`: a value from 1 to 15 changes a random byte of the output, any other value changes nothing. */
+/* Moves the output of one session to the other. Returns whether there was any output. If there was, the function
+ * consumes the first byte of `changes`. A value from 1 to 15 corrupts a random byte of the output; any other value has
+ * no effect. */
 static bool move(struct tls_session *from, struct tls_session *to, struct bytes *changes, uint32_t *random,
                  struct buffer *plain) {
   struct buffer sent = {0};

@@ -4,8 +4,8 @@
  *   - the payloads of batches, which get valid checksums so that the records in them are parsed.
  *
  * Opening the log must either fail with an error message, or succeed. If it succeeds, all entries must be readable, and
- * the log must have the same last index when it is opened again. Then the target flips some bits of the log. Opening it
- * must again fail with an error message, or all entries must be readable. */
+ * the log must have the same last index when it is opened again. Then the target flips some bits of the log. After
+ * that, either opening the log must fail with an error message, or all entries must be readable. */
 #include <stdlib.h>
 
 #include "base/check.h"
@@ -48,8 +48,8 @@ static uint8_t next_byte(struct bytes *input) {
   return byte;
 }
 
-/* Appends batches to the segment. The input is a sequence of payloads, each after a byte with its length. A few bytes
- * can remain at the end of the input; the function `change` uses them. */
+/* Appends batches to the segment. The input is a sequence of payloads, each preceded by a length byte. A few bytes
+ * can remain at the end of the input; flip_bits uses them. */
 static void put_batches(struct buffer *segment, const struct wal_head *head, struct bytes *input) {
   uint64_t check = head->check;
   struct buffer batch = {0};
@@ -113,7 +113,7 @@ static bool try_open(struct disk *disk, uint64_t *last) {
   return true;
 }
 
-static void change(struct simdisk *disk, struct bytes input) {
+static void flip_bits(struct simdisk *disk, struct bytes input) {
   while (input.len >= FLIP_BYTES) {
     uint64_t sequence = 1 + next_byte(&input) % 3;
     uint64_t offset = next_byte(&input);
@@ -136,7 +136,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
   uint64_t last = 0, again = 0;
   if (try_open(disk, &last)) {
     CHECK(try_open(disk, &again) && again == last);
-    change(simulated, input);
+    flip_bits(simulated, input);
     (void)try_open(disk, &again);
   }
   buffer_deinit(&segment);

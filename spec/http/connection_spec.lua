@@ -52,12 +52,12 @@ local function open_echo(options)
   return (open(options))
 end
 
---- Parses the responses in `output`. Returns them as a list of "status body", and the parser's events. If `heads` is
--- true, the first response has no body, because its request was HEAD.
-local function parse(output, heads)
+--- Parses the responses in `output`. Returns a list of "status body" strings and a list of the parser's events.
+-- If `first_is_head` is true, the first response belongs to a HEAD request and has no body.
+local function parse(output, first_is_head)
   local parser = http.parser { kind = "response" }
   local responses, events = {}, {}
-  if heads then parser:expect_head() end
+  if first_is_head then parser:expect_head() end
   for _, event in ipairs(parser:feed(output)) do
     events[#events + 1] = event
     responses[#responses + 1] = event.type == "message" and (event.status .. " " .. event.body) or event.text
@@ -112,7 +112,7 @@ describe("a connection", function()
     assert.are.same({ "200 /4" }, (parse(connection:output())))
   end)
 
-  it("notifies its owner once when asynchronous responses can be sent", function()
+  it("notifies its owner only once when asynchronous responses become ready to send", function()
     local connection, world = open()
     connection:feed(put "/1" .. put "/2" .. put "/3", 0)
     assert.are.equal(0, connection:readies())
@@ -350,15 +350,15 @@ end)
 describe("a response that waits for space in the output buffer", function()
   local MIB <const> = ("x"):rep(1 << 20)
 
-  --- Opens a connection for responses with this body. world.ready(path) produces the response to a request as soon as
-  -- there is space, and returns true if the response must wait. world.made lists the paths of the produced responses.
+  --- Opens a connection whose responses contain `body`. world.ready(path) produces the response to a request as soon as
+  -- there is space, and returns true if the response must wait. world.produced lists the paths of the responses so far.
   local function open_waiting(body)
     local connection, world = open()
-    world.made = {}
+    world.produced = {}
     function world.ready(path)
       local exchange = world.handled[path]
       local function answer()
-        world.made[#world.made + 1] = path
+        world.produced[#world.produced + 1] = path
         exchange:reply(200, "text/plain", "", body)
       end
       local waits = exchange:wait_for_space(answer)
@@ -372,7 +372,7 @@ describe("a response that waits for space in the output buffer", function()
     for i = 1, count do connection:feed(get("/" .. i), 0) end
   end
 
-  it("is produced only after a part of the earlier responses was sent", function()
+  it("is produced only after some of the earlier output was sent", function()
     local connection, world = open_waiting(MIB)
     feed(connection, 8)
     local waits = {}
@@ -380,13 +380,13 @@ describe("a response that waits for space in the output buffer", function()
     assert.are.same({ false, false, false, false, true, true, true, true }, waits)
     assert.are.equal(4, connection:inflight())
     connection:resume(0)
-    assert.are.equal(4, #world.made)
+    assert.are.equal(4, #world.produced)
     assert.is_false(connection:wants_resume())
     connection:output(#MIB)
     assert.is_true(connection:wants_resume())
-    assert.are.equal(4, #world.made)
+    assert.are.equal(4, #world.produced)
     connection:resume(0)
-    assert.are.same({ "/1", "/2", "/3", "/4", "/5" }, world.made)
+    assert.are.same({ "/1", "/2", "/3", "/4", "/5" }, world.produced)
     assert.is_false(connection:wants_resume())
     local all = ""
     repeat
@@ -394,19 +394,19 @@ describe("a response that waits for space in the output buffer", function()
       all = all .. piece
       connection:resume(0)
     until piece == ""
-    assert.are.same({ "/1", "/2", "/3", "/4", "/5", "/6", "/7", "/8" }, world.made)
+    assert.are.same({ "/1", "/2", "/3", "/4", "/5", "/6", "/7", "/8" }, world.produced)
     assert.are.equal(0, connection:inflight())
   end)
 
-  it("is produced despite a full output buffer only if all other responses must wait for it", function()
+  it("is not produced while the output buffer is full, unless all other responses must wait for it", function()
     local large <const>, MANY <const> = MIB:rep(OUTPUT_BYTES_MAX // #MIB), 16
     local connection, world = open_waiting(large)
     feed(connection, MANY)
     for i = MANY, 2, -1 do world.ready("/" .. i) end
-    assert.are.same({ "/" .. MANY }, world.made)
+    assert.are.same({ "/" .. MANY }, world.produced)
     assert.is_false(world.ready("/1")) -- all other responses must wait for this response
     connection:resume(0)
-    assert.are.same({ "/" .. MANY, "/1" }, world.made)
+    assert.are.same({ "/" .. MANY, "/1" }, world.produced)
     local count = 0
     repeat
       local piece = connection:output()
@@ -426,7 +426,7 @@ describe("a response that waits for space in the output buffer", function()
     assert.is_true(world.ready("/6"))
     connection:resume(0)
     connection:resume(0)
-    assert.are.same({ "/1", "/2", "/3", "/4", "/5", "/6" }, world.made)
+    assert.are.same({ "/1", "/2", "/3", "/4", "/5", "/6" }, world.produced)
   end)
 
   it("delays later writes and the closing of the connection", function()
@@ -463,7 +463,7 @@ describe("a response that waits for space in the output buffer", function()
     feed(connection, 7)
     for i = 1, 6 do world.ready("/" .. i) end
     connection:close()
-    assert.are.same({ "/1", "/2", "/3", "/4", "/5", "/6" }, world.made)
+    assert.are.same({ "/1", "/2", "/3", "/4", "/5", "/6" }, world.produced)
     assert.is_false(world.handled["/7"]:alive())
     assert.is_false(world.ready("/7")) -- a response does not wait on a closed connection
   end)
@@ -472,10 +472,9 @@ end)
 describe("a streamed response", function()
   local PIECE <const> = ("p"):rep(65536)
 
-  --- Opens a connection that streams `pieces`, a list of { bytes, state }, as the response to each request. world.made
-  -- counts the calls of `next`, and world.ends counts the calls of `finish`.
+  --- Opens a connection that streams `pieces`, a list of { bytes, state }, as the response to each request.
   local function open_stream(pieces, options)
-    local world = { made = 0, ends = 0 }
+    local world = { next_calls = 0, finish_calls = 0 }
     options = options or {}
     options.handle = function(_, exchange)
       world.exchange = exchange
@@ -483,10 +482,10 @@ describe("a streamed response", function()
       exchange:stream(200, "text/plain", "X-A: b\r\n", {
         next = function()
           at = at + 1
-          world.made = world.made + 1
+          world.next_calls = world.next_calls + 1
           return table.unpack(pieces[at])
         end,
-        finish = function() world.ends = world.ends + 1 end,
+        finish = function() world.finish_calls = world.finish_calls + 1 end,
       })
     end
     return open(options), world
@@ -507,7 +506,7 @@ describe("a streamed response", function()
     connection:feed(get "/a", 0)
     assert.are.equal("HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nTransfer-Encoding: chunked\r\nX-A: b\r\n\r\n"
       .. "3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n", drain_output(connection))
-    assert.are.equal(1, world.ends)
+    assert.are.equal(1, world.finish_calls)
     assert.are.equal(0, connection:inflight())
     assert.is_true(connection:wants_input())
     assert.are.equal(IDLE_TIMEOUT_MS, connection:deadline())
@@ -518,7 +517,7 @@ describe("a streamed response", function()
     connection:feed(get "/a", 0)
     assert.are.equal("HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: 3\r\nX-A: b\r\n\r\nabc",
       drain_output(connection))
-    assert.are.equal(1, world.ends)
+    assert.are.equal(1, world.finish_calls)
   end)
 
   it("has a Content-Length when the handler states the length in advance", function()
@@ -550,23 +549,23 @@ describe("a streamed response", function()
     local connection, world = open_stream(pieces)
     connection:feed(get "/a", 0)
     for _ = 1, 5 do connection:resume(0) end
-    assert.are.equal(1, world.made)
+    assert.are.equal(1, world.next_calls)
     assert.is_false(connection:wants_resume())
     local taken = connection:output(#PIECE)
     assert.is_true(connection:wants_resume())
     connection:resume(0)
-    assert.are.equal(2, world.made)
+    assert.are.equal(2, world.next_calls)
     assert.are.same({ "200 " .. PIECE:rep(10) }, (parse(taken .. drain_output(connection))))
   end)
 
   it("is produced one piece per call of resume, so that other connections are served in between", function()
     local connection, world = open_stream { { "a", "more" }, { "b", "more" }, { "c", "last" } }
     connection:feed(get "/a", 0)
-    assert.are.equal(0, world.made)
+    assert.are.equal(0, world.next_calls)
     for i = 1, 3 do
       assert.is_true(connection:wants_resume())
       connection:resume(0)
-      assert.are.equal(i, world.made)
+      assert.are.equal(i, world.next_calls)
     end
   end)
 
@@ -618,12 +617,12 @@ describe("a streamed response", function()
     assert.matches("\r\nX%-A: b\r\n\r\n5\r\nevent\r\n$", drain_output(connection))
     world.exchange:wake()
     assert.are.equal("0\r\n\r\n", drain_output(connection))
-    assert.are.equal(1, world.ends)
+    assert.are.equal(1, world.finish_calls)
   end)
 
   --- Opens a connection whose responses wait until the time 1000, or until the client has sent its FIN. The
-  -- response then has status 410. Its body is "ended" after a FIN, and otherwise "time".
-  local function open_patient()
+  -- response then has status 410. Its body is "ended" after a FIN, and "time" without a FIN.
+  local function open_long_poll()
     local connection
     local calls = 0
     connection = open {
@@ -645,7 +644,7 @@ describe("a streamed response", function()
   end
 
   it("continues at the time passed to wake_at, and may change its status until its head is sent", function()
-    local connection = open_patient()
+    local connection = open_long_poll()
     assert.are.equal(1000, connection:deadline())
     connection:tick(999)
     assert.is_false(connection:wants_resume())
@@ -654,7 +653,7 @@ describe("a streamed response", function()
   end)
 
   it("can end early when its client has sent a FIN, because the client may have stopped waiting", function()
-    local connection = open_patient()
+    local connection = open_long_poll()
     connection:finish(5)
     assert.are.same({ "410 ended" }, (parse(drain_output(connection))))
     assert.is_true(connection:finished())
@@ -688,9 +687,9 @@ describe("a streamed response", function()
     assert.is_true(connection:failed())
     assert.is_false(connection:wants_input())
     assert.is_false(connection:wants_resume())
-    assert.are.equal(0, world.ends)
+    assert.are.equal(0, world.finish_calls)
     connection:close()
-    assert.are.equal(2, world.ends)
+    assert.are.equal(2, world.finish_calls)
   end)
 
   it("ends when the client disconnects", function()
@@ -698,7 +697,7 @@ describe("a streamed response", function()
     connection:feed(get "/a", 0)
     connection:resume(0)
     connection:close()
-    assert.are.equal(1, world.ends)
+    assert.are.equal(1, world.finish_calls)
   end)
 
   it("has the same header fields for HEAD as for GET, but no body", function()
@@ -710,16 +709,16 @@ describe("a streamed response", function()
     large:feed(request("HEAD", "/a"), 0)
     assert.are.equal("HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nTransfer-Encoding: chunked\r\nX-A: b\r\n\r\n",
       drain_output(large))
-    assert.are.same({ 1, 1 }, { world.made, world.ends })
+    assert.are.same({ 1, 1 }, { world.next_calls, world.finish_calls })
     assert.is_true(large:wants_input())
   end)
 
-  it("ends with the connection if the request uses HTTP/1.0, and later requests are ignored", function()
+  it("is ended by closing the connection if the request uses HTTP/1.0; later requests are ignored", function()
     local connection, world = open_stream { { "abc", "more" }, { "de", "last" } }
     connection:feed("GET /a HTTP/1.0\r\nConnection: keep-alive\r\n\r\n" .. get "/b", 0)
     assert.are.equal("HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nX-A: b\r\nConnection: close\r\n\r\nabcde",
       drain_output(connection))
-    assert.are.equal(2, world.made)
+    assert.are.equal(2, world.next_calls)
     assert.is_true(connection:finished())
   end)
 
@@ -811,7 +810,7 @@ describe("Expect: 100-continue", function()
     assert.are.same({ "200 /a" }, (parse(connection:output())))
   end)
 
-  it("is answered with the final status if the handler does not need the body, then the connection closes", function()
+  it("is answered with the final status if the handler does not need the body, and the connection closes", function()
     local connection, world = open { needs_body = function(head) return head.path ~= "/b" end }
     connection:feed(put "/1" .. expecting "/a", 0)
     world.reply "/1"
@@ -873,7 +872,7 @@ describe("Expect: 100-continue", function()
 end)
 
 describe("malformed input", function()
-  it("is answered with 400, then the connection closes", function()
+  it("is answered with 400, and the connection closes", function()
     local connection = open_echo()
     connection:feed("\n", 0)
     local responses, events = parse(connection:output())
@@ -955,7 +954,7 @@ describe("the end of a connection", function()
     assert.is_true(connection:finished())
   end)
 
-  it("follows the responses when the client closes only its sending side", function()
+  it("comes after the responses if the client closes only its sending side", function()
     local connection, world = open()
     connection:feed(put "/1" .. get "/2", 0)
     connection:finish(0)
@@ -1006,7 +1005,7 @@ describe("the end of a connection", function()
     assert.is_true(connection:finished())
   end)
 
-  it("follows a 400 response to an incomplete request when the client closes its sending side", function()
+  it("follows a 400 response if the client closes its sending side in the middle of a request", function()
     local connection = open_echo()
     connection:feed(put("/a", "hello"):sub(1, -2), 0)
     connection:finish(0)
@@ -1073,8 +1072,8 @@ describe("deadlines", function()
 
   local BODY_BYTES <const> = 2000000
 
-  --- Uploads a body of 2 MB at `rate` bytes per ms, in one piece per second. Returns the second in which the
-  -- response was sent, and its status.
+  --- Uploads a body of 2 MB at `rate` bytes per ms, in one piece per second. Returns the number of seconds
+  -- until the response, and the status of the response.
   local function upload(rate)
     local connection = open_echo { max_body = BODY_BYTES }
     local head = put("/", ("x"):rep(BODY_BYTES)):sub(1, -BODY_BYTES - 1)
@@ -1088,7 +1087,7 @@ describe("deadlines", function()
     end
   end
 
-  it("give a large body as much time as it needs at 16 kB/s", function()
+  it("do not expire while a large body arrives at 16 kB/s", function()
     assert.are.same({ 125, "200" }, { upload(16) })
   end)
 
@@ -1098,7 +1097,7 @@ describe("deadlines", function()
     assert.are.equal(2 * REQUEST_TIMEOUT_MS // 1000, second)
   end)
 
-  it("end a stalled upload after the idle timeout, even if it was fast before", function()
+  it("end a stalled upload after the idle timeout, even if the upload was fast until it stalled", function()
     local connection = open_echo { max_body = BODY_BYTES }
     connection:feed(put("/", ("x"):rep(BODY_BYTES)):sub(1, -2), 1000)
     assert.are.equal(1000 + IDLE_TIMEOUT_MS, connection:deadline())
@@ -1207,7 +1206,7 @@ describe("the limit of requests in flight over all connections", function()
     return #world.order, connection, world
   end
 
-  it("allows each connection fewer requests in flight when the total is close to the limit", function()
+  it("allows fewer requests in flight per connection when the total is close to the limit", function()
     local shared = http.shared(1 << 20)
     assert.are.equal(PIPELINE_MAX, (pipeline(shared, 100)))
     shared:requests(PLACES - 11 * SHARE + 1)
@@ -1348,7 +1347,7 @@ describe("the memory limit over all connections", function()
     assert.are.equal(1, fourth:readies())
   end)
 
-  it("gives at most half of the memory to the large bodies of one client, so that others can send theirs", function()
+  it("gives at most half of the memory to the large bodies of one client, so that other clients can proceed", function()
     local memory = http.shared(1000000)
     local first, world = open_large(memory, "/1", nil, 1)
     local second = open_large(memory, "/2", nil, 1)
@@ -1407,7 +1406,7 @@ describe("the memory limit over all connections", function()
     assert.are.equal("HTTP/1.1 100 Continue\r\n\r\n", connection:output())
   end)
 
-  it("reserves memory for the largest allowed body once a chunked body is large", function()
+  it("reserves memory for the largest allowed body once a chunked body has become large", function()
     local memory = http.shared(1000000)
     local connection, world = open { shared = memory, max_body = LARGE }
     connection:feed("POST /a HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n3e8\r\n", 0)
@@ -1429,7 +1428,7 @@ describe("the memory limit over all connections", function()
     assert.is_true(connection:deadline() > REQUEST_TIMEOUT_MS)
   end)
 
-  it("limits the memory for responses that clients do not receive", function()
+  it("limits the memory for responses that clients do not read", function()
     local memory = http.shared(1000000)
     local made = 0
     local many = {}
@@ -1466,7 +1465,7 @@ describe("a call of drain", function()
     assert.is_nil(connection:deadline())
   end)
 
-  it("closes a connection after the last response in flight, which has Connection: close", function()
+  it("closes a connection after the last response in flight, and adds Connection: close to this response", function()
     local connection, world = open()
     connection:feed(put "/1" .. put "/2", 0)
     connection:drain()
@@ -1508,7 +1507,7 @@ describe("a call of drain", function()
     assert.is_true(connection:finished())
   end)
 
-  it("can come from a handler", function()
+  it("can be made by a handler", function()
     local connection
     connection = open {
       handle = function(message, exchange)
@@ -1569,7 +1568,7 @@ describe("a connection for members only", function()
     return open_echo { members_only = true, max_body = 10, member = { max_body = 100, idle_timeout_ms = 7000 } }
   end
 
-  it("serves members, with the limits for members", function()
+  it("serves members and applies the limits for members", function()
     local connection = open_members_only()
     connection:feed(request("POST", "/raft/append_entries", "", ("x"):rep(100)), 0)
     assert.are.same({ "200 /raft/append_entries" }, (parse(connection:output())))

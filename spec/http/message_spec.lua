@@ -12,7 +12,7 @@ describe("percent-encoding", function()
     assert.are.equal(table.concat(kept), http.percent_encode(table.concat(all)))
   end)
 
-  it("does not lose any byte when an encoded text is decoded", function()
+  it("restores every byte when an encoded text is decoded", function()
     local bytes = {}
     for byte = 0, 255 do
       bytes[byte + 1] = string.char(byte)
@@ -75,7 +75,7 @@ describe("encode_response", function()
       http.encode_response(200, "a/b", nil, "{}"))
   end)
 
-  it("omits the body from the response to HEAD, but not the Content-Length", function()
+  it("omits the body from the response to HEAD, but keeps the Content-Length", function()
     assert.are.equal("HTTP/1.1 404 Not Found\r\nContent-Length: 2\r\n\r\n",
       http.encode_response(404, nil, "", "{}", true))
   end)

@@ -1,8 +1,8 @@
 -- Tests the HTTP parser: tables of input bytes and the expected outcome, for requests and responses.
 --
 -- A row is { title, bytes, outcome }. The outcome lists the parsed messages in order. If parsing fails, the status and
--- the error message follow, or the status alone if the message does not matter. Each input is parsed in one piece, in
--- two pieces, and byte by byte. The outcome must always be the same.
+-- the error message follow. A row can omit the error message if it does not matter. Each input is parsed in one piece,
+-- in two pieces, and byte by byte. The outcome must always be the same.
 local http = require "native.http"
 
 local MAX_BODY <const> = 1000
@@ -13,7 +13,7 @@ local HOST <const> = "Host: h\r\n"
 -- Outcomes of failures: the status and the error message.
 local LINE <const> = "400 line: contains a control character, or LF without CR"
 local CR_ALONE <const> = "400 line: contains CR without LF"
-local REQUEST_LINE <const> = "400 request line: expected METHOD TARGET HTTP/1.1, with one space between them"
+local REQUEST_LINE <const> = "400 request line: expected METHOD TARGET HTTP/1.1, separated by single spaces"
 local VERSION <const> = "505 HTTP version: expected HTTP/1.1 or HTTP/1.0"
 local FIELD <const> = "400 header: expected NAME: VALUE, without a space before the colon"
 local FOLDED <const> = "400 header: a line must not begin with a space or a tab (obs-fold)"
@@ -241,7 +241,7 @@ describe("refused request lines:", function()
     { "another scheme", "GET ftp://h/a HTTP/1.1\r\n" .. HOST .. "\r\n",
       "400 request target: expected a path or an http URL" },
     { "a scheme without a host", "GET http:///a HTTP/1.1\r\n" .. HOST .. "\r\n", "400" },
-    { "GET *", "GET * HTTP/1.1\r\n" .. HOST .. "\r\n", "400 request target: expected * only with OPTIONS" },
+    { "GET *", "GET * HTTP/1.1\r\n" .. HOST .. "\r\n", "400 request target: * is allowed only with OPTIONS" },
     { "** for OPTIONS", "OPTIONS ** HTTP/1.1\r\n" .. HOST .. "\r\n", "400" },
     { "CONNECT to an authority", "CONNECT h:80 HTTP/1.1\r\n" .. HOST .. "\r\n", "400" },
     { "a method with a character that is not allowed", "GE(T / HTTP/1.1\r\n" .. HOST .. "\r\n", REQUEST_LINE },
@@ -507,7 +507,7 @@ describe("the set of allowed bytes", function()
 end)
 
 describe("http.parser", function()
-  it("returns header fields in their order and case, with spaces around the values removed", function()
+  it("returns header fields in their original order and case, with white space around the values removed", function()
     local parser = http.parser { kind = "request" }
     local message = parser:feed(get "X-a:  b c\t\r\nx-A:\r\n")[1]
     assert.are.same({

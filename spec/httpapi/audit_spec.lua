@@ -77,7 +77,7 @@ describe("the audit log", function()
     assert.same({ 1, "admin", "/tokens", "127.0.0.1" }, { #lines, lines[1].event, lines[1].route, lines[1].address })
   end)
 
-  it("has a line for each refusal, with the key for which the right is missing", function()
+  it("has a line for each refused request, with the key that the token may not access", function()
     assert.same({
       line_of("forbidden", "PUT /kv/b", 403, { token = "a", key = "b" }),
       line_of("forbidden", "GET /backup", 403, { token = "a" }),
@@ -98,7 +98,7 @@ describe("the audit log", function()
       until open[#open]:receive().status ~= 200]], 2) })
   end)
 
-  it("has a line for a non-member that requests a path for members and gets the error `forbidden`", function()
+  it("has a line when a non-member requests a members-only path and gets the error `forbidden`", function()
     assert.same({ line_of("forbidden", "POST /raft/request_vote", 403) }, audit_of [[
       local pki <close> = require("spec.support.certificates").new { "n1" }
       local node <close> = http.node(pki:options("n1", { tls_required = true, tokens = true }))
@@ -144,7 +144,7 @@ describe("the audit log", function()
     assert.same({ 120, true }, { counts.admin, counts.unauthorized < 250 })
   end)
 
-  it("has the address of the client at both nodes if a follower has forwarded the request", function()
+  it("has the client's address on both the follower and the leader if a request was forwarded", function()
     local lines <const> = audit_of [[
       local c <close> = require("spec.support.nodes").cluster { tokens = true, fixed_leader = "n1" }
       c:wait_leader()

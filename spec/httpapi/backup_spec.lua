@@ -67,7 +67,7 @@ describe("GET /backup", function()
     assert.equal(200, writer:receive().status)
   end)
 
-  it("works at a follower, and without a leader if the client accepts an older state", function()
+  it("works at a follower; without a leader, it works only if the client accepts a stale state", function()
     local c <close> = nodes.cluster { request_timeout_ms = 300 }
     local leader, others = c:wait_leader()
     assert.equal(200, c:ask(leader, "PUT /kv/a", '{"value":"1"}').status)
@@ -78,7 +78,7 @@ describe("GET /backup", function()
     assert.equal(1, inspect(c:ask(others[1], "GET /backup?read=stale").body).keys)
   end)
 
-  it("is cut off if its client reads too slowly, so that the node does not keep too many old values", function()
+  it("is aborted if its client reads too slowly, so that the node does not keep too many old values", function()
     local node <close> = http.node { max_body_bytes = 8 * MIB, max_value_bytes = 8 * MIB }
     local reader <close> = node:connect()
     for i = 1, 10 do node:put("k" .. i, ("a"):rep(8 * MIB - 1)) end

@@ -17,7 +17,7 @@ local function curl(...)
   return run("curl", "-sS", "--noproxy", "*", ...)
 end
 
--- Runs Python code in which `url` is this address, and `s` is a session of the requests library.
+-- Runs Python code. The code can use the variable `url`, and a session of the requests library in the variable `s`.
 local function python(url, code)
   local start <const> = "import requests, sys\nurl = sys.argv[1]\ns = requests.Session()\ns.trust_env = False\n"
   return run("python3", "-c", start .. code, url)

@@ -1,5 +1,5 @@
--- Tests the HTTP responses to errors of the Raft node. A fake_node replaces the Raft node: the spec decides when this
--- fake completes or refuses a request, and with which status.
+-- Tests the HTTP responses to errors of the Raft node. A fake_node replaces the Raft node: the spec decides when the
+-- fake node completes or refuses a request, and with which status.
 local http = require "spec.support.http"
 
 local fake_node = require "native.fake_node"

@@ -6,7 +6,7 @@
 --   - mutated requests, which are valid requests with random changes: a status below 500, the status 501 or 505, or no
 --     response
 --
--- Afterwards the node must still work, and its memory must have grown by less than 16 MiB.
+-- After these requests, the node must still work, and its memory must have grown by less than 16 MiB.
 local child = require "spec.support.child"
 local client = require "kvserver.client"
 local task = require "kvserver.task"
@@ -16,7 +16,7 @@ local sanitizer = require "spec.support.sanitizer"
 local seeded = require "spec.support.seeded"
 
 local REQUESTS <const> = 10400
-local AT_A_TIME <const> = 800
+local PARALLEL_REQUESTS <const> = 800
 local REQUEST_TIMEOUT_MS <const> = 400
 local GROWTH_KIB_MAX <const> = 16384
 local pick <const>, random_bytes <const> = seeded.random.pick, seeded.random.bytes
@@ -164,16 +164,16 @@ local function resident_kib(pid)
   return tonumber(file:read("a"):match("VmRSS:%s*(%d+) kB"))
 end
 
--- Sends one random request of this kind. Returns nil if the response has an expected status, else a text with the
--- request and the status.
+-- Sends one random request of this kind. Returns nil if the response has an expected status. For any other status,
+-- returns a text with the request and the status.
 local function try(port, kind)
   local bytes <const> = kind[2]()
   local status <const> = send(port, kind[1], bytes)
   if not kind[3](status) then return ("%s: %q -> %s"):format(kind[1], bytes:sub(1, 300), status) end
 end
 
--- Sends `count` requests, AT_A_TIME of them in parallel, because an incomplete request takes until the request timeout.
--- Returns a list of the unexpected responses.
+-- Sends `count` requests and returns a list of the unexpected responses. The requests are sent in parallel, because an
+-- incomplete request is answered only after the request timeout.
 local function run_all(port, count)
   local failures <const>, tasks <const>, done = {}, {}, 0
   local function work()
@@ -182,13 +182,13 @@ local function run_all(port, count)
       failures[#failures + 1] = try(port, kinds[done % #kinds + 1])
     end
   end
-  for i = 1, AT_A_TIME do tasks[i] = task.spawn(work) end
+  for i = 1, PARALLEL_REQUESTS do tasks[i] = task.spawn(work) end
   for _, each in ipairs(tasks) do each:join() end
   return failures
 end
 
 describe("a node that receives hostile requests", function()
-  it("answers each request with an expected status, works afterwards, and does not leak memory", seeded.run(function()
+  it("answers each request with an expected status, keeps working, and does not leak memory", seeded.run(function()
     local node <close> = child.node { "--memory", "--request-timeout-ms", tostring(REQUEST_TIMEOUT_MS) }
     assert.are.same({}, run_all(node.port, REQUESTS // 4))
     local settled_kib <const> = resident_kib(node.pid)

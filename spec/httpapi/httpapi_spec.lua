@@ -1,4 +1,4 @@
--- Tests the HTTP API with several requests: replays, order on a connection, large bodies and large responses.
+-- Tests the HTTP API with sequences of requests: replays, order on a connection, large bodies and large responses.
 -- requests_spec.lua has tables of single requests and their responses.
 local http = require "spec.support.http"
 local types = require "kvserver.types"
@@ -46,7 +46,7 @@ describe("the HTTP API", function()
     assert.is_nil(node:ask("PUT /kv/a", '{}').headers["x-raft-index"])
   end)
 
-  it("returns the client's last response for a repeated or older seq, and marks it with X-Replay", function()
+  it("answers a repeated or older seq with the client's last response, marked with X-Replay", function()
     local node <close> = http.node()
     local failed = '{"client_id":"c","seq":%d,"key":"a","expected":"x","value":"y"}'
     local first = node:ask("POST /kv/cas", failed:format(2))
@@ -112,7 +112,7 @@ describe("the HTTP API", function()
     assert.equal(0, node.server:stats().clients)
   end)
 
-  it("stores and returns values as they are with ?raw, also with a TTL", function()
+  it("stores and returns values unencoded with ?raw, even if they have a TTL", function()
     local node <close> = http.node()
     local response <const> = node:ask("PUT /kv/a?raw&ttl=30s", '{"value":"\255"}')
     assert.matches('"lease":%d+,"expires_in_ms":30000', response.body)
@@ -125,7 +125,7 @@ describe("the HTTP API", function()
     assert.equal(404, node:ask("GET /kv/none?raw").status)
   end)
 
-  it("applies requests with the same Idempotency-Key once", function()
+  it("applies requests with the same Idempotency-Key only once", function()
     local node <close> = http.node()
     local function put(value, ...) return node:ask("PUT /kv/a?raw", value, { "Idempotency-Key: x", ... }) end
     assert.same({ 200, 200 }, { put("1").status, put("2").status })
@@ -134,7 +134,7 @@ describe("the HTTP API", function()
     assert.equal(400, put("4", "X-Seq: 7").status)
   end)
 
-  it("deduplicates a raw PUT and a DELETE without a body by X-Client-Id and X-Seq", function()
+  it("uses X-Client-Id and X-Seq to deduplicate a raw PUT, and a DELETE that has no body", function()
     local node <close> = http.node()
     local function headers(seq, more) return { "X-Client-Id: c", "x-seq: " .. seq, more } end
     local raw = "content-type: Application/Octet-Stream; charset=x"
@@ -145,7 +145,7 @@ describe("the HTTP API", function()
     assert.equal("same", node:ask("DELETE /kv/a", nil, headers(2)).headers["x-replay"])
   end)
 
-  it("stores values of any bytes, raw or as base64 in JSON", function()
+  it("stores binary values that are sent raw or as base64 in JSON", function()
     local node <close> = http.node()
     local bytes = {}
     for byte = 0, 255 do bytes[#bytes + 1] = string.char(byte) end
@@ -162,7 +162,7 @@ describe("the HTTP API", function()
       ('{"key":"bin","expected_base64":"%s","value":"text"}'):format(base64)).status)
   end)
 
-  it("returns values that are not UTF-8 in values_base64", function()
+  it("uses values_base64 to return values that are not UTF-8", function()
     local node <close> = http.node()
     node:ask("POST /kv/mput", '{"entries":[{"key":"b","value_base64":"/w=="},{"key":"a","value":"t"}]}')
     assert.equal('{"ok":true,"values":{"a":"t"},"values_base64":{"b":"/w=="}}',
@@ -240,7 +240,7 @@ describe("the HTTP API", function()
     assert.equal(expected, (body:gsub('"uptime_ms":%d+', '"uptime_ms":0')))
   end)
 
-  it("returns the same status for a transaction, whatever the order of its operations is", function()
+  it("returns the same status for a transaction, regardless of the order of its operations", function()
     local node <close> = http.node()
     local function try(operations, rest, status)
       if #rest == 0 then
@@ -406,7 +406,7 @@ describe("a large body", function()
       node:ask("PUT /kv/a", tokens(2, '"seq":1')).body)
   end)
 
-  it("does not harm the node if its client disconnects", function()
+  it("leaves the node healthy if the client disconnects before the response", function()
     local node <close> = http.node()
     for _ = 1, 3 do
       local gone <close> = node:connect()
@@ -419,7 +419,7 @@ end)
 describe("a large response", function()
   local COUNT <const> = 30
 
-  -- Writes the keys k01 to k30 with 100 kB each; every other value is not UTF-8. Returns the expected response to
+  -- Writes the keys k01 to k30 with 100 kB each; every second value is not UTF-8. Returns the expected response to
   -- mget, the expected response to a listing, and the body of an mget request for all keys.
   local function fill(node, letter)
     local text, binary, entries, keys = {}, {}, {}, {}

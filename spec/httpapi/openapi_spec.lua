@@ -1,4 +1,4 @@
--- Tests GET /openapi.json, the description of the HTTP API for programs.
+-- Tests GET /openapi.json, the machine-readable description of the HTTP API.
 local http = require "spec.support.http"
 local json = require "kvserver.json"
 local routes = require "native.routes"
@@ -19,7 +19,7 @@ describe("GET /openapi.json", function()
   end)
   lazy_teardown(function() node:__close() end)
 
-  it("describes every route, with the parameter in its path", function()
+  it("describes every route, including its path parameter", function()
     local count = 0
     for _, route in ipairs(routes.list(node.server)) do
       local method <const>, path = route:match "^(%S+) (.+)$"

@@ -42,7 +42,7 @@ local function ended(request, status, result)
 end
 
 describe("an asynchronous write", function()
-  it("is answered with 202, an id and the location of its result once the node has accepted it", function()
+  it("is answered with 202, an id and the location of its result as soon as it is accepted", function()
     local node <close>, fake = open { id = "n-1" }
     local response = node:ask(table.unpack(PUT))
     assert.equal(202, response.status)
@@ -112,7 +112,7 @@ describe("an asynchronous write", function()
     end
   end)
 
-  it("reports an error that occurred after it was accepted", function()
+  it("reports an error that occurred after the write was accepted", function()
     assert.equal(http.error_body("disk_full", "the disks are full; nothing was done, reads still work"),
       (ended(PUT, "disk_full")))
   end)
@@ -125,7 +125,7 @@ describe("an asynchronous write", function()
     assert.equal(tostring(#get.body), head.headers["content-length"])
   end)
 
-  it("is refused like a synchronous write, and then occupies no slot in the result cache", function()
+  it("is refused like a synchronous write; a refused write occupies no slot in the result cache", function()
     local node <close>, fake = open { async_ops_max = 1 }
     local rows <const> = {
       not_leader = { 307, "not_leader" }, no_leader = { 503, "no_leader" }, disk_full = { 507, "disk_full" },
@@ -257,7 +257,7 @@ describe("a request for the result of an asynchronous write", function()
     assert.equal(404, response.status)
     assert.is_nil(response.headers.location)
     assert.equal(http.error_body("not_found",
-      "op_id: another node accepted this write, but its address leads to this node; check --peers"), response.body)
+      "op_id: another node accepted this write, but that node's address leads here; check --peers"), response.body)
   end)
 
   it("is never redirected if this node accepted the write", function()
@@ -267,7 +267,7 @@ describe("a request for the result of an asynchronous write", function()
     assert.equal(404, node:ask("GET /ops/n1-" .. START .. "-1?redirected=1").status)
   end)
 
-  it("gets a separate error message if the id was never assigned", function()
+  it("gets a specific error message if the id was never assigned", function()
     local node <close> = open()
     local id = take(node)
     local response = node:ask("GET /ops/" .. id:gsub("%d+$", "2"))

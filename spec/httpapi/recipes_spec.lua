@@ -1,5 +1,5 @@
--- Runs the recipes of src/httpapi/RECIPES.md in a shell, with three nodes. Kills the Raft leader while they run. All
--- recipes run at the same time, because they mostly wait.
+-- Runs the recipes of src/httpapi/RECIPES.md in a shell, with three nodes. Kills the Raft leader while the recipes
+-- run. All recipes run at the same time, because they mostly wait.
 local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
@@ -25,7 +25,7 @@ local FUNCTION <const> = blocks_of(page.text)[1]
 local World = {}
 World.__index = World
 
--- Starts three nodes on port 7000 of three addresses. curl resolves localhost:7000 to these addresses.
+-- Starts three nodes on port 7000, each with its own address. curl resolves localhost:7000 to these addresses.
 local function new_world()
   local self <const> = setmetatable({
     home = directory.new(), nodes = {}, jobs = {}, recipes = {}, prepared = 0, all_prepared = task.event(),
@@ -94,7 +94,7 @@ function World:close()
 end
 
 describe("the function kv of src/httpapi/RECIPES.md", function()
-  it("prints only the last response if it has repeated a request", function()
+  it("prints only the last response if it has retried a request", function()
     local responses <const> = { { "503 Service Unavailable", '{"ok":false}' }, { "200 OK", "job" } }
     local host <const>, server <const> = cluster.own_host(), uv.new_tcp()
     finally(function() server:close() end)

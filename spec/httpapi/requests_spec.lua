@@ -31,7 +31,7 @@ local AS_RAW <const> = "Accept: application/octet-stream"
 local CLIENT <const> = { "X-Client-Id: c", "X-Seq: 1" }
 local CLIENT_WROTE <const> = { { "PUT /kv/a", '{"client_id":"c","seq":1,"value":"1"}' } }
 local TWICE <const> = "%s: client_id and seq were sent in several ways; " ..
-  "use either the body, X-Client-Id and X-Seq, or Idempotency-Key"
+  "use only one: the body, X-Client-Id with X-Seq, or Idempotency-Key"
 
 -- Returns the expected response to a GET after one write to a new node.
 local function value(text) return http.value_body(text, 3) end
@@ -392,7 +392,7 @@ local NO_LEASE <const> = http.error_body("lease_not_found",
   "lease: does not exist; it may have expired or been released")
 local LEASED <const> = '^{"ok":true,"lease":[34],"expires_in_ms":9000}$'
 local GRANTED <const> = '^{"ok":true,"lease":[34],"ttl_ms":9000}$'
--- Creates a lease. Its number is the log index of the PUT: 4 if the leader has already logged the time, otherwise 3.
+-- Creates a lease. Its number is the log index of the PUT: 4 if the leader has already logged the time, and 3 if not.
 local WITH_LEASE <const> = { { "PUT /kv/a", '{"value":"1","ttl_ms":9000}' } }
 
 groups["leases"] = {
@@ -646,7 +646,7 @@ groups["DELETE"] = {
   { "two Content-Type headers", "DELETE /kv/a", false, 400, bad "Content-Type: was sent 2 times, expected once", nil,
     { RAW, RAW } },
   { "a raw value", "DELETE /kv/a", "{}", 400,
-    bad "Content-Type: a DELETE takes no raw value, expected a JSON object or no body", nil, { RAW } },
+    bad "Content-Type: a DELETE takes no raw value; expected a JSON object or no body", nil, { RAW } },
   { "an empty raw value", "DELETE /kv/a", "", 200, deleted(1), nil, { RAW }, given = A_IS_1 },
   { "a value in the body is ignored", "DELETE /kv/a", '{"value":1}', 200, deleted(0) },
   { "mode=async", "DELETE /kv/a?mode=async", false, 202, ACCEPTED },

@@ -9,9 +9,12 @@ local task = require "kvserver.task"
 
 local NO_TOKEN <const>, FORBIDDEN <const> = 401, 403
 
--- Requests for each route of the API. The first element of each request is the permission that it needs: "nothing",
--- "token" (any token), "read", "write" or "both" (these rights for the prefix app/), "writer" (the right to write at
--- least one key), or "admin".
+-- Requests for each route of the API. The first element of each request is the permission that it needs:
+--   - "nothing": no token
+--   - "token": any token
+--   - "read", "write", "both": the right to read, to write, or to read and write the prefix app/
+--   - "writer": the right to write at least one key
+--   - "admin": an admin token
 local REQUESTS <const> = {
   ["GET /kv/{key}"] = { { "read", "GET /kv/app%2Fa" }, { "read", "HEAD /kv/app/a" } },
   ["PUT /kv/{key}"] = {
@@ -91,7 +94,7 @@ describe("with --tokens,", function()
   lazy_teardown(function() node:__close() end)
 
   -- Sends a request, and returns the status of the response. Replaces LEASE in the path with the number of a new lease.
-  -- The lease belongs to the token if the token may create leases, and otherwise to the console.
+  -- The lease belongs to the token. If the token may not create leases, the lease belongs to the console.
   local function status(request, secret)
     local _ <const>, line, body, header = table.unpack(request, 1, 4)
     if line:find "LEASE" then
@@ -164,13 +167,13 @@ describe("an access token", function()
     assert.equal(401, node:ask("GET /kv/k", nil, { "Cookie: kvserver=" }).status)
   end)
 
-  it("in a cookie allows a write only with a header that pages of other sites cannot send", function()
+  it("is accepted in a cookie for a write only together with a header that other sites cannot send", function()
     local cookie <const> = "Cookie: kvserver=" .. console:create_token({ id = "a", admin = true }).secret
     assert.equal(401, node:ask("PUT /kv/k", '{"value":"1"}', { cookie }).status)
     assert.equal(200, node:ask("PUT /kv/k", '{"value":"1"}', { cookie, "X-Requested-With: page" }).status)
   end)
 
-  it("has a secret that the list of tokens does not contain", function()
+  it("is listed without its secret", function()
     local secret <const> = console:create_token({ id = "a", grants = { ["a/"] = "rw", b = "r" } }).secret
     assert.matches("^[%w_-]+$", secret)
     assert.equal(43, #secret)
@@ -205,7 +208,7 @@ describe("an access token", function()
     assert.equal("2", console:get("k").value)
   end)
 
-  it("has its own sequence numbers for changes of the members, too", function()
+  it("has its own sequence numbers for membership changes, too", function()
     local function change(c)
       return assert(c:http("DELETE", "/cluster/members/n9", { body = '{"client_id":"c","seq":1}' })).status
     end
@@ -216,7 +219,7 @@ describe("an access token", function()
     assert.equal(404, change(b))
   end)
 
-  it("keeps its sequence numbers after a rotation, and has new ones if it is removed and created again", function()
+  it("keeps its sequence numbers after a rotation, but loses them if it is removed and created again", function()
     local function replay(secret, seq)
       local c <close> = connect(secret)
       local response <const> = c:put("k", "1", { client_id = "c", seq = seq })
@@ -241,7 +244,7 @@ describe("an access token", function()
     assert.equal("bad_request", c:put("k", "1", { client_id = ("c"):rep(257), seq = 1 }).err_code)
   end)
 
-  it("replaces all other tokens, even one with the same id, if it is created with remove_others", function()
+  it("that is created with remove_others replaces all other tokens, even a token with the same id", function()
     local old <const> = {}
     for i, id in ipairs { "ops", "app" } do old[i] = console:create_token({ id = id, admin = true }).secret end
     local c <close> = connect(old[2])
@@ -255,7 +258,7 @@ describe("an access token", function()
     assert.same({ { id = "ops", grants = {}, admin = true } }, left:tokens().tokens)
   end)
 
-  it("ends its watches when it expires, even if their clients read changes all the time", function()
+  it("ends its watches when it expires, even if the watches deliver changes continuously", function()
     local secret <const> = console:create_token({ id = "a", grants = { [""] = "r" }, expires_in_ms = 2000 }).secret
     local connection <close> = node:connect()
     connection:send(http.request("GET /watch?prefix=", nil, { "X-Token: " .. secret, "Accept: text/event-stream" }))
@@ -267,7 +270,7 @@ describe("an access token", function()
     writes:cancel()
   end)
 
-  it("owns the leases that it was granted, which other tokens cannot use unless they are admins", function()
+  it("owns the leases that it was granted; other tokens need admin rights to use these leases", function()
     local owner <close> = connect(console:create_token({ id = "a", grants = { a = "rw" } }).secret)
     local other <close> = connect(console:create_token({ id = "b", grants = { [""] = "rw" } }).secret)
     local admin <close> = connect(console:create_token({ id = "c", admin = true }).secret)
@@ -294,7 +297,7 @@ describe("an access token", function()
     end
   end)
 
-  it("does not allow reading or releasing a lease that another client gets while the request waits", function()
+  it("does not allow reading or releasing a lease that is granted to another client while the request waits", function()
     local COUNT <const> = 40
     local secret <const> = console:create_token({ id = "a", grants = { mine = "rw" } }).secret
     local reader <close> = connect(secret)
@@ -332,7 +335,7 @@ describe("an access token", function()
     assert.equal(401, connection:receive().status)
   end)
 
-  it("can read the results of its own asynchronous writes, but those of other tokens only as an admin", function()
+  it("can read only the results of its own asynchronous writes, unless it is an admin token", function()
     local headers <const> = {}
     for _, id in ipairs { "writer", "other", "admin" } do
       local token <const> = { id = id, grants = { [""] = "rw" }, admin = id == "admin" }
@@ -345,7 +348,7 @@ describe("an access token", function()
     assert.same({ writer = 200, other = 404, admin = 200 }, statuses)
   end)
 
-  it("cannot be created with an id that exists, without rights, or with unknown rights", function()
+  it("cannot be created with an id that is already in use, without rights, or with unknown rights", function()
     assert(console:create_token({ id = "a", admin = true }).ok)
     local cases <const> = {
       { { id = "a", admin = true }, "id_used" }, { { id = "b" }, "bad_request" },
@@ -381,7 +384,7 @@ describe("an access token that many addresses use", function()
     return node, table.unpack(headers)
   end
 
-  it("cannot use all connections with its watches", function()
+  it("cannot occupy all connections with its watches", function()
     local node <close>, greedy, other = start { max_connections = 90 }
     local connections <const> = {}
     finally(function() for _, connection in ipairs(connections) do connection:__close() end end)
@@ -399,7 +402,7 @@ describe("an access token that many addresses use", function()
     assert(task.wait_until(function() return node:ask("GET /kv/k", nil, greedy).status == 404 end, 10000))
   end)
 
-  it("cannot use all slots of the cache for asynchronous results", function()
+  it("cannot occupy all slots of the result cache for asynchronous writes", function()
     local node <close>, greedy, other = start { async_ops_max = 90 }
     local count = 0
     local response

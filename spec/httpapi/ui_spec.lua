@@ -50,7 +50,7 @@ describe("the web page", function()
     assert.is_true(sum <= EMBEDDED_BYTES_MAX, sum .. " bytes")
   end)
 
-  it("may neither load anything from other hosts, nor run scripts inside the HTML", function()
+  it("may neither load anything from other hosts nor run inline scripts", function()
     assert.matches("default%-src 'self';", node:ask("GET /ui/").headers["content-security-policy"])
   end)
 end)

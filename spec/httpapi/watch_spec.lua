@@ -58,7 +58,7 @@ local function open_stream(connection, query, headers)
 end
 
 describe("GET /watch", function()
-  it("returns the changes after an index, with the index where the client can continue", function()
+  it("returns the changes after a given index, and the index from which the client can continue", function()
     local node <close> = http.node()
     node:put("a", "1")
     node:put("b", "\xff")
@@ -159,7 +159,7 @@ describe("GET /watch", function()
     assert.equal("quiet", keys_of(json.decode(watcher:receive().body)))
   end)
 
-  it("divides many changes among several responses, but never the changes of one command", function()
+  it("splits many changes across several responses, but keeps the changes of one command together", function()
     local node <close> = http.node { max_value_bytes = 2 * MIB }
     for i = 1, 3 do node:put("k" .. i, ("x"):rep(2 * MIB)) end
     local entries <const> = {}
@@ -252,7 +252,7 @@ describe("GET /watch", function()
       assert.equal(7, (select(2, stream:next())))
     end)
 
-    it("tells a client that reads too slowly that changes are missing, and ends", function()
+    it("reports missing changes and ends the stream if the client reads too slowly", function()
       local node <close> = http.node { watch_history_bytes = MIB }
       local connection <close> = node:connect()
       local stream <const> = open_stream(connection, "prefix=")
@@ -271,7 +271,7 @@ describe("GET /watch", function()
       assert.is_nil(stream:next())
     end)
 
-    it("needs little memory for many clients that do not receive their events", function()
+    it("needs little memory for many clients that do not read their events", function()
       if sanitizer.name() == "tsan" then return end -- ThreadSanitizer needs memory for each address that the node uses
       local node <close> = http.node { watch_history_bytes = MIB }
       local before <const> = metric(node, "process_resident_memory_bytes")
@@ -288,7 +288,7 @@ describe("GET /watch", function()
   end)
 
   describe("at a follower", function()
-    it("returns all changes between a listing and a later listing", function()
+    it("returns all changes that were made between two listings", function()
       local c <close> = nodes.cluster()
       local leader <const>, others <const> = c:wait_leader()
       local writer <const>, reader <const> = c:client(leader), c:client(others[1])

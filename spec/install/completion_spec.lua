@@ -1,4 +1,4 @@
--- Tests the completion of options in bash. The specs call it as bash does: they source the script and call its function
+-- Tests the completion of options in bash. Like bash, the specs source the completion script and call its function
 -- with the words of the command line.
 
 local child = require "spec.support.child"
@@ -59,7 +59,7 @@ describe("completion", function()
       complete { "--memory", "--id", "--data", "--max-" })
   end)
 
-  it("offers the values of an option that has a fixed set of them", function()
+  it("offers the choices of an option that has a fixed set of values", function()
     assert.same({ "debug", "error", "info", "warn" }, complete { "--log-level", "" })
     assert.same({ "readindex" }, complete { "--memory", "--read-policy", "r" })
     local with_choices <const> = flags(function(row) return row.choices end)
@@ -92,7 +92,7 @@ describe("completion", function()
     assert.same({ "data", "script.lua" }, complete({ "--seed", "3", "" }, home.path))
   end)
 
-  it("offers only the options of scenarios after the name of a script", function()
+  it("offers only scenario options after the name of a script", function()
     for _, before in ipairs { { "--script", "script.lua" }, { "--script", "=", "script.lua" }, { "script.lua" } } do
       local at <const> = #before + 1
       before[at] = "--se"
@@ -106,7 +106,7 @@ describe("completion", function()
     assert.same({ "data" }, complete({ "script.lua", "--report", "" }, home.path))
   end)
 
-  it("offers the console's own options after --console, and directories as its target", function()
+  it("offers the console's own options after --console, and directories as the target", function()
     local own <const> = {}
     for i, row in ipairs(require("kvserver.console.options").rows) do own[i] = row.flag end
     table.sort(own)

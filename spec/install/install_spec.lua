@@ -29,7 +29,7 @@ describe("make install", function()
     return home:read(PREFIX:sub(2) .. path)
   end
 
-  it("installs the program, its manual, completion, systemd unit and an example, and nothing else", function()
+  it("installs only the program, its manual, the bash completion, a systemd unit and an example", function()
     assert.same({ "bin/kvserver", "lib/systemd/system/kvserver.service",
       "share/bash-completion/completions/kvserver", "share/doc/kvserver/cluster.lua",
       "share/man/man1/kvserver.1" }, files.list(home.path .. PREFIX))

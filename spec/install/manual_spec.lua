@@ -41,7 +41,7 @@ describe("the manual", function()
       config_file.load(file.path, { id = "n3" }))
   end)
 
-  it("describes the options of the console and its backslash commands", function()
+  it("describes the console's options and backslash commands", function()
     local text <const> = read(section "CONSOLE" .. "\n")
     for _, row in ipairs(require("kvserver.console.options").rows) do
       assert.matches("\n" .. row.flag .. (row.argument and "  " .. row.argument or "") .. "\n", text, 1, true)
@@ -66,7 +66,7 @@ describe("the manual", function()
     end
   end)
 
-  it("has the program's name and version, and the meaning of the exit codes", function()
+  it("states the program's name and version, and explains the exit codes", function()
     assert.matches(('^%%.TH KVSERVER 1 "" "kvserver %s"'):format(version:gsub("%.", "%%.")), manual.text())
     assert.matches("\n.B 4\nThe data directory is refused", manual.text(), 1, true)
   end)

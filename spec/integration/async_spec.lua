@@ -37,7 +37,7 @@ describe("an asynchronous write in a cluster", function()
     assert.equal(("http://%s/ops/%s?redirected=1"):format(c.peers[leader], id), asked.headers.location)
   end)
 
-  it("is visible to a later linearizable read at the leader, even if the read arrives before it is applied", function()
+  it("is visible to a later linearizable read at the leader that arrives before the write is applied", function()
     local c <close> = nodes.cluster { enable_faults = true }
     local leader, others = c:wait_leader()
     for _, id in ipairs(others) do c.servers[leader]:fault_link(id, { delay_ms = 20 }) end

@@ -31,7 +31,7 @@ describe("a node", function()
     local node <close> = child.node { "--memory", "--request-timeout-ms", tostring(WAIT_MS) }
     local c <close> = client.connect("127.0.0.1:" .. node.port, { timeout_ms = WAIT_MS })
     assert.is_true(c:put("a", "1").ok)
-    -- Starting a node raises the limit of open files of this process. The connections below need a high limit.
+    -- Starting a node raises this process's limit on open files. The connections below need a high limit.
     local _ <close> = assert(server.start { listen = "127.0.0.1:0" })
     local waiting <const> = {}
     for i = 1, 1100 do -- 70400 requests; at most 65536 requests can wait at a node
@@ -55,7 +55,7 @@ describe("a node", function()
     stop(node)
   end)
 
-  it("starts even if it has more log segments than it may open files", function()
+  it("starts even if the number of its log segments exceeds the limit on open files", function()
     local dir <close> = directory.new()
     local options <const> = { "--data", dir.path .. "/data", "--segment-bytes", "16384", "--snapshot-threshold", "0" }
     local node <close> = child.node(options)

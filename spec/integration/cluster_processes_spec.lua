@@ -17,7 +17,7 @@ local function write_until_acknowledged(c, key, value)
   return assert(task.wait_until(attempt, 20000), "no write was acknowledged")
 end
 
--- Waits until a member other than `old`, the paused leader, leads. Returns the id of the new leader.
+-- Waits until a different member has replaced the paused leader `old`. Returns the id of the new leader.
 local function wait_leader_but(c, old)
   local function other()
     for _, id in ipairs(c.ids) do
@@ -29,7 +29,7 @@ local function wait_leader_but(c, old)
 end
 
 describe("a cluster of processes", function()
-  it("continues after kill -9 of the leader, whose restart does not cause an election", function()
+  it("keeps working after kill -9 of the leader, and holds no election when the killed node restarts", function()
     local c <close> = cluster.start()
     local first = c:wait_leader()
     write_until_acknowledged(c, "a", "1")
@@ -50,8 +50,8 @@ describe("a cluster of processes", function()
     local c <close> = cluster.start()
     local first = c:wait_leader()
     write_until_acknowledged(c, "a", "old")
-    -- After the pause, the leader handles reads on existing connections first. It may not know yet that another node
-    -- leads.
+    -- After the pause, the leader handles reads on existing connections first. It may not know yet that there is a
+    -- new leader.
     local readers, reads = {}, {}
     local function close_readers() for _, reader in ipairs(readers) do reader:close() end end
     local _ <close> = setmetatable({}, { __close = close_readers })

@@ -1,4 +1,4 @@
--- Tests a cluster of three nodes in one process, which communicate over real ports.
+-- Tests a cluster of three nodes in one process. The nodes communicate over real ports.
 local directory = require "spec.support.directory"
 local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
@@ -26,7 +26,7 @@ describe("a cluster with a fixed leader", function()
     end
   end)
 
-  it("has no other leader when the fixed leader is down", function()
+  it("elects no other leader when the fixed leader is down", function()
     local c <close> = nodes.cluster { fixed_leader = "n2" }
     c:wait_leader()
     local term = c.servers.n1:status().term
@@ -97,7 +97,7 @@ describe("a healthy cluster", function()
     assert.equal("1", waiting:join().value)
   end)
 
-  it("reports peers in the status of the leader only", function()
+  it("reports peers only in the leader's status", function()
     local index = c:client(leader):put("a", "1").index
     for _, id in ipairs(followers) do c:wait_applied(id, index) end
     local status = c:client(leader):status()
@@ -166,7 +166,7 @@ describe("a cluster that loses its leader", function()
     end
   end)
 
-  it("accepts the old leader as a follower, even without data, and brings it up to date", function()
+  it("accepts the old leader as a follower and brings it up to date, even if it has lost its data", function()
     local c <close> = nodes.cluster()
     local first = c:wait_leader()
     c:client(first):put("a", "1")
@@ -183,8 +183,8 @@ describe("a cluster that loses its leader", function()
 end)
 
 describe("a cluster without a majority", function()
-  -- Stops the leader and one follower. Waits until the other follower has no leader, and returns a client of this
-  -- follower.
+  -- Stops the leader and one follower. Waits until the remaining follower knows no leader, and returns a client that
+  -- is connected to it.
   local function lone_follower(c, key, value)
     local leader, followers = c:wait_leader()
     c:wait_applied(followers[1], c:client(leader):put(key, value).index)
@@ -212,7 +212,7 @@ describe("a cluster without a majority", function()
     assert.is_true(client:healthz().ok)
   end)
 
-  it("uses the read policy of the node unless the request has a read policy", function()
+  it("uses the node's read policy unless the request specifies one", function()
     local c <close> = nodes.cluster { read_policy = "stale", request_timeout_ms = 2000 }
     local client = lone_follower(c, "a", "1")
     assert.equal("1", client:get("a").value)
@@ -248,7 +248,7 @@ describe("a request in progress when its leader loses the followers", function()
     local options <const> = { request_timeout_ms = 60000, election_ms = "1000-1500" }
     local c <close>, connection, leader, followers = cut_off_leader(dir, options)
     c:start(followers[1])
-    -- The other node lacks the new entries, so only the old leader can win the election.
+    -- The restarted follower lacks the new entries, so only the old leader can win the election.
     assert.equal(leader, (c:wait_leader()))
     for i = 1, PIPELINED do
       local response = connection:receive()
@@ -274,7 +274,7 @@ describe("a request in progress when its leader loses the followers", function()
 end)
 
 describe("a value", function()
-  it("is replicated even to a node that accepts only smaller values from clients", function()
+  it("is replicated even to a node that would reject it from a client as too large", function()
     local c <close> = nodes.cluster({ fixed_leader = "n1" }, { n2 = { max_body_bytes = 100 } })
     c:wait_leader()
     local value = ("v"):rep(500000)
@@ -379,7 +379,7 @@ describe("a leader that is stopped", function()
     wait_until(function() return acknowledged >= 20 end)
     assert.is_true(c.servers[first]:stop(2000))
     for i, writer in ipairs(writers) do
-      -- The last write of each writer fails with an error that guarantees that it had no effect. So no write has an
+      -- The last write of each writer fails. Its error guarantees that the write had no effect, so no write has an
       -- unknown outcome.
       local why, text = writer:join()
       local nothing_done = why == "connect" or why == "no_leader" or why == "not_leader" or why == "overloaded"

@@ -15,7 +15,7 @@ local function run(...)
   return process.run({ args = { ... } }).code == 0
 end
 
--- Mounts a tmpfs on a directory until the `<close>` variable goes out of scope. Returns nil if that is not allowed.
+-- Mounts a tmpfs on a directory until the `<close>` variable goes out of scope. Returns nil if the mount fails.
 local function mount(path, size)
   assert(run("mkdir", "-p", path))
   if not run("mount", "-t", "tmpfs", "-o", "size=" .. size, "tmpfs", path) then return nil end
@@ -81,7 +81,7 @@ describe("a full disk", function()
     c:close()
   end)
 
-  it("does not stop the cluster if the other disks have space, and makes a leader transfer its leadership", function()
+  it("makes a leader transfer its leadership, and does not stop the cluster if the other disks have space", function()
     local home <close> = directory.new()
     local _ <close> = mount(home.path .. "/n1", "3m")
     local _ <close> = mount(home.path .. "/n2", "40m")
@@ -119,8 +119,8 @@ describe("a full disk", function()
     c:wait_leader()
     for _, id in ipairs(c.ids) do fill(home.path .. "/" .. id) end
     local written, slowest_ms, changes, last, calm_from_ms = 0, 0, 0, nil, task.now_ms()
-    -- Writes a key at the leader. Returns true after the same leader has rejected writes for ELECTION_OVER_MS, because
-    -- its disk is full. While another node has free space, a leader with a full disk transfers its leadership.
+    -- Writes a key at the leader. Returns true once the same leader has rejected writes with 507 (disk full) for
+    -- ELECTION_OVER_MS. While another node has free space, a leader with a full disk transfers its leadership.
     local function calm()
       local id, term = c:leader()
       if id then

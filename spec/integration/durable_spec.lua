@@ -1,4 +1,4 @@
--- Nodes with data directories keep all acknowledged writes when they are stopped or killed.
+-- Tests that nodes with data directories keep all acknowledged writes when they are stopped or killed.
 local child = require "spec.support.child"
 local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"

@@ -11,7 +11,7 @@ local wait_until = require "spec.support.wait_until"
 local TIMEOUT_MS <const> = 10000
 local LONG_MS <const> = 60000
 
--- Starts a single node with its own data directory. After `close`, `start` starts it again.
+-- Starts a single node with its own data directory. To restart the node, call `close` and then `start`.
 local function world()
   local dir <const> = directory.new()
   local self <const> = {}

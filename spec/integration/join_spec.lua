@@ -18,7 +18,7 @@ local function roles(c, id)
   return found
 end
 
--- Starts a node that is expected to end. Returns its exit code and the last line of its stderr.
+-- Starts a node that is expected to exit. Returns its exit code and the last line of its stderr.
 local function refused(...)
   local result <const> = process.run { args = { process.self(), ... }, timeout_ms = TIMEOUT_MS }
   return result.code, result.stderr:match "([^\n]*)\n$"
@@ -68,7 +68,7 @@ describe("a node with --join", function()
     assert(task.wait_until(function() return http:readyz().ok end, TIMEOUT_MS))
   end)
 
-  it("logs that there is no cluster yet if --join names a new node", function()
+  it("logs that there is no cluster yet if --join names a node that belongs to no cluster", function()
     local host <const> = cluster.own_host()
     local node <close> = process.spawn {
       args = { process.self(), "--memory", "--id", "n2", "--listen", host .. ":7002", "--join", host .. ":7002" },
@@ -77,7 +77,7 @@ describe("a node with --join", function()
     assert(task.wait_until(function() return node.stderr:find(text, 1, true) end, TIMEOUT_MS))
   end)
 
-  it("ends with exit code 4 if another node of the cluster has its id", function()
+  it("exits with 4 if a member of the cluster already has the same id", function()
     local c <close> = cluster.start { size = 1 }
     local host <const> = cluster.own_host()
     local code <const>, why = refused("--memory", "--id", "n1", "--listen", host .. ":7005", "--join", c.addresses.n1)
@@ -87,7 +87,7 @@ describe("a node with --join", function()
   end)
 end)
 
-describe("a member whose --peers names other nodes than the cluster has", function()
+describe("a member whose --peers differs from the members of its cluster", function()
   it("logs a warning and starts", function()
     local dir <close> = directory.new()
     local host <const> = cluster.own_host()

@@ -71,7 +71,7 @@ describe("the members of a cluster", function()
     end).reason)
   end)
 
-  it("can be removed even if they lead, because leadership is transferred first", function()
+  it("can be removed, including the leader, which first transfers its leadership", function()
     local http <const> = c:client(followers[1])
     wait_until(function() return http:remove_member(leader).ok end)
     local after <const> = http:cluster()
@@ -128,7 +128,7 @@ describe("the members of a cluster", function()
     return connection
   end
 
-  it("refuse requests after their removal, so that their clients continue at other nodes", function()
+  it("refuse requests once they have been removed, so that clients switch to other nodes", function()
     local id <const> = followers[1]
     local stream <const> = open_stream(id)
     local http <close> = client.connect(c.peers[id] .. "," .. c.peers[leader], { retry_ms = TIMEOUT_MS })

@@ -1,5 +1,5 @@
--- Checks the system calls that sync files and directories. Other specs cannot detect a missing system call: their disk
--- (src/faults/disk.h) treats all data as durable once its sync function has returned success.
+-- Checks the system calls that sync files and directories. Other specs cannot detect a missing system call: they use
+-- src/faults/disk.h, which treats all data as durable once the sync function has returned success.
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 local surroundings = require "spec.support.surroundings"

@@ -20,8 +20,8 @@ function Fake:__close()
 end
 
 --- Starts the server on a free port.
--- @tparam function respond `respond(connection, input, number)`: `input` is all data that the connection has received,
--- and the first connection has the number 1
+-- @tparam function respond `respond(connection, input, number)`: `input` is all data that the connection has received;
+-- `number` is the number of the connection, starting at 1
 function M.start(respond)
   local self = setmetatable({ listener = uv.new_tcp(), connections = {} }, Fake)
   assert(self.listener:bind("127.0.0.1", 0))

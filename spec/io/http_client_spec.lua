@@ -22,7 +22,7 @@ local function fails(...)
 end
 
 describe("HTTP client", function()
-  it("returns status, headers by lower-case name, and body", function()
+  it("returns the status, the body, and the headers with lower-case names", function()
     local fake <close> = fake_server.start(respond_to_each(
       "HTTP/1.1 404 Not Found\r\nX-Two: a\r\nx-two: b\r\nContent-Type: text/plain\r\nContent-Length: 4\r\n\r\ngone"))
     local c <close> = httpclient.open { port = fake.port }
@@ -185,7 +185,7 @@ describe("HTTP client", function()
     assert.equal("12345678901", roomy:request({ target = "/" }).body)
   end)
 
-  it("fails an overdue request with `timeout`, and the requests behind it with `closed`; then works again", function()
+  it("fails a timed-out request with `timeout` and the requests behind it with `closed`, and then recovers", function()
     local silent = true
     local each = respond_to_each(RESPONSE)
     local fake <close> = fake_server.start(function(...)
@@ -222,7 +222,7 @@ describe("HTTP client", function()
     assert.equal("connect", fails(nowhere:request { target = "/" }))
   end)
 
-  it("tries all addresses of a name", function()
+  it("tries all addresses of a host name", function()
     local fake <close> = fake_server.start(respond_to_each(RESPONSE))
     -- localhost can also resolve to ::1, where the port is closed.
     local c <close> = httpclient.open { host = "localhost", port = fake.port }

@@ -61,7 +61,7 @@ local function cpu_ticks(pid)
 end
 
 describe("HTTP server", function()
-  it("answers pipelined requests in their order", function()
+  it("answers pipelined requests in order", function()
     local node <close> = start()
     local s <close> = connect(node)
     local requests = {}
@@ -102,7 +102,7 @@ describe("HTTP server", function()
     assert.equal("200", status(s))
   end)
 
-  it("delivers the response to a refused upload while the client still sends the body", function()
+  it("delivers the response to a refused upload while the client is still sending the body", function()
     local node <close> = start { max_body_bytes = 1000 }
     local s <close> = connect(node)
     s:send("PUT /kv/a HTTP/1.1\r\nHost: h\r\nContent-Length: 900000\r\n\r\n")
@@ -130,7 +130,7 @@ describe("HTTP server", function()
     assert.equal("end", why)
   end)
 
-  it("disconnects a client that still sends data two seconds after the last response", function()
+  it("disconnects a client that is still sending data two seconds after the last response", function()
     local node <close> = start()
     local s <close> = connect(node)
     s:send("nonsense\r\n\r\n")
@@ -157,7 +157,7 @@ describe("HTTP server", function()
     assert.equal("end", select(2, s:receive {}))
   end)
 
-  it("does not extend the deadline for a client that sends single bytes", function()
+  it("does not extend the deadline for a client that sends one byte at a time", function()
     local node <close> = start { request_timeout_ms = 150 }
     local s <close> = connect(node)
     local dripping = task.spawn(function()
@@ -182,7 +182,7 @@ describe("HTTP server", function()
     end
   end)
 
-  it("disconnects a client that reads nothing during the idle timeout, and uses little memory for it", function()
+  it("uses little memory for a client that reads nothing, and disconnects it after the idle timeout", function()
     local node <close> = start { idle_timeout_ms = 300, max_connections = 2 }
     local c <close> = httpclient.open { port = node:port() }
     c:request { method = "PUT", target = "/kv/big", body = json.encode { value = ("v"):rep(200000) } }
@@ -196,7 +196,7 @@ describe("HTTP server", function()
       assert.equal(200, c:request({ target = "/healthz" }).status) -- other clients are served
       local probe <close> = connect(node)
       probe:send(GET)
-      cut = status(probe) == "200" -- a new connection is accepted only after the server has closed the old one
+      cut = status(probe) == "200" -- the server accepts `probe` only after it has closed `greedy`
     end
     assert_grown_less(20000, before_kib)
     assert.is_true(cut, "still connected")
@@ -315,7 +315,7 @@ describe("HTTP server", function()
     for _, socket in ipairs(sockets) do socket:close() end
   end)
 
-  it("answers 503 on connections above the limit, and accepts new connections after another has closed", function()
+  it("answers 503 on connections above the limit, and accepts connections again after one has closed", function()
     local node <close> = start { max_connections = 3 }
     local inside = { connect(node), connect(node), connect(node) }
     for _, s in ipairs(inside) do
@@ -427,7 +427,7 @@ describe("HTTP server", function()
     assert.matches("^listen no%-such%-host%.invalid:7000: ", which)
   end)
 
-  it("listens on a name, and on IPv6", function()
+  it("listens on a host name, and on an IPv6 address", function()
     local named <close> = start { listen = "localhost:0" }
     local c <close> = httpclient.open { host = "localhost", port = named:port() }
     assert.equal(200, c:request({ target = "/healthz" }).status)
@@ -453,7 +453,7 @@ describe("HTTP server", function()
   -- The server answers this request only after its timeout, because min_index is never reached.
   local WAITING <const> = "GET /kv/a?min_index=99 HTTP/1.1\r\nHost: h\r\n\r\n"
 
-  it("answers requests that arrived before it stops, even if it has not read them yet", function()
+  it("answers requests that arrived before the call of stop, even if it has not read them yet", function()
     local node <close> = start()
     local sockets = {}
     for i = 1, 20 do

@@ -22,7 +22,7 @@ local function clients(server, count, path)
   return list
 end
 
---- Runs `count` turns. Returns for each turn the paths of the requests that the server worked on.
+--- Runs `count` turns. Returns one list per turn, with the paths of the requests that the server worked on.
 local function turns(server, count)
   local list = {}
   for i = 1, count do
@@ -33,7 +33,7 @@ local function turns(server, count)
 end
 
 describe("a turn of the HTTP server", function()
-  it("reads from clients for 3 ms, and continues with the remaining clients in the next turn", function()
+  it("spends 3 ms on reading from clients, and continues with the remaining clients in the next turn", function()
     local server <close> = native_server.open()
     local many = clients(server, 8)
     for i = 1, 7 do many[i]:send(get("/" .. i .. "?us=1000")) end
@@ -43,7 +43,7 @@ describe("a turn of the HTTP server", function()
     for i = 1, 8 do assert.matches("\r\n\r\n/" .. i .. "$", many[i]:receive()) end
   end)
 
-  it("reads from cluster members first, even when clients use up the time", function()
+  it("reads from cluster members first, even when clients use up the time of the turn", function()
     local server <close> = native_server.open()
     local member = clients(server, 1, "/raft/vote")[1]
     local many = clients(server, 4)
@@ -68,7 +68,7 @@ describe("a turn of the HTTP server", function()
     assert.same({ "/new", "/2" }, turns(server, 1)[1])
   end)
 
-  it("produces responses for 3 ms, one piece per connection in rotation", function()
+  it("spends 3 ms on producing responses, one piece per connection in round-robin order", function()
     local server <close> = native_server.open()
     local many = clients(server, 5)
     for i = 1, 5 do many[i]:send(get("/" .. i .. "?us=1000&pieces=2")) end

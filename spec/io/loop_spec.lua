@@ -1,7 +1,7 @@
 local native_loop = require "native.loop"
 
 describe("loop", function()
-  it("runs the hooks at the end of a turn, after its callbacks, in the order in which they were added", function()
+  it("runs the hooks in the order in which they were added, at the end of a turn after the callbacks", function()
     local loop <close> = native_loop.create()
     local trace = {}
     local first <close> = loop:hook(function() trace[#trace + 1] = "first" end)

@@ -10,8 +10,8 @@ local task = require "kvserver.task"
 
 local WAIT_MS <const> = 20000
 
--- Runs a script in a child process, which must succeed. `names` maps each host name to its addresses; "" stands for a
--- name server that does not answer.
+-- Runs a script in a child process, and asserts that it succeeds. `names` maps each host name to its addresses; ""
+-- stands for a name server that does not answer.
 local function run(names, source)
   local around <close> = surroundings.new { names = names }
   local result <const> = child.run({ "-" }, [[
@@ -91,7 +91,7 @@ describe("a name with several addresses", function()
     local first <const> = cluster.own_host()
     run({ kv1 = first .. " 127.0.0.1" }, ([[
       local node <close> = assert(server.start { listen = "127.0.0.1:0" })
-      -- A listener whose backlog is full after two connections: the next connection attempt gets no response.
+      -- Two connections fill the backlog of this listener, so the next connection attempt gets no response.
       local deaf <const>, taken <const> = uv.new_tcp(), task.event()
       assert(deaf:bind("%s", node:port()))
       assert(deaf:listen(0, function() taken:set() end))
@@ -114,7 +114,7 @@ describe("a name with several addresses", function()
 end)
 
 describe("a name that resolves to a loopback address", function()
-  it("is logged as a warning for --listen and for other members, unless the name contains localhost", function()
+  it("causes a warning if it is in --listen or in a peer's address, unless it contains localhost", function()
     local around <close> = surroundings.new {
       names = { kv1 = cluster.own_host(), kv2 = "127.0.1.1", kv3 = "192.0.2.3", ["db.localhost"] = "127.0.0.1" },
     }

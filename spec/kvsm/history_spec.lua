@@ -30,7 +30,7 @@ describe("the history of the state machine", function()
     assert.same({}, sm:changes(10))
   end)
 
-  it("records the deletion of keys that expire, whose lease is released, or whose prefix is deleted", function()
+  it("records the keys that are deleted by expiry, by the release of a lease, or by delete_prefix", function()
     local sm <close>, apply = machine(1 << 20)
     apply { op = "lease", ttl_ms = 900 }
     apply { op = "mput_leased", entries = {
@@ -48,7 +48,7 @@ describe("the history of the state machine", function()
     }, sm:changes(2))
   end)
 
-  it("removes old changes when its memory is full, and all changes if one command alone exceeds it", function()
+  it("drops old changes at its memory limit, and all changes if a single command exceeds the limit", function()
     local sm <close>, apply = machine(1000)
     for _ = 1, 20 do apply { op = "put", key = "k", value = ("x"):rep(100) } end
     local none, first = sm:changes(0)

@@ -67,7 +67,7 @@ describe("kvmap", function()
     assert.equal(1, map:bytes())
   end)
 
-  it("orders keys by their bytes, and a key before all longer keys that begin with it", function()
+  it("sorts keys in byte order, with a prefix before all longer keys that begin with it", function()
     local map <close> = kvsm.map()
     local keys = {
       "", "\0", "\0\0", "\0\0\0\0\0", "\1", "a", "a\0", "a\0b", "ab", "b", "\127", "\128", "\255", "\255\0",
@@ -113,7 +113,7 @@ describe("kvmap", function()
     assert.has_error(function() map:append("k0005000", "") end)
   end)
 
-  it("lists entries from the first key that is equal to or greater than the given key", function()
+  it("lists entries, starting at the first key that is equal to or greater than the given key", function()
     local map <close> = kvsm.map()
     for at = 0, 1998, 2 do map:put(("%04d"):format(at), "") end
     for at = 0, 1998 do
@@ -193,7 +193,7 @@ describe("kvmap", function()
       return random.bytes(random.int(0, 300))
     end
 
-    -- Takes a snapshot and adds it to `held`, or checks a snapshot in `held` and sometimes releases it.
+    -- Either adds a new snapshot to `held`, or checks a snapshot in `held` and sometimes releases that snapshot.
     local function touch_snapshots(random, map, model, held)
       local action = random.int(3)
       if action == 1 and #held < 6 then

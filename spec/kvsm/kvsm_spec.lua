@@ -105,7 +105,7 @@ describe("kvsm", function()
       end
     end)
 
-    it("has the same result for a repeated request, even if the key has changed since", function()
+    it("has the same result for a retry, even if the key has changed since", function()
       local _ <close>, apply = machine()
       local create <const> = { op = "put", client_id = "c", seq = 1, key = "k", value = "v", if_modified = 0 }
       assert.same(written(1), apply(create))
@@ -136,7 +136,7 @@ describe("kvsm", function()
       assert.same({ 5, 8 }, versions(sm, "a"))
     end)
 
-    it("are both new if the key was deleted and is written again", function()
+    it("both change if the key is deleted and then written again", function()
       local sm <close> = kvsm.new()
       sm:apply(1, { op = "put", key = "a", value = "1" })
       sm:apply(2, { op = "delete", key = "a" })
@@ -157,7 +157,7 @@ describe("kvsm", function()
       assert.same({ 1, 3 }, versions(sm, "a"))
     end)
 
-    it("are the same for all keys that a batch creates, also for a key that it contains twice", function()
+    it("are the same for all keys that a batch creates, even if the batch contains a key twice", function()
       local sm <close> = kvsm.new()
       sm:apply(1, { op = "put", key = "a", value = "" })
       sm:apply(2, { op = "mput", entries = { { key = "a", value = "1" }, { key = "b", value = "2" },
@@ -165,7 +165,7 @@ describe("kvsm", function()
       assert.same({ { 1, 2 }, { 2, 2 } }, { versions(sm, "a"), versions(sm, "b") })
     end)
 
-    it("do not change with a repeated request", function()
+    it("do not change when a request is retried", function()
       local sm <close> = kvsm.new()
       local put <const> = { op = "put", client_id = "c", seq = 1, key = "a", value = "1" }
       sm:apply(1, put)
@@ -375,7 +375,7 @@ describe("kvsm", function()
         assert.equal(digest, sm:stats().digest)
       end)
 
-    it("returns the same outcome to a retry, even after a restore, but omits the results of its operations", function()
+    it("returns the same outcome to a retry, even after a restore, but omits the results of the operations", function()
       local sm <close>, apply = machine()
       local other <close> = kvsm.new()
       local function txn(client_id, exists, has_else)
@@ -402,11 +402,11 @@ describe("kvsm", function()
       end
     end)
 
-    it("omits values that would exceed its limit of returned bytes, but never the first value", function()
+    it("omits values that would exceed the limit on returned bytes, but never the first value", function()
       local _ <close>, apply = machine()
       local large <const> = ("x"):rep(2 * limits.txn_read_bytes_max)
       apply { op = "mput", entries = { { key = "a", value = large }, { key = "b", value = "1" } } }
-      -- Reads these keys, and returns the lengths of the values; false for an omitted value.
+      -- Reads these keys. Returns the length of each value, or false if the value was omitted.
       local function lengths(...)
         local operations <const>, found <const> = {}, {}
         for at, key in ipairs { ... } do operations[at] = { get = key } end
@@ -442,7 +442,7 @@ describe("kvsm", function()
         apply { op = "put", client_id = "c", seq = 6, key = "k", value = "v" })
     end)
 
-    it("records the seq of a command that fails with cas_failed, but not with bad_request", function()
+    it("records the seq if a command fails with cas_failed, but not if it fails with bad_request", function()
       local sm <close>, apply = machine()
       local cas = { op = "cas", client_id = "c", seq = 1, key = "k", expected = "x", value = "w" }
       assert.same(CAS_FAILED, apply(cas))
@@ -452,7 +452,7 @@ describe("kvsm", function()
       assert.same(written(4), apply { op = "put", client_id = "c", seq = 2, key = "k", value = "v" })
     end)
 
-    it("returns no version of a key if the stored reply belongs to another request or to a batch", function()
+    it("returns no version of a key if the stored reply belongs to a different request or to a batch", function()
       local _ <close>, apply = machine()
       apply { op = "put", client_id = "c", seq = 2, key = "k", value = "v" }
       assert.same(replayed(OK, "older"), apply { op = "put", client_id = "c", seq = 1, key = "l", value = "v" })
@@ -461,7 +461,7 @@ describe("kvsm", function()
       assert.same(replayed(OK, "same"), apply(batch))
     end)
 
-    it("ignores commands without a client_id or without a seq", function()
+    it("does not apply to commands that lack a client_id or a seq", function()
       local sm <close>, apply = machine()
       for _ = 1, 2 do
         assert.is_nil(apply({ op = "put", client_id = "c", seq = 0, key = "k", value = "v" }).replay)
@@ -482,7 +482,7 @@ describe("kvsm", function()
       assert.is_true(apply({ op = "put", client_id = client, seq = 1, key = "k", value = "v" }).ok)
     end
 
-    it("evicts the client whose last write is the oldest when there are too many clients", function()
+    it("evicts the client that has written least recently if there are too many clients", function()
       local sm <close>, apply = machine { clients_max = 3 }
       for _, client in ipairs { "z", "a", "m" } do touch(apply, client) end
       apply { op = "put", client_id = "z", seq = 2, key = "k", value = "v" }
@@ -492,7 +492,7 @@ describe("kvsm", function()
       assert.equal(3, sm:stats().clients)
     end)
 
-    it("does not delay the eviction of a client that only repeats its last write", function()
+    it("does not delay the eviction of a client that only retries its last write", function()
       local sm <close>, apply = machine { clients_max = 2 }
       touch(apply, "a")
       touch(apply, "b")
@@ -621,7 +621,7 @@ describe("kvsm", function()
       assert.equal(a:stats().keys_digest, b:stats().keys_digest)
     end)
 
-    it("of the keys is the sum of the documented hashes of each key with its versions and value", function()
+    it("of the keys is a sum with one documented hash per key, over the key, its versions and its value", function()
       local sm <close>, apply = machine()
       apply { op = "put", client_id = "c", seq = 1, key = "k", value = "old" }
       apply { op = "put", key = "key", value = "" }

@@ -46,7 +46,7 @@ local function assert_restores(sm)
 end
 
 describe("a lease", function()
-  it("ends after its TTL, and not before, and deletes its keys", function()
+  it("ends only after its TTL, and then deletes its keys", function()
     local sm <close>, apply = machine()
     pass(apply, 123)
     assert.same({ ok = true, lease = 2, ttl_ms = 5000 }, apply { op = "lease", ttl_ms = 5000 })
@@ -164,7 +164,7 @@ describe("a lease", function()
     assert.same({ "w", "v" }, { (sm:get "k"), (sm:get "d") })
   end)
 
-  it("ends with its last key if a write has granted it, but remains if it was granted separately", function()
+  it("ends when it loses its last key if a write granted it, but not if it was granted separately", function()
     local sm <close>, apply = machine()
     apply { op = "lease", ttl_ms = 900 }
     apply(put("a", { lease = 1 }))
@@ -217,7 +217,7 @@ describe("a lease", function()
     end
   end)
 
-  it("has a number below 2^53 that no other lease has, whatever the index of its batch is", function()
+  it("has a unique number below 2^53, regardless of the index of its batch", function()
     local sm <close>, seen = machine(), {}
     for _, index in ipairs { 7, 8, 7 + (1 << 35), 1 << 50 } do
       local list <const> = entries(200, { ttl_ms = 500 })
@@ -244,7 +244,7 @@ describe("a lease", function()
     assert.equal(1, sm:stats().keys)
   end)
 
-  it("deletes its keys when it ends, so that conditions on their earlier values and versions are false", function()
+  it("deletes its keys when it ends, so that conditions on the old values and versions are false", function()
     local sm <close>, apply = machine()
     apply(put("k", { ttl_ms = 500 }))
     pass(apply, 501)
@@ -295,7 +295,7 @@ describe("a lease", function()
     assert.equal(keys, sm:stats().keys_digest)
   end)
 
-  it("can protect a lock: no other client can create its key before the lease ends", function()
+  it("can protect a lock: no other client can create the lock's key before the lease ends", function()
     local sm <close>, apply = machine()
     local lock <const> = { ttl_ms = 1000, if_modified = 0 }
     assert.same({ ok = true, modified = 1, lease = 1, expires_in_ms = 1000 }, apply(put("lock", lock)))
@@ -306,7 +306,7 @@ describe("a lease", function()
     assert.is_true(second.ok and second.modified > 1)
   end)
 
-  it("is granted once for a repeated request", function()
+  it("is granted only once if the request is retried", function()
     local sm <close>, apply = machine()
     local once <const> = { op = "lease", ttl_ms = 1000, client_id = "c", seq = 1 }
     apply(once)
@@ -326,7 +326,7 @@ describe("a lease", function()
     assert.is_nil(sm:get "l")
   end)
 
-  it("is part of the stored result, which is returned for any command that repeats the seq", function()
+  it("is part of the stored result, which is returned for any command with the same seq", function()
     local sm <close>, apply = machine()
     local commands <const> = {
       { op = "lease", ttl_ms = 9000 }, { op = "renew", lease = 1 }, put("a", { ttl_ms = 1000 }),
@@ -356,11 +356,11 @@ describe("a lease", function()
     assert.matches('"reply":{"ok":true}}', sm:snapshot(), 1, true)
   end)
 
-  it("ends before leases with later deadlines; one command ends at most 512 keys and leases", function()
+  it("ends before leases with later deadlines; one command removes at most 512 keys and leases in total", function()
     local sm <close>, apply = machine()
     for i = 1, 1200 do apply(put("k" .. i, { ttl_ms = 500 + i % 2 })) end
     pass(apply, 502)
-    assert.equal(1200 - 256, sm:stats().keys) -- 256 keys and their 256 leases have ended
+    assert.equal(1200 - 256, sm:stats().keys) -- 256 keys and their 256 leases were removed
     assert.same({ nil, "v" }, { (sm:get "k2"), (sm:get "k1") })
     for _ = 1, 4 do apply { op = "time", elapsed_ms = 0 } end
     assert.equal(0, sm:stats().keys)
@@ -405,7 +405,7 @@ describe("a lease", function()
 end)
 
 describe("a state machine with leases", function()
-  it("has no lease fields in its snapshot before the first command for leases", function()
+  it("has no lease fields in its snapshot before the first command that uses leases", function()
     local sm <close>, apply = machine()
     apply(put "k")
     assert.is_nil(sm:snapshot():find("time_ms", 1, true))
@@ -485,7 +485,7 @@ describe("a state machine with leases", function()
     sm:close()
   end))
 
-  it("rejects a snapshot with wrong leases", function()
+  it("rejects a snapshot with invalid leases", function()
     local sm <close>, apply = machine()
     apply { op = "time", elapsed_ms = 10 }
     apply { op = "lease", ttl_ms = 500 }

@@ -76,7 +76,7 @@ describe("snapshot", function()
     assert.equal(3, count)
   end)
 
-  it("keeps the last request of each token's client, if several tokens use the same client_id", function()
+  it("keeps the last request separately for each token if several tokens use the same client_id", function()
     local sm <close> = kvsm.new()
     local other <close> = kvsm.new()
     local tokens <const> = { 0, 255, 256 }
@@ -212,8 +212,8 @@ describe("snapshot", function()
   end)
 
   describe("of two state machines that have applied the same commands", function()
-    -- Sometimes takes a new view of the state machine. Sometimes checks and releases one of the views in `held`: its
-    -- snapshot must match the model as it was when the view was taken.
+    -- Sometimes takes a new view of the state machine. Sometimes checks and releases one of the views in `held`. The
+    -- snapshot of that view must match the model as it was when the view was taken.
     local function touch_views(random, sm, model, held)
       if random.chance(40) then held[#held + 1] = { view = sm:snapshot_view(), model = model:copy() } end
       if #held == 0 or random.chance(50) then return end
@@ -307,7 +307,7 @@ describe("restore", function()
     end
   end)
 
-  -- A row is { title, text in the sample's snapshot, its replacement, line of the error, part of the message }. A
+  -- A row is { title, text in the sample's snapshot, replacement text, line of the error, part of the message }. A
   -- lenient parser would accept many of the replacements.
   local MEMBERS_FAULT <const> =
     "members: expected a cluster, an index, and 1 to 16 valid members, sorted by id, with at least one voter"

@@ -24,7 +24,8 @@ function Lab:__close()
   self.client:close()
 end
 
--- Sends a command. Returns the state, and the records as a list of lines; or the response if the command is refused.
+-- Sends a command. Returns the state and the records (a list of lines). If the command is refused, returns the HTTP
+-- response instead.
 function Lab:send(command, headers)
   local response <const> = assert(self.client:http("POST", "/do", { body = json.encode(command), headers = headers }))
   if response.status ~= 200 then return response end
@@ -46,7 +47,7 @@ describe("kvserver --lab", function()
     assert.equal(404, lab.client:http("GET", "/../cli.lua").status)
   end)
 
-  it("sends new records only, unless the page has missed some", function()
+  it("sends only the new records, or all records if the page has missed some", function()
     local lab <close> = open()
     local state <const>, all = lab:send { ["do"] = "look" }
     assert.equal(0, state.truncated)
@@ -57,7 +58,7 @@ describe("kvserver --lab", function()
     assert.equal(#all + #new, #again)
   end)
 
-  it("tells the page which records to remove when it goes back to an earlier event", function()
+  it("tells the page which records to remove when the user goes back to an earlier event", function()
     local lab <close> = open "--seed=7"
     local state = lab:send { ["do"] = "run", ms = 100 }
     state = lab:send { ["do"] = "go", event = 5, revision = state.revision }
@@ -66,7 +67,7 @@ describe("kvserver --lab", function()
     assert.same({ 0, 7 }, { state.event, state.seed })
   end)
 
-  it("opens a scenario, and refuses a file without one", function()
+  it("opens a scenario, and refuses a file that contains no scenario", function()
     local dir <close> = directory.new()
     dir:write("empty.lua", "return 1")
     local result <const> = process.run { args = { process.self(), "--lab", dir.path .. "/empty.lua" } }
@@ -76,7 +77,8 @@ describe("kvserver --lab", function()
     local state <const> = lab:send { ["do"] = "look" }
     assert.matches("^An old leader may not know yet", state.text)
     local names <const> = state.scenarios
-    assert.same({ "an isolated leader answers no linearizable read", "a leader that was paused returns no old value" },
+    assert.same(
+      { "an isolated leader answers no linearizable read", "a leader that was paused returns no stale value" },
       names)
     assert.equal(names[2], lab:send({ ["do"] = "scenario", number = 2 }).name)
   end)
@@ -94,7 +96,7 @@ describe("kvserver --lab", function()
     assert.equal("a name", lab:send({ ["do"] = "look" }).name)
   end)
 
-  it("refuses requests that a page of another site has caused", function()
+  it("refuses cross-origin requests", function()
     local lab <close> = open()
     local refused <const> = lab:send({ ["do"] = "step" }, { Origin = "http://evil.example" })
     assert.equal(403, refused.status)

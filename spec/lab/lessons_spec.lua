@@ -1,9 +1,9 @@
--- Solves each lesson of the laboratory that has a task, as a reader would, with the commands of the page.
+-- Solves the tasks in the laboratory's lessons. The specs send the same commands as a reader who uses the page.
 local laboratory = require "kvserver.lab"
 local saved_scenario = require "spec.support.saved_scenario"
 
 local RUN_MS <const> = 20
-local PATIENCE <const> = 3000 -- maximum number of `run` commands while the spec waits for a condition
+local RUNS_MAX <const> = 3000 -- maximum number of `run` commands while the spec waits for a condition
 
 local Reader = {}
 Reader.__index = Reader
@@ -27,14 +27,14 @@ function Reader:act(act, fields)
 end
 
 function Reader:run_until(what, holds)
-  for _ = 1, PATIENCE do
+  for _ = 1, RUNS_MAX do
     if holds(self) then return end
     assert.is_nil(self:send({ ["do"] = "run", ms = RUN_MS }).message)
   end
   error(("%s: this did not happen, event %d, %s"):format(what, self.state.event, self.state.why or "no verdict"), 0)
 end
 
--- Runs the cluster until the lesson has shown `count` explanations. Returns the last of them.
+-- Runs the cluster until the lesson has shown `count` explanations. Returns the last explanation.
 function Reader:run_until_told(count)
   self:run_until("explanation " .. count, function() return #self.state.marks >= count or self.state.verdict end)
   return assert(self.state.marks[count], self.state.why).text

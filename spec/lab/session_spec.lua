@@ -14,7 +14,7 @@ local function open(options)
   return assert(session.open { text = options.text or CLUSTER, name = "mine.lua", seed = options.seed or 3 })
 end
 
--- Returns the digest of everything that has happened, the newest events, the number of all events, and the time.
+-- Returns a list of four values: the digest of the run so far, the newest events, the event count, and the time.
 local function history_of(world)
   return { world:digest(), world:trace(), world:events(), world:now() }
 end
@@ -29,7 +29,7 @@ describe("a session of the laboratory", function()
     assert.equal(41, s.event)
   end)
 
-  it("goes back to an earlier event, and repeats the later ones exactly", function()
+  it("goes back to an earlier event, and replays the later events exactly", function()
     local s <close> = open()
     s:step(300)
     local before <const> = history_of(s.cluster.world)
@@ -60,7 +60,7 @@ describe("a manual action", function()
     assert.same({}, s.actions)
   end)
 
-  it("is repeated when the user goes back and continues, unless the user does something else first", function()
+  it("is replayed when the user goes back and continues, unless the user takes a different action first", function()
     local s <close> = open()
     s:step(50)
     s:act { act = "kill", node = "n1" }

@@ -1,5 +1,5 @@
 --- Checks the #include lines of the C files: `kvserver spec/lint/include_table.lua src` prints each line that breaks
--- the rules below, and exits with 1 if there is one.
+-- the rules below, and exits with 1 if it finds such a line.
 --
 -- The folders of src/ are layers without cyclic dependencies. Each row lists what the files of one folder may include
 -- from other folders: all headers of a folder, or a single header. A row refers only to folders of earlier rows.
@@ -38,7 +38,7 @@ local folders <const> = {
 }
 
 -- System and library headers, and the files that may include them (Lua patterns of paths below src/). The lint refuses
--- all system and library headers that are missing here.
+-- all system and library headers that are not listed here.
 local anywhere <const> = { "" }
 local outside <const> = {
   { header = "^assert%.h$", allowed = {} }, -- use base/check.h, whose checks stay on in release builds

@@ -1,5 +1,5 @@
-/* Tells the static analyzer of clang-tidy that these functions of Lua never return. Only `make lint` uses this header,
- * and includes it at the start of each C file. */
+/* Tells the static analyzer of clang-tidy that these Lua API functions never return. Only `make lint` uses this
+ * header, and includes it at the start of each C file. */
 #include <lauxlib.h>
 
 int luaL_error(lua_State *L, const char *format, ...) __attribute__((analyzer_noreturn));

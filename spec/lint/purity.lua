@@ -1,6 +1,6 @@
---- Checks that compiled functions depend on their arguments only. `kvserver spec/lint/purity.lua build/src/raft/core`
--- reads the object files of a folder, prints each external symbol that is not allowed and each variable with static
--- storage, and exits with 1 if there is one.
+--- Checks that compiled functions depend only on their arguments. `kvserver spec/lint/purity.lua build/src/raft/core`
+-- reads the object files of a folder. It prints each forbidden external symbol and each variable with static storage,
+-- and exits with 1 if it finds any.
 --
 -- With only the allowed external symbols, the code cannot use time, randomness, the heap, files, sockets or threads.
 -- Without static variables, it cannot keep state between calls.
@@ -38,7 +38,7 @@ end
 -- Returns nil if the symbol is allowed, else the error message. `own` contains all names that the object files define.
 local function refuse(symbol, own)
   local section = symbol.section:gsub("^(%.%l+)%..*", "%1")
-  if symbol.section:find("^%.data%.rel%.ro") then return nil end -- this section has constants that contain addresses
+  if symbol.section:find("^%.data%.rel%.ro") then return nil end -- this section holds constants with addresses
   if variables[section] then return ("the variable %s has static storage"):format(symbol.name) end
   if section ~= "*UND*" or own[symbol.name] or allowed[symbol.name] then return nil end
   return ("the external symbol %s is not allowed"):format(symbol.name)

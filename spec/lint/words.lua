@@ -1,5 +1,5 @@
 --- Checks all text files of the project for forbidden text, such as markers of unfinished work and paths that exist on
--- one machine only. `kvserver spec/lint/words.lua .` prints each line with such text, and exits with 1 if there is one.
+-- one machine only. `kvserver spec/lint/words.lua .` prints each line with such text, and exits with 1 if it finds any.
 
 local walk = require "spec.lint.walk"
 

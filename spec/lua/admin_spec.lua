@@ -15,8 +15,8 @@ local wait_until = require "spec.support.wait_until"
 local TIMEOUT_MS <const> = 10000
 local CONNECTIONS_MAX <const> = 64 -- maximum number of connections, as in lua/kvserver/admin.lua
 
--- Starts a node in this process, with an admin socket in a new directory and a client of that socket.
-local function world(options, take_ms)
+-- Starts a node in this process, opens an admin socket in a new directory, and connects a client to the socket.
+local function world(options, send_timeout_ms)
   local all = { listen = "127.0.0.1:0" }
   for name, value in pairs(options or {}) do all[name] = value end
   local dir <const> = directory.new()
@@ -25,7 +25,7 @@ local function world(options, take_ms)
   if not all.peers then wait_until(function() return node:status().last_applied == 2 end) end
   local complete <const> = { id = "n1", log_format = "logfmt", enable_faults = all.enable_faults }
   local socket <const> = assert(admin.listen {
-    path = path, node = node, config = complete, take_ms = take_ms,
+    path = path, node = node, config = complete, send_timeout_ms = send_timeout_ms,
   })
   local asker <const> = assert(admin_client.connect(path))
   return setmetatable({ dir = dir, path = path, node = node, socket = socket, client = asker }, {
@@ -53,7 +53,7 @@ local function connect(path)
   return setmetatable(self, { __close = function() self.pipe:close() end })
 end
 
--- Sends the text over a new connection. Returns all bytes that are received until the socket closes the connection.
+-- Sends the text over a new connection. Returns all bytes that are received until the server closes the connection.
 local function talk(path, text)
   local connection <close> = connect(path)
   connection.read()
@@ -116,7 +116,7 @@ describe("the admin socket", function()
     local number = 0
     for line in talk(w.path, table.concat(lines, "\n")):gmatch("[^\n]+") do
       number = number + 1
-      assert.equal(('do: no command is called "%d"'):format(number), json.decode(line).err_msg)
+      assert.equal(('do: unknown command "%d"'):format(number), json.decode(line).err_msg)
     end
     assert.equal(200, number)
   end)
@@ -127,8 +127,8 @@ describe("the admin socket", function()
     { "a value that is not an object", "7", "request: expected an object" },
     { "an object without a command", "{}", "do: expected the name of a command" },
     { "a command that is not a string", '{"do":[]}', "do: expected the name of a command" },
-    { "an unknown command", '{"do":"reboot"}', 'do: no command is called "reboot"' },
-    { "a command with the name of a metamethod", '{"do":"__index"}', 'do: no command is called "__index"' },
+    { "an unknown command", '{"do":"reboot"}', 'do: unknown command "reboot"' },
+    { "a command with the name of a metamethod", '{"do":"__index"}', 'do: unknown command "__index"' },
     { "arguments that are not an array", '{"do":"ping","args":7}', "args: expected an array" },
     { "a command of the console", '{"do":"kv.get","args":["a"]}', "kv.get: only the console has this command" },
     { "an argument of the wrong type", '{"do":"raft.log","args":["x"]}', "number expected, got string" },
@@ -183,7 +183,7 @@ describe("the admin socket", function()
       greedy[i].read()
       greedy[i].pipe:write(('{"do":"raft.log","args":[2]}\n'):rep(5))
     end
-    -- Measures the CPU time between two turns, because other processes do not affect CPU time.
+    -- Measures the time between two turns as CPU time, which other processes do not affect.
     local longest_ms, last_s = 0, os.clock()
     local beat <const> = uv.new_timer()
     beat:start(1, 1, function()
@@ -287,7 +287,7 @@ describe("the file of the admin socket", function()
     assert.same("n1", assert(admin_client.connect(socket.path)):call("ping").id)
   end)
 
-  it("is not created if its path is an existing file of another kind", function()
+  it("is not created if a file that is not a socket exists at its path", function()
     local dir <close> = directory.new()
     dir:write("a", "precious")
     assert.same({ nil, dir.path .. "/a: this path exists and is not a socket; move the file away, or choose another "
@@ -319,7 +319,7 @@ describe("a client of the admin socket", function()
     assert.equal(dir.path .. "/none: this socket does not exist", why)
   end)
 
-  it("refuses the socket of another user, unless it runs as root and this user owns the directory", function()
+  it("refuses a different user's socket, unless the client runs as root and that user owns the directory", function()
     if uv.getuid() ~= 0 then return end
     local dir <close> = directory.new()
     assert(uv.fs_chmod(dir.path, 511))
@@ -385,7 +385,7 @@ describe("kvserver's admin socket", function()
     assert.equal(node.pid, c:call("ping").pid)
   end)
 
-  it("is not created if its path in the data directory is too long or is a directory, and this is logged", function()
+  it("is skipped with a log message if its path in the data directory is too long or is a directory", function()
     local dir <close> = directory.new()
     for _, name in ipairs { ("x"):rep(97), "d" } do
       local data <const> = dir.path .. "/" .. name

@@ -8,7 +8,7 @@ local surroundings = require "spec.support.surroundings"
 local task = require "kvserver.task"
 local uv = require "luv"
 
--- Returns a directory with the file `kv.backup`, and the digest of its keys.
+-- Returns a directory that contains the file `kv.backup`, and the digest of the keys in this backup.
 local function with_backup()
   local dir = directory.new()
   local node <close> = http.node()
@@ -53,7 +53,7 @@ verdict: kvserver --restore cannot use it
     assert.equal("line 5: digest: does not match the content of the snapshot", json.decode(result.stdout).reason)
   end)
 
-  it("exits with 4 if the backup needs a newer version of kvserver; --restore does so, too", function()
+  it("exits with 4, like --restore, if the backup needs a newer version of kvserver", function()
     local dir <close> = with_backup()
     local path <const>, why <const> = dir.path .. "/kv.backup",
       "line 1: level 9: this version supports at most level 3; install a newer version"
@@ -67,7 +67,7 @@ verdict: kvserver --restore cannot use it
 end)
 
 describe("kvserver --restore", function()
-  it("prints what it has restored, and the next commands", function()
+  it("prints what it has restored, and the commands to run next", function()
     local dir <close> = with_backup()
     local new <const> = dir.path .. "/new"
     local result = child.run { "--restore", dir.path .. "/kv.backup", "--data", new, "--id", "x1", "--listen",
@@ -85,7 +85,7 @@ Then start the others, each with an empty data directory:
 ]]):format(dir.path, new, new), (result.stdout:gsub("keys %x+\n", "keys N\n")))
   end)
 
-  it("ends on the first SIGINT, and no node starts from the incomplete directory", function()
+  it("exits on the first SIGINT, and no node can start from the incomplete directory", function()
     local dir <close> = with_backup()
     local around <close> = surroundings.new {}
     around:hang_disk()

@@ -30,7 +30,7 @@ describe("the Lua client", function()
     assert.same({ false, 404, "not_found" }, { gone.ok, gone.status, gone.err_code })
   end)
 
-  it("accepts keys with special characters, and any value", function()
+  it("accepts any value, and keys with special characters", function()
     local node <close> = start()
     local c <close> = connect(node)
     for _, key in ipairs { "a/b", "a b?c=d&e#f", "%41", "ключ", "+", ".", "..", "a//b/" } do
@@ -255,7 +255,7 @@ describe("the Lua client", function()
     assert.equal(307, seen.status)
   end)
 
-  it("returns a redirect as the response if it was created with follow = false", function()
+  it("returns a redirect as the response if the client has the option follow = false", function()
     local fake <close> = fake_server.start(function(connection)
       connection:write(reply("307 Temporary Redirect", "Location: http://127.0.0.1:1/elsewhere\r\n",
         '{"ok":false,"err_code":"not_leader","leader_hint":{"leader_id":"n2","leader_addr":"n2:1"}}'))
@@ -295,7 +295,7 @@ describe("the Lua client", function()
     assert.same({ nil, "connect" }, { result, kind })
   end)
 
-  it("repeats a request at the next node if the first attempt had no effect, or if repeating it is safe", function()
+  it("retries a request at the next node if the first attempt had no effect, or if a retry is safe", function()
     local node <close> = start()
     local silent <close> = fake_server.start(function() end)
     local gone = start()

@@ -77,7 +77,7 @@ describe("a configuration file", function()
     end
   end)
 
-  it("can begin with a #! line or a byte order mark, and can return inside a block", function()
+  it("can begin with a #! line or a byte order mark, and can have its `return` inside a block", function()
     for _, text in ipairs { "#!/usr/bin/lua\nreturn { id = 'a' }", "\xEF\xBB\xBFreturn { id = 'a' }",
       "do return { id = 'a' } end" } do
       assert.same({ id = "a" }, (load(text)))
@@ -113,9 +113,9 @@ describe("a configuration file", function()
     { "return { id = 'a', id = 'b' }", ":1: id: duplicate key; line 1 already has this key" },
     { "return {\n  id = 'a',\n  memory = true,\n  ['id'] = 'a',\n}",
       ":4: id: duplicate key; line 2 already has this key" },
-    { "return 7", ": expected to return a table, got 7" },
-    { "local id = 'n1'", ": expected to return a table, got nil" },
-    { "return function() end", ": expected to return a table, got a function" },
+    { "return 7", ": expected the file to return a table, got 7" },
+    { "local id = 'n1'", ": expected the file to return a table, got nil" },
+    { "return function() end", ": expected the file to return a table, got a function" },
     { "return = 1", ":1: unexpected symbol near '='" },
     { "\27Lua", ": attempt to load a binary chunk (mode is 't')" },
   }
@@ -194,7 +194,7 @@ describe("a configuration file for a cluster", function()
   ]]
   local PEERS <const> = { n1 = "127.0.0.1:7001", n2 = "127.0.0.1:7002", n3 = "127.0.0.1:7003" }
 
-  it("gives each node the common options, which its own section overrides", function()
+  it("gives each node the common options, unless the node's section overrides them", function()
     local expected <const> = {
       n1 = { data = "n1.data", log_level = "warn" }, n2 = { data = "n2.data", log_level = "debug" },
       n3 = { memory = true, log_level = "warn" },
@@ -210,7 +210,7 @@ describe("a configuration file for a cluster", function()
     assert.same({ memory = true }, (load("return { data = 'd', nodes = { a = { memory = true } } }", { id = "a" })))
   end)
 
-  it("can set the id of the node, which --id overrides", function()
+  it("can set the id of the node, but --id takes precedence", function()
     local text <const> = [[
       return { id = 'a', nodes = { a = { data = 'a' }, b = { data = 'b' } }, peers = 'a=a:1,b=b:1' }
     ]]
@@ -241,7 +241,7 @@ describe("a configuration file for a cluster", function()
       ":1: nodes: expected this node (n4) among the nodes: n1, n2", { id = "n4" } },
     { "return { nodes = { n1 = {} } }", ":1: nodes: expected this node (a) among the nodes: n1", a },
     { "return { nodes = { a = {}, b = {} } }",
-      ":1: nodes: expected `peers`, too, with the address of each node: a, b", a },
+      ":1: nodes: also requires `peers`, with the addresses of these nodes: a, b", a },
     { "return { peers = 'a=a:1',\n nodes = { a = {},\n b = {} } }", ":3: nodes.b: expected one of the peers (a)", a },
     { "return { nodes = {\n a = {\n  log_levl = 'warn' } } }",
       ":3: nodes.a.log_levl: unknown option (did you mean log_level?)", a },

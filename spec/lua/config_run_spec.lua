@@ -1,9 +1,9 @@
--- A configuration file is Lua code that can use only some of the standard functions.
+-- Tests the Lua code in configuration files. This code can use only some of the standard functions.
 
 local config_file = require "kvserver.config_file"
 
 local UNKNOWN <const> = ": unknown name; expected a local name, or a basic function of Lua"
-local ENDLESS <const> = "expected a file that ends within 10000000 instructions"
+local ENDLESS <const> = "expected the file to finish within 10000000 Lua instructions"
 local LARGE <const> = "expected a file that needs at most 64 MiB of memory"
 
 describe("the code of a configuration file", function()
@@ -49,7 +49,7 @@ describe("the code of a configuration file", function()
     { "assert(false)", "assertion failed!", 1 },
     { "local id\nreturn { id.x }", "attempt to index a nil value (local 'id')", 2 },
     { "x =", "unexpected symbol near <eof>", 1 },
-    { "return 'x'", 'expected to return a table, got "x"' },
+    { "return 'x'", 'expected the file to return a table, got "x"' },
   }
   for _, case in ipairs(failures) do
     it(("causes an error that gives the reason: %s"):format(case[1]), function()

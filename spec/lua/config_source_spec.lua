@@ -1,4 +1,4 @@
--- config_file.lines finds the line of each key in the text of a configuration file, for the error messages.
+-- Tests config_file.lines, which finds the line of each key in a configuration file. Error messages show these lines.
 
 local config_file = require "kvserver.config_file"
 

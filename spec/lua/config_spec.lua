@@ -1,7 +1,7 @@
 local config = require "kvserver.config"
 
 describe("config.complete", function()
-  it("adds the defaults of missing options", function()
+  it("uses the defaults for missing options", function()
     assert.are.same({
       id = "n1", listen = "127.0.0.1:7000", heartbeat_ms = 50, election_ms = "300-600", memory = false,
       data = "./kvdata", segment_bytes = 67108864, snapshot_threshold = 100000,
@@ -21,7 +21,7 @@ describe("config.complete", function()
     assert.equal("a", config.complete({ memory = true, admin_socket = "a" }).admin_socket)
   end)
 
-  it("accepts a fixed leader among the peers, and 0.0.0.0 as the address to listen on", function()
+  it("accepts a fixed leader that is one of the peers, and accepts 0.0.0.0 as the listen address", function()
     local given = { id = "n2", listen = "0.0.0.0:2", peers = { n1 = "a:1", n2 = "b:2" }, fixed_leader = "n1" }
     local complete = assert(config.complete(given))
     assert.are.same({ "0.0.0.0:2", "n1" }, { complete.listen, complete.fixed_leader })
@@ -46,7 +46,7 @@ describe("config.complete", function()
     { { peers = { n2 = "a:1" } }, "--peers: expected this node (n1) among the peers (n2)" },
     { { memory = true, data = "x" }, "--memory: cannot be used with --data" },
     { { peers = {} }, "--peers: expected this node (n1) among the peers ()" },
-    { { listen = "a:2", peers = { n1 = "a:1" } }, "--peers: expected n1 at port 2, as --listen says, got n1=a:1" },
+    { { listen = "a:2", peers = { n1 = "a:1" } }, "--peers: expected n1 at port 2 (from --listen), got n1=a:1" },
     { { peers = { n1 = "a:1", n2 = "a:0" } }, "--peers: expected a fixed port, got n2=a:0" },
     { { peers = { n1 = "a:1", n2 = "a:1" } },
       "--peers: expected a different address for each member, got a:1 for both n1 and n2" },
@@ -81,7 +81,7 @@ describe("config.check_protection", function()
 end)
 
 describe("config.merge", function()
-  it("lets a flag override the same option in the file, and also options that contradict the flag", function()
+  it("lets a flag override both the same option and any conflicting option in the file", function()
     local rows = {
       { { id = "a", max_key_bytes = 1 }, { id = "b" }, { id = "b", max_key_bytes = 1 } },
       { { data = "x" }, { memory = true }, { memory = true } },

@@ -58,7 +58,7 @@ local function write_log(jobs)
   assert.is_nil(w:failure())
 end
 
--- Writes a log of two segments: a hard state and entries 1 to 3, then entries 4 and 5.
+-- Writes a log of two segments. The first has a hard state and entries 1 to 3; the second has entries 4 and 5.
 local function small_log()
   write_log {
     function(w)
@@ -309,7 +309,7 @@ describe("kvserver --inspect", function()
 end)
 
 describe("kvserver --inspect of a damaged directory", function()
-  it("reports where a start would truncate a torn last batch, and does not count this as a problem", function()
+  it("reports where a starting node would truncate a torn last batch, and does not count this as a problem", function()
     small_log()
     local whole, records = inspector.look(directory)
     local last = records[#records]
@@ -351,7 +351,7 @@ describe("kvserver --inspect of a damaged directory", function()
       "missing", problem())
   end)
 
-  it("reports a snapshot whose content is damaged, truncated, or of another index", function()
+  it("reports a snapshot that is damaged or truncated, or whose index does not match its name", function()
     local name <const> = "snap/000000000000001e-0000000000000003.snap"
     local text <const> = snapshot_of(30, 7)
     assert(d:make_directory("snap"))
@@ -371,7 +371,7 @@ describe("kvserver --inspect of a damaged directory", function()
     end
   end)
 
-  it("reports two snapshots of the same index", function()
+  it("reports two snapshots with the same index", function()
     assert(d:make_directory("snap"))
     for term = 2, 3 do put(("snap/%016x-%016x.snap"):format(9, term), snapshot_of(9, 1)) end
     assert.matches("^snap/0000000000000009%-0000000000000003.snap: there is another snapshot of the same", problem())
@@ -386,7 +386,7 @@ describe("kvserver --inspect of a damaged directory", function()
     assert.is_true(look().ok)
   end)
 
-  it("reports a FORMAT file that is missing, damaged or of another version", function()
+  it("reports a FORMAT file that is missing or damaged, or has a different version", function()
     small_log()
     d:remove("FORMAT")
     assert.equal("FORMAT: missing", report(4).problems[1])

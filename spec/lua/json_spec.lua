@@ -57,7 +57,7 @@ describe("json.decode", function()
 end)
 
 describe("json.restore_bytes", function()
-  it("decodes binary strings that json.encode wrote as base64, also in nested tables", function()
+  it("decodes binary strings that json.encode wrote as base64, even in nested tables", function()
     local value <const> = { value = "\xff\0", entries = { { key = "k", value = "\xfe" } }, text = "t" }
     assert.same(value, json.restore_bytes(json.decode(json.encode(value))))
   end)

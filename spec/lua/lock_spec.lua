@@ -1,4 +1,4 @@
--- Tests locks and watches of the Lua client, with three nodes, while nodes fail.
+-- Tests locks and watches of the Lua client on a cluster of three nodes, including node failures.
 local nodes = require "spec.support.nodes"
 local task = require "kvserver.task"
 local wait_until = require "spec.support.wait_until"
@@ -38,7 +38,7 @@ describe("a lock of the Lua client", function()
     assert.same({ lock.token, true }, { client:get("a").created, lock:is_held() })
   end)
 
-  it("stays with its holder for longer than the TTL, also when the leader fails", function()
+  it("stays with its holder for longer than the TTL, even if the leader fails", function()
     local cluster <close> = nodes.cluster()
     local leader <const> = cluster:wait_leader()
     local lock <close> = assert(cluster:client(leader):lock("a", { ttl = "1500ms", on_lost = error }))
@@ -50,7 +50,7 @@ describe("a lock of the Lua client", function()
     assert.same({ false, "not_found" }, { lock:is_held(), client:get("a").err_code })
   end)
 
-  it("tells its holder that it was lost, and why", function()
+  it("tells its holder when the lock is lost, and why", function()
     local cluster <close> = nodes.cluster()
     local leader <const> = cluster:wait_leader()
     local client <const>, lost = cluster:client(leader), {}
@@ -69,7 +69,7 @@ describe("a lock of the Lua client", function()
 end)
 
 describe("a watch of the Lua client", function()
-  it("reports each change once, also when the leader fails", function()
+  it("reports each change once, even if the leader fails", function()
     local cluster <close> = nodes.cluster()
     local leader <const>, others = cluster:wait_leader()
     local changes <close> = assert(cluster:client(leader):watch "a/")

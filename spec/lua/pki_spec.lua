@@ -19,7 +19,7 @@ local function start(path, id)
 end
 
 describe("kvserver --pki", function()
-  it("makes certificates for members, and later uses the same CA for further members", function()
+  it("creates certificates for members, and reuses the CA for members that are added later", function()
     local dir <close> = directory.new()
     local path <const> = dir.path .. "/certs"
     assert.equal(0, run(path, "n1=127.0.0.1").code)
@@ -46,7 +46,7 @@ describe("kvserver --pki", function()
     assert.matches("expected a host without a port", run(dir.path, "n1=[::1]:7000").stderr)
   end)
 
-  it("refuses the ids . and .., whose files would not be in a directory of their own", function()
+  it("refuses the ids '.' and '..', because each member needs its own directory", function()
     local dir <close> = directory.new()
     for _, id in ipairs { ".", ".." } do assert.equal(2, run(dir.path .. "/certs", id .. "=127.0.0.1").code) end
     assert.is_nil(uv.fs_stat(dir.path .. "/certs"))

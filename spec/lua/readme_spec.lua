@@ -1,4 +1,4 @@
--- Runs the examples of lua/README.md, and compares its table of options with the program.
+-- Runs the examples of lua/README.md, and checks that its table of options matches the program's options.
 local child = require "spec.support.child"
 local config_file = require "kvserver.config_file"
 local examples = require "spec.support.examples"
@@ -9,7 +9,7 @@ local function page()
 end
 
 describe("lua/README.md", function()
-  it("has an example of a script that runs", function()
+  it("has a working example script", function()
     local example = page():section("Scripts"):match "\n```lua\n(.-)```"
     local result = child.run_script(example)
     assert.equal("", result.stderr)

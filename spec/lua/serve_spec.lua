@@ -137,7 +137,8 @@ local function full_fifo()
 end
 
 describe("a node whose stderr is a full pipe", function()
-  -- Sends a request over a connection that exceeds the limit for clients. The node refuses the request, and logs that.
+  -- Sends a request over a connection that exceeds the limit for clients. The node refuses the request and logs the
+  -- refusal.
   local function connect_one_too_many(port)
     local connection <close> = http.connect(port)
     connection:send(http.request "GET /livez")
@@ -158,7 +159,7 @@ describe("a node whose stderr is a full pipe", function()
       assert.is_true(c:put("k", "w").ok)
       return metrics.read(c:http("GET", "/metrics").body):value "kvserver_log_lines_dropped_total"
     end
-    local first <const>, dropped = storm(), storm() -- a busy machine can add lines about slow turns
+    local first <const>, dropped = storm(), storm() -- on a busy machine, the node also logs slow turns
     assert.is_true(first >= 1 and dropped > first)
     assert.matches("^x+$", fifo:drain())
     assert.equal(dropped, storm())

@@ -43,7 +43,7 @@ describe("a duration", function()
     assert.equal(50, texts.ms("50ms", "3s"))
   end)
 
-  it("is rejected with an error that quotes it if its format is invalid", function()
+  it("is rejected if its format is invalid, and the error quotes the text", function()
     for _, text in ipairs { "", "80", "ms", "80 ms", "-1s", "1d", "1s ", "1e3s", 80 } do
       local ok, why = pcall(texts.ms, text)
       assert.is_false(ok)

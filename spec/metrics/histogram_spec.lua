@@ -49,7 +49,7 @@ describe("a histogram", function()
     assert.is_true(histogram:quantile(500) <= 2000)
   end)
 
-  it("does not overflow with 2^38 durations of 20 s", function()
+  it("does not overflow when it records 2^38 durations of 20 s each", function()
     local histogram = probe.histogram()
     histogram:add(20000000, 1 << 38)
     assert.equal(20000000, histogram:quantile(1000))

@@ -22,7 +22,7 @@ describe("the text format of metrics", function()
     end)
   end
 
-  it("has histograms with cumulative buckets, of which the last is +Inf", function()
+  it("has histograms with cumulative buckets; the last bucket is +Inf", function()
     local histogram = probe.histogram()
     for _, us in ipairs { 5, 15, 15, 3000, 20000000 } do histogram:add(us) end
     local text = probe.family("a_seconds", "histogram", "Durations.") .. histogram:text("a_seconds", { { "x", "y" } })
@@ -62,7 +62,7 @@ describe("the parser of metrics for specs", function()
     it("reports " .. what, function() assert.is_true(#metrics.read(text).faults > 0) end)
   end
 
-  it("reports counters that decreased, but not gauges", function()
+  it("reports a decrease of a counter, but not of a gauge", function()
     local function page(counter, gauge)
       return metrics.read(GOOD:gsub("1\n$", counter .. "\n") .. "# HELP b B.\n# TYPE b gauge\nb " .. gauge .. "\n")
     end

@@ -5,11 +5,11 @@
 
 local M = {
   { name = "election safety", "election safety" },
-  { name = "votes", "votes twice", "vote of term" },
+  { name = "votes", "votes twice", "node's vote in term" },
   { name = "terms", "message has term", "the node's term decreases" },
   { name = "append-only", "leader append%-only", "truncates its log" },
   { name = "log matching", "log matching", "the term decreases" },
-  { name = "commitment", "by counting", "voters have on disk" },
+  { name = "commitment", "by counting", "voters have the entry on disk" },
   { name = "completeness", "leader completeness" },
   { name = "state machine safety", "state machine safety" },
   { name = "members", ": members:" },

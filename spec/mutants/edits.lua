@@ -4,8 +4,8 @@
 
 local M = {}
 
---- Replaces a text that occurs exactly once. Raises an error if the text is missing or occurs twice, because the
--- source has then changed.
+--- Replaces a text that occurs exactly once. Raises an error if the text is missing or occurs twice, which means that
+-- the source has changed since the edit was written.
 -- @tparam table edit a list with the path of the file, the old text and the new text
 -- @tparam string source the content of the file
 -- @treturn string the changed content

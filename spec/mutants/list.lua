@@ -1,16 +1,21 @@
---- Known bugs of Raft implementations, including this one, as changes to this code. `make mutants` applies one change
--- at a time.
+--- Known bugs of this and other Raft implementations. Each bug is written as a change to the source of kvserver.
+-- `make mutants` applies one change at a time.
 --
 -- `bug` describes the bug. `seen` names the project in which this bug or a similar one has occurred, and the issue or
 -- the commit that fixed it. If no such case is known, `seen` is the source of the rule that the bug breaks: a section
 -- of the thesis, or this project.
 --
 -- `expect` names the detectors of the campaign that can find the bug first; they are in detectors.lua. The campaign is
--- scenarios/campaign.lua, unless `campaign` names another scenario. The campaign cannot find bugs that only cost time,
--- that need many coincidences, or that are in code that it does not run. For these bugs, `spec` is the file of a spec,
--- and `expect` is the title of the test that must fail, or the beginning of this title.
+-- scenarios/campaign.lua, unless `campaign` names another scenario.
 --
--- Each edit is a file, a text that occurs in the file exactly once, and the new text.
+-- The campaign cannot find a bug that
+--   - only causes delays,
+--   - needs many coincidences, or
+--   - is in code that the campaign does not run.
+-- For such a bug, `spec` names a spec file, and `expect` is the title of the test that must fail, or the beginning of
+-- this title.
+--
+-- Each edit is a list: { file, old text, new text }. The old text must occur in the file exactly once.
 
 local CORE <const> = "src/raft/core/"
 local NODE <const> = "src/raft/"
@@ -352,7 +357,7 @@ return {
     name = "rounds-with-entries-only", seen = "etcd#7617",
     bug = "a read waits for the followers' disks, because its read round is sent together with entries",
     spec = "spec/raft/core/read_spec.lua",
-    expect = { "is confirmed without waiting for the followers to write the entries of the same turn" },
+    expect = { "is confirmed without waiting for the followers to write entries that were proposed in the same turn" },
     edits = { { CORE .. "leader.c", "  if (!peer->heartbeat_due && raft->round <= peer->sent_round) return;",
       "  bool entries = peer->next_index <= raft->last_index;\n"
         .. "  if (!peer->heartbeat_due && (raft->round <= peer->sent_round || entries)) return;" } },
@@ -432,14 +437,14 @@ return {
     name = "same-term-entries-replaced", seen = "the thesis, 3.5",
     bug = "a follower replaces entries that it received from the leader of the same term",
     spec = "spec/raft/core/follower_spec.lua",
-    expect = { "refuses entries that differ from earlier entries of the same leader" },
+    expect = { "refuses entries that conflict with entries which the same leader sent earlier" },
     edits = { { CORE .. "follower.c", "  return before < raft->verified_index || ", "  return " } },
   },
   {
     name = "fixed-leader-commits-unsynced", seen = "etcd#14370",
     bug = "a fixed leader commits entries that are not on its disk, and can lose them in a restart",
     spec = "spec/raft/core/fixed_leader_spec.lua",
-    expect = { "no entry is committed before it is on the leader's own disk" },
+    expect = { "an entry is committed only after it is on the leader's own disk" },
     edits = { { CORE .. "leader.c",
       "  if (raft->config.has_fixed_leader) index = raft_min(index, raft->durable_index);\n", "" } },
   },
@@ -839,7 +844,7 @@ return {
     name = "pieces-accepted-anywhere", seen = "logcabin#174",
     bug = "a piece of a snapshot is accepted although the piece before it is missing",
     spec = "spec/raft/node/snapshot_spec.lua",
-    expect = { "continues with the pieces of a new leader that has the same snapshot" },
+    expect = { "continues the transfer with a new leader that has the same snapshot" },
     edits = { { NODE .. "snapshot_receiver.c", "  return install->offset == end && space",
       "  return install->offset <= end + RAFT_PIECE_BYTES_MAX && space" } },
   },
@@ -929,7 +934,7 @@ return {
     name = "async-place-not-released", seen = "this project",
     bug = "an asynchronous write that is refused at once keeps its place in the cache forever",
     spec = "spec/httpapi/ops_spec.lua",
-    expect = { "is refused like a synchronous write, and then occupies no slot in the result cache" },
+    expect = { "is refused like a synchronous write; a refused write occupies no slot in the result cache" },
     edits = { { ASYNC, "  opcache_release(dkv->cache, number);\n  end_write", "  end_write" } },
   },
   {
@@ -945,7 +950,7 @@ return {
     name = "large-message-never-fits", seen = "this project",
     bug = "a message that exceeds the limit of bytes in flight is dropped while other messages are in flight",
     spec = "spec/raft/transporthttp/link_spec.lua",
-    expect = { "sends a message that alone exceeds the limit of bytes in flight" },
+    expect = { "sends a message that is larger than the in-flight byte limit" },
     edits = { { "src/raft/transporthttp/transporthttp.c",
       "entries.len == 0 || link->sent_bytes <= LINK_INFLIGHT_BYTES_MAX;",
       "link->sent_count == 0 || link->sent_bytes + entries.len <= LINK_INFLIGHT_BYTES_MAX;" } },
@@ -1033,7 +1038,7 @@ return {
     name = "readers-never-lead", seen = "this project",
     bug = "a reader does not campaign, although it can be the only member with the entry that made it a reader",
     spec = "spec/raft/core/members_spec.lua",
-    expect = { "can elect a leader if a voter becomes a reader, and only this node has the entry with the change" },
+    expect = { "can elect a leader if a voter becomes a reader, and only the new reader has the entry" },
     edits = { { CORE .. "election.c", "  if (raft_own_bit(raft) == 0) return false;",
       "  int position = raft_position_of(&raft->members, raft->config.self);\n"
         .. "  if (position < 0 || raft->members.list[position].role == MEMBER_READER) return false;" } },
@@ -1207,7 +1212,7 @@ return {
     name = "condition-of-a-retry", seen = "etcd#18424",
     bug = "a repeated write fails because its first attempt has changed the key",
     spec = "spec/kvsm/kvsm_spec.lua",
-    expect = { "has the same result for a repeated request, even if the key has changed since" },
+    expect = { "has the same result for a retry, even if the key has changed since" },
     edits = { { "src/kvsm/kvsm.c", "    if (record.last_seq >= command->seq) {",
       "    if (record.last_seq >= command->seq && command->condition.type == CONDITION_NONE) {" } },
   },
@@ -1240,7 +1245,7 @@ return {
     name = "slow-backup", seen = "this project",
     bug = "a slow client of a backup makes the node keep all old values in memory",
     spec = "spec/httpapi/backup_spec.lua",
-    expect = { "is cut off if its client reads too slowly, so that the node does not keep too many old values" },
+    expect = { "is aborted if its client reads too slowly, so that the node does not keep too many old values" },
     edits = { { "src/httpapi/routes_backup.c", "if (kept <= KEPT_BYTES_MIN) return;", "if (kept > 0) return;" } },
   },
 
@@ -1278,7 +1283,7 @@ return {
     name = "lease-ends-early", seen = "etcd#12528",
     bug = "a lease ends before its TTL has passed",
     spec = "spec/kvsm/leases_spec.lua",
-    expect = { "ends after its TTL, and not before, and deletes its keys" },
+    expect = { "ends only after its TTL, and then deletes its keys" },
     edits = { { "src/kvsm/kvsm.c", "deadline_ms >= leases->time_ms)", "deadline_ms >= leases->time_ms + 100)" } },
   },
   -- ---- watchers ----
@@ -1314,7 +1319,7 @@ return {
     name = "histogram-not-cumulative", seen = "zilla#278",
     bug = "a bucket of a histogram does not include the smaller buckets",
     spec = "spec/metrics/text_spec.lua",
-    expect = { "has histograms with cumulative buckets, of which the last is +Inf" },
+    expect = { "has histograms with cumulative buckets; the last bucket is +Inf" },
     edits = { { "src/metrics/text.c", "    cumulative += histogram->buckets[i];",
       "    cumulative = histogram->buckets[i];" } },
   },
@@ -1322,7 +1327,7 @@ return {
     name = "ready-by-own-commit", seen = "arcadedb#7131",
     bug = "a member reports that it is ready when it has applied its own commit index instead of the leader's",
     spec = "spec/raft/node/ready_spec.lua",
-    expect = { "is not ready after a restart until it has applied the entries that were committed meanwhile" },
+    expect = { "is not ready after a restart until it has applied the entries that were committed while it was down" },
     edits = { { NODE .. "status.c",
       "  if (commit < readiness->leader_commit) commit = readiness->leader_commit;", "  (void)readiness;" } },
   },
@@ -1330,7 +1335,7 @@ return {
     name = "log-blocks-on-pipe", seen = "clice#514",
     bug = "writing a log line blocks the node while nobody reads stderr",
     spec = "spec/base/log_spec.lua",
-    expect = { "drops lines instead of blocking on a full pipe, and logs their number later" },
+    expect = { "drops lines instead of blocking on a full pipe, and later logs how many it has dropped" },
     edits = { { "src/base/log.c", "O_WRONLY | O_NONBLOCK | O_NOCTTY", "O_WRONLY | O_NOCTTY" } },
   },
 }

@@ -20,7 +20,7 @@ describe("the known bugs", function()
     end
   end)
 
-  it("have unique names, and expect only detectors and titles of specs that exist", function()
+  it("have unique names, and expect only existing detectors and spec titles", function()
     local names, known = {}, {}
     for _, detector in ipairs(detectors) do known[detector.name] = true end
     for _, mutant in ipairs(all) do
@@ -61,7 +61,7 @@ local function is_removed(path, line)
 end
 
 describe("the list of removed syncs", function()
-  it("has every sync of a node, except for two that only improve speed", function()
+  it("covers every sync that a node performs, except for two that only improve speed", function()
     local left = {}
     local list <close> = assert(io.popen("ls src/raft/*.c src/raft/storage/*.c src/server/*.c"))
     for path in list:lines() do

@@ -2,9 +2,9 @@
 --
 --     kvserver --script spec/mutants/run.lua --build DIR [--seeds N] [--only NAME,...] [--no-clean-run]
 --
--- DIR has a finished build of this source; the copy goes to DIR/mutants. The bugs are in list.lua, syncs.lua and
--- scenarios.lua, with the test that must find each of them. The campaign must find its bugs within N seeds. The
--- unchanged source must pass all these tests.
+-- DIR must contain a finished build of this source. The copy is created in DIR/mutants. The bugs are in list.lua,
+-- syncs.lua and scenarios.lua. Each bug names the test that must find it. If this test is the campaign, it must find
+-- the bug within N seeds. The unchanged source must pass all these tests.
 --
 -- Prints a table. The exit code is 1 if a bug was not found as expected, or if the unchanged source failed a test.
 local directory = require "spec.support.directory"
@@ -53,7 +53,7 @@ local function write_file(path, text)
   file:write(text)
 end
 
--- Returns the source file that an edit changes, and its object file.
+-- Returns the paths of the source file that an edit changes and of the corresponding object file.
 local function places(copy, edit)
   return copy .. "/" .. edit[1], copy .. "/build/" .. (edit[1]:gsub("%.c$", ".o"))
 end
@@ -68,7 +68,7 @@ local function plant(copy, mutant)
   end
 end
 
--- Restores the source and the object with their old modification times.
+-- Restores the source files and the object files with their old modification times.
 local function undo(copy, mutant)
   for _, edit in ipairs(mutant.edits) do
     for _, place in ipairs { places(copy, edit) } do
@@ -96,7 +96,7 @@ local function campaign(kvserver, file, seeds)
   return done
 end
 
--- Returns the detector of the first failure, its message, and the seed. Returns nil if the campaign passes.
+-- Returns the detector, the message and the seed of the first failure. Returns nil if the campaign passes.
 local function by_campaign(kvserver, mutant, seeds)
   local done = campaign(kvserver, mutant.campaign, seeds)
   if done.code == 0 then return nil end

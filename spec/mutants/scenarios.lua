@@ -1,8 +1,8 @@
 --- Bugs that scenarios must find, at least one for each check of kvserver.check. The explanation of the failed check
 -- must identify the bug.
 --
--- The format is that of list.lua, with two differences: `scenario` has the scenario file and the world, and `expect` is
--- a text from the explanation.
+-- The format is as in list.lua, with two differences: `scenario` names the scenario file and the world, and
+-- `expect` is a text that the explanation must contain.
 local list = require "spec.mutants.list"
 local syncs = require "spec.mutants.syncs"
 
@@ -17,7 +17,7 @@ local function edits_of(name, ...)
   error("no bug is called " .. name)
 end
 
--- Returns a bug that a scenario must find. `only` is a pattern for the names of the scenarios in the file.
+-- Returns a bug that a scenario must find. `only` is a pattern that selects scenarios in the file by name.
 local function scenario(check, bug, file, world, edits, expect, only)
   return {
     name = "scenario-" .. check, seen = file .. ", " .. world, bug = bug, edits = edits, expect = { expect },
@@ -58,7 +58,7 @@ local HIDES_LEASED_KEYS <const> = {
     "  if (state->history != NULL && lease == 0)\n    history_add(" },
 }
 
--- Turns off the comparison of the members' states, which would find the bug before the scenario does.
+-- Turns off the comparison of the members' states. This comparison would find the bug before the scenario does.
 local NODES_DO_NOT_COMPARE <const> = {
   "src/raft/digests.c", "  if (theirs->index == 0 || ", "  if (theirs != NULL || ",
 }
@@ -82,7 +82,7 @@ return {
   scenario("watches", "watchers are not told of writes with a lease", "watch", "inproc", HIDES_LEASED_KEYS,
     "a watcher missed the write", "each change once"),
   scenario("fencing", "the version of a new key is 1, so all holders of a lock get the same token", "lock", "sim",
-    VERSIONS_BEGIN_AGAIN, "the store accepts an earlier holder after a later one", "whatever the clocks do"),
+    VERSIONS_BEGIN_AGAIN, "the store accepted a former holder after a later holder", "whatever the clocks do"),
   scenario("early-expiry", "a lease ends before its TTL has passed", "lock", "sim", edits_of "lease-ends-early",
     "a lease ended early", "whatever the clocks do"),
 }

@@ -1,5 +1,5 @@
 --- Bugs that each remove one sync of a file or a directory. scenarios/torture.lua, which kills nodes and cuts their
--- power, must find most of them. Specs must find the others. The format is that of list.lua.
+-- power, must find most of them. Specs must find the others. The format is as in list.lua.
 --
 -- This list omits the syncs in src/server/restore.c, because an interrupted restore begins again. It also omits syncs
 -- that only improve speed: the syncs of a spare segment while it is filled with zeros, and the syncs between the parts
@@ -71,7 +71,7 @@ return {
     "    result = fdatasync(file->fd);", "    result = file->fd < 0 ? -1 : 0;"),
   without_call("fsync", "a sync of a directory does not call fsync",
     "    result = fsync(fd);", "    result = fd < 0 ? -1 : 0;"),
-  -- A node creates snap/ first and wal/ later. Then it syncs their parent directory, which makes both of them
+  -- A node creates snap/ first and wal/ later. Then it syncs the parent directory, which makes both directories
   -- durable. So only a spec of the snapshot files can find this bug.
   {
     name = "no-sync-of-snapshot-directory", seen = "etcd#6368", bug = "the new directory snap/ is not durable",

@@ -1,5 +1,5 @@
-/* native.closing_node: destroys a Raft node while two writes and a read wait. When one of these requests ends, its
- * callback starts three new requests, which the node must refuse.
+/* native.closing_node: destroys a Raft node while two writes and a read are pending. When one of these requests ends,
+ * its callback starts three new requests, which the node must refuse.
  *
  *   local ended, accepted = require("native.closing_node").run()
  *     ended: the number of requests that ended with STATUS_CLOSED

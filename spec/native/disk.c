@@ -220,8 +220,8 @@ static int disk_sync_directory(lua_State *L) {
   return lua_push_result(L, status, &err);
 }
 
-/* Appends the name to a buffer instead of a Lua table. Lua can raise an error, which must not jump over the C frames
- * of `list`. */
+/* Appends the name to a buffer. Adding it to a Lua table could raise an error, and a Lua error must not jump over the
+ * C frames of `list`. */
 static void collect_name(void *context, const char *name) {
   buffer_append(context, name, strlen(name) + 1);
 }

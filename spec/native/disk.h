@@ -8,8 +8,8 @@
 #include "raft/storage/disk.h"
 #include "sim/simdisk.h"
 
-/* A disk and the number of its users: its userdata, open files, and objects of other bindings. Lua can finalize them in
- * any order, so the last user closes the disk. */
+/* A reference-counted disk. Its users are its userdata, its open files, and objects of other bindings. Lua can finalize
+ * the users in any order, so the last user closes the disk. */
 struct lua_disk {
   struct disk *base;
   struct simdisk *simulated; /* the simulated disk, or NULL for a real disk */

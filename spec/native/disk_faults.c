@@ -6,8 +6,8 @@
  *                      were open cannot be used afterwards
  *   d:clone() -> disk  copies all files; the copies are durable
  *   d:fail{call = kind | nil, after = count, status = "io" | "disk_full", once = boolean}
- *                      makes calls of this kind fail, or all calls. The first `after` calls still succeed. `once`: only
- *                      one call fails
+ *                      makes calls of this kind fail; nil means any kind. The first `after` calls still succeed. With
+ *                      `once`, only one call fails
  *   d:heal()           ends the effect of d:fail
  *   d:failed() -> whether a fault occurred    d:set_capacity(bytes | nil)
  *   d:flip(name, offset, bit) -> boolean      flips a bit; false if the file has no such byte

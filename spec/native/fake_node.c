@@ -13,8 +13,8 @@
  *   fake:apply(node, 7, {op = "put", key = "k", value = "v"})   -- applies a command to the server's state machine
  *
  * The fake node holds proposals until `complete` ends them; number 1 is the oldest. Reads succeed at the end of the
- * current turn of the event loop. After fake:hold_reads(true), they are held until `complete_read` ends them. Cancelled
- * operations are removed and counted. All functions run on the loop thread. */
+ * current turn of the event loop. After fake:hold_reads(true), reads are held until `complete_read` ends them.
+ * Cancelled operations are removed and counted. All functions run on the loop thread. */
 #include <lauxlib.h>
 #include <lua.h>
 #include <stdlib.h>
@@ -362,8 +362,8 @@ static struct apply_result check_result(lua_State *L, int table) {
   return result;
 }
 
-/* complete(n, status [, {index, ok, deleted, err_code, err_msg, replay}]): ends the n-th held proposal. The status "ok"
- * needs the table. */
+/* complete(n, status [, {index, ok, deleted, err_code, err_msg, replay}]): ends the n-th held proposal. The table is
+ * required if the status is "ok". */
 static int complete(lua_State *L) {
   struct fake *fake = check_fake(L);
   struct held *held = check_nth(L, 2, &fake->writes);

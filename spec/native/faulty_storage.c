@@ -44,7 +44,7 @@ static struct mem_state copy_state(const struct mem_state *state) {
   return copy;
 }
 
-/* Frees the content of *old and replaces it by `state`. Takes `state`. */
+/* Frees the content of *old and replaces it with `state`. Takes ownership of `state`. */
 static void replace_state(struct mem_state *old, struct mem_state state) {
   buffer_deinit(&old->log.bytes);
   buffer_deinit(&old->log.slots);

@@ -6,9 +6,9 @@
 
 #include "kvsm/history.h"
 
-/* Pushes the changes after an index: {{index =, {key =, value =, created =}, ...}, ...}. A deletion has only `key`, and
- * `expired` if the key has expired. If the history does not have all changes after this index, pushes nil and the
- * lowest index after which it has all changes. Returns the number of pushed values. */
+/* Pushes the changes after an index: {{index =, {key =, value =, created =}, ...}, ...}. A deletion has only the field
+ * `key`, plus `expired` if the key has expired. If some changes after this index are missing, pushes nil and the lowest
+ * index after which the history is complete. Returns the number of pushed values. */
 int lua_history_push(lua_State *L, const struct history *history, uint64_t after);
 
 #endif

@@ -6,8 +6,10 @@
  *   local events = parser:feed("GET /kv/a%2Fb?read=stale HTTP/1.1\r\nHost: h\r\n\r\n")
  *   events[1].type, events[1].path  --> "message", "/kv/a%2Fb"
  *
- * An event is a table whose `type` is "message" (with the fields of lua_http_push_message), "continue" (a large body
- * follows, or the client waits for a 100 Continue) or "failure" (with `status` and `text`; always the last event). */
+ * An event is a table with one of these values in its field `type`:
+ *   "message"    the event has the fields that lua_http_push_message sets
+ *   "continue"   a large body follows, or the client waits for a 100 Continue
+ *   "failure"    the event has the fields `status` and `text`; it is always the last event */
 #include "http.h"
 
 #include <lauxlib.h>

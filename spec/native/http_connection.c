@@ -13,24 +13,28 @@
  *   needs_body(head) -> boolean                 for requests with "Expect: 100-continue"; default: true
  *   error_body(status, text) -> string          default: the text
  *   max_body, request_timeout_ms, idle_timeout_ms
- *   member = {max_body =, ...}                  replaces these three limits for paths below /raft/
- *   client = 0                                  identifies the client for the limits per client; below 4096
+ *   member = {max_body =, ...}                  replaces the three limits above for paths below /raft/
+ *   client = 0                                  the client's number (below 4096), for the per-client limits
  *   members_only = true                         answers 503 to all requests to which `member` does not apply
- *   shared = http.shared(memory_bytes_max)      limits that connections share. shared:used() returns the used
- *                                               memory; shared:requests(count [, of_client]) sets the number of
- *                                               requests in flight, and how many of them belong to client 0
+ *   shared = http.shared(memory_bytes_max)      limits that several connections share
+ *
+ * Methods of `shared`:
+ *   used() -> bytes                  the memory in use
+ *   requests(count [, of_client])    sets how many requests are in flight: `count` in total, `of_client` for client 0
  *
  * Methods of an exchange:
- *   reply(status, content_type, extra, body)             sends the whole response; `extra` has further header lines
+ *   reply(status, content_type, extra, body)             sends the whole response; `extra`: additional header lines
  *   stream(status, content_type, extra, {next =, finish =, length = | nil})
  *     sends the response in pieces. next() returns a piece, and "more", "last", "failed" or "later". After "later",
  *     exchange:wake() makes the connection call next() again. finish() is called at the end. `length` is the size of
  *     the body. next() may call exchange:wake_at(time), exchange:input_ended() and exchange:change_status(status)
- *   yield(step)                  inside `handle` or a step: continues in a later turn with step(request)
+ *   yield(step)                  calls step(request) in a later turn; allowed only in `handle` or in a step
  *
- * An error in a function of the spec must not jump over the C frames of the connection. So the method that the spec
- * called raises the error at its end. A request gets a response with status 500 if `handle` fails before it replies, or
- * if the exchange is garbage collected without a response. */
+ * An error in a Lua callback must not unwind the C frames of the connection. So the error is saved, and the method that
+ * the spec called raises it before returning.
+ *
+ * A request gets a response with status 500 if `handle` fails before it replies, or if the exchange is garbage
+ * collected without a response. */
 #include <lauxlib.h>
 #include <lua.h>
 
@@ -88,8 +92,8 @@ static int reply(lua_State *L) {
   return 0;
 }
 
-/* exchange:set_token(number): counts the request for an access token. Returns false if the token has too many requests
- * in flight. */
+/* exchange:set_token(number): counts the request against the limit of an access token. Returns false if the token has
+ * too many requests in flight. */
 static int exchange_set_token(lua_State *L) {
   struct lua_exchange *exchange = luaL_checkudata(L, 1, exchange_type);
   lua_pushboolean(L, http_exchange_set_token(exchange->exchange, (uint32_t)luaL_checkinteger(L, 2)));
@@ -159,7 +163,7 @@ static int run_handle(lua_State *L) {
   lua_getfield(L, 2, "handle");
   lua_http_push_message(L, call->request);
   struct lua_exchange *exchange = lua_newuserdatauv(L, sizeof *exchange, 1);
-  /* The exchange keeps the options alive, because their field `shared` counts the request until it is answered. */
+  /* The exchange keeps the options alive, because options.shared counts the request until it is answered. */
   lua_pushvalue(L, 2);
   lua_setiuservalue(L, -2, 1);
   *exchange = (struct lua_exchange){.exchange = NULL, .connection = call->connection};
@@ -186,8 +190,8 @@ static int run_error_body(lua_State *L) {
   return 0;
 }
 
-/* Runs a function with the arguments `call` and the options table. Saves the first error, which `finish` raises at the
- * end of the method. `begin` has reserved the stack slots. */
+/* Calls `function` in protected mode, and passes it `call` and the options table. Saves the first error, which
+ * end_method raises later. begin_method has reserved the stack slots. */
 static void call_lua(struct call *call, lua_CFunction function) {
   lua_State *L = call->connection->L;
   lua_pushcfunction(L, function);
@@ -245,8 +249,9 @@ static void on_space(void *context) {
   call_lua(&call, run_waiting);
 }
 
-/* exchange:wait_for_space(f) -> false if there is space for the response; then the spec must reply at once. Otherwise
- * returns true, and calls f() when there is space or the client has disconnected; f must reply. */
+/* exchange:wait_for_space(f) -> whether the response must wait for space
+ *   false: there is space, and the spec must reply at once
+ *   true: f() is called when there is space or the client has disconnected; f must reply */
 static int wait_for_space(lua_State *L) {
   struct lua_exchange *exchange = luaL_checkudata(L, 1, exchange_type);
   luaL_checktype(L, 2, LUA_TFUNCTION);
@@ -284,7 +289,7 @@ static void on_step(void *context, const struct http_message *request) {
   call_lua(&call, run_step);
 }
 
-/* exchange:yield(step): step(request) is called in a later turn, or step(nil) if the client has disconnected. */
+/* exchange:yield(step): calls step(request) in a later turn, or step(nil) if the client has disconnected. */
 static int yield(lua_State *L) {
   struct lua_exchange *exchange = luaL_checkudata(L, 1, exchange_type);
   luaL_checktype(L, 2, LUA_TFUNCTION);
@@ -350,7 +355,7 @@ static int stream(lua_State *L) {
   lua_setfield(L, 5, "content_type");
   lua_pushvalue(L, 5);
   lua_rawsetp(L, LUA_REGISTRYINDEX, exchange);
-  /* Do not start a stream on a closed connection: `finish` would run outside of a method of the connection. */
+  /* Do not start a stream on a closed connection: the stream's finish() would run outside any connection method. */
   if (!http_exchange_alive(exchange->exchange)) {
     answer_500(exchange);
     return luaL_error(L, "the client has disconnected");
@@ -404,9 +409,9 @@ static struct lua_connection *check_connection(lua_State *L) {
   return connection;
 }
 
-/* Begins a method that can call the handler. Saves the Lua state, and the time from the argument at `now_index`, if
- * there is one. */
-static struct lua_connection *begin(lua_State *L, int now_index) {
+/* Begins a method that can call the handler, and saves the Lua state. The optional argument at `now_index` sets the
+ * current time. */
+static struct lua_connection *begin_method(lua_State *L, int now_index) {
   struct lua_connection *connection = check_connection(L);
   luaL_argcheck(L, connection->L == NULL, 1, "the handler must not call methods of its connection");
   connection->now_ms = (uint64_t)luaL_optinteger(L, now_index, (lua_Integer)connection->now_ms);
@@ -416,7 +421,7 @@ static struct lua_connection *begin(lua_State *L, int now_index) {
 }
 
 /* Raises the saved error of the handler, if any. */
-static int finish(lua_State *L, struct lua_connection *connection) {
+static int end_method(lua_State *L, struct lua_connection *connection) {
   connection->L = NULL;
   if (lua_getiuservalue(L, 1, ERROR_SLOT) == LUA_TNIL) return 0;
   lua_pushnil(L);
@@ -426,28 +431,28 @@ static int finish(lua_State *L, struct lua_connection *connection) {
 
 static int feed(lua_State *L) {
   struct bytes in = lua_check_bytes(L, 2);
-  struct lua_connection *connection = begin(L, 3);
+  struct lua_connection *connection = begin_method(L, 3);
   http_connection_feed(connection->connection, in, connection->now_ms);
-  return finish(L, connection);
+  return end_method(L, connection);
 }
 
 /* connection:finish(now): reports that the client has closed its sending side (FIN) */
 static int end_input(lua_State *L) {
-  struct lua_connection *connection = begin(L, 2);
+  struct lua_connection *connection = begin_method(L, 2);
   http_connection_end(connection->connection, connection->now_ms);
-  return finish(L, connection);
+  return end_method(L, connection);
 }
 
 static int resume(lua_State *L) {
-  struct lua_connection *connection = begin(L, 2);
+  struct lua_connection *connection = begin_method(L, 2);
   http_connection_resume(connection->connection, connection->now_ms);
-  return finish(L, connection);
+  return end_method(L, connection);
 }
 
 static int tick(lua_State *L) {
-  struct lua_connection *connection = begin(L, 2);
+  struct lua_connection *connection = begin_method(L, 2);
   http_connection_tick(connection->connection, connection->now_ms);
-  return finish(L, connection);
+  return end_method(L, connection);
 }
 
 static int drain(lua_State *L) {
@@ -455,7 +460,7 @@ static int drain(lua_State *L) {
   return 0;
 }
 
-/* connection:output(bytes_max) -> removes and returns pending output, by default all of it */
+/* connection:output([bytes_max]): removes and returns the pending output, or at most `bytes_max` bytes of it */
 static int output(lua_State *L) {
   struct http_connection *connection = check_connection(L)->connection;
   struct bytes ready = http_connection_output(connection);
@@ -552,9 +557,9 @@ static const luaL_Reg exchange_methods[] = {{"reply", reply},
                                             {"__gc", collect_exchange},
                                             {NULL, NULL}};
 
-static lua_Integer opt_limit(lua_State *L, const char *name, lua_Integer otherwise, lua_Integer max) {
+static lua_Integer opt_limit(lua_State *L, const char *name, lua_Integer fallback, lua_Integer max) {
   lua_getfield(L, -1, name);
-  lua_Integer value = luaL_optinteger(L, -1, otherwise);
+  lua_Integer value = luaL_optinteger(L, -1, fallback);
   if (value < 0 || value > max) luaL_error(L, "%s: expected 0 to %I", name, max);
   lua_pop(L, 1);
   return value;

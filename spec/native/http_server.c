@@ -8,11 +8,11 @@
  *   client:send("GET /b?us=50&pieces=9 ...")        the response has 9 pieces, and each takes 50 us. send returns false
  *                                                   if the connection is closed
  *   server:turn()                                   runs one turn that does not block
- *   server:take() -> {path, ...}                    the handled requests and created pieces since the last call,
- *                                                   in order
+ *   server:take() -> {path, ...}                    one path for each request that was handled and each piece that was
+ *                                                   created since the last call, in order
  *   client:receive() -> bytes                       the received bytes
  *
- * Requests to paths below /raft/ have the limits of cluster members. */
+ * The limits for cluster members apply to requests whose path is below /raft/. */
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>

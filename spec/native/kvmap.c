@@ -11,8 +11,7 @@
 #define MAP_TYPE      "kvserver.kvmap"
 #define SNAPSHOT_TYPE "kvserver.kvmap.snapshot"
 
-/* A map and the number of userdata that use it. The last userdata frees the map, because Lua can finalize userdata in
- * any order. */
+/* A reference-counted map. Lua can finalize the userdata that use the map in any order, so the last one frees it. */
 struct shared_map {
   struct kvmap *map;
   size_t users; /* number of userdata that use the map */

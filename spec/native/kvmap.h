@@ -10,8 +10,8 @@
  *   map:count()  map:bytes()
  *   map:entries([from [, limit]]) -> keys, values      in byte order, from the first key >= `from`
  *   map:reclaim(steps) -> more     frees memory in small steps; `more` is true if there is more to do
- *   map:dismantle(steps) -> more   frees the whole map in small steps; afterwards, only dismantle and close
- *                                  are allowed
+ *   map:dismantle(steps) -> more   frees the whole map in small steps; after the first call, only dismantle and
+ *                                  close are allowed
  *   map:close()  map:snapshot() -> snapshot
  *   snapshot:count()  snapshot:entries([from [, limit]]) -> keys, values  snapshot:release() */
 int lua_kvmap_new(lua_State *L);

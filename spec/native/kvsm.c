@@ -4,14 +4,14 @@
  *   local sm <close> = kvsm.new()                                   or kvsm.new{clients_max = 3, history_bytes = 4096}
  *   sm:apply(1, {op = "put", key = "k", value = "v"})               -> {ok = true}; also takes an encoded command
  *   sm:apply_noop(2)
- *   sm:get("k") -> "v", created, modified, lease, expires_in_ms | nil       without a lease, the last two are absent
+ *   sm:get("k") -> "v", created, modified, lease, expires_in_ms | nil       lease, expires_in_ms: only with a lease
  *   sm:lease(3) -> {ttl_ms =, expires_in_ms =, keys =} | nil
  *   sm:leases() -> {time_ms =, leases =, first_deadline_ms =, ended =}
  *   sm:mget{"k", "x"} -> {k = "v"}      sm:last_seen("c1") -> seq | nil
  *   sm:scan{prefix = "a", after = "ab", limit = 10, bytes_max = n}
  *     -> {{key =, value =, created =, modified =}, ...}, more
  *   sm:stats() -> {last_applied =, keys =, clients =, bytes =, level =, digest =, keys_digest =}
- *   sm:changes(after) -> see history.h
+ *   sm:changes(after) -> see spec/native/history.h
  *   sm:members() -> the index of the configuration, and the encoded configuration if there is one
  *   sm:snapshot() -> text       sm:restore(text [, piece_bytes]) -> true | nil, message
  *   sm:snapshot_view() -> view  view:index()  view:write() -> text  view:release()
@@ -34,8 +34,8 @@ int luaopen_native_kvsm(lua_State *L);
 #define MACHINE_TYPE "native.kvsm"
 #define VIEW_TYPE    "kvserver.kvsm.view"
 
-/* A state machine and the number of userdata that use it. The last userdata frees it, because Lua can finalize userdata
- * in any order. */
+/* A reference-counted state machine. Lua can finalize the userdata that use the state machine in any order, so the last
+ * one frees it. */
 struct shared_machine {
   struct kvsm *sm;
   size_t users; /* number of userdata that use the state machine */
@@ -64,12 +64,12 @@ static struct kvsm *check_machine(lua_State *L) {
 
 /* ---- creation ---- */
 
-/* Reads a positive number from the options table at index 1. Returns `otherwise` if there is no such field. */
-static lua_Integer opt_number(lua_State *L, const char *name, lua_Integer otherwise) {
-  if (lua_isnoneornil(L, 1)) return otherwise;
+/* Reads a positive number from the options table at index 1. Returns `fallback` if there is no such field. */
+static lua_Integer opt_number(lua_State *L, const char *name, lua_Integer fallback) {
+  if (lua_isnoneornil(L, 1)) return fallback;
   luaL_checktype(L, 1, LUA_TTABLE);
   lua_getfield(L, 1, name);
-  lua_Integer number = luaL_optinteger(L, -1, otherwise);
+  lua_Integer number = luaL_optinteger(L, -1, fallback);
   if (!lua_isnil(L, -1) && number <= 0) luaL_error(L, "%s: expected a positive number", name);
   return number;
 }
@@ -174,7 +174,7 @@ static int machine_apply_noop(lua_State *L) {
 
 /* ---- reads ----
  *
- * These functions copy the results while the state machine is locked, and push them to Lua after it is unlocked. */
+ * These functions copy the results while the state machine is locked, and push the copies to Lua after unlocking. */
 
 static int machine_get(lua_State *L) {
   struct kvsm *sm = check_machine(L);
@@ -194,7 +194,8 @@ static int machine_get(lua_State *L) {
   return 5;
 }
 
-/* Pushes and returns an array that points to the strings in the table at `arg`. Do not change the table afterwards. */
+/* Pushes and returns an array that points to the strings in the table at `arg`. Do not change the table while the array
+ * is in use. */
 static const struct bytes *push_keys(lua_State *L, int arg, size_t *count) {
   luaL_checktype(L, arg, LUA_TTABLE);
   *count = (size_t)luaL_len(L, arg);
@@ -236,16 +237,16 @@ static struct bytes push_string_option(lua_State *L, int table, const char *fiel
   return bytes_make(text, len);
 }
 
-static size_t size_option(lua_State *L, int table, const char *field, lua_Integer otherwise) {
+static size_t size_option(lua_State *L, int table, const char *field, lua_Integer fallback) {
   lua_getfield(L, table, field);
-  lua_Integer size = luaL_optinteger(L, -1, otherwise);
+  lua_Integer size = luaL_optinteger(L, -1, fallback);
   lua_pop(L, 1);
   luaL_argcheck(L, size >= 0, table, "expected 0 or more");
   return (size_t)size;
 }
 
-/* Pushes a list of entries. `copies` has their keys and values, and `found` has their versions. */
-static void push_found_entries(lua_State *L, struct bytes copies, const struct key_versions *found) {
+/* Pushes a list of entries. `copies` contains the key and the value of each entry. */
+static void push_found_entries(lua_State *L, struct bytes copies, const struct key_versions *versions) {
   struct bytes key, value;
   lua_newtable(L);
   for (lua_Integer at = 1; command_next_item(OP_BATCH_PUT, &copies, &key, &value); at++) {
@@ -254,11 +255,11 @@ static void push_found_entries(lua_State *L, struct bytes copies, const struct k
     lua_setfield(L, -2, "key");
     lua_pushlstring(L, (const char *)value.data, value.len);
     lua_setfield(L, -2, "value");
-    lua_set_integer(L, "created", found[at - 1].created);
-    lua_set_integer(L, "modified", found[at - 1].modified);
-    if (found[at - 1].lease != 0) {
-      lua_set_integer(L, "lease", found[at - 1].lease);
-      lua_set_integer(L, "expires_in_ms", found[at - 1].expires_in_ms);
+    lua_set_integer(L, "created", versions[at - 1].created);
+    lua_set_integer(L, "modified", versions[at - 1].modified);
+    if (versions[at - 1].lease != 0) {
+      lua_set_integer(L, "lease", versions[at - 1].lease);
+      lua_set_integer(L, "expires_in_ms", versions[at - 1].expires_in_ms);
     }
     lua_seti(L, -2, at);
   }

@@ -7,7 +7,7 @@
  * Checks:
  *   - Each mput writes the same value to the keys "a<i>" and "b<i>". So both keys have the same value in every view and
  *     every snapshot.
- *   - Each successful cas increments the key "n". So its final value is the number of successful cas operations.
+ *   - Each successful cas increments the key "n". So the final value of "n" is the number of these operations.
  *   - Snapshots are taken during writes, and later restored into new state machines. Each restore verifies the digest
  *     of the snapshot. */
 #include <inttypes.h>

@@ -1,4 +1,4 @@
-/* native.log: the rate limit of the log, in a separate copy of base/log.c, with a clock that the spec sets.
+/* native.log: the rate limit for log lines. This module uses its own copy of base/log.c, and the spec sets the clock.
  *
  *   pass(level, module, event, now_ms) -> whether the rate limit allows the line
  *   take(now_ms) -> {module =, event =, level =, count =}, or nil
@@ -7,7 +7,7 @@
 #include <lauxlib.h>
 #include <lua.h>
 
-#define log_write log_probe_write /* renames this copy, so that the program's log_write is not called */
+#define log_write log_probe_write /* distinguishes this copy of log_write from the program's copy */
 #include "base/log.c"             /* NOLINT(bugprone-suspicious-include) */
 
 int luaopen_native_log(lua_State *L);

@@ -4,14 +4,14 @@
  *   local hook = loop:hook(function() ... end)      runs the function at the end of each turn; hook:remove()
  *   local timer = loop:timer(function() ... end)    timer:arm(ms)  timer:disarm()
  *   local workers = loop:thread()                   one thread; or loop:pool()
- *   workers:run(ms, function() ... end)             runs a job that takes `ms`, then the function on the loop
+ *   workers:run(ms, function() ... end)             runs a job that takes `ms`, then calls the function on the loop
  *   workers:ran()                                   -> the number of finished jobs
  *   workers:close()
  *   loop:wake()   loop:now_ms()   loop:in_turn()
  *   loop:turn(block)                                -> false if the loop has nothing to wait for
  *   loop:close()                                    remove all hooks and timers first
  *
- * An error in a callback must not jump over the C frames of the loop. So it is printed, and ends the process. */
+ * An error in a callback must not unwind the C frames of the loop. So the error is printed, and the process ends. */
 #include <lauxlib.h>
 #include <lua.h>
 #include <stdatomic.h>
@@ -47,8 +47,8 @@ struct hook {
 };
 
 struct workers {
-  struct io_thread *thread; /* the single worker thread, or NULL if `pool` is used; both are NULL after close */
-  struct io_pool *pool;
+  struct io_thread *thread; /* the single worker thread; NULL if `pool` is used, and after close */
+  struct io_pool *pool;     /* the thread pool; NULL if `thread` is used, and after close */
   atomic_int ran;
 };
 

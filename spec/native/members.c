@@ -7,7 +7,7 @@
  *   members.decode(bytes) -> a table with the same fields, or nil
  *   members.remove(bytes, id) -> bytes        members.find(bytes, number) -> id | nil
  *   members.command(bytes) -> the encoded command       members.level_command(level)
- *   members.explain(command) -> a message that says why this version does not support the command | nil
+ *   members.explain(command) -> text | nil              says why this version does not support the command
  *   members.parse(text) -> host, port | nil             members.format(host, port) -> text
  *   members.start(count, random) -> start number        members.start_is_older(start, known) -> boolean */
 #include <lauxlib.h>

@@ -66,7 +66,7 @@ static int bounds(lua_State *L) {
 
 /* ---- text ---- */
 
-/* Reads the list of labels at `index`. Their strings stay on the stack, so that the labels remain valid. */
+/* Reads the list of labels at `index`. The names and values stay on the stack, so pointers to them remain valid. */
 static const struct metric_label *check_labels(lua_State *L, int index, struct metric_label *labels) {
   if (lua_isnoneornil(L, index)) return NULL;
   int count = (int)luaL_len(L, index);

@@ -8,7 +8,7 @@
  * Each thread reserves, releases and finishes its own operations, and looks up operations of all threads.
  *
  * Checks:
- *   - The result of an operation contains its number, so a lookup that returns another operation's result is detected.
+ *   - A lookup never returns the result of a different operation. Each result contains the number of its operation.
  *   - A pending operation is always found.
  *
  * The cache is small, so that it is sometimes full, and results expire during the run. */
@@ -80,8 +80,8 @@ static uint64_t take_own(struct worker *worker) {
   return number;
 }
 
-/* Finishes an operation. The mutex is held while the clock advances and the cache stores the result, because the cache
- * expects results in chronological order. */
+/* Finishes an operation. The cache expects results in chronological order. So this function holds the mutex while it
+ * advances the clock and stores the result. */
 static void finish(struct worker *worker) {
   struct hammer *hammer = worker->hammer;
   uint64_t number = take_own(worker);

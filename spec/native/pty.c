@@ -2,8 +2,8 @@
  *
  *   spawn(argv, rows, columns) -> fd of the master side, pid
  *   resize(fd, rows, columns)
- *   settings(fd) -> a text with the mode flags of the terminal
- *   wait(pid) -> nil while the process runs, else its exit code, or the negative number of the signal that ended it */
+ *   settings(fd) -> a string with the mode flags of the terminal
+ *   wait(pid) -> the exit code; -N if signal N ended the process; nil while the process is running */
 #include <lauxlib.h>
 #include <lua.h>
 #include <pty.h>

@@ -1,11 +1,11 @@
-/* native.raft: the Raft core, a memory storage, and complete Raft nodes. Nodes are numbers from 1; times are
+/* native.raft: the Raft core, a memory storage, and complete Raft nodes. Nodes are numbered from 1. Times are in
  * milliseconds.
  *
  *   local raft = require "native.raft"
  *   raft.core{...}      the Raft core, with a log that contains only terms: see raft_core.c
  *   raft.storage()      a memory storage: see raft_storage.c
  *   raft.node{...}      a complete node with its state machine; the spec delivers the messages: see raft_node.c
- *   raft.encode_entries{{term =, command = {op = ...} | bytes | nil}, ...} -> bytes     no command: a no-op
+ *   raft.encode_entries{{term =, command = {op = ...} | bytes | nil}, ...} -> bytes     a nil command is a no-op
  *   raft.decode_entries(bytes) -> {{term =, command =}, ...}, or nil if the bytes are incomplete
  */
 #include "raft.h"

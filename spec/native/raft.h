@@ -1,5 +1,5 @@
-/* Declarations that the files of the native.raft binding share. In Lua, a disk is its number, and nil means no disk.
- * All functions run on the loop thread. */
+/* Declarations that the files of the native.raft binding share. In Lua, a disk is represented by its number, and nil
+ * means no disk. All functions run on the loop thread. */
 #ifndef KV_SPEC_RAFT_H
 #define KV_SPEC_RAFT_H
 
@@ -15,15 +15,15 @@
 
 /* Stores a disk number in a field of the table at the top of the stack. Does nothing if `number` is RAFT_NONE. */
 void lua_raft_set_disk(lua_State *L, const char *field, uint64_t number);
-/* These functions read a field of the table at `table`. They return 0, false or `otherwise` for an absent field. */
+/* These functions read a field of the table at `table`. They return 0, false or `fallback` for an absent field. */
 uint64_t lua_raft_integer(lua_State *L, int table, const char *field);
-uint64_t lua_raft_integer_or(lua_State *L, int table, const char *field, uint64_t otherwise);
+uint64_t lua_raft_integer_or(lua_State *L, int table, const char *field, uint64_t fallback);
 bool lua_raft_boolean(lua_State *L, int table, const char *field);
 
 /* Reads the configuration at `table`: {cluster = 1, founded = true, index = 0, founders = 0, fixed_leader = nil,
  * list = {{number =, role = "voter"}, ...}}. */
 struct raft_members lua_raft_check_members(lua_State *L, int table);
-/* Pushes a table with every field of the message, except the entries (or their terms) of an append. */
+/* Pushes a table with the fields of the message. For an append, the entries and their terms are omitted. */
 void lua_raft_push_message(lua_State *L, const struct raft_message *message);
 /* Reads a message from the table at `table`. Raises an error for an unknown type. Leaves as.append.terms NULL and
  * entries_count 0. */
@@ -39,8 +39,8 @@ int lua_raft_push_status(lua_State *L, enum status status);
 
 /* ---- raft_storage.c ---- */
 
-/* A memory storage and the number of userdata that use it: its own and those of nodes. The last userdata frees the
- * storage, because Lua can finalize userdata in any order. */
+/* A reference-counted memory storage. The storage's userdata and each node that uses the storage hold one reference.
+ * Lua can finalize these userdata in any order, so the last one frees the storage. */
 struct lua_raft_storage {
   struct faulty_storage *memory;
   size_t users;
@@ -51,12 +51,12 @@ struct lua_raft_storage *lua_raft_test_storage(lua_State *L, int arg);
 /* Creates a memory storage. Returns owned: release the storage with lua_raft_storage_drop. */
 struct lua_raft_storage *lua_raft_storage_create(void);
 void lua_raft_storage_drop(struct lua_raft_storage *storage);
-/* Adds the methods of every storage (raft/storage/storage.h) to the metatable at the top of the stack. */
+/* Adds the methods that all storages share (raft/storage/storage.h) to the metatable at the top of the stack. */
 void lua_raft_add_storage_methods(lua_State *L);
 
 /* ---- raft_node.c ---- */
 
-/* Reads the fields of *options from the table at `table`. Absent fields keep their value. */
+/* Reads the fields of *options from the table at `table`. A field that the table lacks is not changed. */
 void lua_raft_read_snapshots(lua_State *L, int table, struct raft_node_snapshots *options);
 
 /* ---- the functions of the Lua module, and the registration of its types ---- */

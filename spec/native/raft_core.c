@@ -10,8 +10,8 @@
  *     entry_bytes: the size of each entry (default: 1)
  *
  *   core:step{type = "timeout", now = 300} -> {messages = {...}, commit_index = 0, deadline = 600, ...}
- *     The event has the fields of struct raft_event, and the output those of struct raft_output. The names of times
- *     lack the suffix _ms. The types of events are in event_names. An append message has the `terms` of its entries.
+ *     The argument has the fields of struct raft_event. The result has the fields of struct raft_output. Field names
+ *     omit the suffix _ms. event_names lists the event types. In an append message, `terms` lists the entries' terms.
  *
  *   core:state() -> the fields of struct raft that specs inspect; peers[n] is the state of peer n
  *   core:log() -> the terms of the entries in the log

@@ -1,5 +1,6 @@
 /* Converts Raft messages to Lua tables and back. The table of a message has the fields type, from, to, cluster, start
- * and term, and the fields of this message type in raft/core/message.h. The term of a snapshot is in snapshot_term. */
+ * and term. It also has the fields that raft/core/message.h defines for the message type. The term of a snapshot is in
+ * snapshot_term. */
 #include <lauxlib.h>
 #include <stdio.h>
 #include <string.h>
@@ -13,8 +14,8 @@ void lua_raft_set_disk(lua_State *L, const char *field, uint64_t number) {
   if (number != RAFT_NONE) lua_set_integer(L, field, number);
 }
 
-uint64_t lua_raft_integer_or(lua_State *L, int table, const char *field, uint64_t otherwise) {
-  uint64_t value = otherwise;
+uint64_t lua_raft_integer_or(lua_State *L, int table, const char *field, uint64_t fallback) {
+  uint64_t value = fallback;
   if (lua_getfield(L, table, field) != LUA_TNIL) {
     int is_integer;
     value = (uint64_t)lua_tointegerx(L, -1, &is_integer);

@@ -5,12 +5,12 @@
  *                                  heartbeat_ms = 50, election_min_ms = 300, election_max_ms = 600, inflight_max = 8,
  *                                  message_bytes_max = 65536, fixed_leader = nil, work_us = 0, look_us = 0}
  *     The founders are n1, n2, and so on. With joins = true, this node founds no cluster, but waits to be added.
- *     disk: the number of its disk (default: self)
+ *     disk: the number of this node's disk (default: self)
  *     new_cluster: the number of a cluster that this node founds (default: self)
  *     address: a number that stands for the address of the node (default: self). In the result of node:sent(), the
  *       field `node` of a message is the address of its receiver
  *     work_us: how far the clock of the node advances when the node applies an entry or answers a request
- *     look_us: how far this clock advances when the node reads it
+ *     look_us: how far the clock of the node advances each time it is read
  *     snapshot_threshold = 0, snapshot_threshold_bytes, snapshot_tail = 0, snapshot_tail_bytes, install_bytes: see
  *       struct raft_node_snapshots. If the storage has a snapshot, the node restores it first (raft_restart).
  *
@@ -19,10 +19,12 @@
  *   node:set_now(now)                   sets the time for calls before the next turn
  *
  * Network:
- *   node:receive(message [, token])     message.entries: encoded (raft.encode_entries); token: 1 .. 255, for a request
- *   node:sent() -> {message, ...}       the messages since the last call. An append has entries and entries_count. A
- *                                       reply has the token of its request. {type = "nothing", token =} means that the
- *                                       node does not reply to this request.
+ *   node:receive(message [, token])     message.entries is a string from raft.encode_entries. `token` (1 to 255)
+ *                                       identifies a request.
+ *   node:sent() -> {message, ...}       the messages that were sent since the last call:
+ *                                       - An append has the fields entries and entries_count.
+ *                                       - A reply has the token of its request.
+ *                                       - {type = "nothing", token =} means that the request gets no reply.
  *   node:peer_down(n)
  *
  * Disk and background work:
@@ -34,7 +36,7 @@
  * Requests:
  *   node:propose(command, deadline)  node:read(deadline)  node:wait_applied(index, deadline)
  *   node:change("add" | "update" | "remove" | "lead", n [, role [, address [, seq]]])
- *     These functions start a request. They return its number, or nil and the name of an error.
+ *     These functions start a request. They return the number of the request, or nil and the name of an error.
  *   node:outcome(number) -> status, index, result      returns nothing while the request is in progress
  *   node:cancel(number)
  *   node:transfer(n)  node:create_snapshot()           return true, or nil and the name of a status
@@ -42,7 +44,7 @@
  * State:
  *   node:status() -> {role =, ..., core = {...}, leader_id =, leader_addr =}
  *   node:get(key) -> value | nil
- *   node:changes(after) -> see history.h. The history has at most 2000 bytes.
+ *   node:changes(after) -> see spec/native/history.h. The history holds at most 2000 bytes.
  *   node:applied() -> {{index =, term =}, ...}      the entries that were applied since the last call
  *   node:installed() -> {index, ...}                the snapshots that were installed since the last call
  *   node:counts() -> {taken =, ...}     node:failed()    node:close()
@@ -78,7 +80,7 @@ struct node_wait {
 struct sent_head {
   struct raft_message message;
   uint16_t port; /* the port of the receiver; 0: unknown */
-  bool nothing;  /* whether this record means that the node does not reply to the request */
+  bool no_reply; /* true if the request gets no reply; then `message` is unused */
   size_t token;  /* the token of the request that this message answers; 0: none */
   size_t entries_bytes;
 };
@@ -86,7 +88,7 @@ struct sent_head {
 struct node_handle {
   struct raft_transport transport;  /* first member */
   struct raft_node *node;           /* the wrapped node; NULL once closed */
-  struct node_address fixed_leader; /* address of the fixed leader; its id is "" if leaders are elected */
+  struct node_address fixed_leader; /* address of the fixed leader; .id is "" if there is no fixed leader */
   struct kvsm *sm;
   struct lua_raft_storage *storage;
   struct buffer sent;      /* a sequence of struct sent_head, each followed by its entries */
@@ -134,7 +136,8 @@ static struct node_address address_of(uint64_t node) {
 static void record(struct node_handle *handle, const struct node_address *to, const struct raft_message *message,
                    void *token, struct bytes entries) {
   if (message == NULL && token == &handle->tokens[0]) return;
-  struct sent_head head = {.port = to != NULL ? to->port : 0, .nothing = message == NULL, .entries_bytes = entries.len};
+  struct sent_head head = {
+      .port = to != NULL ? to->port : 0, .no_reply = message == NULL, .entries_bytes = entries.len};
   if (message != NULL) head.message = *message;
   if (token != NULL) head.token = (size_t)((char *)token - handle->tokens);
   buffer_append(&handle->sent, &head, sizeof head);
@@ -154,7 +157,7 @@ static void transport_reply(struct raft_transport *transport, const struct node_
 static const struct raft_transport_ops transport_ops = {transport_send, transport_reply};
 
 static void push_sent(lua_State *L, const struct sent_head *head, struct bytes entries) {
-  if (head->nothing) {
+  if (head->no_reply) {
     lua_createtable(L, 0, 2);
     lua_pushstring(L, "nothing");
     lua_setfield(L, -2, "type");
@@ -163,7 +166,7 @@ static void push_sent(lua_State *L, const struct sent_head *head, struct bytes e
   }
   if (head->port != 0) lua_set_integer(L, "node", head->port - FIRST_PORT + 1u);
   if (head->token != 0) lua_set_integer(L, "token", head->token);
-  if (head->nothing || (head->message.type != RAFT_APPEND && head->message.type != RAFT_INSTALL)) return;
+  if (head->no_reply || (head->message.type != RAFT_APPEND && head->message.type != RAFT_INSTALL)) return;
   if (head->message.type == RAFT_APPEND) lua_set_integer(L, "entries_count", head->message.as.append.entries_count);
   lua_pushlstring(L, (const char *)entries.data, entries.len);
   lua_setfield(L, -2, "entries");

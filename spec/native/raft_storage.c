@@ -1,18 +1,18 @@
 /* The storage interface (raft/storage/storage.h) in Lua, and the memory storage. Calls that can fail return true, or
- * nil and the name of the status. Disks are numbers from 1.
+ * nil and the name of the status. Disks are numbered from 1.
  *
- * Methods of all storages, also of write-ahead logs (wal.c):
+ * Methods of all storages, including write-ahead logs (wal.c):
  *   storage:current_term()  storage:set_current_term(term)  storage:voted_for() -> disk | nil  storage:vote(disk)
  *   storage:load() -> {term =, voted_for =}       storage:save{...}
  *   storage:first_index()  storage:last_index()  storage:term_at(index) -> term | nil, status
  *   storage:append{{index =, term =, command = bytes}, ...}  storage:delete_from(index)
  *   storage:read(lo, hi) -> {{index =, term =, command = bytes}, ...} | nil, status
- *   storage:batch_end(lo, last, bytes_max)  storage:bytes(lo, hi) -> the encoded size of these entries
- *   storage:last_members(lo, hi) -> the index of the last of these entries with a configuration; 0: none
+ *   storage:batch_end(lo, last, bytes_max)  storage:bytes(lo, hi) -> the encoded size of the entries lo to hi
+ *   storage:last_members(lo, hi) -> the index of the last configuration entry from lo to hi; 0: none
  *   storage:truncate_prefix(index)  storage:reset(index, term)
  *   storage:record_snapshot(index, term)
- *   storage:snapshot() -> index, term                 of the newest recorded snapshot; 0, 0: none
- *   storage:newest_snapshot() -> index, term | nil    of the newest snapshot in the snapshot store
+ *   storage:snapshot() -> index, term                 the newest recorded snapshot; 0, 0 if there is none
+ *   storage:newest_snapshot() -> index, term | nil    the newest snapshot in the snapshot store
  *   storage:save_snapshot(index, term, bytes)         adds a snapshot to the snapshot store
  *   storage:sync(number)
  *
@@ -20,7 +20,7 @@
  *   local storage <close> = raft.storage()
  *   storage:set_space(bytes, full, is_short)    sets the free space that the storage reports
  *   storage:space_wanted() -> bytes | nil       the space that was requested after set_space
- *   storage:set_snapshot_max(bytes | nil)      writing a larger snapshot fails with "disk_full"
+ *   storage:set_snapshot_max(bytes | nil)      makes writes of larger snapshots fail with "disk_full"
  *   storage:complete() -> number, last index | nil     completes the oldest sync
  *   storage:crash()                            simulates a power cut
  *   storage:wipe()                             deletes everything
@@ -187,7 +187,7 @@ static int storage_append(lua_State *L) {
   return lua_raft_push_status(L, log->ops->append(log, entries, count));
 }
 
-/* Copies an entry without calling Lua, because the store is locked. The caller pushes the copies afterwards. */
+/* Copies an entry without calling Lua, because the store is locked. storage_read pushes the copies later. */
 static void copy_entry(void *context, const struct log_entry *entry) {
   log_entry_encode(context, entry->term, entry->command);
 }

@@ -1,5 +1,5 @@
-/* native.raftrpc: the transport of Raft messages over HTTP, without a Raft node. It has the two encodings of messages
- * (JSON and binary), and a transport that passes received messages to Lua.
+/* native.raftrpc: the transport of Raft messages over HTTP, without a Raft node. This module provides the two
+ * message encodings (JSON and binary), and a transport that passes received messages to Lua.
  *
  *   local raftrpc = require "native.raftrpc"
  *   local cluster = raftrpc.cluster({{id = "n1", port = 7001}, {id = "n2", port = 7002}}, "n1" [, cluster number])
@@ -37,9 +37,9 @@ static const char *const scratch_type = "kvserver.raftrpc.scratch";
 
 enum { WAITING_MAX = 256, CONNECTIONS_MAX = 64, TIMEOUT_MS = 1000, REQUEST_TIMEOUT_MS = 5000, IDLE_TIMEOUT_MS = 60000 };
 
-static lua_Integer option(lua_State *L, int table, const char *name, lua_Integer otherwise) {
+static lua_Integer option(lua_State *L, int table, const char *name, lua_Integer fallback) {
   lua_getfield(L, table, name);
-  lua_Integer value = luaL_optinteger(L, -1, otherwise);
+  lua_Integer value = luaL_optinteger(L, -1, fallback);
   if (value < 0) luaL_error(L, "%s: expected 0 or more", name);
   lua_pop(L, 1);
   return value;
@@ -53,7 +53,7 @@ static struct bytes opt_bytes(lua_State *L, int arg) {
 
 /* ---- clusters ---- */
 
-/* A configuration, in which the disks are numbered from 1 in the order of ids. */
+/* A cluster configuration. The disks are numbered from 1, in the order of the member ids. */
 struct lua_cluster {
   struct members members;
   struct member self;

@@ -1,4 +1,4 @@
-/* native.rawsocket: a TCP connection for specs with unusual clients, which send incomplete requests or reset the
+/* native.rawsocket: a raw TCP connection. Specs use it to simulate clients that send incomplete requests or reset the
  * connection.
  *
  *   open{host=, port=} -> socket, with the methods send, receive, shutdown, close, reset and unsent
@@ -35,14 +35,14 @@ struct goal {
   size_t searched; /* offset in the received bytes at which the search for `text` continues */
 };
 
-/* A socket, stored in a userdata. The callbacks use its address until io_tcp_close is called. */
+/* A socket, stored in a userdata. The callbacks point to this struct until io_tcp_close is called. */
 struct raw {
   struct io_tcp *tcp;     /* the TCP connection; NULL after close */
   struct io_timer *timer; /* timer for the deadline of a receive; NULL after close */
   bool connected;
   bool shutdown_after_out; /* whether to close the sending side once `out` is empty */
-  const char *over;        /* why no more data can arrive: "end" or "closed"; NULL while it can */
-  const char *over_text;
+  const char *end_reason;  /* why no more data can arrive: "end" or "closed"; NULL while data can arrive */
+  const char *end_message;
   struct buffer in;  /* bytes that were received, but not returned to Lua yet */
   struct buffer out; /* bytes that were queued by send, but not accepted by the kernel yet */
   struct goal goal;
@@ -101,8 +101,8 @@ static void receive_progress(struct raw *raw) {
   size_t len = goal_reached(raw);
   if (len > 0)
     receive_end(raw, len, NULL, NULL);
-  else if (raw->over != NULL)
-    receive_end(raw, raw->in.len, raw->over, raw->over_text);
+  else if (raw->end_reason != NULL)
+    receive_end(raw, raw->in.len, raw->end_reason, raw->end_message);
   else if (raw->in.len >= RECEIVED_BYTES_MAX)
     receive_end(raw, raw->in.len, "too_large", NULL);
 }
@@ -115,7 +115,7 @@ static void on_data(void *context, struct bytes data) {
 
 static void on_end(void *context) {
   struct raw *raw = context;
-  raw->over = "end";
+  raw->end_reason = "end";
   receive_progress(raw);
 }
 
@@ -124,14 +124,14 @@ static void raw_release(struct raw *raw, void (*close)(struct io_tcp *tcp), cons
   close(raw->tcp);
   raw->tcp = NULL;
   io_timer_destroy(raw->timer);
-  if (raw->over == NULL) raw->over = "closed";
-  raw->over_text = why;
+  if (raw->end_reason == NULL) raw->end_reason = "closed";
+  raw->end_message = why;
   receive_progress(raw);
 }
 
 static void on_closed(void *context, const char *why) {
   struct raw *raw = context;
-  raw->over = "closed";
+  raw->end_reason = "closed";
   raw_release(raw, io_tcp_close, why);
 }
 
@@ -156,8 +156,10 @@ static struct raw *check_raw(lua_State *L) {
   return luaL_checkudata(L, 1, raw_type);
 }
 
-/* send(bytes): queues the bytes and returns true. Returns nil, "closed" and an error message if the connection is
- * closed. Returns nil and "closed" after `shutdown`. */
+/* send(bytes): queues the bytes. Returns:
+ *   true                     on success
+ *   nil, "closed", message   if the connection is closed
+ *   nil, "closed"            after `shutdown` */
 static int raw_send(lua_State *L) {
   struct raw *raw = check_raw(L);
   size_t len;
@@ -165,7 +167,7 @@ static int raw_send(lua_State *L) {
   if (raw->tcp == NULL || raw->shutdown_after_out) {
     luaL_pushfail(L);
     lua_pushliteral(L, "closed");
-    lua_pushstring(L, raw->over_text);
+    lua_pushstring(L, raw->end_message);
     return 3;
   }
   buffer_append(&raw->out, data, len);
@@ -192,9 +194,16 @@ static struct goal read_goal(lua_State *L, struct bytes *text) {
   return goal;
 }
 
-/* receive{until_ = text or number of bytes, timeout_ms =} -> all bytes up to the end of this text, or this number of
- * bytes. If receiving ends earlier, returns the bytes so far and "end" (the peer has sent FIN), "closed" (and an
- * error message), "timeout" or "too_large". Without until_, reads until the end of the stream. */
+/* receive{until_ =, timeout_ms =} -> bytes. `until_` says how much to receive:
+ *   a string   all bytes up to and including this string
+ *   a number   this number of bytes
+ *   nil        all bytes until the end of the stream
+ *
+ * If the stream ends or the call fails, receive returns the bytes received so far and a reason:
+ *   "end"         the peer has sent FIN
+ *   "closed"      the connection is closed; the third result is an error message
+ *   "timeout"     timeout_ms has passed
+ *   "too_large"   the received bytes have reached RECEIVED_BYTES_MAX */
 static int raw_receive(lua_State *L) {
   struct raw *raw = check_raw(L);
   lua_settop(L, 2);

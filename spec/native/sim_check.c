@@ -5,7 +5,7 @@
  *   cases["two nodes lead in one term"]()   -> the text of the violation
  *   cases["no violation"]()                 -> nil
  *
- * Each case sets the state of three nodes directly: the entries in their ledgers and the fields of their cores. */
+ * Each case sets the state of three nodes directly: the entries in each ledger and the fields of each Raft core. */
 #include <lauxlib.h>
 #include <lua.h>
 #include <stdio.h>
@@ -100,7 +100,7 @@ static void vote(struct fixture *fixture, uint8_t node, uint64_t term, uint8_t c
   sim_check_sent(&fixture->check, sim_disk_node(reply.from), &reply);
 }
 
-/* Writes `count` entries of term 1 to the disks of nodes 1 and 2. Node 1 commits them. */
+/* Writes `count` entries of term 1 to the disks of nodes 1 and 2. Node 1 commits these entries. */
 static void commit_entries(struct fixture *fixture, int count) {
   for (uint8_t node = 0; node < 2; node++) {
     for (int i = 0; i < count; i++)
@@ -117,7 +117,7 @@ static struct bytes put_of(struct buffer *memory, const char *client, uint64_t s
   return buffer_view(memory);
 }
 
-/* Writes `count` copies of one put, by client "c" with seq 1, to the disks of nodes 1 and 2. Both nodes commit them. */
+/* Writes `count` copies of one put (client "c", seq 1) to the disks of nodes 1 and 2. Both nodes commit the copies. */
 static void commit_puts(struct fixture *fixture, struct buffer *memory, int count) {
   struct bytes command = put_of(memory, "c", 1);
   for (uint8_t node = 0; node < 2; node++) {
@@ -499,7 +499,7 @@ static void append_members(struct fixture *fixture, uint8_t node, uint64_t term,
   append_configuration(fixture, node, term, &members);
 }
 
-/* Writes a configuration with three voters and a no-op to the disks of nodes 1 and 2. Node 1 commits both entries. */
+/* Writes two entries to the disks of nodes 1 and 2: a three-voter configuration, then a no-op. Node 1 commits both. */
 static void found(struct fixture *fixture) {
   for (uint8_t node = 0; node < 2; node++) {
     append_members(fixture, node, 1, "vvv");

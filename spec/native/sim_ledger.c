@@ -1,12 +1,13 @@
 /* native.sim_ledger: tests for the ledger of the simulator (sim/ledger.h). When a node starts, the ledger checks
- * whether a crash can have left the disk in the state that the node finds.
+ * whether a crash could have left the disk in the state that the node finds.
  *
  *   local cases = require "native.sim_ledger"
  *   local possible, more = cases["exactly the durable entries"]()
- *     possible: whether the ledger accepts this state; more: whether the disk has more than the durable entries
+ *     possible: whether the ledger accepts the state of the disk
+ *     more: whether the disk has more than the durable entries
  *
- * In each case, the entries 1 and 2 of term 1 are durable. A disk job that is not complete writes the entries 3 and 4
- * of term 2 together. Entry 5 was appended later, so no job writes it yet. */
+ * In each case, the entries 1 and 2 of term 1 are durable. An unfinished disk job is writing the entries 3 and 4
+ * of term 2 together. Entry 5 was appended later, so no job is writing it yet. */
 #include <lauxlib.h>
 #include <lua.h>
 
@@ -19,7 +20,7 @@ int luaopen_native_sim_ledger(lua_State *L);
 struct fixture {
   struct sim_ledger ledger;
   struct sim_link links[ENTRIES];
-  struct sim_found found; /* the state that the node finds: the durable state with the changes of the case */
+  struct sim_found found; /* the state that the node finds; each case starts from the durable state and changes it */
 };
 
 static void save(struct fixture *fixture, uint64_t term) {

@@ -1,5 +1,6 @@
-/* native.snapshots: the two kinds of snapshot stores (raft/storage/storage.h): files on a disk of native.disk, and
- * memory. A call that fails returns nil, the name of the status and a message.
+/* native.snapshots: the two kinds of snapshot stores (raft/storage/storage.h). One keeps snapshots in files on a disk
+ * of native.disk, and the other keeps them in memory. A call that fails returns nil, the name of the status and a
+ * message.
  *
  *   local snapshots = require "native.snapshots"
  *   local store <close> = snapshots.open(disk)       snapshot files (raft/storage/snapshot_files.h)
@@ -9,7 +10,7 @@
  *   local writer <close> = store:create([expected size])
  *   writer:write(bytes) -> true   writer:publish(index, term) -> true   writer:discard()   writer:abandon()
  *   local reader <close>, size = store:open(index, term)    reader:read(offset, length) -> bytes    reader:close()
- *   store:close()                       ends abruptly, as if the process was killed
+ *   store:close()                       closes the store abruptly, as if the process were killed
  *   snapshots.check(disk, name)         the same as datadir.check_snapshot (script/lua_datadir.c) */
 
 #include <lauxlib.h>
@@ -31,8 +32,8 @@ int luaopen_native_snapshots(lua_State *L);
 
 enum { READ_BYTES_MAX = 1 << 30 };
 
-/* A store and the number of userdata that use it: its own and those of writers and readers. The last userdata frees
- * the store, because Lua can finalize userdata in any order. */
+/* A reference-counted store. The store's userdata, each writer and each reader hold one reference. Lua can finalize
+ * these userdata in any order, so the last one frees the store. */
 struct shared {
   size_t users;
   struct snapshot_store *base; /* the open store; NULL if opening it failed */
@@ -175,7 +176,7 @@ static int store_create(lua_State *L) {
   return 1;
 }
 
-/* Clears a handle after a call that has freed its writer. */
+/* Clears the handle. Call this after handle->writer has been freed. */
 static void forget_writer(struct writer_handle *handle) {
   drop(handle->shared);
   *handle = (struct writer_handle){0};

@@ -6,7 +6,7 @@
  *       -> {published = n, read = n}, or raises an error
  *
  * The snapshot of index N contains only the number N, copies_of(N) times. So a reader can check that a snapshot is
- * complete, and has no content of another snapshot. At the same time, other threads publish newer snapshots, discard
+ * complete, and contains no data from a different snapshot. Meanwhile, other threads publish newer snapshots, discard
  * incomplete ones and remove old ones. */
 #include <lauxlib.h>
 #include <lua.h>
@@ -91,7 +91,8 @@ static void check_content(struct hammer *hammer, uint64_t index, const uint64_t 
     if (content[i] != index) hammer->fault = "a snapshot has the content of another snapshot";
 }
 
-/* Reads the newest snapshot. Another thread can remove it before it is opened. An open snapshot must stay readable. */
+/* Reads the newest snapshot. Opening it can fail, because another thread may have removed it. Once the snapshot is
+ * open, it must stay readable. */
 static void read_newest(struct hammer *hammer) {
   struct snapshot_store *store = hammer->store;
   struct snapshot_mark mark;

@@ -6,7 +6,7 @@
  * null becomes the light userdata NULL, as in kvserver.json. Integers that fit into 64 bits become Lua integers; -0 and
  * all other numbers become floats.
  *
- * Decoding has two steps, because creating Lua values can raise an error, which must not jump over json_read. First
+ * Decoding has two steps, because creating Lua values can raise an error, which must not unwind json_read. First
  * json_read writes its events to a buffer (the tape), which Lua owns. Then the Lua values are created from the tape. */
 #include <lauxlib.h>
 #include <lua.h>
@@ -18,8 +18,8 @@
 
 /* ---- decoding, first step: the tape ----
  *
- * The tape has a tag for each event. After the tag of a number, a string or a field name come the size of its text
- * (size_t), the text, and a NUL. */
+ * The tape has a tag for each event. For a number, a string or a field name, the tag is followed by the size of the
+ * text (size_t), the text, and a NUL. */
 
 enum tape_tag {
   TAPE_NULL = 'n',

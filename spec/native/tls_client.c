@@ -3,7 +3,7 @@
  *
  *   local session = tls_client.start(trusted, "127.0.0.1")   -- `trusted` is from kvserver.tls
  *   socket:send(session:output())                            -- the bytes to send; "" if there are none
- *   session:output(max)                                      -- at most the first `max` of these bytes
+ *   session:output(max)                                      -- the same, but at most `max` bytes
  *   session:feed(bytes) -> decrypted bytes
  *   session:is_open() -> whether the handshake is complete
  *   session:write(text)                                      -- encrypts the text

@@ -88,7 +88,7 @@ static struct hash128 check_hash(lua_State *L, int index) {
                           .low = check_half(L, index, digits + HASH128_HEX_CHARS / 2)};
 }
 
-/* hash_add(sum, part) and hash_sub(sum, part) -> the new sum, modulo 2^128; all as hex digits. */
+/* hash_add(sum, part) and hash_sub(sum, part) -> the new sum, modulo 2^128. All values are hex strings. */
 static int hash_add(lua_State *L) {
   struct hash128 sum = check_hash(L, 1);
   hash128_add(&sum, check_hash(L, 2));

@@ -1,21 +1,21 @@
 /* native.wal: the write-ahead log (raft/storage/wal.h) on a disk of native.disk. The log submits disk jobs, and the
- * spec runs them. So a spec can act before the end of a job.
+ * spec runs them. So a spec can act while a job is unfinished.
  *
  *   local wal = require "native.wal"
  *   local w <close> = wal.open(disk [, {segment_bytes =, cache_bytes =, seed =}])     or nil, status, message
  *   w has the methods of all storages: see raft_storage.c
- *   w:step() -> boolean          runs the submitted job and reports its end to the log; false if there is no job
+ *   w:step() -> boolean          runs the submitted job and reports its completion to the log; false if there is none
  *   w:job() -> boolean           true while a submitted job is not complete
  *   w:run_job()  w:job_done()    the two parts of w:step()
  *   w:step_spare()  w:spare_job()  w:run_spare_job()  w:spare_job_done()     the same for jobs that make spare segments
- *   w:take_completed() -> number, last index | nil     the newest complete sync; nil if there is no new one
+ *   w:take_completed() -> number, last index | nil     the newest completed sync; nil if there is no new one
  *   w:make_space()  w:disk_full() -> boolean  w:space() -> bytes  w:want_space(bytes)
  *   w:reserve(bytes)  w:is_short(index) -> boolean
  *   w:failure() -> error message | nil
- *   w:seal() -> true | nil, status, message      closes the log as a clean stop does
- *   w:close()                                    ends abruptly, as if the process was killed
- *   wal.scan(disk) -> the report of datadir.scan_log (script/lua_datadir.c) with the additional lists heads, batches
- *                     and records: the items that scan_log passes to its visitor */
+ *   w:seal() -> true | nil, status, message      closes the log as in a clean shutdown
+ *   w:close()                                    closes the log abruptly, as if the process were killed
+ *   wal.scan(disk) -> the report of datadir.scan_log (script/lua_datadir.c). The report also has the lists `heads`,
+ *                     `batches` and `records`, which contain the items that scan_log passes to its visitor. */
 #include "wal.h"
 
 #include <lauxlib.h>
@@ -78,10 +78,10 @@ static void on_submit_spare(void *context, struct wal_spare_job *job) {
   handle->spare_job_phase = JOB_SUBMITTED;
 }
 
-static uint64_t option(lua_State *L, const char *field, uint64_t otherwise) {
-  if (lua_isnoneornil(L, 2)) return otherwise;
+static uint64_t option(lua_State *L, const char *field, uint64_t fallback) {
+  if (lua_isnoneornil(L, 2)) return fallback;
   luaL_checktype(L, 2, LUA_TTABLE);
-  return lua_raft_integer_or(L, 2, field, otherwise);
+  return lua_raft_integer_or(L, 2, field, fallback);
 }
 
 static int open_wal(lua_State *L) {
@@ -260,7 +260,7 @@ static const luaL_Reg methods[] = {{"step", step},
                                    {"__close", close_wal},
                                    {NULL, NULL}};
 
-/* A visitor for scan_log: appends each item to the list of its kind. The upvalue has these lists. */
+/* A visitor for scan_log: appends each item to a list. The upvalue is a table with one list per kind of item. */
 static int keep_item(lua_State *L) {
   lua_getfield(L, lua_upvalueindex(1), lua_tostring(L, 1));
   lua_insert(L, 2);

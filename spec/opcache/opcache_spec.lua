@@ -19,7 +19,7 @@ describe("opcache", function()
     assert.equal(3, cache:stats().taken)
   end)
 
-  it("keeps a pending operation without a time limit", function()
+  it("never expires a pending operation", function()
     local cache = open { ttl_ms = 1 }
     local number = cache:reserve(0)
     local state, outcome = cache:find(number, math.maxinteger)

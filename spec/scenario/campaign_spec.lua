@@ -23,7 +23,7 @@ local function run_seeds(never, ...)
 end
 
 describe("a run of many seeds", function()
-  it("reports the smallest failing seed, with the command that repeats it", function()
+  it("reports the smallest failing seed, with the command that reproduces the failure", function()
     local result, path = run_seeds("true", "--seeds", "1..60", "--jobs", "2")
     assert.equal(1, result.code)
     assert.matches("FAIL: it fails with some seeds\n  seed 10: [^\n]*a bad seed", result.stdout)
@@ -32,7 +32,7 @@ describe("a run of many seeds", function()
     assert.matches("\n0 passed, 1 failed, 0 undecided, 0 skipped\n$", result.stdout)
   end)
 
-  it("reports a seed whose failure is reproducible, with the same output in each run", function()
+  it("reports a seed that reproduces the failure, with the same output in each run", function()
     local file <close> = child.file((SCENARIO:gsub("NEVER", "true")))
     local function again()
       local result = child.run { "--script", file.path, "--seed", "10" }
@@ -54,13 +54,13 @@ describe("a run of many seeds", function()
     assert.matches("\n1 passed, 0 failed, 0 undecided, 0 skipped\n$", result.stdout)
   end)
 
-  it("fails when a kv.sometimes condition holds in no seed", function()
+  it("fails when no seed satisfies a kv.sometimes condition", function()
     local result = run_seeds("false", "--seeds", "101..160")
     assert.equal(1, result.code)
     assert.matches("FAIL: it fails with some seeds\n  this did not happen with any seed: a rare event\n", result.stdout)
   end)
 
-  it("passes when a kv.sometimes condition holds in no seed, if there are fewer than 50 seeds", function()
+  it("passes with fewer than 50 seeds even if no seed satisfies a kv.sometimes condition", function()
     local result = run_seeds("false", "--seeds", "201..216")
     assert.equal(0, result.code)
     assert.matches("\n  sometimes a rare event: in 0 seeds\n", result.stdout)
@@ -99,7 +99,7 @@ describe("a run of many seeds", function()
     assert.is_nil(result.stdout:find('"verdict"', 1, true))
   end)
 
-  it("reports the exit code of a child process that ended before its seeds were done", function()
+  it("reports the exit code of a child process that exited before it had run all its seeds", function()
     local file <close> = child.file [[
       local kv = require "kvserver.scenario"
       kv.scenario("it ends the program", { nodes = 1 }, function()

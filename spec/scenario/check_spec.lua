@@ -2,7 +2,7 @@
 local check = require "kvserver.check"
 local execution = require "kvserver.scenario.execution"
 
--- Returns an operation, with times in milliseconds. Its outcome is "ok" unless `fields` has another outcome.
+-- Returns an operation, with times in milliseconds. Its outcome is "ok" unless `fields` overrides the outcome.
 local function op(client, kind, key, called, returned, fields)
   local one = {
     client = client, kind = kind, key = key, called = called, returned = returned, outcome = "ok", node = "n1",
@@ -103,7 +103,7 @@ describe("check.exactly_once", function()
       op("c4", "get", "k", 12, 40, { saw = "a" })))
   end)
 
-  it("names the overwritten value that was read again, and the write of this value with all attempts", function()
+  it("names the overwritten value that was read again, and lists all attempts of the write of this value", function()
     local writer = op("c1", "put", "k", 0, 5, { value = "a", attempts = {
       { node = "n1", at = 0, response = "timeout" }, { node = "n2", at = 3, response = "ok" },
     } })
@@ -131,18 +131,18 @@ describe("check.exactly_once for a cas", function()
     check.exactly_once(history(cas(10, true), op("c2", "get", "k", 12, 30, { saw = "a" })))
   end)
 
-  it("reports a cas that failed, although its new value was read", function()
+  it("reports a failed cas whose new value was read", function()
     has(explanation(check.exactly_once, history(cas(10, false), op("c2", "get", "k", 20, 25, { saw = "b" }))),
       "a write took effect twice: cas k: a -> b was refused, but a read returned its new value", "read: get k by c2")
   end)
 
-  it("reports a cas that succeeded, although its old value was read after the cas", function()
+  it("reports a successful cas if a later read returns the old value", function()
     has(explanation(check.exactly_once, history(cas(10, true), op("c2", "get", "k", 20, 25, { saw = "a" }))),
       "a write took effect twice: cas k: a -> b replaced a value that a later read returned again",
       "read: get k by c2")
   end)
 
-  it("ignores a cas with an unknown outcome, other keys, and stale reads", function()
+  it("ignores other keys, stale reads, and a cas with an unknown outcome", function()
     check.exactly_once(history(cas(10, nil, { outcome = "unknown" }), op("c2", "get", "k", 20, 25, { saw = "b" })))
     check.exactly_once(history(cas(10, true), op("c2", "get", "l", 20, 25, { saw = "a" })))
     check.exactly_once(history(cas(10, true), op("c2", "get", "k", 20, 25, { saw = "a", stale = true })))
@@ -160,7 +160,7 @@ describe("check.no_acked_write_lost", function()
     return list
   end
 
-  it("passes when the key has the value of the last write, or of a write that might have followed it", function()
+  it("passes when the key has the value of the last write, or of a write that may have taken effect later", function()
     local first <const> = op("c1", "put", "k", 0, 10, { value = "a" })
     local beside <const> = op("c2", "put", "k", 5, 15, { value = "b" })
     local unknown <const> = op("c3", "put", "k", 2, nil, { value = "c", outcome = "unknown" })
@@ -181,7 +181,7 @@ describe("check.no_acked_write_lost", function()
       "the final value of k is nothing")
   end)
 
-  it("does not expect the values of rejected writes and of deleted keys", function()
+  it("does not expect a value after a rejected write or a delete", function()
     check.no_acked_write_lost(with_end(history(
       op("c1", "put", "k", 0, 10, { value = "a", outcome = "fail" }),
       op("c1", "cas", "l", 0, 10, { value = "a", saw = false }),

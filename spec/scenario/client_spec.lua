@@ -1,5 +1,5 @@
--- Tests clients and load of the scenario language, in the simulated world: redirects, retries, and the recorded
--- history.
+-- Tests the clients and the load generator of the scenario language in the simulated world. The specs cover redirects,
+-- retries, and the recorded history.
 local check = require "kvserver.check"
 local kv = require "kvserver.scenario"
 
@@ -95,7 +95,7 @@ describe("a client in a scenario", function()
     end)
   end)
 
-  it("records a write that gets no response as unknown and without an end time, if retries are disabled", function()
+  it("records an unanswered write with an unknown outcome and no end time if retries are disabled", function()
     in_cluster(function(c, leader)
       c.net:isolate(leader)
       local put = c:client({ via = leader, retry = "none", timeout = "200ms" }):put("k", "v")
@@ -115,7 +115,7 @@ describe("a client in a scenario", function()
     end)
   end)
 
-  it("can repeat a write, which is neither applied again nor recorded as a new operation", function()
+  it("can retry a write, which is neither applied again nor recorded as a new operation", function()
     in_cluster(function(c)
       local client = c:client()
       client:put("k", "mine")
@@ -130,7 +130,7 @@ describe("a client in a scenario", function()
     end)
   end)
 
-  it("determines the unknown outcome of a write by repeating the write", function()
+  it("determines the unknown outcome of a write by retrying the write", function()
     in_cluster(function(c, leader)
       local client = client_with_unknown_write(c, leader)
       assert.equal("ok", client:again().outcome)
@@ -139,7 +139,7 @@ describe("a client in a scenario", function()
     end)
   end)
 
-  it("cannot determine the unknown outcome of a write after a later write", function()
+  it("cannot determine the unknown outcome of a write once it has sent a newer write", function()
     in_cluster(function(c, leader)
       local client = client_with_unknown_write(c, leader)
       assert.equal("ok", client:put("k", "w").outcome)
@@ -202,7 +202,7 @@ describe("a client in a scenario", function()
       local up = client:outcome(written)
       assert.same({ "unknown", "not_found" }, { up.outcome, up.err_code })
       assert.same({ "unknown", nil }, { c.history[1].outcome, c.history[1].returned })
-      assert.equal("ok", client:again().outcome) -- repeats the write with its seq, but synchronously
+      assert.equal("ok", client:again().outcome) -- retries the write with the same seq, but synchronously
       assert.equal("ok", c.history[1].outcome)
     end)
   end)
@@ -293,7 +293,7 @@ describe("the load of a scenario", function()
     assert.not_equal(history_with(3), history_with(4))
   end)
 
-  it("rejects a mix with unknown operations or without operations", function()
+  it("rejects a mix that is empty or contains unknown operations", function()
     in_cluster(function(c)
       assert.error_matches(function() c:load { mix = { push = 1 } } end, "mix: expected one of put, .*, got push")
       assert.error_matches(function() c:load { mix = { put = 0 } } end, "expected frequencies with a sum above 0")
@@ -348,7 +348,7 @@ describe("the load of a scenario", function()
     end)
   end)
 
-  it("can include leases, prefixes and watchers; a check finds an event that is missing or comes twice", function()
+  it("can include leases, prefixes and watchers; a check detects missing and duplicate events", function()
     in_cluster(function(c)
       local load <const> = c:load {
         clients = 3, keys = 12, watchers = 2, async = 0.3,

@@ -38,7 +38,7 @@ describe("a scenario", function()
     assert.equal("the list is empty: this did not happen within 50ms", result.why)
   end)
 
-  it("gets the value that a kv.eventually condition returns, even if the condition itself waits", function()
+  it("gets the return value of a kv.eventually condition, even if the condition itself waits", function()
     local result = run(function(c)
       local client = c:client()
       local answer = kv.eventually("a put succeeds", "5s", function()
@@ -65,7 +65,7 @@ describe("a scenario", function()
     assert.is_true(run(long, { timeout = "2s" }).ms < 2000)
   end)
 
-  it("is skipped if its world lacks a feature that it declares in `needs`, or that it uses", function()
+  it("is skipped if its world lacks a feature that the scenario uses or declares in `needs`", function()
     local begun = false
     local result = run(function() begun = true end, { needs = { "net.cut", "http" } })
     assert.same({ "skipped", "the world sim does not support http: simulated nodes have no HTTP port" },

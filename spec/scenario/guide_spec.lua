@@ -96,7 +96,7 @@ describe("scenarios/README.md", function()
     end
     check("verdict.json", section:match "\n| `verdict.json` |([^\n]*)")
     check("history.jsonl", section:match "\nAn operation in `history.jsonl`(.-)\nIf a value")
-    -- The fields of a `send` record depend on the type of the Raft message, so the page does not list them.
+    -- The fields of a `send` record depend on the type of the Raft message, so src/ui/README.md omits these fields.
     local recording <const> = examples.open("src/ui/README.md").text:gsub("\n{[^\n]+", "")
     for line in dir:read("latest/trace.jsonl"):gmatch "[^\n]+" do
       local record <const> = json.decode(line)

@@ -1,4 +1,4 @@
--- Tests kvserver.observer: conditions for kv.sometimes. Once a condition is true, it stays true.
+-- Tests kvserver.observer, which provides conditions for kv.sometimes. Once a condition is true, it stays true.
 local observer = require "kvserver.observer"
 
 local LOOK_MS <const> = 30
@@ -10,8 +10,8 @@ local function status_with(fields)
   return status
 end
 
--- Returns the names of the conditions that are true after these polls. A poll has the status of the nodes: { n1 =
--- fields, ... }. `log` maps an index to the term of its entry.
+-- Returns the names of the conditions that are true after these polls. A poll contains the status of each node:
+-- { n1 = fields, ... }. `log` maps an index to the term of the entry at that index.
 local function seen(polls, log)
   local now, current = 0, {}
   local cluster = { world = { now = function() return now end } }

@@ -1,11 +1,11 @@
---- Generates the reference of the scenario language in scenarios/README.md from the comments of its verbs.
+--- Generates the reference of the scenario language in scenarios/README.md from the doc comments of the verbs.
 --
 --     local reference = require "spec.scenario.reference"
 --     for _, verb in ipairs(reference.verbs()) do print(verb.text, verb.comment) end
 --     file:write(reference.fill_in(readme))
 --
--- A verb is a function whose comment has a line `@verb`, which shows how it is used. `make reference` updates the
--- document.
+-- A verb is a function whose comment has a `@verb` line. This line shows how to call the function. `make reference`
+-- updates the document.
 local M = {}
 
 local BEGIN <const> = "<!-- `make reference` generates the list of verbs from the comments in lua/. -->\n"
@@ -19,7 +19,7 @@ local FILES <const> = {
 }
 
 -- GROUPS lists the sections of the reference in order. RULES has name patterns for each section. A verb belongs to the
--- section of the first pattern that matches it.
+-- section of the first pattern that matches the verb's name.
 local GROUPS <const> = {
   "Scenario", "Cluster", "Node", "Wait", "Network", "Disk", "Clock", "Client", "Load", "Nemesis", "Checks",
   "Properties",
@@ -61,7 +61,7 @@ local function tags_of(lines)
   return list
 end
 
--- Maps an LDoc tag to the field of a verb's table in which the texts of this tag are collected.
+-- Maps an LDoc tag to the field of the verb's table that collects the texts of this tag.
 local LISTS <const> = { tparam = "given", param = "given", treturn = "returns", ["return"] = "returns" }
 
 -- Formats an LDoc tag for the reference: "[opt] table options among (...)" becomes "`options`: among (...)". Returns

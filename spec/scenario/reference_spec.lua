@@ -17,7 +17,7 @@ local function owners(c)
 end
 
 describe("the reference of verbs", function()
-  it("in scenarios/README.md is what `make reference` writes", function()
+  it("in scenarios/README.md matches the output of `make reference`", function()
     local text <const> = readme()
     assert(text == reference.fill_in(text), "scenarios/README.md is not up to date: run make reference")
   end)
@@ -36,7 +36,7 @@ describe("the reference of verbs", function()
     end
   end)
 
-  it("has each verb once, with a description", function()
+  it("lists each verb once, with a description", function()
     local seen = {}
     for _, verb in ipairs(reference.verbs()) do
       local name <const> = verb.owner .. "." .. verb.name
@@ -46,7 +46,7 @@ describe("the reference of verbs", function()
     end
   end)
 
-  it("has all functions of kv, check and observer, and all verbs of the objects", function()
+  it("lists all functions of kv, check and observer, and all public methods of the scenario objects", function()
     local c <close> = kv.cluster { nodes = 1 }
     -- These functions are internal, so they need no @verb.
     local named = {

@@ -103,7 +103,7 @@ describe("--report in sim", function()
     assert.equal("pass", lines_of(dir, "latest/verdict.json")[1].verdict)
   end)
 
-  it("is not needed for a failed run, whose report is saved in a temporary folder by default", function()
+  it("is not needed for a failed run: by default, the report is saved in a temporary directory", function()
     local path <const> = run(true).stdout:match "\n  report: (%S+)/report%.html\n"
     local dir <close> = setmetatable({ path = path }, getmetatable(directory.new()))
     assert.equal("fail", lines_of(dir, "verdict.json")[1].verdict)

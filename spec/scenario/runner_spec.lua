@@ -134,11 +134,11 @@ describe("the runner of scenarios", function()
     assert.is_nil(result.stdout:find("never", 1, true))
   end)
 
-  it("reports a run that ended before the event of --until", function()
+  it("reports a run that ended before the event that --until names", function()
     has(run("--only", "passes", "--seed", "1", "--until", "100000").stdout, "the run ended before event 100000")
   end)
 
-  it("makes kv.duration return the time of --for", function()
+  it("makes kv.duration return the duration that --for specifies", function()
     local file <close> = child.file [[
       local kv = require "kvserver.scenario"
       kv.scenario("it takes a while", { nodes = 1 }, function() kv.sleep(kv.duration "1s") end)
@@ -151,7 +151,7 @@ describe("the runner of scenarios", function()
     assert.is_true(seconds("--for", "30s") >= 30)
   end)
 
-  it("rejects unknown options of a scenario, and names their line", function()
+  it("rejects unknown options of a scenario, and names the line of the script", function()
     local result = child.run_script [[
       require("kvserver.scenario").scenario("x", { node = 3 }, function() end)
     ]]

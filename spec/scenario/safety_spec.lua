@@ -1,4 +1,4 @@
--- Tests check.raft outside of the simulator, where it polls the status of the nodes and compares the responses.
+-- Tests check.raft outside of the simulator, where the check polls the status of the nodes and compares the responses.
 local check = require "kvserver.check"
 
 -- Returns the status of a healthy node. The values in `fields` override the defaults.
@@ -11,7 +11,7 @@ local function status_with(fields)
   return status
 end
 
--- Runs the check once per step, until it fails. A step has the status of the nodes: { n1 = fields, n2 = fields, ... }.
+-- Runs the check once per step, until the check fails. A step contains the status of each node: { n1 = fields, ... }.
 -- A node without a status does not answer. Returns true; or false, the violation, and the number of the failed step.
 local function run_steps(steps, between)
   local now, nodes = {}, {}
@@ -53,7 +53,7 @@ describe("check.raft outside of the simulator", function()
     })
   end)
 
-  it("reports two nodes with different states after the same entries", function()
+  it("reports two nodes with different states after they applied the same entries", function()
     finds("n1 and n3 have applied the same 7 entries, but are in different states",
       { { n1 = {} }, { n2 = {}, n3 = { state_digest = "another" } } })
   end)

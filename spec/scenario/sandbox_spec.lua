@@ -252,7 +252,7 @@ describe("leaving the sandbox", function()
     for i, f in ipairs(globals()) do assert.equal(before[i], f) end
   end)
 
-  it("works even after a second or an invalid call of sandbox.enter", function()
+  it("works even after a nested or invalid call of sandbox.enter", function()
     local before <const> = globals()
     assert.has_error(function() sandbox.enter { seed = 1 } end, "now_ms: expected a function")
     assert.has_error(function() sandbox.enter { seed = "x", now_ms = print } end, "seed: expected an integer")
@@ -307,7 +307,7 @@ describe("a scenario in virtual time", function()
   end)
 end)
 
--- Prints values that differ between runs outside of the sandbox: iteration order, addresses, time and random numbers.
+-- Prints values that would differ between runs without the sandbox: iteration order, addresses, time, random numbers.
 local PROGRAM <const> = [[
 local sandbox = require "kvserver.scenario.sandbox"
 sandbox.enter { seed = 3, now_ms = function() return 1234 end }

@@ -13,7 +13,7 @@ local function shipped()
 end
 
 describe("the shipped scenarios", function()
-  it("are listed in all.lua and README.md of scenarios/, and begin with a comment that says when they fail", function()
+  it("are listed in scenarios/all.lua and scenarios/README.md, and begin with a comment on when they fail", function()
     local all <const> = directory.read_file "scenarios/all.lua"
     local guide <const> = directory.read_file "scenarios/README.md"
     local names <const> = shipped()

@@ -53,7 +53,7 @@ describe("virtual tasks", function()
     }, log)
   end)
 
-  it("run in the order in which they began to wait if they wake at the same time", function()
+  it("that wake at the same time run in the order in which they began to wait", function()
     local tasks, note, sleep, log = new()
     tasks:run(function()
       local list = {}
@@ -88,7 +88,7 @@ describe("virtual tasks", function()
     assert.same({ code = 7 }, why)
   end)
 
-  it("end the main task with their error when they fail", function()
+  it("propagate their errors to the main task, which then ends", function()
     local tasks, note, sleep, log = new()
     local ok, why = tasks:run(function()
       tasks:spawn(function()

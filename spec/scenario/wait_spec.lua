@@ -1,5 +1,4 @@
--- Tests the functions that wait for nodes, called in the simulated world: their results, and their messages on a
--- timeout.
+-- Tests the results and timeout messages of the functions that wait for nodes. The specs use the simulated world.
 local kv = require "kvserver.scenario"
 local execution = require "kvserver.scenario.execution"
 
@@ -21,7 +20,7 @@ local function fails(pattern, f, options)
 end
 
 describe("c:wait_leader", function()
-  it("returns the leader, if it is among the given nodes", function()
+  it("returns the leader if it is among the given nodes", function()
     passes(function(c)
       local old = c:wait_leader()
       assert.equal("leader", old:status().role)
@@ -48,7 +47,7 @@ describe("c:wait_leader", function()
 end)
 
 describe("c:wait_no_leader", function()
-  it("waits until the last leader has stepped down", function()
+  it("waits until all leaders have stepped down", function()
     passes(function(c)
       for _, follower in ipairs(c:followers()) do follower:kill() end
       c:wait_no_leader()
@@ -56,7 +55,7 @@ describe("c:wait_no_leader", function()
     end)
   end)
 
-  it("names the remaining leader on a timeout", function()
+  it("names the remaining leader in its timeout message", function()
     fails("^there is still a leader %(.*n%d leader, term 1.*%) within 1s$", function(c)
       c:wait_no_leader { within = "1s" }
     end)
@@ -144,7 +143,7 @@ describe("n:wait_snapshot", function()
     end, OFTEN)
   end)
 
-  it("names the given index on a timeout", function()
+  it("includes the given index in its timeout message", function()
     fails("^n2 has no snapshot after index 3 within 1s$",
       function(c) c:node(2):wait_snapshot { after = 3, within = "1s" } end)
   end)
@@ -191,7 +190,7 @@ end)
 
 describe("n.clock", function()
   -- Returns the time in ms that three nodes with this clock rate need to replace a crashed leader.
-  local function gap(rate)
+  local function failover_ms(rate)
     local ms
     passes(function(c)
       local leader = c:wait_leader()
@@ -205,10 +204,10 @@ describe("n.clock", function()
   end
 
   it("runs at the given rate", function()
-    assert.is_true(gap(0.5) > 1.5 * gap(2))
+    assert.is_true(failover_ms(0.5) > 1.5 * failover_ms(2))
   end)
 
-  it("can drift by some parts per million", function()
+  it("can drift by a given number of parts per million", function()
     local rates = {}
     passes(function(c)
       local world <const> = c.world

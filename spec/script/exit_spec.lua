@@ -9,7 +9,7 @@ local function with_tostring(body)
 end
 
 describe("a script", function()
-  it("exits with 0 when it returns, and ignores its return values", function()
+  it("exits with 0 when it returns, regardless of the return values", function()
     assert.are.same({ code = 0, signal = 0, stdout = "done\n", stderr = "" },
       child.run_script("print 'done' return 5"))
   end)
@@ -78,7 +78,7 @@ describe("a script", function()
     assert.matches("^" .. file.path .. "\t%-%-help\tnil\t1\twarn\t%-%-log%-level\t%-%-help\n$", result.stdout)
   end)
 
-  it("cancels the tasks that still run at its end, and runs their close handlers", function()
+  it("cancels all unfinished tasks when it ends, and runs their close handlers", function()
     local result = child.run_script [[
       local task = require "kvserver.task"
       task.spawn(function()
@@ -117,7 +117,7 @@ describe("a script", function()
     end
   end)
 
-  it("cancels the file operations and other libuv requests that still run at its end", function()
+  it("cancels pending file operations and other libuv requests when it ends", function()
     assert.are.same({ code = 0, signal = 0, stdout = "", stderr = "" }, child.run_script [[
       local uv = require "luv"
       local null = uv.fs_open("/dev/null", "w", 0)
@@ -194,7 +194,7 @@ describe("os.exit", function()
     end)
   end
 
-  it("ends the script from a coroutine, a comparator, a task, a finalizer and inside pcall", function()
+  it("ends the script when called in a coroutine, a comparator, a task, a finalizer or pcall", function()
     for _, call in ipairs {
       "coroutine.wrap(function() os.exit(9, true) end)()",
       "table.sort({ 1, 2, 3 }, function() os.exit(9, true) end)",
@@ -206,7 +206,7 @@ describe("os.exit", function()
     end
   end)
 
-  it("ends the script from a libuv callback, even inside pcall", function()
+  it("ends the script when called in a libuv callback, even inside pcall", function()
     for _, close in ipairs { "true", "false" } do
       local result = child.run_script(([[
         local timer = require("luv").new_timer()
@@ -252,7 +252,7 @@ describe("SIGINT", function()
     end
   end)
 
-  it("does not end a script that has a handler for it", function()
+  it("does not end a script that has a SIGINT handler", function()
     local script <close> = child.spawn_script [[
       local uv, task = require "luv", require "kvserver.task"
       local stop = task.event()

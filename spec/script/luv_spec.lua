@@ -1,4 +1,4 @@
--- Tests the module luv in scripts. It uses the event loop of the VM. Functions that would break this loop are disabled.
+-- Tests the module luv in scripts. luv uses the VM's event loop, so functions that would break this loop are disabled.
 
 local child = require "spec.support.child"
 local task = require "kvserver.task"
@@ -15,7 +15,7 @@ describe("luv", function()
     assert.are.same({ true, "fired" }, { event:wait(5000) })
   end)
 
-  it("resumes a task as soon as a callback has made it ready", function()
+  it("resumes a task as soon as a callback has made the task ready", function()
     -- The task must resume when the short timer fires, not when the long timer fires.
     local long = uv.new_timer()
     long:start(60000, 0, function() end)

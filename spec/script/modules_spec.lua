@@ -1,4 +1,4 @@
--- Tests where `require` finds modules: in the binary, in the directory KVSERVER_LUA, and on Debian's paths.
+-- Tests where `require` finds modules: in the binary, in the directory $KVSERVER_LUA, and in Debian's module paths.
 
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
@@ -31,7 +31,7 @@ describe("require", function()
     assert.matches("/lua/5.4/?.so", package.cpath, 1, true)
   end)
 
-  it("searches the directory in the environment variable KVSERVER_LUA first", function()
+  it("first searches the directory that the environment variable KVSERVER_LUA names", function()
     local dir <close> = directory.new()
     assert(require("luv").fs_mkdir(dir.path .. "/kvserver", 448))
     dir:write("kvserver/version.lua", "return 'from disk'")

@@ -19,7 +19,7 @@ local function caught_signals(pid)
 end
 
 -- Waits until the node has installed its signal handlers. An earlier signal would end the process.
-local function wait_until_begun(node)
+local function wait_for_signal_handlers(node)
   assert(task.wait_until(function() return caught_signals(node.pid) & SIGUSR1_BIT ~= 0 end, WAIT_MS))
 end
 
@@ -40,7 +40,7 @@ describe("SIGHUP, SIGUSR1 and SIGUSR2", function()
     local node <close> = process.spawn {
       args = { process.self(), "--listen", "127.0.0.1:0", "--data", dir.path .. "/data", "--log-level", "error" },
     }
-    wait_until_begun(node)
+    wait_for_signal_handlers(node)
     local _ <close> = storm(node)
     local address = node:wait_line(READY, WAIT_MS)
     local c <close> = client.connect("http://" .. address)
@@ -55,7 +55,7 @@ describe("SIGHUP, SIGUSR1 and SIGUSR2", function()
     assert.same({ 0, 0, "" }, { result.code, result.signal, result.stderr })
   end)
 
-  it("do not end a script that was started with nohup; without nohup, only SIGHUP ends it", function()
+  it("do not end a script, except for SIGHUP if the script was started without nohup", function()
     local source <const> = "print 'up' io.stdout:flush() require('kvserver.task').sleep(60000)"
     local file <close> = child.file(source)
     for _, case in ipairs { { "exec", 1 }, { "exec nohup", 15 } } do
@@ -71,7 +71,7 @@ describe("SIGHUP, SIGUSR1 and SIGUSR2", function()
 end)
 
 describe("a closed pipe or socket", function()
-  it("ends a script only if it is the script's stdout; otherwise, a write to it returns an error", function()
+  it("ends a script if it is the script's stdout; writes to any other closed pipe or socket return an error", function()
     local file <close> = child.file [[
       local uv, task = require "luv", require "kvserver.task"
       local near <const>, far <const> = uv.new_pipe(false), uv.new_pipe(false)
@@ -91,7 +91,7 @@ describe("a closed pipe or socket", function()
 end)
 
 describe("closing a terminal", function()
-  it("does not end the node that was started from it", function()
+  it("does not end a node that was started from that terminal", function()
     local t <close> = terminal.start { process.self(), "--memory", "--listen", "127.0.0.1:0" }
     t:expect "ready on http://"
     t:expect "\n"

@@ -1,4 +1,4 @@
--- Tests functions that wait, such as task.sleep, called in tasks, coroutines, C functions and callbacks of libuv.
+-- Tests how functions that wait, such as task.sleep, behave in tasks, coroutines, C functions and libuv callbacks.
 
 local child = require "spec.support.child"
 local loop = require "kvserver.loop"
@@ -31,7 +31,7 @@ describe("a function that waits", function()
     assert.are.equal("woken", result)
   end)
 
-  it("does not yield to the code that resumed its coroutine", function()
+  it("does not make coroutine.resume return when it is called in a coroutine", function()
     local co = coroutine.create(function()
       task.sleep(1)
       coroutine.yield("own")
@@ -64,7 +64,7 @@ describe("a function that waits", function()
     assert.matches("libuv callback", in_callback(function() return (select(2, pcall(task.yield))) end), 1, true)
   end)
 
-  it("leaves its event or waker unchanged if it fails in a libuv callback", function()
+  it("leaves the event or waker unchanged if the call fails in a libuv callback", function()
     local event, waker <close> = task.event(), loop.waker()
     local handle = task.spawn(function() return select(2, event:wait(5000)) end)
     in_callback(function() return pcall(handle.join, handle), pcall(waker.await, waker) end)
@@ -100,7 +100,7 @@ describe("a function that waits", function()
     assert.are.equal(17, deepest)
   end)
 
-  it("can be nested without a limit if it is task.yield", function()
+  it("has no nesting limit in the case of task.yield", function()
     local done = 0
     local handles = {}
     for i = 1, 100 do
@@ -137,7 +137,7 @@ describe("waker", function()
     assert.is_false(loop.waker(1):await())
   end)
 
-  it("does not keep the loop alive once it is closed or its task is cancelled", function()
+  it("does not keep the loop alive after the waker is closed or the waiting task is cancelled", function()
     local result = child.run_script [[
       local loop, task = require "kvserver.loop", require "kvserver.task"
       do

@@ -39,7 +39,7 @@ local HOST <const> = cluster.own_host()
 local PEERS <const> = { n1 = HOST .. ":7001", n3 = HOST .. ":7003", n2 = HOST .. ":7002" }
 
 describe("a data directory", function()
-  it("is created if it does not exist, accessible only to its owner, with the node's id in FORMAT", function()
+  it("is created with mode 0700 and with the node's id in FORMAT if it does not exist", function()
     local dir <close> = directory.new()
     local made = { path = dir.path .. "/made" }
     stop(assert(start(made)))
@@ -48,7 +48,7 @@ describe("a data directory", function()
     assert.matches('^{"format":2,"id":"n1","number":"%x+","starts":1,"fixed_leader":""} *\n$', dir:read "made/FORMAT")
   end)
 
-  it("has its own random number, which does not depend on --seed", function()
+  it("has its own random disk number, which does not depend on --seed", function()
     local one <close> = used { seed = 1 }
     local other <close> = used { seed = 1 }
     local function number(dir) return dir:read("FORMAT"):match '"number":"(%x+)"' end
@@ -63,7 +63,7 @@ describe("a data directory", function()
     stop(assert(start(dir, { listen = cluster.own_host() .. ":7001", peers = PEERS })))
   end)
 
-  it("can be used after a start that was interrupted before it wrote FORMAT", function()
+  it("can be used after a start that was interrupted before FORMAT was written", function()
     local dir <close> = directory.new()
     dir:write("LOCK", "1234           \n")
     dir:write("FORMAT.tmp", '{"form')
@@ -82,7 +82,7 @@ describe("a data directory", function()
 end)
 
 describe("a data directory to which other users can write", function()
-  it("is made accessible only to its owner if it belongs to the user that runs the node", function()
+  it("is changed to mode 0700 if it belongs to the user that runs the node", function()
     local dir <close> = directory.new()
     assert(uv.fs_chmod(dir.path, 511))
     stop(assert(start(dir)))
@@ -122,14 +122,14 @@ describe("a data directory with symbolic links", function()
 end)
 
 describe("the start of a node", function()
-  it("is refused if another process uses the data directory; the error has the pid of that process", function()
+  it("is refused if another process uses the data directory; the error includes the pid of that process", function()
     local dir <close> = directory.new()
     local _ <close> = assert(start(dir))
     local text <const> = "LOCK: in use by process %d; stop that process, or choose another directory with --data"
     assert_refused(dir, text:format(uv.os_getpid()))
   end)
 
-  it("is refused if the data directory contains other files, which stay unchanged", function()
+  it("is refused if the data directory contains unrelated files, and leaves them unchanged", function()
     for _, name in ipairs { "photo.jpg", "wal", "format" } do
       local dir <close> = directory.new()
       dir:write(name, "")
@@ -153,7 +153,7 @@ describe("the start of a node", function()
     assert_refused(dir, text:format "n1", { peers = PEERS, fixed_leader = "n1" })
   end)
 
-  it("is refused if the data directory has another format, even if the other fields of FORMAT are unknown", function()
+  it("is refused if the data directory has a different format version, even if FORMAT has unknown fields", function()
     local dir <close> = used()
     for _, version in ipairs { 1, 3 } do
       dir:write("FORMAT", ('{"nodes":[{"format":7}],"format":%d,"id":{"name":"n1"}}'):format(version))
@@ -207,7 +207,7 @@ describe("the start of a node", function()
   end)
 end)
 
--- These specs start the program as a user without special rights.
+-- These specs start the program as an unprivileged user.
 describe("kvserver with a data directory that cannot be used", function()
   local NOBODY <const> = "65534"
   local GOOD <const> = "; the node must be able to read and write this directory; fix the cause of this error, or "
@@ -239,7 +239,7 @@ describe("kvserver with a data directory that cannot be used", function()
 
   for i, row in ipairs(rows) do
     it("exits with 4 and a message that says what to do, for a directory prepared with: " .. row[1], function()
-      -- ThreadSanitizer writes a file before the program starts, which `ulimit -f 0` prevents.
+      -- ThreadSanitizer must write a file before the program starts, but `ulimit -f 0` prevents this write.
       if row[1] == "ulimit -f 0" and sanitizer.name() == "tsan" then return end
       local data <const> = row.data or "data"
       local command <const> = ("umask 022; mkdir %d && cd %d && %s && exec ../kvserver --listen 127.0.0.1:0 --data %s")

@@ -79,7 +79,7 @@ describe("a node with a data directory", function()
     assert.matches('^{"ok":true,"value":"2","created":3,', again:ask("GET /kv/a").body)
   end)
 
-  it("discards the whole last batch if it is torn, and keeps the entries before it", function()
+  it("discards a torn last batch completely, and keeps all earlier entries", function()
     local dir <close> = directory.new()
     do
       local node <close> = node_on(dir)
@@ -97,7 +97,7 @@ describe("a node with a data directory", function()
     assert.equal(404, node:ask("GET /kv/b").status)
   end)
 
-  it("takes snapshots at the threshold, and deletes the log segments that they cover", function()
+  it("takes snapshots at the threshold, and deletes the log segments that the snapshots cover", function()
     local dir <close> = directory.new()
     do
       local node <close> = node_on(dir, { snapshot_threshold = 20 })
@@ -145,7 +145,7 @@ describe("a node with a data directory", function()
     assert.equal(10, node.server:stats().keys)
   end)
 
-  it("returns the error of a failed disk write from wait_failed, and acknowledges no more writes", function()
+  it("reports a failed disk write through wait_failed, and acknowledges no more writes", function()
     local dir <close> = directory.new()
     local node <close> = node_on(dir, { request_timeout_ms = 300 })
     local waiting = task.spawn(function() return node.server:wait_failed() end)
@@ -163,15 +163,15 @@ describe("a node with a data directory", function()
     assert.equal(503, node:ask("PUT /kv/a", '{"value":"v"}').status)
     local not_ready = node:ask("GET /readyz")
     assert.same({ 503, http.error_body("not_ready",
-      "the storage of the node has failed; see its log; repair the disk and restart the node, or replace it with a new "
-      .. "member",
+      "the storage of the node has failed; see the server log; repair the disk and restart the node, or replace it "
+      .. "with a new member",
       ',"reason":"storage_failed"') }, { not_ready.status, not_ready.body })
     assert.equal(200, node:ask("GET /livez").status)
   end)
 end)
 
 describe("kvserver with a data directory", function()
-  -- Starts a node, and adds a client in the field `client`.
+  -- Starts a node and returns it. Its field `client` is a client for this node.
   local function start(dir, options, prefix)
     local arguments <const> = { "--data", dir.path, table.unpack(options or { "--segment-bytes", "8192" }) }
     local node = child.node(arguments, { prefix = prefix })
@@ -179,7 +179,7 @@ describe("kvserver with a data directory", function()
     return node
   end
 
-  -- Sends up to `count` large writes. Returns the first response that has this status.
+  -- Sends up to `count` large writes. Returns the first response with the given status.
   local function put_until(c, count, status)
     local value <const> = ("v"):rep(100000)
     for i = 1, count do
@@ -202,7 +202,7 @@ describe("kvserver with a data directory", function()
     end
   end)
 
-  it("exits with 4 if another process uses the directory; the error has the pid of that process", function()
+  it("exits with 4 if another process uses the directory; the error includes the pid of that process", function()
     local dir <close> = directory.new()
     local node <close> = start(dir)
     local result = child.run { "--listen", "127.0.0.1:0", "--data", dir.path }
@@ -255,9 +255,9 @@ describe("kvserver with a data directory", function()
     again:kill()
   end)
 
-  it("exits with 0 on a signal that arrives while it opens a large log", function()
+  it("exits with 0 if SIGTERM arrives while the node opens a large log", function()
     local dir <close> = directory.new()
-    -- Opening a log with a large segment takes long, because the zeros after the last batch are checked.
+    -- Opening a log with a large segment is slow, because the node checks the zeros after the last batch.
     local node <close> = start(dir)
     assert.is_true(node.client:put("k", "v").ok)
     node:kill()

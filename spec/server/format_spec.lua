@@ -1,4 +1,4 @@
--- Tests the file FORMAT of a data directory, which contains the number of the disk and the number of starts.
+-- Tests the file FORMAT of a data directory, which contains the disk number and the start count.
 local datadir = require "native.datadir"
 local disk = require "native.disk"
 
@@ -7,7 +7,7 @@ local function claim(d, random) return datadir.claim(d, { id = "n1", random = ra
 local function count_of(start) return start >> 32 end
 
 describe("the file FORMAT", function()
-  it("keeps the number of the disk, and counts the starts", function()
+  it("keeps the disk number, and counts the starts", function()
     local d <close> = disk.simulate()
     for count = 1, 12 do
       local number, start = claim(d, 100 + count)
@@ -43,7 +43,7 @@ describe("the file FORMAT", function()
     end
   end)
 
-  it("can be updated on a full disk, but not created", function()
+  it("can be updated on a full disk, but cannot be created there", function()
     local d <close> = disk.simulate()
     d:set_capacity(0)
     assert.same({ nil, "disk_full" }, { (claim(d, 1)), (select(2, claim(d, 1))) })

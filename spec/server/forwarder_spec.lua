@@ -37,20 +37,20 @@ describe("a follower that forwards writes", function()
     assert.equal(('"%s"'):format(index), found.headers.etag)
   end)
 
-  it("forwards conditions, and the client_id and seq in the headers", function()
+  it("forwards conditional headers, X-Client-Id and X-Seq", function()
     local headers <const> = { RAW, "X-Client-Id: forwarded", "X-Seq: 1", "If-None-Match: *" }
     assert.equal(200, c:ask(follower, "PUT /kv/once", "1", headers).status)
     assert.equal("same", c:ask(follower, "PUT /kv/once", "1", headers).headers["x-replay"])
     assert.equal(412, c:ask(follower, "PUT /kv/once", "1", { RAW, "If-None-Match: *" }).status)
   end)
 
-  it("does not forward headers that are only for the client's connection", function()
+  it("does not forward headers that apply only to the client's connection", function()
     local response <const> = c:ask(follower, "PUT /kv/own", "1",
       { RAW, "Connection: keep-alive, If-Match", "If-Match: *", "Origin: http://kv" })
     assert.equal(200, response.status)
   end)
 
-  it("forwards a chunked body, and a body whose client waits for 100 Continue", function()
+  it("forwards a chunked body, and a body that the client sends only after 100 Continue", function()
     local connection <close> = c:connect(follower)
     connection:send("PUT /kv/chunks HTTP/1.1\r\nHost: kv\r\nTransfer-Encoding: chunked\r\n" .. RAW .. "\r\n\r\n")
     connection:send "3\r\nabc\r\n2\r\nde\r\n0\r\n\r\n"
@@ -71,7 +71,7 @@ describe("a follower that forwards writes", function()
     assert.equal(200, c:ask(follower, "POST /kv/mput", body).status)
   end)
 
-  it("keeps the order of the writes of one connection", function()
+  it("keeps the writes from one connection in order", function()
     local connection <close> = c:connect(follower)
     local requests = {}
     for i = 1, 60 do requests[i] = http.request("PUT /kv/order", tostring(i), { RAW }) end
@@ -109,7 +109,7 @@ describe("a follower that forwards writes", function()
     end
   end)
 
-  it("forwards a request for an asynchronous result to the node that has it", function()
+  it("forwards a request for an asynchronous result to the node that has the result", function()
     local location <const> = c:ask(follower, "PUT /kv/async?mode=async", '{"value":"1"}').headers.location
     wait_until(function()
       local response <const> = c:ask(follower, "GET " .. location)
@@ -131,7 +131,7 @@ describe("a follower that forwards writes to a leader with --tokens", function()
   end)
   teardown(function() c:__close() end)
 
-  it("forwards the token even if the header Connection names it", function()
+  it("forwards the token even if the Connection header lists the token's header", function()
     for _, headers in ipairs {
       { RAW, "Connection: X-Token", "X-Token: " .. secret },
       { RAW, "Connection: Authorization", "Authorization: Bearer " .. secret, "X-Token: other" },
@@ -192,7 +192,7 @@ describe("a follower", function()
     assert.equal(200, c:ask("n2", "PUT /kv/k", '{"value":"1"}').status)
   end)
 
-  it("gives a forwarded write only the rights of its token, not those of a member", function()
+  it("gives a forwarded write only the rights of its token, not the rights of a cluster member", function()
     local host <const> = own_host()
     local pki <close> = certificates.new({ "n1", "n2", "n3" }, host)
     local own <const> = {}
@@ -226,7 +226,7 @@ describe("a follower", function()
     assert.matches('"err_code":"timeout".*only a retry with the same client_id and seq is safe', response.body)
   end)
 
-  it("reports that nothing was done if the leader cannot be reached", function()
+  it("reports `nothing was done` when the leader is unreachable", function()
     local c <close> = nodes.cluster({ forward_writes = true, fixed_leader = "n1" })
     c:wait_leader()
     c:crash "n1"

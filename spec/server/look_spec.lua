@@ -26,7 +26,7 @@ describe("the Raft state of a server", function()
 end)
 
 describe("the list of clients", function()
-  it("has the last request of each client, sorted by client_id, for up to a given number of clients", function()
+  it("contains each client's last request, is sorted by client_id, and can be limited in length", function()
     local node <close> = assert(server.start { listen = "127.0.0.1:0" })
     local c <close> = client.connect { port = node:port() }
     assert.is_true(c:put("k", "v", { client_id = "b1", seq = 7 }).ok)

@@ -1,4 +1,4 @@
--- Tests members that restart without their data, or with an older copy of it.
+-- Tests members that restart without their data, or with an older copy of their data.
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
 local nodes = require "spec.support.nodes"
@@ -55,7 +55,7 @@ describe("a member that starts with an older copy of its data directory", functi
     end
     local format <const> = dir:read "data/n3/FORMAT"
     assert_refused()
-    -- A refused node sets its number of starts to 0 (datadir_reset_starts).
+    -- A refused node resets its start count to 0 (datadir_reset_starts).
     assert.matches('"starts":0', dir:read "data/n3/FORMAT", 1, true)
     -- If the node crashes before this reset, the copy has the same start count as the original. So its next start has a
     -- higher count. The other members then recognize the copy only by its missing entries.

@@ -1,4 +1,4 @@
--- Tests the values and the format of GET /metrics. If promtool is installed, it also checks the format.
+-- Tests the values and the format of GET /metrics. The format is also checked with promtool, if installed.
 local client = require "kvserver.client"
 local directory = require "spec.support.directory"
 local metrics = require "spec.support.metrics"
@@ -42,7 +42,7 @@ local function writers(c, count, rounds)
 end
 
 describe("GET /metrics", function()
-  it("is in the text format of Prometheus, and its counters never decrease", function()
+  it("uses the Prometheus text format, and its counters never decrease", function()
     local dir <close> = directory.new()
     local node <close> = durable_node(dir)
     local port = node.server:port()

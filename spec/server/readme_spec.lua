@@ -9,7 +9,7 @@ local function page()
 end
 
 describe("src/server/README.md", function()
-  it("has commands for a cluster that work when they are pasted in order", function()
+  it("has a cluster example whose commands work when they are pasted in order", function()
     local responses <const>, started <const> = page():run_cluster "A cluster"
     assert.equal(5, started)
     assert.equal('{"ok":true}', table.remove(responses)) -- a member was removed

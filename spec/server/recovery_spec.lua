@@ -36,8 +36,8 @@ curl -sfL -X PUT http://127.0.0.1:7001/kv/greeting -d '{"value":"hello"}'
 for id in n1 n2 n3; do curl -sf http://127.0.0.1:700${id#n}/kv/greeting; done
 ]]
 
--- Starts a cluster, runs the command `loss`, and then the commands of a section of RECOVERY.md. Afterwards, the cluster
--- must have all data, and its voters must be the nodes in the list `voters`.
+-- Starts a cluster, runs the command `loss`, and then runs the commands in the section `title` of RECOVERY.md. Checks
+-- that the recovered cluster has all data, and that its voters are the nodes in the list `voters`.
 local function recover(title, loss, voters)
   local lines = { START, loss }
   table.move(commands("src/server/RECOVERY.md", title), 1, 9, #lines + 1, lines)

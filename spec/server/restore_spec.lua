@@ -29,7 +29,10 @@ local function content(path)
   return node:ask("GET /kv?limit=1000").body
 end
 
--- Returns a directory with a backup of some keys, the listing of these keys, and the response with the backup.
+-- Writes some keys and takes a backup. Returns:
+-- - a directory that contains the backup
+-- - the listing of the keys
+-- - the response to GET /backup
 local function with_backup()
   local dir = directory.new()
   local node <close> = http.node()
@@ -66,7 +69,7 @@ describe("a restore from a backup", function()
     assert.not_equal(dir:read("a/FORMAT"):match '"number":"(%x+)"', dir:read("b/FORMAT"):match '"number":"(%x+)"')
   end)
 
-  it("refuses a damaged or incomplete backup, and can then be repeated with a valid one", function()
+  it("refuses a damaged or incomplete backup, and can then be retried with a valid one", function()
     local dir <close> = with_backup()
     local whole <const> = dir:read "backup"
     for text, why in pairs {
@@ -85,13 +88,13 @@ describe("a restore from a backup", function()
     assert(restore(dir.path .. "/backup", dir.path .. "/new"))
   end)
 
-  it("refuses a directory that has data, and changes nothing in it", function()
+  it("refuses a target directory that has data, and leaves that directory unchanged", function()
     local dir <close>, keys = with_backup()
     assert(restore(dir.path .. "/backup", dir.path .. "/new"))
     local before <const> = dir:read "new/FORMAT"
     local _, status, message = restore(dir.path .. "/backup", dir.path .. "/new")
-    assert.same({ "invalid", dir.path .. "/new: it has the data of a node; choose an empty or new directory with "
-      .. "--data" }, { status, message })
+    assert.same({ "invalid", dir.path .. "/new: the directory has the data of a node; "
+      .. "choose an empty or new directory with --data" }, { status, message })
     assert.equal(before, dir:read "new/FORMAT")
     assert.equal(keys, content(dir.path .. "/new"))
     _, status, message = restore(dir.path .. "/backup", dir.path)
@@ -102,10 +105,10 @@ describe("a restore from a backup", function()
     dir:write("snaps/snap/0000000000000001-0000000000000001.snap", "precious")
     _, status, message = restore(dir.path .. "/backup", dir.path .. "/snaps")
     assert.equal("invalid", status)
-    assert.matches("it has snapshots (snap)", message, 1, true)
+    assert.matches("the directory has snapshots (snap)", message, 1, true)
   end)
 
-  it("can be repeated after a crash at any step; no node can start from an incomplete directory", function()
+  it("can be retried after a crash at any step; no node can start from an incomplete directory", function()
     local dir <close>, keys = with_backup()
     assert(restore(dir.path .. "/backup", dir.path .. "/done"))
     local format <const>, snapshot <const> = dir:read "done/FORMAT", dir:names("done/snap")[1]
@@ -124,7 +127,7 @@ describe("a restore from a backup", function()
       for step = 1, last do steps[step](path) end
       local started = child.run { "--listen", "127.0.0.1:0", "--data", dir.path .. "/" .. path }
       assert.equal(4, started.code)
-      assert.matches("it has an unfinished restore; run kvserver --restore again", started.stderr, 1, true)
+      assert.matches("the directory has an unfinished restore; run kvserver --restore again", started.stderr, 1, true)
       assert(restore(dir.path .. "/backup", dir.path .. "/" .. path))
       assert.equal(1, #dir:names(path .. "/snap"))
       assert.equal(keys, content(dir.path .. "/" .. path))

@@ -6,7 +6,7 @@ local task = require "kvserver.task"
 local CLIENTS <const> = 3
 local REPLACED_MS <const> = 60000
 
--- Writes and reads a key through one node after the other, each time with a new connection, until `self.stop` is set.
+-- Writes and reads a key through each node in turn, until `self.stop` is set. Each round uses a new connection.
 local function send_requests(self, number)
   local count = 0
   while not self.stop do
@@ -31,7 +31,7 @@ local function wait_for_requests(load)
   assert(task.wait_until(function() return load.answered > before + 6 * CLIENTS end, REPLACED_MS))
 end
 
--- Waits until all nodes have read their certificates again.
+-- Waits until all nodes have reloaded their certificates.
 local function wait_for_certificates(shell)
   local now <const> = os.date "!%Y-%m-%dT%H:%M:%S"
   assert(task.wait_until(function()
@@ -43,8 +43,8 @@ local function wait_for_certificates(shell)
   end, REPLACED_MS), shell.process.stderr)
 end
 
--- Writes all private keys and all secrets of tokens to the file `secrets`, and the responses to many requests to the
--- file `responses`.
+-- Writes all private keys and token secrets to the file `secrets`. Sends many requests, and saves their responses in
+-- the file `responses`.
 local USE_SECRETS <const> = [[
 ask() { curl --silent --cacert certs/ca.pem -H "X-Token: $1" "${@:3}" "https://127.0.0.1:700$node$2"; }
 ADMIN=$(build/kvserver --console kvdata-n1 --rw -e "token.create('ops', { admin = true }).secret")

@@ -1,10 +1,10 @@
 -- Tests that slow disk writes and slow turns of the event loop are logged. The node runs in a child process, because
--- the process of the specs logs only errors.
+-- the spec process logs only errors.
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 
--- Starts a node (`node`) with a data directory and a client (`c`) in a child process, and runs `source` there. Returns
--- the output.
+-- Runs `source` in a child process, and returns the output. `source` can use the variables `node` (a node with a data
+-- directory) and `c` (a client of this node).
 local function run(source)
   local dir <close> = directory.new()
   local result = child.run_script(([[
@@ -68,7 +68,7 @@ describe("a slow turn of the event loop", function()
     assert.is_true((longest.scripts or 0) >= 60 and (longest.callbacks or 0) >= 70, text)
   end)
 
-  it("is measured without the time in which the loop waits for events", function()
+  it("does not include the time that the loop spends waiting for events", function()
     local seconds = tonumber(run([[
       local function busy()
         return tonumber(c:http("GET", "/metrics").body:match("kvserver_loop_turn_duration_seconds_sum (%S+)"))

@@ -1,5 +1,4 @@
--- Tests asynchronous writes in a simulated world: their results, the time for which results are kept, and the effects
--- of faults.
+-- Tests asynchronous writes in a simulated world: their results, how long results are kept, and the effects of faults.
 local sim = require "kvserver.sim"
 local sim_worlds = require "spec.support.sim_worlds"
 local task = require "kvserver.task"
@@ -7,7 +6,7 @@ local task = require "kvserver.task"
 local TTL_S <const> = 3
 local DEADLINE_MS <const> = 5000
 
--- Returns a world in which all three nodes are up to date, and its leader.
+-- Returns a world and its leader. All three nodes are up to date.
 local function make_world()
   local world = sim.world { nodes = 3, seed = 1, async_result_ttl = TTL_S }
   return world, sim_worlds.await_start(world)
@@ -37,7 +36,7 @@ local function ask(world, node, op_id)
   return submit(world, node, { op = "operation", op_id = op_id })
 end
 
--- Waits until the result of a write is known, and returns it.
+-- Waits for the result of a write, and returns this result.
 local function outcome(world, node, op_id)
   local status, number
   assert(world:run(2 * DEADLINE_MS, function()
@@ -96,7 +95,7 @@ describe("an asynchronous write in a simulated world", function()
     assert.equal("1", submit(world, leader, { op = "get", key = "k" }).value)
   end)
 
-  it("is refused by a follower, which returns no id for it", function()
+  it("is refused by a follower, and gets no id", function()
     local world <close>, leader = make_world()
     local response = submit(world, other_than(world, leader), put "1")
     assert.equal("not_leader", response.err_code)
@@ -104,7 +103,7 @@ describe("an asynchronous write in a simulated world", function()
     assert.is_nil(response.op_id)
   end)
 
-  it("fails when another entry was applied at its index", function()
+  it("fails when a different entry was applied at its index", function()
     local world <close>, leader = make_world()
     isolate(world, leader)
     local id = take(world, leader, put "lost", 30000)

@@ -1,5 +1,5 @@
--- Tests how a follower with a slow link catches up while clients continue to write. It needs a snapshot, because the
--- leader has already removed the missing entries from its log.
+-- Tests how a follower with a slow link catches up while clients continue to write. The follower needs a snapshot,
+-- because the leader has already removed the missing entries from its log.
 local log = require "kvserver.log"
 local sim = require "kvserver.sim"
 
@@ -18,8 +18,8 @@ describe("a member with a network delay of 40 ms", function()
   setup(function() log.configure("none", "logfmt") end)
   teardown(function() log.configure("error", "logfmt") end)
 
-  -- Returns a world with three nodes under load, its leader, and a node with a slow link. This node needs a snapshot of
-  -- about 64 pieces, while the leader takes several new snapshots per second.
+  -- Returns a world with three nodes under load, its leader, and a follower with a slow link. The follower needs a
+  -- snapshot of about 64 pieces. The leader takes several new snapshots per second.
   local function busy_world(seed, options)
     local config = { nodes = 3, seed = seed, segment_bytes = 65536, snapshot_threshold = 200, snapshot_tail = 20,
       install_bytes = 512, install_window = 8192, catch_up_bytes = 1 << 20 }
@@ -66,7 +66,7 @@ describe("a member with a network delay of 40 ms", function()
     end
   end)
 
-  it("does not make the leader's log grow without a limit while the network delays its snapshot", function()
+  it("does not make the leader's log grow without a limit while the network delays the member's snapshot", function()
     local world <close>, leader, far = busy_world(1, { catch_up_bytes = 1 << 17 })
     world:hold(leader, far, "install")
     run(world, 1000)
@@ -91,7 +91,7 @@ describe("a member with a network delay of 40 ms", function()
     assert.equal(1, world:stats().snapshots.installed)
   end)
 
-  it("catches up when the leader changes during the transfer", function()
+  it("catches up when the leader changes during the snapshot transfer", function()
     local world <close>, leader, far = busy_world(2)
     local third <const> = 6 - leader - far
     run(world, 150)

@@ -9,7 +9,7 @@ local planted <const> = {
   ["a leader is replaced although no election is allowed"] = "needless election: the node leads in term 4",
   ["a leader steps down without a reason"] = "needless election: the node steps down in term 3",
   ["a restarted node votes again in the same term"] = "the node votes twice in term 4: for n1 and for n2",
-  ["a node sends a vote that is not on disk"] = "the node's vote of term 4 for n1 is sent before it is durable",
+  ["a node sends a vote that is not on disk"] = "the node's vote in term 4 for n1 is sent before it is durable",
   ["a node sends a term that is not on disk"] = "the node's message has term 5, which is not durable",
   ["a node sends a lower term than before"] = "the node's message has term 4, after a message with term 5",
   ["the term of a node decreases"] = "the node's term decreases from 5 to 4",
@@ -20,7 +20,7 @@ local planted <const> = {
   ["logs differ before an entry with equal index and term"] = "log matching",
   ["the terms in a log decrease"] = "the term decreases from 2 to 1 at index 2",
   ["an entry that only a minority has on disk is committed"] =
-    "the node commits index 1 in term 1, which only 1 of 3 voters have on disk",
+    "the node commits index 1 in term 1, but only 1 of 3 voters have the entry on disk",
   ["an entry of an old term is committed by counting replicas"] =
     "the node commits index 1 of term 1 by counting replicas, but",
   ["different entries are committed at one index"] = "state machine safety: the node's log up to index",
@@ -32,12 +32,12 @@ local planted <const> = {
   ["an uncommitted entry is applied"] = "the node applies index 1, which is not committed",
   ["an entry is applied before the previous entry"] = "the node applies index 2 after index 0",
   ["an applied entry differs from the committed entry"] = "state machine safety: the entry that the node applies",
-  ["nodes get different results from one entry"] = "differs from that of other nodes",
-  ["nodes get different states from one entry"] = "the node's state at index 1 differs from that of other nodes",
+  ["nodes get different results from one entry"] = "differs from the result on other nodes",
+  ["nodes get different states from one entry"] = "the node's state at index 1 differs from the state of other nodes",
   ["a request is applied twice"] = "exactly once: seq 1 of client c is applied again",
   ["a new request is treated as a duplicate"] = "exactly once: seq 1 of client c is treated as a duplicate",
-  ["an acknowledged write is not committed"] = "which is not in the committed log",
-  ["an acknowledged write has a different term in the log"] = "which is not in the committed log",
+  ["an acknowledged write is not committed"] = "the write is not in the committed log",
+  ["an acknowledged write has a different term in the log"] = "the write is not in the committed log",
   ["a read misses an acknowledged write"] = "stale read: the node reads the state of index 6, although index 7",
   ["a snapshot contains uncommitted entries"] = "snapshots: the node records a snapshot of index 4 and term 1",
   ["entries that no snapshot contains are removed"] = "snapshots: the node removes entries up to 3, but",
@@ -54,18 +54,18 @@ local planted <const> = {
     "the node acknowledges a snapshot of index 3, but this snapshot is not",
   ["a damaged log has an entry that no node wrote"] = "damage: the node's log has an entry at index 2",
   ["a node uses an earlier configuration than the newest one in its log"] =
-    "members: the node does not use the newest configuration of its log, that of index 3",
+    "members: the node does not use the newest configuration in its log, which is at index 3",
   ["a node belongs to a cluster whose founding is not complete"] =
     "members: the node's log ends at index 1, but the node belongs to a cluster",
-  ["two voters change at once"] = "members: the configurations of the indices 1 and 3 differ in 2 voters",
+  ["two voters change at once"] = "members: the configurations at indices 1 and 3 differ in 2 voters",
   ["a configuration belongs to another cluster than the previous one"] =
-    "members: the configurations of the indices 1 and 3 belong to different clusters",
+    "members: the configurations at indices 1 and 3 belong to different clusters",
   ["a second cluster is founded"] = "members: this node and another node belong to different clusters",
   ["a disk belongs to two members"] = "members: at index 2, n9 has a disk that belonged to another member",
   ["an entry is committed with the help of a learner"] =
-    "the node commits index 3 in term 1, which only 1 of 2 voters have on disk",
+    "the node commits index 3 in term 1, but only 1 of 2 voters have the entry on disk",
   ["an entry is committed with the help of a disk that was lost before it got the entry"] =
-    "the node commits index 4 in term 1, which only 1 of 3 voters have on disk",
+    "the node commits index 4 in term 1, but only 1 of 3 voters have the entry on disk",
 }
 
 describe("the simulator's checks", function()

@@ -8,7 +8,7 @@ local function await(world, condition)
   assert(world:run(10000, condition), "the condition is still false after 10 s of virtual time")
 end
 
--- Returns a world in which all nodes are up to date, its leader, and a follower.
+-- Returns a world, its leader and a follower. All nodes are up to date.
 local function make_world(config)
   config.nodes, config.seed, config.connections = 3, 3, true
   local world = sim.world(config)
@@ -17,8 +17,8 @@ local function make_world(config)
   return world, leader, leader % 3 + 1
 end
 
--- Returns a function that lists the trace records with a given node, peer and kind. It omits records that are older
--- than the call of `watch`.
+-- Returns a function that lists the trace records with a given node, peer and kind. That function omits the records
+-- from before the call to `watch`.
 local function watch(world)
   local number = 0
   for _, record in ipairs(world:trace_after(0, 4096)) do number = record.number end
@@ -45,7 +45,7 @@ describe("a connection between simulated nodes", function()
       world:run(2)
     end
     world:run(200)
-    local heartbeats, last = 0, 0 -- heartbeats use another connection, so their order is not checked
+    local heartbeats, last = 0, 0 -- heartbeats use a separate connection, so their order is not checked
     for _, record in ipairs(seen(follower, leader, "append")) do
       local index <const>, entries <const> = record.text:match "prev=(%d+) entries=(%d+)"
       if entries == "0" then
@@ -56,13 +56,13 @@ describe("a connection between simulated nodes", function()
       end
     end
     assert.is_true(last > 40)
-    local falls, previous = 0, 0 -- the match index may decrease at most once per heartbeat
+    local decreases, previous = 0, 0 -- the match index may decrease at most once per heartbeat
     for _, record in ipairs(seen(leader, follower, "append_reply")) do
       local index <const> = math.tointeger(record.text:match "match=(%d+)")
-      if index < previous then falls = falls + 1 end
+      if index < previous then decreases = decreases + 1 end
       previous = index
     end
-    assert.is_true(previous > 50 and falls <= heartbeats, falls)
+    assert.is_true(previous > 50 and decreases <= heartbeats, decreases)
   end)
 
   it("delays a response while an earlier response waits for a disk", function()
@@ -79,12 +79,12 @@ describe("a connection between simulated nodes", function()
     end
     put(world, leader, "b") -- the follower's response waits for the sync of "a", and then for the sync of "b"
     world:run(100)
-    assert.is_true(#seen(leader, follower, "append_reply") > 0) -- replies to heartbeats use another connection
+    assert.is_true(#seen(leader, follower, "append_reply") > 0) -- replies to heartbeats use a separate connection
     assert.is_false(acknowledged())
     await(world, acknowledged)
   end)
 
-  it("delivers all blocked messages together, soon after a cut ends", function()
+  it("delivers all blocked messages together, soon after a cut link is restored", function()
     local world <close>, leader, follower = make_world {}
     world:cut(leader, follower)
     local seen <const> = watch(world)
@@ -115,7 +115,7 @@ describe("a connection between simulated nodes", function()
     assert.equal(1, #seen(leader, follower, "peer_down"))
   end)
 
-  it("is opened again after a restart of the other node, which then catches up", function()
+  it("is reopened after the other node restarts, and that node then catches up", function()
     for _, away in ipairs { "kill", "crash" } do
       local world <close>, leader, follower = make_world {}
       world[away](world, follower)
@@ -129,7 +129,7 @@ describe("a connection between simulated nodes", function()
 end)
 
 describe("a simulated node", function()
-  it("answers later when it has many requests", function()
+  it("takes longer to answer when many requests are queued", function()
     local world <close>, leader = make_world { byte_ns = 1000 }
     local large <const> = world:submit(leader, { op = "put", key = "large", value = ("x"):rep(10000) }, 20000)
     await(world, function() return world:outcome(large) end)

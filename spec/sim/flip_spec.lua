@@ -2,7 +2,7 @@
 local log = require "kvserver.log"
 local sim = require "kvserver.sim"
 
--- Returns a world with three nodes under load, and the number of a node that is down.
+-- Returns a world with three nodes under load, one of which is down. Also returns the number of that node.
 local function world_with_one_down(seed)
   local world = sim.world { nodes = 3, seed = seed, snapshot_threshold = 1000 }
   world:load { clients = 4 }
@@ -89,7 +89,7 @@ describe("a flipped bit in a simulated file", function()
     assert.is_true(world:run(1000), "the other nodes must continue")
   end)
 
-  it("does not prevent the node from starting after its disk was wiped", function()
+  it("no longer prevents the node from starting once the disk has been wiped", function()
     local world <close>, node = refused_world()
     assert.is_true(world:run(5000, function() return world:leader() ~= nil end))
     world:transfer(world:leader(), 4 - world:leader()) -- now the leader is not the node that founded the cluster

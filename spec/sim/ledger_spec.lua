@@ -1,6 +1,6 @@
 local cases = require "native.sim_ledger"
 
--- Each key describes the content of a disk at the start of a node. The value says whether a correct disk can have this
+-- Each key describes the content of a disk when a node starts. The value says whether a correct disk can have this
 -- content after a crash.
 local possible <const> = {
   ["exactly the durable entries"] = true,

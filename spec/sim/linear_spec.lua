@@ -1,7 +1,7 @@
 local linear = require "kvserver.linear"
 local sim = require "kvserver.sim"
 
--- Returns an operation on the key k. It succeeded, unless `fields` has another outcome.
+-- Returns an operation on the key k. The operation is successful, unless `fields` sets a different outcome.
 local function op(client, kind, called, returned, fields)
   local operation = { client = client, kind = kind, key = "k", outcome = "ok", called = called, returned = returned }
   for name, value in pairs(fields or {}) do operation[name] = value end
@@ -56,7 +56,7 @@ describe("the check for linearizability", function()
       get("b", 5, 6, "1") }))
   end)
 
-  it("fails on a lost update: two cas of the same value both succeed", function()
+  it("fails on a lost update: two cas operations with the same expected value both succeed", function()
     local function cas(client, called, returned, value)
       return op(client, "cas", called, returned, { expected = "0", value = value, saw = true })
     end
@@ -71,7 +71,7 @@ describe("the check for linearizability", function()
     }))
   end)
 
-  it("allows a cas that expects no value to succeed on a missing key", function()
+  it("allows a cas without an expected value to succeed on a missing key", function()
     assert.equal("pass", linear.check {
       op("a", "cas", 0, 1, { value = "1", saw = true }), op("a", "cas", 2, 3, { value = "2", saw = false }),
       get("b", 4, 5, "1"),
@@ -91,7 +91,7 @@ describe("the check for linearizability", function()
     assert.equal("fail", (linear.check { unknown, get("b", 2, 3, "1"), get("b", 100, 101) }))
   end)
 
-  it("does not allow a write with an unknown outcome to take effect before its call", function()
+  it("does not allow a write with an unknown outcome to take effect before it was invoked", function()
     assert.equal("fail", (linear.check {
       get("b", 0, 1, "1"), op("a", "put", 2, nil, { value = "1", outcome = "unknown" }),
     }))
@@ -134,8 +134,8 @@ end)
 
 -- ---- comparison with a search of all orders ----
 
--- Checks a history with a plain search. It tries every order in which each operation comes after all operations that
--- ended before its call.
+-- Checks a history by brute force. Tries every order that respects real time: if one operation ended before another
+-- was invoked, it must come first.
 local function by_definition(history)
   local taken = {}
   local function before(a, b)

@@ -1,4 +1,4 @@
--- Tests faults for single messages of a simulated network, and elections at a chosen moment.
+-- Tests faults that affect single messages in a simulated network. Also tests elections that start at a chosen moment.
 local sim = require "kvserver.sim"
 local sim_worlds = require "spec.support.sim_worlds"
 
@@ -6,7 +6,7 @@ local function await(world, condition)
   assert(world:run(5000, condition), "the condition is still false after 5 s of virtual time")
 end
 
--- Returns a world in which all three nodes are up to date, its leader, and a follower.
+-- Returns a world, its leader and a follower. All three nodes are up to date.
 local function quiet_world(net)
   local world = sim.world { nodes = 3, seed = 21, net = net }
   local leader <const> = sim_worlds.await_start(world)
@@ -61,7 +61,7 @@ describe("world:drop_next", function()
     assert.equal(3, world:stats().faults.dropped)
   end)
 
-  it("drops nothing after world:heal, and does not count messages that a cut blocks", function()
+  it("drops nothing after world:heal, and does not count messages that are blocked by a cut link", function()
     local world <close>, leader, follower = quiet_world()
     world:drop_next(leader, follower)
     world:cut(leader, follower)
@@ -101,7 +101,7 @@ describe("world:delay_next", function()
 end)
 
 describe("world:campaign", function()
-  it("makes a follower ask for votes at once, and the others refuse while they hear from the leader", function()
+  it("makes a follower request votes at once; the other nodes refuse as long as they hear from the leader", function()
     local world <close>, leader, follower = quiet_world()
     assert.is_true(world:campaign(follower))
     world:run(20)
@@ -111,10 +111,10 @@ describe("world:campaign", function()
     assert.is_false(world:campaign(leader))
   end)
 
-  it("makes a follower the leader if there is none", function()
+  it("makes a follower the leader if the cluster has no leader", function()
     local world <close>, leader, follower = quiet_world()
     world:kill(leader)
-    world:run(305) -- after this time, the other nodes no longer refuse their votes
+    world:run(305) -- after this time, the other nodes are willing to vote again
     assert.is_nil(world:leader())
     world:campaign(follower)
     world:run(40)
@@ -167,7 +167,7 @@ describe("messages that world:hold holds", function()
     assert.equal(held, world:stats().faults.held)
   end)
 
-  it("can be delivered after a crash of their sender and a cut of the link", function()
+  it("can be delivered after their sender has crashed and the link has been cut", function()
     local world <close>, leader, follower = quiet_world()
     world:hold(leader, follower, "append")
     put(world, leader, "v")

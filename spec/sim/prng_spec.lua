@@ -1,4 +1,4 @@
--- Tests the random numbers of sim.prng, which specs and scenarios draw.
+-- Tests sim.prng, the random number generator for specs and scenarios.
 local sim = require "kvserver.sim"
 
 describe("sim.prng", function()
@@ -11,8 +11,8 @@ describe("sim.prng", function()
   it("refuses an empty range, and a range with more than 2^62 numbers", function()
     local random <const> = sim.prng(1)
     assert.error_matches(function() random(5, 1) end, "the range is empty")
-    assert.error_matches(function() random(0, 1 << 62) end, "more than 2%^62 numbers")
-    assert.error_matches(function() random(math.mininteger, math.maxinteger) end, "more than 2%^62 numbers")
+    assert.error_matches(function() random(0, 1 << 62) end, "at most 2%^62 numbers")
+    assert.error_matches(function() random(math.mininteger, math.maxinteger) end, "at most 2%^62 numbers")
     assert.is_true(random(1, 1 << 62) > 0)
   end)
 end)

@@ -1,4 +1,4 @@
--- Tests the recording of a simulated world, which web pages show (src/ui/README.md).
+-- Tests the recording of a simulated world. Web pages display such recordings (src/ui/README.md).
 local json = require "kvserver.json"
 local sim = require "kvserver.sim"
 
@@ -23,8 +23,8 @@ local function troubled_world(is_recorded)
   return world
 end
 
--- Applies the records of the nodes in order, as a page does. Returns the last state of each node, with the terms of its
--- log entries.
+-- Applies the records of the nodes in order, as the web page does. Returns the last state of each node, with the terms
+-- of its log entries.
 local function replay(list)
   local nodes = {}
   for _, record in ipairs(list) do
@@ -106,7 +106,7 @@ describe("the recording of a simulated world", function()
     assert.equal("", (world:recording(total)))
   end)
 
-  it("accepts further records, and adds the time and the number of the newest event to them", function()
+  it("accepts records from world:note, and stamps them with the time and the latest event number", function()
     local world <close> = troubled_world(true)
     local _, size <const> = world:recording()
     world:note("mark", '{"text":"a note"}')
@@ -116,7 +116,7 @@ describe("the recording of a simulated world", function()
     assert.equal("empty", empty.kind)
   end)
 
-  it("can get its last records while the world is destroyed, even if they need a new block of memory", function()
+  it("accepts records while the world is being destroyed, even if they need a new block of memory", function()
     local world <close> = troubled_world(true)
     world:pause(3)
     world:run(200) -- messages to node 3 wait, and are lost when the world is destroyed

@@ -1,4 +1,4 @@
--- Tests requests that a script submits in a simulated world: their kinds, their results, and runs that wait for them.
+-- Tests requests that a script submits in a simulated world: request types, results, and runs that wait for a response.
 local sim = require "kvserver.sim"
 local sanitizer = require "spec.support.sanitizer"
 local sim_worlds = require "spec.support.sim_worlds"
@@ -7,7 +7,7 @@ local uv = require "luv"
 
 local DEADLINE_MS <const> = 5000
 
--- Returns a world in which all nodes are up to date, and its leader.
+-- Returns a world and its leader. All nodes are up to date.
 local function make_world(config)
   local world = sim.world(config or { nodes = 3, seed = 1 })
   return world, sim_worlds.await_start(world)
@@ -53,7 +53,7 @@ describe("a run of a simulated world that waits for a response", function()
     assert.equal(began + 100, world:now())
   end)
 
-  it("also stops at a request that ends at the last moment of the run", function()
+  it("also reports a request that ends at the last moment of the run", function()
     local world <close>, leader = make_world()
     world:pause(leader)
     local number <const> = world:submit(leader, put("a", "1"), 100)
@@ -61,7 +61,7 @@ describe("a run of a simulated world that waits for a response", function()
     assert.equal("timeout", world:outcome(number).failure)
   end)
 
-  it("takes no time when a request has ended since the last run", function()
+  it("returns at once if a request has ended since the last run", function()
     local world <close>, leader = make_world()
     world:pause(leader)
     local number <const> = world:submit(leader, put("a", "1"))
@@ -103,7 +103,7 @@ describe("ended requests of a simulated world", function()
     assert.same({}, world:ended())
   end)
 
-  it("are not listed when they were forgotten", function()
+  it("are not listed after world:forget", function()
     local world <close>, leader = make_world()
     local first <const> = world:submit(leader, put("a", "1"))
     local second <const> = world:submit(leader, put("a", "2"))
@@ -229,7 +229,7 @@ describe("the response to a request in a simulated world", function()
     assert.same({ status = "ok", ok = true, deleted = 2 }, write { op = "mdelete", keys = { "a", "b", "c" } })
   end)
 
-  it("is an error for a conditional write until each node has restarted with the current version", function()
+  it("is `unsupported` for a conditional write until every node has restarted with the current version", function()
     local world <close>, leader = make_world { nodes = 3, seed = 1, command_level = 1 }
     local create <const> = { op = "put", key = "a", value = "1", if_modified = 0 }
     for node = 1, 3 do
@@ -285,7 +285,7 @@ describe("the response to a request in a simulated world", function()
     assert.equal("compacted", watch(leader, { prefix = "", after = events[3].index + 1000 }).err_code)
   end)
 
-  it("contains the lease that the request has granted or renewed, or that the key has", function()
+  it("contains the granted lease, the renewed lease, or the lease of the key", function()
     local world <close>, leader = make_world()
     local lease <const> = ask(world, leader, { op = "lease", ttl_ms = 1000 })
     assert.same({ lease.index, 1000 }, { lease.lease, lease.ttl_ms })
@@ -364,7 +364,7 @@ describe("the response to a request in a simulated world", function()
 end)
 
 describe("the status of a simulated node", function()
-  it("has the numbers of keys and clients, the snapshot, the leader and the peers", function()
+  it("contains the key count, the client count, the snapshot, the leader and the peers", function()
     local world <close>, leader = make_world { nodes = 3, seed = 1, snapshot_threshold = 10, snapshot_tail = 2 }
     for seq = 1, 20 do ask(world, leader, put("k" .. seq, "1", seq)) end
     world:run(500)

@@ -50,7 +50,7 @@ local function made_of(versions, text, from, to)
 end
 
 describe("a file after a crash", function()
-  -- Returns a disk with a synced file and unsynced writes to it, and the file's content after each write.
+  -- Creates a synced file, and then writes to it without a sync. Returns the disk, and the content after each write.
   local function written(seed)
     local draw = sim.prng(seed)
     local d = disk.simulate { seed = seed, torn = draw() }
@@ -67,7 +67,7 @@ describe("a file after a crash", function()
     return d, versions
   end
 
-  it("has one of its previous sizes, and each sector has only data that was once written to it", function()
+  it("has one of its previous sizes, and each sector contains only data that was written to that sector", function()
     local seen = { old = 0, new = 0, mixed = 0 }
     for seed = 1, 400 do
       local d <close>, versions = written(seed)
@@ -102,7 +102,7 @@ describe("a file after a crash", function()
     end
   end)
 
-  it("has torn sectors only if the disk allows them; their first bytes are new", function()
+  it("has torn sectors only if the disk allows them; a torn sector begins with the new bytes", function()
     local torn = 0
     for seed = 1, 300 do
       for _, chance in ipairs { 0, 1 } do
@@ -161,7 +161,7 @@ describe("a file after a crash", function()
     assert.is_true(shorter > 20)
   end)
 
-  it("has a content that depends only on the seed of the crash", function()
+  it("has content that depends only on the seed of the crash", function()
     local images, different = {}, 0
     for round = 1, 2 do
       for seed = 1, 40 do
@@ -300,7 +300,7 @@ describe("the file names on a disk after a crash", function()
 end)
 
 describe("a simulated disk", function()
-  it("keeps all synced data in a crash after random calls", function()
+  it("keeps all synced data when it crashes after a random sequence of calls", function()
     local draw = sim.prng(99)
     for round = 1, 60 do
       local d <close> = disk.simulate { seed = round }
@@ -342,7 +342,7 @@ describe("a simulated disk", function()
     end
   end)
 
-  it("needs less than 64 KiB of memory for 64 MiB of zeros, also after a crash", function()
+  it("needs less than 64 KiB of memory for 64 MiB of zeros, even after a crash", function()
     local d <close> = disk.simulate {}
     local file <close> = d:open("a", "create")
     local zeros = ("\0"):rep(1 << 20)
@@ -419,7 +419,7 @@ describe("an injected fault of a simulated disk", function()
     assert.same({ 1, 3 }, { d:calls("write"), d:calls("sync_directory") })
   end)
 
-  it("leaves all names unchanged when a call that changes names fails", function()
+  it("leaves all file names unchanged when a directory operation fails", function()
     local d <close> = disk.simulate {}
     put(d, "a", "A")
     d:fail {}
@@ -474,7 +474,7 @@ describe("an injected fault of a simulated disk", function()
     assert.is_true(old > 5 and new > 5 and mixed > 5)
   end)
 
-  it("makes the changes of a directory durable up to a random point when its sync fails", function()
+  it("makes a directory's changes durable up to a random point when the directory sync fails", function()
     local states = {}
     for seed = 1, 60 do
       local d <close> = disk.simulate { seed = seed }

@@ -1,4 +1,4 @@
--- Tests nodes whose disks are too small for the whole log. They must take snapshots early, and remove old entries.
+-- Tests nodes whose disks are too small for the whole log. Such nodes must take snapshots early and remove old entries.
 local log = require "kvserver.log"
 local sim = require "kvserver.sim"
 
@@ -50,7 +50,7 @@ describe("a node whose disk is too small for the whole log", function()
     write(world, 1, 300, 1000, 10)
   end)
 
-  it("accepts writes again after the disk was full and the node has restarted", function()
+  it("accepts writes again after a restart that follows a full disk", function()
     local world <close> = world_of(1, 2, 300000)
     write(world, 1, 150, 1000, 10)
     world:set_free_space(1, 0)

@@ -12,7 +12,7 @@ local function events(world)
 end
 
 describe("a stop of a simulated world before an event", function()
-  it("ends a run after the previous event, and further runs do nothing", function()
+  it("ends a run just before that event, and further runs do nothing", function()
     local world <close> = busy_world()
     world:stop_at(500)
     assert.same({ false, "stopped" }, { world:run(60000) })
@@ -22,7 +22,7 @@ describe("a stop of a simulated world before an event", function()
     assert.same({ now, 499 }, { world:now(), events(world) })
   end)
 
-  it("ends a run even if the condition of this run does not hold yet", function()
+  it("ends a run even if the run's stop condition is not met yet", function()
     local world <close> = busy_world()
     world:stop_at(500)
     assert.same({ false, "stopped" }, { world:run(60000, function() return events(world) > 499 end) })

@@ -156,7 +156,7 @@ describe("a node on a simulated disk", function()
     end)
   end
 
-  it("accepts writes again without a restart after any disk write has failed because the disk was full", function()
+  it("accepts writes again without a restart, whichever disk write fails with disk_full", function()
     local struck, after, refused = true, 0, 0
     while struck do
       local world <close> = small_world(after + 1)
@@ -210,7 +210,7 @@ describe("a cluster on simulated disks", function()
     end
   end
 
-  -- Repeats the read, because the node might not know its leader yet.
+  -- Retries the read, because the node might not know its leader yet.
   local function read(world, node, key)
     local outcome
     repeat
@@ -239,7 +239,7 @@ describe("a cluster on simulated disks", function()
     assert.equal("150", read(world, follower, "k3"))
   end)
 
-  it("resumes an interrupted snapshot transfer under another leader", function()
+  it("resumes an interrupted snapshot transfer under a different leader", function()
     for seed = 1, 20 do
       local world <close> = small_cluster(seed)
       local leader = await_start(world)
@@ -279,7 +279,7 @@ describe("a cluster on simulated disks", function()
     end
   end)
 
-  it("accepts writes when one disk is full, and again after all disks were full", function()
+  it("accepts writes while one disk is full, and recovers after all disks were full", function()
     local world <close> = small_cluster(2)
     local leader = await_start(world)
     local follower = other_than(world, leader)

@@ -1,4 +1,4 @@
--- Tests the trace records of a simulated world, and the list of its leaders.
+-- Tests the trace records and the list of leaders of a simulated world.
 local json = require "kvserver.json"
 local sim = require "kvserver.sim"
 
@@ -57,7 +57,7 @@ describe("the trace records of a simulated world", function()
     assert.same(record, again:trace_after(record.number - 1, 1)[1])
   end)
 
-  it("can be read in parts; trace_after reports whether records between two parts are no longer stored", function()
+  it("can be read in parts; trace_after reports whether records were discarded between two parts", function()
     local world <close> = busy_world()
     world:run(300)
     local list, lost = world:trace_after(0)
@@ -96,7 +96,7 @@ describe("the leaders of a simulated world", function()
     assert.is_true(last.at_ms <= world:now() and last.at_ms > world:now() - 1000)
   end)
 
-  it("are listed only for the newest thousand elections", function()
+  it("are listed only for the last 1000 elections", function()
     local world <close> = sim.world { nodes = 1, seed = 1, heartbeat_ms = 2, election_min_ms = 4, election_max_ms = 6,
       segment_bytes = 4096, snapshot_threshold = 1, snapshot_tail = 1 }
     for _ = 1, 1010 do

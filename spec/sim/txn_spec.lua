@@ -1,5 +1,5 @@
--- Tests different kinds of writes in a simulated cluster with faults. Afterwards, a model in Lua applies the log. Its
--- results must be the responses that the clients got.
+-- Tests different kinds of writes in a simulated cluster with faults. After the run, a Lua model applies the log.
+-- The model's results must match the responses that the clients received.
 local seeded = require "spec.support.seeded"
 local sim = require "kvserver.sim"
 local sim_worlds = require "spec.support.sim_worlds"
@@ -28,7 +28,7 @@ local function random_operations(random, lease)
   return list
 end
 
--- Returns a random transaction. `seen` has the last version of each key that a client has read.
+-- Returns a random transaction. `seen` maps each key to the last version that a client has read.
 local function random_txn(random, seen, lease)
   local key <const> = random.pick(KEYS)
   return {
@@ -57,7 +57,7 @@ local function random_write(random, client)
   }
 end
 
--- Sends the next request of a client. Repeats the last request instead if it was refused or its outcome is unknown.
+-- Sends the next request of a client. If the last request was refused or has an unknown outcome, retries it instead.
 local function send(world, random, client, newest_index)
   if not client.command then
     client.seq = client.seq + 1

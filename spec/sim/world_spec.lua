@@ -95,7 +95,7 @@ describe("a simulated world", function()
     assert.equal("1", result(world, 1, { op = "get", key = "a" }).value)
   end)
 
-  it("never answers a readindex read with an old value at an isolated leader", function()
+  it("never lets an isolated leader answer a readindex read with a stale value", function()
     local world <close> = sim.world { nodes = 3, seed = 5 }
     local old = await_start(world)
     assert.equal("ok", result(world, old, { op = "put", key = "a", value = "old" }).status)
@@ -132,7 +132,7 @@ describe("a simulated world", function()
     assert.equal(world:status(leader).last_index, world:status(follower).last_index)
   end)
 
-  it("allows the loss of a disk only if the cluster survives it", function()
+  it("allows the loss of a disk only if the cluster can survive that loss", function()
     local world <close> = sim.world { nodes = 3, seed = 4 }
     local leader = await_start(world)
     local victim = other_than(world, leader)
@@ -148,7 +148,7 @@ describe("a simulated world", function()
     world:restart(third)
     assert.is_true(world:run(5000, function() return world:status(victim).votes end))
     assert.equal("1", result(world, victim, { op = "get", key = "a" }).value)
-    world:run(1000) -- all nodes know now that the disk was replaced
+    world:run(1000) -- all nodes now know that the disk was replaced
     world:crash(third)
     assert.is_true(world:wipe(third))
   end)
@@ -168,7 +168,7 @@ describe("a simulated world", function()
     end
   end)
 
-  it("lets the leader of two voters replace the lost disk of the other voter", function()
+  it("lets the leader replace the other voter's lost disk in a cluster of two voters", function()
     local world <close> = sim.world { nodes = 2, seed = 1 }
     local leader <const> = await_start(world)
     local other <const> = 3 - leader
@@ -231,7 +231,7 @@ describe("a simulated world", function()
     assert(world:run(1000, function() return world:leader() == old end))
     assert.equal("ok", result(world, old, { op = "put", key = "a", value = "1" }).status)
     world:run(500)
-    -- The old leader's clock is slow, so this node still leads when the other nodes have a new leader.
+    -- The old leader's clock is slow, so it has not yet stepped down when the other nodes elect a new leader.
     world:clock_rate(old, 0.5)
     world:clock_rate(founder, 2)
     world:clock_rate(forgetful, 2)
@@ -274,7 +274,7 @@ describe("a simulated world", function()
     end)
   end
 
-  it("has leaders that step down within an election timeout when they are isolated", function()
+  it("makes an isolated leader step down within an election timeout", function()
     local world <close> = sim.world { nodes = 5, seed = 10 }
     local leader = await_start(world)
     for node = 1, 5 do
@@ -373,7 +373,7 @@ describe("the load of a simulated world", function()
     assert.same({ get = true, put = true, cas = true, delete = true }, kinds)
   end)
 
-  it("requests the results of its asynchronous writes, also after crashes", function()
+  it("requests the results of its asynchronous writes, even after crashes", function()
     local world <close> = sim.world { nodes = 3, seed = 5 }
     world:load { clients = 12, nameless = 6, keys = 4, think_ms = 20, async = 0.5 }
     for _ = 1, 10 do
@@ -420,7 +420,7 @@ describe("the load of a simulated world", function()
     assert.equal("fail", verdict)
   end)
 
-  it("repeats writes with the same seq after a leader crash, and no write is applied twice", function()
+  it("retries writes with the same seq after a leader crash, and no write is applied twice", function()
     local world <close> = sim.world { nodes = 3, seed = 12 }
     world:load { clients = 16, nameless = 0, keys = 4, think_ms = 10, mix = { put = 1, cas = 1 } }
     for _ = 1, 5 do
@@ -471,7 +471,7 @@ describe("a simulated world with a seed", function()
     end
   end)
 
-  it("has another digest than a world with another seed", function()
+  it("has a different digest than a world with a different seed", function()
     assert.is_not_equal(run_program(1):match("^%x+"), run_program(2):match("^%x+"))
   end)
 end)

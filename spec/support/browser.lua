@@ -1,4 +1,4 @@
---- Controls Chromium without a window (headless). Finds buttons by their text, and fields by their label, as a user
+--- Controls headless Chromium. Finds buttons by their text, and fields by their label, as a user
 -- does. Needs the packages that `make deps-ui` installs.
 --
 --     local browser <close> = require("spec.support.browser").open()
@@ -8,7 +8,7 @@
 --     browser:wait "greeting"
 --
 -- The browser is controlled with WebDriver (https://www.w3.org/TR/webdriver2/), which is JSON over HTTP. Functions that
--- look for something wait until it is there, and raise an error after TIMEOUT_MS.
+-- look for an element or a text wait until it appears, and raise an error after TIMEOUT_MS.
 local client = require "kvserver.client"
 local directory = require "spec.support.directory"
 local json = require "kvserver.json"
@@ -25,8 +25,10 @@ local START_MS <const> = 60000
 local ELEMENT <const> = "element-6066-11e4-a52e-4f735466cecf"
 local RESPONSE_BYTES_MAX <const> = 1 << 26
 
--- Finds an element that a person can see: `what` is "text" (a button, link, tab or option with this text or label),
--- "field" (with this label), or "css". An exact match is preferred to a partial one.
+-- Finds a visible element. An exact match is preferred to a partial one. `what` selects the kind of search:
+-- - "text": a button, link, tab or option whose text or label is `wanted`
+-- - "field": a field whose label is `wanted`
+-- - "css": an element that matches the CSS selector `wanted`
 local FIND <const> = [[
   const [what, wanted] = arguments;
   const dialogs = [...document.querySelectorAll("dialog[open]")];
@@ -53,7 +55,7 @@ end
 local Browser = {}
 Browser.__index = Browser
 
--- Sends a WebDriver command. Returns its value; or nil and the name and message of the error.
+-- Sends a WebDriver command. Returns its value. On failure, returns nil, the error name and the error message.
 local function command(self, method, path, body)
   local response <const>, kind, text = self.driver:http(method, path, {
     body = body and json.encode(body), timeout_ms = START_MS, headers = { ["Content-Type"] = "application/json" },
@@ -87,7 +89,7 @@ function M.open(options)
     "--headless=new", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
     "--disable-component-update", "--disable-sync", "--disable-dev-shm-usage", "--hide-scrollbars",
     "--force-prefers-reduced-motion", "--user-data-dir=" .. self.home.path,
-    uv.getuid() == 0 and "--no-sandbox" or nil, -- Chromium refuses to start as root with its sandbox
+    uv.getuid() == 0 and "--no-sandbox" or nil, -- as root, Chromium starts only without its sandbox
   }
   local session <const>, kind, why = command(self, "POST", "/session", { capabilities = { alwaysMatch = {
     browserName = "chrome", ["goog:chromeOptions"] = { args = json.array(arguments) },
@@ -132,12 +134,12 @@ function Browser:go(url)
   call(self, "POST", "/url", { url = url })
 end
 
---- Runs the body of a JavaScript function, and returns its result. If the result is a promise, waits for it.
+--- Runs the body of a JavaScript function, and returns its result. If the result is a promise, awaits the promise.
 function Browser:run(script, ...)
   return call(self, "POST", "/execute/sync", { script = script, args = json.array { ... } })
 end
 
--- Repeats `try` until its result is neither nil nor false, and returns this result. `what` names the expected result in
+-- Calls `try` until its result is neither nil nor false, and returns this result. `what` names the expected result in
 -- the error message after a timeout.
 local function wait_for(self, what, try, timeout_ms)
   local found
@@ -148,7 +150,7 @@ local function wait_for(self, what, try, timeout_ms)
   error(("%s is not on the page. The page shows:\n%s"):format(what, self:text()), 3)
 end
 
---- Finds a visible element with a CSS selector.
+--- Finds a visible element that matches a CSS selector.
 function Browser:find(css)
   return wait_for(self, css, function()
     local element <const> = self:run(FIND, "css", css)
@@ -156,8 +158,8 @@ function Browser:find(css)
   end)
 end
 
--- Finds an element and calls `action` with its WebDriver path. Repeats both steps if the action fails, for example
--- because the page has replaced the element, or because something still covers it.
+-- Finds an element and calls `action` with its WebDriver path. Retries both steps if the action fails, for example
+-- because the page has replaced the element, or because another element still covers it.
 local function use(self, what, name, action)
   wait_for(self, ("%s %q"):format(what, name), function()
     local element <const> = self:run(FIND, what, name)
@@ -219,7 +221,7 @@ function Browser:download(text)
   end))
 end
 
---- Presses keys, one after the other: "a", or the code of a special key in WebDriver, such as M.TAB.
+--- Presses keys in order. Each key is a character, such as "a", or the WebDriver code of a special key, such as M.TAB.
 function Browser:press(...)
   local actions <const> = {}
   for _, key in ipairs { ... } do
@@ -231,7 +233,7 @@ end
 M.TAB, M.ENTER, M.ESCAPE, M.DOWN, M.UP = "\u{E004}", "\u{E007}", "\u{E00C}", "\u{E015}", "\u{E013}"
 M.LEFT, M.RIGHT = "\u{E012}", "\u{E014}"
 
---- Returns the visible text of the page, with single spaces. This includes the text of an open dialog.
+--- Returns the visible text of the page, including an open dialog. Collapses whitespace to single spaces.
 function Browser:text()
   return (self:run "return document.body.innerText":gsub("%s+", " "))
 end
@@ -254,7 +256,7 @@ function Browser:save_picture(path)
   assert(file:write(types.base64_decode(call(self, "GET", "/screenshot"))))
 end
 
---- Returns the messages of the browser's console that are errors, such as exceptions and blocked requests.
+--- Returns the error messages in the browser's console, such as exceptions and blocked requests.
 function Browser:errors()
   local errors <const> = {}
   for _, entry in ipairs(call(self, "POST", "/se/log", { type = "browser" })) do

@@ -21,7 +21,7 @@ end
 
 --- Makes a certificate for a member. Replaces the files of an earlier certificate.
 -- @tparam string id the id of the member
--- @tparam[opt] table authority the certificate authority that signs the certificate (default: the one from `new`)
+-- @tparam[opt] table authority the certificate authority that signs the certificate (default: the one that `new` made)
 function Pki:issue(id, authority)
   local made <const> = assert(tls.certificate(authority or self.authority, id, self.host))
   write(self:path(id .. ".pem"), made.cert)
@@ -52,7 +52,7 @@ function Pki:options(id, more)
   return options
 end
 
---- Makes a certificate authority, and certificates for members with these ids.
+--- Makes a certificate authority, and a certificate for each of the given members.
 -- @tparam {string,...} ids the ids of the members
 -- @tparam[opt="127.0.0.1"] string host the host name or address of the members
 function M.new(ids, host)

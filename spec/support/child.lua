@@ -36,8 +36,9 @@ end
 
 --- Starts a node in a separate process on a free port of 127.0.0.1, and waits until it is ready.
 -- @tparam {string,...} arguments options of kvserver, except `--listen`
--- @tparam[opt] table settings `prefix`: shell code before the command, such as "ulimit -n 64; exec"; `cwd` and `env`:
--- as in kvserver.process
+-- @tparam[opt] table settings a table with these fields:
+--   - `prefix`: shell code before the command, such as "ulimit -n 64; exec"
+--   - `cwd` and `env`: as in kvserver.process
 -- @treturn table a handle of kvserver.process, with the additional field `port`
 function M.node(arguments, settings)
   settings = settings or {}

@@ -65,7 +65,7 @@ local function without_changing_values(text)
     :gsub('"(%l+)":"' .. ("%x"):rep(16) .. '"', '"%1":""'):gsub(START, "n1-START"))
 end
 
---- Runs the curl commands of the page with a new node. Every response must be equal to the response in the document,
+--- Runs the curl commands of the document against a new node. Every response must equal the response in the document,
 -- except for values that change with each start: `uptime_ms`, `expires_in_ms`, `state_digest`, ids of operations and
 -- random numbers.
 -- @treturn integer the number of commands
@@ -89,7 +89,7 @@ end
 
 -- ---- commands in a shell ----
 
--- One shell runs the files 1.sh, 2.sh, ... as soon as they exist. So all files share their variables and jobs.
+-- One shell runs the files 1.sh, 2.sh, ... as soon as they exist, so the files share variables and jobs.
 local SHELL <const> = [[
 set -m
 for ((STEP = 1; ; STEP++)); do
@@ -106,7 +106,7 @@ function Shell:__close()
   self.home:__close()
 end
 
---- Runs commands as if a user typed them, and waits until they end. Nodes in the background continue.
+--- Runs commands as if a user typed them, and waits until the commands end. Background nodes keep running.
 -- @treturn string the output
 function Shell:run(commands)
   self.count = self.count + 1
@@ -114,7 +114,7 @@ function Shell:run(commands)
   self.home:write("next", (commands:gsub("127%.0%.0%.1", self.host)))
   assert(os.rename(self.home.path .. "/next", name .. ".sh"))
   local done <const> = task.wait_until(function() return uv.fs_stat(name .. ".done") end, 60000)
-  assert(done, "these commands do not end: " .. commands)
+  assert(done, "expected these commands to end within 60 s: " .. commands)
   return (directory.read_file(name .. ".out"):gsub("\n+$", ""))
 end
 
@@ -150,8 +150,8 @@ function Page:blocks(title)
   return blocks
 end
 
---- Runs the ```sh blocks of a section line by line. They can contain variables, nodes in the background,
--- `kill -9 %N`, and requests.
+--- Runs the ```sh blocks of a section line by line. The lines can use variables, start nodes in the background,
+-- run `kill -9 %N`, and send requests.
 -- @treturn {string,...} the responses to the requests
 -- @treturn integer the number of started nodes
 function Page:run_cluster(title)
@@ -168,7 +168,7 @@ function Page:run_cluster(title)
   return responses, nodes
 end
 
---- Replaces every number in a text, and the random names of temporary folders, with N. Use it for output whose numbers
+--- Replaces all numbers and the random names of temporary folders with N. Use this function for output whose numbers
 -- depend on the timing of nodes or on the machine.
 function M.without_numbers(text)
   local named <const> = text:gsub("/tmp/kvserver%-scenario%-%w+", "N"):gsub("ran in %d[%d.]* m?s", "ran in N")

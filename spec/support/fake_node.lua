@@ -1,4 +1,4 @@
---- A fake node with an admin socket. The spec decides how it answers requests.
+--- A fake node with an admin socket. The spec decides how the node answers requests.
 --
 --     local node <close> = fake_node.listen(function(session, request) session:answer(7) end)
 --     console_node.attach(node.path)
@@ -73,8 +73,8 @@ function Node:__close()
 end
 
 --- Starts a fake node.
--- @tparam[opt] function handle `handle(session, request)` is called for all requests except `attach` and `ping`. By
--- default, these requests get no response
+-- @tparam[opt] function handle `handle(session, request)` is called for all requests except `attach` and `ping`.
+-- Without `handle`, only `attach` and `ping` get a response
 -- @tparam[opt] table|string about overrides for the default responses. A table replaces fields of the response to
 -- `attach` and `ping`. A string replaces the whole response to `attach`
 -- @return a `<close>` value with `path`, `about`, `requests` (without pings), `sessions`, `die()` and `listen()`

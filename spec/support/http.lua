@@ -49,8 +49,8 @@ function Connection:send(bytes)
   assert(self.socket:send(bytes))
 end
 
---- Sends a request and returns when the node has received it. To detect this, the function sends GET /healthz before
--- the request, in the same TCP segment, and waits for the response to GET /healthz.
+--- Sends a request and returns when the node has received it. The function sends GET /healthz and then the request in
+-- one TCP segment, so the response to GET /healthz shows that the request has arrived.
 function Connection:start(bytes)
   self:send(M.request("GET /healthz") .. bytes)
   assert(self:receive().status == 200)
@@ -159,7 +159,7 @@ function Node:ask(line, body, headers)
   return connection:receive(line:match("^HEAD ") ~= nil)
 end
 
---- Writes bytes to a key; the write must succeed. Returns its Raft index.
+--- Writes bytes to a key, and returns the Raft index of the write. Raises an error if the write fails.
 function Node:put(key, value)
   local response <const> = self:ask("PUT /kv/" .. key, value, { "Content-Type: application/octet-stream" })
   if response.status ~= 200 then error("expected the status 200 for a PUT, got " .. response.status, 2) end

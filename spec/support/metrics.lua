@@ -62,7 +62,7 @@ local function belongs(self, name)
   return suffix == "_bucket" or suffix == "_sum" or suffix == "_count"
 end
 
--- Returns a text that identifies a histogram in its family: all labels except `le`.
+-- Returns a string that identifies a histogram in its family. The string consists of all labels except `le`.
 local function series_of(labels)
   local list = {}
   for name, value in pairs(labels) do

@@ -15,8 +15,8 @@ local M = {}
 
 local TIMEOUT_MS <const> = 60000
 
---- A time that is longer than the election timeouts of `cluster`. Specs wait this long before they conclude that there
--- is no election.
+--- A time that is longer than the election timeouts of `cluster`. Specs wait this long before they conclude that no
+-- election has started.
 M.ELECTION_OVER_MS = 600
 
 local Cluster = {}
@@ -35,7 +35,7 @@ function Cluster:crash(id)
   self.servers[id] = nil
 end
 
---- Returns the leader if all running nodes are ready and agree on the leader.
+--- Returns the current leader, provided that all running nodes are ready and report the same leader.
 -- @treturn ?string the id of the leader
 function Cluster:leader()
   local leader
@@ -65,7 +65,7 @@ function Cluster:wait_applied(id, index)
   wait_until(function() return self.servers[id]:status().last_applied >= index end)
 end
 
---- Creates a client of one node. Closing the cluster also closes the client.
+--- Creates a client for one node. Closing the cluster also closes the client.
 function Cluster:client(id, options)
   local c = client.connect("http://" .. self.peers[id], options)
   self.clients[#self.clients + 1] = c

@@ -37,7 +37,7 @@ for name, holds in pairs(shortcuts) do
   end
 end
 
--- ---- global names: look in _G first, because busted would first search all blocks around a spec ----
+-- ---- global names: look in _G first, because busted's own lookup searches all enclosing blocks of a spec ----
 
 local is_prepared = false
 

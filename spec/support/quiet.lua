@@ -1,6 +1,6 @@
 --- Busted runs this file before the specs (see .busted).
 
--- Nodes in the process of the specs log only errors.
+-- Nodes that run in the spec process log only errors.
 require("kvserver.log").configure("error", "logfmt")
 require("kvserver.log").disable_audit()
 -- Lets scripts in child processes load the modules of spec/native.

@@ -12,8 +12,8 @@
 --   c:crash(2)  c:restart(2)         -- a node restarts with its durable state
 --   c.trace                          -- the events so far, as lines of text
 --
--- The nodes 1 to 3 above are voters from the start. With `founders`, the nodes in this list must found the cluster
--- first, and its members can change:
+-- In the example above, nodes 1 to 3 are voters from the start. With the option `founders`, the listed nodes must first
+-- found the cluster. The members of such a cluster can change:
 --
 --   local c = cluster.new { nodes = 4, founders = { 1, 2, 3 } }
 --   c:elect(1)                       -- node 1 founds a cluster with 2 and 3; node 4 waits to be added
@@ -30,7 +30,7 @@
 -- - A leader never truncates its log, and has all entries that were committed in earlier terms.
 -- - The commit index never decreases, and each committed index has one term.
 -- - An entry that a leader commits is on the disks of a majority of the voters in its configuration.
--- - From one committed configuration to the next, the vote of at most one disk changes.
+-- - From one committed configuration to the next, at most one disk becomes a voter or stops being a voter.
 -- - There is only one cluster, unless `clusters` allows more.
 -- A violation raises an error.
 
@@ -87,7 +87,7 @@ end
 -- ---- configurations ----
 --
 -- The logs of the cores contain only the terms of the entries. So the configurations are stored in a separate table.
--- Its keys are the cluster number, and the index and term of the entry that contains the configuration:
+-- This table is indexed first by cluster number, and then by the index and term of the configuration's entry:
 --
 --   self.configurations[cluster]["INDEX/TERM"] = { index =, list = { { number =, role = }, ... } }
 
@@ -99,8 +99,8 @@ local function set_configuration(self, node, index, term, list)
   of_cluster[entry_key(index, term)] = { index = index, list = list }
 end
 
--- Returns the disks of all founders. Returns an empty list if this node does not know one of them, or if one of them
--- belongs to a cluster.
+-- Returns the disks of all founders. Returns an empty list if any founder is unknown to this node, or already belongs
+-- to a cluster.
 local function known_founders(node)
   local list = {}
   for position, id in ipairs(node.founders) do
@@ -117,8 +117,8 @@ local function hash_of(founders)
   return hash
 end
 
--- Returns the configuration of the last entry that has one, or else that of the snapshot. Before the cluster is
--- founded, the configuration consists of the founders. `log` has the terms of the entries after node.base.
+-- Returns the latest configuration in the log. If the log has none, returns the snapshot's configuration. Before the
+-- cluster is founded, the configuration consists of the founders. `log` has the terms of the entries after node.base.
 local function members_of(self, node, log)
   local of_cluster = self.configurations[node.cluster]
   local members = { cluster = node.cluster, founded = true, index = node.first.index, list = node.first.list,
@@ -198,11 +198,13 @@ local function add_disk(self, id, founders, log, hard_state)
 end
 
 --- Creates a cluster.
--- @param options `nodes`: the number of nodes (default: 3); `logs`: the terms of the entries in the log of each node;
---   `hard_states`: {term =, voted_for =} of each node; `founders`: the numbers of the nodes that found the cluster;
---   `clusters`: how many separate clusters the nodes may found (default: 1; more are an error). All other options are
---   options of raft.core
--- @return the cluster; all nodes run, and the time is 0
+-- @param options the options of raft.core, and these additional fields:
+--   - `nodes`: the number of nodes (default: 3)
+--   - `logs`: for each node, the terms of its log entries
+--   - `hard_states`: for each node, {term =, voted_for =}
+--   - `founders`: the numbers of the nodes that are the founders of the cluster
+--   - `clusters`: how many separate clusters the nodes may found (default: 1); exceeding this limit is an error
+-- @return the cluster; all nodes are running, and the time is 0
 function M.new(options)
   local self = setmetatable({ now = 0, starts = 0, nodes = {}, disks = {}, network = {}, cuts = {}, trace = {},
     leaders = {}, committed = {}, newest = {}, votes = {}, configurations = {}, clusters = {}, options = {} }, Cluster)
@@ -257,7 +259,7 @@ local function check_leader(self, number, before, after)
   end
 end
 
--- Returns whether the entry is on a disk. A lost disk counts with its last state.
+-- Returns whether the entry is on a disk. For a lost disk, checks the state just before the loss.
 local function is_durable(self, number, cluster, index, term)
   local disk = self.nodes[number].durable
   return disk.cluster == cluster and (index <= disk.base or disk.log[index - disk.base] == term)
@@ -400,7 +402,7 @@ local function send(self, number, message)
   end
 end
 
--- Passes the current configuration to the core of a node. The owner of a core must do this after each change.
+-- Passes the current configuration to the core of a node. The owner of a core must report every configuration change.
 local function update_members(self, node, random)
   if not self.founders and not next(self.configurations) then return end
   local old, new = node.members, members_of(self, node, node.core:log())
@@ -574,9 +576,9 @@ function Cluster:lose(number, founders)
   return new
 end
 
---- Returns whether the cluster must survive if a node loses its disk now. This is the case if only a minority of the
--- voters would be lost, in the newest committed configuration and in all later ones. Before the cluster is founded, the
--- founders count as its voters. `id` is the number of the node's first disk.
+--- Returns whether the cluster can tolerate the loss of a node's disk now. The loss is tolerable if a majority of the
+-- voters keep their disks, both in the newest committed configuration and in all later ones. Before the cluster is
+-- founded, the founders count as its voters. `id` is the number of the node's first disk.
 function Cluster:tolerates_loss(id)
   local function keeps_majority(list)
     local voters, lost = 0, 0
@@ -598,8 +600,8 @@ function Cluster:tolerates_loss(id)
   return true
 end
 
---- Informs the node with disk `number` that another node now uses the disk `other`. Also reports the cluster of that
--- disk.
+--- Informs the node with disk `number` that another node now uses the disk `other`. The informed node also learns
+-- which cluster `other` belongs to.
 function Cluster:meet(number, other)
   local node, from = self.nodes[number], self.nodes[other]
   node.seen[from.id] = { number = other, cluster = from.members.founded and from.cluster or nil }
@@ -609,8 +611,10 @@ function Cluster:meet(number, other)
   end
 end
 
---- Makes a leader change the configuration if necessary. It takes back a change that it cannot commit, replaces a
--- member whose node uses a new disk, or makes an up-to-date learner a voter. Returns whether the leader made a change.
+--- Makes a leader change the configuration if necessary. Returns whether the leader made one of these changes:
+-- - It takes back a change that it cannot commit.
+-- - It replaces a member whose node uses a new disk.
+-- - It promotes an up-to-date learner to voter.
 function Cluster:maintain(number)
   local node = self.nodes[number]
   local state = node.core:state()
@@ -652,7 +656,7 @@ function Cluster:compact(number)
   self:note("n%d takes a snapshot up to %d", number, index)
 end
 
---- Makes a leader send its snapshot to all members that need it.
+--- Makes a leader send its snapshot to all members that need a snapshot.
 function Cluster:send_snapshots(number)
   local node = self.nodes[number]
   local state = node.core:state()
@@ -737,7 +741,7 @@ function Cluster:deliver_one(filter)
   return message
 end
 
---- Makes a node the leader, but does not deliver the messages that it then sends. Returns its state.
+--- Makes a node the leader, but does not deliver the messages that it sends as leader. Returns the node's state.
 function Cluster:take_office(number)
   self:advance(1000)
   self:timeout(number, 0)
@@ -748,7 +752,7 @@ function Cluster:take_office(number)
   return self:state(number)
 end
 
---- Makes a node campaign. Only `voters` get its vote requests. Returns its role after the election.
+--- Makes a node campaign. Only `voters` get its vote requests. Returns the node's role after the election.
 function Cluster:campaign(number, voters)
   self:advance(1000)
   self:timeout(number, 0)
@@ -760,7 +764,7 @@ function Cluster:campaign(number, voters)
   return self:state(number).role
 end
 
---- Delivers AppendEntries from the leader `number` to one node, and the replies, until no such message is in flight.
+--- Delivers AppendEntries and their replies between the leader `number` and the node `to`, until none is in flight.
 function Cluster:replicate(number, to)
   repeat
     local sent = self:deliver { type = "append", from = number, to = to }
@@ -790,7 +794,7 @@ function Cluster:take(filter)
   return taken
 end
 
---- Drops the messages in flight with these fields. Returns their number.
+--- Drops the messages in flight that have these fields. Returns the number of dropped messages.
 function Cluster:drop(filter)
   local lost = self:take(filter)
   for _, message in ipairs(lost) do self:note("%s, lost", text_of(message)) end
@@ -861,7 +865,7 @@ function Cluster:elect(number)
   error(("n%d is %s, not leader\n%s"):format(number, self:state(number).role, self:text()), 2)
 end
 
---- Sends and delivers the next heartbeat of the leader and the replies, so that all nodes learn the commit index.
+--- Makes the leader send its next heartbeat, and delivers all messages, so that all nodes learn the commit index.
 function Cluster:heartbeat(number)
   self:timeout(number)
   self:deliver()

@@ -3,8 +3,8 @@
 --
 --   busted --output=spec/support/report.lua -Xoutput build/specs.xml
 --
--- If a spec fails, the process exits with 1. busted itself would exit with the number of failures, which the system
--- truncates to 8 bits: 256 failures would look like success.
+-- If a spec fails, the process exits with 1. busted itself would exit with the number of failures. Exit codes have
+-- only 8 bits, so 256 failures would look like success.
 
 local busted = require "busted"
 

@@ -12,8 +12,8 @@ local task = require "kvserver.task"
 local uv = require "luv"
 
 local ENDLESS_MS <const> = 1000000000 -- a timeout that never expires; the caller of this script has its own timeout
--- Spec files that take 5 seconds or more. Files that mostly wait alternate with files that mostly compute.
-local LONGEST <const> = {
+-- Spec files that take 5 seconds or more. The list alternates between mostly idle files and CPU-bound files.
+local SLOWEST <const> = {
   "spec/httpapi/recipes_spec.lua", "spec/scenario/shipped_spec.lua",
   "spec/integration/cluster_spec.lua", "spec/io/http_server_spec.lua",
   "spec/server/recovery_spec.lua", "spec/sim/campaign_spec.lua",
@@ -30,12 +30,12 @@ local function find(folder)
   return files
 end
 
--- Moves the files in LONGEST to the front. The other files keep their order.
+-- Moves the files in SLOWEST to the front. The other files keep their order.
 local function longest_first(files)
   local given, list = {}, {}
   for _, file in ipairs(files) do given[file] = true end
-  for _, file in ipairs(LONGEST) do
-    assert(uv.fs_stat(file), file .. " does not exist: remove it from the list LONGEST in spec/support/run.lua")
+  for _, file in ipairs(SLOWEST) do
+    assert(uv.fs_stat(file), file .. " does not exist: remove it from the list SLOWEST in spec/support/run.lua")
     if given[file] then list[#list + 1] = file end
     given[file] = nil
   end
@@ -45,7 +45,7 @@ local function longest_first(files)
   return list
 end
 
--- Splits the arguments: existing paths are specs to run, the others are options of busted.
+-- Splits the arguments: existing paths are specs to run, and all other arguments are options for busted.
 local function split(arguments)
   local files, options = {}, {}
   for _, argument in ipairs(arguments) do

@@ -6,7 +6,7 @@ local scenario = require "kvserver.scenario"
 
 local M = {}
 
---- Runs the last scenario of a text.
+--- Runs the last scenario that `text` defines.
 -- @treturn table the result of `run` in kvserver.scenario.execution; the caller must destroy its cluster
 function M.run(text)
   local before <const> = scenario.list

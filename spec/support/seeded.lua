@@ -15,7 +15,7 @@ end
 local random = { int = math.random }
 M.random = random
 
---- Returns a random element of a list that is not empty.
+--- Returns a random element of a non-empty list.
 function random.pick(list)
   return list[math.random(#list)]
 end
@@ -35,8 +35,8 @@ function random.bytes(length, alphabet)
   return table.concat(bytes)
 end
 
---- Returns a function to pass to `it`. This function seeds the random generator, calls `body(random)`, and adds the
--- seed to the message of a failure. `math.random` uses the same seed.
+--- Returns a function to pass to `it`. The returned function seeds the random generator, calls `body(random)`, and adds
+-- the seed to the message of a failure. `math.random` uses the same seed.
 function M.run(body)
   return function()
     local seed <const> = new_seed()

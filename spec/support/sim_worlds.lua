@@ -2,7 +2,7 @@
 
 local M = {}
 
---- Waits until the cluster has a leader, and each node knows that it is a voter.
+--- Waits until the cluster has a leader and each node knows that it is a voter.
 -- @treturn integer the leader
 function M.await_start(world)
   assert(world:run(5000, function()
@@ -14,7 +14,7 @@ function M.await_start(world)
   return world:leader()
 end
 
---- Returns the number of the next node. The first node follows the last node.
+--- Returns the number of the node after `node`. After the last node, the numbers wrap around to 1.
 function M.other_than(world, node)
   return node % world:stats().nodes + 1
 end

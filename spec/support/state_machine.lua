@@ -49,14 +49,14 @@ local LEASE_NOT_FOUND <const> = {
   ok = false, err_code = "lease_not_found", err_msg = "lease: does not exist; it may have expired or been released",
 }
 
--- Returns whether every lease in `writes` exists.
+-- Returns whether all leases that `writes` refer to exist.
 local function have_leases(model, writes)
   for _, write in ipairs(writes) do if write.lease and not model.leases[write.lease] then return false end end
   return true
 end
 
--- Returns the lease of a write, after granting it if the write has a TTL. `granted.count` is the number of leases that
--- the command has granted so far.
+-- Returns the lease of a write. If the write has a TTL, grants a new lease first. `granted.count` is the number of
+-- leases that the command has granted so far.
 local function lease_of(model, index, write, granted)
   if not write.ttl_ms then return write.lease end
   granted.count = granted.count + 1
@@ -74,7 +74,7 @@ local function with_lease(model, result, key)
   return result
 end
 
--- Ends a lease, and returns the number of its keys.
+-- Ends a lease and deletes its keys. Returns the number of deleted keys.
 local function end_lease(model, id)
   local count = 0
   for key, entry in pairs(model.entries) do
@@ -96,7 +96,7 @@ local function end_empty_leases(model)
   end
 end
 
--- Returns whether a condition of a transaction is true, and the `modified` index of its key.
+-- Evaluates a condition of a transaction. Returns the result, and the `modified` index of the condition's key.
 local function is_true(entries, condition)
   local entry <const> = entries[condition.key]
   local modified <const>, created <const> = entry and entry.modified or 0, entry and entry.created or 0
@@ -233,9 +233,9 @@ function Model:apply(index, command)
     local result = {}
     for field, value in pairs(record.result) do result[field] = value end
     result.replay = record.seq == command.seq and "same" or "older"
-    -- A real client repeats a seq only with the same command, but here the second command can differ from the first.
-    -- The stored result of a transaction always gets `modified`. Any other result gets this field only if the first
-    -- command wrote a key and the second command is a put or a cas.
+    -- A real client reuses a seq only to retry the same command, but here the second command can differ from the first.
+    -- The replayed result of a transaction always contains `modified`. Any other result contains this field only if the
+    -- first command wrote a key and the second command is a put or a cas.
     local is_write <const> = (command.op == "put" or command.op == "cas") and not result.deleted and not result.ttl_ms
     if result.succeeded ~= nil then
       result.modified, result.results = record.index, nil
@@ -277,7 +277,7 @@ function M.follow(entries, records)
   return new
 end
 
---- Asserts that the state machine has the same entries, with their versions, and the same clients as the model.
+--- Asserts that the state machine and the model have the same entries, versions and clients.
 function M.assert_agrees(model, sm)
   local entries, keys_count, clients_count = {}, 0, 0
   for _, entry in ipairs((sm:scan { limit = math.maxinteger })) do
@@ -367,7 +367,7 @@ local make <const> = {
 
 --- Returns a valid random command. Clients often send the same seq again.
 -- @param random the generator of spec.support.seeded
--- @param entries the entries of the model, which the generator uses for conditions that are true
+-- @param entries the entries of the model; they are used to generate conditions that are true
 function M.random_command(random, entries)
   local op = random.pick { "put", "put", "delete", "cas", "mput", "mdelete", "delete_prefix", "txn", "txn" }
   local command = make[op](random, entries)

@@ -1,13 +1,13 @@
-/* Changes the environment of a process for specs: hidden paths, host names, and a disk that hangs.
- * spec/support/surroundings.lua preloads this library (LD_PRELOAD); it is never linked into kvserver. It needs no
- * privileges and does not affect other processes.
+/* Lets specs change the environment of a process: it hides paths, overrides host names, and makes the disk hang.
+ * spec/support/surroundings.lua preloads this library (LD_PRELOAD). The library is never linked into kvserver. It needs
+ * no privileges and does not affect other processes.
  *
  *   SURROUNDINGS_HIDE=PATH    this path and the paths below it cannot be opened, as if they did not exist
  *   SURROUNDINGS_NAMES=FILE   host names and their addresses, one name per line: "NAME ADDRESS ...". If a line has no
  *                             address, the lookup of its name never returns, as if the name server did not answer.
  *                             The file is read at every lookup. The system resolves all other names.
  *   SURROUNDINGS_HANG=FILE    while this file exists, the disk hangs: no fdatasync returns
- *   SURROUNDINGS_SYNCS=FILE   gets a line for each call of fsync and fdatasync: the call and the path
+ *   SURROUNDINGS_SYNCS=FILE   each fsync or fdatasync appends a line to this file: the function name and the path
  *
  * Thread-safe. The changes affect calls by kvserver, libuv and Lua, but not calls inside libc. */
 #include <dirent.h>
@@ -114,8 +114,8 @@ int fdatasync(int fd) {
 
 typedef int resolver(const char *, const char *, const struct addrinfo *, struct addrinfo **);
 
-/* Finds the line of a name, and stores the addresses from this line in `line`. Returns false if there is no such
- * line. */
+/* Looks up `host` in the file SURROUNDINGS_NAMES, and stores its addresses in `line`. Returns false if the file does
+ * not list `host`. */
 static bool find_line(const char *host, char line[LINE_CHARS]) {
   const char *path = getenv("SURROUNDINGS_NAMES");
   FILE *file = path != NULL && host != NULL ? fopen(path, "re") : NULL;

@@ -1,4 +1,4 @@
---- Changes the environment of child processes: host names, hidden paths, and a disk that hangs. The library
+--- Changes the environment of child processes: overrides host names, hides paths, and makes the disk hang. The library
 -- surroundings.c makes these changes inside the processes.
 --
 --     local around <close> = surroundings.new { names = { kv1 = "127.0.1.1", kv2 = "" }, hide = "/proc" }
@@ -12,7 +12,8 @@ local Surroundings = {}
 Surroundings.__index = Surroundings
 
 --- Replaces the table of host names.
--- @tparam {[string]=string} names name -> addresses, separated by spaces. With "", lookups of the name never return
+-- @tparam {[string]=string} names maps each name to its addresses, separated by spaces. If a name maps to "", lookups
+-- of this name never return
 function Surroundings:set_names(names)
   local lines <const> = {}
   for name, addresses in pairs(names) do lines[#lines + 1] = (name .. " " .. addresses):gsub(" $", "") .. "\n" end
@@ -45,7 +46,7 @@ function M.new(options)
   self:set_names(options.names or {})
   self.env = {
     LD_PRELOAD = assert(package.searchpath("surroundings", os.getenv "KVSERVER_SPEC_CPATH" or "build/spec/?.so")),
-    ASAN_OPTIONS = "verify_asan_link_order=0", -- surroundings.so is loaded before the library of ASan
+    ASAN_OPTIONS = "verify_asan_link_order=0", -- surroundings.so is loaded before the ASan runtime
     SURROUNDINGS_NAMES = dir.path .. "/names", SURROUNDINGS_HIDE = options.hide,
     SURROUNDINGS_HANG = dir.path .. "/hang", SURROUNDINGS_SYNCS = dir.path .. "/syncs",
   }

@@ -33,7 +33,7 @@ function M.start(arguments, env)
   table.move(arguments, 1, #arguments, #all + 1, all)
   local fd <const>, pid = pty.spawn(all, ROWS, COLUMNS)
   local self <const> = setmetatable({ fd = fd, pid = pid, raw = "", seen = 1, pipe = uv.new_pipe(false) }, Terminal)
-  self.found_as = pty.settings(fd)
+  self.initial_settings = pty.settings(fd)
   assert(self.pipe:open(fd))
   self.pipe:read_start(function(_, data) self.raw = self.raw .. (data or "") end)
   return self
@@ -43,7 +43,7 @@ function Terminal:press(keys)
   self.pipe:write(keys)
 end
 
---- Waits until `text` appears in the output, after the text that the previous call found.
+--- Waits until `text` appears in the output, after the match of the previous call.
 -- @tparam string text plain text, not a pattern
 function Terminal:expect(text)
   local found <const> = task.wait_until(function()
@@ -56,7 +56,7 @@ function Terminal:expect(text)
   self.seen = found + 1
 end
 
---- Returns the output that follows the text that `expect` found last.
+--- Returns the output after the last match of `expect`.
 function Terminal:rest()
   return visible(self.raw):sub(self.seen)
 end
@@ -67,17 +67,17 @@ function Terminal:expect_raw(bytes)
   if not found then error(("expected the program to write %q; it wrote %q"):format(bytes, self.raw), 2) end
 end
 
---- Returns whether the terminal has the settings that it had at the start.
+--- Returns whether the terminal has its initial settings.
 function Terminal:is_as_found()
-  return pty.settings(self.fd) == self.found_as
+  return pty.settings(self.fd) == self.initial_settings
 end
 
 function Terminal:resize(rows, columns)
   assert(pty.resize(self.fd, rows, columns))
 end
 
---- Waits for the end of the program.
--- @treturn integer its exit code, or the negative number of the signal that ended it
+--- Waits until the program exits.
+-- @treturn integer the exit code, or the negated signal number if a signal ended the program
 function Terminal:wait()
   if not self.code then
     self.code = task.wait_until(function() return pty.wait(self.pid) end, TIMEOUT_MS)

@@ -1,4 +1,4 @@
-/* Linked into the program by `make SAN=thread` only. libuv closes descriptors with syscall(SYS_close), which
+/* Only `make SAN=thread` links this file into the program. libuv closes descriptors with syscall(SYS_close), which
  * ThreadSanitizer does not see. When another thread then gets the same descriptor number, the sanitizer reports a
  * data race. This function turns the call into a close() that the sanitizer sees. */
 #include <dlfcn.h>

@@ -1,5 +1,5 @@
---- Opens worlds for specs: clusters of real nodes. The nodes run in this process (inproc) or in separate processes
--- (child). Most specs run in both worlds.
+--- Opens worlds for specs. Each of these worlds is a cluster of real nodes, which run in this process (inproc) or in
+-- separate processes (child). Most specs run in both worlds.
 --
 --     for name, open in worlds.both() do
 --       it("..., in " .. name, function()
@@ -23,14 +23,14 @@ local function open(name, spec)
   return worlds.open(name, { nodes = spec.nodes or 1, seed = spec.seed, directory = spec.directory, config = config })
 end
 
---- Returns a function that opens a world with short election timeouts. The function takes a table with the optional
--- fields `nodes` (default: 1), `seed`, `directory` and `config`.
+--- Returns a function that opens a world with short election timeouts. The returned function takes a table with the
+-- optional fields `nodes` (default: 1), `seed`, `directory` and `config`.
 function M.opener(name)
   return function(spec) return open(name, spec or {}) end
 end
 
 --- Iterates over the worlds of real nodes.
--- @treturn function an iterator over the name of each world and the function that opens the world
+-- @treturn function an iterator that yields two values per world: its name, and a function that opens it
 function M.both()
   return pairs { inproc = M.opener "inproc", child = M.opener "child" }
 end
@@ -42,7 +42,7 @@ function M.wait(world, condition, what)
   return assert(world:wait_until(condition, M.WITHIN_MS), message)
 end
 
---- Returns the leader with the highest term, among `ids` or among all nodes.
+--- Returns the leader with the highest term among the nodes `ids` (default: all nodes).
 -- @treturn ?string its id
 -- @treturn ?integer its term
 function M.leader(world, ids)

@@ -22,7 +22,7 @@ local function connect_as(node, pki, id)
     { ca = pki:path "ca.pem", cert = pki:path(id .. ".pem"), key = pki:path(id .. ".key") })
 end
 
--- Sends the first Raft message of a new node with this id. Returns the response.
+-- Sends /raft/hello, the first Raft message of a new node, in the name of `id`. Returns the response.
 local function say_hello(c, id)
   local response <const>, _, why = c:http("POST", "/raft/hello", {
     body = ('{"id":"%s","host":"127.0.0.1","port":1,"from":12345}'):format(id),
@@ -37,8 +37,8 @@ local function openssl(pki, arguments)
   assert.equal(0, result.code, result.stderr)
 end
 
--- Sends a request with a raw connection, without TLS.
-local function ask_plainly(node, request)
+-- Sends a request over a raw connection, without TLS.
+local function send_without_tls(node, request)
   local connection <close> = http.connect(node:port())
   connection:send(request)
   return connection:receive()
@@ -59,18 +59,18 @@ describe("a node with a certificate", function()
     local large <const> = ("x"):rep(900000) -- many TLS records
     assert.is_true(c:put("k", large).ok)
     assert.equal(large, c:get("k").value)
-    assert.equal(200, ask_plainly(node, http.request "GET /healthz").status)
+    assert.equal(200, send_without_tls(node, http.request "GET /healthz").status)
   end)
 
   it("refuses http if TLS is required", function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0", tls_required = true })))
-    local response <const> = ask_plainly(node, http.request "GET /kv/k")
+    local response <const> = send_without_tls(node, http.request "GET /kv/k")
     assert.equal(400, response.status)
     assert.matches("expected TLS", response.body)
   end)
 
-  it("is refused by a client that trusts another certificate authority", function()
+  it("is refused by a client that trusts a different certificate authority", function()
     local pki <close> = certificates.new { "n1" }
     local other <close> = certificates.new {}
     local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0" })))
@@ -91,7 +91,7 @@ describe("a node with a certificate", function()
     assert.same({ "", "end" }, { bytes, why })
   end)
 
-  it("disconnects a client that requests TLS key updates again and again, but never reads the responses", function()
+  it("disconnects a client that keeps requesting TLS key updates but never reads the responses", function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = child.node { "--memory", "--tls-cert", pki:path "n1.pem", "--tls-key", pki:path "n1.key",
       "--tls-ca", pki:path "ca.pem" }
@@ -99,7 +99,7 @@ describe("a node with a certificate", function()
     assert.is_true(tls_client.flood(node.port, COUNT) < COUNT)
   end)
 
-  it("keeps serving if a client closes its connection before the response, and without a TLS close_notify", function()
+  it("keeps serving if a client disconnects without a TLS close_notify before it gets the response", function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0" })))
     for _ = 1, 10 do
@@ -157,10 +157,10 @@ describe("a node with a certificate", function()
   end)
 
   for name, case in pairs {
-    ["key has another type than the certificate"] = { "it is not the key of", function(pki)
+    ["key and the certificate have different types"] = { "it is not the key of", function(pki)
       openssl(pki, "genpkey -algorithm ed25519 -out n1.key")
     end },
-    ["certificate is for another member"] = { "expected a server certificate with the common name n1", function(pki)
+    ["certificate is for a different member"] = { "expected a server certificate with the common name n1", function(pki)
       pki:issue "n2"
       assert(os.rename(pki:path "n2.pem", pki:path "n1.pem") and os.rename(pki:path "n2.key", pki:path "n1.key"))
     end },
@@ -180,7 +180,7 @@ describe("a node with a certificate", function()
     end)
   end
 
-  it("has a working console if the certificate does not have the address on which the node listens", function()
+  it("has a working console even if the certificate does not contain the node's listen address", function()
     local pki <close> = certificates.new({ "n1" }, "kv1.example.com")
     local node <close> = process.spawn { args = {
       process.self(), "--memory", "--listen", own_host() .. ":7001", "--admin-socket", pki:path "admin.sock",
@@ -242,7 +242,7 @@ describe("members with certificates", function()
     c:wait_leader()
   end)
 
-  it("refuse a member whose certificate does not have its id", function()
+  it("refuse a member whose certificate does not contain the member's id", function()
     local pki <close> = certificates.new { "n1", "n2", "n3" }
     local own <const> = members_with_tls(pki, { tls_required = true })
     local c <close> = nodes.cluster(nil, own)
@@ -258,7 +258,7 @@ describe("members with certificates", function()
     assert.equal(term, c.servers.n1:status().term)
   end)
 
-  it("refuse a Raft message with the id of another member", function()
+  it("refuse a Raft message whose sender id does not match the certificate", function()
     local host <const> = own_host()
     local pki <close> = certificates.new({ "n1", "n2", "n3" }, host)
     local c <close> = nodes.cluster(nil, members_with_tls(pki, { tls_required = true }), host)
@@ -296,7 +296,7 @@ describe("members with certificates", function()
     c:wait_leader()
   end)
 
-  it("refuse Raft messages of clients before they read the body", function()
+  it("refuse a Raft message from a client without reading its body", function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0", tls_required = true })))
     local c <close> = connect(node, pki)
@@ -359,7 +359,7 @@ describe("the start of a node with TLS options", function()
     end)
   end
 
-  it("fails if TLS is required and the files are not given", function()
+  it("fails if TLS is required but no certificate files are given", function()
     assert.has_error(function() server.start { tls_required = true } end,
       "--tls-cert: missing; TLS needs --tls-cert, --tls-key and --tls-ca")
   end)

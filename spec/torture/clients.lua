@@ -1,4 +1,4 @@
---- Concurrent clients that write and read while nodes are killed, and record the results.
+--- Runs concurrent clients that write and read while nodes are killed. The clients record their results.
 --
 --     local load <close> = clients.start { cluster = c, count = 8, name = "r1" }
 --     task.sleep(500)
@@ -14,7 +14,7 @@ local uv = require "luv"
 local M = {}
 
 local REQUEST_MS <const> = 1000
-local PATIENCE_MS <const> = 40000 -- maximum time to learn the outcome of a write; then the test fails
+local OUTCOME_TIMEOUT_MS <const> = 40000 -- the test fails if the outcome of a write is still unknown after this time
 local PAUSE_MS <const> = 5 -- time before a retry
 local SHARED_KEYS <const> = 8
 local VALUE_BYTES_MAX <const> = 1500
@@ -57,7 +57,7 @@ local verbs <const> = {
 
 local function write(self, op)
   self.seq = self.seq + 1
-  local deadline_ms <const> = task.now_ms() + PATIENCE_MS
+  local deadline_ms <const> = task.now_ms() + OUTCOME_TIMEOUT_MS
   op.called = now()
   while true do
     self.node = self.node or next_node(self)
@@ -72,7 +72,7 @@ local function write(self, op)
     end
     if task.now_ms() > deadline_ms then
       local last <const> = result and result.err_msg or why or kind
-      error(("the outcome of a %s is still unknown after %d ms: %s"):format(op.kind, PATIENCE_MS, last))
+      error(("the outcome of a %s is still unknown after %d ms: %s"):format(op.kind, OUTCOME_TIMEOUT_MS, last))
     end
     self.node = nil
     task.sleep(PAUSE_MS)
@@ -101,16 +101,17 @@ local function new_value(self)
 end
 
 -- Returns a value without its filler, for the history. Returns a corrupt value unchanged, so that the check reports it.
-local function short(value)
+local function without_filler(value)
   local name, filler, rest = (value or ""):match("^(.-%-(%d+)):(v*)$")
   return name and #rest == tonumber(filler) and name or value
 end
 
 local function remember(history, op)
   local saw = op.saw
-  if op.kind == "get" then saw = short(saw) end
+  if op.kind == "get" then saw = without_filler(saw) end
   table.insert(history, {
-    client = op.client, kind = op.kind, key = op.key, value = short(op.value), expected = short(op.expected), saw = saw,
+    client = op.client, kind = op.kind, key = op.key, value = without_filler(op.value),
+    expected = without_filler(op.expected), saw = saw,
     called = op.called, returned = op.returned, outcome = op.outcome,
   })
 end
@@ -143,8 +144,8 @@ end
 -- ---- all clients ----
 
 --- Starts clients, which run until `finish`.
--- @tparam table spec `cluster`: the kvserver.cluster; `count`: the number of clients; `name`: the prefix of the client
--- ids, which must be unique; `history`: the earlier operations (default: none)
+-- @tparam table spec `cluster`: the kvserver.cluster; `count`: the number of clients; `name`: a unique prefix for the
+-- client ids; `history`: the earlier operations (default: none)
 -- @return the load, a `<close>` value; its field `operations` is the number of completed operations
 function M.start(spec)
   local self = setmetatable({
@@ -159,7 +160,7 @@ function M.start(spec)
   return self
 end
 
---- Stops the clients after their current operations.
+--- Lets each client complete its current operation, and then stops the client.
 function Load:finish()
   self.finishing = true
   for _, client in ipairs(self.tasks) do client:join() end
@@ -181,7 +182,7 @@ function Load:read_all(id, history)
     local op = { client = id, kind = "get", key = "shared-" .. i }
     read({ node = node }, op)
     assert(op.outcome == "ok", id .. " did not answer a read")
-    values[op.key] = short(op.saw)
+    values[op.key] = without_filler(op.saw)
     remember(history, op)
   end
   return values

@@ -4,8 +4,8 @@
 --     print(rounds.run { size = 3, rounds = 50, lossy = true, seed = 1 })
 --
 -- Each round has four steps:
---   1. All nodes start, mostly with the data of the previous round, and clients write.
---   2. All nodes are killed at a random moment (SIGKILL). They start again while the clients repeat their requests.
+--   1. All nodes start, usually with the data of the previous round, and clients write.
+--   2. All nodes are killed at a random moment (SIGKILL). They start again while the clients retry their requests.
 --   3. All clients get responses to their pending operations.
 --   4. The history must be linearizable, including final reads from each node. All acknowledged writes must be present,
 --      and all nodes must have the same state.
@@ -26,7 +26,7 @@ local SAME_STATE_MS <const> = 30000
 local KILLED_MS <const> = 10000
 local CLIENTS <const> = 8
 local LOAD_MS <const> = { 20, 600 } -- shortest and longest time under load before a kill
-local AFTER_MS <const> = { 20, 200 } -- shortest and longest time under load after the next start
+local LOAD_AFTER_RESTART_MS <const> = { 20, 200 } -- shortest and longest time
 local KILL_CALLS_MAX <const> = 400
 local SEGMENT_BYTES <const> = { 4096, 16384, 65536, 1 << 20 }
 local SNAPSHOT_THRESHOLDS <const> = { 20, 100, 1000, 100000 }
@@ -65,7 +65,7 @@ local function env_of(self)
   return { KVSERVER_KILL_AT = tostring(math.random(KILL_CALLS_MAX)) }
 end
 
--- Raises an error if a node has ended for any other reason than a kill.
+-- Raises an error if a node has ended for any reason other than a kill.
 local function check_end(id, child)
   local status <const> = child.exit_status
   if status and status.signal ~= 9 then
@@ -75,7 +75,7 @@ local function check_end(id, child)
 end
 
 -- Waits until a node is ready. Returns false if the node was killed before it was ready.
-local function serves(self, id)
+local function wait_ready(self, id)
   local child <const> = self.cluster.processes[id]
   local ok, why = pcall(child.wait_line, child, "ready on http://", START_MS)
   if ok then return true end
@@ -92,8 +92,8 @@ local function kill(self, id)
   self.counts.kills = self.counts.kills + 1
 end
 
--- If the run is `lossy`, simulates a power cut of a killed node with a probability of 75 %.
-local function lose(self, id)
+-- Simulates a power cut of a killed node, with a probability of 75 %. Does nothing unless the run is `lossy`.
+local function maybe_cut_power(self, id)
   if not self.lossy or math.random(4) == 1 then return end
   local seed = math.random(2) == 1 and math.random(1 << 30) or nil
   self.counts.lost = self.counts.lost + power_cut.undo(data_of(self, id), { seed = seed })
@@ -105,7 +105,7 @@ local function kill_all(self)
     if self.cluster.processes[id] then self.cluster.processes[id]:kill() end
   end
   for _, id in ipairs(self.cluster.ids) do kill(self, id) end
-  for _, id in ipairs(self.cluster.ids) do lose(self, id) end
+  for _, id in ipairs(self.cluster.ids) do maybe_cut_power(self, id) end
 end
 
 -- Starts nodes until all are ready. Nodes that are killed during their start are started again.
@@ -116,9 +116,9 @@ local function start_all(self)
       if not self.cluster.processes[id] then self.cluster:spawn(id) end
     end
     for _, id in ipairs(self.cluster.ids) do
-      if not serves(self, id) then
+      if not wait_ready(self, id) then
         kill(self, id)
-        lose(self, id)
+        maybe_cut_power(self, id)
         all = false
       end
     end
@@ -192,16 +192,16 @@ end
 
 -- With a probability of 50 %, kills one node and restarts it later, so that it may need a snapshot. Does nothing if
 -- there is only one node.
-local function send_away(self)
+local function maybe_restart_one(self)
   if #self.cluster.ids == 1 or math.random(2) == 1 then return end
   local id <const> = one_of(self.cluster.ids)
   kill(self, id)
-  lose(self, id)
+  maybe_cut_power(self, id)
   pause(LOAD_MS)
   self.cluster:spawn(id)
 end
 
--- Kills all nodes, and lets the next start use empty data directories.
+-- Kills all nodes. At their next start, they use empty data directories.
 local function use_new_directories(self)
   kill_all(self)
   self.generation = self.generation + 1
@@ -216,7 +216,7 @@ local function round(self, number)
     cluster = self.cluster, count = CLIENTS, name = ("r%d"):format(number), history = self.history,
   }
   pause(LOAD_MS)
-  send_away(self)
+  maybe_restart_one(self)
   kill_all(self)
   if math.random(3) == 1 then -- kill the nodes again while they start
     for _, id in ipairs(self.cluster.ids) do self.cluster:spawn(id) end
@@ -225,7 +225,7 @@ local function round(self, number)
   end
   self.self_kills = false
   start_all(self)
-  pause(AFTER_MS)
+  pause(LOAD_AFTER_RESTART_MS)
   load:finish()
   check(self, load)
   self.counts.operations = self.counts.operations + load.operations
@@ -236,8 +236,11 @@ end
 -- @tparam table spec `size`: the number of nodes, 1 or 3; `rounds`: the number of rounds; `lossy`: whether most
 -- kills are also power cuts; `seed`: the random seed; `folder`: the parent directory of the data (default:
 -- $TMPDIR or /tmp)
--- @treturn table the numbers of `operations`, of `kills`, of `acknowledged` writes to keys that are written only once,
--- and of disk changes that power cuts have undone (`lost`)
+-- @treturn table these counters:
+--   - `operations`: completed operations
+--   - `kills`: kills of nodes
+--   - `acknowledged`: acknowledged writes to the keys that are written only once
+--   - `lost`: disk changes that power cuts have undone
 function M.run(spec)
   math.randomseed(spec.seed)
   local folder <close> = directory.new(spec.folder)

@@ -3,8 +3,8 @@
 --     local sweep = require "spec.torture.sweep"
 --     print(sweep.run { first = 1, last = 100, names = true })
 --
--- Disk calls are all changes and syncs of files and directories; reads do not count. For each call, in a new
--- directory:
+-- Disk calls are all changes and syncs of files and directories; reads do not count. For each call, these steps run
+-- in a new directory:
 --   1. The node starts and gets writes, one after the other, until it kills itself instead of making that call.
 --   2. It starts again and gets more writes. Then it is killed and its power is cut.
 --   3. It starts for the last time.
@@ -16,10 +16,12 @@
 --   "on"     the power stays on, so that the next start also finds unsynced writes
 --   "twice"  the power stays on, the node kills itself again in the middle of its next start, and then the power is cut
 --
--- With `reused`, the kills interrupt the renaming of a reused segment. Write 2 is large. After the snapshot at
--- write 20, the segment with write 2 is reused. Write 21 is also large, and fits only into that segment. Until the
--- last interrupted start, each start uses a larger segment size than the previous one, so that all other old and spare
--- segments are too small. Write 1 is made in an earlier start, so its segment is removed and not reused.
+-- With `reused`, the kills interrupt the renaming of a reused segment. The test causes the reuse as follows:
+--   - Write 1 is made before a restart, so its segment is removed and not reused.
+--   - Write 2 is large. Its segment is reused after the snapshot at write 20.
+--   - Write 21 is also large, and fits only into the segment of write 2.
+--   - The segment size grows with each start, up to the last interrupted start. So all other old and spare segments are
+--     too small.
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
 local power_cut = require "kvserver.power_cut"
@@ -32,7 +34,7 @@ local START_MS <const> = 20000
 local REQUEST_MS <const> = 10000
 local END_MS <const> = 10000
 local WRITES_MAX <const> = 150 -- maximum number of writes, in case the node never reaches the call
-local WRITES_MANY <const> = 30 -- number of writes that is enough to cause a snapshot
+local WRITES_MANY <const> = 30 -- enough writes to cause a snapshot
 local WRITES_FEW <const> = 5
 local KEYS <const> = 5
 local VALUE <const> = ("v"):rep(300)
@@ -42,8 +44,8 @@ local LARGE_VALUE <const> = ("v"):rep(12500) -- the value of a large write: more
 local IS_LARGE <const> = { [2] = true, [SNAPSHOT_THRESHOLD + 1] = true }
 local LARGE_SEGMENT <const> = "/wal/0000000000000003.wal"
 
--- The numbers of the disk calls with which a start turns a spare segment into a new segment. Only calls that change
--- names or sync a directory are counted.
+-- A starting node turns a spare segment into a new segment with the disk calls that have these numbers. Only calls
+-- that change names or sync a directory are counted.
 local START_CALLS <const> = { 4, 5, 6, 7 }
 
 local Case = {}
@@ -84,7 +86,7 @@ local function value_of(self)
   return self.seq .. (self.reused and IS_LARGE[self.seq] and LARGE_VALUE or VALUE)
 end
 
--- Sends the next write, or repeats the last one if it was not acknowledged. Returns whether this write is acknowledged.
+-- Sends the next write, or retries the last one if it was not acknowledged. Returns whether this write is acknowledged.
 function Case:write()
   if not self.pending then
     self.seq = self.seq + 1
@@ -166,7 +168,7 @@ local function play(self, spec, call, power, start_call)
   self.seq, self.expected, self.pending = 0, {}, nil
   if self.reused then make_first_start(self) end
   if self:start(call) then self:write_until_it_dies() end
-  local came <const> = self.cluster.processes.n1.exit_status ~= nil
+  local reached <const> = self.cluster.processes.n1.exit_status ~= nil
   self:stop()
   if start_call then kill_a_start(self, start_call) end
   if power ~= "on" then power_cut.undo(data_of(self)) end
@@ -176,15 +178,15 @@ local function play(self, spec, call, power, start_call)
   self:start()
   self:check()
   self:stop()
-  return came
+  return reached
 end
 
--- Runs one case. Returns 1 if the node reached the call, otherwise 0.
+-- Runs one case, and names the case in any error message. Returns 1 if the node reached the call, otherwise 0.
 local function count(self, spec, call, power, start_call)
-  local ok, came = pcall(play, self, spec, call, power, start_call)
-  if ok then return came and 1 or 0 end
+  local ok, reached = pcall(play, self, spec, call, power, start_call)
+  if ok then return reached and 1 or 0 end
   local which <const> = spec.names and "call that changes names" or "call"
-  error(("%s %d, power %s%s: %s"):format(which, call, power, start_call and " at " .. start_call or "", came), 0)
+  error(("%s %d, power %s%s: %s"):format(which, call, power, start_call and " at " .. start_call or "", reached), 0)
 end
 
 --- Runs all cases for a range of disk calls.

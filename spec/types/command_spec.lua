@@ -26,7 +26,7 @@ local function pack_txn(command)
   return ("<BI4"):pack(command["else"] and 1 or 0, #parts) .. table.concat(parts)
 end
 
--- Maps the commands that use leases, and delete_prefix, to their encodings without the version byte.
+-- Maps commands to their encodings without the version byte. Contains delete_prefix and the commands that use leases.
 local leases <const> = {
   [{ op = "time", client_id = "", seq = 0, elapsed_ms = 1000 }] = ("<BI2i8 I4"):pack(10, 0, 0, 1000),
   [{ op = "lease", client_id = "c", seq = 7, ttl_ms = 500 }] = ("<BI2i8 c1 i8"):pack(11, 1, 7, "c", 500),
@@ -187,7 +187,7 @@ describe("decode_command", function()
     refuses(("<BBI2i8"):pack(1, 4, 0, 0) .. ("<I4s4"):pack(1, "a"), "an entry without its value")
   end)
 
-  it("refuses unknown conditions, and conditions of operations other than put and delete", function()
+  it("refuses unknown conditions, and conditions on operations other than put and delete", function()
     local function conditional(type, modified, op)
       return ("<BBI2i8"):pack(1, 8, 0, 0) .. ("<Bi8B"):pack(type, modified, op) .. ("<s4s4s4"):pack("k", "", "")
     end
@@ -233,7 +233,7 @@ describe("decode_command", function()
     refuses(gets(4, 1), "an unknown flag")
   end)
 
-  it("refuses bytes with a flipped bit, unless they exactly encode another valid command", seeded.run(function()
+  it("refuses bytes with a flipped bit, unless they are the exact encoding of a valid command", seeded.run(function()
     local all <const> = {}
     for name, command in pairs(commands) do all[name] = command end
     for command in pairs(leases) do all[command.op .. " with a lease"] = command end
@@ -390,7 +390,7 @@ describe("a table that is not a command", function()
     end)
   end
 
-  it("does not leak memory when its last element is invalid", function() -- a build with SAN=address finds leaks
+  it("causes no memory leak when its last element is invalid", function() -- a build with SAN=address finds leaks
     local keys = {}
     for i = 1, 1000 do keys[i] = ("k"):rep(1000) end
     keys[1001] = false

@@ -204,7 +204,7 @@ end)
 
 describe("duplicate fields", function()
   -- Returns an object with `count` fields. If `duplicate` is given, the last field has the same name as the field
-  -- with this number. The parser checks small and large objects in different ways, which must give the same result.
+  -- at that position. The parser checks small and large objects in different ways; both must give the same result.
   local function object(count, duplicate)
     local fields = {}
     for i = 1, count do fields[i] = ('"field %d":%d'):format(i, i) end
@@ -235,7 +235,7 @@ describe("duplicate fields", function()
     assert.is_nil((strict_json.decode(object(count, 1))))
   end)
 
-  it("are not searched for in an object with too many names of the same hash: the object is refused", function()
+  it("are not searched for in an object with too many names with the same hash: the object is refused", function()
     local fields, number = {}, 0
     while #fields < 40 do
       local name = "chosen " .. number

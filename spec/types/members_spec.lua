@@ -1,4 +1,4 @@
--- Tests the encoding of a cluster's configuration, and the addresses and starts of its members.
+-- Tests the encoding of a cluster's configuration, and the addresses and start numbers of its members.
 
 local members = require "native.members"
 local types = require "native.types"
@@ -16,7 +16,7 @@ local function pack(configuration)
   return table.concat(parts)
 end
 
--- Returns a member with default fields, except for those in `fields`.
+-- Returns a member with default values. `fields` overrides the defaults.
 local function member(id, fields)
   local one = { id = id, host = "127.0.0.1", port = 7000, number = id:byte(-1), start = 0, version = 0, level = 1,
     role = "voter" }
@@ -69,7 +69,7 @@ describe("a configuration", function()
     ["number 0"] = { cluster = 1, member("a", { number = 0 }) },
     ["a number twice"] = { cluster = 1, member "a", member "b", member("c", { number = ("a"):byte() }) },
     ["an id twice"] = { cluster = 1, member "a", member("a", { number = 9 }) },
-    ["ids in another order"] = { cluster = 1, member "b", member "a" },
+    ["unsorted ids"] = { cluster = 1, member "b", member "a" },
     ["an empty id"] = { cluster = 1, member("x", { id = "" }) },
     ["an id of 64 bytes"] = { cluster = 1, member(("i"):rep(64)) },
     ["an id with a space"] = { cluster = 1, member "a b" },
@@ -84,14 +84,14 @@ describe("a configuration", function()
     it("is refused with " .. name, function() assert.is_nil(members.decode(pack(configuration))) end)
   end
 
-  it("keeps its members in the order of their ids, each id once", function()
+  it("keeps its members sorted by id, without duplicate ids", function()
     local bytes <const> = members.encode { cluster = 1, member "c", member "a", member "b",
       member("c", { number = 5 }), member("a", { role = "reader" }) }
     assert.same({ cluster = 1, member("a", { role = "reader" }), member "b", member("c", { number = 5 }) },
       members.decode(bytes))
   end)
 
-  it("has at most 16 members, and a full configuration still accepts changes of its members", function()
+  it("has at most 16 members, and still accepts changes to existing members when it is full", function()
     local full <const> = many(16)
     full[17] = member("n03", { number = 99 })
     assert.equal("n03", members.find(members.encode(full), 99))

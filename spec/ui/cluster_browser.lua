@@ -8,7 +8,7 @@ local server = require "kvserver.server"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
-local NOTICED_MS <const> = 2000 -- maximum time until the page shows a new leader
+local NEW_LEADER_MS_MAX <const> = 2000 -- maximum time until the page shows a new leader
 local ATTEMPTS <const> = 3
 local HTML <const> = "<img src=x onerror=\"document.title='hacked'\">"
 
@@ -49,14 +49,14 @@ describe("the page of a cluster", function()
 
     it("shows a new leader within 2 s after the old one was killed", function()
       local ms = kill_leader()
-      for _ = 2, ATTEMPTS do -- other programs can slow down the election and the browser
-        if ms < NOTICED_MS then break end
+      for _ = 2, ATTEMPTS do -- retries, because other programs can slow down the election and the browser
+        if ms < NEW_LEADER_MS_MAX then break end
         ms = kill_leader()
       end
-      assert.is_true(ms < NOTICED_MS, ms)
+      assert.is_true(ms < NEW_LEADER_MS_MAX, ms)
     end)
 
-    it("says that there is no leader, and what to do", function()
+    it("reports that there is no leader, and says what to do", function()
       local leader <const>, others <const> = c:wait_leader()
       b:go(("http://%s/ui/"):format(c.peers[others[1]]))
       b:wait(leader .. " leads")
@@ -95,7 +95,7 @@ describe("the page of a cluster", function()
       assert.equal(3, #c:client(leader):cluster().members)
     end)
 
-    it("removes the leader after a transfer of the leadership", function()
+    it("removes the leader after transferring leadership", function()
       local leader <const> = c:wait_leader()
       b:go(("http://%s/ui/"):format(c.peers[leader]))
       b:click("Remove " .. leader)
@@ -135,7 +135,7 @@ describe("the page of a cluster", function()
       assert.equal(4, #c:client(leader):cluster().members)
     end)
 
-    it("refuses to replace a member with another member", function()
+    it("refuses to replace a member with an existing member", function()
       local leader <const>, others <const> = c:wait_leader()
       b:go(("http://%s/ui/"):format(c.peers[leader]))
       b:click("Replace " .. others[1])
@@ -171,7 +171,7 @@ describe("the page of a cluster", function()
       node:__close()
     end)
 
-    it("a tree of keys, which follows changes", function()
+    it("a tree of keys, which is updated when keys change", function()
       for _, key in ipairs { "app/a", "app/b/c", "z" } do assert(c:put(key, "1").ok) end
       b:go(node:url "/ui/#data")
       b:click "app/"
@@ -215,7 +215,7 @@ describe("the page of a cluster", function()
       assert.equal("new text", c:get("a").value)
     end)
 
-    it("a value that keeps its line ends when it is edited", function()
+    it("a value that keeps its line endings when it is edited", function()
       assert(c:put("a", "1\r\n2\r\n").ok)
       b:go(node:url "/ui/#key=a")
       b:click "Edit"
@@ -225,7 +225,7 @@ describe("the page of a cluster", function()
       assert.equal("3\r\n4", c:get("a").value)
     end)
 
-    it("a warning instead of overwriting what somebody else has changed", function()
+    it("a warning instead of overwriting a concurrent change", function()
       assert(c:put("a", "old").ok)
       b:go(node:url "/ui/#key=a")
       b:click "Edit"
@@ -278,7 +278,7 @@ describe("the page of a cluster", function()
       b:wait 'A browser cannot request the key "..".'
     end)
 
-    it("keys and values with HTML as text", function()
+    it("HTML in keys and values as plain text", function()
       assert(c:put(HTML, HTML .. "<script>").ok)
       b:go(node:url "/ui/#data")
       b:click(HTML)
@@ -287,7 +287,7 @@ describe("the page of a cluster", function()
       assert.equal(0, b:run "return document.querySelectorAll('body script, [src=x]').length")
     end)
 
-    it("a form for a new key, which can be used with the keyboard only", function()
+    it("a form for a new key, which can be used without a mouse", function()
       b:go(node:url "/ui/")
       b:wait "n1 leads"
       b:press(browser.TAB, browser.TAB, browser.ENTER)
@@ -299,7 +299,7 @@ describe("the page of a cluster", function()
     end)
   end)
 
-  it("says that the node does not answer while its responses are incomplete, and recovers afterwards", function()
+  it("treats incomplete responses as no answer, and recovers when the responses are complete again", function()
     local node <close> = http.node()
     b:go(node:url "/ui/")
     b:wait "n1 leads"
@@ -348,7 +348,7 @@ describe("the page of a cluster", function()
     b:wait "Secret of the token"
   end)
 
-  it("loads nothing from other hosts, reports no errors, and has no serious accessibility fault", function()
+  it("loads nothing from other hosts, reports no errors, and has no serious accessibility violations", function()
     local node <close> = http.node()
     local c <close> = client.connect(node:url())
     assert(c:put("a", "1").ok)

@@ -30,14 +30,14 @@ local function act(node, state, action)
   b:click(action)
 end
 
--- Runs the cluster until a node leads. Returns its id, and the ids of two other nodes.
+-- Runs the cluster until it has a leader. Returns the leader's id, and the ids of two other nodes.
 local function elect()
   b:click "election"
   local leader <const> = wait_for "leader"
   return leader, ("n1 n2 n3"):gsub(leader, ""):match "(n%d) +(n%d)"
 end
 
--- Sends a request with the form of the client.
+-- Fills in the page's client form, and sends the request.
 local function send(request, node, value)
   b:choose("Request", request)
   b:choose("Through", node)
@@ -60,7 +60,7 @@ local function tab_to(text)
   error("Tab does not reach " .. text)
 end
 
--- Returns a recording without the `run` records, which contain the command that repeats the run.
+-- Returns a recording without the `run` records, which contain the command that replays the run.
 local function events_of(recording)
   return (recording:gsub('{"kind":"run"[^\n]*\n', ""))
 end
@@ -145,12 +145,12 @@ describe("the laboratory", function()
   teardown(function() b:__close() end)
   before_each(open)
   after_each(function()
-    b:go "about:blank" -- a page that still runs would report errors when its laboratory ends
+    b:go "about:blank" -- an open page would report errors when the laboratory process exits
     lab:kill "sigterm"
     lab:wait(END_MS)
   end)
 
-  it("saves all actions of the user as a scenario, which repeats exactly the same events", function()
+  it("saves all actions of the user as a scenario, which replays exactly the same events", function()
     local first <const> = elect()
     b:fill("Value", "<script>document.title = 1</script>")
     b:click "Send"
@@ -178,7 +178,7 @@ describe("the laboratory", function()
       process.self(), "--script", dir.path .. "/saved.lua", "--quiet", "--report", dir.path,
     } }
     assert.equal(0, result.code, result.stdout .. result.stderr)
-    local shown <const> = events_of(records:match "\n(.*)") -- skips the first line, the state of the session
+    local shown <const> = events_of(records:match "\n(.*)") -- skips the first line, which is the session state
     assert.is_true(#shown > 10000)
     assert.equal(shown, events_of(directory.read_file(dir.path .. "/latest/trace.jsonl")))
     assert.same({}, b:errors())
@@ -186,7 +186,7 @@ describe("the laboratory", function()
 
   for number, lesson in ipairs(LESSONS) do
     local title <const>, solve = table.unpack(lesson)
-    it(("guides a learner through the lesson %q, and says when it is solved"):format(title), function()
+    it(("guides a user through the lesson %q, and says when it is solved"):format(title), function()
       b:choose("Scenario", title)
       b:wait "Your task"
       solve()
@@ -199,7 +199,7 @@ describe("the laboratory", function()
     end)
   end
 
-  it("cuts a link that the user has drawn from one node to another", function()
+  it("cuts a link that the user selects by dragging from one node to another", function()
     local leader <const>, other = elect()
     b:drag(leader .. " leader", other .. " follower")
     b:wait(("From %s to %s"):format(leader, other))
@@ -208,7 +208,7 @@ describe("the laboratory", function()
     b:wait "Receives nothing from"
   end)
 
-  it("can be used with the keyboard only", function()
+  it("can be used without a mouse", function()
     tab_to "election"
     b:press(browsers.ENTER)
     local leader <const> = wait_for "leader"
@@ -219,7 +219,7 @@ describe("the laboratory", function()
     assert.equal(leader, wait_for "down")
   end)
 
-  it("loads nothing from other hosts, fits on a phone, and has no serious accessibility fault", function()
+  it("loads nothing from other hosts, fits on a phone, and has no serious accessibility violations", function()
     local axe <const> = browsers.axe()
     if not axe then return pending "axe-core is not installed" end
     b:click "election"

@@ -2,9 +2,9 @@
 --
 --     kvserver spec/ui/pictures.lua SECONDS    (make ui-pictures)
 --
--- Each page is shown 1280 and 390 pixels wide, light and dark. All pictures are in build/ui/. Those that the documents
--- show are also in src/ui/pictures/. SECONDS is how long the cluster works before the pictures are taken, so that its
--- charts show data.
+-- Each page is captured at widths of 1280 and 390 pixels, in light and dark mode. All pictures are saved in build/ui/.
+-- The pictures for the documents are also saved in src/ui/pictures/. Before the pictures are taken, the cluster runs
+-- under load for SECONDS seconds, so that its charts show data.
 local browser = require "spec.support.browser"
 local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
@@ -84,8 +84,7 @@ b:click "JSON"
 take("data", b)
 for number = 1, WRITES do tasks[number]:join() end
 
--- Takes pictures of the report of a run in which a node wins an election, although the scenario says that there must be
--- none.
+-- Takes pictures of the report of a failed run: a node wins an election, although the scenario forbids elections.
 local scenario <const> = dir.path .. "/scenario.lua"
 dir:write("scenario.lua", [[
 local kv = require "kvserver.scenario"

@@ -1,4 +1,4 @@
--- Opens the reports of runs in a browser, as a user would to find the cause of a failure.
+-- Opens the reports of runs in a browser, like a user who looks for the cause of a failure.
 local browser = require "spec.support.browser"
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
@@ -55,7 +55,7 @@ describe("report.html", function()
     b:find "body[data-ready]"
   end
 
-  it("says which rule was broken, by whom, when, and how it happened", function()
+  it("says which rule was broken, by which node, when, and how", function()
     open(VIOLATION)
     local text <const> = b:text()
     assert.matches("Broken rule: needless election", text)
@@ -64,13 +64,13 @@ describe("report.html", function()
     local node <const> = text:match "Who (n%d)"
     assert.matches(("Event %%d+ %s leads in term 2, although"):format(node), text)
     assert.matches(("%s becomes a candidate in term 2 %%(its log ends at index %%d+, term 1%%)"):format(node), text)
-    assert.matches(("sends its vote of term 2 to %s %%(its own log ends at index %%d+, term 1%%)"):format(node), text)
+    assert.matches(("sends its vote for term 2 to %s %%(its own log ends at index %%d+, term 1%%)"):format(node), text)
     assert.matches(("Event %%d+.*%s is leader"):format(node), text)
     assert.same({}, b:run 'return performance.getEntriesByType("resource").map(entry => entry.name)')
     assert.same({}, b:errors())
   end)
 
-  it("lists the election of each term and the commit of each entry that the violation names", function()
+  it("lists the elections and commits for the terms and entries that the violation names", function()
     open((VIOLATION:gsub('c.world.inner:expect "no_election"', ""):gsub('kv.sleep "5s"',
       'c:wait_leader() error "index 2 is lost, and its own term is 2"')))
     assert.matches("How it happened.*treats entry 2 as committed.*becomes leader of term 2", b:text())
@@ -131,7 +131,7 @@ describe("report.html", function()
     b:wait "put greeting = </script><script>hello()</script>"
   end)
 
-  it("has no serious accessibility fault, and fits on a phone", function()
+  it("has no serious accessibility violations, and fits on a phone", function()
     local axe <const> = browser.axe()
     if not axe then return pending "axe-core is not installed" end
     for _, width in ipairs { 1280, 390 } do

@@ -3,7 +3,7 @@
 local directory = require "spec.support.directory"
 local process = require "kvserver.process"
 
--- Compiles each source (name -> text) to an object file. Returns the output and the exit code of the lint.
+-- Compiles each source (name -> text) to an object file, and runs the lint. Returns the lint's output and exit code.
 local function lint(sources)
   local dir <close> = directory.new()
   local compile = { "/usr/bin/gcc", "-O2", "-c" }

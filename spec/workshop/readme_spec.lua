@@ -25,7 +25,7 @@ describe("README.md", function()
     assert.equal(5, examples.open("README.md"):check_requests())
   end)
 
-  it("has commands that start three nodes, and a read that succeeds after one of them was killed", function()
+  it("has an example with three nodes, in which a read succeeds after one node was killed", function()
     local responses <const>, nodes <const> = examples.open("README.md"):run_cluster "Three nodes"
     assert.equal(3, nodes)
     assert.same({ 2, '{"ok":true}' }, { #responses, responses[1] })

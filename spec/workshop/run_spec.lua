@@ -1,9 +1,9 @@
--- Tests the runner of `make test` (spec/support/run.lua), called with small specs.
+-- Tests the runner of `make test` (spec/support/run.lua) by running it on small specs.
 
 local directory = require "spec.support.directory"
 local process = require "kvserver.process"
 
--- Runs the files (name -> text) with options for busted. Returns the runner's output, exit code and report.
+-- Runs the files (name -> text), and passes the options to busted. Returns the runner's output, exit code and report.
 local function run(files, ...)
   local dir <close> = directory.new()
   for name, text in pairs(files) do dir:write(name .. "_spec.lua", text) end

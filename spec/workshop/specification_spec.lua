@@ -39,8 +39,8 @@ local function text_of(path)
   return directory.read_file(path) .. (source ~= path and exists(source) and directory.read_file(source) or "")
 end
 
--- Returns the rows of the table that maps the specification to the code: { left =, right =, terms = the texts in
--- backticks on the right }.
+-- Returns the rows of the table that maps the specification to the code. Each row is { left =, right =, terms = }.
+-- `terms` lists the texts in backticks in the right column.
 local function rows()
   local section <const> = directory.read_file("spec/README.md"):match "\n## From the specification to the code\n(.*)$"
   local list <const> = {}
@@ -56,7 +56,7 @@ local function is_path(term)
   return term:find "^%l+/" ~= nil
 end
 
--- Returns the words of a term that must occur in the files of its row.
+-- Splits a term into words. Each word must occur in the files of the term's row.
 local function words_of(term)
   local route <const> = term:match "^%u+ (/%S+)$"
   if route then return { route } end
@@ -70,8 +70,8 @@ local function has_word(text, word)
   return text:find("%f[%w_]" .. word .. "%f[^%w_]") ~= nil
 end
 
--- Returns the files, options and names in a row that the repository does not contain, separated by commas.
-local function faults(row)
+-- Checks the files, options and names of a table row. Returns those that do not exist, separated by commas.
+local function missing_in_row(row)
   local text, missing = "", {}
   for _, term in ipairs(row.terms) do
     if is_path(term) and exists(term) then text = text .. text_of(term) end
@@ -95,18 +95,18 @@ describe("the table that maps the specification to the code", function()
     local list <const> = rows()
     assert.is_true(#list > 80)
     for _, row in ipairs(list) do
-      assert.equal(row.left .. ": ", row.left .. ": " .. faults(row))
+      assert.equal(row.left .. ": ", row.left .. ": " .. missing_in_row(row))
       assert.is_true(#row.terms > 0, row.left)
     end
   end)
 
   it("is checked by a function that reports missing files, options and names", function()
     for _, term in ipairs { "src/gone.c", "src/gone/", "--gone", "kvsm_gone", "struct kvs", "POST /kv/gone" } do
-      assert.equal(term, faults { terms = { "src/kvsm/kvsm.h", "src/httpapi/httpapi.c", term } })
+      assert.equal(term, missing_in_row { terms = { "src/kvsm/kvsm.h", "src/httpapi/httpapi.c", term } })
     end
   end)
 
-  it("omits the specified tests, because each of their names is in the title of a spec", function()
+  it("can omit the tests of the specification, because each test name occurs in the title of a spec", function()
     local found <const> = {}
     for _, name in ipairs(files.list "spec") do
       if name:find "_spec%.lua$" then
@@ -120,7 +120,8 @@ end)
 describe("src/README.md", function()
   local sources
 
-  -- Returns the names in a paragraph or a table row that do not exist. The names in a row must occur in its files.
+  -- Checks the names in a paragraph or a table row, and returns those that do not exist. A name in a table row must
+  -- occur in the files that this row lists.
   local function missing_in(block)
     local text, missing = "", {}
     for term in block:gmatch "`([^`\n]+)`" do

@@ -30,7 +30,7 @@ local function wait_gone(what, is_there, ...)
 end
 
 -- Runs SCRIPT, ends it with a signal while its nodes run, and checks that the nodes end, too. Returns the directories
--- of its world.
+-- of the script's world.
 local function end_script(signal)
   local script <close> = child.spawn_script(SCRIPT)
   local directory <const>, sockets = script:wait_line("paths\t(%S+)\t(%S+)\n", worlds.WITHIN_MS)

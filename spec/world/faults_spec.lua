@@ -18,7 +18,7 @@ describe("a fault of a link", function()
     assert.same({ { "n1", "link", "n2", { cut = true } } }, sent)
   end)
 
-  it("can combine a cut with other options; a change of one does not affect the other", function()
+  it("can combine a cut with other options; the cut and the options change independently", function()
     local f <const>, sent = recorded()
     f:link("n1", "n2", { delay = 1.5, drop = 0.5 })
     f:cut("n1", "n2")

@@ -1,4 +1,4 @@
--- Tests worlds of real nodes: network partitions, which continue after restarts.
+-- Tests worlds of real nodes: network partitions, which persist across restarts.
 local worlds = require "spec.support.worlds"
 
 local SHORT_MS <const> = 100

@@ -8,7 +8,7 @@ local READY_MS <const> = 10000
 
 for name, open in worlds.both() do
 describe("the world " .. name, function()
-  it("starts a node only once, and returns its status", function()
+  it("ignores a second start of a running node, and returns the node's status", function()
     local world <close> = open()
     assert.equal("down", (world:state "n1"))
     assert.is_nil(world:status "n1")

@@ -40,7 +40,7 @@ describe("a flipped bit", function()
     assert.equal(1, bits_that_differ(content, dir:read "file"))
   end)
 
-  it("is in a file whose name matches, even in a subdirectory, but never in the lock file", function()
+  it("is in a file whose name matches the pattern, even in a subdirectory, but never in the lock file", function()
     local dir <close> = directory.new()
     assert(uv.fs_mkdir(dir.path .. "/wal", 448))
     for _, name in ipairs { "LOCK", "FORMAT", "wal/1.wal", "wal/2.wal" } do dir:write(name, TEXT) end
@@ -51,7 +51,7 @@ describe("a flipped bit", function()
     assert.equal(TEXT, dir:read "LOCK")
   end)
 
-  it("is possible only in a file that has bytes other than 0", function()
+  it("is possible only in a file that has non-zero bytes", function()
     local dir <close> = directory.new()
     dir:write("zeros", ("\0"):rep(100))
     dir:write("empty", "")

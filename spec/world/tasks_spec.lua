@@ -101,7 +101,7 @@ describe("a main task that returns", function()
 end)
 
 describe("a task in real time", function()
-  it("passes its return values or its error to join, or no values if it was cancelled", function()
+  it("passes its results or its error to `join`; a cancelled task passes no values", function()
     local own <const> = tasks.new(5)
     assert.same({ 1, nil, 3, n = 3 }, table.pack(own:spawn(function(...) return ... end, 1, nil, 3):join()))
     local cancelled <const> = own:spawn(own.sleep, own, LONG_MS)
@@ -128,7 +128,7 @@ describe("the time of tasks", function()
     assert.is_nil(own:wait_until(function() return false end, -1))
   end)
 
-  it("passes while a task polls a condition, even if the condition itself waits", function()
+  it("advances while a task polls a condition, even if the condition itself waits", function()
     local own <const>, looks = tasks.new(1), 0
     assert.equal("there", own:wait_until(function()
       task.sleep(1)

@@ -25,7 +25,8 @@ static inline bool bytes_equal(struct bytes a, struct bytes b) {
   return a.len == b.len && (a.len == 0 || memcmp(a.data, b.data, a.len) == 0);
 }
 
-/* Returns a number below, equal to or above 0, like memcmp. A prefix sorts before the longer text. */
+/* Returns a negative number, 0 or a positive number, like memcmp. If one view is a prefix of the other, the shorter
+ * view sorts first. */
 static inline int bytes_compare(struct bytes a, struct bytes b) {
   size_t common = a.len < b.len ? a.len : b.len;
   int order = common == 0 ? 0 : memcmp(a.data, b.data, common);
@@ -35,7 +36,7 @@ static inline int bytes_compare(struct bytes a, struct bytes b) {
 
 /* ---- unsigned integers of 1 to 8 bytes, little endian; `at` needs no alignment ---- */
 
-/* Stores the lowest `bytes` bytes of `value`. Returns the address after them. */
+/* Stores the lowest `bytes` bytes of `value`. Returns the address after the stored bytes. */
 static inline uint8_t *le_store(uint8_t *at, uint64_t value, size_t bytes) {
 #pragma GCC unroll 8 /* with a constant size, the loop becomes one instruction */
   for (size_t i = 0; i < bytes; i++)

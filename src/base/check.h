@@ -1,6 +1,6 @@
-/* CHECK finds bugs of the program: if its condition is false, it prints the condition and aborts the process, in
- * release builds, too. Errors of input, peers or disks are not bugs: return a status for them (base/status.h). This
- * header also declares functions that allocate memory. Any thread may call all of these functions. */
+/* CHECK detects bugs in the program: if its condition is false, it prints the condition and aborts the process. It is
+ * also active in release builds. Errors caused by input, peers or disks are not bugs: return a status for them
+ * (base/status.h). This header also declares functions that allocate memory. Any thread may call its functions. */
 #ifndef KV_BASE_CHECK_H
 #define KV_BASE_CHECK_H
 
@@ -21,7 +21,7 @@ void *xrealloc(void *memory, size_t bytes);
 size_t memory_size_of(const void *block);
 
 /* Makes the kernel map the next MEMORY_WARM_BYTES of the heap in one step, which is faster than one page fault for
- * every 4 KiB. Call this before many small allocations, and again whenever they have used MEMORY_WARM_BYTES. */
+ * every 4 KiB. Call this before many small allocations, and again after every MEMORY_WARM_BYTES of allocations. */
 void memory_warm(void);
 /* The number of bytes that memory_warm maps. It is below 128 KiB, because malloc puts blocks of that size or more
  * outside the heap. */

@@ -30,7 +30,7 @@ void base64_encode(struct bytes view, struct buffer *out) {
   to[3] = '=';
 }
 
-/* letters[c] is the value of the Base64 letter `c`, from 0 to 63, plus IS_LETTER; 0 if `c` is not a Base64 letter. */
+/* If `c` is a Base64 letter, letters[c] is IS_LETTER plus the letter's value (0 to 63). Otherwise letters[c] is 0. */
 enum { IS_LETTER = 64 };
 
 static const uint8_t letters[256] = {

@@ -7,7 +7,7 @@
 
 uint64_t hash64_of(struct bytes view, uint64_t seed);
 
-/* Mixes `word` into `hash`. This is fast, but an attacker can choose words with equal hashes. */
+/* Mixes `word` into `hash`. This is fast, but an attacker can choose words that cause collisions. */
 static inline uint64_t hash64_mix(uint64_t hash, uint64_t word) {
   hash = (hash ^ word) * UINT64_C(0x9E3779B97F4A7C15);
   hash = (hash ^ (hash >> 32)) * UINT64_C(0xD6E8FEB86659FD93);

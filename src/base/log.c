@@ -40,12 +40,12 @@ static uint64_t dropped; /* number of dropped lines that were not yet reported i
 /* ---- writing without blocking ----
  *
  * Sockets support MSG_DONTWAIT. Pipes and terminals need O_NONBLOCK. This flag must not be set on the inherited
- * descriptor, because other processes can share it. So the file is opened again, with its own flags. If that fails, and
- * for all other files, poll shows whether the descriptor is ready for a write. */
+ * descriptor, because other processes can share it. So the file is opened again, with its own flags. If reopening
+ * fails, or if the file is of any other type, poll checks whether the descriptor is ready for a write. */
 
 struct sink {
   int fd;
-  bool known; /* whether `device` and `inode` are set; they are used to detect that `fd` refers to another file */
+  bool known; /* whether `device` and `inode` are set; they reveal whether `fd` now refers to a different file */
   dev_t device;
   ino_t inode;
   int own;   /* a second, non-blocking descriptor of the same file; -1: none */
@@ -103,7 +103,7 @@ static struct {
   size_t lines_count;
 } recent;
 
-/* Adds `line` to the recent lines. It must end with a newline, and contain no other newline. */
+/* Adds `line` to the recent lines. `line` must end with a newline, and contain no other newline. */
 static void recent_add(struct bytes line) {
   while (recent.lines_count == LOG_RECENT_LINES_MAX || recent.len + line.len > LOG_RECENT_BYTES_MAX) {
     bool ended = false;
@@ -164,9 +164,9 @@ static bool limit_take_ended(uint64_t now_ms, struct limit *out) {
   return false;
 }
 
-/* Returns whether the rate limit allows a line of this event now. If this call replaces a limit with suppressed lines,
- * *replaced gets the old limit, so that the caller can report the number of these lines. Otherwise,
- * replaced->suppressed is 0. */
+/* Returns whether the rate limit allows a line of this event now. The call can evict an old limit that has
+ * suppressed lines. In that case, *replaced receives the old limit, so that the caller can report the number of these
+ * lines. In all other cases, replaced->suppressed is 0. */
 static bool limit_pass(enum log_level level, const char *module, const char *event, uint64_t now_ms,
                        struct limit *replaced) {
   struct limit *limit = &limits[hash64_of(bytes_of(event), hash64_of(bytes_of(module), 0)) % LIMIT_EVENTS];
@@ -312,7 +312,8 @@ static void emit_suppressed(const struct limit *limit) {
   end_and_emit(&line);
 }
 
-/* Writes the summaries of suppressed lines that are due. Returns whether the rate limit allows this event. */
+/* Logs the number of suppressed lines for each limit whose time window has ended. Returns whether the rate limit allows
+ * this event. */
 static bool pass(enum log_level level, bool is_limited, const char *module, const char *event) {
   struct timespec now;
   clock_gettime(CLOCK_MONOTONIC, &now);

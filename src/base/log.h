@@ -7,9 +7,9 @@
  * including dropped ones.
  *
  * Each event writes at most LOG_BURST_LINES lines within LOG_WINDOW_MS. Further lines are suppressed, and a later line
- * of the same event gives their number.
+ * of the same event reports how many were suppressed.
  *
- * The lines of the audit log (log_audit) are JSON in both formats, and are written at every level. */
+ * The lines of the audit log (log_audit) are always JSON, and are written regardless of the log level. */
 #ifndef KV_BASE_LOG_H
 #define KV_BASE_LOG_H
 
@@ -27,7 +27,7 @@ enum log_level {
   LOG_LEVEL_INFO,
   LOG_LEVEL_WARN,
   LOG_LEVEL_ERROR,
-  LOG_LEVEL_AUDIT, /* private: the lines of log_audit, which show the level "info" */
+  LOG_LEVEL_AUDIT, /* private: used by log_audit; its lines show the level "info" */
   LOG_LEVEL_NONE   /* for log_configure: no line is written */
 };
 enum log_format { LOG_FORMAT_LOGFMT, LOG_FORMAT_JSON };
@@ -56,8 +56,8 @@ void log_disable_audit(void);
 void log_append_recent(struct buffer *out);
 uint64_t log_dropped_total(void);
 uint64_t log_suppressed_total(void);
-/* Writes text to stderr as it is, without a level or a timestamp. Lines are cut at 4 KiB, and dropped if they cannot
- * be written at once. Borrows `text`. */
+/* Writes text to stderr as it is, without a level or a timestamp. Lines are truncated to 4 KiB, and dropped if they
+ * cannot be written at once. Borrows `text`. */
 void log_say(struct bytes text);
 /* Writes `line`, which must end with a newline, to stdout. Returns false if stdout is full: try again later. */
 bool log_print(struct bytes line);

@@ -1,4 +1,4 @@
-/* Locks and unlocks a mutex. A failure is a bug of the program, so it aborts the process. */
+/* Locks and unlocks a mutex. A failure is a bug in the program, so it aborts the process. */
 #ifndef KV_BASE_MUTEX_H
 #define KV_BASE_MUTEX_H
 

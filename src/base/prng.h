@@ -1,5 +1,5 @@
-/* Pseudo-random numbers: xoshiro256**, seeded with splitmix64. Equal seeds give equal sequences. Do not use them for
- * secrets. */
+/* Pseudo-random numbers: xoshiro256**, seeded with splitmix64. Equal seeds give equal sequences. Do not use these
+ * numbers for secrets. */
 #ifndef KV_BASE_PRNG_H
 #define KV_BASE_PRNG_H
 

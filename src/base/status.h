@@ -1,12 +1,12 @@
 /* Errors that come from outside the program: from input, disks, the network and clients. Functions return a status. A
- * function that fails sets no out-parameter except those that describe the error. For bugs of the program, use CHECK
+ * function that fails sets no out-parameter except those that describe the error. For bugs in the program, use CHECK
  * (base/check.h). */
 #ifndef KV_BASE_STATUS_H
 #define KV_BASE_STATUS_H
 
 enum status {
   STATUS_OK = 0,
-  STATUS_INVALID,   /* malformed or out of range input */
+  STATUS_INVALID,   /* the input is malformed or out of range */
   STATUS_TOO_LARGE, /* a named limit was exceeded */
   STATUS_NOT_FOUND, /* there is no such key, file or operation */
   STATUS_NOT_LEADER,
@@ -16,7 +16,7 @@ enum status {
   STATUS_OVERLOADED, /* a queue is full; nothing was done */
   STATUS_TOO_MANY,   /* one client has used up its share of a queue; nothing was done */
   STATUS_TIMEOUT,    /* the deadline passed; for a write the outcome is unknown */
-  STATUS_DISK_FULL,  /* the disk has no space; for a write of a client, nothing was done */
+  STATUS_DISK_FULL,  /* the disk has no space; for a client's write, nothing was done */
   STATUS_CORRUPT,
   STATUS_UNSUPPORTED, /* the data needs a newer version of the program */
   STATUS_IO,          /* an error of the operating system */

@@ -1,8 +1,9 @@
 /* The interface of the Raft node for DistributedKV. raft/node.c implements it, and the specs have a fake
  * implementation.
  *
- * Only the loop thread calls these functions. After STATUS_OK, `done` runs exactly once, after the call has returned,
- * unless `cancel` is called before. After any other status, it never runs. */
+ * Only the loop thread calls these functions. If a function that starts a request returns STATUS_OK, `done` runs
+ * exactly once, after the function has returned, unless the request is cancelled first. If the function returns any
+ * other status, `done` never runs. */
 #ifndef KV_DISTRIBUTEDKV_CONSENSUS_H
 #define KV_DISTRIBUTEDKV_CONSENSUS_H
 
@@ -18,22 +19,22 @@ struct leader_hint {
   char leader_addr[264];                 /* HOST:PORT of the leader; empty if no leader is known */
 };
 
-/* A write or read that has not ended. The caller owns the memory, and keeps it until `done` or `cancel` was called. */
+/* A pending write or read. The caller owns the struct, and must keep it until `done` runs or `cancel` is called. */
 struct raft_wait {
   struct list link;
   uint64_t deadline_ms; /* in: time at which the request ends with STATUS_TIMEOUT */
   /* out: log index of the write, or the read index; 0: none. For wait_applied, the caller sets it to the index to wait
    * for. */
   uint64_t index;
-  /* Runs when the request ends. Only a write with STATUS_OK has a `result`. A write with STATUS_TIMEOUT or
-   * STATUS_CLOSED can still be applied. */
+  /* Runs when the request ends. Only a write with STATUS_OK has a `result`. A write that ends with STATUS_TIMEOUT or
+   * STATUS_CLOSED may still be applied. */
   void (*done)(struct raft_wait *wait, enum status status, const struct apply_result *result);
 
   /* Only the Raft node uses these members. */
   bool is_write;
   uint64_t queue_number; /* queued write: its position in the queue */
   uint64_t term;         /* write in the log: term of its entry */
-  uint64_t round;        /* read at the leader: the round that confirms it */
+  uint64_t round;        /* read at the leader: the round that confirms the leadership for this read */
   uint64_t request_id; /* read at a follower: id of the first request to the leader that includes this read; 0: none */
 };
 
@@ -69,9 +70,10 @@ struct raft_status {
   struct raft_peer_status peers[RAFT_PEERS_MAX];
   const struct raft_unready *unready; /* why the node is not ready; NULL: the node is ready */
   uint64_t lag;                       /* number of entries to apply while the node is catching up; otherwise 0 */
-  uint64_t leader_silent_ms;          /* follower: time since the last message of the leader; 0: no leader is known */
+  uint64_t leader_silent_ms;          /* follower: time since the leader's last message; 0: no leader is known */
   uint64_t campaign_in_ms;            /* follower: time until the election timeout */
-  /* The members that voted for this candidate or leader, including itself. A pre-candidate counts promised votes. */
+  /* Candidate or leader: the members that voted for this node, including the node itself. On a pre-candidate, these are
+   * the members that granted a pre-vote. */
   uint32_t granted_count;
   char granted[RAFT_PEERS_MAX][NODE_ID_BYTES_MAX + 1];
 };
@@ -81,7 +83,7 @@ struct member_change {
   enum member_change_kind kind;
   struct node_address at; /* the id of the member, and its new address; UPDATE: port 0 keeps the old address */
   enum member_role role;  /* the new role; with 0, a member keeps its role, and a new node becomes a voter */
-  struct bytes client_id; /* id of the client, borrowed; see struct command, also for `seq` and `token` */
+  struct bytes client_id; /* borrowed; `client_id`, `seq` and `token` are described in struct command */
   uint64_t seq;
   uint64_t token;
 };
@@ -94,21 +96,21 @@ struct consensus_ops {
   enum status (*read_index)(struct consensus *node, struct raft_wait *wait);
   /* Waits until this node has applied the entry `wait->index`. Then `done` runs. */
   enum status (*wait_applied)(struct consensus *node, struct raft_wait *wait);
-  /* Changes the members of the cluster. `done` runs when the change is applied. If nothing was changed, `done` gets a
-   * result with an error. If the function returns STATUS_INVALID, *refused contains the error, and `done` never
-   * runs. */
+  /* Changes the membership of the cluster. `done` runs when the change is applied. If the change is refused, nothing
+   * changes, and `done` gets a result with an error. If the function returns STATUS_INVALID, *refused contains the
+   * error, and `done` never runs. */
   enum status (*change_members)(struct consensus *node, const struct member_change *change, struct raft_wait *wait,
                                 struct apply_result *refused);
   enum status (*create_snapshot)(struct consensus *node); /* see raft_node_create_snapshot (raft/node.h) */
-  /* Returns STATUS_OK if this node still receives new writes. Returns STATUS_REMOVED if it is not a member any more,
-   * and STATUS_NO_LEADER if it has had no leader for several election timeouts. */
+  /* Returns STATUS_OK if this node still receives new writes. Returns STATUS_REMOVED if the node is no longer a member,
+   * and STATUS_NO_LEADER if the node has had no leader for several election timeouts. */
   enum status (*check_contact)(struct consensus *node);
-  /* Cancels a request; its `done` will not run. A write can still be applied. */
+  /* Cancels a request; its `done` will not run. A cancelled write may still be applied. */
   void (*cancel)(struct consensus *node, struct raft_wait *wait);
   bool (*is_leader)(struct consensus *node);
   void (*leader_hint)(struct consensus *node, struct leader_hint *out);
   void (*status)(struct consensus *node, struct raft_status *out);
-  /* Returns the configuration in force at this node, borrowed. Its cluster is 0 if there is no configuration yet. */
+  /* Returns this node's current configuration (borrowed). The field `cluster` is 0 if there is no configuration yet. */
   const struct members *(*members)(struct consensus *node);
 };
 

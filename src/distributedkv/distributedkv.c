@@ -1,5 +1,5 @@
-/* A write is checked, encoded once, and proposed to the Raft node. It ends when this node has applied the command. An
- * asynchronous write does the same, but its result is stored in a cache.
+/* A write is checked, encoded once, and proposed to the Raft node. The write ends when this node has applied the
+ * command. An asynchronous write takes the same steps, but its result is stored in a cache.
  *
  * A read waits until the state of this node is new enough. For a linearizable read (`readindex`), the Raft node
  * provides the index that must be applied. A stale read waits only if the client has requested an index
@@ -62,8 +62,8 @@ struct apply_result dkv_write_failure(enum status status, bool deduped) {
 /* ---- asynchronous writes ---- */
 
 /* An asynchronous write first reserves a number in the cache of results. If the cache is full, the write is refused,
- * and nothing is proposed. If the Raft node refuses the proposal, the number is released. Later errors are stored as
- * results. */
+ * and nothing is proposed. If the Raft node refuses the proposal, the number is released. An error that occurs after
+ * the Raft node has accepted the proposal is stored as the result of the write. */
 
 struct async_write {
   struct raft_wait wait; /* must be the first member */
@@ -202,8 +202,8 @@ enum status dkv_write(struct distributedkv *dkv, struct dkv_request *request, co
   return status;
 }
 
-/* Ends a read. If it has succeeded, the response contains the last applied index. The client can send this index as
- * min_index with a later read, so that no node returns an older state. */
+/* Ends a read. If the read has succeeded, the response contains the last applied index. The client can send this index
+ * as min_index with a later read, so that no node returns an older state. */
 static void on_readable(struct raft_wait *wait, enum status status, const struct apply_result *result) {
   struct dkv_request *request = request_of(wait);
   (void)result;
@@ -223,8 +223,8 @@ static enum status wait_for(struct dkv_request *request, uint64_t index) {
 }
 
 /* Returns the index that must be applied before a linearizable read sees all earlier asynchronous writes. This is the
- * last index of the leader's log, which already contains these writes. Returns 0 if there are no such writes, or if
- * this node no longer leads: then the outcome of the writes is unknown. */
+ * last index of the leader's log, which already contains these writes. Returns 0 if there are no such writes. Also
+ * returns 0 if this node is no longer the leader, because the outcome of the writes is then unknown. */
 static uint64_t index_of_writes_before(const struct dkv_request *request) {
   struct distributedkv *dkv = request->dkv;
   struct raft_status status;

@@ -1,11 +1,12 @@
 /* DistributedKV is the key-value store as clients see it: writes go through the Raft log, and reads are linearizable or
  * stale. The HTTP API uses the Raft node only through this header.
  *
- * Only the loop thread calls these functions. After STATUS_OK, `done` runs exactly once, after the call has returned,
- * unless dkv_cancel is called before. After any other status, it never runs, and nothing was done.
+ * Only the loop thread calls these functions. If a function that starts a request returns STATUS_OK, `done` runs
+ * exactly once, after the function has returned, unless dkv_cancel is called first. If the function returns any other
+ * status, the request has had no effect, and `done` never runs.
  *
  * Asynchronous writes are an exception: `done` never runs for them. STATUS_OK then means that the leader has accepted
- * the write. dkv_find_operation returns its result, by request->op_id. */
+ * the write. To get the result, pass request->op_id to dkv_find_operation. */
 #ifndef KV_DISTRIBUTEDKV_DISTRIBUTEDKV_H
 #define KV_DISTRIBUTEDKV_DISTRIBUTEDKV_H
 
@@ -21,7 +22,7 @@ struct dkv_options {
   uint32_t async_result_ttl_seconds; /* how long results of asynchronous writes are kept; at least 1 */
   uint32_t async_ops_max;            /* limit for pending asynchronous writes and kept results; 1 .. ASYNC_OPS_MAX */
   const char *id;                    /* id of this node; DistributedKV keeps the string */
-  uint64_t start;                    /* random id of this start of the node; part of the ids of asynchronous writes */
+  uint64_t start;                    /* random number chosen at each node start; part of every op_id */
   uint64_t (*now_ms)(void *context); /* returns the time of the event loop */
   void *now_context;
 };
@@ -40,8 +41,8 @@ void dkv_init(struct distributedkv *dkv, struct consensus *node, struct kvsm *sm
 /* Cancels all asynchronous writes, as dkv_cancel does. All other requests must have ended. */
 void dkv_deinit(struct distributedkv *dkv);
 
-/* A read or a write. The caller sets the members marked "in", and keeps the memory until `done` runs or dkv_cancel is
- * called. An asynchronous write needs the memory only during dkv_write. */
+/* A read or a write. The caller sets the members marked "in", and must keep the struct until `done` runs or dkv_cancel
+ * is called. An asynchronous write needs the struct only during dkv_write. */
 struct dkv_request {
   struct raft_wait wait;     /* the request to the Raft node; in: only wait.deadline_ms */
   struct distributedkv *dkv; /* private */
@@ -52,12 +53,12 @@ struct dkv_request {
   struct op_id op_id;        /* out, asynchronous writes */
   uint64_t owner;            /* in, asynchronous writes: number of the access token (op_result.owner) */
   uint64_t index;            /* out: log index of the write, or last applied index of a read; 0: unknown */
-  /* Runs when the request ends. A write with STATUS_OK has a `result`. After STATUS_OK for a read, this callback must
-   * read the state with dkv_get, or take a view of dkv->sm (kvsm/kvsm.h) to read it later. */
+  /* Runs when the request ends. A write with STATUS_OK has a `result`. If a read ends with STATUS_OK, this callback
+   * must either call dkv_get, or take a view of dkv->sm (kvsm/kvsm.h) to read the state later. */
   void (*done)(struct dkv_request *request, enum status status, const struct apply_result *result);
 };
 
-/* Writes `command`; borrows it. The caller must have checked the keys of a batch (key_validate). If the status is
+/* Starts a write. Borrows `command`. The caller must have checked the keys of a batch (key_validate). If the status is
  * STATUS_INVALID or STATUS_OVERLOADED, the function may set *why to a static error message. */
 enum status dkv_write(struct distributedkv *dkv, struct dkv_request *request, const struct command *command,
                       const char **why);
@@ -73,7 +74,7 @@ enum op_found {
   OP_OF_OTHER_START, /* the node has restarted, so the result is lost */
   OP_OF_OTHER_NODE   /* another node accepted the write, and has its result */
 };
-/* Finds the result of an asynchronous write. Only OP_FOUND sets `out`. */
+/* Finds the result of an asynchronous write. Sets `out` only if it returns OP_FOUND. */
 enum op_found dkv_find_operation(struct distributedkv *dkv, const struct op_id *id, struct op_result *out);
 void dkv_expire(struct distributedkv *dkv); /* frees some results that have expired */
 void dkv_operations(struct distributedkv *dkv, struct opcache_metrics *out);
@@ -83,14 +84,14 @@ enum status dkv_read(struct distributedkv *dkv, struct dkv_request *request, enu
 /* Reads a key, like kvsm_get. Call this only in the `done` callback of a read. */
 bool dkv_get(struct distributedkv *dkv, struct bytes key, struct buffer *out, struct key_versions *versions);
 
-/* Cancels a request; its `done` will not run. A write can still be applied. */
+/* Cancels a request; its `done` will not run. A cancelled write may still be applied. */
 void dkv_cancel(struct dkv_request *request);
 
 static inline uint64_t dkv_now_ms(const struct distributedkv *dkv) {
   return dkv->options.now_ms(dkv->options.now_context);
 }
 bool dkv_is_leader(struct distributedkv *dkv);
-/* Changes the members of the cluster; see consensus_ops.change_members. */
+/* Changes the membership of the cluster; see consensus_ops.change_members. */
 enum status dkv_change_members(struct distributedkv *dkv, struct dkv_request *request,
                                const struct member_change *change, struct apply_result *refused);
 enum status dkv_check_contact(struct distributedkv *dkv); /* see consensus_ops.check_contact */

@@ -39,11 +39,11 @@ struct record {
   int fd;
 };
 
-/* A file or directory with changes that are not durable. For a directory, these are changes of the names in it. */
+/* A file or directory with changes that are not durable. A directory changes when its entries change. */
 struct dirty {
   struct list link;
   uint64_t inode;    /* 0: a directory */
-  uint64_t position; /* position of the last change in the journal */
+  uint64_t position; /* journal position of the last change to this file or directory */
   char directory[DISK_NAME_BYTES_MAX + 1];
 };
 
@@ -55,12 +55,12 @@ struct fault_disk {
   int journal;
   uint64_t kill_at; /* 0: never */
   bool kill_names;
-  pthread_mutex_t mutex; /* protects all members below, and the changes of the inner disk */
+  pthread_mutex_t mutex; /* protects all members below, and serializes changes to the inner disk */
   pthread_cond_t woken;  /* condition variable on which delayed syncs wait for a change of the faults */
   struct fault_disk_view view;
   bool hurried;
   uint64_t records;
-  /* The number of running syncs. They refer to positions in the journal, so the journal is not emptied meanwhile. */
+  /* The number of running syncs. Each refers to a journal position, so the journal is not emptied while a sync runs. */
   unsigned syncing;
   uint64_t journal_bytes;
   struct list dirty;
@@ -95,8 +95,8 @@ static enum status leave(struct fault_disk *disk, enum status status) {
   return status;
 }
 
-/* Checks that the power is on, for a call that changes nothing and needs no lock. */
-static enum status pass(struct fault_disk *disk, struct error *err) {
+/* Checks that the power is on. Use this for a call that changes nothing and so need not hold the lock. */
+static enum status lock_and_check_power(struct fault_disk *disk, struct error *err) {
   enum status status = enter(disk, err);
   if (status == STATUS_OK) mutex_unlock(&disk->mutex);
   return status;
@@ -137,9 +137,9 @@ static void mark_clean(struct fault_disk *disk, uint64_t inode, const char *dire
 }
 
 /* Updates the list of files and directories with changes that are not durable, for a record at `position` of the
- * journal. A removed or replaced file leaves the list: until its removal is durable, its directory is on the list, and
- * afterwards the bytes of the file do not matter. */
-static void account(struct fault_disk *disk, const struct record *record, uint64_t position) {
+ * journal. A removed or replaced file is taken off the list. This is safe because its directory stays on the list until
+ * the removal is durable. Once the removal is durable, the content of the file no longer matters. */
+static void update_dirty_list(struct fault_disk *disk, const struct record *record, uint64_t position) {
   char directory[DISK_NAME_BYTES_MAX + 1] = "";
   const char *slash = record->name != NULL ? strrchr(record->name, '/') : NULL;
   if (slash != NULL) memcpy(directory, record->name, (size_t)(slash - record->name));
@@ -179,7 +179,7 @@ static void put_name(struct buffer *out, const char *name) {
   buffer_append(out, name == NULL ? "" : name, len);
 }
 
-static enum status note(struct fault_disk *disk, const struct record *record, struct error *err) {
+static enum status append_record(struct fault_disk *disk, const struct record *record, struct error *err) {
   if ((record->kind >= CREATE || !disk->kill_names) && ++disk->records == disk->kill_at) kill(getpid(), SIGKILL);
   struct buffer *out = &disk->record;
   buffer_clear(out);
@@ -199,7 +199,7 @@ static enum status note(struct fault_disk *disk, const struct record *record, st
   le_store(out->data, out->len - 4, 4);
   if (pwrite(disk->journal, out->data, out->len, (off_t)disk->journal_bytes) != (ssize_t)out->len)
     return journal_failed(err, "writing");
-  account(disk, record, disk->journal_bytes);
+  update_dirty_list(disk, record, disk->journal_bytes);
   disk->journal_bytes += out->len;
   return STATUS_OK;
 }
@@ -208,9 +208,10 @@ static void kept_name(uint64_t inode, char out[KEPT_CHARS]) {
   snprintf(out, KEPT_CHARS, FAULT_DISK_DIRECTORY "/%" PRIu64, inode);
 }
 
-/* Creates a hard link to a file, named after its inode, so that the content stays after the file was removed.
- * `directory` and `name` are arguments of linkat. */
-static enum status keep(struct fault_disk *disk, int directory, const char *name, uint64_t inode, struct error *err) {
+/* Creates a hard link to a file, so that the content survives the removal of the file. The name of the link is the
+ * inode number. `directory` and `name` are arguments of linkat. */
+static enum status keep_file(struct fault_disk *disk, int directory, const char *name, uint64_t inode,
+                             struct error *err) {
   char kept[KEPT_CHARS];
   kept_name(inode, kept);
   if (linkat(directory, name, disk->root, kept, AT_SYMLINK_FOLLOW) == 0)
@@ -256,12 +257,12 @@ static enum status read_journal(struct fault_disk *disk, struct error *err) {
   while (size - at >= 4 && le_load(data + at, 4) <= size - at - 4) {
     char name[DISK_NAME_BYTES_MAX + 1] = "";
     memcpy(name, data + at + HEAD_BYTES, le_load(data + at + HEAD_BYTES - 2, 2));
-    account(disk,
-            &(struct record){.kind = (enum kind)data[at + 4],
-                             .inode = le_load(data + at + 5, 8),
-                             .offset = le_load(data + at + 13, 8),
-                             .name = name},
-            at);
+    update_dirty_list(disk,
+                      &(struct record){.kind = (enum kind)data[at + 4],
+                                       .inode = le_load(data + at + 5, 8),
+                                       .offset = le_load(data + at + 13, 8),
+                                       .name = name},
+                      at);
     at += 4 + le_load(data + at, 4);
   }
   buffer_deinit(&text);
@@ -283,7 +284,7 @@ static enum status open_locked(struct fault_disk *disk, const char *name, enum d
   enum status status = STATUS_OK;
   if (how == DISK_CREATE && disk->view.state.full) return refuse_full(disk, "create", name, err);
   if (how == DISK_CREATE && !find(disk, name, &about))
-    status = note(disk, &(struct record){.kind = CREATE, .name = name}, err);
+    status = append_record(disk, &(struct record){.kind = CREATE, .name = name}, err);
   if (status == STATUS_OK) status = disk->inner->ops->open(disk->inner, name, how, &inner, err);
   if (status != STATUS_OK) return status;
   int fd = openat(disk->root, name, O_RDONLY | O_CLOEXEC);
@@ -315,27 +316,27 @@ static void close_file(struct disk *base, struct disk_file *file) {
 static enum status read_file(struct disk *base, struct disk_file *file, uint64_t offset, void *data, size_t len,
                              size_t *got, struct error *err) {
   struct fault_disk *disk = disk_of(base);
-  enum status status = pass(disk, err);
+  enum status status = lock_and_check_power(disk, err);
   return status == STATUS_OK ? disk->inner->ops->read(disk->inner, file->inner, offset, data, len, got, err) : status;
 }
 
 static enum status size_of_file(struct disk *base, struct disk_file *file, uint64_t *out, struct error *err) {
   struct fault_disk *disk = disk_of(base);
-  enum status status = pass(disk, err);
+  enum status status = lock_and_check_power(disk, err);
   return status == STATUS_OK ? disk->inner->ops->size(disk->inner, file->inner, out, err) : status;
 }
 
-/* Call this before a file is written or truncated. Writes the record of this change to the journal, with the bytes that
- * the change overwrites or cuts off. */
-static enum status note_edit(struct fault_disk *disk, const struct disk_file *file, enum kind kind, uint64_t offset,
-                             uint64_t len, struct error *err) {
+/* Records a write or a truncation in the journal, with the bytes that the change overwrites or cuts off. Call this
+ * before the file is changed. */
+static enum status record_edit(struct fault_disk *disk, const struct disk_file *file, enum kind kind, uint64_t offset,
+                               uint64_t len, struct error *err) {
   struct stat about;
   char path[KEPT_CHARS];
   if (fstat(file->fd, &about) != 0) return journal_failed(err, "reading the size of a file");
   uint64_t size = (uint64_t)about.st_size;
   if (kind == WRITE && disk->view.state.full && offset + len > size) return refuse_full(disk, "write", "a file", err);
   snprintf(path, sizeof path, "/proc/self/fd/%d", file->fd);
-  enum status status = keep(disk, AT_FDCWD, path, file->inode, err);
+  enum status status = keep_file(disk, AT_FDCWD, path, file->inode, err);
   if (status != STATUS_OK) return status;
   uint64_t old = offset < size ? size - offset : 0;
   struct record record = {.kind = kind,
@@ -345,7 +346,7 @@ static enum status note_edit(struct fault_disk *disk, const struct disk_file *fi
                           .size_before = size,
                           .bytes = old < len ? old : len,
                           .fd = file->fd};
-  return note(disk, &record, err);
+  return append_record(disk, &record, err);
 }
 
 static enum status write_file(struct disk *base, struct disk_file *file, uint64_t offset, struct bytes data,
@@ -353,7 +354,7 @@ static enum status write_file(struct disk *base, struct disk_file *file, uint64_
   struct fault_disk *disk = disk_of(base);
   enum status status = enter(disk, err);
   if (status != STATUS_OK) return status;
-  status = note_edit(disk, file, WRITE, offset, data.len, err);
+  status = record_edit(disk, file, WRITE, offset, data.len, err);
   if (status == STATUS_OK) status = disk->inner->ops->write(disk->inner, file->inner, offset, data, err);
   return leave(disk, status);
 }
@@ -362,7 +363,7 @@ static enum status truncate_file(struct disk *base, struct disk_file *file, uint
   struct fault_disk *disk = disk_of(base);
   enum status status = enter(disk, err);
   if (status != STATUS_OK) return status;
-  status = note_edit(disk, file, TRUNCATE, size, UINT64_MAX, err);
+  status = record_edit(disk, file, TRUNCATE, size, UINT64_MAX, err);
   if (status == STATUS_OK) status = disk->inner->ops->truncate(disk->inner, file->inner, size, err);
   return leave(disk, status);
 }
@@ -379,9 +380,9 @@ static struct timespec after_ms(struct timespec since, uint32_t ms) {
   return since;
 }
 
-/* Delays a sync by `slow_ms`. The caller must hold the lock. The state can change during a wait, so it is read again
- * after each wait. */
-static void be_slow(struct fault_disk *disk) {
+/* Delays a sync by `slow_ms`. The caller must hold the lock. The faults can change during a wait, so they are read
+ * again after each wait. */
+static void delay_sync(struct fault_disk *disk) {
   struct timespec start, now;
   CHECK(clock_gettime(CLOCK_MONOTONIC, &start) == 0);
   if (disk->view.state.slow_ms > 0) disk->view.slow_syncs++;
@@ -394,18 +395,18 @@ static void be_slow(struct fault_disk *disk) {
   }
 }
 
-/* Begins a sync, which covers all changes so far: sets *covered to the end of the journal. */
+/* Begins a sync. The sync covers all changes so far, so this function sets *covered to the end of the journal. */
 static enum status begin_sync(struct fault_disk *disk, uint64_t *covered, struct error *err) {
   enum status status = enter(disk, err);
   if (status != STATUS_OK) return status;
   *covered = disk->journal_bytes;
   disk->syncing++;
-  be_slow(disk);
+  delay_sync(disk);
   mutex_unlock(&disk->mutex);
   return STATUS_OK;
 }
 
-/* Ends a sync. If the power was cut meanwhile, or `fail_sync` is set, the sync has made nothing durable. */
+/* Ends a sync. If the power was cut during the sync, or if `fail_sync` is set, the sync has made nothing durable. */
 static enum status end_sync(struct fault_disk *disk, enum status status, const struct record *record,
                             struct error *err) {
   mutex_lock(&disk->mutex);
@@ -416,7 +417,7 @@ static enum status end_sync(struct fault_disk *disk, enum status status, const s
     disk->view.failed_syncs++;
     status = error_set(err, STATUS_IO, "sync: the call failed (injected fault)");
   }
-  if (status == STATUS_OK) status = note(disk, record, err);
+  if (status == STATUS_OK) status = append_record(disk, record, err);
   if (status == STATUS_OK) empty_journal(disk);
   return leave(disk, status);
 }
@@ -449,9 +450,9 @@ static enum status rename_file(struct disk *base, const char *from, const char *
   if (status != STATUS_OK) return status;
   if (find(disk, to, &about)) {
     record.inode = about.st_ino;
-    status = keep(disk, disk->root, to, about.st_ino, err);
+    status = keep_file(disk, disk->root, to, about.st_ino, err);
   }
-  if (status == STATUS_OK && find(disk, from, &about)) status = note(disk, &record, err);
+  if (status == STATUS_OK && find(disk, from, &about)) status = append_record(disk, &record, err);
   if (status == STATUS_OK) status = disk->inner->ops->rename(disk->inner, from, to, err);
   return leave(disk, status);
 }
@@ -462,9 +463,9 @@ static enum status remove_file(struct disk *base, const char *name, struct error
   enum status status = enter(disk, err);
   if (status != STATUS_OK) return status;
   if (find(disk, name, &about)) {
-    status = keep(disk, disk->root, name, about.st_ino, err);
+    status = keep_file(disk, disk->root, name, about.st_ino, err);
     if (status == STATUS_OK)
-      status = note(disk, &(struct record){.kind = REMOVE, .inode = about.st_ino, .name = name}, err);
+      status = append_record(disk, &(struct record){.kind = REMOVE, .inode = about.st_ino, .name = name}, err);
   }
   if (status == STATUS_OK) status = disk->inner->ops->remove(disk->inner, name, err);
   return leave(disk, status);
@@ -477,7 +478,7 @@ static enum status make_directory(struct disk *base, const char *name, struct er
   if (status != STATUS_OK) return status;
   if (!find(disk, name, &about))
     status = disk->view.state.full ? refuse_full(disk, "make_directory", name, err)
-                                   : note(disk, &(struct record){.kind = MAKE, .name = name}, err);
+                                   : append_record(disk, &(struct record){.kind = MAKE, .name = name}, err);
   if (status == STATUS_OK) status = disk->inner->ops->make_directory(disk->inner, name, err);
   return leave(disk, status);
 }
@@ -496,7 +497,7 @@ static enum status list_directory(struct disk *base, const char *name, disk_name
                                   struct error *err) {
   struct fault_disk *disk = disk_of(base);
   struct visit others = {visit, context};
-  enum status status = pass(disk, err);
+  enum status status = lock_and_check_power(disk, err);
   return status == STATUS_OK ? disk->inner->ops->list(disk->inner, name, visit_others, &others, err) : status;
 }
 

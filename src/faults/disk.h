@@ -1,11 +1,11 @@
-/* A disk with injected faults, on top of the system's files. It can be full or slow, its syncs can fail, and its
+/* A disk that wraps the real file system and injects faults. The disk can be full or slow, its syncs can fail, and its
  * power can be cut. It is only used with --enable-faults.
  *
- * Power cuts. Before each change, the disk writes a record to a journal (DIR/faults/journal) that says how to undo the
- * change. Syncs are recorded, too. To simulate a power cut, lua/kvserver/power_cut.lua undoes all changes that no sync
- * covers. The journal stays when the process ends, because the kernel's page cache stays, too. So the power
- * can also be cut after the process was killed or restarted. Removed files stay in DIR/faults. When all changes are
- * durable, the journal is emptied, and these files are deleted.
+ * Power cuts. Before each change, the disk writes a record to a journal (DIR/faults/journal). The record says how to
+ * undo the change. Syncs are recorded, too. To simulate a power cut, lua/kvserver/power_cut.lua undoes all changes that
+ * no sync covers. Like the kernel's page cache, the journal outlives the process. So the power can also be cut after
+ * the process was killed or restarted. Removed files stay in DIR/faults. When all changes are durable, the journal is
+ * emptied, and the removed files are deleted.
  *
  * A record, little endian: u32 length of everything that follows | u8 kind | u64 inode | u64 offset | u64 size | u64
  * size_before | u16 length, name | u16 length, other name | u32 length, bytes:
@@ -20,7 +20,7 @@
  * If the process ended after it wrote a record, and before it made the change, the last record has no effect.
  *
  * For specs: with KVSERVER_KILL_AT=N in its environment, the process kills itself (SIGKILL) instead of writing its
- * Nth record; with KVSERVER_KILL_NAMES=1, only records of the last five kinds in the list above are counted.
+ * Nth record. With KVSERVER_KILL_NAMES=1, only records of the last five kinds in the list above are counted.
  *
  * Any thread may call these functions. A lock allows only one change at a time. */
 #ifndef KV_FAULTS_DISK_H
@@ -30,7 +30,7 @@
 
 struct fault_disk;
 
-#define FAULT_DISK_DIRECTORY "faults" /* directory of the journal and of removed files, in the root of the disk */
+#define FAULT_DISK_DIRECTORY "faults" /* holds the journal and removed files; relative to the root of the disk */
 
 enum { FAULT_SLOW_MS_MAX = 60000 };
 
@@ -51,7 +51,8 @@ struct fault_disk_view {
   uint64_t failed_syncs;
 };
 
-/* Opens a disk with faults. Keeps `inner`, a disk of io/disk.h whose root is `directory`. Returns owned in *out. */
+/* Opens a disk that injects faults. Keeps `inner`, which must be a real disk (io/disk.h) whose root is `directory`. The
+ * caller owns *out. */
 enum status fault_disk_open(struct disk *inner, const char *directory, struct fault_disk **out, struct error *err);
 void fault_disk_close(struct fault_disk *disk); /* takes `disk`; all its files must be closed */
 struct disk *fault_disk_base(struct fault_disk *disk);

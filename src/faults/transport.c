@@ -1,5 +1,5 @@
-/* A message to a peer is either lost, or gets a time at which it is sent. If this time is in the future, or messages to
- * the peer are held, the message waits in a list that is ordered by time. One timer serves all peers. */
+/* A message to a peer is either dropped or given a due time. If the due time is in the future, or if messages to the
+ * peer are held, the message waits in a list that is ordered by due time. One timer serves all peers. */
 #include "faults/transport.h"
 
 #include "base/check.h"
@@ -11,7 +11,7 @@
 #include <stdlib.h>
 
 /* A delayed or held message. */
-struct parcel {
+struct queued_message {
   struct list link; /* must be the first member */
   uint64_t due_ms;  /* loop time at which the message is sent */
   void *token;      /* identifies the request that the message answers; NULL: the message is a request */
@@ -33,7 +33,7 @@ struct direction {
   bool held;
   uint32_t drop_next[FAULT_TYPES + 1];
   uint64_t ordered_ms; /* earliest time to send the next message that must keep its order */
-  struct list waiting; /* struct parcel: delayed or held messages, ordered by due_ms */
+  struct list waiting; /* struct queued_message: delayed or held messages, ordered by due_ms */
   uint32_t waiting_count;
   uint64_t waiting_bytes;
   struct list withheld; /* struct withheld: requests whose replies are withheld, oldest first */
@@ -60,7 +60,8 @@ static struct direction *find_direction(const struct fault_transport *transport,
   return NULL;
 }
 
-/* Returns the direction to a node. If there are more nodes than directions, the last nodes share a direction. */
+/* Returns the direction to a node. If there are more nodes than directions, the extra nodes share the last
+ * direction. */
 static struct direction *direction_to(struct fault_transport *transport, const char *peer) {
   struct direction *direction = find_direction(transport, peer);
   if (direction == NULL) direction = find_direction(transport, "");
@@ -88,7 +89,7 @@ static void reply_empty_to_all(struct fault_transport *transport, struct directi
 }
 
 /* Withholds the reply to a request. If too many replies are withheld, answers the oldest request with an empty
- * response: the peer has closed its connection long ago. */
+ * response. This is harmless, because the peer closed the connection of that request long ago. */
 static void withhold(struct fault_transport *transport, struct direction *direction, void *token) {
   struct withheld *withheld = xmalloc(sizeof *withheld);
   withheld->token = token;
@@ -131,26 +132,26 @@ static void forward(struct fault_transport *transport, const struct node_address
     transport->inner->ops->reply(transport->inner, to, token, message);
 }
 
-static struct parcel *take_first(struct direction *direction) {
-  struct parcel *parcel = (struct parcel *)(void *)list_pop_front(&direction->waiting);
+static struct queued_message *take_first(struct direction *direction) {
+  struct queued_message *queued = (struct queued_message *)(void *)list_pop_front(&direction->waiting);
   direction->waiting_count--;
-  direction->waiting_bytes -= parcel->entries_bytes;
-  return parcel;
+  direction->waiting_bytes -= queued->entries_bytes;
+  return queued;
 }
 
-static struct parcel *first_of(const struct direction *direction) {
-  return (struct parcel *)(void *)direction->waiting.next;
+static struct queued_message *first_of(const struct direction *direction) {
+  return (struct queued_message *)(void *)direction->waiting.next;
 }
 
 static void send_due(struct fault_transport *transport, struct direction *direction, uint64_t now_ms) {
   while (!direction->held && !list_empty(&direction->waiting) && first_of(direction)->due_ms <= now_ms) {
-    struct parcel *parcel = take_first(direction);
+    struct queued_message *queued = take_first(direction);
     if (direction->link.cut)
-      drop(transport, direction, parcel->token);
+      drop(transport, direction, queued->token);
     else
-      forward(transport, &parcel->to, &parcel->message, bytes_make(parcel->entries, parcel->entries_bytes),
-              parcel->token);
-    free(parcel);
+      forward(transport, &queued->to, &queued->message, bytes_make(queued->entries, queued->entries_bytes),
+              queued->token);
+    free(queued);
   }
 }
 
@@ -178,40 +179,40 @@ static void on_timer(void *context) {
   send_all_due(context);
 }
 
-/* Sends the messages that are due after a change of the faults. Wakes the loop, because the inner transport sends at
- * the end of a turn. */
+/* Sends the messages that are due after a change of the faults. Wakes the loop, because the inner transport sends only
+ * at the end of a loop turn. */
 static void apply_change(struct fault_transport *transport) {
   send_all_due(transport);
   io_loop_wake(transport->loop);
 }
 
 static void drop_oldest(struct fault_transport *transport, struct direction *direction) {
-  struct parcel *parcel = take_first(direction);
-  drop(transport, direction, parcel->token);
-  free(parcel);
+  struct queued_message *queued = take_first(direction);
+  drop(transport, direction, queued->token);
+  free(queued);
 }
 
-/* Inserts a waiting message after those that are sent earlier or at the same time. */
-static void insert(struct fault_transport *transport, struct direction *direction, struct parcel *parcel) {
+/* Inserts a message into the waiting list, after all messages that are due earlier or at the same time. */
+static void insert(struct fault_transport *transport, struct direction *direction, struct queued_message *queued) {
   struct list *next = &direction->waiting;
-  while (next->prev != &direction->waiting && ((struct parcel *)(void *)next->prev)->due_ms > parcel->due_ms)
+  while (next->prev != &direction->waiting && ((struct queued_message *)(void *)next->prev)->due_ms > queued->due_ms)
     next = next->prev;
   if (next != &direction->waiting) transport->counts.overtaking++;
-  list_push_back(next, &parcel->link);
+  list_push_back(next, &queued->link);
   direction->waiting_count++;
-  direction->waiting_bytes += parcel->entries_bytes;
+  direction->waiting_bytes += queued->entries_bytes;
 }
 
 static void enqueue(struct fault_transport *transport, struct direction *direction, const struct node_address *to,
                     const struct raft_message *message, struct bytes entries, void *token, uint64_t due_ms) {
-  struct parcel *parcel = xmalloc(sizeof *parcel + entries.len);
-  parcel->due_ms = due_ms;
-  parcel->token = token;
-  parcel->to = *to;
-  parcel->message = *message;
-  parcel->entries_bytes = entries.len;
-  if (entries.len > 0) memcpy(parcel->entries, entries.data, entries.len);
-  insert(transport, direction, parcel);
+  struct queued_message *queued = xmalloc(sizeof *queued + entries.len);
+  queued->due_ms = due_ms;
+  queued->token = token;
+  queued->to = *to;
+  queued->message = *message;
+  queued->entries_bytes = entries.len;
+  if (entries.len > 0) memcpy(queued->entries, entries.data, entries.len);
+  insert(transport, direction, queued);
   while (direction->waiting_count > FAULT_WAITING_MAX ||
          (direction->waiting_bytes > FAULT_WAITING_BYTES_MAX && direction->waiting_count > 1))
     drop_oldest(transport, direction);
@@ -275,8 +276,8 @@ static void transport_reply(struct raft_transport *base, const struct node_addre
 /* Limits the due time of all waiting messages to `latest_ms`. Keeps their order. */
 static void limit_delay(struct direction *direction, uint64_t latest_ms) {
   for (struct list *at = direction->waiting.next; at != &direction->waiting; at = at->next) {
-    struct parcel *parcel = (struct parcel *)(void *)at;
-    if (parcel->due_ms > latest_ms) parcel->due_ms = latest_ms;
+    struct queued_message *queued = (struct queued_message *)(void *)at;
+    if (queued->due_ms > latest_ms) queued->due_ms = latest_ms;
   }
   if (direction->ordered_ms > latest_ms) direction->ordered_ms = latest_ms;
 }

@@ -1,7 +1,9 @@
-/* A request passes through these steps: http_connection_feed parses the received bytes (parse), take_message decides
- * whether the request can run, and call_handler passes it to the handler. http_exchange_reply writes the response to
- * `output` if all earlier responses are complete. Otherwise the exchange keeps the response (`held`), and `retire`
- * moves it to `output` later.
+/* A request passes through these steps:
+ *   1. http_connection_feed passes the received bytes to `parse`.
+ *   2. take_message decides whether the request can run.
+ *   3. call_handler passes the request to the handler.
+ *   4. http_exchange_reply writes the response to `output`. If an earlier response is not complete yet, the exchange
+ *      keeps the response in `held`, and `retire` moves it to `output` later.
  *
  * Work that must wait is kept in these places:
  *   - `backlog`: bytes that cannot be parsed yet;
@@ -22,7 +24,7 @@
 enum {
   KEEP_BYTES = 2048,       /* memory that each buffer of an idle connection keeps */
   SHORT_READ_BYTES = 4096, /* maximum size of one read while memory is short */
-  SLOTS_SHARE = 512,       /* divisor: one connection can use 1/SLOTS_SHARE of the free request slots */
+  SLOTS_DIVISOR = 512,     /* one connection can use 1/SLOTS_DIVISOR of the free request slots */
   REFUSAL_TEXT_MAX = 128
 };
 
@@ -56,7 +58,7 @@ struct http_exchange {
   bool http_1_0;
   struct buffer held;            /* the complete response, kept until all earlier responses are complete */
   struct list space_link;        /* element of connection->space_queue */
-  void (*answer)(void *context); /* callback that must reply; runs once, when there is space or the connection closes */
+  void (*answer)(void *context); /* must reply; runs once, when `output` has space or the connection closes */
   void *answer_context;
   struct stream *stream; /* state of a response in pieces, owned; NULL: the response is sent as a whole */
   http_step *step;       /* reads the next part of the request; see http_exchange_yield */
@@ -82,13 +84,13 @@ struct http_connection {
   uint32_t token;
   const char *member; /* id of the cluster member at the other end; see http_exchange_member */
   bool encrypted;
-  int refusal;      /* HTTP status with which requests of non-members are refused; 0: they are accepted */
+  int refusal;      /* HTTP status for refusing requests from non-members; 0: such requests are accepted */
   bool must_refuse; /* `refusal` is set, and the current request does not come from a member */
   struct http_parser *parser;
 
   struct list exchanges; /* exchanges whose responses are not in `output` yet, oldest first */
   size_t exchanges_count;
-  size_t inflight[HTTP_EFFECTS_COUNT]; /* number of unanswered requests by effect; at most one number is above 0 */
+  size_t inflight[HTTP_EFFECTS_COUNT]; /* numbers of unanswered reads and writes; at most one of them is above 0 */
   size_t held_bytes;                   /* bytes in http_exchange.held of all exchanges */
   struct list space_queue;             /* exchanges whose response needs space in `output`, oldest first */
 
@@ -103,13 +105,13 @@ struct http_connection {
   struct buffer backlog; /* input that cannot be parsed yet */
 
   struct http_exchange *yielded;   /* the exchange whose request is read in steps; NULL: none */
-  bool has_pending_request;        /* the parser holds a complete request that the handler did not get yet */
+  bool has_pending_request;        /* the parser holds a complete request that the handler has not received yet */
   enum http_effect pending_effect; /* whether the pending request reads or writes (from `classify`) */
   bool owes_continue;              /* a 100 Continue must be sent after all earlier responses */
   bool closing;                    /* no more requests are parsed; the pending ones are still answered */
   bool failed;                     /* the rest of a partly sent response cannot be produced */
   bool input_ended;                /* the client has sent its FIN */
-  bool entered;                    /* the owner is inside a function of this connection; `ready` is not called */
+  bool entered;                    /* a call from the owner is in progress, so `ready` must not be called */
 
   enum awaited awaited;
   uint64_t awaited_since_ms;
@@ -131,7 +133,7 @@ static bool may_have_more_requests(const struct http_connection *connection) {
   if (connection->exchanges_count == 0) return true;
   if (requests != NULL && !connection->request_limits->is_member) {
     size_t left = requests->count < HTTP_REQUESTS_MAX ? HTTP_REQUESTS_MAX - requests->count : 0;
-    if (connection->exchanges_count >= left / SLOTS_SHARE) return false;
+    if (connection->exchanges_count >= left / SLOTS_DIVISOR) return false;
   }
   const struct http_exchange *last = (const struct http_exchange *)connection->exchanges.prev;
   return connection->exchanges_count < HTTP_PIPELINE_MAX &&
@@ -154,8 +156,8 @@ static struct http_exchange *exchange_of_space_link(struct list *link) {
   return (struct http_exchange *)(void *)((char *)link - offsetof(struct http_exchange, space_link));
 }
 
-/* Returns whether the response can be written now. For the first exchange, held responses do not count, because they
- * are sent after its response. */
+/* Returns whether the response can be written now. For the oldest exchange, held responses do not count towards the
+ * output limit, because they are sent later. */
 static bool may_respond(const struct http_exchange *exchange) {
   const struct http_connection *connection = exchange->connection;
   size_t held = is_first(exchange) ? 0 : connection->held_bytes;
@@ -304,8 +306,7 @@ void http_exchange_set_route(struct http_exchange *exchange, uint32_t route) {
   exchange->route = route;
 }
 
-/* Tells the owner that there is new output or work. Does nothing while the owner is calling a function of this
- * connection. */
+/* Tells the owner that there is new output or work. Does nothing while a call from the owner is in progress. */
 static void wake_owner(const struct http_connection *connection) {
   if (!connection->entered && connection->ready != NULL) connection->ready(connection->ready_context);
 }
@@ -336,7 +337,7 @@ void http_exchange_reply(struct http_exchange *exchange, int status, const char 
 }
 
 /* Returns whether there is memory for the next response. A connection that holds no counted memory can always
- * respond, because one response is small or is sent in pieces. */
+ * respond, because each response is either small or sent in pieces. */
 static bool has_memory(const struct http_connection *connection) {
   return connection->memory == NULL || connection->memory_share.bytes == 0 ||
          http_memory_has(connection->memory, HTTP_STEP_BYTES);
@@ -467,8 +468,8 @@ static void append_piece(struct http_exchange *exchange, bool is_last) {
   if (stream->chunked && is_last) buffer_append_text(output, "0\r\n\r\n");
 }
 
-/* Writes the next piece of a response. Returns true if the response is complete. The first piece is also made for a
- * HEAD request, because it determines whether the response has a Content-Length. */
+/* Writes the next piece of a response. Returns true if the response is complete. The first piece is produced even for a
+ * HEAD request, because this piece determines whether the response has a Content-Length. */
 static bool make_piece(struct http_exchange *exchange) {
   struct http_connection *connection = exchange->connection;
   struct stream *stream = exchange->stream;
@@ -548,8 +549,8 @@ size_t http_connection_memory(const struct http_connection *connection) {
          connection->held_bytes;
 }
 
-/* Sets the counted bytes of this connection to the memory that it uses now, including the memory for a body. Memory
- * that was granted for the next response is added until this response is made. */
+/* Reports the current memory use of this connection to the shared budget, including the memory for a body. Memory that
+ * was granted for the next response also counts until that response is produced. */
 static void count_memory(struct http_connection *connection) {
   if (connection->memory == NULL) return;
   size_t bytes = http_connection_memory(connection) + http_parser_body_memory(connection->parser);
@@ -642,8 +643,8 @@ static void dispatch(struct http_connection *connection) {
 /* Handles a complete head before its body is read, if the body is large or the client expects a 100 Continue. `waits`
  * is true if the client sends the body only after the 100 Continue. The handler is called now, without the body, in two
  * cases:
- * - The client has no right to send the body.
- * - The client waits, and the response does not depend on the body. */
+ * - The client is not allowed to send the body.
+ * - The client waits for a 100 Continue, and the response does not depend on the body. */
 static void take_head(struct http_connection *connection, bool waits) {
   const struct http_handler *handler = connection->handler;
   const struct http_message *head = http_parser_message(connection->parser);
@@ -665,8 +666,8 @@ static void take_message(struct http_connection *connection) {
   dispatch(connection);
 }
 
-/* Parses until the input is used up, parsing must wait, or HTTP_PIPELINE_MAX requests were handled. Returns the
- * number of bytes used. */
+/* Parses `in` and returns the number of bytes consumed. Stops early if parsing must wait, or after HTTP_PIPELINE_MAX
+ * requests. */
 static size_t parse(struct http_connection *connection, struct bytes in) {
   size_t at = 0;
   size_t handled = 0;
@@ -722,7 +723,7 @@ static void enter(struct http_connection *connection) {
   connection->entered = true;
 }
 
-/* Ends a call of the owner that began with `enter`. Updates the deadline and the counted memory. */
+/* Ends a call from the owner; the counterpart of `enter`. Updates the deadline and the counted memory. */
 static void leave(struct http_connection *connection, uint64_t now_ms) {
   if (connection->input_ended) finish_input(connection);
   send_continue(connection);
@@ -827,9 +828,10 @@ bool http_connection_resume(struct http_connection *connection, uint64_t now_ms)
   return has_work;
 }
 
-/* Returns the deadline for the rest of a request: the end of the request timeout, plus 1 ms for each
- * HTTP_BYTES_PER_MS_MIN bytes of the body that have arrived. The additional time ends early if the client sends nothing
- * for the idle timeout. While other connections wait for memory, the request timeout replaces the idle timeout here. */
+/* Returns the deadline for the rest of a request. The client gets the request timeout, plus 1 ms for every
+ * HTTP_BYTES_PER_MS_MIN bytes of the body that have arrived. The extra time ends early if the client is silent for too
+ * long. The limit for this silence is normally the idle timeout. While other connections wait for memory, the limit is
+ * the request timeout. */
 static uint64_t request_deadline_ms(const struct http_connection *connection) {
   const struct http_limits *limits = connection->request_limits;
   uint64_t body_ms = http_parser_body_bytes(connection->parser) / HTTP_BYTES_PER_MS_MIN;
@@ -840,13 +842,14 @@ static uint64_t request_deadline_ms(const struct http_connection *connection) {
   return due_ms + body_ms < silent_ms ? due_ms + body_ms : silent_ms;
 }
 
-/* Returns the time when the client must have sent the awaited input. */
+/* Returns the time by which the client must have sent the awaited input. */
 static uint64_t input_deadline_ms(const struct http_connection *connection) {
   if (connection->awaited == AWAIT_NOTHING) return UINT64_MAX;
   if (connection->awaited == AWAIT_REST) return request_deadline_ms(connection);
   const struct http_limits *limits = connection->request_limits;
-  bool must_prove = connection->refusal != 0 && !limits->is_member; /* the first request must come from a member */
-  return connection->awaited_since_ms + (must_prove ? connection->limits->request_timeout_ms : limits->idle_timeout_ms);
+  bool awaits_member = connection->refusal != 0 && !limits->is_member;
+  return connection->awaited_since_ms +
+         (awaits_member ? connection->limits->request_timeout_ms : limits->idle_timeout_ms);
 }
 
 uint64_t http_connection_deadline_ms(const struct http_connection *connection) {
@@ -870,7 +873,7 @@ void http_connection_tick(struct http_connection *connection, uint64_t now_ms) {
   } else if (unsent_bytes(connection) == 0) {
     connection->closing = true;
   } else {
-    connection->awaited = AWAIT_NOTHING; /* the client still reads its last response, so the idle time starts again */
+    connection->awaited = AWAIT_NOTHING; /* the client is still reading a response, so the idle timeout restarts */
   }
   leave(connection, now_ms);
 }

@@ -5,7 +5,7 @@
  * The handler's `classify` says whether a request reads or writes, and `handle` gets the request and an exchange. The
  * handler responds at once or later, in one of these ways:
  *   - http_exchange_reply sends the whole response.
- *   - http_exchange_wait_for_space delays a large response until there is space for it.
+ *   - http_exchange_wait_for_space delays a large response until the output buffer has space for it.
  *   - http_exchange_stream sends the response in pieces while the client reads it.
  *
  * Order: responses are sent in the order of the requests. Consecutive reads run at the same time, and so do
@@ -25,8 +25,7 @@
 struct http_connection;
 struct http_exchange;
 
-/* The error message of the 503 response when there are too many connections, and of the 429 response when the client's
- * address has too many of them. */
+/* Error messages for too many connections: on the whole node (503), and from one client address (429). */
 #define HTTP_TOO_MANY_CONNECTIONS "the node has too many connections; try again later"
 #define HTTP_TOO_MANY_OF_CLIENT   "your address has too many connections; close some, or try again later"
 #define HTTP_RETRY_AFTER          "Retry-After: 1\r\n"
@@ -34,11 +33,12 @@ struct http_exchange;
 enum http_effect { HTTP_EFFECT_READ, HTTP_EFFECT_WRITE };
 enum { HTTP_EFFECTS_COUNT = HTTP_EFFECT_WRITE + 1 };
 
-/* A note is memory in which the handler describes a request until its status is known; see http_exchange_note. */
+/* A note is per-request memory in which the handler keeps data about the request until the status of the response is
+ * known; see http_exchange_note. */
 struct http_notes {
   size_t bytes; /* the size of a note; a new note is filled with zeros */
-  /* Runs before `handle`, and before the connection itself responds to a head with 403, 429 or 503. `context` is the
-   * handler's context. Borrows `head`. */
+  /* Runs before `handle`. Also runs before the connection itself refuses a request with 403, 429 or 503. `context` is
+   * the handler's context. Borrows `head`. */
   void (*begin)(void *context, const struct http_message *head, struct http_exchange *exchange);
   /* Runs when a response, or its first piece, is ready. After http_exchange_reply, it runs even if the connection is
    * closed. */
@@ -51,11 +51,11 @@ struct http_handler {
   /* Handles a request. Must reply exactly once, during the call or later. Borrows `request`. */
   void (*handle)(void *context, const struct http_message *request, struct http_exchange *exchange);
   /* Optional. Runs when a client waits for "100 Continue" before it sends the body. Returns false if the response
-   * does not depend on the body. Then `handle` is called at once without the body and must reply during the call,
-   * and the connection closes (RFC 9110, section 10.1.1). */
+   * does not depend on the body. In that case, `handle` is called at once without the body and must reply during the
+   * call. The connection closes after the response (RFC 9110, section 10.1.1). */
   bool (*needs_body)(void *context, const struct http_message *head);
-  /* Optional. Runs before a large body is read. Returns true if the client has no right to send it. Then `handle` is
-   * called without the body, as described for `needs_body`. `member` is the id of the sender (see
+  /* Optional. Runs before a large body is read. Returns true if the client is not allowed to send the body. In that
+   * case, `handle` is called without the body, as described for `needs_body`. `member` is the id of the sender (see
    * http_exchange_member). */
   bool (*refuses_body)(void *context, const struct http_message *head, const char *member);
   /* Appends the JSON body of an error response to `out`, for errors that the connection detects (400, 408, 413,
@@ -66,41 +66,43 @@ struct http_handler {
    * valid until the connection is destroyed. `member` is the id of the sender (see http_exchange_member). */
   const struct http_limits *(*limits_of)(void *context, struct bytes path, const char *member);
   /* `clock_us` and `answered` measure the requests; set both or neither. `answered` runs when a response, or its
-   * first piece, is ready, but not if the connection is closed. `route` is the value from http_exchange_set_route, or
-   * 0. */
+   * first piece, is ready, but not if the connection is closed. `route` is the value from http_exchange_set_route; 0 if
+   * no route was set. */
   uint64_t (*clock_us)(void *context);
   void (*answered)(void *context, uint32_t route, int status, uint64_t duration_us);
   /* Optional callbacks for notes. The struct must be static, because an exchange can outlive its handler. */
   const struct http_notes *notes;
 };
 
-/* The requests in flight on all connections with the same limits. A request counts until it is answered, even if its
- * connection closes before, because it still waits in the queues of the node. */
+/* The requests in flight on all connections with the same limits. A request counts until it is answered. This holds
+ * even if its connection closes first, because the request still waits in the queues of the node. */
 struct http_requests {
   size_t count;
   uint32_t clients[CLIENT_HASHES]; /* number of requests of each client, by the hash of its address */
   uint32_t tokens[CLIENT_HASHES];  /* number of requests with each access token; see http_exchange_set_token */
-  size_t connections;              /* number of open connections, except those for members only */
+  size_t connections;              /* number of open connections, not counting those reserved for members */
   size_t connections_max;
   uint32_t token_connections[CLIENT_HASHES]; /* number of connections of each token; see http_exchange_bind_token */
 };
 
 struct http_limits {
   uint64_t body_bytes_max;
-  /* The time for a whole request to arrive. Each HTTP_BYTES_PER_MS_MIN bytes of the body extend it by 1 ms. */
+  /* The time limit for a whole request to arrive. It grows by 1 ms for every HTTP_BYTES_PER_MS_MIN bytes of body. */
   uint32_t request_timeout_ms;
   uint32_t idle_timeout_ms; /* longest time between two requests, or between two parts of a body */
   bool is_member;           /* the limits are for cluster members, who can use reserved connections */
-  /* Error message of a 403 response that is sent before the body is read; NULL: the requests are accepted. */
+  /* If not NULL, each request is refused with 403 and this error message, before its body is read. */
   const char *refusal;
   struct http_memory *memory;     /* memory budget of all connections with these limits; NULL: no limit */
   struct http_requests *requests; /* request counters of all connections with these limits; NULL: no limit */
 };
 
-/* Creates a connection. Keeps `handler` and `limits`. The caller owns the result. Set `refusal` to 503 if there are too
- * many connections, or to 429 if the client has too many; otherwise to 0. With a refusal, only cluster members can use
- * the connection: other requests get this status before their body is read, and the first request must arrive within
- * the request timeout. */
+/* Creates a connection. Keeps `handler` and `limits`. The caller owns the result. `refusal` is one of:
+ *   - 0: the connection is accepted;
+ *   - 503: the node has too many connections;
+ *   - 429: the client has too many connections.
+ * If `refusal` is not 0, only cluster members can use the connection, and the first request must arrive within the
+ * request timeout. A request from any other client is refused with this status before its body is read. */
 struct http_connection *http_connection_create(const struct http_handler *handler, const struct http_limits *limits,
                                                int refusal, uint64_t now_ms);
 /* Destroys the connection. The handler must still reply to exchanges in flight; these responses are dropped. */
@@ -117,8 +119,11 @@ void http_connection_end(struct http_connection *connection, uint64_t now_ms);
  * call takes well below a millisecond. Call it again while http_connection_wants_resume returns true, but serve the
  * other connections in between. Returns false if there was nothing to do. */
 bool http_connection_resume(struct http_connection *connection, uint64_t now_ms);
-/* Handles a deadline that has passed: continues a paused response, answers an incomplete request with a 408, or
- * closes an idle connection without a response. The owner must disconnect clients that do not read their responses. */
+/* Handles a deadline that has passed:
+ *   - A paused response continues.
+ *   - An incomplete request is answered with 408.
+ *   - An idle connection closes without a response.
+ * The owner itself must disconnect clients that do not read their responses. */
 void http_connection_tick(struct http_connection *connection, uint64_t now_ms);
 /* Returns the loop time of the next deadline; UINT64_MAX if there is none. */
 uint64_t http_connection_deadline_ms(const struct http_connection *connection);
@@ -134,20 +139,22 @@ bool http_connection_wants_input(const struct http_connection *connection);
  * the body is reserved already. */
 size_t http_connection_read_bytes(const struct http_connection *connection);
 bool http_connection_wants_resume(const struct http_connection *connection);
-/* Returns whether a streamed response (http_exchange_stream) has failed. Then the owner must reset the connection at
+/* Returns whether a streamed response (http_exchange_stream) has failed. If so, the owner must reset the connection at
  * once. */
 bool http_connection_failed(const struct http_connection *connection);
-/* Returns whether the connection takes no more requests, and everything is answered and sent. Then the owner must send
- * a FIN. If the client has not sent its FIN yet, the owner must also read and drop bytes for a limited time. Otherwise,
- * closing the socket with unread bytes sends a reset, and the client may lose the response (RFC 9112, section 9.6). */
+/* Returns whether the connection takes no more requests, and everything is answered and sent. If so, the owner must
+ * send a FIN. If the client has not sent its FIN yet, the owner must also read and drop bytes for a limited time.
+ * The reason is that closing a socket with unread bytes sends a reset, and the client may lose the response (RFC 9112,
+ * section 9.6). */
 bool http_connection_finished(const struct http_connection *connection);
-/* Returns whether the last request had the limits of a cluster member (http_limits.is_member). */
+/* Returns whether the limits for cluster members (http_limits.is_member) applied to the last request. */
 bool http_connection_is_member(const struct http_connection *connection);
 /* Returns the number of bytes that the connection holds in memory, without the body of the current request. */
 size_t http_connection_memory(const struct http_connection *connection);
 size_t http_connection_inflight(const struct http_connection *connection);
 
-/* Sets the client's address (io_tcp_peer in io/tcp.h), and its hash, a number below CLIENT_HASHES. Keeps `address`. */
+/* Sets the client's address (io_tcp_peer in io/tcp.h). `client` is the hash of the address, a number below
+ * CLIENT_HASHES. Keeps `address`. */
 void http_connection_set_client(struct http_connection *connection, struct bytes address, uint32_t client);
 /* Marks the connection as encrypted. `member` is the id of the cluster member that has proven its identity; "": none.
  * Keeps `member`. */
@@ -155,18 +162,20 @@ void http_connection_set_encrypted(struct http_connection *connection, const cha
 /* Returns whether the connection can be closed without losing a request: none is in flight, and the client has not
  * sent a complete head. */
 bool http_connection_is_idle(const struct http_connection *connection);
-/* Sets a function that runs when there is new output, or new work for http_connection_resume. It does not run while
- * the owner is calling one of the functions above: check for output after each call. */
+/* Sets a function that runs when there is new output, or new work for http_connection_resume. The callback does not run
+ * during a call of one of the functions above, so check for output after each call. */
 void http_connection_on_ready(struct http_connection *connection, void (*ready)(void *context), void *context);
 
-/* Returns the hash of the client's access token (http_exchange_set_token); without a token, the hash of its address. */
+/* Returns the hash of the client's access token (http_exchange_set_token). If the client has no token, returns the hash
+ * of the client's address. */
 uint32_t http_exchange_client(const struct http_exchange *exchange);
-/* Returns the connection of the request; NULL if it is closed. Use the result only to compare it with the connections
- * of other requests. */
+/* Returns the connection of the request; NULL if the connection is closed. Use the result only to compare it with the
+ * connections of other requests. */
 const struct http_connection *http_exchange_connection(const struct http_exchange *exchange);
 /* Returns the client's address as 16 bytes; empty if it is unknown, or if the connection is closed. */
 struct bytes http_exchange_address(const struct http_exchange *exchange);
-/* Returns the id of the cluster member that sent the request, if the connection proves it; otherwise "". */
+/* Returns the id of the cluster member that sent the request, if the member has proven its identity on this connection;
+ * otherwise "". */
 const char *http_exchange_member(const struct http_exchange *exchange);
 /* Returns the scheme of the request's URL: "http" or "https". */
 const char *http_exchange_scheme(const struct http_exchange *exchange);
@@ -176,7 +185,7 @@ bool http_exchange_set_token(struct http_exchange *exchange, uint32_t token);
 /* Counts the connection against the token of this request, instead of the token of an earlier request. Returns false if
  * the token has too many connections; then the connection closes after the response. Call this only in `handle`. */
 bool http_exchange_bind_token(struct http_exchange *exchange);
-/* Returns the note of a request, which is valid until the reply; NULL if the handler has no `notes`. */
+/* Returns the note of a request; NULL if the handler has no `notes`. The note is valid until the reply. */
 void *http_exchange_note(struct http_exchange *exchange);
 /* Sets the `route` argument that http_handler.answered gets for this request. */
 void http_exchange_set_route(struct http_exchange *exchange, uint32_t route);
@@ -185,9 +194,9 @@ void http_exchange_set_route(struct http_exchange *exchange, uint32_t route);
  * caller must make sure that text from clients in `extra` contains no CR or LF. */
 void http_exchange_reply(struct http_exchange *exchange, int status, const char *content_type, struct bytes extra,
                          struct bytes body);
-/* Returns whether a large response must wait for space. Call this before you make the response. If it returns false,
- * reply now. If it returns true, `answer` runs once, later, and must reply. It runs when there is space, or when the
- * connection is closed. */
+/* Returns whether a large response must wait for space. Call this before you make the response. If the result is false,
+ * reply now. If the result is true, `answer` runs once, when the output buffer has space or the connection is closed.
+ * `answer` must then reply. */
 bool http_exchange_wait_for_space(struct http_exchange *exchange, void (*answer)(void *context), void *context);
 /* Returns whether the client is still connected. If not, stop the work for its request. */
 bool http_exchange_alive(const struct http_exchange *exchange);
@@ -198,7 +207,7 @@ bool http_exchange_alive(const struct http_exchange *exchange);
  * again. Borrows `request`, which is NULL if the connection is closed; then the step must not yield. */
 typedef void http_step(void *context, const struct http_message *request);
 /* Interrupts the reading of a request, so that other connections are served. Call this only in `handle` or in a step.
- * `step` runs once, later. No further request is parsed before a step returns without yielding. Each step should read
+ * `step` runs once, later. No further request is parsed until a step returns without yielding. Each step should read
  * about HTTP_STEP_BYTES of the body, and take well below a millisecond. */
 void http_exchange_yield(struct http_exchange *exchange, http_step *step, void *context);
 
@@ -213,8 +222,9 @@ enum http_next {
 
 /* Produces the body of a response in pieces. */
 struct http_source {
-  /* Appends the next piece to `out`, which is empty. A piece has about HTTP_STEP_BYTES, or less if it takes long to
-   * produce. Runs when all earlier responses are complete and the client has read most of the output. */
+  /* Appends the next piece to `out`, which is empty. A piece should have about HTTP_STEP_BYTES, or less if it is slow
+   * to produce. This callback runs when all earlier responses are complete and the client has read most of the
+   * output. */
   enum http_next (*next)(void *context, struct buffer *out);
   /* Runs exactly once, when the body is complete or the connection is closed. */
   void (*end)(void *context);
@@ -235,11 +245,11 @@ void http_exchange_wake(struct http_exchange *exchange);
 /* Continues the response at this loop time at the latest. Call this in `next`, before it returns HTTP_NEXT_LATER. */
 void http_exchange_wake_at(struct http_exchange *exchange, uint64_t at_ms);
 /* Returns whether the client has sent its FIN, or the connection is closed. In both cases, a response that waits
- * for an event should end, because the client probably does not wait for it. A FIN also continues a response after
- * HTTP_NEXT_LATER. */
+ * for an event should end, because the client has probably stopped waiting. A FIN also continues a response that is
+ * paused by HTTP_NEXT_LATER. */
 bool http_exchange_input_ended(const struct http_exchange *exchange);
-/* Changes the head of a response in pieces. Call this in `next`, at the latest for the first piece that has bytes,
- * because the head is sent with this piece. Keeps `content_type` until `end`. */
+/* Changes the head of a response in pieces. Call this in `next`, no later than the call that produces the first
+ * non-empty piece, because the head is sent with this piece. Keeps `content_type` until `end`. */
 void http_exchange_change_head(struct http_exchange *exchange, int status, const char *content_type);
 
 #endif

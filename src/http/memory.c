@@ -3,17 +3,17 @@
 #include "base/check.h"
 
 enum {
-  SMALL_SHARE = 8, /* divisor: 1/SMALL_SHARE of the memory is reserved for small claims */
-  CLIENT_PART = 2  /* divisor: one client can use 1/CLIENT_PART of the memory */
+  RESERVE_DIVISOR = 8, /* 1/RESERVE_DIVISOR of the memory is reserved for small claims */
+  QUOTA_DIVISOR = 2    /* one client can use 1/QUOTA_DIVISOR of the memory */
 };
 
 static bool is_small(size_t bytes) {
   return bytes <= HTTP_STEP_BYTES;
 }
 
-/* Returns the limit of memory->used for a claim of this size. */
+/* Returns the highest value that memory->used may reach when a claim of this size is granted. */
 static size_t bytes_max_of(const struct http_memory *memory, size_t bytes) {
-  return is_small(bytes) ? memory->bytes_max : memory->bytes_max - memory->bytes_max / SMALL_SHARE;
+  return is_small(bytes) ? memory->bytes_max : memory->bytes_max - memory->bytes_max / RESERVE_DIVISOR;
 }
 
 static bool has_space(const struct http_memory *memory, size_t bytes) {
@@ -36,31 +36,31 @@ static void grant_waiting(struct http_memory *memory, struct list *waiting) {
   }
 }
 
-/* Returns whether the claim fits into the fraction of the memory that one client can use (CLIENT_PART). Small claims
- * always fit, and so do claims of a client whose other connections use no memory. */
-static bool is_within_part(const struct http_memory *memory, const struct http_claim *claim) {
+/* Returns whether the claim fits into the client's quota, the fraction of the memory that one client can use. Small
+ * claims always fit, and so do claims of a client whose other connections use no memory. */
+static bool is_within_quota(const struct http_memory *memory, const struct http_claim *claim) {
   size_t others = memory->clients[claim->share->client] - claim->share->bytes;
-  return is_small(claim->bytes) || others == 0 || others + claim->bytes <= memory->bytes_max / CLIENT_PART;
+  return is_small(claim->bytes) || others == 0 || others + claim->bytes <= memory->bytes_max / QUOTA_DIVISOR;
 }
 
 static void enqueue(struct http_memory *memory, struct http_claim *claim) {
-  claim->above_part = !is_within_part(memory, claim);
-  if (claim->above_part) {
-    list_push_back(&memory->above_part, &claim->link);
+  claim->over_quota = !is_within_quota(memory, claim);
+  if (claim->over_quota) {
+    list_push_back(&memory->over_quota, &claim->link);
     return;
   }
   memory->clients[claim->share->client] += claim->bytes;
   list_push_back(is_small(claim->bytes) ? &memory->small : &memory->large, &claim->link);
 }
 
-/* Moves the claims of a client that now fit into its fraction of the memory (CLIENT_PART) from `above_part` to `small`
- * or `large`. Call this after the client has freed memory. */
+/* Moves each claim of `client` from `over_quota` to `small` or `large` if the claim now fits into the client's quota.
+ * Call this after the client has freed memory. */
 static void continue_client(struct http_memory *memory, uint32_t client) {
-  struct list *next = memory->above_part.next;
-  while (next != &memory->above_part) {
+  struct list *next = memory->over_quota.next;
+  while (next != &memory->over_quota) {
     struct http_claim *claim = (struct http_claim *)next;
     next = next->next;
-    if (claim->share->client != client || !is_within_part(memory, claim)) continue;
+    if (claim->share->client != client || !is_within_quota(memory, claim)) continue;
     list_remove(&claim->link);
     enqueue(memory, claim);
   }
@@ -70,7 +70,7 @@ void http_memory_init(struct http_memory *memory, size_t bytes_max) {
   *memory = (struct http_memory){.bytes_max = bytes_max};
   list_init(&memory->small);
   list_init(&memory->large);
-  list_init(&memory->above_part);
+  list_init(&memory->over_quota);
 }
 
 void http_memory_hold(struct http_memory *memory, struct http_share *share, size_t bytes) {
@@ -95,7 +95,7 @@ bool http_memory_claim(struct http_memory *memory, struct http_claim *claim, siz
   size_t bytes_max = bytes_max_of(memory, bytes);
   if (bytes > bytes_max) bytes = bytes_max;
   claim->bytes = bytes;
-  if (is_within_part(memory, claim) && http_memory_has(memory, bytes)) {
+  if (is_within_quota(memory, claim) && http_memory_has(memory, bytes)) {
     memory->clients[claim->share->client] += bytes;
     grant(memory, claim);
     return true;
@@ -106,7 +106,7 @@ bool http_memory_claim(struct http_memory *memory, struct http_claim *claim, siz
 
 void http_memory_withdraw(struct http_memory *memory, struct http_claim *claim) {
   if (list_empty(&claim->link)) return;
-  if (!claim->above_part) memory->clients[claim->share->client] -= claim->bytes;
+  if (!claim->over_quota) memory->clients[claim->share->client] -= claim->bytes;
   list_remove(&claim->link);
 }
 

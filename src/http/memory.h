@@ -1,16 +1,16 @@
-/* Counts the memory that all connections share (--connections-bytes): for incoming requests, and for responses that
- * were not sent yet. Only the loop thread may use it.
+/* Counts the memory that all connections share (--connections-bytes) for incoming requests and unsent responses. Only
+ * the loop thread may use this module.
  *
  * The first HTTP_SMALL_BYTES of each connection are not counted, so small requests never wait. For a large body or
  * the next piece of a response, a connection must claim the memory first. If there is not enough memory, the claim
- * waits. A body claims its whole length before it is read. Otherwise several incomplete bodies could use up the
- * memory, and none of them could ever be completed.
+ * waits. The memory for a whole body is claimed before the body is read. Without this rule, several incomplete bodies
+ * could use up the memory, and none of them could ever be completed.
  *
  * Claims above HTTP_STEP_BYTES can use only seven eighths of the memory, and smaller claims are granted first. So large
  * bodies leave memory for responses, and sending responses frees memory.
  *
- * The large bodies of one client can use half of the memory, so that it cannot keep other clients from sending theirs.
- * Further bodies of this client wait until it has freed memory.
+ * The large bodies of one client can use half of the memory (the client's quota), so that one client cannot block the
+ * large bodies of other clients. Further bodies of this client wait until the client has freed memory.
  *
  * Large heads and pipelined requests use memory without a claim. This memory is counted, too. When the total exceeds
  * the limit, http_memory_exceeded returns true, and the server disconnects clients. */
@@ -32,9 +32,9 @@ struct http_memory {
   size_t used;                   /* bytes that all connections hold, including granted claims */
   struct list small;             /* struct http_claim: waiting claims of up to HTTP_STEP_BYTES, oldest first */
   struct list large;             /* struct http_claim: larger waiting claims, oldest first */
-  struct list above_part;        /* struct http_claim: large claims that wait until their client has freed memory */
+  struct list over_quota;        /* struct http_claim: large claims that wait until their client has freed memory */
   size_t clients[CLIENT_HASHES]; /* bytes that each client holds, plus its waiting claims in `small` and `large`;
-                                  * indexed by the hash of its address */
+                                  * indexed by the hash of the client's address */
 };
 
 /* The counted memory of a connection. */
@@ -48,7 +48,7 @@ struct http_claim {
   struct http_share *share;                  /* the counted memory of the claiming connection */
   void (*granted)(struct http_claim *claim); /* runs when a waiting claim is granted; must not call this module */
   size_t bytes;
-  bool above_part; /* whether the waiting claim is in the list http_memory.above_part */
+  bool over_quota; /* whether the waiting claim is in the list http_memory.over_quota */
 };
 
 void http_memory_init(struct http_memory *memory, size_t bytes_max); /* requires bytes_max >= HTTP_STEP_BYTES */
@@ -56,9 +56,10 @@ void http_memory_init(struct http_memory *memory, size_t bytes_max); /* requires
  * memory. */
 void http_memory_hold(struct http_memory *memory, struct http_share *share, size_t bytes);
 /* Claims `bytes`, or less if the limit for one claim is lower. Returns true if the claim was granted; then claim->share
- * has grown. Returns false if the claim must wait; then `granted` runs later, but not after http_memory_withdraw. */
+ * has grown. Returns false if the claim must wait; then `granted` runs later, unless http_memory_withdraw is called
+ * first. */
 bool http_memory_claim(struct http_memory *memory, struct http_claim *claim, size_t bytes);
-/* Removes a waiting claim. Call http_memory_hold afterwards, which grants the next claims if they fit. */
+/* Removes a waiting claim. Then the caller must call http_memory_hold, which grants the next claims if they fit. */
 void http_memory_withdraw(struct http_memory *memory, struct http_claim *claim);
 bool http_memory_has(const struct http_memory *memory, size_t bytes);
 bool http_memory_is_short(const struct http_memory *memory);

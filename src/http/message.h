@@ -14,7 +14,7 @@ enum http_method {
 };
 
 struct http_header {
-  struct bytes name;  /* the name as sent; compare with http_header_find, which ignores case */
+  struct bytes name;  /* the name as sent; to look up a name regardless of case, use http_header_find */
   struct bytes value; /* the value, without surrounding spaces */
 };
 
@@ -28,7 +28,7 @@ struct http_message {
   int status;        /* responses: 100 to 599 */
   const struct http_header *headers;
   size_t headers_count;
-  struct bytes body; /* the body, without the framing of chunks */
+  struct bytes body; /* the body, with the chunked encoding removed */
   bool keep_alive;   /* another message can follow on the connection */
   bool http_1_0;
 };
@@ -71,13 +71,13 @@ enum { HTTP_ADDRESS_CHARS = 48 };
  * network prefix is available (io/tcp.h). */
 void http_address_format(struct bytes address, char out[HTTP_ADDRESS_CHARS]);
 
-/* Returns the reason phrase of a status, such as "Not Found"; "Unknown" for other numbers. The text is static. */
+/* Returns the reason phrase of a status, such as "Not Found"; "Unknown" for an unknown status. The text is static. */
 const char *http_reason(int status);
 
 /* Appends a response: status line, Content-Type (unless it is NULL), Content-Length, `extra`, "Connection: close" if
  * `close` is set, and the body. `extra` has complete "Name: value\r\n" lines. With `head_only`, the body is left out,
- * but Content-Length still has its length. Responses with status 1xx, 204 and 304 have neither a body nor a
- * Content-Length (RFC 9110, section 8.6). */
+ * but Content-Length still gives the length of the body. Responses with status 1xx, 204 and 304 have neither a body nor
+ * a Content-Length (RFC 9110, section 8.6). */
 void http_encode_response(struct buffer *out, int status, const char *content_type, struct bytes extra,
                           struct bytes body, bool head_only, bool close);
 /* Appends the head of a response whose body follows in pieces. `length` is the length of the body. If it is

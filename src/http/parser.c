@@ -1,6 +1,7 @@
-/* A message passes through the states of `enum state`. Before IN_CHUNK, the parser reads lines: take_line collects a
- * line, and take_head_line or take_chunk_line interprets it. When the head is complete, read_head lets llhttp split it
- * into fields. Then read_framing determines from the fields where the body ends (RFC 9112, section 6). */
+/* A message passes through the states of `enum state`. In the states that are listed before IN_CHUNK, the parser reads
+ * lines: take_line collects a line, and take_head_line or take_chunk_line interprets it. When the head is complete,
+ * read_head lets llhttp split it into fields. Then read_framing determines from the fields where the body ends (RFC
+ * 9112, section 6). */
 #include "http/parser.h"
 
 #include <inttypes.h>
@@ -45,7 +46,7 @@ struct http_parser {
   struct buffer framing; /* the current line of a chunked body */
   struct buffer body;
   size_t line_at;      /* where the current line begins in `head` or `framing` */
-  size_t line_bytes;   /* size of the head so far; after the head: size of the trailer and all chunk extensions */
+  size_t line_bytes;   /* size of the head so far; after the head: total size of the trailer and chunk extensions */
   size_t fields_count; /* number of header fields; after the head: number of trailer fields */
   size_t method_bytes;
   uint64_t body_left;
@@ -140,7 +141,7 @@ static bool check_request_line(struct http_parser *parser, struct bytes line) {
     bool is_version = version.len == 1 || (version.len == 3 && version.data[1] == '.');
     if (is_version) return fail(parser, 505, "HTTP version: expected HTTP/1.1 or HTTP/1.0");
   }
-  return fail(parser, 400, "request line: expected METHOD TARGET HTTP/1.1, with one space between them");
+  return fail(parser, 400, "request line: expected METHOD TARGET HTTP/1.1, separated by single spaces");
 }
 
 static bool check_field(struct http_parser *parser, struct bytes line) {
@@ -155,8 +156,8 @@ static bool check_field(struct http_parser *parser, struct bytes line) {
 
 /* ---- the head ---- */
 
-/* Stores the target of a request. llhttp gets the whole head from one buffer, so each callback gets a complete part of
- * the head, and the message can point to it. */
+/* Stores the target of a request. llhttp gets the whole head from one buffer, so a callback never gets a fragment of a
+ * target, name or value. The message can therefore point into that buffer. */
 static int on_target(llhttp_t *llhttp, const char *at, size_t len) {
   struct http_parser *parser = llhttp->data;
   parser->message.path = bytes_make(at, len);
@@ -203,8 +204,8 @@ static bool read_length(struct http_parser *parser, struct bytes text) {
   return true;
 }
 
-/* Returns whether the last transfer coding of a list such as "gzip, chunked" is "chunked". Such a list is valid but not
- * supported, so the response is 501 (RFC 9112, section 6.1). */
+/* Returns whether `coding` is a list of transfer codings that ends with "chunked", such as "gzip, chunked". Such a list
+ * is valid but not supported, so the response is 501 (RFC 9112, section 6.1). */
 static bool ends_with_chunked(struct bytes coding) {
   static const char chunked[] = "chunked";
   size_t tail = sizeof chunked - 1;
@@ -261,7 +262,7 @@ static bool read_target(struct http_parser *parser, struct bytes target) {
   struct http_message *message = &parser->message;
   if (bytes_equal(target, bytes_of("*"))) {
     if (!bytes_equal(message->method_name, bytes_of("OPTIONS")))
-      return fail(parser, 400, "request target: expected * only with OPTIONS");
+      return fail(parser, 400, "request target: * is allowed only with OPTIONS");
   } else if (target.data[0] != '/' && !cut_host(&target, &message->host)) {
     return fail(parser, 400, "request target: expected a path or an http URL");
   }
@@ -318,7 +319,7 @@ static bool read_response(struct http_parser *parser) {
 }
 
 /* Splits the complete head into its fields with llhttp. The method is always passed to llhttp as POST, because llhttp
- * rejects unknown methods, and stops parsing HTTP after some known ones. */
+ * rejects unknown methods, and treats some known methods as a switch to a different protocol. */
 static bool read_head(struct http_parser *parser) {
   static const char method[] = "POST";
   struct http_message *message = &parser->message;

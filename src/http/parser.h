@@ -1,6 +1,6 @@
-/* Parses HTTP/1.1 messages. There is one parser per connection. Only one thread may use it.
+/* Parses HTTP/1.1 messages. There is one parser per connection. Only one thread may use a parser.
  *
- * llhttp alone is not safe enough. Debian builds it in its lenient mode, which cannot be switched off at run time. In
+ * llhttp alone is not safe enough. Debian builds llhttp in lenient mode, which cannot be switched off at run time. In
  * this mode, a proxy and llhttp can find different requests in the same bytes, so one request can hide another one
  * (request smuggling). For example, llhttp accepts:
  *   - LF alone as the end of a line, and any byte after the CR of a chunk size;
@@ -8,10 +8,13 @@
  *   - request lines with several spaces, tabs, or no version;
  *   - any two bytes after the data of a chunk.
  *
- * So this parser collects whole lines first and refuses such lines. When the head is complete, llhttp splits it into
- * fields. This parser decodes chunks itself. It also refuses control characters except tabs, a Content-Length that is
- * not one number, a Content-Length together with a Transfer-Encoding, a Transfer-Encoding other than "chunked", and an
- * HTTP/1.1 request without exactly one Host.
+ * So this parser collects whole lines first and refuses all of these forms. When the head is complete, llhttp splits it
+ * into fields. This parser decodes chunks itself. It also refuses:
+ *   - control characters other than tabs;
+ *   - a Content-Length that is not a single number;
+ *   - a Content-Length together with a Transfer-Encoding;
+ *   - a Transfer-Encoding other than "chunked";
+ *   - an HTTP/1.1 request that does not have exactly one Host header.
  *
  * The result does not depend on how the bytes are divided into calls of http_parser_feed. Trailers are checked and
  * dropped. */
@@ -38,16 +41,18 @@ void http_parser_destroy(struct http_parser *parser);                           
 typedef uint64_t http_body_limit(void *context, struct bytes path);
 void http_parser_limit_by_path(struct http_parser *parser, http_body_limit *limit, void *context);
 
-/* Parses `in`, and sets *consumed to the number of bytes used. Call it again with the remaining bytes. After a
- * message with `keep_alive` false, it returns HTTP_FAILED for any further byte. */
+/* Parses `in`, and sets *consumed to the number of bytes used. Call the function again with the remaining bytes. After
+ * a message whose `keep_alive` is false, the function returns HTTP_FAILED for any further byte. */
 enum http_progress http_parser_feed(struct http_parser *parser, struct bytes in, size_t *consumed);
-/* Ends the input after the connection has ended. Returns HTTP_MESSAGE for a response whose body ends with the
- * connection, HTTP_NEED_MORE between two messages, and otherwise HTTP_FAILED. */
+/* Tells the parser that the connection has ended. Returns:
+ *   - HTTP_MESSAGE for a response whose body ends with the connection;
+ *   - HTTP_NEED_MORE if the connection ended between two messages;
+ *   - HTTP_FAILED in all other cases. */
 enum http_progress http_parser_finish(struct http_parser *parser);
 
-/* Returns the message after HTTP_MESSAGE, or its head without the body after HTTP_HEAD_COMPLETE. It is valid until
- * the next call of http_parser_feed. After HTTP_FAILED, the method, the path and the headers are valid only if the
- * callback set with http_parser_limit_by_path has run for this message. */
+/* Returns the message after HTTP_MESSAGE, or its head without the body after HTTP_HEAD_COMPLETE. The result is valid
+ * until the next call of http_parser_feed. After HTTP_FAILED, the method, the path and the headers are valid only if
+ * the callback set with http_parser_limit_by_path has run for this message. */
 const struct http_message *http_parser_message(const struct http_parser *parser);
 /* After HTTP_HEAD_COMPLETE, returns whether the client waits for a 100 Continue. */
 bool http_parser_expects_continue(const struct http_parser *parser);
@@ -62,15 +67,15 @@ bool http_parser_in_body(const struct http_parser *parser);
 /* Makes the parser expect no body. Call this before you feed it the response to a HEAD request. */
 void http_parser_expect_head(struct http_parser *parser);
 
-/* Returns the number of bytes that http_parser_reserve must reserve before more of the current body is fed: the
- * length of the body, or the limit if the length is unknown. Returns 0 if the body is small, or if its memory was
- * reserved. */
+/* Returns the number of bytes that http_parser_reserve must reserve before more of the current body is fed. This is the
+ * length of the body, or the body size limit if the length is unknown. Returns 0 if the body is small, or if its memory
+ * is already reserved. */
 size_t http_parser_needs(const struct http_parser *parser);
 void http_parser_reserve(struct http_parser *parser, size_t bytes);
 size_t http_parser_body_bytes(const struct http_parser *parser); /* number of bytes of the body that have arrived */
 size_t http_parser_body_memory(const struct http_parser *parser);
 size_t http_parser_head_memory(const struct http_parser *parser);
-/* Frees large buffers. Call it between two messages; the last message is not valid afterwards. */
+/* Frees large buffers. Call this between two messages. The call invalidates the last message. */
 void http_parser_trim(struct http_parser *parser);
 
 #endif

@@ -65,7 +65,7 @@ const char *httpapi_console_secret(const struct httpapi *api) {
 /* ---- who sent a request ---- */
 
 /* Compares secrets in constant time. */
-static bool is_same(const char *a, const uint8_t *b) {
+static bool secrets_equal(const char *a, const uint8_t *b) {
   unsigned difference = 0;
   for (size_t i = 0; i < SECRET_CHARS; i++)
     difference |= (unsigned)(uint8_t)a[i] ^ b[i];
@@ -104,8 +104,8 @@ bool access_find_secret(const struct http_message *request, struct bytes *out) {
   return true;
 }
 
-/* Returns the id in the certificate of the client; "" if the client is a member that forwards another client's
- * request. */
+/* Returns the id in the sender's certificate. Returns "" for a forwarded request, because the certificate then belongs
+ * to the forwarding member, not to the client. */
 static const char *certified_id(const struct http_message *request, const char *member) {
   struct bytes forwarded;
   return http_header_find(request, FORWARDED_HEADER, &forwarded) ? "" : member;
@@ -118,9 +118,9 @@ static const struct token *find_token(struct httpapi *api, struct bytes secret, 
   uint8_t hash[SECRET_HASH_BYTES];
   *expires_ms = 0;
   if (secret.len != SECRET_CHARS) return NULL;
-  if (is_same(list->console_secret, secret.data)) return &everything;
+  if (secrets_equal(list->console_secret, secret.data)) return &everything;
   struct known *known = &list->known[hash128_of(secret, list->seed).low % KNOWN_MAX];
-  if (!known->is_used || !is_same(known->secret, secret.data)) {
+  if (!known->is_used || !secrets_equal(known->secret, secret.data)) {
     struct token token;
     secret_hash(secret, hash);
     if (!tokens_find_secret(buffer_view(&list->encoded), hash, 0, &token)) return NULL;
@@ -149,7 +149,7 @@ static int shown(struct bytes text) {
   return text.len < KEY_SHOWN_BYTES_MAX ? (int)text.len : KEY_SHOWN_BYTES_MAX;
 }
 
-/* Copies the id of a token as text; "" if there is none. */
+/* Copies the id of `token` to `out` as a string, and returns `out`. The string is empty if `token` is NULL. */
 static const char *token_name(const struct token *token, char out[NODE_ID_BYTES_MAX + 1]) {
   snprintf(out, NODE_ID_BYTES_MAX + 1, "%.*s", token != NULL ? (int)token->id.len : 0,
            token != NULL ? (const char *)token->id.data : "");
@@ -176,7 +176,7 @@ bool access_is_identified(struct httpapi *api, enum access access, const struct 
   if (api->access == NULL || access == ACCESS_OPEN || access_identify(api, request, member) != NULL) return true;
   if (access_find_secret(request, &secret)) return false;
   /* Accepts a request without a secret if a member has forwarded it. If that member runs with --tokens, it has already
-   * checked the client's certificate. Otherwise it has checked nothing. */
+   * checked the client's certificate. A member without --tokens has checked nothing. */
   if (access == ACCESS_TOKEN) return member[0] != '\0' && members_find(dkv_members(api->dkv), member) != NULL;
   return access == ACCESS_JOIN && certified_id(request, member)[0] != '\0';
 }
@@ -187,9 +187,9 @@ static bool check_share(struct httpapi *api, const struct token *token, const st
                         struct http_exchange *exchange) {
   const char *refusal = NULL;
   if (!http_exchange_set_token(exchange, 1 + (uint32_t)(token->number % (CLIENT_HASHES - 1))))
-    refusal = "token: has too many requests in flight; nothing was done, try again later";
+    refusal = "token: this token has too many requests in flight; nothing was done, try again later";
   if (!access_is_forwarded(api, request, http_exchange_member(exchange)) && !http_exchange_bind_token(exchange))
-    refusal = "token: has too many connections; close some, or try again later";
+    refusal = "token: this token has too many connections; close some, or try again later";
   if (refusal != NULL) api_write_error(api, exchange, ERR_TOO_MANY_REQUESTS, refusal);
   return refusal == NULL;
 }
@@ -233,7 +233,7 @@ static bool forbid(const struct call *call, const struct token *token, enum toke
 
 /* ---- rights to keys ---- */
 
-/* Returns the identity of a request that has passed access_check_route. The token can have been removed since then,
+/* Returns the identity of a request that has passed access_check_route. The token may have been removed since then,
  * because reading a large body takes several turns of the loop. */
 static const struct token *identify(struct call *call, const struct http_message *request) {
   static const struct token nothing = {.admin = false};
@@ -267,7 +267,7 @@ bool access_check_lease(struct call *call, const struct http_message *request, u
                    "lease: was not granted to this token; use the token that created the lease, or an admin token");
 }
 
-/* Returns whether the token can grant, renew or end leases at all: it needs the right to write at least one prefix. */
+/* Returns whether the token may grant, renew or end leases. This requires the write right for at least one prefix. */
 static bool may_use_leases(struct call *call, const struct http_message *request, struct fault *fault) {
   const struct token *token = identify(call, request);
   struct bytes grants = token->grants, prefix;

@@ -1,9 +1,9 @@
-/* Checks what a client may do (--tokens). src/server/SECURITY.md describes tokens for users.
+/* Checks what a client may do (--tokens). The user documentation of tokens is in src/server/SECURITY.md.
  *
  * The identity of a request is a struct token:
  *   - the token whose secret is in the header Authorization or X-Token, or in the cookie of the web page;
- *   - without such a header, a member of the cluster that proves its id with a certificate. It has all rights, because
- *     it can write to the log in any case;
+ *   - if the request has no secret, a cluster member that proves its id with a certificate. A member has all rights,
+ *     because it can write to the log anyway;
  *   - the console of this node, which gets httpapi_console_secret over the admin socket. It has all rights, too.
  * Without --tokens, every request has all rights.
  *
@@ -29,23 +29,23 @@ bool access_find_secret(const struct http_message *request, struct bytes *out);
 /* Returns the identity of a request, which is valid until access_refresh; NULL if the request has no identity. `member`
  * is the result of http_exchange_member. */
 const struct token *access_identify(struct httpapi *api, const struct http_message *request, const char *member);
-/* Returns whether this node may forward the request. Otherwise, the client must be redirected, because the leader needs
- * to see its certificate. */
+/* Returns whether this node may forward the request. If it may not, the client must be redirected, because the leader
+ * needs to see the client's certificate. */
 bool access_can_forward(const struct httpapi *api, const struct http_message *request);
-/* Returns whether another member has forwarded the request. Then many clients share its connection. Without
- * --tls-required, members need not prove who they are, so the header alone decides. */
+/* Returns whether another member has forwarded the request. Many clients share the connection of such a request.
+ * Without --tls-required, members need not prove their identity, so FORWARDED_HEADER alone decides. */
 bool access_is_forwarded(const struct httpapi *api, const struct http_message *request, const char *member);
 /* Forgets the identity that access_check_route has stored for the request. Call this after the request was handled. */
 void access_end_request(struct httpapi *api);
-/* Returns whether the request has the identity that its route needs. Without it, the request will be refused. */
+/* Returns whether the request has the identity that its route needs. A request without this identity is refused. */
 bool access_is_identified(struct httpapi *api, enum access access, const struct http_message *request,
                           const char *member);
-/* Checks the right to use a route. Without the right, responds with an error and returns false. */
+/* Checks the right to use a route. If the client lacks this right, responds with an error and returns false. */
 bool access_check_route(struct httpapi *api, enum access access, const struct http_message *request,
                         struct http_exchange *exchange);
 
-/* The following functions check the rights for parts of a request. Without the right, they set `fault` and return
- * false. */
+/* The following functions check the rights for parts of a request. If the client lacks a right, they set `fault` and
+ * return false. */
 
 /* Checks the right to add the member `id`, for a route with ACCESS_JOIN. */
 bool access_check_join(struct call *call, const struct http_message *request, struct bytes id, struct fault *fault);
@@ -55,8 +55,8 @@ bool access_check(struct call *call, const struct http_message *request, enum to
                   struct fault *fault);
 /* Checks that the token owns the lease or is an admin token. Succeeds if the lease does not exist now. */
 bool access_check_lease(struct call *call, const struct http_message *request, uint64_t lease, struct fault *fault);
-/* Checks the right for all keys in the items of a batch; see struct command. The items of a transaction need different
- * rights, so `right` has no effect for them. */
+/* Checks the right for all keys in the items of a batch; see struct command. For a transaction, `right` is ignored,
+ * because the type of each item determines which right it needs. */
 bool access_check_items(struct call *call, const struct http_message *request, enum token_right right, enum op_type op,
                         struct bytes items, struct fault *fault);
 /* Checks the rights for all keys of a command. A condition needs the right to read its key. */
@@ -68,10 +68,10 @@ bool access_check_command(struct call *call, const struct http_message *request,
 bool access_allows_result(struct httpapi *api, const struct http_message *request, const char *member,
                           const struct op_result *result);
 
-/* Sets call->pass, so that rights can be checked again when the request does not exist any more. */
+/* Sets call->pass, so that rights can be checked again after the request was freed. */
 void access_keep(struct call *call, const struct http_message *request);
-/* Returns the loop time until which a client has a right for all keys that begin with `prefix`. 0: it does not have
- * this right. UINT64_MAX: the right has no end. */
+/* Returns the loop time until which a client has `right` for all keys that begin with `prefix`. Returns 0 if the client
+ * lacks this right, and UINT64_MAX if the right never expires. */
 uint64_t access_allowed_until_ms(struct httpapi *api, const struct access_pass *pass, enum token_right right,
                                  struct bytes prefix);
 /* Returns whether a client can use a lease with this owner. */

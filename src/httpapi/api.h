@@ -1,12 +1,12 @@
-/* The parts that the files of httpapi share. Only the loop thread may use them.
+/* Types and functions that the files of httpapi share. Only the loop thread may use them.
  *
- * httpapi.c finds the route of a request in the table `routes` and calls the route's function. This function responds
- * at once with one of the api_write_* functions, or creates a struct call, which keeps the exchange until the
- * response is known:
+ * httpapi.c finds the route of a request in the table `routes` and calls the route's function. This function either
+ * responds at once with one of the api_write_* functions, or creates a struct call. A call keeps the exchange until the
+ * response is known. There are three cases:
  *   - A write: the route decodes the body (body_decode), calls prepare_write, and passes a command to call_write. The
  *     response follows when the write was applied.
- *   - A read: the route checks the right to read (access.h), and calls call_start_read. Its argument `finish` runs when
- *     the state is up to date, and responds.
+ *   - A read: the route checks the right to read (access.h), and calls call_start_read. When the state is up to date,
+ *     the callback `finish` runs and responds.
  *   - An invalid request: the route calls call_refuse.
  *
  * Every callback can use the scratch buffers of struct httpapi. Their content is lost when the callback returns. */
@@ -85,7 +85,7 @@ struct body {
 enum access {
   ACCESS_OPEN = 1, /* no token */
   ACCESS_TOKEN,    /* any token */
-  /* A token with rights for the keys. call_write checks the rights of a write; the route checks those of a read. */
+  /* A token with rights for the keys. call_write checks a write; the route checks a read. */
   ACCESS_KEYS,
   /* An admin, or a node that proves its id with a certificate; the route checks which member is added. */
   ACCESS_JOIN,
@@ -96,7 +96,8 @@ typedef void api_route(struct httpapi *api, const struct http_message *request, 
 
 /* A row of the table of routes (httpapi.c). `summary`, `parameters` and `answer` are only for GET /openapi.json.
  * Each name in `parameters` needs a row in the table `parameters` in openapi.c.
- * `required` and `optional` also decide which fields of a JSON body must be present, and which are read. */
+ * `required` and `optional` are used both for GET /openapi.json and for decoding: they list the fields of a JSON body
+ * that are read. */
 struct route {
   enum http_effect effect;
   enum http_method method;
@@ -107,7 +108,7 @@ struct route {
   enum access access;
   api_route *handle;
   const char *summary;
-  const char *parameters; /* names of query parameters and headers, with spaces in between */
+  const char *parameters; /* names of query parameters and headers, separated by spaces */
   uint32_t required;      /* bit mask (BODY_BIT) of the fields that the JSON body must contain */
   uint32_t optional;
   const char *answer; /* the media type of the response, or the fields of its JSON object (see openapi.c) */
@@ -121,7 +122,7 @@ struct httpapi {
   struct distributedkv *dkv;
   const struct config *config;
   struct httpapi_options options;
-  struct http_limits stranger_limits; /* limits for requests of non-members to the cluster-internal paths */
+  struct http_limits stranger_limits; /* limits for requests from non-members to the cluster-internal paths */
   uint64_t started_ms;
   struct http_handler handler;
   const struct route *route; /* the route whose function is running */
@@ -157,7 +158,7 @@ bool fault_set(struct fault *fault, enum err_code code, const char *format, ...)
 
 /* Identifies the token of a client whose rights are checked again later; see access.h. */
 struct access_pass {
-  bool has_token; /* the client uses a token; false: the client has all rights */
+  bool has_token; /* true: the client uses a token; false: the client has all rights */
   char secret[SECRET_CHARS];
 };
 
@@ -177,18 +178,21 @@ struct call {
   struct httpapi *api;
   struct http_exchange *exchange;
   void (*finish)(struct call *call); /* callback that reads the state and responds; NULL for a write */
-  /* Parts of the request, depending on its kind. A get: the key and the ETags of If-Match and If-None-Match. A scan:
-   * `prefix` and `after`. An mget: the keys. A write: its raw path and query. */
+  /* Parts of the request, depending on its kind:
+   *   - get: the key, the ETags of If-Match, and the ETags of If-None-Match
+   *   - scan: `prefix` and `after`
+   *   - mget: the keys
+   *   - write: the raw path and query */
   struct buffer text;
-  size_t first_bytes; /* length of the key of a get, or of the prefix of a scan, at the start of `text` */
-  size_t match_bytes; /* get: length of the ETags of If-Match, which follow the key; those of If-None-Match come last */
+  size_t first_bytes; /* length of the first part of `text`: the key of a get, or the prefix of a scan */
+  size_t match_bytes; /* a get: length of the ETags of If-Match in `text` */
   size_t limit;       /* a scan: the maximum number of entries */
   uint64_t lease;     /* GET /leases/{lease} */
   bool keys_only;     /* a scan: the response has no values */
   bool raw;           /* a get: the body of the response is the value itself, without JSON */
   bool deduped;       /* a write: the request has a client_id and a seq */
   bool forwards;      /* a write: the client does not want to be redirected; see params_forward */
-  struct buffer body; /* a write: the body of a successful response; empty: the usual one (api_write_result) */
+  struct buffer body; /* a write: the body of a successful response; if empty, api_write_result builds it */
   struct watch_params watch;
   struct access_pass pass; /* the client's token, for a watch or GET /leases/{lease} */
 };
@@ -210,8 +214,8 @@ void call_prepare_write(struct call *call, const struct http_message *request, b
 /* Handles the status that DistributedKV returned for a write. If the write was refused or is asynchronous, responds and
  * ends the call. */
 void call_proposed(struct call *call, enum status status, const char *why);
-/* Writes a command, after call_prepare_write. Checks the rights for its keys, and adds the client's token to the
- * command. */
+/* Checks the client's rights for the keys of a command, adds the client's token to the command, and passes the command
+ * to DistributedKV. Call call_prepare_write first. */
 void call_write(struct call *call, const struct http_message *request, struct command *command);
 
 /* ---- request.c ---- */
@@ -228,7 +232,7 @@ void body_decode(struct call *call, const struct http_message *request, body_dec
 /* Appends the JSON schema of a body with these fields (BODY_BIT). */
 void body_write_schema(uint32_t required, uint32_t optional, struct buffer *out);
 
-/* If a request is invalid, the functions below with an argument `fault` set it and return false. */
+/* If a request is invalid, the functions below that take `fault` set `fault` and return false. */
 
 /* Reads the query parameters `read` and `min_index`. */
 bool params_read(const struct httpapi *api, const struct http_message *request, enum read_policy *policy,
@@ -238,7 +242,7 @@ bool params_read(const struct httpapi *api, const struct http_message *request, 
 bool params_forward(const struct httpapi *api, const struct http_message *request, bool *forwards, struct fault *fault);
 /* Reads the query parameter `mode`. */
 bool params_write(struct call *call, const struct http_message *request, struct fault *fault);
-/* Reads the query parameters `prefix`, `after` (both are appended to call->text), `limit` and `keys_only`. */
+/* Reads the query parameters `prefix`, `after`, `limit` and `keys_only`. Appends `prefix` and `after` to call->text. */
 bool params_scan(struct call *call, const struct http_message *request, struct fault *fault);
 /* Reads the condition of a write from If-Match or If-None-Match (RFC 9110, section 13.1) into `body`. */
 bool params_condition(const struct http_message *request, struct body *body, struct fault *fault);
@@ -246,17 +250,17 @@ bool params_condition(const struct http_message *request, struct body *body, str
  * server-sent events. */
 bool params_watch(struct call *call, const struct http_message *request, struct fault *fault);
 /* Reads the headers X-Client-Id and X-Seq into `body`. Fails if the JSON body has a client_id or seq, too. The header
- * Idempotency-Key is a client_id for a single request. */
+ * Idempotency-Key serves as a client_id for a single request. */
 bool params_client(const struct http_message *request, struct body *body, struct fault *fault);
-/* Decodes the key in the path, and appends it to the empty `out`. Checks only its length. */
+/* Decodes the key in the path, and appends it to `out`, which must be empty. Validates only the key's length. */
 bool params_key(const struct httpapi *api, const struct http_message *request, struct buffer *out, struct fault *fault);
 /* Reads the query parameter `ttl` into `body`. */
 bool params_ttl(const struct http_message *request, struct body *body, struct fault *fault);
 /* Checks the fields `ttl_ms` and `lease` of a body. */
 bool params_lease(const struct body *body, struct fault *fault);
-/* With the query parameter `raw` or the media type API_RAW, a body is the value itself, without JSON.
- * params_body_is_raw sets *raw if this applies to the body of the request, and clears it otherwise. params_wants_raw
- * returns whether it applies to the body of the response. */
+/* A raw body is the value itself, without JSON. The query parameter `raw` or the media type API_RAW selects this form.
+ *   - params_body_is_raw sets *raw to whether the request body is raw.
+ *   - params_wants_raw returns whether the client wants a raw response body. */
 bool params_body_is_raw(const struct http_message *request, bool *raw, struct fault *fault);
 bool params_wants_raw(const struct http_message *request);
 /* Appends the lists of ETags in all headers with this name. */
@@ -271,8 +275,8 @@ bool etags_include(struct bytes etags, uint64_t modified, bool accepts_weak);
 #define API_RAW  "application/octet-stream"
 
 int api_http_status(enum err_code code);
-/* Removes the next part from a long value, and returns it. Long values are written in parts, so that other connections
- * are served in between. All parts but the last can be encoded in Base64 without padding. */
+/* Removes the next part from a long value, and returns the part. Long values are written in parts, so that other
+ * connections are served in between. All parts but the last can be encoded in Base64 without padding. */
 struct bytes api_next_part(struct bytes *value);
 /* Returns the header lines of a response: X-Raft-Index (if `index` is not 0) and `extra`, which has complete lines.
  * The result is a view of api->extra. */
@@ -283,18 +287,18 @@ struct bytes api_add_etag(struct httpapi *api, uint64_t modified);
 void api_write_json(struct httpapi *api, struct http_exchange *exchange, int status, uint64_t index, const char *extra,
                     struct bytes body);
 void api_write_error(struct httpapi *api, struct http_exchange *exchange, enum err_code code, const char *text);
-/* Responds with an error. `hint` names the leader (NULL: none). `header`, such as "Allow: ", and `value` make an
- * additional header line (NULL: none). */
+/* Responds with an error. `hint` names the leader (NULL: none). Unless `header` is NULL, the response has an additional
+ * header line that consists of `header` (such as "Allow: ") and `value`. */
 void api_write_error_with(struct httpapi *api, struct http_exchange *exchange, enum err_code code, const char *text,
                           const struct leader_hint *hint, const char *header, struct bytes value);
-/* Responds with 503 not_ready. The body gives the reason, the number of entries that are not applied yet (`behind`; 0:
- * left out), and what to do. */
+/* Responds with 503 not_ready. The body gives the reason and says what to do. It also contains `behind`, the number of
+ * entries that are not applied yet, unless this number is 0. */
 void api_write_not_ready(struct httpapi *api, struct http_exchange *exchange, const struct raft_unready *unready,
                          uint64_t behind);
-/* Responds to a call that failed with this status. `why` replaces the usual message if it is not NULL. */
+/* Responds to a call that failed with this status. If `why` is not NULL, it replaces the default message. */
 void api_write_status(struct call *call, enum status status, const char *why);
 void api_append_result(struct httpapi *api, const struct apply_result *result, struct buffer *out);
-/* Returns the X-Replay header line for a repeated write; "" for a new one. The text is static. */
+/* Returns the X-Replay header line for a retried write; "" for a new one. The text is static. */
 const char *api_replay_header(enum replay replay);
 void api_write_result(struct call *call, const struct apply_result *result);
 void api_write_accepted(struct call *call);
@@ -310,7 +314,7 @@ void openapi_write(const struct route *routes, size_t count, const char *version
 /* Reads the query parameters and headers of a write, and then calls call_prepare_write. If a parameter or a header
  * is invalid, refuses the call and returns false. */
 bool prepare_write(struct call *call, const struct http_message *request, struct body *body);
-/* Begins a call for a DELETE, decodes its body, which can be empty, and calls `then`. */
+/* Begins a call for a DELETE, decodes the request body, and calls `then`. The body can be empty. */
 void begin_delete(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange,
                   body_decoded *then);
 

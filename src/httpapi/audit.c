@@ -14,7 +14,8 @@ enum {
   FIELDS_MAX = 11
 };
 
-/* The record of a request. Its texts are copies, because the request and its connection can end before the response. */
+/* The record of a request. The strings are copies, because the request and its connection can be freed before the
+ * response is known. */
 struct record {
   bool is_administrative;
   const char *options; /* static; NULL: none */

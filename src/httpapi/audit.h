@@ -1,10 +1,10 @@
-/* The audit log of HTTP requests (--tokens). src/server/SECURITY.md describes its lines for users.
+/* The audit log of HTTP requests (--tokens). src/server/SECURITY.md documents the format of its lines.
  *
  * Each exchange has a record of its request, which the functions below fill in. The line is written when the status of
  * the response is known, even if the client has disconnected. Every response with the status 401, 403 or 429 gets a
- * line, so code that refuses a request needs no call of this module.
+ * line, so code that refuses a request does not need to call this module.
  *
- * Without --tokens, exchanges have no record, and the functions do nothing. They borrow all their arguments. */
+ * Without --tokens, exchanges have no record, and the functions do nothing. The functions borrow all arguments. */
 #ifndef KV_HTTPAPI_AUDIT_H
 #define KV_HTTPAPI_AUDIT_H
 

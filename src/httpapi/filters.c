@@ -14,7 +14,7 @@ struct length {
 };
 
 struct filters {
-  uint64_t seed; /* hash seed; prevents clients from choosing texts with equal hashes */
+  uint64_t seed; /* hash seed; prevents clients from choosing keys or prefixes with equal hashes */
   struct filter **buckets;
   size_t buckets_count; /* a power of two */
   size_t count;

@@ -1,5 +1,5 @@
-/* The keys and prefixes that clients watch (GET /watch), in a hash table. So the watchers of a changed key are found
- * with a few lookups: one for the key, and one for each length of a watched prefix. */
+/* A hash table of the keys and prefixes that clients watch (GET /watch). Finding the watchers of a changed key takes
+ * only a few lookups: one for the key, and one for each distinct length of a watched prefix. */
 #ifndef KV_HTTPAPI_FILTERS_H
 #define KV_HTTPAPI_FILTERS_H
 

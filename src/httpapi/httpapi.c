@@ -1,4 +1,4 @@
-/* The table of routes, the creation and end of calls, and the metrics of the API. See api.h for an overview. */
+/* The table of routes, the life cycle of calls, and the metrics of the API. See api.h for an overview. */
 #include "httpapi/httpapi.h"
 
 #include "base/check.h"
@@ -96,7 +96,7 @@ static void answer_read(void *context) {
 }
 
 /* Runs when the state is up to date for a read, or when the read has failed. If the connection has no space for the
- * response, the state is read later. Until then, the connection owns the call. */
+ * response, the state is read when space is free. Until then, the connection owns the call. */
 static void on_readable(struct dkv_request *request, enum status status, const struct apply_result *result) {
   struct call *call = (struct call *)(void *)request;
   (void)result;
@@ -174,7 +174,7 @@ void call_write(struct call *call, const struct http_message *request, struct co
   const char *why = NULL;
   struct fault fault;
   const struct token *token = access_identify(api, request, http_exchange_member(call->exchange));
-  /* The token can be removed or expire while a large body is read. */
+  /* The token can expire or be removed while a large body is being read. */
   if (token == NULL)
     fault_set(&fault, ERR_UNAUTHORIZED, "token: unknown or expired; check the secret, or ask an admin for a new one");
   if (token == NULL || !access_check_command(call, request, command, &fault)) {
@@ -207,10 +207,12 @@ void call_proposed(struct call *call, enum status status, const char *why) {
 #define HEALTH     "id role term# leader_id"
 
 /* If several rows match a path, the first one with the right method applies. A route for GET also serves HEAD.
- * A row with a parameter matches every path that begins with `path`. Its function checks the rest, such as "/renew".
- * Followers forward a request with the effect WRITE to the leader, or redirect its client, so a route that every node
- * executes itself needs READ. The effect also decides which requests of a connection run at the same time; see
- * http/connection.h. */
+ * A row with a parameter matches every path that begins with `path`. The route's function checks the rest of the
+ * path, such as "/renew".
+ *
+ * If the effect of a route is WRITE, a follower forwards the request to the leader or redirects the client. So a route
+ * that every node executes locally must have the effect READ. The effect also decides which requests of a connection
+ * run concurrently; see http/connection.h. */
 static const struct route routes[] = {
 #define BODY(field) BODY_BIT(BODY_##field)
 #define ROUTE(effect, access, method, path, parameter, handle, summary, parameters, required, optional, answer)        \
@@ -234,7 +236,7 @@ static const struct route routes[] = {
           BODY_CLIENT, "deleted#"),
     ROUTE(READ, KEYS, GET, "/kv", "", route_kv_scan, "Lists keys in byte order",
           "prefix after limit keys_only read min_index", 0, 0, "entries[] next"),
-    ROUTE(WRITE, KEYS, DELETE, "/kv", "", route_kv_delete_prefix, "Deletes the keys with a prefix",
+    ROUTE(WRITE, KEYS, DELETE, "/kv", "", route_kv_delete_prefix, "Deletes the keys that have a prefix",
           "prefix limit " WRITES, 0, BODY_CLIENT, "deleted# more?"),
     ROUTE(WRITE, KEYS, POST, "/txn", "", route_txn, "Writes and reads several keys if conditions are true", WRITES, 0,
           BODY_CLIENT | BODY(IF) | BODY(THEN) | BODY(ELSE), "succeeded? index# results[]"),
@@ -250,8 +252,8 @@ static const struct route routes[] = {
           0, BODY_CLIENT, "deleted#"),
     ROUTE(READ, TOKEN, GET, "/ops/", "{op_id}", route_ops_get, "Shows the result of an asynchronous write", "forward",
           0, 0, "op_id ready? result{}"),
-    ROUTE(READ, OPEN, GET, "/healthz", "", route_healthz, "Shows whether the node runs", "", 0, 0, HEALTH),
-    ROUTE(READ, OPEN, GET, "/livez", "", route_healthz, "Shows whether the node runs", "", 0, 0, HEALTH),
+    ROUTE(READ, OPEN, GET, "/healthz", "", route_healthz, "Shows whether the node is running", "", 0, 0, HEALTH),
+    ROUTE(READ, OPEN, GET, "/livez", "", route_healthz, "Shows whether the node is running", "", 0, 0, HEALTH),
     ROUTE(READ, OPEN, GET, "/readyz", "", route_readyz, "Shows whether the node can serve requests", "", 0, 0, HEALTH),
     ROUTE(READ, TOKEN, GET, "/status", "", route_status, "Shows the state of the node", "", 0, 0,
           HEALTH " voted_for leader_hint{} commit_index# first_index# last_index# last_term# snapshot_index# "
@@ -282,7 +284,7 @@ static const struct route routes[] = {
     ROUTE(READ, TOKEN, GET, "/session", "", route_session_get, "Shows the token of the client", "", 0, 0, "token{}"),
     ROUTE(READ, TOKEN, POST, "/session", "", route_session_begin, "Stores the token in a cookie for the web page", "",
           0, 0, ""),
-    ROUTE(READ, OPEN, DELETE, "/session", "", route_session_end, "Deletes this cookie", "", 0, 0, ""),
+    ROUTE(READ, OPEN, DELETE, "/session", "", route_session_end, "Deletes the session cookie", "", 0, 0, ""),
     ROUTE(READ, OPEN, GET, "/ui", "", route_ui, "Redirects to the web page", "", 0, 0, "text/html"),
     ROUTE(READ, OPEN, GET, "/ui/", "{file}", route_ui, "Returns a file of the web page", "", 0, 0, "text/html"),
     ROUTE(READ, OPEN, GET, "/openapi.json", "", route_openapi, "Returns this description", "", 0, 0,
@@ -345,7 +347,7 @@ static enum http_effect classify(void *context, const struct http_message *reque
   return route != NULL ? route->effect : HTTP_EFFECT_READ;
 }
 
-/* Returns whether the request is a write that only the leader can execute, and another node leads. */
+/* Returns whether the request is a write that only the leader can execute, and another node is the leader. */
 static bool is_for_leader(const struct httpapi *api, const struct route *route) {
   struct leader_hint leader;
   if (route->effect != HTTP_EFFECT_WRITE || dkv_is_leader(api->dkv)) return false;
@@ -373,7 +375,8 @@ static bool refuses_body(void *context, const struct http_message *head, const c
          !access_is_identified(api, route->access, head, member) && !access_is_forwarded(api, head, member);
 }
 
-/* Runs the function of a route. If another node leads, forwards a write to the leader, or redirects the client. */
+/* Runs the function of a route. If the request is a write and another node is the leader, forwards the request or
+ * redirects the client instead. */
 static void run_route(struct httpapi *api, const struct route *route, const struct http_message *request,
                       struct http_exchange *exchange) {
   struct fault fault;
@@ -468,7 +471,7 @@ struct httpapi *httpapi_create(struct distributedkv *dkv, const struct config *c
   if (options->member_limits != NULL) api->stranger_limits = *options->member_limits;
   api->stranger_limits.is_member = false;
   api->stranger_limits.refusal =
-      "path: only members of this cluster can use it, with a certificate that the CA in --tls-ca has signed";
+      "path: only members of this cluster can use it; they need a certificate signed by the CA in --tls-ca";
   name_routes(&api->metrics);
   api->handler = (struct http_handler){.context = api,
                                        .classify = classify,

@@ -10,8 +10,7 @@
 
 struct httpapi;
 
-/* The header that marks a request that a member forwards for a client. The receiver must not forward the request
- * again. */
+/* A member adds this header when it forwards a client's request. The receiver must not forward the request again. */
 #define FORWARDED_HEADER "X-Forwarded-By-Member"
 /* The header with the client's address in a forwarded request. Only its first occurrence counts. The audit log and the
  * limits per client use this address. */
@@ -24,16 +23,18 @@ struct httpapi_options {
   uint64_t (*clock_us)(void);
   uint64_t (*wall_ms)(void);                                /* milliseconds since 1970, for the expiry of tokens */
   void (*write_metrics)(void *context, struct buffer *out); /* appends the response to GET /metrics */
-  /* Returns whether a path is for requests of other members of the cluster. `handle_member` handles these requests. */
+  /* Returns whether a path is for requests from other cluster members. `handle_member` handles these requests. */
   bool (*is_member_path)(struct bytes path);
   void (*handle_member)(void *context, const struct http_message *request, struct http_exchange *exchange);
-  /* Forwards a request to the member `to` (NULL: the leader), and returns its response to the client. Returns false if
-   * no such member is known, if it is this node, or if another member has forwarded this request. */
+  /* Forwards a request to the member `to` (NULL: the leader), and relays the response to the client. Returns false if:
+   *   - no such member is known,
+   *   - the member is this node, or
+   *   - another member has already forwarded the request. */
   bool (*forward)(void *context, const char *to, const struct http_message *request, struct http_exchange *exchange);
-  const struct http_limits *member_limits; /* limits for requests of other members; NULL: the limits for clients */
+  const struct http_limits *member_limits; /* limits for requests from other members; NULL: the limits for clients */
 };
 
-/* Creates the API of a node. Keeps `dkv` and `config` until it is destroyed. The caller owns the result. */
+/* Creates the API of a node. Keeps `dkv` and `config` until httpapi_destroy. The caller owns the result. */
 struct httpapi *httpapi_create(struct distributedkv *dkv, const struct config *config,
                                const struct httpapi_options *options);
 /* Cancels the calls in flight; their clients get no response. Destroy all connections first, because they own the reads
@@ -49,7 +50,8 @@ void httpapi_release_views(struct httpapi *api);
 /* Ends the oldest backup if its client reads too slowly. Call this once per turn of the loop. */
 void httpapi_end_slow_backup(struct httpapi *api);
 
-/* Reads changed tokens, and wakes the clients that watch changed keys. Call this after entries were applied. */
+/* Reloads the tokens if they have changed, and wakes the clients that watch changed keys. Call this after entries were
+ * applied. */
 void httpapi_wake_watchers(struct httpapi *api);
 /* Returns the secret that gives the console of this node all rights; "" without --tokens. Borrowed from `api`. */
 const char *httpapi_console_secret(const struct httpapi *api);

@@ -1,8 +1,12 @@
 /* Writes the OpenAPI document (GET /openapi.json) from the table of routes.
  *
- * The table lists the fields of a response as names with spaces in between. A mark after the name gives the type: #
- * integer, ? boolean, [] array, {} object; without a mark, the field is a text. Fields can be absent. `ok` is not
- * listed. */
+ * The table lists the fields of a response as names separated by spaces. A suffix of the name gives the type:
+ *   #     integer
+ *   ?     boolean
+ *   []    array
+ *   {}    object
+ *   none  string
+ * A response need not contain every listed field. The field `ok` is not listed. */
 #include "base/check.h"
 #include "httpapi/api.h"
 
@@ -29,13 +33,13 @@ static const struct parameter {
     {"forward", "boolean", "Forwards the request to the member that can answer it, instead of redirecting the client"},
     {"raw", "boolean", "The body is the value itself, without JSON"},
     {"ttl", "string", "Deletes the key after this time, such as 60s"},
-    {"If-Match", "string", "The request fails if the key has another version; see ETag"},
+    {"If-Match", "string", "The request fails if the key has a different version; see ETag"},
     {"If-None-Match", "string",
      "A read gets 304 if the key still has this version. A write accepts only *, and then fails if the key exists"},
     {"Last-Event-ID", "string", "For server-sent events: continues after this log index"},
     {"X-Client-Id", "string", "The client_id of a write, if the body has none"},
     {"X-Seq", "integer", "The sequence number (seq) of a write, if the body has none"},
-    {"Idempotency-Key", "string", "A random text that identifies a write; send the same text with each retry"},
+    {"Idempotency-Key", "string", "A random string that identifies a write; send the same string with each retry"},
 };
 
 static const struct parameter *find_parameter(struct bytes name) {
@@ -44,7 +48,7 @@ static const struct parameter *find_parameter(struct bytes name) {
   CHECK(!"a route has a parameter that the table does not describe");
 }
 
-/* Removes the next word from a list, and returns it. At the end, returns an empty word. */
+/* Removes the next word from a list, and returns the word. At the end of the list, returns an empty word. */
 static struct bytes next_word(const char **list) {
   *list += strspn(*list, " ");
   struct bytes word = bytes_make(*list, strcspn(*list, " "));

@@ -1,4 +1,4 @@
-/* Makes the responses to writes and failed requests. Only this file maps error codes to HTTP statuses. */
+/* Builds the responses to writes and failed requests. Only this file maps error codes to HTTP statuses. */
 #include "httpapi/api.h"
 #include "types/json.h"
 
@@ -171,7 +171,7 @@ void api_write_not_ready(struct httpapi *api, struct http_exchange *exchange, co
 }
 
 /* Responds to a request that needs a leader when this node is not the leader. With `redirect`, sends the client to
- * the leader if the leader is known. Reads are never redirected, because the client can repeat them at any node. */
+ * the leader if the leader is known. Reads are never redirected, because the client can retry them at any node. */
 static void write_leaderless(struct call *call, bool redirect) {
   struct httpapi *api = call->api;
   struct leader_hint hint = {.leader_id = "", .leader_addr = ""};
@@ -199,7 +199,8 @@ static struct apply_result read_failure(const struct call *call, enum status sta
   return failure;
 }
 
-/* Returns why the cluster does not accept a command yet. The text is valid until api->value changes. */
+/* Returns an error message that lists the members that are too old for a command. The text is valid until api->value
+ * changes. */
 static const char *name_old_members(struct httpapi *api) {
   const struct members *members = dkv_members(api->dkv);
   const char *before = " (older version: ";

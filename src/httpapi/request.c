@@ -77,7 +77,7 @@ static void allow_leases(struct body *body) {
   body->is_leased = true;
 }
 
-/* Reads `ttl_ms` and `lease` of an entry or operation into `lease`, as command_append_leased_item expects it. */
+/* Encodes the field `ttl_ms` or `lease` of an entry or operation in *lease, as command_append_leased_item expects. */
 static const char *read_lease(struct json_object *object, bool has_ttl, bool has_lease, uint64_t *lease) {
   const struct body *body = object->target;
   *lease = 0;
@@ -137,7 +137,7 @@ static const char *add_condition(struct json_object *object, uint32_t present) {
   return add_txn_item(object, &item);
 }
 
-/* Records that this part of a transaction writes a key. Returns false if the part already writes it. */
+/* Records that this part of a transaction writes a key. Returns false if the part already writes this key. */
 static bool add_written(struct body_txn *part, struct bytes key) {
   struct kvmap_cursor cursor;
   struct bytes old;
@@ -283,7 +283,8 @@ static void write_field(const struct json_field *field, struct buffer *out) {
   }
 }
 
-/* Appends the schema of an object. A field that can also be sent in Base64 is not required under its own name. */
+/* Appends the schema of an object. A field that has a Base64 variant is not listed as required, because the client can
+ * send the variant instead. */
 static void write_shape(const struct json_shape *shape, struct buffer *out) {
   const char *before = "";
   if (shape->fields[0].name == NULL) { /* any names */
@@ -369,8 +370,8 @@ static void begin_decoding(struct decoder *decoder, struct body *body, struct by
   json_object_init(&decoder->object, &decoder->shape, body, &body->text, json.len);
 }
 
-/* Ends decoding. Sets `body->present`, or `fault` if there was an error. `why` is the error of the JSON reader, or
- * empty. */
+/* Ends decoding. Sets `body->present`. After an error, also sets `fault`. `why` is the error of the JSON reader; it is
+ * empty if the reader has succeeded. */
 static bool end_decoding(struct decoder *decoder, const struct error *why, struct fault *fault) {
   const struct json_object *object = &decoder->object;
   struct body *body = object->target;
@@ -378,7 +379,7 @@ static bool end_decoding(struct decoder *decoder, const struct error *why, struc
   if (object->message[0] != '\0') return fault_set(fault, decoder->code, "%s", object->message);
   if (why->text[0] == '\0') return true;
   /* A body that is not a JSON object at all is usually a plain value (`curl -T photo.jpg`), so the message says how to
-   * store it. */
+   * store such a value. */
   bool is_no_json = object->depth == 0 && object->present == 0 && decoder->shape.required == BODY_BIT(BODY_VALUE);
   return fault_set(fault, ERR_BAD_REQUEST, "body: %s%s", why->text,
                    is_no_json ? "; to store the body as it is, send Content-Type: application/octet-stream" : "");
@@ -592,7 +593,7 @@ bool params_client(const struct http_message *request, struct body *body, struct
   if ((body->present & BODY_CLIENT) != 0 || (has_key && (has_client_id || has_seq)))
     return fault_set(fault, ERR_BAD_REQUEST,
                      "%s: client_id and seq were sent in several ways; "
-                     "use either the body, X-Client-Id and X-Seq, or Idempotency-Key",
+                     "use only one: the body, X-Client-Id with X-Seq, or Idempotency-Key",
                      has_key         ? "Idempotency-Key"
                      : has_client_id ? "X-Client-Id"
                                      : "X-Seq");

@@ -1,8 +1,8 @@
-/* GET /backup: the snapshot of the state as a file. It is made in pieces while the client reads it, from one
- * immutable copy of the state. The node continues to work meanwhile.
+/* GET /backup: a snapshot of the state as a file. The file is generated in pieces while the client reads it. All pieces
+ * come from one immutable copy of the state. The node continues to work meanwhile.
  *
- * The copy keeps keys and values in memory that are overwritten or deleted later. If they take more memory than half
- * of the current state, and more than KEPT_BYTES_MIN, a client reads too slowly. Then the oldest backup ends, and its
+ * Keys and values that are overwritten or deleted during a backup stay in memory for this copy. A client is too slow if
+ * this memory exceeds both KEPT_BYTES_MIN and half the size of the current state. Then the oldest backup ends, and its
  * connection is reset. The client can recognize an incomplete backup, because the last line is missing. */
 #include <inttypes.h>
 #include <stdlib.h>
@@ -74,7 +74,8 @@ static void finish_backup(struct call *call) {
     return;
   }
   if (api->backups_count == BACKUPS_MAX) {
-    api_write_error(api, call->exchange, ERR_OVERLOADED, "4 backups are being sent, which is the limit; try again");
+    api_write_error(api, call->exchange, ERR_OVERLOADED,
+                    "4 backups are being sent, which is the limit; try again later");
     return;
   }
   struct backup *backup = xcalloc(1, sizeof *backup);

@@ -1,4 +1,4 @@
-/* The routes for the members of the cluster: /cluster, /cluster/members, /cluster/leader; and /snapshot. */
+/* The routes that manage the cluster: /cluster, /cluster/members, /cluster/leader and /snapshot. */
 #include "base/check.h"
 #include "base/encoding.h"
 #include "httpapi/access.h"
@@ -15,8 +15,8 @@ static const struct raft_peer_status *find_peer(const struct raft_status *raft, 
   return NULL;
 }
 
-/* Appends the progress of a member. Only the leader knows it. Other nodes append null; they respond only if they cannot
- * forward the request to the leader. */
+/* Appends the progress of a member. Only the leader knows the progress, so other nodes append null. Such a node
+ * responds itself only if it cannot forward the request to the leader. */
 static void append_progress(struct httpapi *api, const struct member *member, const struct raft_status *raft,
                             struct buffer *out) {
   const struct raft_peer_status *peer = find_peer(raft, member->at.id);

@@ -8,7 +8,7 @@ static const char lease_is_missing[] = "lease: does not exist; it may have expir
 
 static const char renew_end[] = "/renew";
 
-/* Reads the lease number from the path, where the suffix `end` follows it. Returns false if no lease can have this
+/* Reads the lease number that precedes the suffix `end` in the path. Returns false if it is not a valid lease
  * number. */
 static bool read_path(const struct http_message *request, const char *end, uint64_t *lease) {
   size_t before = sizeof "/leases/" - 1, after = strlen(end);

@@ -82,7 +82,7 @@ static void append_peers(struct buffer *out, const struct raft_status *raft) {
   buffer_append_byte(out, '}');
 }
 
-/* Appends the fields about the state machine. All of them describe the same moment. */
+/* Appends the fields about the state machine. All these fields describe the same moment. */
 static void append_state(struct buffer *out, const struct kvsm_stats *stats) {
   char digest[HASH128_HEX_CHARS + 1], keys_digest[HASH128_HEX_CHARS + 1];
   hash128_hex(stats->digest, digest);

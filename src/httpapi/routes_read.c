@@ -1,12 +1,12 @@
 /* The routes that read keys: GET /kv/{key}, GET /kv and POST /kv/mget.
  *
- * A response of up to HTTP_STEP_BYTES is made at once. A larger one is made in pieces while the client reads it. All
+ * A response of up to HTTP_STEP_BYTES is built at once. A larger one is built in pieces while the client reads it. All
  * pieces come from one view of the state, so the whole response shows the state at one moment.
  *
  * A view keeps overwritten values in memory. When all views together keep more than VIEW_BYTES_MAX, the oldest
  * responses lose their view:
  *   - A listing ends early, and its `next` says where the client can continue.
- *   - A single value continues from a copy of its remaining bytes.
+ *   - A response with a single value continues from a copy of the value's remaining bytes.
  *   - An unfinished mget fails, and its connection is reset. */
 #include "base/check.h"
 #include "base/encoding.h"
@@ -23,7 +23,7 @@ enum {
   RUNS_MAX = BATCH_ITEMS_MAX / RUN_KEYS + 1
 };
 
-/* A response that is made in pieces. */
+/* A response that is built in pieces. */
 struct pieces {
   struct list link; /* link in httpapi.pieces while `view` is set; must be the first member */
   struct httpapi *api;
@@ -33,15 +33,15 @@ struct pieces {
   /* Appends the text before the next value and calls begin_value. After the last value, appends the end of the body
    * and returns HTTP_NEXT_LAST. Can append nothing if the next value was not found yet. */
   enum http_next (*next_item)(struct pieces *pieces, struct buffer *out);
-  size_t written;    /* number of written entries, or of written fields in the current JSON object */
+  size_t written;    /* number of entries written so far, or of fields in the current JSON object */
   size_t work_bytes; /* the cost of this piece so far, as a number of bytes read */
 
   bool in_value;
   bool is_text;                 /* the current value is written as text; false: in Base64 */
   struct bytes value;           /* the part of the value that is not written yet */
-  struct key_versions versions; /* versions of the key, written after the value unless `created` is 0 */
+  struct key_versions versions; /* versions of the key; they follow the value unless `created` is 0 */
   struct buffer kept;           /* after lose_view: a copy of the bytes that `value` points to */
-  struct buffer first;          /* the first piece, if lose_view had to make it early */
+  struct buffer first;          /* the first piece, if lose_view had to build it early */
 
   struct bytes key; /* GET /kv/{key} */
   bool is_raw;      /* the body is the value itself, without JSON */
@@ -145,7 +145,7 @@ static void end_pieces(void *context) {
 
 static const struct http_source source_of_pieces = {next_piece, end_pieces};
 
-/* Copies the state of a response to the heap, and takes the text of its call. */
+/* Copies `pieces` to the heap. The copy takes ownership of call->text. */
 static struct pieces *keep_pieces(struct call *call, const struct pieces *pieces) {
   struct pieces *kept = xmalloc(sizeof *kept);
   *kept = *pieces;
@@ -155,8 +155,8 @@ static struct pieces *keep_pieces(struct call *call, const struct pieces *pieces
   return kept;
 }
 
-/* Sends the response at once if its body fits into one piece, otherwise in pieces. Takes the view. The buffers in
- * `pieces` must be empty. `headers` come from api_headers. */
+/* Sends the response at once if its body fits into one piece, otherwise in pieces. Takes ownership of the view. The
+ * buffers in `pieces` must be empty. `headers` come from api_headers. */
 static void respond(struct call *call, const struct pieces *pieces, struct bytes headers) {
   struct httpapi *api = call->api;
   struct pieces whole = *pieces;
@@ -172,8 +172,8 @@ static void respond(struct call *call, const struct pieces *pieces, struct bytes
                        keep_pieces(call, pieces)); /* the stream starts over with the first piece */
 }
 
-/* Releases the view of a response. If the first piece was not made yet, makes it first. Otherwise a listing could end
- * without entries, and its client could not continue from `next`. */
+/* Releases the view of a response. Before that, builds the first piece if it does not exist yet. Without this piece, a
+ * listing could end with no entries, and its client could not continue from `next`. */
 static void lose_view(struct pieces *pieces) {
   if (pieces->start != NULL) make_piece(pieces, &pieces->first);
   buffer_append_bytes(&pieces->kept, pieces->value);
@@ -193,7 +193,7 @@ void httpapi_release_views(struct httpapi *api) {
 
 /* ---- GET /kv/{key} ---- */
 
-/* Caches may keep a response, but must ask the node before each use whether it is still valid. */
+/* Caches may keep a response, but must revalidate it with the node before each use. */
 #define NO_CACHE    "Cache-Control: no-cache\r\n"
 #define KEY_HEADERS "Vary: Accept\r\n" NO_CACHE
 
@@ -387,7 +387,7 @@ static enum http_next next_found(struct pieces *pieces, struct buffer *out) {
     pieces->in_binary = true;
     pieces->written = 0;
     return pieces->binary.len == 0 ? HTTP_NEXT_LAST : HTTP_NEXT_MORE;
-  } else if (!bytes_equal(key, pieces->previous_key)) { /* skips duplicates: the fields of a JSON object must differ */
+  } else if (!bytes_equal(key, pieces->previous_key)) { /* skips duplicates: JSON field names must be unique */
     pieces->previous_key = key;
     pieces->work_bytes += KEY_WORK_BYTES;
     if (pieces->view == NULL) return HTTP_NEXT_FAILED;

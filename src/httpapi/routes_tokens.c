@@ -1,9 +1,9 @@
 /* The routes of /tokens manage the access tokens. The routes of /session show the token of the client, and set or
  * delete the cookie in which the web page stores this token.
  *
- * A change reads the current list of tokens, and proposes a new list that replaces it. If another change was applied
- * in the meantime, the new list has no effect, and the client gets the error 409. With "remove_others", the new list
- * contains only the new token. */
+ * To change a token, the node reads the current list of tokens and proposes a new list to replace it. If another change
+ * was applied in the meantime, the new list has no effect, and the client gets the error 409. With "remove_others", the
+ * new list contains only the new token. */
 #include <inttypes.h>
 
 #include "httpapi/access.h"
@@ -63,8 +63,8 @@ void route_tokens_get(struct httpapi *api, const struct http_message *request, s
 
 /* ---- /session: the token that the web page uses ---- */
 
-/* A browser sends a cookie with every request, also with downloads and server-sent events, for which a page cannot set
- * headers. Scripts cannot read the cookie, and pages of other sites cannot make a browser send it. */
+/* A browser sends a cookie with every request. This includes downloads and server-sent events, for which a page cannot
+ * set headers. Scripts cannot read the cookie, and pages of other sites cannot make a browser send it. */
 #define COOKIE_RULES "; Path=/; HttpOnly; SameSite=Strict"
 
 void route_session_get(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange) {
@@ -97,7 +97,7 @@ void route_session_end(struct httpapi *api, const struct http_message *request, 
 
 /* ---- changes ---- */
 
-/* Sets a new secret, and writes the response that contains it to call->body. */
+/* Gives the token a new secret. Writes the response, which contains this secret, to call->body. */
 static void set_secret(struct call *call, struct token *token, uint64_t expires_ms) {
   char secret[SECRET_CHARS + 1];
   secret_create(secret);
@@ -133,7 +133,7 @@ static void change(struct call *call, const struct http_message *request, const 
   if (valid && !tokens_valid(buffer_view(&new_list)))
     valid = fault_set(
         &fault, ERR_TOO_LARGE,
-        "tokens: more than %d tokens, or more than %d bytes of grants; remove unused tokens, or use fewer grants",
+        "tokens: expected at most %d tokens and %d bytes of grants; remove unused tokens, or use fewer grants",
         TOKENS_MAX, TOKENS_BYTES_MAX);
   if (valid) {
     struct command command = {
@@ -197,7 +197,7 @@ static bool remove_token(struct call *call, const struct body *body, bool found,
 
 static const char rotate_end[] = "/rotate";
 
-/* Returns the token id from the path, where the suffix `end` follows it. */
+/* Returns the token id that precedes the suffix `end` in the path. */
 static struct bytes path_id(const struct http_message *request, const char *end) {
   size_t before = sizeof "/tokens/" - 1, after = strlen(end);
   if (request->path.len < before + after) return bytes_make(NULL, 0);

@@ -2,8 +2,8 @@
 #include "httpapi/api.h"
 #include "ui/ui.h"
 
-/* These headers forbid the browser to load anything from other hosts, to run inline scripts, and to show the page in a
- * frame. So inline JavaScript in a value does not run, even if a bug inserts the value as HTML. */
+/* These headers prevent the browser from loading anything from other hosts, running inline scripts, or showing the page
+ * in a frame. So inline JavaScript in a value does not run, even if a bug inserts the value as HTML. */
 #define PAGE_HEADERS                                                                                                   \
   "Cache-Control: no-cache\r\n"                                                                                        \
   "Vary: Accept-Encoding\r\n"                                                                                          \

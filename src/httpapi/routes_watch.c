@@ -1,15 +1,18 @@
 /* GET /watch: the changes of a key, or of all keys with a prefix.
  *
  * The changes come from the history of the state machine (kvsm/history.h). A watcher is a filter and a position in this
- * history; nothing is copied for it. It responds in pieces, in one of two forms:
+ * history; no changes are copied for it. The response is sent in pieces, in one of two forms:
  *   - one response with the next changes. If there are none, the response waits for them.
- *   - server-sent events, without an end. The id of each event is an index where the client can continue.
+ *   - an endless stream of server-sent events. The id of each event is an index from which the client can continue.
  *
  * A watcher that has written all changes waits in the list of its filter. The server calls httpapi_wake_watchers after
- * commands were applied. This function looks up the changed keys among the filters, and wakes only their watchers.
+ * commands were applied. This function finds the filters that match the changed keys, and wakes only their watchers.
  *
- * If the history no longer has the next changes of a watcher, its client must read the keys again. The client gets a
- * 410, or an event if its stream has begun. In the middle of an event, the connection is reset.
+ * If the history no longer has the next changes of a watcher, its client must read the keys again. The client learns
+ * this in one of these ways:
+ *   - It gets a 410 if nothing was sent yet.
+ *   - It gets an event if its stream has begun.
+ *   - Its connection is reset if an event was sent only in part.
  *
  * A watch ends when its token expires, is removed, or loses the right to read the keys. It also ends when the node no
  * longer learns of new writes (dkv_check_contact), so that the client continues at another node. */
@@ -179,7 +182,7 @@ static void wake_all(const struct httpapi *api) {
 }
 
 void httpapi_wake_watchers(struct httpapi *api) {
-  if (access_refresh(api)) wake_all(api); /* clients may have lost their rights */
+  if (access_refresh(api)) wake_all(api); /* the tokens have changed, so clients may have lost rights */
   enum status contact = dkv_check_contact(api->dkv);
   if (contact != api->contact) wake_all(api);
   api->contact = contact;
@@ -188,7 +191,7 @@ void httpapi_wake_watchers(struct httpapi *api) {
   if (seen == history_last(history)) return;
   api->watched_index = history_last(history);
   if (list_empty(&api->watchers)) return;
-  if (seen < history_start(history)) { /* the history has a gap: wakes all watchers, so that they detect it */
+  if (seen < history_start(history)) { /* wakes all watchers, so that they detect the gap in the history */
     for (struct list *link = api->watchers.next; link != &api->watchers; link = link->next)
       if (!list_empty(&((struct watcher *)link)->filter_link)) wake((struct watcher *)link, seen);
     return;
@@ -212,9 +215,9 @@ static uint64_t deadline_after(const struct httpapi *api, uint64_t ms) {
   return (at_ms + DEADLINE_STEP_MS - 1) / DEADLINE_STEP_MS * DEADLINE_STEP_MS;
 }
 
-/* Ends the response, or waits for more changes. Call this when all changes were written, or if the client may not see
- * them. */
-static enum http_next rest(struct watcher *watcher, uint64_t until_ms, struct buffer *out) {
+/* Ends the response, or waits for more changes. Call this when all changes were written, or when the client has lost
+ * the right to read them. */
+static enum http_next end_or_wait(struct watcher *watcher, uint64_t until_ms, struct buffer *out) {
   const struct httpapi *api = watcher->api;
   uint64_t now_ms = api->options.now_ms(api->options.context);
   bool is_due = now_ms >= watcher->deadline_ms;
@@ -247,12 +250,12 @@ static enum http_next write_piece(struct watcher *watcher, struct buffer *out) {
     return end_compacted(watcher, out);
   for (uint64_t number = history_find(history, watcher->seen); history_get(history, number, &record); number++) {
     bool is_allowed = watcher->place.at > 0 || until_ms > watcher->api->options.now_ms(watcher->api->options.context);
-    if (!is_allowed) return rest(watcher, until_ms, out);
+    if (!is_allowed) return end_or_wait(watcher, until_ms, out);
     if (!write_record(watcher, &record, &work_bytes, out)) return HTTP_NEXT_MORE;
     if (!watcher->params.is_stream && watcher->bytes + out->len >= SCAN_BYTES_MAX) return end_response(watcher, out);
   }
   watcher->seen = history_last(history);
-  return rest(watcher, until_ms, out);
+  return end_or_wait(watcher, until_ms, out);
 }
 
 static enum http_next next_piece(void *context, struct buffer *out) {

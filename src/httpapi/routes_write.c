@@ -114,7 +114,7 @@ void begin_delete(struct httpapi *api, const struct http_message *request, struc
   } else if (!raw) {
     body_decode(call, request, then);
   } else {
-    fault_set(&fault, ERR_BAD_REQUEST, "Content-Type: a DELETE takes no raw value, expected a JSON object or no body");
+    fault_set(&fault, ERR_BAD_REQUEST, "Content-Type: a DELETE takes no raw value; expected a JSON object or no body");
     call_refuse(call, &fault);
   }
 }
@@ -127,8 +127,8 @@ void route_kv_delete_prefix(struct httpapi *api, const struct http_message *requ
   begin_delete(api, request, exchange, delete_prefix);
 }
 
-/* Refuses a TTL or a lease for the request as a whole, and returns true if the request has one. `advice` tells the
- * client what to send instead. */
+/* Refuses the call and returns true if a TTL or a lease is set for the request as a whole. `advice` tells the client
+ * what to send instead. */
 static bool refuse_expiry(struct call *call, const struct http_message *request, const struct body *body,
                           const char *advice) {
   struct fault fault;
@@ -260,7 +260,7 @@ static void send_to_owner(struct httpapi *api, const struct http_message *reques
     return;
   } else if (http_query_find(request->query, redirected, &mark)) {
     api_write_error(api, exchange, ERR_NOT_FOUND,
-                    "op_id: another node accepted this write, but its address leads to this node; check --peers");
+                    "op_id: another node accepted this write, but that node's address leads here; check --peers");
   } else {
     char address[ADDRESS_CHARS_MAX];
     node_address_format(&owner->at, address);

@@ -1,6 +1,6 @@
 #include "httpapi/site.h"
 
-enum { NAME_SHOWN_BYTES_MAX = 256 }; /* longest part of a header value that an error message shows */
+enum { NAME_SHOWN_BYTES_MAX = 256 }; /* maximum number of bytes of a header value in error messages */
 
 struct authority {
   struct bytes host; /* without a final dot */
@@ -48,9 +48,10 @@ static struct bytes default_port(struct bytes scheme) {
   return bytes_of(http_text_equal(scheme, "https") ? "443" : "80");
 }
 
-/* Returns whether `origin`, such as "https://kv.example.com:8443", names this node. The origin must have the host
- * and port in `own`, which are from the Host header, or a name from --host-names. Browsers send "null" for pages
- * that hide their origin; this value never matches. */
+/* Returns whether `origin`, such as "https://kv.example.com:8443", names this node. One of these must be true:
+ *   - The origin has the same host and port as the Host header (`own`).
+ *   - The host of the origin is listed in --host-names.
+ * Browsers send "null" for pages that hide their origin; this value never matches. */
 static bool is_own_origin(const struct config *config, struct bytes origin, struct authority own) {
   const uint8_t *colon = memchr(origin.data, ':', origin.len);
   size_t scheme_bytes = colon == NULL ? 0 : (size_t)(colon - origin.data);
@@ -88,7 +89,7 @@ enum status site_check(const struct config *config, const struct http_message *r
     if (http_text_equal(name, "Origin") && !is_own_origin(config, value, own))
       return error_set(
           err, STATUS_INVALID,
-          "Origin: web pages from %.*s must not use this node; if its host is a name of this node, add the host "
+          "Origin: web pages from %.*s must not use this node; if that host is a name of this node, add the host "
           "(without scheme and port) to --host-names",
           shown(value), (const char *)value.data);
     if (http_text_equal(name, "Sec-Fetch-Site") && http_text_equal(value, "cross-site") && !is_link_to_page(request))

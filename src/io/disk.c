@@ -56,7 +56,7 @@ static int open_at(int directory, const char *name, int flags) {
   return fd;
 }
 
-/* Opens a file or directory of a disk. Follows no links: neither for `name`, nor for the directories in it. */
+/* Opens a file or directory of a disk. Does not follow a symbolic link in any component of the path `name`. */
 static int open_inside(int root, const char *name, int flags) {
   const char *slash = strchr(name, '/');
   if (slash == NULL) return open_at(root, name, flags | O_NOFOLLOW);
@@ -101,7 +101,7 @@ static enum status open_file(struct disk *disk, const char *name, enum disk_open
   return take_file(fd, name, out, err);
 }
 
-/* Does not repeat `close` if a signal interrupts it, because Linux closes the descriptor anyway. */
+/* Does not retry `close` if a signal interrupts it, because Linux closes the descriptor anyway. */
 static void close_file(struct disk *disk, struct disk_file *file) {
   (void)disk;
   close(file->fd);
@@ -191,7 +191,7 @@ static enum status make_directory(struct disk *disk, const char *name, struct er
   return error_set(err, STATUS_IO, "make_directory %s: a file or symbolic link has this name", name);
 }
 
-/* Makes the file names in the directory `name` durable. This path is relative to the directory `root`. */
+/* Makes the file names in the directory `name` durable. `name` is relative to the directory `root`. */
 static enum status sync_directory_at(int root, const char *name, struct error *err) {
   int fd = open_at(root, name, O_RDONLY | O_DIRECTORY);
   if (fd < 0) return failed(err, "sync_directory", name);
@@ -323,8 +323,8 @@ static enum status locked_by_another(int fd, struct error *err) {
   return error_set(err, STATUS_INVALID, "in use by %s%s", pid[0] == '\0' ? "another process" : "process ", pid);
 }
 
-/* Writes the id of this process to LOCK. The id is only used in an error message, so errors are ignored. The text
- * always has the same length, so overwriting it needs no new space on a full disk. */
+/* Writes the id of this process to LOCK. The id is only used in an error message, so a failed write is ignored. The
+ * text always has the same length, so overwriting it needs no new space on a full disk. */
 static void write_pid(int fd) {
   char pid[PID_CHARS + 1];
   int len = snprintf(pid, sizeof pid, "%-*d\n", PID_CHARS - 1, (int)getpid());

@@ -13,8 +13,8 @@ enum io_disk_root {
 };
 
 /* Opens a directory as a disk. The caller owns *out. Close all files before the disk. Only the user of this process
- * can read new files. Symbolic links in `root` are followed, but not those inside the directory, because other users
- * may have made them. `err` does not name the directory. */
+ * can read new files. Symbolic links in the path `root` are followed. Links inside the directory are not followed,
+ * because other users may have created them. `err` does not name the directory. */
 enum status io_disk_open(const char *root, enum io_disk_root how, struct disk **out, struct error *err);
 void io_disk_close(struct disk *disk);
 
@@ -27,7 +27,7 @@ struct io_disk_watch {
   atomic_bool stop; /* stop request; while it is set, reads and writes return STATUS_CLOSED */
   atomic_uint_fast64_t got_bytes;
 };
-/* Attaches `watch` to the disk, and keeps it until the disk is closed. Call this before the disk is used. */
+/* Attaches `watch` to the disk, which keeps `watch` until io_disk_close. Call this before the disk is used. */
 void io_disk_watch(struct disk *disk, struct io_disk_watch *watch);
 
 /* Locks the directory until the disk is closed or the process ends, with an advisory lock on the file LOCK. Returns

@@ -1,6 +1,6 @@
-/* Requests are sent together, after the callbacks of a turn. If the server has closed the idle connection, the
- * callbacks have read its FIN, and the client connects again. So a request is sent on a closed connection only if the
- * FIN has not arrived yet. */
+/* Queued requests are sent together, after the callbacks of a loop turn. If the server has closed the idle connection,
+ * these callbacks have already read the FIN, and the client reconnects. So a request is sent on a closed connection
+ * only if the FIN has not arrived yet. */
 #include "io/http_client.h"
 
 #include "base/check.h"
@@ -27,7 +27,7 @@ struct http_client {
   bool connected;             /* `tcp` is open; false while it is still connecting */
   bool answered;              /* `tcp` has received a response */
   struct http_parser *parser; /* owned; the parser of the current or last connection; NULL before the first one */
-  struct buffer out;          /* encoded requests that are not sent completely */
+  struct buffer out;          /* encoded requests that are not completely sent yet */
   size_t out_sent;
   struct list requests; /* struct request, oldest first, owned */
   size_t requests_count;
@@ -106,8 +106,10 @@ static void fail_all(struct http_client *client, enum status status, const char 
 
 static void connect_now(struct http_client *client, bool encrypted);
 
-/* Handles the end of the connection. The pending requests are sent on a new connection if the server has answered on
- * the old one, and none of their bytes were sent there. Otherwise they fail. */
+/* Handles the end of the connection. The pending requests fail unless both of these conditions hold:
+ *   - The server has sent a response on this connection.
+ *   - No byte of the pending requests was sent yet.
+ * If both hold, the requests are sent on a new connection. */
 static void connection_lost(struct http_client *client, enum status status, const char *why) {
   bool untouched = client->answered && client->requests_count > 0 && client->out_sent == 0 &&
                    client->out.len == client->requests_bytes;
@@ -182,7 +184,7 @@ static void on_closed(void *context, const char *why) {
 static void send_out(struct http_client *client) {
   struct bytes unsent = bytes_make(client->out.data + client->out_sent, client->out.len - client->out_sent);
   client->out_sent += io_tcp_write(client->tcp, unsent);
-  if (client->out_sent * 2 < client->out.len) return; /* compacts only after half of the bytes were sent */
+  if (client->out_sent * 2 < client->out.len) return; /* compacts `out` only after half of it was sent */
   buffer_consume(&client->out, client->out_sent);
   client->out_sent = 0;
   if (client->out.len == 0) buffer_shrink(&client->out, OUT_BYTES_KEPT);

@@ -3,8 +3,8 @@
  * Only the loop thread may use it.
  *
  * Requests fail with these statuses:
- *   STATUS_IO       the client cannot connect, or the server has closed the connection after an earlier request; the
- *                   server has not handled the request
+ *   STATUS_IO       the client cannot connect, or the server has closed the connection after an earlier request; in
+ *                   both cases, the server has not handled the request
  *   STATUS_TIMEOUT  the deadline has passed
  *   STATUS_CLOSED   the connection broke, the response was invalid, or another request on the connection timed out;
  *                   the outcome is unknown
@@ -23,9 +23,9 @@ struct http_client *http_client_create(struct io_loop *loop, const char *host, u
 /* Destroys the client. Requests in flight end with STATUS_CLOSED during this call. */
 void http_client_destroy(struct http_client *client);
 
-/* Makes the client use TLS. The server must prove that it is the member `id`. If `id` is "", its certificate must be
- * valid for the host that the client connects to. If the server does not use TLS, the client connects again without it,
- * unless `required` is set. Keeps `tls`. Call this before the first request. */
+/* Makes the client use TLS. The server must prove that it is the member `id`. If `id` is "", the server's certificate
+ * must be valid for the host that the client connects to. If the server does not use TLS, the client reconnects without
+ * TLS, unless `required` is set. Keeps `tls`. Call this before the first request. */
 void http_client_use_tls(struct http_client *client, struct tls *tls, const char *id, bool required);
 
 /* Sets the maximum number of requests in flight. The default is HTTP_PIPELINE_MAX. */
@@ -42,7 +42,7 @@ typedef void http_client_done(void *context, enum status status, const struct ht
 enum status http_client_send(struct http_client *client, const char *method, struct bytes target, struct bytes extra,
                              struct bytes body, uint64_t timeout_ms, http_client_done *done, void *context);
 
-/* Sends the queued requests now, not after the callbacks of the next turn. Only a hook of the loop may call this. */
+/* Sends the queued requests now instead of after the callbacks of the next turn. Only a loop hook may call this. */
 void http_client_flush(struct http_client *client);
 
 #endif

@@ -1,15 +1,15 @@
 /* The callbacks of a turn pass the received bytes to http_connection_feed, and put the connection on a ready list. If
- * there is no time to read from a connection, it waits in `arrived` until a later turn. The hook end_of_turn runs
- * after the Raft node has completed requests. It serves the ready connections as long as there is time. Each of them
- * gets one step (http_connection_resume) and one write.
+ * a turn has no time left to read from a connection, the connection waits in `arrived` until a later turn. The hook
+ * end_of_turn runs after the Raft node has completed requests. This hook serves the ready connections until the time of
+ * the turn is used up. Each served connection gets one step (http_connection_resume) and one write.
  *
  * Short requests should not wait for many long ones. So a connection that had a long step is on the list READY_LONG
- * for a while. This list and READY_SHORT take turns.
+ * for a while. The server alternates between this list and READY_SHORT.
  *
  * One timer serves the deadlines of all connections. Most deadlines are postponed before they pass, so the timer is
- * not moved each time. When it fires, scan_deadlines checks all connections and arms it for the next deadline. The
- * scan runs at the end of a turn, after received bytes were read. So clients do not time out because this process was
- * stopped for a while. */
+ * not rearmed for each change. When the timer fires, scan_deadlines checks all connections and arms the timer for the
+ * next deadline. The scan runs at the end of a turn, after received bytes were read. So a pause of this process does
+ * not make clients time out. */
 #include "io/http_server.h"
 
 #include "base/check.h"
@@ -22,11 +22,11 @@
 enum {
   /* Number of loop turns before a drain closes idle connections. The delay lets requests in transit get a response. */
   DRAIN_TURNS = 4,
-  SCAN_DISTANCE_MS = 50, /* the shortest time between two scans for passed deadlines */
+  SCAN_INTERVAL_MIN_MS = 50, /* the shortest time between two scans for expired deadlines */
   SHORT_SCAN_MS = 500,
   CANDIDATES = 64,      /* number of connections that are compared to find one to disconnect */
-  OTHER_FILES = 256,    /* number of descriptors that the process needs in addition to those of clients */
-  SHORT_STEPS = 8,      /* number of send-only steps between two readings of the clock */
+  OTHER_FILES = 256,    /* number of descriptors that the process needs in addition to client sockets */
+  SEND_STEPS_MAX = 8,   /* number of send-only steps between two readings of the clock */
   LONG_STEP_US = 150,   /* step duration above which a connection moves to READY_LONG */
   LONG_STAY_US = 100000 /* the time that a connection stays on READY_LONG */
 };
@@ -47,7 +47,7 @@ struct http_server {
   bool long_is_next;              /* whether READY_LONG is served before READY_SHORT if both have connections */
   uint64_t turn;
   uint64_t served_us;          /* when serve_ready or serve last read the clock */
-  uint32_t short_steps;        /* number of send-only steps since `served_us` */
+  uint32_t send_steps;         /* number of send-only steps since `served_us` */
   struct list arrived;         /* struct connection by `arrived`: readable connections that wait for a later turn */
   struct io_hook read_arrived; /* hook that reads from `arrived`; deferred while that list is not empty */
   uint64_t reading_since_us;   /* when this turn began to read from clients; 0: not yet */
@@ -68,7 +68,7 @@ struct http_server {
   uint64_t scanned_at_ms;
   struct io_timer *drain_timer;   /* owned; timer that closes the remaining connections when a drain times out */
   int drain_turns;                /* turns left until a drain closes the idle connections; 0: no countdown */
-  void (*drained)(void *context); /* callback for the end of the drain; NULL: not draining, or it has already run */
+  void (*drained)(void *context); /* callback for the end of the drain; NULL before a drain and after the callback */
   void *drained_context;
 };
 
@@ -80,16 +80,16 @@ struct connection {
   uint64_t served_turn;
   uint64_t long_until_us;      /* time (clock_us) until which the connection is on READY_LONG */
   bool was_read;               /* bytes of a request were read */
-  int refusal;                 /* HTTP status from find_refusal; if it is not 0, only a member can use the connection */
-  uint64_t handshake_until_ms; /* the deadline of a TLS handshake; UINT64_MAX: it was checked, or nothing has arrived */
+  int refusal;                 /* HTTP status from find_refusal; unless 0, only a member can use the connection */
+  uint64_t handshake_until_ms; /* the deadline of a TLS handshake; UINT64_MAX: already checked, or no data yet */
   uint32_t client;
   struct http_server *server;
   struct io_tcp *tcp;
   struct http_connection *http;
   /* Start of the period (read_timeout_ms) in which the client must read something; UINT64_MAX: all output is sent. */
   uint64_t unsent_since_ms;
-  uint64_t written_bytes; /* total number of bytes that the kernel has taken */
-  uint64_t taken_bytes;   /* number of bytes that the client had acknowledged at unsent_since_ms */
+  uint64_t written_bytes; /* total number of bytes that the kernel has accepted for sending */
+  uint64_t acked_bytes;   /* number of bytes that the client had acknowledged at unsent_since_ms */
 };
 
 static struct connection *connection_of_ready(struct list *ready) {
@@ -131,7 +131,7 @@ static void connection_cut(struct connection *connection) {
 }
 
 static void scan_no_later_than(struct http_server *server, uint64_t deadline_ms) {
-  uint64_t earliest = server->scanned_at_ms + SCAN_DISTANCE_MS;
+  uint64_t earliest = server->scanned_at_ms + SCAN_INTERVAL_MIN_MS;
   uint64_t at = deadline_ms > earliest ? deadline_ms : earliest;
   if (deadline_ms == UINT64_MAX || at >= server->scan_at_ms) return;
   uint64_t now = io_loop_now_ms(server->loop);
@@ -152,7 +152,7 @@ static void read_arrived_later(struct http_server *server) {
 }
 
 /* Decides whether to read from a connection now or in a later turn. Connections of members are always read at once. A
- * new connection may belong to a member, so there is twice as much time for new connections. */
+ * new connection may belong to a member, so new connections get twice the time budget of other clients. */
 static size_t on_readable(void *context) {
   struct connection *connection = context;
   struct http_server *server = connection->server;
@@ -178,7 +178,8 @@ static void read_arrived(struct io_hook *hook) {
 }
 
 /* Responds to a client that cannot be served, and closes the connection. */
-static void turn_away(struct http_server *server, struct io_tcp *tcp, int status, const char *extra, const char *text) {
+static void respond_and_close(struct http_server *server, struct io_tcp *tcp, int status, const char *extra,
+                              const char *text) {
   struct buffer body;
   struct buffer response;
   buffer_init(&body);
@@ -195,7 +196,8 @@ static void on_data(void *context, struct bytes data) {
   struct connection *connection = context;
   const struct http_server *server = connection->server;
   if (!connection->was_read && server->tls_required && !io_tcp_is_encrypted(connection->tcp)) {
-    turn_away(connection->server, connection->tcp, 400, "", "connection: expected TLS (https://), see --tls-required");
+    respond_and_close(connection->server, connection->tcp, 400, "",
+                      "connection: expected TLS (https://), see --tls-required");
     connection_free(connection);
     return;
   }
@@ -222,8 +224,8 @@ static void on_writable(void *context) {
   mark_ready(context);
 }
 
-/* Marks a connection as ready when it has a new response. This can happen after end_of_turn or between turns, so the
- * next turn must not wait for events. */
+/* Marks a connection as ready when it has a new response. A response can appear after end_of_turn or between turns, so
+ * this function also wakes the loop. */
 static void on_response_ready(void *context) {
   struct connection *connection = context;
   mark_ready(connection);
@@ -254,19 +256,19 @@ static uint64_t deadline_of(const struct connection *connection) {
 
 static void watch_client(struct connection *connection, uint64_t now) {
   connection->unsent_since_ms = now;
-  connection->taken_bytes = connection->written_bytes - io_tcp_unacknowledged(connection->tcp);
+  connection->acked_bytes = connection->written_bytes - io_tcp_unacknowledged(connection->tcp);
 }
 
-/* Returns whether the client reads its responses. While other clients wait for memory, it must also read them fast
- * enough. */
+/* Returns whether the client reads its responses. While other clients wait for memory, the client must also read at
+ * least HTTP_BYTES_PER_MS_MIN. */
 static bool keeps_up(struct connection *connection, uint64_t now) {
   if (connection->unsent_since_ms == UINT64_MAX) return true;
   uint64_t elapsed_ms = now - connection->unsent_since_ms;
   if (elapsed_ms < read_timeout_ms(connection)) return true;
-  uint64_t taken_before = connection->taken_bytes;
+  uint64_t acked_before = connection->acked_bytes;
   watch_client(connection, now);
   uint64_t wanted_bytes = is_memory_short(connection) ? elapsed_ms * HTTP_BYTES_PER_MS_MIN : 1;
-  return connection->taken_bytes - taken_before >= wanted_bytes;
+  return connection->acked_bytes - acked_before >= wanted_bytes;
 }
 
 static void on_scan_due(void *context) {
@@ -301,8 +303,8 @@ static void scan_deadlines(struct http_server *server, uint64_t now) {
   scan_no_later_than(server, nearest);
 }
 
-/* Returns the client connection for which `weigh` returns the largest number, among the next CANDIDATES connections;
- * NULL if all these numbers are 0. */
+/* Examines the next CANDIDATES connections, and returns the client connection with the largest result of `weigh`.
+ * Returns NULL if all results are 0. */
 static struct connection *find_heaviest(struct http_server *server, size_t (*weigh)(const struct connection *)) {
   struct connection *heaviest = NULL;
   size_t weight_max = 0;
@@ -322,8 +324,8 @@ static size_t weigh_memory(const struct connection *connection) {
   return bytes > HTTP_SMALL_BYTES ? bytes + connection->server->limits->memory->clients[connection->client] : 0;
 }
 
-/* Disconnects the clients whose addresses use most memory, until all clients together use no more than allowed. Such
- * clients pipeline many requests, or do not read their responses. */
+/* Disconnects the clients whose addresses use the most memory, until the total is within the memory limit. The
+ * disconnected clients pipeline many requests, or do not read their responses. */
 static void free_memory(struct http_server *server) {
   const struct http_memory *memory = server->limits->memory;
   if (memory == NULL || !http_memory_exceeded(memory)) {
@@ -364,11 +366,11 @@ static void serve(struct connection *connection, uint64_t now) {
     return;
   }
   send_output(connection, now);
-  if (may_be_long || ++server->short_steps == SHORT_STEPS) {
+  if (may_be_long || ++server->send_steps == SEND_STEPS_MAX) {
     uint64_t now_us = clock_us(server);
     if (may_be_long && now_us - server->served_us > LONG_STEP_US) connection->long_until_us = now_us + LONG_STAY_US;
     server->served_us = now_us;
-    server->short_steps = 0;
+    server->send_steps = 0;
   }
   connection->served_turn = server->turn;
   if (http_connection_finished(connection->http)) {
@@ -410,8 +412,8 @@ static struct connection *next_ready(struct http_server *server) {
   return server->long_is_next ? with_short : with_long;
 }
 
-/* Serves all ready connections of members, then those of clients until the time of this turn is used up. At least one
- * client is served. */
+/* Serves all ready member connections. Then serves client connections until the time of this turn is used up. At least
+ * one client is served. */
 static void serve_ready(struct http_server *server, uint64_t now) {
   uint64_t start_us = clock_us(server);
   server->served_us = start_us;
@@ -476,13 +478,13 @@ static int find_refusal(struct http_server *server, uint32_t client) {
 
 static void refuse(struct http_server *server, struct io_tcp *tcp, int refusal) {
   server->refused++;
-  turn_away(server, tcp, refusal, HTTP_RETRY_AFTER,
-            refusal == 429 ? HTTP_TOO_MANY_OF_CLIENT : HTTP_TOO_MANY_CONNECTIONS);
+  respond_and_close(server, tcp, refusal, HTTP_RETRY_AFTER,
+                    refusal == 429 ? HTTP_TOO_MANY_OF_CLIENT : HTTP_TOO_MANY_CONNECTIONS);
 }
 
 /* Returns whether a reserved connection is free for `client`, which may be a member. If all reserved connections are in
- * use, closes one whose peer has not proven to be a member: the oldest one of the address with the most connections. So
- * non-members cannot keep members out by connecting and sending nothing. */
+ * use, tries to close one whose peer has not proven to be a member. Among these, it chooses the oldest connection of
+ * the address with the most connections. So non-members cannot keep members out by connecting and sending nothing. */
 static bool free_reserved_for(struct http_server *server, uint32_t client) {
   struct connection *victim = NULL;
   if (server->reserved_count < server->member_connections) return true;
@@ -538,7 +540,7 @@ static void raise_file_limit(uint64_t connections_max) {
   rlim_t wanted = (rlim_t)connections_max + LINGERING_MAX + OTHER_FILES;
   if (getrlimit(RLIMIT_NOFILE, &limit) != 0 || limit.rlim_cur >= wanted) return;
   limit.rlim_cur = wanted < limit.rlim_max ? wanted : limit.rlim_max;
-  setrlimit(RLIMIT_NOFILE, &limit); /* on failure, the listener pauses when there are no more descriptors */
+  setrlimit(RLIMIT_NOFILE, &limit); /* failure is tolerable: the listener pauses when descriptors run out */
 }
 
 enum status http_server_open(struct io_loop *loop, const char *host, uint16_t port, uint32_t connections_max,

@@ -1,12 +1,15 @@
-/* An HTTP server: moves bytes between sockets and http/connection.h, and enforces limits and deadlines. Only the
- * loop thread may use it.
+/* An HTTP server: moves bytes between sockets and http/connection.h, and enforces limits and deadlines. Only the loop
+ * thread may use it.
  *
- * Time: in one turn of the loop, the server reads from clients for about HTTP_TURN_US, and makes and sends responses
- * for the same time. Connections that were not served come first in the next turn. Cluster members are always served.
+ * Time: in one turn of the loop, the server spends up to about HTTP_TURN_US on reading from clients, and as much again
+ * on building and sending responses. Connections that were not served come first in the next turn. Cluster members are
+ * always served.
  *
- * Memory: the server disconnects a client that reads nothing of its response for the idle timeout. While other
- * clients wait for memory (http/memory.h), it also disconnects clients that read less than HTTP_BYTES_PER_MS_MIN
- * during a request timeout. If all clients together use too much memory, it disconnects those that use most. */
+ * Memory: the server disconnects a client in these cases:
+ *   - The client reads nothing of its response until the idle timeout expires.
+ *   - Other clients wait for memory (http/memory.h), and this client reads more slowly than HTTP_BYTES_PER_MS_MIN,
+ *     averaged over one request timeout.
+ *   - All clients together use too much memory, and this client is among those that use the most. */
 #ifndef KV_IO_HTTP_SERVER_H
 #define KV_IO_HTTP_SERVER_H
 
@@ -23,19 +26,22 @@ enum {
   HTTP_TURN_US = 3000
 };
 
-/* Listens and serves. Keeps `handler` and `limits`. The caller owns *out. The errors are those of io_listen (tcp.h).
+/* Starts a server that listens on `host` and `port`. Keeps `handler` and `limits`. The caller owns *out. Returns the
+ * same errors as io_listen (tcp.h).
  *
- * If `connections_max` connections are open, a new connection replaces an idle connection of another client that has
- * more connections. If there is no such client, the new connection gets a 503 and is closed. It gets a 429 if its
- * client has too many connections (exceeds_share). If the handler has limits_of, there are HTTP_MEMBER_CONNECTIONS
- * more connections. They only serve cluster members, so clients cannot keep members out. The limit of open files of the
- * process is raised accordingly, if possible.
+ * Limits on connections:
+ *   - If `connections_max` connections are open, a new connection replaces an idle connection of a client that has more
+ *     connections than the new connection's client. If there is none, the new connection gets a 503 and is closed.
+ *   - A new connection gets a 429 if its client already has too many connections (exceeds_share).
+ *   - If `handler->limits_of` is set, HTTP_MEMBER_CONNECTIONS additional connections are reserved for cluster members,
+ *     so clients cannot keep members out.
+ * If possible, this call raises the process's limit on open files to allow all these connections.
  *
  * This call adds a hook that sends the responses. Hooks that complete requests must be added before this call. */
 enum status http_server_open(struct io_loop *loop, const char *host, uint16_t port, uint32_t connections_max,
                              const struct http_handler *handler, const struct http_limits *limits,
                              struct http_server **out, struct error *err);
-/* Serves connections with TLS on the same port. If `required` is true, connections without TLS get a 400. Keeps
+/* Accepts TLS connections on the port of the server. If `required` is true, connections without TLS get a 400. Keeps
  * `tls`. */
 void http_server_use_tls(struct http_server *server, struct tls *tls, bool required);
 uint16_t http_server_port(const struct http_server *server);

@@ -1,5 +1,8 @@
-/* A turn has three parts: uv_run waits for events and runs the callbacks, then the deferred functions run, then the
- * hooks. The hooks are not uv_check handles, because uv_run(UV_RUN_ONCE) runs timers after uv_check handles. */
+/* A turn has three parts:
+ *   1. uv_run waits for events and runs the callbacks.
+ *   2. The deferred hooks run (io_defer).
+ *   3. The hooks of io_hook_add run.
+ * The hooks are not uv_check handles, because uv_run(UV_RUN_ONCE) runs timers after uv_check handles. */
 #include "io/loop_internal.h"
 
 #include "base/check.h"
@@ -14,8 +17,8 @@ struct io_loop *io_loop_create(void) {
   struct io_loop *loop = xcalloc(1, sizeof *loop);
   loop->uv = xmalloc(sizeof *loop->uv);
   CHECK(uv_loop_init(loop->uv) == 0);
-  /* Versions of libuv before 1.39 do not measure the idle time. With them, the time of the callbacks includes the time
-   * spent waiting for events. */
+  /* libuv before 1.39 does not measure the idle time. With such a version, the measured duration of the callbacks
+   * includes the time spent waiting for events. */
   (void)uv_loop_configure(loop->uv, UV_METRICS_IDLE_TIME);
   list_init(&loop->hooks);
   list_init(&loop->deferred);
@@ -83,8 +86,9 @@ struct io_timer *io_timer_create(struct io_loop *loop, void (*fire)(void *contex
   return timer;
 }
 
-/* Adds a due timer to a list. run_callbacks fires it after the sockets were read. libuv itself runs timers before it
- * reads from sockets, but after a long turn, a message that should stop the timer may still be in a socket. */
+/* Adds a due timer to loop->expired. run_callbacks fires the timer after it has read from the sockets. libuv itself
+ * would fire the timer before reading, but after a long turn, a socket may still hold a message that disarms the
+ * timer. */
 static void on_timeout(uv_timer_t *uv) {
   struct io_timer *timer = (struct io_timer *)uv;
   uv_stop(timer->loop->uv); /* keeps UV_RUN_ONCE from waiting for an event after the timers */
@@ -140,7 +144,7 @@ static void run_callbacks(struct io_loop *loop, bool wait) {
 }
 
 static void run_hooks(struct io_loop *loop) {
-  struct list cursor; /* always follows the running hook in the list, so that any hook can be removed while it runs */
+  struct list cursor; /* placed after the running hook in the list, so that a hook can remove any hook, even itself */
   list_push_back(loop->hooks.next, &cursor);
   while (cursor.next != &loop->hooks) {
     struct io_hook *hook = (struct io_hook *)cursor.next;
@@ -162,7 +166,7 @@ bool io_loop_turn(struct io_loop *loop, enum io_turn mode) {
   end_part(loop, "scripts");
   run_callbacks(loop, mode == IO_TURN_BLOCK && !loop->wake);
   end_part(loop, "callbacks");
-  loop->wake = false; /* callbacks need no further turn, because the hooks of this turn follow */
+  loop->wake = false; /* a wake-up from a callback needs no extra turn, because this turn's hooks run next */
   struct list *item;
   while ((item = list_pop_front(&loop->deferred)) != NULL)
     ((struct io_hook *)item)->run((struct io_hook *)item);

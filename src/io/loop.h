@@ -19,7 +19,7 @@ struct io_loop *io_loop_create(void); /* returns owned */
 void io_loop_destroy(struct io_loop *loop);
 struct uv_loop_s *io_loop_uv(struct io_loop *loop);
 
-/* Returns the monotonic time in milliseconds. In a turn, it is updated only when the loop checks for events. */
+/* Returns the monotonic time in milliseconds. During a turn, it advances only when the loop polls for events. */
 uint64_t io_loop_now_ms(const struct io_loop *loop);
 /* These functions return the current monotonic time. Any thread may call them. */
 uint64_t io_clock_ns(void);
@@ -31,10 +31,11 @@ enum io_turn { IO_TURN_BLOCK, IO_TURN_NOWAIT };
 bool io_loop_turn(struct io_loop *loop, enum io_turn mode);
 bool io_loop_in_turn(const struct io_loop *loop);
 
-/* Returns the durations of all turns, without the time spent waiting for events. Code that ran since the previous
- * turn, such as a script, is included. Borrowed until the loop is destroyed. */
+/* Returns a histogram of the durations of all turns, borrowed until the loop is destroyed. A duration excludes the time
+ * spent waiting for events. It includes code that ran since the previous turn, such as a script. */
 const struct histogram *io_loop_turns(const struct io_loop *loop);
-/* Logs each turn that takes at least `slow_ms`, with its longest part. With 0 (the default), logs no turns. */
+/* Logs each turn that takes at least `slow_ms`, and names the longest part of the turn. 0 (the default) disables this
+ * logging. */
 void io_loop_log_slow(struct io_loop *loop, uint32_t slow_ms);
 
 struct io_hook {
@@ -47,11 +48,12 @@ void io_hook_remove(struct io_hook *hook);
 /* Runs `hook` once: after the callbacks of this turn or the next one, and before the hooks of io_hook_add. Keeps
  * `hook` until it runs. To cancel it, call list_remove(&hook->link). */
 void io_defer(struct io_loop *loop, struct io_hook *hook);
-/* Makes the next turn start without waiting for events. Callbacks need not call it: the hooks of this turn follow. */
+/* Makes the next turn start without waiting for events. A callback need not call this function, because the hooks run
+ * after the callbacks in the same turn. */
 void io_loop_wake(struct io_loop *loop);
 
-/* A one-shot timer. It fires after all bytes that arrived before its deadline were read. So a message that arrived in
- * time can still disarm it. */
+/* A one-shot timer. Before it fires, the loop reads all bytes that arrived before the deadline. So a message that
+ * arrived in time can still disarm the timer. */
 struct io_timer;
 struct io_timer *io_timer_create(struct io_loop *loop, void (*fire)(void *context), void *context); /* returns owned */
 void io_timer_arm(struct io_timer *timer, uint64_t delay_ms); /* replaces the previous deadline */

@@ -1,4 +1,4 @@
-/* The struct of the event loop, for the files in src/io/ only. */
+/* The internals of the event loop. Only the files in src/io/ use this header. */
 #ifndef KV_IO_LOOP_INTERNAL_H
 #define KV_IO_LOOP_INTERNAL_H
 

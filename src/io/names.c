@@ -1,6 +1,6 @@
-/* Each name is looked up on its own thread: `ask` starts the thread, unless a thread is already looking up this name.
- * The thread puts the result into a mailbox and wakes the loop. Then on_results calls `done` for all lookups that wait
- * for this name. The loop and the threads share the mailbox, and the last user frees it. When the loop has ended,
+/* Each name is looked up on its own thread. start_lookup_thread is called unless a thread is already looking up the
+ * name. The thread puts the result into a mailbox and wakes the loop. Then on_results calls `done` for all lookups that
+ * wait for this name. The loop and the threads share the mailbox, and its last user frees it. When the loop has ended,
  * threads drop their results. */
 #include "io/names.h"
 
@@ -15,7 +15,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { SILENT_MS = 1000 }; /* how long a lookup waits for a result before a warning is logged */
+enum { WARN_AFTER_MS = 1000 }; /* how long a lookup waits for a result before a warning is logged */
 
 struct mailbox {
   pthread_mutex_t mutex; /* guards the members below */
@@ -38,7 +38,7 @@ struct name {
   struct io_loop *loop;
   struct list waiting;
   struct io_timer *timer; /* timer for slow lookups; armed while lookups wait */
-  bool asked;             /* a thread is looking up this name, or its result is in the mailbox */
+  bool is_resolving;      /* a thread is looking up this name, or its result is in the mailbox */
   bool warned;            /* a warning was logged since the last result */
   struct io_addresses known;
   char host[];
@@ -110,9 +110,9 @@ bool io_addresses_are_loopback(const struct io_addresses *addresses) {
 
 /* ---- the mailbox ---- */
 
-/* Ends the use of the mailbox by the loop or by one thread: unlocks it, and frees it after the last user. The caller
- * must hold the lock. */
-static void leave(struct mailbox *mailbox) {
+/* Unlocks the mailbox, and drops the caller's reference to it. Frees the mailbox if this was the last reference. The
+ * caller (the loop or a lookup thread) must hold the lock. */
+static void release_mailbox(struct mailbox *mailbox) {
   bool last = --mailbox->users == 0;
   mutex_unlock(&mailbox->mutex);
   if (!last) return;
@@ -129,7 +129,7 @@ static void deliver(struct question *question) {
   } else {
     free(question);
   }
-  leave(mailbox);
+  release_mailbox(mailbox);
 }
 
 static void *look_up(void *context) {
@@ -139,14 +139,14 @@ static void *look_up(void *context) {
   return NULL;
 }
 
-static void ask(struct name *name) {
+static void start_lookup_thread(struct name *name) {
   struct mailbox *mailbox = name->loop->names->mailbox;
   size_t host_bytes = strlen(name->host) + 1;
   struct question *question = xcalloc(1, sizeof *question + host_bytes);
   question->mailbox = mailbox;
   question->name = name;
   memcpy(question->host, name->host, host_bytes);
-  name->asked = true;
+  name->is_resolving = true;
   mutex_lock(&mailbox->mutex);
   bool too_many = mailbox->users++ > IO_NAMES_MAX;
   mutex_unlock(&mailbox->mutex);
@@ -163,7 +163,7 @@ static void ask(struct name *name) {
 
 /* ---- on the loop thread ---- */
 
-/* Calls `done` of every lookup that waits for this name. `done` can start and cancel lookups, also of this name. */
+/* Calls `done` for every lookup that waits for this name. `done` may start and cancel lookups, even for this name. */
 static void end_lookups(struct name *name, const char *why) {
   struct io_addresses known = name->known;
   struct list ended;
@@ -180,7 +180,7 @@ static void end_lookups(struct name *name, const char *why) {
 
 static void take_result(struct question *question) {
   struct name *name = question->name;
-  name->asked = false;
+  name->is_resolving = false;
   if (question->status == 0) {
     name->known = question->found;
     name->warned = false;
@@ -211,7 +211,7 @@ static void on_silence(void *context) {
   if (known)
     end_lookups(name, "");
   else
-    io_timer_arm(name->timer, SILENT_MS); /* also keeps the loop alive */
+    io_timer_arm(name->timer, WARN_AFTER_MS); /* also keeps the loop alive */
 }
 
 static struct name *find_name(const struct io_names *names, const char *host) {
@@ -228,18 +228,18 @@ static void free_name(struct io_names *names, struct name *name) {
 }
 
 /* If there are too many names, frees the least recently used one that is not being looked up. */
-static void forget_one(struct io_names *names) {
+static void evict_name(struct io_names *names) {
   if (names->count < IO_NAMES_MAX) return;
   for (struct list *item = names->list.next; item != &names->list; item = item->next) {
     struct name *name = (struct name *)item;
-    if (name->asked || !list_empty(&name->waiting)) continue;
+    if (name->is_resolving || !list_empty(&name->waiting)) continue;
     free_name(names, name);
     return;
   }
 }
 
 static struct name *add_name(struct io_loop *loop, const char *host) {
-  forget_one(loop->names);
+  evict_name(loop->names);
   size_t host_bytes = strlen(host) + 1;
   struct name *name = xcalloc(1, sizeof *name + host_bytes);
   name->loop = loop;
@@ -267,9 +267,10 @@ struct io_lookup *io_lookup_start(struct io_loop *loop, const char *host, io_loo
   struct io_lookup *lookup = xcalloc(1, sizeof *lookup);
   lookup->done = done;
   lookup->context = context;
-  if (list_empty(&name->waiting)) io_timer_arm(name->timer, name->known.count > 0 ? IO_NAME_PATIENCE_MS : SILENT_MS);
+  if (list_empty(&name->waiting))
+    io_timer_arm(name->timer, name->known.count > 0 ? IO_NAME_FALLBACK_MS : WARN_AFTER_MS);
   list_push_back(&name->waiting, &lookup->link);
-  if (!name->asked) ask(name);
+  if (!name->is_resolving) start_lookup_thread(name);
   return lookup;
 }
 
@@ -307,7 +308,7 @@ void io_names_destroy(struct io_names *names) {
   struct list *item;
   while ((item = list_pop_front(&mailbox->answered)) != NULL)
     free(item);
-  leave(mailbox);
+  release_mailbox(mailbox);
   while (!list_empty(&names->list)) {
     struct name *name = (struct name *)names->list.next;
     CHECK(list_empty(&name->waiting));

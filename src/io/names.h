@@ -1,9 +1,9 @@
-/* Looks up the addresses of host names. The resolver of the system blocks while a name server does not respond. So
- * each name is looked up on its own thread, not on the loop thread or the shared workers, which write to the disk.
- * Nothing waits for these threads, not even the end of the program.
+/* Looks up the addresses of host names. The system's resolver blocks while a name server does not respond. So each name
+ * is looked up on its own thread. A lookup therefore blocks neither the loop thread nor the shared workers, which write
+ * to the disk. The lookup threads are never joined, not even when the program exits.
  *
- * If the name server fails or is slow, the last known addresses of a name are used again. Only the loop thread may
- * call these functions. */
+ * If the name server fails or is slow, the last known addresses of a name are used again. Only the loop thread may call
+ * these functions. */
 #ifndef KV_IO_NAMES_H
 #define KV_IO_NAMES_H
 
@@ -14,7 +14,7 @@
 enum {
   IO_ADDRESSES_MAX = 8,     /* maximum number of addresses per name; further addresses are ignored */
   IO_NAMES_MAX = 64,        /* maximum number of cached names per loop, and of lookup threads */
-  IO_NAME_PATIENCE_MS = 200 /* how long a lookup waits before it uses the last known addresses */
+  IO_NAME_FALLBACK_MS = 200 /* how long a lookup waits before it uses the last known addresses */
 };
 
 /* The addresses of a host, in the order in which they should be tried. Their port is 0. */
@@ -25,8 +25,8 @@ struct io_addresses {
 
 /* Parses a literal IPv4 or IPv6 address. Returns false if `host` is something else. Does not block. */
 bool io_address_read(const char *host, struct io_addresses *out);
-/* Finds the addresses of `host`: a literal address, or a name whose addresses are already known. Returns false if
- * there are none. Does not block. */
+/* Finds the addresses of `host` without blocking. Returns false unless `host` is a literal address, or a name whose
+ * addresses are already known. */
 bool io_name_known(struct io_loop *loop, const char *host, struct io_addresses *out);
 void io_address_set_port(struct sockaddr_storage *address, uint16_t port);
 socklen_t io_address_bytes(const struct sockaddr_storage *address);

@@ -1,6 +1,6 @@
-/* Each socket is a plain descriptor that a uv_poll_t watches. There are two reasons not to use uv_tcp_t. It reports
- * that a socket is writable only after a queued write. And it accepts and drops connections when the process has no
- * descriptors left.
+/* Each socket is a plain descriptor that a uv_poll_t watches. uv_tcp_t is not used, for two reasons:
+ *   - It reports that a socket is writable only after a queued write.
+ *   - It accepts and drops connections when the process has no descriptors left.
  *
  * After a failure, fail() defers on_failed, which calls on_closed after the callbacks of the turn. So on_closed never
  * runs inside a function that the owner calls. The owner can close the connection in any callback. The memory of the
@@ -25,12 +25,12 @@
 
 enum {
   ACCEPTS_PER_TURN_MAX = 128, /* maximum number of accepts per turn; leaves time for existing connections */
-  KEPT_FILES = 64,            /* number of descriptors that are reserved for files */
-  KEPT_FRACTION = 3,          /* divisor that limits the reserve: at most 1/KEPT_FRACTION of all descriptors */
-  ATTEMPT_MS = 1000,          /* time to connect to an address before the next one is tried */
-  REST_READS_MAX = 16,        /* maximum number of reads after a failed write, of IO_READ_BYTES each */
-  SEALED_BYTES_MAX = 65536,   /* number of bytes that are encrypted before they are sent together */
-  UNREAD_BYTES_MAX = 1 << 18  /* limit of the encrypted bytes that wait for a peer that does not read */
+  RESERVED_FDS = 64,          /* number of descriptors that are reserved for files */
+  RESERVE_DIVISOR = 3,        /* at most 1/RESERVE_DIVISOR of all descriptors are reserved */
+  CONNECT_TIMEOUT_MS = 1000,  /* time limit for connecting to one address; then the next address is tried */
+  FINAL_READS_MAX = 16,       /* maximum number of reads after a failed write; each reads up to IO_READ_BYTES */
+  TLS_BATCH_BYTES = 65536,    /* number of bytes that are encrypted before they are sent together */
+  UNREAD_BYTES_MAX = 1 << 18  /* maximum number of encrypted bytes queued for a peer that does not read */
 };
 
 enum tcp_state { TCP_CONNECTING, TCP_OPEN, TCP_FAILED, TCP_LINGERING, TCP_CLOSED };
@@ -44,8 +44,8 @@ struct io_tcp {
   int fd; /* the socket, owned; -1 before the first address is tried */
   uint8_t peer[16];
   int interest;
-  bool reading;   /* the owner wants on_data */
-  bool postponed; /* on_readable has returned 0; reading pauses until io_tcp_receive */
+  bool reading;     /* the owner wants on_data */
+  bool read_paused; /* on_readable has returned 0; reading pauses until io_tcp_receive */
   bool ended;
   bool short_write;      /* the kernel's buffer is full; on_writable runs when there is space */
   struct io_hook failed; /* hook that calls on_closed; deferred after a failure */
@@ -54,8 +54,8 @@ struct io_tcp {
    * offered. */
   struct tls *offer;
   struct tls_session *tls; /* the TLS session, owned; NULL: not encrypted */
-  bool shaking;            /* this side has started a TLS handshake, and on_writable runs when it is complete */
-  size_t sealed_bytes;     /* how many bytes of the next write are encrypted already, but not reported as taken */
+  bool handshaking;        /* this side has started a TLS handshake, and on_writable runs when it is complete */
+  size_t encrypted_bytes;  /* number of bytes of the next write that are already encrypted, but not reported as taken */
   struct dial *dial;       /* TCP_CONNECTING: the connection attempt, owned */
   struct list linger;      /* TCP_LINGERING: link in loop->lingering */
   uint64_t linger_until_ms;
@@ -92,7 +92,8 @@ static void update_interest(struct io_tcp *tcp) {
   if (tcp->state == TCP_CONNECTING) wanted = UV_WRITABLE;
   if (tcp->state == TCP_LINGERING) wanted = UV_READABLE;
   if (tcp->state == TCP_OPEN)
-    wanted = (tcp->reading && !tcp->postponed && !tcp->ended ? UV_READABLE : 0) | (tcp->short_write ? UV_WRITABLE : 0);
+    wanted =
+        (tcp->reading && !tcp->read_paused && !tcp->ended ? UV_READABLE : 0) | (tcp->short_write ? UV_WRITABLE : 0);
   if (wanted == tcp->interest) return;
   tcp->interest = wanted;
   CHECK(wanted == 0 ? uv_poll_stop(&tcp->poll) == 0 : uv_poll_start(&tcp->poll, wanted, on_poll) == 0);
@@ -140,8 +141,8 @@ static void end_reading(struct io_tcp *tcp) {
 
 /* ---- TLS ---- */
 
-/* Sends encrypted bytes. Returns false if the kernel did not take all of them. */
-static bool send_sealed(struct io_tcp *tcp) {
+/* Sends the pending output of the TLS session. Returns false if the kernel did not take all of it. */
+static bool flush_tls(struct io_tcp *tcp) {
   struct bytes output = tls_output(tcp->tls);
   if (output.len == 0) return true;
   if (tcp->state != TCP_OPEN || tcp->short_write) return false;
@@ -151,7 +152,7 @@ static bool send_sealed(struct io_tcp *tcp) {
 }
 
 static void fail_tls(struct io_tcp *tcp) {
-  send_sealed(tcp); /* sends the TLS alert, which tells the peer the reason */
+  flush_tls(tcp); /* sends the TLS alert, which tells the peer the reason */
   fail(tcp, 0);
   tcp->why = tls_failure(tcp->tls);
 }
@@ -168,7 +169,7 @@ static void deliver_decrypted(struct io_tcp *tcp, struct bytes data) {
     fail_tls(tcp);
     return;
   }
-  send_sealed(tcp);
+  flush_tls(tcp);
   /* TLS answers some messages of the peer by itself, such as requests for new keys. If the peer leaves too many of
    * these answers unread, the connection fails. */
   if (tls_output(tcp->tls).len > UNREAD_BYTES_MAX) {
@@ -177,25 +178,25 @@ static void deliver_decrypted(struct io_tcp *tcp, struct bytes data) {
   }
   if (state == TLS_ENDED && !tcp->ended) {
     end_reading(tcp);
-  } else if (state == TLS_OPEN && tcp->shaking) {
-    tcp->shaking = false;
+  } else if (state == TLS_OPEN && tcp->handshaking) {
+    tcp->handshaking = false;
     tcp->events->on_writable(tcp->context);
   }
 }
 
-/* Encrypts and sends. Bytes count as taken when the kernel has their encrypted form. So the owner, who waits until all
- * bytes are taken, can close the connection without losing any. */
+/* Encrypts and sends `data`. A byte counts as taken only when the kernel has its encrypted form. So once all bytes are
+ * taken, the owner can close the connection without losing data. */
 static size_t send_encrypted(struct io_tcp *tcp, struct bytes data) {
   size_t taken = 0;
-  while (send_sealed(tcp)) {
-    taken += tcp->sealed_bytes;
-    tcp->sealed_bytes = 0;
+  while (flush_tls(tcp)) {
+    taken += tcp->encrypted_bytes;
+    tcp->encrypted_bytes = 0;
     CHECK(taken <= data.len);
-    for (size_t len = 1; len > 0 && tcp->sealed_bytes < SEALED_BYTES_MAX; tcp->sealed_bytes += len) {
-      size_t sealed = taken + tcp->sealed_bytes;
-      len = tls_write(tcp->tls, bytes_make(data.data + sealed, data.len - sealed));
+    for (size_t len = 1; len > 0 && tcp->encrypted_bytes < TLS_BATCH_BYTES; tcp->encrypted_bytes += len) {
+      size_t offset = taken + tcp->encrypted_bytes;
+      len = tls_write(tcp->tls, bytes_make(data.data + offset, data.len - offset));
     }
-    if (tcp->sealed_bytes == 0) break;
+    if (tcp->encrypted_bytes == 0) break;
   }
   if (tls_state(tcp->tls) == TLS_FAILED) fail_tls(tcp);
   return taken;
@@ -205,7 +206,7 @@ static size_t send_encrypted(struct io_tcp *tcp, struct bytes data) {
 static void end_tls(struct io_tcp *tcp) {
   if (tcp->tls == NULL) return;
   tls_end(tcp->tls);
-  send_sealed(tcp);
+  flush_tls(tcp);
   tls_close(tcp->tls);
   tcp->tls = NULL;
 }
@@ -217,7 +218,7 @@ static void start_session(struct io_tcp *tcp, struct tls_session *session) {
 
 void io_tcp_start_tls(struct io_tcp *tcp, struct tls *tls, const char *host, const char *id) {
   start_session(tcp, tls_connect(tls, host, id));
-  tcp->shaking = true;
+  tcp->handshaking = true;
 }
 
 void io_tcp_offer_tls(struct io_tcp *tcp, struct tls *tls) {
@@ -256,7 +257,7 @@ static void deliver(struct io_tcp *tcp, ssize_t received) {
  * while this side still writes. Then the write fails, but the response can still be read. */
 static void on_failed(struct io_hook *hook) {
   struct io_tcp *tcp = (struct io_tcp *)((char *)hook - offsetof(struct io_tcp, failed));
-  for (int i = 0; i < REST_READS_MAX && tcp->fd >= 0 && tcp->reading && !tcp->ended; i++) {
+  for (int i = 0; i < FINAL_READS_MAX && tcp->fd >= 0 && tcp->reading && !tcp->ended; i++) {
     ssize_t received = receive(tcp, IO_READ_BYTES);
     if (received <= 0) break;
     deliver(tcp, received);
@@ -304,12 +305,12 @@ static void on_open_event(struct io_tcp *tcp, int status, int events) {
   }
   if (status < 0 || (events & UV_READABLE) != 0) { /* if the socket has an error, the read reports it */
     size_t bytes_max = tcp->events->on_readable == NULL ? IO_READ_BYTES : tcp->events->on_readable(tcp->context);
-    tcp->postponed = bytes_max == 0;
-    if (!tcp->postponed) read_once(tcp, bytes_max);
+    tcp->read_paused = bytes_max == 0;
+    if (!tcp->read_paused) read_once(tcp, bytes_max);
   }
   if (tcp->state == TCP_OPEN && (events & UV_WRITABLE) != 0) {
     tcp->short_write = false;
-    if (tcp->tls == NULL || (send_sealed(tcp) && !tcp->shaking)) tcp->events->on_writable(tcp->context);
+    if (tcp->tls == NULL || (flush_tls(tcp) && !tcp->handshaking)) tcp->events->on_writable(tcp->context);
   }
   if (tcp->state == TCP_OPEN) update_interest(tcp);
 }
@@ -331,7 +332,7 @@ void io_tcp_read(struct io_tcp *tcp, bool on) {
 }
 
 void io_tcp_receive(struct io_tcp *tcp, size_t bytes_max) {
-  tcp->postponed = false;
+  tcp->read_paused = false;
   if (tcp->state != TCP_OPEN) return;
   if (tcp->reading && !tcp->ended) read_once(tcp, bytes_max);
   if (tcp->state == TCP_OPEN) update_interest(tcp);
@@ -350,7 +351,7 @@ size_t io_tcp_unacknowledged(const struct io_tcp *tcp) {
 void io_tcp_shutdown(struct io_tcp *tcp) {
   if (tcp->state != TCP_OPEN) return;
   if (tcp->tls != NULL) tls_end(tcp->tls);
-  if (tcp->tls != NULL) send_sealed(tcp);
+  if (tcp->tls != NULL) flush_tls(tcp);
   shutdown(tcp->fd, SHUT_WR);
 }
 
@@ -386,8 +387,8 @@ static int start_socket(const struct sockaddr_storage *address) {
   return -1;
 }
 
-/* Replaces the socket of the last attempt. The new socket gets the same descriptor number, so one uv_poll_t serves
- * all attempts. Returns false with errno on failure. */
+/* Replaces the socket of the previous attempt with `fd`. The new socket gets the descriptor number of the old one, so
+ * one uv_poll_t serves all attempts. Returns false and sets errno on failure. */
 static bool use_socket(struct io_tcp *tcp, int fd) {
   if (tcp->fd < 0) return set_fd(tcp, fd);
   uv_poll_stop(&tcp->poll);
@@ -406,7 +407,7 @@ static void try_next_address(struct io_tcp *tcp, int error) {
     io_address_set_port(address, dial->port);
     int fd = start_socket(address);
     if (fd >= 0 && use_socket(tcp, fd)) {
-      if (dial->next < dial->addresses.count) io_timer_arm(dial->timer, ATTEMPT_MS);
+      if (dial->next < dial->addresses.count) io_timer_arm(dial->timer, CONNECT_TIMEOUT_MS);
       update_interest(tcp);
       return;
     }
@@ -430,7 +431,7 @@ static void on_connecting_event(struct io_tcp *tcp) {
   tcp->reading = true;
   update_interest(tcp);
   if (tcp->tls != NULL)
-    send_sealed(tcp); /* sends the first message of the handshake */
+    flush_tls(tcp); /* sends the first message of the handshake */
   else
     tcp->events->on_writable(tcp->context);
 }
@@ -490,8 +491,8 @@ void io_tcp_reset(struct io_tcp *tcp) {
   io_tcp_close(tcp);
 }
 
-/* Returns the lingering connection with the nearest deadline. It is the first one in the list, because all lingering
- * connections get the same time. */
+/* Returns the lingering connection with the earliest deadline. It is the first one in the list, because all lingering
+ * connections have the same timeout. */
 static struct io_tcp *oldest_lingering(struct io_loop *loop) {
   return (struct io_tcp *)((char *)loop->lingering.next - offsetof(struct io_tcp, linger));
 }
@@ -578,8 +579,8 @@ static void watch(void *context) {
   CHECK(uv_poll_start(&listener->poll, UV_READABLE, on_connections) == 0);
 }
 
-/* Stops accepting for ACCEPT_RETRY_MS when descriptors or memory have run out. The waiting connection keeps the
- * socket readable, so without a pause the loop would use all of its processor time. */
+/* Stops accepting for ACCEPT_RETRY_MS when descriptors or memory have run out. The pending connection keeps the
+ * listening socket readable, so without a pause the loop would busy-wait. */
 static void pause_accepting(struct io_listener *listener, int error) {
   if (!listener->warned)
     LOG_WARN("io", "accept_failed", LOG_STR("why", error_text(error)), LOG_U64("retry_ms", ACCEPT_RETRY_MS));
@@ -588,12 +589,12 @@ static void pause_accepting(struct io_listener *listener, int error) {
   io_timer_arm(listener->retry, ACCEPT_RETRY_MS);
 }
 
-/* Returns whether enough descriptors are left to accept a connection. The system assigns the lowest free number, so
- * a high number means that few are left. */
+/* Returns whether enough descriptors are left to accept a connection. The system always assigns the lowest free
+ * descriptor number, so a high number means that few descriptors are left. */
 static bool has_descriptors(const struct io_listener *listener) {
   struct rlimit limit;
   if (getrlimit(RLIMIT_NOFILE, &limit) != 0) return true;
-  rlim_t kept = limit.rlim_cur / KEPT_FRACTION < KEPT_FILES ? limit.rlim_cur / KEPT_FRACTION : KEPT_FILES;
+  rlim_t kept = limit.rlim_cur / RESERVE_DIVISOR < RESERVED_FDS ? limit.rlim_cur / RESERVE_DIVISOR : RESERVED_FDS;
   int next = fcntl(listener->fd, F_DUPFD_CLOEXEC, 0);
   if (next < 0) return false;
   close(next);
@@ -640,7 +641,8 @@ static void on_connections(uv_poll_t *poll, int status, int events) {
     continue;
 }
 
-/* Returns a listening socket, or -1 with errno. Accepted connections inherit its TCP options. */
+/* Returns a listening socket; on failure, returns -1 and sets errno. Accepted connections inherit the TCP options of
+ * this socket. */
 static int listen_at(const struct sockaddr_storage *address) {
   int fd = socket(address->ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
   if (fd < 0) return -1;
@@ -657,7 +659,7 @@ static int listen_at(const struct sockaddr_storage *address) {
   return -1;
 }
 
-/* Listens on the first usable address. Returns -1 with errno if no address is usable. Names such as localhost often
+/* Listens on the first usable address. Returns -1 and sets errno if no address is usable. Names such as localhost often
  * have an IPv4 and an IPv6 address. IPv4 comes first, because some clients try only IPv4. */
 static int listen_at_any(struct io_addresses *addresses, uint16_t port) {
   static const int families[] = {AF_INET, AF_INET6};

@@ -19,8 +19,8 @@ struct io_listener;
 struct tls;
 
 struct io_tcp_events {
-  /* Runs when there are bytes to read. Returns the largest number of bytes to read. 0: reading pauses until the owner
-   * calls io_tcp_receive. If the function is NULL, there is no limit. */
+  /* Runs when there are bytes to read, and returns the maximum number of bytes to read. If it returns 0, reading pauses
+   * until the owner calls io_tcp_receive. If this callback is NULL, there is no limit. */
   size_t (*on_readable)(void *context);
   void (*on_data)(void *context, struct bytes data); /* borrowed until return */
   void (*on_end)(void *context);
@@ -32,7 +32,7 @@ enum {
   LISTEN_BACKLOG = 1024,
   ACCEPTED_UNSENT_BYTES = 262144,    /* limit of unsent bytes in the kernel, per accepted connection */
   ACCEPT_RETRY_MS = 100,             /* pause after accept has failed, for example for lack of descriptors */
-  LINGER_MS = 2000,                  /* the longest time that io_tcp_close_lingering reads */
+  LINGER_MS = 2000,                  /* maximum time for which io_tcp_close_lingering keeps reading */
   LINGER_BYTES_MAX = BODY_BYTES_CAP, /* maximum number of bytes that io_tcp_close_lingering reads */
   LINGERING_MAX = 1024 /* maximum number of lingering connections per loop; above it, the oldest one is closed */
 };
@@ -51,16 +51,16 @@ struct io_tcp *io_connect(struct io_loop *loop, const char *host, uint16_t port,
                           void *context);
 /* Sets the callbacks of a connection, and starts reading. Keeps `events` and `context`. */
 void io_tcp_set_events(struct io_tcp *tcp, const struct io_tcp_events *events, void *context);
-/* Returns the peer's address of an accepted connection, as the 16 bytes of an IPv6 address. A real IPv6 address is
- * reduced to its network part, because one machine can use all addresses of its network. Borrowed until the
- * connection is closed. */
+/* Returns the address of the peer of an accepted connection, as 16 bytes in IPv6 format. An IPv4 address is mapped to
+ * IPv6. An IPv6 address is reduced to its network part, because one machine can use all addresses of its network. The
+ * result is borrowed until the connection is closed. */
 struct bytes io_tcp_peer(const struct io_tcp *tcp);
 
-/* Encrypts a connection of io_connect. Call this right after io_connect. on_writable then runs when the handshake is
+/* Starts TLS on an outgoing connection. Call this right after io_connect. on_writable then runs when the handshake is
  * complete. `id` is the id of the member that is expected at the other end, or ""; see tls_connect (tls/tls.h). Keeps
  * `tls`. */
 void io_tcp_start_tls(struct io_tcp *tcp, struct tls *tls, const char *host, const char *id);
-/* Lets the peer of an accepted connection choose TLS: its first byte tells whether it does. Call this before
+/* Offers TLS on an accepted connection. The first byte from the peer shows whether the peer uses TLS. Call this before
  * io_tcp_set_events. Keeps `tls`. */
 void io_tcp_offer_tls(struct io_tcp *tcp, struct tls *tls);
 bool io_tcp_is_encrypted(const struct io_tcp *tcp);
@@ -73,18 +73,21 @@ bool io_tcp_lacks_tls(const struct io_tcp *tcp);
 void io_tcp_read(struct io_tcp *tcp, bool on);
 /* Reads once, at most `bytes_max` bytes. Call this after on_readable has returned 0. */
 void io_tcp_receive(struct io_tcp *tcp, size_t bytes_max);
-/* Returns the number of bytes that the kernel took. If it is less than data.len, on_writable runs later. Then the
- * caller must write the remaining bytes first, because some of them can be encrypted already. After an error,
- * on_closed runs later. */
+/* Sends `data`, and returns the number of bytes that the kernel took. If the kernel did not take all bytes, on_writable
+ * runs later. The next write must then begin with the remaining bytes, because some of them may already be encrypted.
+ * After an error, on_closed runs later. */
 size_t io_tcp_write(struct io_tcp *tcp, struct bytes data);
 size_t io_tcp_unacknowledged(const struct io_tcp *tcp);
 /* Sends a FIN after the written bytes. The connection can still receive. */
 void io_tcp_shutdown(struct io_tcp *tcp);
 void io_tcp_close(struct io_tcp *tcp); /* takes `tcp`; sends a FIN after the written bytes */
-/* Closes a connection of a server. Takes `tcp`. Sends a FIN after the written bytes. Then reads and drops the bytes
- * that the peer still sends, until its FIN, LINGER_MS or LINGER_BYTES_MAX, and only then closes the socket. Closing a
- * socket with unread bytes would send a reset, and the peer might lose the response (RFC 9112, section 9.6). The
- * connection does not keep the loop alive. */
+/* Closes an accepted connection gracefully. Takes `tcp`. Sends a FIN after the written bytes. Then reads and discards
+ * incoming bytes, and closes the socket when one of these happens:
+ *   - The peer's FIN arrives.
+ *   - LINGER_MS have passed.
+ *   - More than LINGER_BYTES_MAX bytes were read.
+ * Closing a socket with unread bytes would send a reset, and the peer might lose the response (RFC 9112, section 9.6).
+ * A lingering connection does not keep the loop alive. */
 void io_tcp_close_lingering(struct io_tcp *tcp);
 void io_tcp_reset(struct io_tcp *tcp); /* takes; sends a reset */
 

@@ -21,8 +21,8 @@ static int open_socket(void) {
   return socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
 }
 
-/* Returns true if no process listens on this socket any more. Only then does the system refuse a connection; a busy
- * listener does not cause a refusal. */
+/* Returns true if no process listens on this socket any more. The system refuses a connection only in that case, not
+ * when the listener is busy. */
 static bool is_stale(const struct sockaddr_un *address) {
   int fd = open_socket();
   if (fd < 0) return false;

@@ -41,8 +41,8 @@ static void *run_jobs(void *context) {
   return NULL;
 }
 
-/* Calls `done` for all finished jobs. A `done` callback may destroy the thread, because the memory of the thread is
- * freed later, from a libuv callback. */
+/* Calls `done` for all finished jobs. It is safe for `done` to destroy the io_thread, because its memory is only freed
+ * later, in a libuv callback. */
 static void on_finished(uv_async_t *uv) {
   struct io_thread *thread = (struct io_thread *)uv;
   for (;;) {
@@ -92,8 +92,9 @@ void io_thread_destroy(struct io_thread *thread) {
 
 enum { POOL_NICENESS = 10 };
 
-/* A pool on the threads of libuv. A job that was submitted to libuv cannot be cancelled. So io_pool_destroy does not
- * free this struct while libuv has jobs: the last job frees it. Jobs that begin after io_pool_destroy do nothing. */
+/* A pool that uses the threads of libuv. A job that was submitted to libuv cannot be cancelled. So if libuv still has
+ * jobs, io_pool_destroy does not free this struct; the last job frees it. Jobs that begin after io_pool_destroy do
+ * nothing. */
 struct io_pool {
   struct io_loop *loop;
   size_t submitted;      /* number of jobs that libuv has not returned yet; only the loop uses this counter */

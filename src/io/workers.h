@@ -1,8 +1,9 @@
-/* Blocking work outside the loop thread.
+/* Runs blocking work outside the loop thread.
  *
- * A thread (io_thread) runs its own jobs, one after the other. A pool (io_pool) runs its jobs at a low priority, on
+ * An io_thread runs its jobs one after the other, on a dedicated thread. An io_pool runs its jobs at a low priority, on
  * threads that the whole process shares. Both call `done` on the loop thread when a job is finished. Both can be
- * destroyed at any time; afterwards, no job begins and no `done` runs. Only the loop thread may use them. */
+ * destroyed at any time; once destroyed, they start no job and call no `done`. Only the loop thread may call these
+ * functions. */
 #ifndef KV_IO_WORKERS_H
 #define KV_IO_WORKERS_H
 

@@ -6,18 +6,18 @@
 
 enum {
   RECORDS_MIN = 64, /* a power of two */
-  /* Size of the head of a change, which precedes key and value: u8 kind, u64 created, u32 key length, u32 value
+  /* Size of the header that precedes the key and the value of a change: u8 kind, u64 created, u32 key length, u32 value
    * length. */
   CHANGE_HEAD_BYTES = 17
 };
 
 struct record {
   uint64_t index;
-  size_t at; /* position of its changes in history.memory */
+  size_t at; /* offset of the record's changes in history.memory */
   size_t bytes;
 };
 
-/* Both arrays (`records` and `memory`) are rings. The record with the number n is at n % records_capacity. The
+/* The arrays `records` and `memory` are ring buffers. Record number n is at index n % records_capacity. The
  * changes of one record are contiguous: if they do not fit before the end of `memory`, they begin at position 0. */
 struct history {
   uint64_t bytes_max;
@@ -62,7 +62,7 @@ static void remove_oldest(struct history *history) {
   history->bytes -= oldest->bytes + sizeof *oldest;
 }
 
-/* Removes the oldest records, as long as their changes begin between the positions `from` and `to` of the memory. */
+/* Removes the oldest record repeatedly, as long as its offset in `memory` is in the range [from, to). */
 static void clear_memory(struct history *history, size_t from, size_t to) {
   while (!is_empty(history)) {
     const struct record *oldest = record_at(history, history->first_number);

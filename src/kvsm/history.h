@@ -20,7 +20,7 @@ struct change {
   struct bytes value;
 };
 
-/* All changes of one command, in their order. */
+/* All changes of one command, in the order in which they were made. */
 struct history_record {
   uint64_t index;
   struct bytes changes; /* the encoded changes; read them with change_next */
@@ -35,8 +35,8 @@ void history_destroy(struct history *history);
 void history_add(struct history *history, const struct change *change);
 /* Makes the changes of the command at `index` visible to readers. Call this after the command was applied. */
 void history_commit(struct history *history, uint64_t index);
-/* Starts an empty history after `index`. Call this after a snapshot at this index has replaced the state, because the
- * earlier changes are unknown. */
+/* Starts an empty history after `index`. Call this after a snapshot at this index has replaced the state, because a
+ * snapshot does not contain the changes that led to it. */
 void history_restart(struct history *history, uint64_t index);
 
 /* ---- for readers ---- */

@@ -16,10 +16,10 @@
  *
  * Garbage. A node or entry that the map no longer needs is freed at once, unless a snapshot needs it. In that case,
  * it is added to the list `dead` of the newest snapshot. So this list contains the items that its snapshot needs, but
- * the next newer snapshot (or the map) does not. When a snapshot is released, some items of its list were created
- * after the next older snapshot was taken. No other snapshot has them, so they are freed. All other items move to the
- * list of the older snapshot. kvmap_reclaim does this in small steps, so that no single call frees a million
- * entries. */
+ * the next newer snapshot (or the map) does not. When a snapshot is released, its list is emptied:
+ *   - Items that were created after the next older snapshot was taken are freed, because no other snapshot needs them.
+ *   - All other items move to the list of that older snapshot.
+ * kvmap_reclaim does this in small steps, so that no single call frees a million entries. */
 #include "kvsm/kvmap.h"
 
 #include <stdlib.h>
@@ -57,7 +57,7 @@ struct kvmap_inner {
 struct dead_chunk {
   struct dead_chunk *next;
   uint32_t count;
-  void *item[509]; /* retired entries and nodes; 509 pointers make the chunk 4 KiB large */
+  void *item[509]; /* retired entries and nodes; with 509 pointers, the size of a chunk is 4 KiB */
 };
 
 struct kvmap_snapshot {
@@ -264,7 +264,7 @@ static void node_move_slots(struct kvmap_node *to, uint32_t to_slot, struct kvma
 static void node_refresh_heads(struct kvmap_node *node) {
   uint32_t first = node_first_key(node);
   if (node->count <= first) return;
-  /* The keys are ordered, so all keys have the common prefix of the first and the last key. */
+  /* The keys are sorted, so the common prefix of the first and the last key is shared by all keys. */
   node->skip = (uint16_t)common_prefix(entry_key(node->entry[first]), entry_key(node->entry[node->count - 1]));
   for (uint32_t slot = first; slot < node->count; slot++) {
     node->head[slot] = key_head(entry_key(node->entry[slot]), node->skip);
@@ -439,7 +439,7 @@ bool kvmap_next(struct kvmap_cursor *cursor, struct bytes *key, struct bytes *va
 
 /* ---- insert ---- */
 
-/* Returns true if a slot is inserted at the right edge of the whole tree. In this case, a split moves no slots to
+/* Returns true if the new slot is at the right edge of the whole tree. In this case, a split moves no existing slots to
  * the new node. So keys that are inserted in ascending order fill the leaves completely. */
 static bool at_right_edge(const struct kvmap_cursor *cursor, uint32_t depth, uint32_t slot) {
   if (slot != cursor_node(cursor, depth)->count) return false;
@@ -576,15 +576,15 @@ static void drop_child(struct kvmap *map, struct kvmap_node *parent, uint32_t sl
   kvmap_retire(map, child);
 }
 
-/* Refills, merges or removes a small child. Returns true if the parent can be too small now, so that it must be
- * refilled, too. */
+/* Refills, merges or removes a child that has too few slots. Returns true if the parent may now have too few slots and
+ * need the same treatment. */
 static bool refill_child(struct kvmap *map, struct kvmap_node *parent, uint32_t slot) {
   if (node_child(parent, slot)->count == 0) {
     drop_child(map, parent, slot);
     return true;
   }
   if (node_child(parent, slot)->count >= NODE_SLOTS_LOW) return false;
-  if (parent->count == 1) return true; /* the child has no neighbour, but the parent can have one */
+  if (parent->count == 1) return true; /* the child has no sibling, but the parent may have one */
   uint32_t right = slot > 0 ? slot : 1;
   if (node_child(parent, right - 1)->count + node_child(parent, right)->count <= NODE_MERGED_MAX) {
     merge_children(map, parent, right);
@@ -785,7 +785,7 @@ struct kvmap_snapshot *kvmap_snapshot_take(struct kvmap *map) {
 
 void kvmap_snapshot_release(struct kvmap *map, struct kvmap_snapshot *snapshot) {
   if (snapshot->generation == map->shared && !map->changed) {
-    map->generation--; /* nothing was created in this generation, so its number is used again */
+    map->generation--; /* nothing was created in the current generation, so its number can be reused */
     map->changed = true;
   }
   list_remove(&snapshot->link);

@@ -21,8 +21,8 @@ uint64_t kvmap_bytes(const struct kvmap *map); /* size of all keys and values */
  * this counter since a snapshot was taken is an upper bound on the memory that this snapshot costs. */
 uint64_t kvmap_kept_bytes(const struct kvmap *map);
 
-/* Finds the value of a key, borrowed until the map changes. Returns false if the key does not exist. In memory, the
- * key of an entry is directly before its value: see kvmap_content. */
+/* Finds the value of a key. *value is borrowed until the map changes. Returns false if the key does not exist. In
+ * memory, the key of an entry directly precedes its value: see kvmap_content. */
 bool kvmap_get(const struct kvmap *map, struct bytes key, struct bytes *value);
 /* Inserts or overwrites an entry. The key has at most KEY_BYTES_CAP bytes, and the value at most VALUE_BYTES_CAP. */
 void kvmap_put(struct kvmap *map, struct bytes key, struct bytes value);
@@ -38,14 +38,14 @@ static inline struct bytes kvmap_content(size_t key_bytes, struct bytes value) {
 struct kvmap_snapshot *kvmap_snapshot_take(struct kvmap *map);
 void kvmap_snapshot_release(struct kvmap *map, struct kvmap_snapshot *snapshot);
 uint64_t kvmap_snapshot_count(const struct kvmap_snapshot *snapshot);
-/* Finds the value of a key in a snapshot, borrowed until the snapshot is released. */
+/* Finds the value of a key in a snapshot. *value is borrowed until the snapshot is released. */
 bool kvmap_snapshot_get(const struct kvmap_snapshot *snapshot, struct bytes key, struct bytes *value);
 
 /* Frees up to `steps_max` nodes and entries that only released snapshots needed. Returns true if there are more. */
 bool kvmap_reclaim(struct kvmap *map, size_t steps_max);
 bool kvmap_reclaimable(const struct kvmap *map);
-/* Does the work of kvmap_destroy in parts: frees up to `steps_max` entries, and returns true if there are more.
- * Afterwards, only this function and kvmap_destroy may be called. Release all snapshots first. */
+/* Does the work of kvmap_destroy in parts: frees up to `steps_max` entries, and returns true if there are more. Release
+ * all snapshots first. After the first call, only this function and kvmap_destroy may be called on the map. */
 bool kvmap_dismantle(struct kvmap *map, size_t steps_max);
 
 /* A position in the map, for reading entries in byte order. A cursor owns no memory. It becomes invalid when the map
@@ -63,13 +63,12 @@ void kvmap_snapshot_seek(const struct kvmap_snapshot *snapshot, struct bytes key
 /* Returns the entry at the cursor, and moves to the next entry. Returns false at the end. */
 bool kvmap_next(struct kvmap_cursor *cursor, struct bytes *key, struct bytes *value);
 
-/* With these functions, a caller can read a value and then change it with a single search. kvmap_find moves the
- * cursor to `key`, or to the position where `key` belongs, and returns whether the key exists. Pass this cursor to
- * kvmap_put_at or kvmap_delete_at, which make it invalid. */
+/* The following functions let a caller read and then change a value with only one search. kvmap_find moves the cursor
+ * to `key`, or to the position where `key` belongs, and returns whether the key exists. Pass this cursor to
+ * kvmap_put_at or kvmap_delete_at. Both invalidate the cursor. */
 bool kvmap_find(const struct kvmap *map, struct bytes key, struct kvmap_cursor *cursor, struct bytes *value);
-/* Stores `head` and `value`, one after the other, as the value of the key. So the caller can put up to
- * KVMAP_HEAD_BYTES_MAX bytes in front of a long value without copying it. Returns the stored value, borrowed until the
- * map changes. */
+/* Stores `head` followed by `value` as the value of the key. So the caller can prepend up to KVMAP_HEAD_BYTES_MAX bytes
+ * to a long value without copying the value first. Returns the stored value, borrowed until the map changes. */
 enum { KVMAP_HEAD_BYTES_MAX = 16 };
 struct bytes kvmap_put_at(struct kvmap *map, struct kvmap_cursor *cursor, struct bytes key, struct bytes head,
                           struct bytes value);

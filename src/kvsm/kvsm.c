@@ -68,7 +68,7 @@ static enum client_reply client_reply_of(const struct apply_result *result) {
   return CLIENT_REPLY_CAS_FAILED;
 }
 
-/* Makes the result of a command. `number` has the same meaning as in struct client_record. */
+/* Builds the result of a command. `number` has the same meaning as in struct client_record. */
 static struct apply_result client_reply_result(enum client_reply reply, uint64_t number) {
   static const char condition_failed[] =
       "the condition is false; `modified` is the current version of the key (0: the key does not exist)";
@@ -137,8 +137,8 @@ void kvsm_state_destroy(struct kvsm_state *state) {
   free(state);
 }
 
-/* Frees up to `steps_max` pieces of memory that are no longer needed. A retired state without snapshots needs none of
- * its memory any more. Returns true if there is more to free. */
+/* Frees up to `steps_max` allocations that are no longer needed. If the state is retired and has no snapshots, this
+ * includes all its entries. Returns true if there is more to free. */
 static bool state_reclaim(struct kvsm_state *state, bool retired, size_t steps_max) {
   struct kvmap *maps[3 + LEASE_MAPS] = {state->entries, state->clients, state->by_index};
   for (int i = 0; i < LEASE_MAPS; i++)
@@ -252,25 +252,27 @@ struct bytes kvsm_index_key(uint64_t index, uint8_t out[INDEX_KEY_BYTES]) {
 
 enum {
   PART_ITEMS = 512,          /* maximum number of items of a batch that are handled in one part */
-  RESULTS_KEEP_BYTES = 65536 /* maximum capacity that the buffer of results keeps after use */
+  RESULTS_KEEP_BYTES = 65536 /* maximum capacity that kvsm.results keeps for the next command */
 };
 
-/* The progress of a command that is applied in parts. A batch or a transaction has three phases: all items are
- * validated, the conditions of a transaction are checked, and the items are executed. */
+/* The progress of a command that is applied in parts. A batch or a transaction goes through these phases:
+ *   1. All items are validated.
+ *   2. The conditions are checked (transactions only).
+ *   3. The items are executed. */
 struct parts {
-  uint64_t index;        /* log index of the command; 0: no command is being applied */
-  size_t checked_bytes;  /* size of the items that were validated */
-  size_t decided_bytes;  /* size of the items whose conditions were checked */
-  size_t executed_bytes; /* size of the items that were executed */
+  uint64_t index;         /* log index of the command; 0: no command is being applied */
+  size_t validated_bytes; /* size of the items that were validated */
+  size_t decided_bytes;   /* size of the items whose conditions were checked */
+  size_t executed_bytes;  /* size of the items that were executed */
   uint64_t deleted;
-  uint32_t conditions; /* number of conditions that were true, up to the first false one */
-  bool has_failed;     /* a condition is false */
-  uint64_t modified;   /* version of the key in the last checked condition */
-  size_t read_bytes;   /* size of the values in kvsm.results */
-  uint64_t lease;      /* a lease with many keys that is being ended; 0: none */
-  uint64_t numbered;   /* how many lease numbers were used or skipped for items with a TTL */
-  /* For each list of a transaction (TXN_THEN, TXN_ELSE): the error message if an item cannot be attached to its lease;
-   * otherwise NULL. A batch uses TXN_THEN. */
+  uint32_t conditions;    /* number of conditions that were true, up to the first false one */
+  bool has_failed;        /* a condition is false */
+  uint64_t modified;      /* version of the key in the last checked condition */
+  size_t read_bytes;      /* size of the values in kvsm.results */
+  uint64_t lease;         /* the lease whose keys are being deleted in several parts; 0: none */
+  uint64_t lease_numbers; /* how many lease numbers were used or skipped for items with a TTL */
+  /* For each branch of a transaction (TXN_THEN, TXN_ELSE): the error message if the key of an item cannot be attached
+   * to its lease, or NULL. A batch uses TXN_THEN. */
   const char *lease_faults[TXN_PARTS];
   struct kvsm_view *before; /* the state before the command, for readers while the command is executed */
   struct kvsm_stats stats;  /* statistics of the state before the command */
@@ -411,8 +413,8 @@ static bool has_prefix(struct bytes key, struct bytes prefix) {
   return key.len >= prefix.len && (prefix.len == 0 || memcmp(key.data, prefix.data, prefix.len) == 0);
 }
 
-/* Reads the next entry that is greater than `after`. Returns false if there is no such entry, or if its key does not
- * start with `prefix`. */
+/* Reads the next entry whose key is greater than `after`. Returns false if there is no such entry, or if its key does
+ * not start with `prefix`. */
 static bool scan_next(struct kvmap_cursor *cursor, struct bytes prefix, struct bytes after, struct bytes *key,
                       struct bytes *value) {
   do {
@@ -497,8 +499,8 @@ static uint64_t delete_key(struct kvsm_state *state, struct bytes key, enum chan
   return 1;
 }
 
-/* Writes the new value and returns true if the current value is the expected one. A missing key counts as an empty
- * value. */
+/* If the current value equals the expected value, writes the new value and returns true. A missing key counts as an
+ * empty value. */
 static bool compare_and_swap(struct kvsm_state *state, uint64_t index, const struct command *command) {
   struct kvmap_cursor cursor;
   struct bytes old = {0};
@@ -512,8 +514,8 @@ static bool compare_and_swap(struct kvsm_state *state, uint64_t index, const str
 static uint64_t grant_item(struct kvsm *sm, uint64_t index, const struct command *command, uint64_t lease) {
   if (lease < LEASE_NEW) return lease;
   uint64_t id = index;
-  while (sm->parts.numbered++ > 0) {
-    id = LEASE_FURTHER + (index * LEASE_STEP + sm->parts.numbered) % LEASE_FURTHER;
+  while (sm->parts.lease_numbers++ > 0) {
+    id = LEASE_FURTHER + (index * LEASE_STEP + sm->parts.lease_numbers) % LEASE_FURTHER;
     if (!leases_find(&sm->state->leases, id, NULL)) break;
   }
   leases_grant(&sm->state->leases, id, lease - LEASE_NEW, true, command_lease_owner(command));
@@ -547,8 +549,8 @@ static struct apply_result lease_failure(const char *fault) {
                                .err_msg = fault};
 }
 
-/* Finds a lease that the access token of this command may use. The node that answers the client has checked the owner
- * already, but only if the lease existed at that time. */
+/* Finds a lease that the access token of this command may use. The node that received the request also checks the
+ * owner, but it cannot do so for a lease that does not exist yet. */
 static bool find_lease(const struct kvsm_state *state, const struct command *command, uint64_t id, struct lease *out) {
   uint64_t owner = command_lease_owner(command);
   return leases_find(&state->leases, id, out) && (owner == 0 || out->owner == owner);
@@ -593,9 +595,11 @@ static bool end_lease_part(struct kvsm *sm, uint64_t id, enum change_kind kind) 
   return true;
 }
 
-/* Ends leases whose deadline has passed, earliest deadline first: about PART_ITEMS leases and keys in total. If the
- * first of these leases has more than PART_ITEMS keys, this function only returns its id, and the caller ends it with
- * end_lease_part. Otherwise the result is 0. */
+/* Ends leases whose deadline has passed, earliest deadline first. Stops after about PART_ITEMS leases and keys in
+ * total, and returns 0.
+ *
+ * Exception: if the first expired lease has more than PART_ITEMS keys, this function ends no lease and returns the id
+ * of that lease. The caller must then end it with end_lease_part. */
 static uint64_t end_due_leases(struct kvsm *sm) {
   struct leases *leases = &sm->state->leases;
   struct lease lease;
@@ -678,7 +682,7 @@ static struct apply_result execute(struct kvsm_state *state, uint64_t index, con
   case OP_TOKENS:
     if (command->condition.index != state->tokens_index)
       return (struct apply_result){.err_code = ERR_CHANGE_IN_PROGRESS,
-                                   .err_msg = "another request has changed the tokens meanwhile; try again"};
+                                   .err_msg = "another request changed the tokens at the same time; try again"};
     kvsm_state_set_tokens(state, index, command->value);
     return client_reply_result(CLIENT_REPLY_OK, 0);
   case OP_TIME:
@@ -706,13 +710,15 @@ static void forget_oldest_client(struct kvsm_state *state) {
   kvmap_delete(state->by_index, index);
 }
 
-/* Program versions with command level 2 have leases, but do not store them in the records of clients. A cluster at
- * level 2 can have members with such a version, and all members must have the same records. */
+/* Returns whether client records include leases. Program versions with command level 2 support leases, but do not store
+ * them in client records. A cluster at level 2 can have members that run such a version, and all members must store
+ * identical records. */
 static bool records_have_leases(const struct kvsm_state *state) {
   return state->level != 2;
 }
 
-/* Stores the last request of a client. `cursor` and `old` are results of kvmap_find for its key `client`. */
+/* Stores the last request of a client. `client` is the key of the client; `cursor` and `old` are the results of
+ * kvmap_find for this key. */
 static void remember(struct kvsm *sm, struct kvmap_cursor *cursor, struct bytes old, struct bytes client,
                      uint64_t index, const struct command *command, const struct apply_result *result) {
   struct kvsm_state *state = sm->state;
@@ -752,17 +758,20 @@ static void free_seq(struct kvsm *sm, struct kvmap_cursor *cursor, struct bytes 
   state_delete(sm->state, STATE_CLIENTS, cursor, old, client);
 }
 
-/* Completes the result of a successful command that was applied at `index`: sets `modified` to this index for a put,
- * a cas and a transaction, and sets the lease. */
-static void add_version(struct apply_result *result, const struct command *command, uint64_t index) {
+/* Completes the result of a successful command that was applied at `index`:
+ *   - For a put, a cas or a transaction, sets `modified` to `index`.
+ *   - If the command grants, renews or attaches a lease, sets `lease`.
+ *   - For OP_LEASE, sets `ttl_ms`. */
+static void complete_result(struct apply_result *result, const struct command *command, uint64_t index) {
   if (!result->ok) return;
   if (command->op == OP_PUT || command->op == OP_CAS || result->is_txn) result->modified = index;
   if (command->op != OP_RELEASE) result->lease = command->ttl_ms != 0 ? index : command->lease;
   if (command->op == OP_LEASE) result->ttl_ms = command->ttl_ms;
 }
 
-/* Adds a time to a result that has a lease: the TTL of the lease for OP_LEASE and OP_RENEW, and the time until its
- * deadline for other commands. */
+/* If the result has a lease, sets one more field:
+ *   - For OP_LEASE and OP_RENEW: `ttl_ms`, the TTL of the lease.
+ *   - For other commands: `expires_in_ms`, the time until the deadline of the lease. */
 static void add_lease_time(struct apply_result *result, const struct command *command, const struct leases *leases) {
   struct lease lease;
   if (result->lease == 0 || !leases_find(leases, result->lease, &lease)) return;
@@ -772,7 +781,7 @@ static void add_lease_time(struct apply_result *result, const struct command *co
     result->expires_in_ms = lease_rest_ms(leases->time_ms, lease.deadline_ms);
 }
 
-/* Returns the stored result. `command` can differ from the original command, which produced this result. */
+/* Returns the result that is stored in `record`. `command` may differ from the command that produced this result. */
 static struct apply_result replay(const struct kvsm_state *state, const struct client_record *record,
                                   const struct command *command) {
   struct apply_result result = client_record_result(record);
@@ -781,7 +790,7 @@ static struct apply_result replay(const struct kvsm_state *state, const struct c
   bool has_written = record->reply == CLIENT_REPLY_OK || record->reply == CLIENT_REPLY_LEASED_PUT;
   if (has_written && (command->op == OP_PUT || command->op == OP_CAS)) result.modified = record->last_index;
   if (record->reply == CLIENT_REPLY_OK && !records_have_leases(state))
-    add_version(&result, command, record->last_index);
+    complete_result(&result, command, record->last_index);
   return result;
 }
 
@@ -791,16 +800,16 @@ static struct bytes bytes_from(struct bytes items, size_t at) {
   return bytes_make(items.data + at, items.len - at);
 }
 
-/* Validates up to PART_ITEMS items. Returns true when the validation is complete: after the last item, or after an
- * invalid one. In the latter case, *fault is the error message. */
+/* Validates up to PART_ITEMS items. Returns true after the last item, or after an invalid item. If an item is invalid,
+ * *fault is the error message. */
 static bool validate_part(struct parts *parts, const struct kvsm_state *state, const struct command *command,
                           const char **fault) {
-  struct bytes rest = bytes_from(command->items, parts->checked_bytes);
+  struct bytes rest = bytes_from(command->items, parts->validated_bytes);
   *fault = parts->index == 0 ? command_validate_head(command) : NULL;
   if (*fault == NULL && (command->op == OP_BATCH_PUT_LEASED || command->op == OP_TXN))
     check_item_leases(parts, state, command, rest);
   if (*fault == NULL && rest.len > 0) *fault = command_validate_items(command->op, &rest, PART_ITEMS);
-  parts->checked_bytes = command->items.len - rest.len;
+  parts->validated_bytes = command->items.len - rest.len;
   return *fault != NULL || rest.len == 0;
 }
 
@@ -827,7 +836,7 @@ static void add_current_lease(const struct leases *leases, struct bytes key, str
     versions->expires_in_ms = lease_rest_ms(leases->time_ms, lease.deadline_ms);
 }
 
-/* Reads a key for a transaction. If all results together would become too large, this result has no value. */
+/* Reads a key for a transaction. Omits the value if it would make the results of the transaction too large. */
 static struct txn_result txn_get(struct kvsm *sm, struct bytes key) {
   struct parts *parts = &sm->parts;
   struct key_versions versions;
@@ -874,7 +883,8 @@ static struct apply_result txn_result(const struct kvsm *sm, const struct comman
   return result;
 }
 
-/* Takes a view of the state before a command that needs several parts. Readers see this view until the last part. */
+/* Takes a view of the state before a multi-part command changes it. Readers see this view until the command is
+ * complete. */
 static void keep_before(struct kvsm *sm) {
   if (sm->parts.before != NULL) return;
   get_stats(sm->state, &sm->parts.stats);
@@ -906,7 +916,7 @@ static bool execute_ending(struct kvsm *sm, const struct command *command, struc
   return true;
 }
 
-/* Counts the keys with this prefix, up to `max`. */
+/* Counts the keys that start with `prefix`. Stops counting at `max`. */
 static uint64_t count_prefix(struct kvsm_state *state, struct bytes prefix, uint64_t max) {
   struct kvmap_cursor cursor;
   struct bytes key, value;
@@ -998,7 +1008,7 @@ static bool apply_part(struct kvsm *sm, uint64_t index, const struct command *co
   }
   if (!execute_part(sm, index, command, result)) return false;
   leases_settle(&sm->state->leases);
-  add_version(result, command, index);
+  complete_result(result, command, index);
   add_lease_time(result, command, &sm->state->leases);
   bool is_kept = result->err_code != ERR_BAD_REQUEST && result->err_code != ERR_LEASE_NOT_FOUND;
   if (is_deduped && is_kept) remember(sm, &cursor, old, client, index, command, result);
@@ -1234,8 +1244,8 @@ void kvsm_replace_state(struct kvsm *sm, struct kvsm_state *state) {
   mutex_unlock(&sm->mutex);
 }
 
-/* Frees up to `steps_max` pieces of memory of the current state, then of the retired states. Destroys a retired state
- * after its last snapshot was released. Returns true if there is more to free. */
+/* Frees up to `steps_max` unneeded allocations of the current state, then of the retired states. Destroys a retired
+ * state after its last snapshot was released. Returns true if there is more to free. */
 static bool reclaim(struct kvsm *sm, size_t steps_max) {
   if (state_reclaim(sm->state, false, steps_max)) return true;
   for (struct list *link = sm->retired.next; link != &sm->retired; link = link->next) {

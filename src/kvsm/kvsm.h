@@ -1,17 +1,18 @@
-/* The replicated state machine: the keys with their values and versions, the leases, the last request of each client,
- * the members of the cluster, its access tokens, and the level of its commands.
+/* The replicated state machine. It holds the keys with their values and versions, the leases, the last request of each
+ * client, the cluster members, the access tokens, and the command level. Values are arbitrary bytes; keys are UTF-8
+ * without NUL.
  *
  * It is deterministic: the same commands at the same indices give the same state, digest and snapshot bytes on every
  * node. So it must not depend on time, random numbers, I/O, hash order or pointer order. A mutex protects it, so any
- * thread may call its functions. In a server, other threads only write snapshots and restore them. Values are any
- * bytes; keys are UTF-8 without NUL.
+ * thread may call its functions. In a server, threads other than the loop thread only write and restore snapshots.
  *
- * Repeated requests: a command with a client_id and a seq is applied only if the seq is greater than the client's
- * last seq. Otherwise, the stored result of the last request is returned and nothing changes. The results cas_failed
- * and condition_failed are stored, too. What a transaction has read is not stored. The results bad_request and
- * lease_not_found are not stored, so their seq can be used again. At most DEDUPE_CLIENTS_MAX clients are
- * remembered. Beyond that, the client whose last request is the oldest is forgotten. Commands with different tokens
- * belong to different clients, even if they have the same client_id. */
+ * Retries: a command with a client_id and a seq is applied only if the seq is greater than the client's last seq.
+ * Otherwise, the stored result of the last request is returned and nothing changes.
+ *   - The results cas_failed and condition_failed are stored like successful results.
+ *   - The results bad_request and lease_not_found are not stored, so the client can use that seq again.
+ *   - The values that a transaction has read are not stored.
+ *   - At most DEDUPE_CLIENTS_MAX clients are stored. Beyond that, the client with the oldest last request is evicted.
+ *   - Commands with different tokens belong to different clients, even if they have the same client_id. */
 #ifndef KV_KVSM_KVSM_H
 #define KV_KVSM_KVSM_H
 
@@ -35,8 +36,8 @@ void kvsm_set_clients_max(struct kvsm *sm, uint64_t clients_max);
 
 /* Records the changes of the keys from now on. Call this at most once, before the first command. */
 void kvsm_keep_history(struct kvsm *sm, uint64_t bytes_max);
-/* Returns the latest changes, borrowed; NULL without kvsm_keep_history. Only the thread that applies commands may
- * use the history. */
+/* Returns the history of recent changes, borrowed; NULL if kvsm_keep_history was not called. Only the thread that
+ * applies commands may use the history. */
 const struct history *kvsm_history(struct kvsm *sm);
 
 /* Applies a command at `index`, which must be greater than the last applied index. Borrows `command`. */
@@ -45,7 +46,7 @@ struct apply_result kvsm_apply(struct kvsm *sm, uint64_t index, const struct com
  * call this function again with the same index and command, before anything else is applied. Until it returns true,
  * views, kvsm_get and kvsm_stats return the state before the command, and `result` is not valid. */
 bool kvsm_apply_part(struct kvsm *sm, uint64_t index, const struct command *command, struct apply_result *result);
-/* Returns true if the client of `command` has used its seq already, and sets *out to the stored result. The command
+/* If the client has already used the seq of `command`, sets *out to the stored result and returns true. The command
  * must have a client_id and a seq. */
 bool kvsm_replay(struct kvsm *sm, const struct command *command, struct apply_result *out);
 /* Returns true between the parts of a command. During this time, no snapshot can be taken. */
@@ -79,9 +80,9 @@ uint64_t kvsm_view_bytes(struct kvsm *sm, const struct kvsm_view *view);
 /* Finds a key in a view. Returns false if the key does not exist. *value is borrowed until the view is released.
  * `versions` may be NULL. */
 bool kvsm_view_get(const struct kvsm_view *view, struct bytes key, struct bytes *value, struct key_versions *versions);
-/* A scan returns the keys that start with `prefix` and are greater than `after`, in byte order. It ends after
- * `limit` keys, or when the next key and value would exceed `bytes_max`, but it returns at least one key. After the
- * end, `more` is true if there are further keys. */
+/* A scan returns the keys that start with `prefix` and are greater than `after`, in byte order. It ends after `limit`
+ * keys, or before the total size of the returned keys and values would exceed `bytes_max`. The first key is returned
+ * regardless of its size. When the scan has ended, `more` is true if there are further keys. */
 struct kvsm_scan {
   bool more;
   bool keys_only; /* if true, values do not count towards `bytes_max`; may be set after kvsm_scan_begin */
@@ -106,7 +107,7 @@ bool kvsm_last_seen(struct kvsm *sm, struct bytes client_id, uint64_t *seq);
 /* The last request of a client, the index at which it was applied, and its result. */
 struct kvsm_client {
   struct bytes client_id; /* borrowed during the call of `found` */
-  uint64_t token;         /* number of its access token; 0: none */
+  uint64_t token;         /* number of the client's access token; 0: none */
   uint64_t last_seq;
   uint64_t last_index;
   struct apply_result reply;
@@ -126,8 +127,8 @@ struct kvsm_lease {
 };
 /* Finds a lease, and copies its data to *out. Returns false if the lease does not exist. */
 bool kvsm_lease(struct kvsm *sm, uint64_t lease, struct kvsm_lease *out);
-/* Calls `found`, with the lock held, for the keys of a lease that are greater than `after`, in byte order, until
- * `found` returns false. */
+/* Calls `found` for each key of the lease that is greater than `after`, in byte order. Stops when `found` returns
+ * false. The mutex of the state machine is held during the calls. */
 typedef bool kvsm_found_key(void *context, struct bytes key);
 void kvsm_lease_keys(struct kvsm *sm, uint64_t lease, struct bytes after, kvsm_found_key *found, void *context);
 
@@ -140,12 +141,12 @@ struct kvsm_lease_stats {
 };
 void kvsm_lease_stats(struct kvsm *sm, struct kvsm_lease_stats *out);
 
-/* Copies the applied configuration of the cluster, and returns the index of its command. Without a configuration,
- * out->cluster and the index are 0. */
+/* Copies the applied cluster configuration to *out, and returns the index of the command that set it. If there is no
+ * configuration, out->cluster and the index are 0. */
 uint64_t kvsm_members(struct kvsm *sm, struct members *out);
 
-/* Returns the index of the command that has set the access tokens; 0: none. If this index differs from `known`,
- * replaces the content of `out` with the encoded list (types/tokens.h). */
+/* Returns the index of the command that last set the access tokens; 0: none. If this index differs from `known`,
+ * replaces the content of `out` with the encoded list of tokens (types/tokens.h). */
 uint64_t kvsm_tokens(struct kvsm *sm, uint64_t known, struct buffer *out);
 
 /* The version of `digest` and `keys_digest` in struct kvsm_stats. Only digests of the same version can be compared. */
@@ -196,21 +197,22 @@ bool kvsm_writer_next(struct kvsm_writer *writer, size_t bytes, struct buffer *o
 /* Builds a new state from the bytes of a snapshot. Any thread may do this. */
 struct kvsm_restore;
 struct kvsm_restore *kvsm_restore_begin(void); /* returns owned */
-/* Reads the next bytes, in pieces of any size. Returns STATUS_CORRUPT with a message such as "line 17: ..." if they
- * are not valid, and STATUS_UNSUPPORTED if the snapshot needs a newer version of the program. After an error, only
- * kvsm_restore_abort may be called. */
+/* Reads the next chunk of the snapshot. A chunk can have any size. After an error, only kvsm_restore_abort may be
+ * called. Errors:
+ *   - STATUS_CORRUPT: the bytes are not valid; `err` has a message such as "line 17: ...".
+ *   - STATUS_UNSUPPORTED: the snapshot needs a newer version of the program. */
 enum status kvsm_restore_feed(struct kvsm_restore *restore, struct bytes chunk, struct error *err);
-/* Replaces the state of `sm`. STATUS_CORRUPT: the snapshot is incomplete, and `sm` has not changed. Takes `restore`,
- * even after an error. The old state is freed by kvsm_reclaim. */
+/* Replaces the state of `sm` with the restored state. If the snapshot is incomplete, returns STATUS_CORRUPT and leaves
+ * `sm` unchanged. Takes `restore`, even after an error. The old state is freed by kvsm_reclaim. */
 enum status kvsm_restore_finish(struct kvsm_restore *restore, struct kvsm *sm, struct error *err);
 void kvsm_restore_abort(struct kvsm_restore *restore); /* takes */
 /* Returns true if kvsm_restore_finish will succeed. */
 bool kvsm_restore_complete(const struct kvsm_restore *restore);
-/* Returns the index of the last entry that the snapshot covers; 0 until its first line was read. */
+/* Returns the index of the last entry that the snapshot covers; 0 until the snapshot's header has been read. */
 uint64_t kvsm_restore_index(const struct kvsm_restore *restore);
 
-/* Frees up to `steps_max` pieces of memory that only released snapshots, released views or replaced states needed.
- * Returns true if there is more to free. */
+/* Frees up to `steps_max` allocations that only released snapshots, released views or replaced states needed. Returns
+ * true if there is more to free. */
 bool kvsm_reclaim(struct kvsm *sm, size_t steps_max);
 
 #endif

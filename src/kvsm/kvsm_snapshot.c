@@ -9,21 +9,32 @@
  *   {"client_id":"..","last_seq":N,"last_index":N,"reply":R}    one per client, in byte order
  *   {"keys":N,"clients":N,"last_index":N,"digest":"32 hex digits"}
  *
- * M is a member, in the order of ids: {"id":"..","host":"..","port":N,"number":"X","start":"X","version":N,"level":N,
- * "role":"voter"}. X is a number of 16 hex digits. A state without a configuration has cluster 0 and no members. The
- * level in the first line is the level of commands that the cluster uses (COMMAND_LEVEL).
+ * M is a member: {"id":"..","host":"..","port":N,"number":"X","start":"X","version":N,"level":N,"role":"voter"}.
+ * The members are sorted by id. X is a number written as 16 hex digits. A state without a configuration has cluster 0
+ * and no members. The level in the first line is the level of commands that the cluster uses (COMMAND_LEVEL).
  *
- * If a client has an access token, "token":N follows its client_id. The clients are in the order of client_key_encode.
- * If a lease belongs to an access token, "token":N follows its ttl_ms.
+ * The clients are sorted by their encoded key (client_key_encode). kvsm_state.h defines the digest.
  *
- * If a key has a lease, the last field of its line is "lease":N. If a lease ends with its last key, the last field
- * of its line is "ends_with_keys":true. A value that is not UTF-8 is written as "value_base64". R is {"ok":true},
- * {"ok":true,"lease":N,"ttl_ms":N}, {"ok":true,"lease":N,"expires_in_ms":N},
- * {"ok":true,"deleted":N}, {"ok":true,"deleted":N,"more":true or false}, {"ok":false,"err_code":"cas_failed"} or
- * {"ok":false,"err_code":"condition_failed","modified":N}; for a transaction {"ok":true,"succeeded":true or false}
- * or {"ok":false,"err_code":"condition_failed","condition":N,"modified":N}. kvsm_state.h defines the digest. Each
- * state has exactly one form, and a restore accepts nothing else. The last line repeats the index, so that a change
- * of any single byte is detected. */
+ * Optional fields:
+ *   - If a client has an access token, "token":N follows its client_id.
+ *   - If a lease belongs to an access token, "token":N follows its ttl_ms.
+ *   - If a lease ends with its last key, the last field of its line is "ends_with_keys":true.
+ *   - If a key has a lease, the last field of the key's line is "lease":N.
+ *   - If a value is not UTF-8, "value_base64" replaces "value".
+ *
+ * R is one of:
+ *   {"ok":true}
+ *   {"ok":true,"lease":N,"ttl_ms":N}
+ *   {"ok":true,"lease":N,"expires_in_ms":N}
+ *   {"ok":true,"deleted":N}
+ *   {"ok":true,"deleted":N,"more":true or false}
+ *   {"ok":false,"err_code":"cas_failed"}
+ *   {"ok":false,"err_code":"condition_failed","modified":N}
+ *   {"ok":true,"succeeded":true or false}                                    for a transaction
+ *   {"ok":false,"err_code":"condition_failed","condition":N,"modified":N}    for a transaction
+ *
+ * Each state has exactly one encoding, and a restore accepts no other. The last line repeats the last_index of the
+ * header, so that a change of any single byte is detected. */
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -203,8 +214,8 @@ void kvsm_writer_begin(struct kvsm_writer *writer, const struct kvsm_snapshot *s
   *writer = (struct kvsm_writer){.snapshot = snapshot, .next = KVSM_WRITE_HEADER};
 }
 
-/* Writes the next lines, usually one. Writes only the beginning of a line with a long value. Returns false after the
- * last line. */
+/* Writes the next lines, usually one. If a line has a long value, writes only the beginning of that line. Returns false
+ * after the last line. */
 static bool append_line(struct kvsm_writer *writer, struct buffer *out) {
   const struct kvsm_snapshot *snapshot = writer->snapshot;
   struct bytes key, value;
@@ -350,7 +361,7 @@ static bool has_short_escape(uint8_t control) {
   return control >= '\b' && control <= '\r' && control != '\v';
 }
 
-/* Reads the digits of an escape \u00xx, in lower case. Refuses bytes that have a short escape. */
+/* Reads the lower-case hex digits of an escape \u00xx. Rejects bytes that have a short escape, such as \n. */
 static bool take_control(struct line *line, uint8_t *out) {
   if (!line_take_text(line, "00") || line->end - line->at < 2) return false;
   uint8_t high = line->at[0];
@@ -399,7 +410,8 @@ static bool line_take_string(struct line *line, struct buffer *scratch, struct b
   return true;
 }
 
-/* Reads a base64 string into `scratch`. Refuses bytes that are valid UTF-8, because these are written as a string. */
+/* Decodes a base64 string into `scratch`. Rejects a value that is valid UTF-8, because such a value must be written as
+ * a plain string. */
 static bool line_take_base64(struct line *line, struct buffer *scratch, struct bytes *out) {
   if (!line_take_text(line, "\"")) return false;
   const uint8_t *first = line->at;
@@ -529,7 +541,7 @@ static const char *read_header(struct kvsm_restore *restore, struct line *line) 
 
 static const char *read_tokens(struct kvsm_restore *restore, struct line *line) {
   uint64_t index;
-  if (restore->phase != PHASE_TOKENS) return "tokens_index: expected directly after the header";
+  if (restore->phase != PHASE_TOKENS) return "tokens_index: expected this line directly after the header";
   if (!line_take_number(line, restore->state->last_applied, &index) || index == 0)
     return "tokens_index: expected a number from 1 to the last_index of the header";
   if (!line_take_text(line, ",\"tokens\":\"")) return "tokens: is missing";
@@ -547,7 +559,7 @@ static const char *read_tokens(struct kvsm_restore *restore, struct line *line) 
 
 static const char *read_time(struct kvsm_restore *restore, struct line *line) {
   uint64_t time_ms;
-  if (restore->phase > PHASE_TIME) return "time_ms: expected before the leases and keys";
+  if (restore->phase > PHASE_TIME) return "time_ms: expected this line before the leases and keys";
   if (!line_take_number(line, INT64_MAX, &time_ms) || time_ms == 0) return "time_ms: expected a positive number";
   if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
   leases_advance(&restore->state->leases, time_ms);
@@ -570,7 +582,7 @@ static const char *read_lease(struct kvsm_restore *restore, struct line *line) {
   if (!line_take_number(line, INT64_MAX, &id) || id <= restore->last_lease)
     return "lease: expected a greater number than in the previous line";
   if (id < LEASE_FURTHER && id > restore->state->last_applied)
-    return "lease: was granted after the last_index of the header";
+    return "lease: expected a lease that was granted at or before the last_index of the header";
   if (!line_take_text(line, ",\"deadline_ms\":") || !line_take_number(line, INT64_MAX, &lease.deadline_ms))
     return "deadline_ms: expected a number";
   if (!line_take_text(line, ",\"ttl_ms\":") || !line_take_number(line, LEASE_TTL_MS_MAX, &lease.ttl_ms) ||
@@ -724,7 +736,7 @@ static const char *read_client(struct kvsm_restore *restore, struct line *line) 
   if (!is_next(state->clients, key)) return "client_id: expected a greater id than in the previous line";
   const char *fault = read_record(line, state->last_applied, &record);
   if (fault != NULL) return fault;
-  if (kvmap_count(state->clients) == DEDUPE_CLIENTS_MAX) return "client_id: there are more than 1000000 clients";
+  if (kvmap_count(state->clients) == DEDUPE_CLIENTS_MAX) return "client_id: expected at most 1000000 clients";
   if (!add_index(state, record.last_index, key)) return "last_index: another client has the same last_index";
   uint8_t encoded[CLIENT_RECORD_BYTES_MAX];
   kvsm_state_append(state, STATE_CLIENTS, key, bytes_make(NULL, 0), client_record_encode(&record, encoded));
@@ -778,7 +790,8 @@ static void shrink_scratch(struct buffer *scratch) {
   if (scratch->capacity > KEEP_BYTES) buffer_shrink(scratch, KEEP_BYTES);
 }
 
-/* Reads the chunk up to its first newline, or all of it. Returns NULL, or an error message. */
+/* Reads the chunk up to its first newline, or the whole chunk if it has no newline. Returns NULL, or an error
+ * message. */
 static const char *feed_line(struct kvsm_restore *restore, struct bytes *chunk) {
   const uint8_t *newline = memchr(chunk->data, '\n', chunk->len);
   struct bytes text = bytes_make(chunk->data, newline == NULL ? chunk->len : (size_t)(newline - chunk->data));

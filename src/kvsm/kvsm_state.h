@@ -1,7 +1,7 @@
 /* The data of the state machine: the tables of keys and clients, the leases, the members, the access tokens, the
  * command level, the digest of all these, and the last applied index. Only kvsm.c and kvsm_snapshot.c use this header.
- * The functions below take no lock: the state machine calls them with its mutex held, and a restore is the only user of
- * its new state.
+ * The functions below take no lock. The state machine calls them with its mutex held. A restore needs no lock, because
+ * nothing else uses the state that it builds.
  *
  * The digest is the sum modulo 2^128 of XXH3-128 over
  *   each entry    the bytes of the key, its versions and its value     seed: 1 << 32 | length of the key
@@ -10,8 +10,9 @@
  *   the level     u32                                                  seed: 4 << 32
  *   the leases    see kvsm/leases.h                                    seeds: 5 << 32 to 7 << 32
  *   the tokens    u64 tokens_index, the encoded list (types/tokens.h)  seed: 8 << 32
- * The seed distinguishes the tables, and marks the end of the key. A sum does not depend on the order, and single
- * entries can be added and subtracted. When this definition changes, KVSM_DIGEST_VERSION must change, too. */
+ * The seed distinguishes the tables, and marks the end of the key. The digest is a sum so that it does not depend on
+ * the order of the entries, and can be updated for a single entry. When this definition changes, KVSM_DIGEST_VERSION
+ * must change, too. */
 #ifndef KV_KVSM_KVSM_STATE_H
 #define KV_KVSM_KVSM_STATE_H
 
@@ -46,9 +47,11 @@ struct client_record {
   uint64_t lease_ms;  /* LEASE: `ttl_ms` of the result; LEASED_PUT: `expires_in_ms`; otherwise 0 */
 };
 
-/* The size of an encoded client_record: u64 last_seq, u64 last_index, u8 reply, u64 number, little endian. After
- * TXN_FAILED, u32 condition follows; after LEASE and LEASED_PUT, u64 lease_ms. All other records have the same size, so
- * they are overwritten in place. */
+/* The size of an encoded client_record. Its fields are little endian: u64 last_seq, u64 last_index, u8 reply, u64
+ * number. Some replies have one more field:
+ *   - TXN_FAILED: u32 condition
+ *   - LEASE and LEASED_PUT: u64 lease_ms
+ * The records of all other replies have the same size, so they are overwritten in place. */
 enum { CLIENT_RECORD_BYTES = 25, CLIENT_RECORD_BYTES_MAX = 33 };
 
 /* Encodes the record into `out`, and returns the used part of `out`. */
@@ -56,7 +59,8 @@ struct bytes client_record_encode(const struct client_record *record, uint8_t ou
 struct client_record client_record_decode(struct bytes encoded);
 
 /* The key of a client is its client_id. If the client has a token, the byte 0xff and the u64 number of the token
- * follow. A client_id is UTF-8, which never contains 0xff, so no client can choose a client key of another token. */
+ * follow. A client_id is UTF-8, which never contains 0xff. So a client cannot forge the key of a client that has a
+ * different token. */
 enum { CLIENT_KEY_BYTES_MAX = CLIENT_ID_BYTES_MAX + 9 };
 /* Encodes the key of a client. Returns a view of `client_id` or of `out`. `token` is 0 for a client without a token. */
 struct bytes client_key_encode(struct bytes client_id, uint64_t token, uint8_t out[CLIENT_KEY_BYTES_MAX]);
@@ -68,7 +72,8 @@ struct bytes client_key_decode(struct bytes key, uint64_t *token);
 enum { KEY_VERSIONS_BYTES = 16 };
 
 void key_versions_encode(struct key_versions versions, uint8_t out[KEY_VERSIONS_BYTES]);
-/* Splits a value of the map into the versions and the value of the key. `versions` may be NULL. */
+/* Splits a value that is stored in `entries`: sets *versions, and returns the value of the key. `versions` may be
+ * NULL. */
 struct bytes key_versions_split(struct bytes stored, struct key_versions *versions);
 
 /* The tables of the state. Each value is also the upper half of the seed for that table's digest. */
@@ -85,9 +90,9 @@ struct kvsm_state {
   struct hash128 keys_digest; /* digest of `entries` */
   struct hash128 rest_digest; /* digest of `clients`, `members`, `level` and `tokens` */
   struct members members;     /* the configuration of the cluster; cluster 0: none yet */
-  uint64_t members_index;     /* log index of the command that has set `members`; 0: none */
+  uint64_t members_index;     /* log index of the command that last set `members`; 0: none */
   struct buffer tokens;       /* the encoded list of access tokens (types/tokens.h) */
-  uint64_t tokens_index;      /* log index of the command that has set `tokens`; 0: none */
+  uint64_t tokens_index;      /* log index of the command that last set `tokens`; 0: none */
   uint32_t level;             /* level of the commands that the cluster uses; 1 at first */
   uint64_t last_applied;
   uint64_t snapshots_count; /* number of snapshots that are not released yet */

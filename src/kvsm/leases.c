@@ -231,7 +231,7 @@ bool leases_first_key(struct leases *leases, uint64_t id, struct bytes *key) {
 
 struct leases_snapshot leases_snapshot_take(struct leases *leases) {
   struct leases_snapshot snapshot = {.time_ms = leases->time_ms};
-  /* Without leases, the maps get no snapshot, so that later changes need not copy nodes. */
+  /* If there are no leases, no snapshot of the maps is taken, so that later changes need not copy nodes. */
   if (kvmap_count(leases->maps[LEASES_BY_ID]) == 0) return snapshot;
   snapshot.by_id = kvmap_snapshot_take(leases->maps[LEASES_BY_ID]);
   snapshot.of_keys = kvmap_snapshot_take(leases->maps[LEASES_OF_KEYS]);

@@ -1,12 +1,13 @@
 /* Leases: the part of the state that deletes keys after some time.
  *
- * The CLUSTER TIME is a number of milliseconds that only entries of the log advance (OP_TIME), so all members have the
- * same time after the same entry. A LEASE has a deadline in cluster time, and any number of keys up to a limit. A key
- * has at most one lease. When the deadline has passed, one of the next OP_TIME commands ends the lease and deletes its
- * keys. Until then, a renewal succeeds. A lease that was granted by a write with `ttl_ms` also ends when it loses its
- * last key.
+ * The CLUSTER TIME is a clock in milliseconds. Only log entries (OP_TIME) advance it, so all members have the same time
+ * after the same entry. A LEASE has a deadline in cluster time, and a limited number of keys. A key has at most one
+ * lease. When the deadline has passed, one of the next OP_TIME commands ends the lease and deletes its keys. Until that
+ * command is applied, the lease can still be renewed. A lease that was granted by a write with `ttl_ms` also ends when
+ * it loses its last key.
  *
- * A lease can belong to an access token. For commands with other tokens, it does not exist (command_lease_owner).
+ * A lease can belong to an access token. Commands with a different token treat the lease as nonexistent
+ * (command_lease_owner).
  *
  * The digest is the sum modulo 2^128 of XXH3-128 over
  *   each lease             u64 lease, big endian; its record     seed: 5 << 32 | 8
@@ -36,8 +37,8 @@ struct leases {
   struct kvmap *maps[LEASE_MAPS];
   uint64_t time_ms; /* the cluster time */
   struct hash128 digest;
-  /* The numbers (u64) of leases that have lost their last key. Each ends unless the same command gives it another
-   * key. */
+  /* The numbers (u64) of leases that have lost their last key. Such a lease ends unless the current command attaches a
+   * key to it again. */
   struct buffer emptied;
   struct buffer scratch;
 };
@@ -56,13 +57,13 @@ void leases_advance(struct leases *leases, uint64_t elapsed_ms);
 
 /* Finds a lease, and copies it to *out, unless `out` is NULL. Returns false if the lease does not exist. */
 bool leases_find(const struct leases *leases, uint64_t lease, struct lease *out);
-/* Adds a lease, without keys. */
+/* Adds a lease that has no keys yet. */
 void leases_add(struct leases *leases, uint64_t id, const struct lease *lease);
 /* Grants a lease that ends `ttl_ms` from now. */
 void leases_grant(struct leases *leases, uint64_t id, uint64_t ttl_ms, bool ends_with_keys, uint64_t owner);
 /* Restarts the TTL of a lease. Returns false if the lease does not exist. */
 bool leases_renew(struct leases *leases, uint64_t id);
-/* Removes a lease without keys. Does nothing if the lease does not exist. */
+/* Removes a lease, which must have no keys. Does nothing if the lease does not exist. */
 void leases_remove(struct leases *leases, uint64_t id);
 /* Finds the lease with the earliest deadline. Returns false if there are no leases. */
 bool leases_first(const struct leases *leases, uint64_t *id, uint64_t *deadline_ms);
@@ -78,8 +79,8 @@ void leases_detach(struct leases *leases, struct bytes key);
 /* Finds the first key of a lease, in byte order. Returns false if the lease has no keys. *key is borrowed until the
  * next change. */
 bool leases_first_key(struct leases *leases, uint64_t id, struct bytes *key);
-/* leases_seek_key moves the cursor to the first key of a lease that is greater than `after`. leases_next_key returns
- * the key at the cursor, and moves to the next one in byte order. At the end, it returns false. */
+/* leases_seek_key moves the cursor to the lease's first key that is greater than `after`. leases_next_key returns the
+ * key at the cursor, and moves to the next key in byte order. It returns false after the lease's last key. */
 void leases_seek_key(struct leases *leases, uint64_t id, struct bytes after, struct kvmap_cursor *cursor);
 bool leases_next_key(struct kvmap_cursor *cursor, uint64_t id, struct bytes *key);
 

@@ -26,8 +26,8 @@ void histogram_add(struct histogram *histogram, uint64_t us) {
 }
 
 /* Estimates the duration at `rank` (1 to `count`) in a bucket that has `count` durations. The result is never greater
- * than the largest duration of the histogram. */
-static uint64_t within(const struct histogram *histogram, size_t bucket, uint64_t rank, uint64_t count) {
+ * than the largest duration in the histogram. */
+static uint64_t estimate_in_bucket(const struct histogram *histogram, size_t bucket, uint64_t rank, uint64_t count) {
   uint64_t low = bucket == 0 ? 0 : histogram_bounds_us[bucket - 1];
   uint64_t high = bucket < HISTOGRAM_BOUNDS_COUNT ? histogram_bounds_us[bucket] : histogram->max_us;
   if (high > histogram->max_us) high = histogram->max_us;
@@ -40,7 +40,7 @@ uint64_t histogram_quantile_us(const struct histogram *histogram, uint32_t permi
   if (rank == 0) rank = 1;
   for (size_t bucket = 0; bucket <= HISTOGRAM_BOUNDS_COUNT; bucket++) {
     uint64_t count = histogram->buckets[bucket];
-    if (rank <= count) return within(histogram, bucket, rank, count);
+    if (rank <= count) return estimate_in_bucket(histogram, bucket, rank, count);
     rank -= count;
   }
   return 0;

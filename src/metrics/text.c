@@ -71,7 +71,7 @@ static void put_number(struct buffer *out, const char *name, const char *suffix,
   put_sample(out, name, suffix, labels, text);
 }
 
-/* Converts microseconds to a text in seconds: 1500 becomes 0.0015. */
+/* Formats microseconds as seconds: 1500 becomes 0.0015. */
 static const char *seconds_text(uint64_t us, char text[SECONDS_CHARS_MAX]) {
   int len =
       snprintf(text, SECONDS_CHARS_MAX, "%llu.%06u", (unsigned long long)(us / US_PER_S), (unsigned)(us % US_PER_S));
@@ -90,7 +90,7 @@ void metrics_seconds(struct buffer *out, const char *name, const struct metric_l
   put_sample(out, name, "", labels, seconds_text(us, text));
 }
 
-/* Copies the labels. Returns the position after the last copy, where the caller stores the label `le`. */
+/* Copies the labels. Returns the element after the last copied label; the caller stores the label `le` there. */
 static struct metric_label *copy_labels(struct metric_label *to, const struct metric_label *labels) {
   size_t count = 0;
   for (; labels != NULL && labels[count].name != NULL; count++) {

@@ -1,5 +1,5 @@
-/* A hash table contains all operations by number, and doubles when it is full. A list contains the finished
- * operations. All results are kept for the same time, so the list is ordered by expiry. */
+/* A hash table contains all operations, keyed by number, and doubles in size when it is full. A list contains the
+ * finished operations. All results are kept for the same duration, so the list is ordered by expiry time. */
 #include "opcache/opcache.h"
 
 #include <pthread.h>
@@ -11,8 +11,8 @@
 
 enum {
   BUCKETS_MIN = 64,
-  /* Number of expired results that opcache_reserve frees. It is greater than 1, so expired results do not
-   * accumulate. */
+  /* Maximum number of expired results that one opcache_reserve frees. It is greater than 1, so that expired results do
+   * not accumulate. */
   EXPIRED_PER_RESERVE = 2
 };
 
@@ -44,7 +44,8 @@ static struct operation **bucket_of(const struct opcache *cache, uint64_t number
   return &cache->buckets[number & (cache->buckets_count - 1)];
 }
 
-/* Returns the link that points to the operation, or the end of its chain if it does not exist. */
+/* Returns the link that points to the operation. If there is no such operation, returns the NULL link at the end of the
+ * bucket's chain. */
 static struct operation **find_link(const struct opcache *cache, uint64_t number) {
   struct operation **link = bucket_of(cache, number);
   while (*link != NULL && (*link)->number != number)
@@ -78,7 +79,7 @@ static uint64_t bytes_of_count(uint64_t count, uint64_t buckets_count) {
 }
 
 /* Returns the largest number of operations that fit into `bytes_max`, together with their buckets. */
-static uint64_t count_of_bytes(uint64_t bytes_max) {
+static uint64_t operations_that_fit(uint64_t bytes_max) {
   uint64_t count = 0;
   for (uint64_t buckets = BUCKETS_MIN; bytes_of_count(count + 1, buckets) <= bytes_max; buckets *= 2) {
     count = (bytes_max - bytes_of_count(0, buckets)) / sizeof(struct operation);
@@ -130,7 +131,7 @@ struct opcache *opcache_create(const struct opcache_limits *limits) {
   struct opcache *cache = xcalloc(1, sizeof *cache);
   CHECK(pthread_mutex_init(&cache->mutex, NULL) == 0);
   cache->limits = *limits;
-  uint64_t fitting = count_of_bytes(limits->bytes_max);
+  uint64_t fitting = operations_that_fit(limits->bytes_max);
   if (fitting < limits->ops_max) cache->limits.ops_max = fitting;
   cache->buckets_count = BUCKETS_MIN;
   cache->buckets = xcalloc(cache->buckets_count, sizeof cache->buckets[0]);

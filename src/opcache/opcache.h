@@ -1,9 +1,9 @@
-/* Keeps the results of asynchronous writes, by number. They are only in memory: they are not replicated, and a
- * restart loses them.
+/* Keeps the results of asynchronous writes, keyed by operation number. The results are only in memory: they are not
+ * replicated, and a restart loses them.
  *
- * An operation is pending from opcache_reserve to opcache_finish. Then its result can be found for ttl_ms.
+ * An operation is pending from opcache_reserve to opcache_finish. Its result is then available for ttl_ms.
  *
- * The caller passes in the time, which must not go back. Any thread may call these functions. */
+ * The caller passes in the current time, which must never decrease. Any thread may call these functions. */
 #ifndef KV_OPCACHE_OPCACHE_H
 #define KV_OPCACHE_OPCACHE_H
 
@@ -35,8 +35,10 @@ struct opcache;
 struct opcache *opcache_create(const struct opcache_limits *limits); /* returns owned */
 void opcache_destroy(struct opcache *cache);
 
-/* Creates a pending operation. `client` is the hash of the client, less than CLIENT_HASHES. Returns STATUS_TOO_MANY if
- * this client has too many operations (exceeds_share), and otherwise STATUS_OVERLOADED if the cache is full. */
+/* Creates a pending operation. `client` is the hash of the client, less than CLIENT_HASHES. Errors, in the order in
+ * which they are checked:
+ * - STATUS_TOO_MANY: this client has too many operations (exceeds_share).
+ * - STATUS_OVERLOADED: the cache is full. */
 enum status opcache_reserve(struct opcache *cache, uint32_t client, uint64_t now_ms, uint64_t *number);
 /* Removes a pending operation whose number was not given to a client. */
 void opcache_release(struct opcache *cache, uint64_t number);
@@ -44,9 +46,10 @@ void opcache_release(struct opcache *cache, uint64_t number);
 void opcache_set_owner(struct opcache *cache, uint64_t number, uint64_t owner);
 void opcache_finish(struct opcache *cache, uint64_t number, const struct apply_result *result, uint64_t index,
                     uint64_t now_ms);
-/* Finds an operation, which can still be pending. Sets `out` only if it returns OPCACHE_FOUND. */
+/* Finds a pending or finished operation. Sets `out` only if the return value is OPCACHE_FOUND. */
 enum opcache_found opcache_find(struct opcache *cache, uint64_t number, uint64_t now_ms, struct op_result *out);
-void opcache_expire(struct opcache *cache, uint64_t now_ms, uint64_t steps); /* frees up to `steps` old results */
+/* Frees up to `steps` expired results. */
+void opcache_expire(struct opcache *cache, uint64_t now_ms, uint64_t steps);
 void opcache_metrics(struct opcache *cache, struct opcache_metrics *out);
 
 #endif

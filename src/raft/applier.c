@@ -2,8 +2,9 @@
 
 #include "base/check.h"
 
-/* Applies an entry. Returns false if the entry is not applied completely, which has two possible causes. If the time
- * slice has ended, the next turn continues. If only a newer version understands the entry, the node has failed. */
+/* Applies an entry. Returns false if the entry is not applied completely, for one of these reasons:
+ * - The time slice has ended. The next turn continues with this entry.
+ * - Only a newer version of the program understands the entry. The node is then marked as failed. */
 static bool apply_entry(struct applier *applier, const struct log_entry *entry) {
   struct raft_context *context = applier->context;
   struct apply_result result = {.ok = true, .err_msg = ""};

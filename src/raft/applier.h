@@ -9,7 +9,8 @@ struct applier {
   struct raft_context *context;
   struct proposals *proposals;
   struct digests *digests;
-  /* Committed entries, copied from the log, because `done` of a write must not run while the log is locked. */
+  /* Committed entries. They are copied from the log, because the `done` callback of a write must not run while the log
+   * is locked. */
   struct buffer entries;
   size_t applied_bytes;
   struct command command; /* the command that is being applied; borrows from `entries` */
@@ -17,8 +18,8 @@ struct applier {
 };
 
 void applier_run(struct applier *applier);
-/* Skips the entries up to `index`. Their waiting writes end with STATUS_TIMEOUT. Call this when a snapshot of these
- * entries has replaced the state. */
+/* Skips the entries up to `index`. Writes that wait for these entries end with STATUS_TIMEOUT. Call this when a
+ * snapshot that covers these entries has replaced the state. */
 void applier_jump(struct applier *applier, uint64_t index);
 
 #endif

@@ -22,15 +22,20 @@ enum {
   NODE_REMOTE_READS_MAX = 1024,
   NODE_HELD_MAX = 4096,           /* maximum number of messages that wait for the disk; further ones are dropped */
   NODE_APPLY_BYTES_MAX = 1 << 20, /* maximum size of the entries that the applier copies from the log at once */
-  NODE_SLICE_US = 2000,           /* time limit per turn for applying entries; completing reads has the same limit */
-  NODE_SWEEP_MS = 20,             /* interval between two searches for requests whose deadline has passed */
-  NODE_RETRY_MS_MIN = 1000,       /* the shortest wait before a failed snapshot is taken or received again */
-  NODE_RETRY_MS_MAX = 600000,     /* the longest wait before a failed snapshot is taken or received again */
-  NODE_RETRY_BYTES_PER_MS = 1024, /* maximum average rate at which failing snapshots write to the disk */
-  NODE_SPACE_MIN = 1 << 20,       /* minimum space in the log that a node with a full disk needs to accept entries */
-  NODE_TIMED_BATCHES_MAX = 1024,  /* maximum number of uncommitted batches whose duration is measured */
-  NODE_LEADERLESS_TIMEOUTS = 4,   /* number of election timeouts without a leader after which a node ends its watches */
-  NODE_READY_LAG_MAX = 4096       /* maximum number of entries by which a ready node may lag */
+  /* Time limit per turn for applying entries, and separately for completing reads. */
+  NODE_SLICE_US = 2000,
+  NODE_SWEEP_MS = 20,         /* interval between two searches for requests whose deadline has passed */
+  NODE_RETRY_MS_MIN = 1000,   /* the shortest wait before a failed snapshot is taken or received again */
+  NODE_RETRY_MS_MAX = 600000, /* the longest wait before a failed snapshot is taken or received again */
+  /* Limits the average rate at which retries of a failed snapshot write to the disk. */
+  NODE_RETRY_BYTES_PER_MS = 1024,
+  /* Minimum free log space that a node needs to accept entries again after its disk was full. */
+  NODE_SPACE_MIN = 1 << 20,
+  /* Maximum number of uncommitted batches whose commit latency is measured. */
+  NODE_TIMED_BATCHES_MAX = 1024,
+  /* A node ends its watches after this many election timeouts without a leader. */
+  NODE_LEADERLESS_TIMEOUTS = 4,
+  NODE_READY_LAG_MAX = 4096 /* maximum number of entries by which a ready node may lag */
 };
 
 struct raft_context {
@@ -44,8 +49,9 @@ struct raft_context {
   struct members members;
   struct node_address addresses[MEMBERS_MAX]; /* addresses of `members`, in the same order (membership.c) */
   uint64_t now_ms;
-  uint64_t last_applied;         /* index of the last applied entry; the applier sets it */
-  uint64_t level;                /* leader: the highest command level that its log may contain (membership.c) */
+  uint64_t last_applied; /* index of the last applied entry; the applier sets it */
+  /* Leader: the highest command level that the log may contain (membership.c). */
+  uint64_t level;
   struct snapshot_mark snapshot; /* the newest snapshot that the storage has recorded; the snapshot taker sets it */
   uint64_t snapshot_bytes;       /* the size of the newest snapshot; 0: unknown */
   bool failed;                   /* the node has failed: it no longer writes or acknowledges anything */
@@ -64,23 +70,24 @@ const struct raft_output *raft_context_step(struct raft_context *context, struct
 /* Appends `count` new entries to the log of a leader. `entries` contains the encoded entries; their terms are ignored.
  * Returns the index of the first one, or 0 if this node cannot append entries. */
 uint64_t raft_context_propose(struct raft_context *context, uint32_t count, struct bytes entries);
-/* Appends a command of the leader itself to its log. `members` is the new configuration in the command; NULL: none.
- * Returns the index of the entry; 0 if this node cannot append the command now. */
+/* Appends a command that the leader itself has created to the log. `members` is the new configuration in the command;
+ * NULL: none. Returns the index of the entry; 0 if this node cannot append the command now. */
 uint64_t raft_context_write(struct raft_context *context, const struct command *command,
                             const struct raft_members *members);
-/* Returns true if the disk has no space for the log, and no snapshot will free any soon. */
+/* Returns true if the disk has no space for the log, and no snapshot will free space soon. */
 bool raft_context_disk_is_full(struct raft_context *context);
-/* Returns a message from this node. The caller must set the fields that belong to `type`. */
+/* Returns a new message with this node as its sender. The caller must set the fields that are specific to `type`. */
 struct raft_message raft_context_message(const struct raft_context *context, enum raft_message_type type, uint64_t to);
 /* Replies to the request that `token` identifies; ignores a NULL token. If `message` is NULL, the reply is empty. */
 void raft_context_reply(const struct raft_context *context, void *token, const struct raft_message *message);
-/* Stops the node permanently, because its storage has failed, or must not be used (`refused`). */
+/* Stops the node permanently, because its storage has failed or its data directory must not be used (`refused`). */
 void raft_context_fail(struct raft_context *context);
 /* Appends the encoded log entries first .. last to `out`. The errors are those of log_store_ops.read_range. */
 enum status raft_context_read_entries(struct raft_context *context, uint64_t first, uint64_t last, struct buffer *out);
 
-/* Decodes a command of the log. STATUS_UNSUPPORTED: only a newer version understands it; `why` is the error message.
- * STATUS_INVALID: these bytes are not a command; `why` is not set. */
+/* Decodes a command from the log. Errors:
+ * - STATUS_UNSUPPORTED: only a newer version of the program understands the command; `why` is the error message.
+ * - STATUS_INVALID: the bytes are not a command; `why` is not set. */
 enum status raft_context_decode(const struct raft_context *context, struct bytes encoded, struct command *out,
                                 char why[COMMAND_REASON_MAX]);
 

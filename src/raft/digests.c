@@ -3,8 +3,8 @@
 #include "base/log.h"
 
 static const char different_state[] =
-    "the state of this node differs from that of most members, so its memory, disk or program is faulty; replace the "
-    "machine, or check it and start the node with an empty data directory";
+    "the state of this node differs from that of most members, so this node has faulty memory, a faulty disk or a bug; "
+    "replace the machine, or check the machine and start the node with an empty data directory";
 
 enum { DIGEST_VERSION_BITS = 8, DIGEST_BITS = 64 - DIGEST_VERSION_BITS };
 
@@ -39,7 +39,8 @@ void digests_fill(const struct digests *digests, struct raft_message *message) {
   }
 }
 
-/* Returns the number of voters with the digest `wanted`. Sets *known to the number of known digests for its index. */
+/* Returns the number of voters whose digest equals `wanted`. Sets *known to the number of voters whose digest at
+ * wanted->index is known and comparable. */
 static uint32_t count_equal(const struct digests *digests, const struct state_digest *wanted, uint32_t *known) {
   const struct raft *core = &digests->context->core;
   uint32_t equal = 0;

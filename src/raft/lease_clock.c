@@ -4,7 +4,7 @@
 
 enum { ENTRY_BYTES_MAX = 64 }; /* upper limit for the size of an encoded OP_TIME */
 
-/* Starts to count the time when this node has become the leader. Returns whether it leads. */
+/* Starts counting time if this node has just become the leader. Returns whether this node leads. */
 static bool begin_term(struct lease_clock *clock) {
   const struct raft_context *context = clock->context;
   uint64_t term = raft_leads(&context->core) ? context->core.hard_state.term : 0;
@@ -28,8 +28,8 @@ void lease_clock_count(struct lease_clock *clock) {
   if (begin_term(clock) && clock->context->now_ms > clock->counted_ms) write_time(clock);
 }
 
-/* Returns whether this leader accepts writes. A leader that refuses writes counts no time, because clients cannot
- * renew their leases. */
+/* Returns whether this leader accepts writes. A leader that refuses writes does not advance the cluster time, because
+ * clients cannot renew their leases. */
 static bool accepts_writes(const struct raft_context *context) {
   struct raft_storage *storage = context->storage;
   return !context->failed && raft_leads(&context->core) && context->core.transfer_to == RAFT_NONE &&

@@ -32,7 +32,7 @@ void member_request_deinit(struct member_request *request) {
 
 /* ---- beginning ---- */
 
-/* Runs the checks that also apply to a repeated request. Returns the refusal; its err_code is 0 if all checks pass. */
+/* Runs the checks that apply to new requests and to retries. Returns the refusal; err_code is 0 if all checks pass. */
 static struct apply_result check(const struct member_request *request, const struct member_change *change) {
   const struct raft_context *context = request->context;
   bool keeps_leader = change->kind == MEMBER_LEAD && strcmp(change->at.id, context->options.self.id) == 0;
@@ -42,7 +42,7 @@ static struct apply_result check(const struct member_request *request, const str
   if (context->core.config.has_fixed_leader && !keeps_leader)
     return refusal(ERR_BAD_REQUEST, "the members of a cluster with a fixed leader cannot change");
   if (!list_empty(&request->waits))
-    return refusal(ERR_CHANGE_IN_PROGRESS, "another change of the members is in progress; try again when it is done");
+    return refusal(ERR_CHANGE_IN_PROGRESS, "another membership change is in progress; try again when it is done");
   return refusal(ERR_NONE, "");
 }
 
@@ -104,8 +104,8 @@ static bool is_same_address(const struct node_address *a, const struct node_addr
   return a->port == b->port && strcmp(a->host, b->host) == 0;
 }
 
-/* Returns whether the node at the address in the request has replied. Until then, sends RAFT_HELLO to this address
- * repeatedly, because messages can be lost. */
+/* Returns whether the node at the requested address has replied. Until that node replies, sends RAFT_HELLO to the
+ * address repeatedly, because messages can be lost. */
 static bool has_found_node(struct member_request *request) {
   const struct raft_context *context = request->context;
   if (request->found.number != 0) return true;
@@ -135,7 +135,7 @@ void member_request_meet(struct member_request *request, const struct raft_messa
   if (identity->as.identity.program.level < context->level) {
     refuse(request, ERR_UNSUPPORTED,
            "the node at this address runs an old version, which does not understand all commands of the cluster; "
-           "install the same version as on the members");
+           "install the version that the members run");
     return;
   }
   request->found = (struct member){.at = at, .number = identity->from, .start = identity->start};
@@ -143,9 +143,9 @@ void member_request_meet(struct member_request *request, const struct raft_messa
   request->found.role = request->change.role == MEMBER_READER ? MEMBER_READER : MEMBER_LEARNER;
 }
 
-/* Begins a read round, if this request has none yet. A reply to this round shows that the member was still running
- * after the request began. The time of its last reply cannot show this, because the core moves this time forward
- * after a pause of the leader. */
+/* Begins a read round if this request has none yet, and returns whether the request has a round. A member that replies
+ * to this round was still running after the request began. The member's contact_ms cannot prove this, because the core
+ * moves contact_ms forward after a pause of the leader. */
 static bool has_round(struct member_request *request) {
   if (request->round > 0) return true;
   const struct raft_output *out = raft_context_step(request->context, (struct raft_event){.type = RAFT_EVENT_READ});
@@ -169,7 +169,7 @@ static bool add(struct member_request *request, struct members *next) {
   const struct member_change *change = &request->change;
   const struct member *member = members_find(next, change->at.id);
   if (member == NULL && next->count == MEMBERS_MAX) {
-    refuse(request, ERR_TOO_LARGE, "the cluster has 16 members, which is the limit; remove one first");
+    refuse(request, ERR_TOO_LARGE, "the cluster has 16 members, which is the limit; remove a member first");
     return false;
   }
   bool is_found = has_found_node(request);
@@ -192,7 +192,8 @@ static bool add(struct member_request *request, struct members *next) {
 
 /* ---- removing ---- */
 
-/* Returns whether a majority of the other voters has replied to a read round that began after the request. */
+/* Returns whether a majority of the voters other than `member` has replied to a read round that began after the request
+ * arrived. */
 static bool can_do_without(struct member_request *request, const struct member *member) {
   const struct raft *core = &request->context->core;
   if (!has_round(request)) return false;
@@ -209,7 +210,7 @@ static bool can_do_without(struct member_request *request, const struct member *
 /* ---- transferring the leadership ---- */
 
 /* Transfers the leadership, because a leader neither removes itself nor becomes a reader. Once another node leads,
- * member_request_run ends the request, and the client repeats it at the new leader. */
+ * member_request_run ends the request, and the client retries it at the new leader. */
 static void hand_over(struct member_request *request, const struct member *self) {
   const struct raft *core = &request->context->core;
   bool is_only_voter = true;
@@ -217,7 +218,7 @@ static void hand_over(struct member_request *request, const struct member *self)
     if (core->members.list[i].role == MEMBER_VOTER && core->members.list[i].number != self->number)
       is_only_voter = false;
   if (is_only_voter) {
-    refuse(request, ERR_WOULD_LOSE_QUORUM, "this member is the only voter; add another member first");
+    refuse(request, ERR_WOULD_LOSE_QUORUM, "this member is the only voter; add another voter first");
   } else if (can_do_without(request, self)) {
     uint64_t successor = raft_successor(core, request->round);
     raft_context_step(request->context, (struct raft_event){.type = RAFT_EVENT_TRANSFER, .peer = successor});
@@ -225,7 +226,8 @@ static void hand_over(struct member_request *request, const struct member *self)
   }
 }
 
-/* Transfers the leadership to `member` when it has replied. Tries only once, because a transfer blocks writes. */
+/* Transfers the leadership to `member` once that member has replied. Tries only once, because a transfer blocks
+ * writes. */
 static void make_leader(struct member_request *request, const struct member *member) {
   if (member == NULL || member->role != MEMBER_VOTER) {
     refuse(request, ERR_NOT_FOUND, "id: expected the id of a voter");
@@ -238,7 +240,7 @@ static void make_leader(struct member_request *request, const struct member *mem
 
 /* ---- work in each turn ---- */
 
-/* Returns whether the request gives a member another address. */
+/* Returns whether the request changes the address of a member. */
 static bool is_moving(const struct member_request *request) {
   const struct member_change *change = &request->change;
   const struct member *member = members_find(&request->context->members, change->at.id);
@@ -295,7 +297,7 @@ static void give_up(struct member_request *request) {
     refuse(request, ERR_UNREACHABLE,
            "address: this member does not reply at this address; start it there with its data directory first");
   else if (request->change.kind == MEMBER_ADD)
-    refuse(request, ERR_UNREACHABLE, "address: no node with this id replies at this address; start it first");
+    refuse(request, ERR_UNREACHABLE, "address: no node with this id replies at this address; start the node first");
   else
     refuse(request, ERR_WOULD_LOSE_QUORUM,
            "without this member, too few voters would reply; first repair or remove the members that do not reply");

@@ -3,11 +3,11 @@
  *
  *   ADD     The leader asks the node at the new address for the number of its disk, and adds this disk as a learner or
  *           a reader.
- *   UPDATE  The leader stores another address or role. The member's disk must reply at the new address first. A reader
- *           that becomes a voter is a learner first. For a voter that becomes a reader, the rules of REMOVE apply.
+ *   UPDATE  The leader stores a new address or role. The member's disk must reply at the new address first. A reader
+ *           is promoted to learner first, then to voter. For a voter that becomes a reader, the rules of REMOVE apply.
  *   REMOVE  Before the leader removes a voter, it waits for replies from a majority of the remaining voters. Without
- *           them, the cluster could not commit anything after the change. A leader does not remove itself: it
- *           transfers its leadership, and the client repeats the request at the new leader.
+ *           that majority, the cluster could not commit anything after the change. A leader does not remove itself: it
+ *           transfers its leadership, and the client retries the request at the new leader.
  *   LEAD    A transfer of the leadership blocks writes, so the leader first waits for a reply from the member. The
  *           request ends when the member leads.
  *
@@ -23,12 +23,12 @@ struct member_request {
   struct raft_context *context;
   struct proposals *proposals;
   struct list waits;           /* struct raft_wait: the request that is being handled; empty: none */
-  struct member_change change; /* the requested change; use `client` instead of its client_id, which is not valid */
+  struct member_change change; /* the requested change; its client_id is not valid, so use `client` instead */
   struct client_request client;
-  struct member found;  /* the node at the new address, as it has described itself; number 0: not known yet */
+  struct member found;  /* what the node at the new address has reported about itself; number 0: no reply yet */
   uint64_t hello_ms;    /* when to send the next RAFT_HELLO to the new address; 0: none was sent yet */
   bool has_transferred; /* LEAD: the transfer has begun */
-  uint64_t round;       /* a read round that began after the request; 0: none yet */
+  uint64_t round;       /* a read round that began after the request arrived; 0: none yet */
   uint64_t deadline_ms; /* time at which the request fails if other nodes have not replied */
 };
 
@@ -38,7 +38,8 @@ void member_request_deinit(struct member_request *request);
 enum status member_request_begin(struct member_request *request, const struct member_change *change,
                                  struct raft_wait *wait, struct apply_result *refused);
 /* Handles a RAFT_IDENTITY, the message in which a node reports the number of its disk. Ignores the message unless the
- * current request waits for it. `address` is the `entries` of the message (raft/transport.h). */
+ * current request is waiting for it. `address` is the HOST:PORT that the transport passes in `entries`
+ * (raft/transport.h). */
 void member_request_meet(struct member_request *request, const struct raft_message *identity, struct bytes address);
 void member_request_run(struct member_request *request);
 uint64_t member_request_deadline_ms(const struct member_request *request);

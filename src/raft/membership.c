@@ -73,7 +73,7 @@ static bool is_founder(const struct membership *membership, const char *id) {
   return find_founder(membership, id) != NULL;
 }
 
-/* Finds out where to send messages to the members. A member that has changed its address reports the new one. Only a
+/* Determines the address to use for each member. A member whose address has changed reports the new address. Only a
  * leader can store this address in the configuration, but the nodes may need the address to elect a leader. */
 static void find_addresses(struct membership *membership) {
   struct raft_context *context = membership->context;
@@ -92,7 +92,8 @@ static void note(struct membership *membership, const struct seen_node *node) {
   struct seen_node *seen = find_seen(membership, node->at.id);
   if (seen == NULL) {
     if (!is_founder(membership, node->at.id) && members_find(&membership->in_force, node->at.id) == NULL) return;
-    /* A full table contains nodes that are not members any more. Clear it: the members report themselves again. */
+    /* A full table contains nodes that are no longer members. Clear the table; the current members will report their
+     * details again. */
     if (membership->seen_count == 2 * MEMBERS_MAX) membership->seen_count = 0;
     seen = &membership->seen[membership->seen_count++];
   }
@@ -148,8 +149,8 @@ void membership_say_hello(const struct raft_context *context, const struct node_
   say_hello(context, to, 0);
 }
 
-/* Returns whether the first reply after a restart of a member shows that its disk lacks an entry that was durable there
- * before. Such a disk is an older copy. start_is_older does not recognize it if the copy was made after the previous
+/* Returns whether a member's first reply after its restart shows that its disk lacks an entry that used to be durable
+ * on that disk. Such a disk is an older copy. start_is_older does not detect a copy that was made after the previous
  * start of the member. */
 static bool lacks_durable_entry(const struct raft_context *context, const struct raft_message *message) {
   const struct raft *core = &context->core;
@@ -188,8 +189,8 @@ bool membership_accepts(struct membership *membership, const struct raft_message
       reply_identity(context, message, token, message->start);
     return false;
   }
-  /* A reply shows that the member has the address to which the request was sent. A request does not contain the address
-   * of its sender, so nothing is stored then. */
+  /* A reply proves that the member is at the address to which the request was sent. A request does not contain the
+   * address of its sender, so nothing is stored for a request. */
   if (raft_is_reply(message))
     note(membership, &(struct seen_node){.at = context->addresses[member - context->members.list],
                                          .number = message->from,
@@ -199,14 +200,16 @@ bool membership_accepts(struct membership *membership, const struct raft_message
   return true;
 }
 
-/* Returns whether the node trusts its data directory, even if the nodes in --peers report another cluster later. This
- * is the case when an election timeout has passed since the node found a leader. */
+/* Returns whether the node trusts its data directory. It does once an election timeout has passed since it found a
+ * leader. From then on, it keeps running even if the nodes in --peers report a different cluster. */
 static bool is_trusted(const struct membership *membership) {
   return membership->trusted_ms != 0 && membership->context->now_ms >= membership->trusted_ms;
 }
 
-/* Returns the cluster to which most nodes in --peers belong, if this node belongs to a different one, and does not
- * trust its data directory yet; otherwise 0. */
+/* Returns the cluster to which most nodes in --peers belong. Returns 0 in these cases:
+ * - There is no such cluster.
+ * - This node belongs to that cluster, or to no cluster.
+ * - This node already trusts its data directory. */
 static uint64_t other_cluster(const struct membership *membership) {
   const struct raft_context *context = membership->context;
   const struct raft_node_options *options = &context->options;
@@ -246,8 +249,8 @@ void membership_meet(struct membership *membership, const struct raft_message *m
     context->is_outdated = true;
     raft_context_refuse(
         context,
-        "the data directory is an older copy, or has lost data: the members have seen a later state of it; start "
-        "the node with an empty directory, and it gets all data from the other members");
+        "the data directory is an older copy, or has lost data: the members have seen a later state of this node; "
+        "start the node with an empty directory, and it will get all data from the other members");
   }
   if (!outdated && strcmp(from->at.id, context->options.self.id) != 0)
     note(membership, &(struct seen_node){.at = from->at,
@@ -257,7 +260,7 @@ void membership_meet(struct membership *membership, const struct raft_message *m
                                          .program = from->program,
                                          .replied_ms = message->type == RAFT_IDENTITY ? context->now_ms : 0});
   if (message->type == RAFT_HELLO) reply_identity(context, message, token, outdated ? message->start : 0);
-  /* The message can be a late reply to a disk that this node had before. */
+  /* The message can be a late reply that is addressed to a previous disk of this node. */
   if (message->cluster == membership->in_force.cluster && message->to == context->options.number)
     note_removal(membership, from->removed_index, from->at.id);
   uint64_t other = other_cluster(membership);
@@ -274,8 +277,9 @@ uint64_t membership_deadline_ms(const struct membership *membership) {
   return has_leader && is_trusted(membership) ? UINT64_MAX : membership->hello_ms;
 }
 
-/* Sends RAFT_HELLO to all other nodes, after the start and as long as there is no leader. So all nodes learn the
- * disks and addresses of each other. Uses both --peers and the configuration, because either can be outdated. */
+/* Sends RAFT_HELLO to all other nodes, so that the nodes learn each other's disk numbers and addresses. Does so after
+ * this node has started, and whenever there is no leader. Takes the addresses from both --peers and the configuration,
+ * because either can be outdated. */
 static void say_hellos(struct membership *membership) {
   const struct raft_context *context = membership->context;
   const struct raft_node_options *options = &context->options;
@@ -293,8 +297,8 @@ static void say_hellos(struct membership *membership) {
 
 /* ---- founding ---- */
 
-/* Returns the founders as the voters of a new cluster. Returns no members as long as one of their disks is unknown, or
- * if one of the disks belongs to a cluster. */
+/* Returns the founders as the voters of a new cluster. Returns an empty list if the disk of a founder is still unknown,
+ * or already belongs to a cluster. */
 static struct members founding_members(struct membership *membership) {
   const struct raft_node_options *options = &membership->context->options;
   const struct members none = {.cluster = membership->in_force.cluster};
@@ -371,16 +375,15 @@ bool membership_is_settled(const struct raft_context *context) {
          core->members.index <= core->commit_index;
 }
 
-/* Returns whether `seen` has information that the configuration lacks: a later start of the member, or the version of
- * its program if `member` does not have it yet. */
+/* Returns whether `seen` has information that `member` lacks: a later start, or the version of the program. */
 static bool has_news(const struct member *member, const struct seen_node *seen) {
   if (seen->number != member->number || start_is_older(seen->start, member->start)) return false;
   return seen->start != member->start || (seen->program.level != 0 && member->program.level == 0);
 }
 
 /* Returns whether this member has lost the disk that the configuration lists. This is the case if, within the last
- * election timeout, its node has replied with another disk, and not with the listed one. Older replies do not count:
- * they can come from a disk that the node used before the listed one. */
+ * election timeout, the node has replied with a different disk number, and never with the listed number. Older replies
+ * do not count: they can come from a disk that the node used before the listed disk. */
 static bool has_lost_disk(const struct raft_context *context, uint8_t position, const struct seen_node *seen) {
   const struct members *members = &context->members;
   uint64_t silent_ms = context->now_ms - context->core.peers[position].contact_ms;
@@ -390,7 +393,7 @@ static bool has_lost_disk(const struct raft_context *context, uint8_t position, 
          members_find_number(members, seen->number) == NULL;
 }
 
-/* Measures how long the learner takes to reply and to have the entry `target` on its disk. Returns true if this took
+/* Measures how long the learner takes to reply and to store the entry `target` on its disk. Returns true if this took
  * less than an election timeout. If it took longer, begins the next measurement. */
 static bool has_caught_up(struct membership *membership, uint8_t position) {
   const struct raft_context *context = membership->context;
@@ -404,8 +407,11 @@ static bool has_caught_up(struct membership *membership, uint8_t position) {
   return soon;
 }
 
-/* Makes a change in *member that is due without a request of a client: the node has reported something new, has lost
- * its disk, or is a learner that has caught up. Returns false if no change is due. */
+/* Updates *member if a change is due that needs no client request. Returns false if no such change is due. A change is
+ * due in these cases:
+ * - The node has reported a later start or its version.
+ * - The node has lost its disk.
+ * - The node is a learner that has caught up. */
 static bool make_due_change(struct membership *membership, uint8_t position, struct member *member) {
   const struct raft_context *context = membership->context;
   const struct seen_node own = self(context);
@@ -420,7 +426,7 @@ static bool make_due_change(struct membership *membership, uint8_t position, str
   if (is_self) return false;
   if (seen != NULL && has_lost_disk(context, position, seen)) {
     LOG_INFO("raft", "disk_replaced", LOG_STR("member", member->at.id),
-             LOG_STR("effect", "the new disk receives all data; if the member was a voter, it votes again afterwards"));
+             LOG_STR("effect", "the new disk receives all data; a former voter votes again once it has caught up"));
     member->at = seen->at;
     member->number = seen->number;
     member->start = seen->start;
@@ -434,8 +440,8 @@ static bool make_due_change(struct membership *membership, uint8_t position, str
   return true;
 }
 
-/* Returns the highest level that all members understand. This node can run an older version than the configuration
- * says, so its own level is compared, too. */
+/* Returns the highest command level that all members understand. This node may run an older version than the
+ * configuration lists, so the result is also limited to this node's own level. */
 static uint64_t common_level(const struct membership *membership) {
   uint64_t level = members_level(&membership->in_force), own = membership->context->options.program.level;
   return level < own ? level : own;
@@ -459,10 +465,10 @@ static void raise_level(const struct membership *membership) {
   if (raft_context_write(context, &(struct command){.op = OP_LEVEL, .level = level}, NULL) != 0) context->level = level;
 }
 
-/* Restores the last committed configuration if the change after it cannot be committed, because too few voters
- * reply. For example, the second voter of a cluster can lose its disk before it has the entry that made it a voter.
- * The new entry repeats the client_id and the seq of the change, so that the client can retry it (types/command.h).
- * Returns the index of the change that was taken back; 0: none. */
+/* Restores the last committed configuration if too few voters reply to commit the change that follows it. For example,
+ * the second voter of a cluster can lose its disk before storing the entry that made it a voter. The new entry has the
+ * same client_id and seq as the change, so that the client can retry the change (types/command.h). Returns the index of
+ * the change that was taken back; 0: none. */
 static uint64_t take_back(struct membership *membership) {
   struct raft_context *context = membership->context;
   struct members settled;
@@ -471,7 +477,7 @@ static uint64_t take_back(struct membership *membership) {
   if (kvsm_members(context->sm, &settled) != context->core.settled.index) return 0; /* not applied yet */
   if (membership_propose(context, &settled, &membership->request) == 0) return 0;
   LOG_WARN("raft", "change_taken_back", LOG_U64("index", index),
-           LOG_STR("why", "the last change of the members cannot be committed, because too few voters reply"));
+           LOG_STR("why", "the last membership change cannot be committed, because too few voters reply"));
   return index;
 }
 

@@ -4,24 +4,25 @@
  * the configuration in the newest snapshot is in force. This module passes each new configuration to the core.
  *
  * A member is a disk with a number (types/members.h). Nodes learn from RAFT_HELLO and RAFT_IDENTITY which disk is at
- * which address. A RAFT_IDENTITY is also the reply to a request for another disk. This module handles these cases:
+ * which address. A RAFT_IDENTITY is also the reply to a request that is addressed to a different disk. This module
+ * handles these cases:
  *
  * - FOUNDING. A node whose log belongs to no cluster sends RAFT_HELLO to the other nodes in --peers. When it knows the
  *   disks of all these nodes, and none of the disks belongs to a cluster, the core can elect the first leader
  *   (raft/core/election.c).
- * - A LOST DISK. A node replies with another number than the configuration has for its address. When the old disk has
- *   been silent for an election timeout, the leader replaces it: one entry removes the old number, and adds the new
- *   one as a learner. A RAFT_HELLO alone is not enough: it can come from a node with the same id in another cluster.
- * - A LEARNER becomes a voter when it has all entries that were committed a short time before.
- * - A NEW START of a member is stored in the configuration, with the address that the node reports since this start.
- * - A NEW VERSION of the program understands more commands. When all members understand them, the leader allows their
- *   use with the command OP_LEVEL, if possible in the first entry of its term.
- * - AN OLDER COPY of a disk is recognized, because the configuration contains a later start of this disk, or because
- *   the copy lacks entries that were durable before its start. A RAFT_HELLO or a RAFT_IDENTITY reports this to the node
- *   that uses the copy, and the node stops.
+ * - A LOST DISK. A node replies with a disk number that differs from the number in the configuration. When the old disk
+ *   has been silent for an election timeout, the leader replaces it: one entry removes the old disk, and adds the new
+ *   disk as a learner. A RAFT_HELLO alone is not enough: it can come from a node with the same id in another cluster.
+ * - A LEARNER becomes a voter when it has all entries that were committed a short time ago (struct catch_up).
+ * - A NEW START of a member is stored in the configuration, with the address that the node has reported since then.
+ * - A NEW VERSION of the program understands more commands. When all members understand them, the leader enables them
+ *   by writing the command OP_LEVEL, if possible in the first entry of its term.
+ * - AN OLDER COPY of a disk is detected if the configuration contains a later start of this disk, or if the copy lacks
+ *   entries that were durable before the node restarted. A RAFT_HELLO or a RAFT_IDENTITY informs the node that uses the
+ *   copy, and that node stops.
  *
- * The leader makes one change at a time. Each change adds or removes at most one voter (thesis 4.1). If a change
- * cannot be committed, because too few voters reply, the leader takes it back. */
+ * The leader makes one change at a time. Each change adds or removes at most one voter (thesis 4.1). If too few
+ * voters reply to commit a change, the leader takes the change back. */
 #ifndef KV_RAFT_MEMBERSHIP_H
 #define KV_RAFT_MEMBERSHIP_H
 
@@ -67,8 +68,8 @@ struct membership {
   uint64_t hello_ms;      /* when to send the next RAFT_HELLO */
   /* The time from which the node trusts its data directory (is_trusted in membership.c); 0: unknown. */
   uint64_t trusted_ms;
-  /* The highest commit index that a leader has sent. Leaders send only to members, so this node's disk was not removed
-   * up to this index, or has been added again. */
+  /* The highest commit index that this node has received from a leader. Leaders send only to members. So if this node's
+   * disk was removed at or before this index, it has been added again. */
   uint64_t member_index;
   uint64_t removed_index;                /* the committed index in the report that set context->is_removed */
   struct catch_up learners[MEMBERS_MAX]; /* leader: progress of the learners, in the order of the configuration */
@@ -83,16 +84,18 @@ void membership_cut(struct membership *membership, uint64_t index);
 /* Finds out which configuration is in force. Call this after a snapshot has replaced the state machine, whether or not
  * it has also replaced the log. */
 void membership_reset(struct membership *membership);
-/* Appends the command of the first entry of a new cluster to `out`: the founders are its voters. */
+/* Appends the command for the first entry of a new cluster to `out`. This command makes the founders the voters. */
 void membership_found(struct membership *membership, struct buffer *out);
 /* If the first entry of a leader's term needs a command, appends this command to `out`. */
 void membership_begin_term(struct membership *membership, struct buffer *out);
-/* Returns true if the configuration has changed since the last call. Sets context->members, and *out for the core. */
+/* Returns true if the configuration has changed since the last call. In that case, updates context->members, and sets
+ * *out to the configuration for the core. */
 bool membership_take_change(struct membership *membership, struct raft_members *out);
 
 /* ---- changes at a leader ---- */
 
-/* Returns whether the leader can change the configuration: an entry of its term and the last change are committed. */
+/* Returns whether the leader can change the configuration. It must have committed both the last change and an entry of
+ * its own term. */
 bool membership_is_settled(const struct raft_context *context);
 /* Appends the entry of a new configuration. `request` is the client request that caused it; NULL: none. Returns the
  * index of the entry; 0 if the leader cannot append it now. */
@@ -104,9 +107,11 @@ uint64_t membership_propose(struct raft_context *context, const struct members *
 /* Sends a RAFT_HELLO to this address, to learn the number of the disk there. */
 void membership_say_hello(const struct raft_context *context, const struct node_address *to);
 
-/* Returns whether this node can handle the message. Returns false, and replies if the message is a request, in these
- * cases: it is for another disk; it comes from an older copy of a member's disk; or it is a RAFT_READ of a removed
- * member. */
+/* Returns whether this node can handle the message. Returns false in these cases:
+ * - The message is addressed to a different disk.
+ * - The message comes from an older copy of a member's disk.
+ * - The message is a RAFT_READ from a removed member.
+ * If it returns false for a request, this function sends the reply. */
 bool membership_accepts(struct membership *membership, const struct raft_message *message, void *token);
 /* Handles a RAFT_HELLO or a RAFT_IDENTITY. */
 void membership_meet(struct membership *membership, const struct raft_message *message, void *token);

@@ -42,7 +42,7 @@ struct raft_node {
   struct raft_output out;         /* the output of the last step */
   struct raft_output members_out; /* the output of the last RAFT_EVENT_MEMBERS */
   uint64_t core_deadline_ms;
-  uint64_t sync_wanted;   /* number of the newest sync that the core needs and that was not requested yet; 0: none */
+  uint64_t sync_wanted;   /* number of the newest sync that the core needs, if not requested yet; otherwise 0 */
   uint64_t space_wanted;  /* free space that the node needs to accept entries again after the disk was full */
   struct buffer terms;    /* uint64_t: terms of the entries in an incoming message */
   struct buffer batch;    /* struct log_entry: the entries that are being appended */
@@ -51,7 +51,7 @@ struct raft_node {
   uint64_t sweep_ms;
   bool unsupported_logged; /* this node has logged that it does not understand a command from the leader */
   uint64_t last_leader;    /* the last known leader, for the metrics; RAFT_NONE: there was none yet */
-  uint64_t led_ms;         /* when this node last led or heard from a leader; at first, the time of its start */
+  uint64_t leader_seen_ms; /* when this node last led or heard from a leader; at first, the time of its start */
   struct node_address founders[MEMBERS_MAX];
 };
 
@@ -65,7 +65,8 @@ void raft_context_fail(struct raft_context *context) {
   if (context->failed) return;
   context->failed = true;
   if (context->refused.text[0] != '\0') return; /* logged already */
-  LOG_ERROR("raft", "storage_failed", LOG_STR("effect", "this node accepts and acknowledges nothing until a restart"));
+  LOG_ERROR("raft", "storage_failed",
+            LOG_STR("effect", "this node accepts and acknowledges nothing until it restarts"));
 }
 
 struct raft_message raft_context_message(const struct raft_context *context, enum raft_message_type type, uint64_t to) {
@@ -149,8 +150,8 @@ void raft_waits_move_late(struct list *waits, uint64_t now_ms, struct list *late
 
 /* ---- steps of the core (raft/core/raft.h) ---- */
 
-/* Appends to the log the entries that the core has accepted or created. `entries` contains the encoded entries of a
- * message, or proposed entries, which get their term here. */
+/* Appends the entries that the core has accepted or created to the log. `entries` contains encoded entries, either
+ * received or proposed. Proposed entries get their term here. */
 static void append_entries(struct raft_node *node, struct bytes entries) {
   const struct raft_output *out = &node->out;
   struct log_store *log = node->context.storage->log;
@@ -220,9 +221,12 @@ static void update_members(struct raft_node *node) {
   if (node->members_out.leader_changed) reads_restart(&node->reads);
 }
 
-/* Steps the core and carries out its output. `entries` contains proposed entries, or the entries or the snapshot piece
- * of an incoming message. `token` identifies the request to which the core replies. After a storage failure, the core
- * is not stepped any more, because the log can lack entries that the core has accepted. */
+/* Steps the core and carries out its output. `entries` contains one of the following:
+ * - proposed entries;
+ * - the entries of an incoming message;
+ * - the snapshot piece of an incoming message.
+ * `token` identifies the request to which the core replies. After a storage failure, the core is no longer stepped,
+ * because the log can lack entries that the core has accepted. */
 static void step(struct raft_node *node, struct raft_event *event, struct bytes entries, void *token) {
   struct raft_context *context = &node->context;
   struct raft_output *out = &node->out;
@@ -286,7 +290,7 @@ uint64_t raft_context_write(struct raft_context *context, const struct command *
 static void set_disk_full(struct raft_node *node, bool full) {
   if (full == node->context.core.disk_full) return;
   if (full)
-    LOG_WARN("raft", "disk_full", LOG_STR("effect", "this node accepts no new entries until space is free"));
+    LOG_WARN("raft", "disk_full", LOG_STR("effect", "this node accepts no new entries until disk space is freed"));
   else
     LOG_INFO("raft", "disk_has_space", LOG_STR("effect", "this node accepts new entries again"));
   raft_context_step(&node->context, (struct raft_event){.type = RAFT_EVENT_DISK, .disk_full = full});
@@ -300,12 +304,13 @@ static void check_space(struct raft_node *node) {
   set_disk_full(node, full && storage->ops->space(storage) < node->space_wanted);
 }
 
-/* Returns true if received entries must be dropped, because the disk has no space for them. Informs the core
- * if the disk is full.
+/* Returns true if received entries must be dropped, because the disk has no space for them. Informs the core if the
+ * disk is full.
  *
- * Without its entries, the message has the effect of a heartbeat, and the leader sends the entries again later. Such
- * entries must not enter the log: records are written in order, so they would block the record of the next snapshot,
- * which frees space. While this node reports a full disk, the leader sends it no entries. */
+ * Without its entries, the message acts as a heartbeat, and the leader resends the entries later. Entries that do not
+ * fit must not enter the log: records are written in order, so these entries would block the record of the next
+ * snapshot, and that snapshot is needed to free space. While this node reports a full disk, the leader sends it no
+ * entries. */
 static bool must_drop(struct raft_node *node, struct bytes entries) {
   struct raft_storage *storage = node->context.storage;
   if (entries.len <= storage->ops->space(storage)) return false;
@@ -323,8 +328,8 @@ static void begin_event(struct raft_node *node, uint64_t now_ms) {
   node->context.has_work = true;
 }
 
-/* Parses the entries of a message. Returns false if the bytes are not `count` valid entries, or if only a newer version
- * understands one of them. */
+/* Parses the entries of a message. Returns false if the bytes are not `count` valid entries, or if an entry needs a
+ * newer version of the program. */
 static bool parse_entries(struct raft_node *node, uint32_t count, struct bytes entries) {
   buffer_clear(&node->terms);
   struct log_entry entry;
@@ -469,8 +474,8 @@ void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
   finish_works(node);
   check_space(node);
   if (now_ms >= node->core_deadline_ms) raft_context_step(context, (struct raft_event){.type = RAFT_EVENT_TIMEOUT});
-  uint64_t led_ms = raft_leads(&context->core) ? now_ms : context->core.leader_contact_ms;
-  if (context->core.leader != RAFT_NONE && led_ms > node->led_ms) node->led_ms = led_ms;
+  uint64_t leader_seen_ms = raft_leads(&context->core) ? now_ms : context->core.leader_contact_ms;
+  if (context->core.leader != RAFT_NONE && leader_seen_ms > node->leader_seen_ms) node->leader_seen_ms = leader_seen_ms;
   uint64_t taken_back = membership_run(&node->membership);
   if (taken_back != 0) proposals_give_up(&node->proposals, taken_back);
   member_request_run(&node->member_request);
@@ -568,7 +573,7 @@ static enum status node_check_contact(struct consensus *base) {
   const struct raft_context *context = &node->context;
   if (context->is_removed) return STATUS_REMOVED;
   uint64_t limit_ms = (uint64_t)NODE_LEADERLESS_TIMEOUTS * context->options.election_max_ms;
-  return context->now_ms - node->led_ms < limit_ms ? STATUS_OK : STATUS_NO_LEADER;
+  return context->now_ms - node->leader_seen_ms < limit_ms ? STATUS_OK : STATUS_NO_LEADER;
 }
 
 static enum status node_create_snapshot(struct consensus *base) {
@@ -675,7 +680,7 @@ struct raft_node *raft_node_create(const struct raft_node_options *options, stru
   prng_init(&node->prng, options->seed);
   node->space_wanted = NODE_SPACE_MIN;
   node->sweep_ms = now_ms;
-  node->led_ms = now_ms;
+  node->leader_seen_ms = now_ms;
   list_init(&node->works_done);
   list_init(&node->late);
   start_core(node, now_ms);

@@ -1,14 +1,15 @@
 /* The Raft node connects the Raft core with the storage, the transport and the state machine. It carries out the
  * core's outputs, and keeps the requests that wait for an entry or an index.
  *
- * Events (incoming messages, complete syncs, new requests) only step the core or add to a queue. raft_node_turn does
+ * Events (incoming messages, completed syncs, new requests) only step the core or add to a queue. raft_node_turn does
  * the remaining work once, at the end of each turn of the event loop (src/README.md, A turn of the loop).
- * raft_node_turn also calls the `done` callbacks of requests. There are two exceptions: raft_node_receive refuses a new
- * member as soon as its reply shows that it cannot join, and raft_node_destroy ends all requests.
+ * The `done` callbacks of requests are also called from raft_node_turn, with two exceptions:
+ *   - raft_node_receive refuses a request to add a node as soon as that node's reply shows that it cannot join.
+ *   - raft_node_destroy ends all requests.
  *
  * If a leader loses its leadership, the writes in its log keep waiting. Such a write ends with
  *   - STATUS_OK when its entry is applied on this node,
- *   - STATUS_NOT_LEADER when another entry is applied at its index,
+ *   - STATUS_NOT_LEADER when a different entry is applied at its index,
  *   - STATUS_TIMEOUT at its deadline, or when a snapshot replaces its entry; the outcome is then unknown.
  *
  * After a storage error, raft_node_failed returns true, and the node acknowledges nothing. All functions run on the
@@ -35,21 +36,24 @@ struct raft_work {
 };
 struct raft_worker {
   void *context;
-  /* Passes `work` to another thread; it never runs on the calling thread. Keeps `work` until it is done. */
+  /* Passes `work` to another thread; the work never runs on the calling thread. Keeps the pointer `work` until the work
+   * is done. */
   void (*submit)(void *context, struct raft_work *work);
 };
 
 struct raft_node_snapshots {
-  /* A snapshot is taken when the entries since the last snapshot are at least as large as that snapshot, and also reach
-   * `threshold` (a number of entries) or `threshold_bytes`. If `threshold` is 0, snapshots are only taken on request.
-   * If little disk space is left, a snapshot is taken earlier. */
+  /* A snapshot is taken when the entries since the last snapshot meet both of these conditions:
+   * - Their total size is at least the size of that snapshot.
+   * - Their number reaches `threshold`, or their total size reaches `threshold_bytes`.
+   * If `threshold` is 0, snapshots are only taken on request. If little disk space is left, a snapshot is taken
+   * earlier. */
   uint64_t threshold;
   uint64_t threshold_bytes;
   uint64_t tail;           /* how many entries stay in the log although a snapshot covers them */
   uint64_t tail_bytes;     /* maximum size of the entries that `tail` keeps */
   uint64_t catch_up_bytes; /* maximum size of the log that a leader keeps for members that are catching up */
   uint32_t install_bytes;  /* the size of one piece of a snapshot that is sent to another member */
-  uint32_t install_window; /* number of unacknowledged bytes at which sending of pieces pauses */
+  uint32_t install_window; /* the sender pauses when this many bytes of a snapshot are unacknowledged */
 };
 
 /* Callbacks for specs and for the checks of the simulator. Both may be NULL. */
@@ -61,14 +65,14 @@ struct raft_observer {
 };
 
 struct raft_node_options {
-  struct node_address self; /* the id of this node, and its address for the other nodes */
+  struct node_address self; /* the id of this node, and the address at which other nodes reach it */
   uint64_t number;          /* the number of this node's disk; not 0 */
   uint64_t start;           /* identifies this start; later than all earlier starts with this disk (types/members.h) */
   struct program program;
   uint64_t new_cluster; /* a random number from which the cluster number is derived if this node founds a cluster */
   const struct node_address *founders; /* the founders of a new cluster, including this node; copied */
   uint8_t founders_count;              /* number of `founders`; 0: this node founds no cluster */
-  const char *fixed_leader;            /* the id of the fixed leader (kept); "": the leader is elected */
+  const char *fixed_leader;            /* the id of the fixed leader (not copied); "": the leader is elected */
   uint32_t heartbeat_ms;
   uint32_t election_min_ms;
   uint32_t election_max_ms;
@@ -85,45 +89,50 @@ struct raft_node_options {
 };
 
 /* Loads the newest snapshot into `sm`, which must be empty. If a crash has prevented the storage from recording this
- * snapshot, adds the record, and the first sync of the node makes it durable. Any thread may call it. STATUS_CORRUPT:
- * the snapshot is damaged, or the storage needs a newer one that is missing. STATUS_UNSUPPORTED: a newer version of the
- * program has written the snapshot. */
+ * snapshot, this function adds the record. The first sync of the node makes the record durable. Any thread may call
+ * this function. Errors:
+ * - STATUS_CORRUPT: the snapshot is damaged, or the storage needs a newer snapshot that is missing.
+ * - STATUS_UNSUPPORTED: a newer version of the program has written the snapshot. */
 enum status raft_restart(struct raft_storage *storage, struct kvsm *sm, struct error *err);
 
-/* Creates a node. Call raft_restart first. Keeps storage, transport and sm. Returns owned. */
+/* Creates a node, which the caller owns. Call raft_restart first. The node keeps the pointers `storage`, `transport`
+ * and `sm`. */
 struct raft_node *raft_node_create(const struct raft_node_options *options, struct raft_storage *storage,
                                    struct raft_transport *transport, struct kvsm *sm, uint64_t now_ms);
-/* Ends all requests with STATUS_CLOSED or STATUS_TIMEOUT. Refuses the waiting requests of other members. All submitted
- * work must be done. */
+/* Ends all requests with STATUS_CLOSED or STATUS_TIMEOUT. Refuses the waiting requests of other members. Call this only
+ * after all submitted work is done. */
 void raft_node_destroy(struct raft_node *node);
-/* Makes running work end early. Afterwards, the node submits no new work. Call this before you wait for the worker
+/* Makes running work end early. After this call, the node submits no new work. Call this before you wait for the worker
  * threads. */
 void raft_node_stop_work(struct raft_node *node);
 void raft_node_work_done(struct raft_node *node, struct raft_work *work);
 struct consensus *raft_node_consensus(struct raft_node *node);
 
-/* Handles a message from another member; borrows it. `entries` is as in raft/transport.h; if it is malformed, the
- * message is ignored. `token` identifies a request, to which the node replies through raft_transport_ops.reply. For a
- * reply, it is NULL. */
+/* Handles a message from another member, and borrows the message. raft/transport.h describes `entries`. If `entries` is
+ * malformed, the message is ignored. `token` identifies a request, to which the node replies through
+ * raft_transport_ops.reply. If the message is a reply, `token` is NULL. */
 void raft_node_receive(struct raft_node *node, const struct raft_message *message, struct bytes entries, void *token,
                        uint64_t now_ms);
 void raft_node_peer_down(struct raft_node *node, uint64_t peer, uint64_t now_ms);
 /* Reports that the sync `number` is complete. The log ended at `last_index` when the sync was requested. */
 void raft_node_synced(struct raft_node *node, uint64_t number, uint64_t last_index, uint64_t now_ms);
-/* Sets the port of a node whose address in the options has port 0. Call it before the first turn. */
+/* Sets the node's port if the port in its options is 0. Call this before the first turn. */
 void raft_node_set_port(struct raft_node *node, uint16_t port);
 void raft_node_turn(struct raft_node *node, uint64_t now_ms);
-/* Returns when the next turn must begin at the latest. If there is work left, this is the current time. */
+/* Returns the latest time at which the next turn must begin. If there is work left, this is the current time. */
 uint64_t raft_node_deadline_ms(const struct raft_node *node);
 
 /* Starts a transfer of the leadership to the member `id`. The transfer ends when the leader changes, or after an
- * election timeout. STATUS_NOT_FOUND: no voter has this id. STATUS_INVALID: it is the id of this node, which already
- * leads. STATUS_NOT_LEADER: this node has failed, does not lead, has a fixed leader, or is already transferring the
- * leadership. */
+ * election timeout. Errors:
+ * - STATUS_NOT_FOUND: no voter has this id.
+ * - STATUS_INVALID: `id` is this node, and this node already leads.
+ * - STATUS_NOT_LEADER: this node has failed, does not lead, or is already transferring the leadership; or the cluster
+ *   has a fixed leader. */
 enum status raft_node_transfer(struct raft_node *node, const char *id, uint64_t now_ms);
-/* Takes a snapshot now, even if the threshold is not reached. STATUS_OVERLOADED: another snapshot is being taken, or a
- * large command is only partly applied. STATUS_INVALID: the newest snapshot already covers all applied entries.
- * STATUS_IO: the node has failed, or is stopping. */
+/* Takes a snapshot now, even if the threshold is not reached. Errors:
+ * - STATUS_OVERLOADED: another snapshot is being taken, or a large command is only partly applied.
+ * - STATUS_INVALID: the newest snapshot already covers all applied entries.
+ * - STATUS_IO: the node has failed, or is stopping. */
 enum status raft_node_create_snapshot(struct raft_node *node, uint64_t now_ms);
 
 /* ---- for status, metrics and checks ---- */
@@ -146,7 +155,7 @@ struct raft_snapshot_metrics {
   uint64_t installed; /* number of snapshots that were received from a leader and installed */
   uint64_t sent;      /* number of snapshots that were sent completely to another member */
   uint64_t resumed;   /* number of transfers that continued at a position greater than 0 */
-  uint64_t cut;       /* how often covered entries were removed from the log */
+  uint64_t cut;       /* how often entries that a snapshot covers were removed from the log */
 };
 
 struct raft_node_metrics {

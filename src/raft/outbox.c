@@ -51,14 +51,14 @@ void outbox_send(struct outbox *outbox, const struct raft_message *message, void
   }
 }
 
-/* Returns true if a held message is still valid. The entries of an AppendEntries are read from the log only when it is
- * sent, so this node must still be the leader of the message's term. */
+/* Returns true if a held message is still valid. An AppendEntries reads its entries from the log only at the time of
+ * sending, so it is valid only while this node is the leader of the message's term. */
 static bool is_still_valid(const struct raft *core, const struct raft_message *message) {
   return message->type != RAFT_APPEND || (core->role == RAFT_LEADER && message->term == core->hard_state.term);
 }
 
-/* Messages can overtake each other here: the reply to a heartbeat needs only the sync of the term, so it can be sent
- * before the reply to earlier entries. */
+/* Messages can be reordered here. For example, the reply to a heartbeat waits only until the term is durable, so it can
+ * be sent before the reply to an earlier AppendEntries with entries. */
 void outbox_release(struct outbox *outbox) {
   const struct raft_context *context = outbox->context;
   uint32_t kept = 0;

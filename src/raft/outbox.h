@@ -19,9 +19,11 @@ struct outbox {
 
 void outbox_init(struct outbox *outbox, struct raft_context *context);
 void outbox_deinit(struct outbox *outbox);
-/* Sends a message when its sync is complete. For a reply, `token` identifies the request; for a request, it is NULL.
- * The message is dropped if the node has failed, or if the message must wait and NODE_HELD_MAX messages are held
- * already. Instead of a dropped reply, an empty reply is sent. */
+/* Sends a message when its sync is complete. `token` identifies the request to which the message replies, and is NULL
+ * if the message is itself a request. The message is dropped in these cases:
+ * - The node has failed.
+ * - The message must wait, and NODE_HELD_MAX messages are already held.
+ * If a reply is dropped, an empty reply is sent instead. */
 void outbox_send(struct outbox *outbox, const struct raft_message *message, void *token);
 /* Sends the held messages whose sync is complete. Call this after each sync. */
 void outbox_release(struct outbox *outbox);

@@ -99,7 +99,7 @@ static void drop_queued(struct proposals *proposals, uint32_t count, size_t byte
   proposals->needs_time = false;
 }
 
-/* Refuses all queued writes, but not those that a `done` callback adds meanwhile. */
+/* Refuses all queued writes. Writes that a `done` callback adds during this call stay in the queue. */
 static void refuse_queued(struct proposals *proposals, enum status status) {
   struct list refused;
   list_init(&refused);
@@ -171,8 +171,8 @@ void proposals_append(struct proposals *proposals) {
   time_batch(proposals, first + count - 1, count);
 }
 
-/* Records in the metrics how long each committed batch took from its append to its commit. If this node does not lead,
- * drops the measurements, because another leader then commits the entries. */
+/* Records the commit latency of each committed batch in the metrics. If this node is no longer the leader, the pending
+ * measurements are dropped, because a different leader commits the entries. */
 void proposals_measure_commits(struct proposals *proposals) {
   const struct raft_context *context = proposals->context;
   if (context->core.role != RAFT_LEADER) proposals->batches_count = 0;

@@ -1,5 +1,5 @@
-/* Keeps the writes of clients at a leader. They are queued during a turn, and appended to the log together at the end
- * of the turn. raft/node.h explains how a write ends.
+/* Tracks client writes on the leader. Writes are queued during a turn, and appended to the log together at the end of
+ * the turn. raft/node.h explains how a write ends.
  *
  * If the disk has no space for a command, the command stays in the queue, where it can still be refused. */
 #ifndef KV_RAFT_PROPOSALS_H
@@ -8,7 +8,7 @@
 #include "raft/context.h"
 #include "raft/lease_clock.h"
 
-/* The entries that were appended in one turn, for the metric of the time until they are committed. */
+/* The entries that were appended in one turn. Used to measure the commit latency. */
 struct timed_batch {
   uint64_t last_index;
   uint32_t count;
@@ -20,14 +20,14 @@ struct proposals {
   uint32_t waiting; /* number of writes that have not ended */
 
   struct list queued;    /* struct raft_wait: the queued writes, except cancelled ones; sorted by queue_number */
-  struct buffer entries; /* the queued commands, also the cancelled ones, encoded as log entries */
+  struct buffer entries; /* the queued commands, including cancelled ones, encoded as log entries */
   uint32_t queued_count;
   uint64_t queued_first; /* queue_number of the first command */
   bool needs_time;       /* one of the queued commands grants or renews a lease */
   struct lease_clock *lease_clock;
 
   struct list appended; /* struct raft_wait, sorted by index: writes whose entries are in the log */
-  struct list orphans;  /* sorted by index: writes whose entries were removed; another leader can still commit them */
+  struct list orphans;  /* sorted by index: writes whose entries were removed, but may still be committed */
 
   struct timed_batch batches[NODE_TIMED_BATCHES_MAX]; /* ring of the uncommitted batches, sorted by index */
   uint32_t batches_first;
@@ -36,11 +36,11 @@ struct proposals {
 
 void proposals_init(struct proposals *proposals, struct raft_context *context, struct lease_clock *lease_clock);
 void proposals_deinit(struct proposals *proposals);
-/* Returns STATUS_OK if this node accepts writes now; otherwise the status with which it refuses them. */
+/* Returns STATUS_OK if this node accepts writes now, or else the status with which writes are refused. */
 enum status proposals_admit(const struct proposals *proposals);
-/* Returns the status for a request at a node that does not lead. */
+/* Returns the status with which a node refuses a request because it is not the leader. */
 enum status proposals_not_leading(const struct raft_context *context);
-/* Lets a write wait for its entry, which is the newest one in the log. */
+/* Makes a write wait for the entry `index`, which must be the newest entry in the log. */
 void proposals_await(struct proposals *proposals, struct raft_wait *wait, uint64_t index);
 /* Implements consensus_ops.propose. */
 enum status proposals_queue(struct proposals *proposals, struct bytes command, struct raft_wait *wait);
@@ -49,12 +49,12 @@ void proposals_append(struct proposals *proposals);
 /* Moves writes from `appended` to `orphans`. Call this after the entries from `index` on were removed from the log. */
 void proposals_orphan_from(struct proposals *proposals, uint64_t index);
 /* Ends the request that waits for the entry `index` with STATUS_TIMEOUT. Call this after the leader has taken back the
- * change of the configuration in this entry, because the outcome is then unknown. */
+ * configuration change in that entry. The outcome of the request is then unknown. */
 void proposals_give_up(struct proposals *proposals, uint64_t index);
-/* Updates the metric for the time from appending to committing. */
+/* Updates the metric for the commit latency (the time from append to commit). */
 void proposals_measure_commits(struct proposals *proposals);
-/* Ends the writes that wait for `index`, after the entry (index, term) was applied with `result`. A write of another
- * term ends with STATUS_NOT_LEADER, because the applied entry has replaced the entry of that write. */
+/* Ends the writes that wait for `index`, after the entry (index, term) was applied with `result`. A write from a
+ * different term ends with STATUS_NOT_LEADER, because its entry was replaced by the applied entry. */
 void proposals_applied(struct proposals *proposals, uint64_t index, uint64_t term, const struct apply_result *result);
 /* Ends the writes up to `index` with STATUS_TIMEOUT, because a snapshot has replaced their entries and results. */
 void proposals_skip(struct proposals *proposals, uint64_t index);

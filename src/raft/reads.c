@@ -4,7 +4,7 @@
 
 #include "base/check.h"
 
-/* A follower's request for a read index. It waits at the leader. */
+/* A follower's request for a read index, while it waits on the leader. */
 struct remote_read {
   struct list link;
   void *token;
@@ -69,8 +69,8 @@ static int highest_difference(uint64_t a, uint64_t b) {
   return a == b ? 0 : INDEX_BITS - __builtin_clzll(a ^ b);
 }
 
-/* Lets a read wait until wait->index is applied. Reads are sorted by the highest bit in which their index differs from
- * the applied index (a radix heap). So a read moves at most INDEX_BITS times. */
+/* Makes a read wait until wait->index is applied. Reads are grouped into lists by the highest bit in which their index
+ * differs from the applied index (a radix heap). So a read moves to a different list at most INDEX_BITS times. */
 static void reads_await(struct reads *reads, struct raft_wait *wait) {
   bool is_ready = wait->index <= reads->applied;
   int bit = highest_difference(wait->index, reads->applied);
@@ -182,7 +182,7 @@ void reads_confirm(struct reads *reads) {
 static void ask_leader(struct reads *reads) {
   const struct raft_context *context = reads->context;
   const struct member *leader = members_find_number(&context->members, context->core.leader);
-  if (leader == NULL) return; /* this node is so new that it does not know the leader's address */
+  if (leader == NULL) return; /* this node is new, and does not know the leader's address yet */
   struct raft_message message = raft_context_message(context, RAFT_READ, context->core.leader);
   message.as.read.id = ++reads->request_id;
   for (struct list *link = reads->unsent.next; link != &reads->unsent; link = link->next)
@@ -192,7 +192,8 @@ static void ask_leader(struct reads *reads) {
   context->transport->ops->send(context->transport, &leader->at, &message, bytes_make(NULL, 0));
 }
 
-/* The reply is valid for all reads that arrived before its request was sent, even if later requests were sent. */
+/* A reply is valid for all reads that arrived before the matching request was sent, even if this node has sent more
+ * requests since then. */
 void reads_receive_reply(struct reads *reads, const struct raft_message *message) {
   const struct raft_read_reply *reply = &message->as.read_reply;
   const struct raft *core = &reads->context->core;

@@ -3,7 +3,7 @@
  * once for all reads of a turn. In both cases, the read ends when this node has applied all entries up to the read
  * index.
  *
- * When the leader changes, unconfirmed reads start again. */
+ * When the leader changes, unconfirmed reads are restarted. */
 #ifndef KV_RAFT_READS_H
 #define KV_RAFT_READS_H
 
@@ -39,10 +39,12 @@ void reads_receive_request(struct reads *reads, const struct raft_message *messa
 void reads_receive_reply(struct reads *reads, const struct raft_message *message);
 /* Begins one round, or sends one request to the leader, for all new reads together. */
 void reads_start(struct reads *reads);
-/* Continues the reads whose round is confirmed, and replies to followers. */
+/* Handles the reads whose round is confirmed:
+ * - Reads of this node begin to wait until their read index is applied.
+ * - Requests of followers get a reply. */
 void reads_confirm(struct reads *reads);
-/* Makes the unconfirmed reads of this node start again, and refuses the requests of other members. Call this after a
- * change of the leader, the term or the role. */
+/* Restarts the unconfirmed reads of this node, and refuses the pending read requests of other members. Call this after
+ * a change of the leader, the term or the role. */
 void reads_restart(struct reads *reads);
 /* Ends the reads whose read index is applied, as many as fit into a time slice. */
 void reads_finish(struct reads *reads);

@@ -38,14 +38,16 @@ static enum status restore_state(struct snapshot_store *store, struct snapshot_m
   if (complete && kvsm_restore_index(restore) == mark.index) return kvsm_restore_finish(restore, sm, err);
   kvsm_restore_abort(restore);
   if (status == STATUS_OK)
-    return refuse(mark, complete ? "the index in the file differs from its name" : "the file is incomplete", err);
+    return refuse(mark, complete ? "the index in the file does not match the file name" : "the file is incomplete",
+                  err);
   return status == STATUS_CORRUPT ? refuse(mark, why.text, err) : error_set(err, status, "%s", why.text);
 }
 
-/* Records the snapshot `mark` in the storage. Keeps the log if it contains the last entry that the snapshot covers.
- * Otherwise the log has no committed entries after the snapshot, and all entries are removed. If the node's term is
- * lower than the snapshot's term, the term is raised. This loses no vote, because a vote in the higher term would have
- * raised the term on the disk. */
+/* Records the snapshot `mark` in the storage.
+ * - If the log contains the last entry that the snapshot covers, the log is kept.
+ * - If it does not, the log has no committed entries after the snapshot, so all entries are removed. The node's term is
+ *   also raised to the snapshot's term if it is lower. No vote is lost, because a vote in the higher term would already
+ *   have raised the term on the disk. */
 static enum status record(struct raft_storage *storage, struct snapshot_mark mark) {
   struct log_store *log = storage->log;
   uint64_t term;

@@ -34,7 +34,7 @@ static enum status publish(struct snapshot_receiver *receiver) {
 
 static enum status take(struct snapshot_receiver *receiver) {
   struct snapshot_store *store = store_of(receiver);
-  struct bytes bytes = buffer_view(&receiver->taking);
+  struct bytes bytes = buffer_view(&receiver->processing);
   enum status status = STATUS_OK;
   if (receiver->restore == NULL) {
     receiver->restore = kvsm_restore_begin();
@@ -42,7 +42,7 @@ static enum status take(struct snapshot_receiver *receiver) {
   }
   if (status == STATUS_OK) status = store->ops->write(store, receiver->writer, bytes, &receiver->err);
   if (status == STATUS_OK) status = kvsm_restore_feed(receiver->restore, bytes, &receiver->err);
-  if (status == STATUS_OK && receiver->taking_last) status = publish(receiver);
+  if (status == STATUS_OK && receiver->processing_last) status = publish(receiver);
   return status;
 }
 
@@ -65,13 +65,13 @@ static void send_reply(struct snapshot_receiver *receiver, uint64_t to, void *to
   outbox_send(receiver->outbox, &message, token);
 }
 
-/* Replies to the processed pieces; after a failure, replies to all pieces, and the leader must send them again. */
+/* Replies to the processed pieces. After a failure, replies to all pieces, so that the leader sends them again. */
 static void reply_to_pieces(struct snapshot_receiver *receiver, bool failed, bool installed) {
   size_t count = 0;
-  while (count < receiver->pieces_count && (failed || receiver->pieces[count].end <= receiver->taken)) {
+  while (count < receiver->pieces_count && (failed || receiver->pieces[count].end <= receiver->processed_bytes)) {
     const struct queued_piece *piece = &receiver->pieces[count++];
-    send_reply(receiver, piece->from, piece->token, failed ? receiver->taken : piece->end,
-               installed && piece->end == receiver->taken);
+    send_reply(receiver, piece->from, piece->token, failed ? receiver->processed_bytes : piece->end,
+               installed && piece->end == receiver->processed_bytes);
   }
   receiver->pieces_count -= count;
   memmove(receiver->pieces, receiver->pieces + count, receiver->pieces_count * sizeof receiver->pieces[0]);
@@ -81,15 +81,15 @@ void snapshot_receiver_install(struct snapshot_receiver *receiver, enum raft_ins
   struct raft_context *context = receiver->context;
   struct snapshot_mark mark = receiver->mark;
   if (action == RAFT_INSTALL_RESET)
-    snapshot_taker_reset(receiver->taker, mark, receiver->taken);
+    snapshot_taker_reset(receiver->taker, mark, receiver->processed_bytes);
   else
-    snapshot_taker_record(receiver->taker, mark, receiver->taken);
+    snapshot_taker_record(receiver->taker, mark, receiver->processed_bytes);
   if (context->failed) return;
   /* The worker thread has validated the snapshot. */
   CHECK(kvsm_restore_finish(receiver->restore, context->sm, NULL) == STATUS_OK);
   receiver->restore = NULL;
   context->metrics.snapshots.installed++;
-  LOG_INFO("raft", "snapshot_installed", LOG_U64("index", mark.index), LOG_U64("bytes", receiver->taken));
+  LOG_INFO("raft", "snapshot_installed", LOG_U64("index", mark.index), LOG_U64("bytes", receiver->processed_bytes));
   applier_jump(receiver->applier, mark.index);
   const struct raft_observer *observer = &context->options.observer;
   if (observer->installed != NULL) observer->installed(observer->context, mark);
@@ -97,12 +97,12 @@ void snapshot_receiver_install(struct snapshot_receiver *receiver, enum raft_ins
 
 /* Runs when the file of a received snapshot is durable. The file has replaced the previous snapshot, so the storage
  * must record it, even if this node has committed later entries meanwhile. If the state machine has already applied the
- * covered entries, it keeps its state. Otherwise the snapshot replaces the state. */
+ * covered entries, it keeps its state. If it has not, the snapshot replaces the state. */
 static void use_snapshot(struct snapshot_receiver *receiver) {
   struct raft_context *context = receiver->context;
   struct snapshot_mark mark = receiver->mark;
   if (mark.index <= context->last_applied && mark.index > context->snapshot.index)
-    snapshot_taker_record(receiver->taker, mark, receiver->taken);
+    snapshot_taker_record(receiver->taker, mark, receiver->processed_bytes);
   raft_context_step(context, (struct raft_event){.type = RAFT_EVENT_SNAPSHOT, .index = mark.index, .term = mark.term});
   bool is_ahead = mark.index > context->last_applied && context->core.commit_index >= mark.index;
   if (is_ahead && !context->failed) snapshot_receiver_install(receiver, RAFT_INSTALL_KEEP);
@@ -122,7 +122,7 @@ static void end_transfer(struct snapshot_receiver *receiver) {
   if (contradicts) {
     LOG_WARN("raft", "snapshot_refused", LOG_U64("index", receiver->mark.index),
              LOG_STR("why", "the log has a different committed entry at this index"));
-    (void)snapshot_taker_begin(receiver->taker); /* replaces the file of the wrong snapshot */
+    (void)snapshot_taker_begin(receiver->taker); /* a new snapshot replaces the file of the wrong one */
   } else {
     use_snapshot(receiver);
   }
@@ -130,22 +130,22 @@ static void end_transfer(struct snapshot_receiver *receiver) {
   receiver->drop_first = true;
   receiver->failures = 0;
   receiver->least_bytes = 0;
-  receiver->taken = 0;
+  receiver->processed_bytes = 0;
   receiver->mark = (struct snapshot_mark){0};
-  buffer_shrink(&receiver->taking, 0);
+  buffer_shrink(&receiver->processing, 0);
   buffer_shrink(&receiver->queue, 0);
 }
 
 static void fail_transfer(struct snapshot_receiver *receiver) {
-  uint64_t bytes = receiver->taken + receiver->taking.len;
+  uint64_t bytes = receiver->processed_bytes + receiver->processing.len;
   bool no_space = receiver->status == STATUS_DISK_FULL;
-  bool still_no_space = no_space && receiver->taken == 0 && receiver->failures > 0;
+  bool still_no_space = no_space && receiver->processed_bytes == 0 && receiver->failures > 0;
   if (!still_no_space)
     LOG_WARN("raft", "snapshot_refused", LOG_U64("index", receiver->mark.index), LOG_STR("why", receiver->err.text));
   if (no_space && receiver->least_bytes < bytes) receiver->least_bytes = bytes;
   receiver->retry_ms =
       receiver->context->now_ms + snapshot_retry_wait_ms(still_no_space ? 0 : bytes, &receiver->failures);
-  receiver->taken = 0;
+  receiver->processed_bytes = 0;
   if (receiver->status == STATUS_IO) raft_context_fail(receiver->context);
 }
 
@@ -156,10 +156,10 @@ static void submit(struct snapshot_receiver *receiver) {
 }
 
 static void submit_queue(struct snapshot_receiver *receiver) {
-  struct buffer empty = receiver->taking;
-  receiver->taking = receiver->queue;
+  struct buffer empty = receiver->processing;
+  receiver->processing = receiver->queue;
   receiver->queue = empty;
-  receiver->taking_last = receiver->queue_last;
+  receiver->processing_last = receiver->queue_last;
   receiver->queue_last = false;
   submit(receiver);
 }
@@ -175,13 +175,13 @@ static void done(struct raft_work *work) {
   }
   bool ok = receiver->status == STATUS_OK;
   if (ok) {
-    receiver->taken += receiver->taking.len;
-    context->metrics.snapshot_received_bytes += receiver->taking.len;
+    receiver->processed_bytes += receiver->processing.len;
+    context->metrics.snapshot_received_bytes += receiver->processing.len;
   } else if (!context->failed) {
     fail_transfer(receiver);
   }
-  buffer_clear(&receiver->taking);
-  if (ok && receiver->taking_last && !context->failed) {
+  buffer_clear(&receiver->processing);
+  if (ok && receiver->processing_last && !context->failed) {
     end_transfer(receiver);
     return;
   }
@@ -195,9 +195,9 @@ static void done(struct raft_work *work) {
 }
 
 static bool fits(const struct snapshot_receiver *receiver, const struct raft_install *install, struct bytes piece) {
-  uint64_t end = receiver->taken + receiver->taking.len + receiver->queue.len;
+  uint64_t end = receiver->processed_bytes + receiver->processing.len + receiver->queue.len;
   bool space = receiver->queue.len == 0 || receiver->queue.len + piece.len <= QUEUE_BYTES_MAX;
-  bool complete = receiver->busy && (receiver->taking_last || receiver->queue_last);
+  bool complete = receiver->busy && (receiver->processing_last || receiver->queue_last);
   return install->offset == end && space && !complete && receiver->pieces_count < QUEUE_PIECES_MAX &&
          receiver->context->now_ms >= receiver->retry_ms;
 }
@@ -216,10 +216,10 @@ void snapshot_receiver_take(struct snapshot_receiver *receiver, const struct raf
     if (receiver->restore != NULL) receiver->drop_first = true;
     receiver->mark = (struct snapshot_mark){install->index, install->term};
     receiver->term = message->term;
-    receiver->taken = 0;
+    receiver->processed_bytes = 0;
   }
   if (stopping || !fits(receiver, install, piece)) {
-    send_reply(receiver, message->from, token, receiver->taken, false);
+    send_reply(receiver, message->from, token, receiver->processed_bytes, false);
     return;
   }
   buffer_append_bytes(&receiver->queue, piece);
@@ -234,7 +234,7 @@ void snapshot_receiver_run(struct snapshot_receiver *receiver) {
   bool holds = receiver->restore != NULL || receiver->writer != NULL;
   if (!holds || receiver->mark.index > context->core.commit_index) return;
   receiver->mark = (struct snapshot_mark){0};
-  receiver->taken = 0;
+  receiver->processed_bytes = 0;
   receiver->drop_first = true;
   receiver->only_drop = true;
   submit(receiver);
@@ -257,6 +257,6 @@ void snapshot_receiver_deinit(struct snapshot_receiver *receiver) {
     raft_context_reply(context, receiver->pieces[i].token, NULL);
   if (receiver->writer != NULL) store_of(receiver)->ops->abandon(store_of(receiver), receiver->writer);
   if (receiver->restore != NULL) kvsm_restore_abort(receiver->restore);
-  buffer_deinit(&receiver->taking);
+  buffer_deinit(&receiver->processing);
   buffer_deinit(&receiver->queue);
 }

@@ -8,11 +8,11 @@
  *    snapshot. When this record is durable, the leader gets the last reply.
  *
  * Special cases:
- * - Pieces must arrive in order. Other pieces, and those that do not fit into the queue, are ignored; the reply says
- *   where the leader should continue.
- * - A partly received snapshot is dropped when a newer snapshot arrives, or one from another leader. But if the other
- *   leader sends a snapshot with the same index and term, it has the same bytes, and the transfer continues.
- * - A damaged snapshot is dropped, and so is one that does not fit on the disk. The next attempt begins later. */
+ * - A piece is ignored if it arrives out of order or does not fit into the queue. The reply says where the leader
+ *   should continue.
+ * - A partly received snapshot is dropped when a newer snapshot arrives, or a snapshot from a different leader. The
+ *   exception is a snapshot with the same index and term: its bytes are identical, so the transfer continues.
+ * - A damaged snapshot is dropped, and so is one that does not fit on the disk. A retry follows after a delay. */
 #ifndef KV_RAFT_SNAPSHOT_RECEIVER_H
 #define KV_RAFT_SNAPSHOT_RECEIVER_H
 
@@ -41,20 +41,20 @@ struct snapshot_receiver {
 
   /* The worker thread uses these members while `busy` is true. */
   bool busy;
-  bool drop_first;                /* drop the bytes of the previous transfer before `taking` is processed */
+  bool drop_first;                /* drop the bytes of the previous transfer before processing new ones */
   bool only_drop;                 /* drop the received bytes, and process no new ones */
   struct snapshot_mark mark;      /* the snapshot that is being received; index 0: none */
   struct snapshot_writer *writer; /* the writer of the file; NULL: nothing was written, or the file is complete */
   struct kvsm_restore *restore;   /* the new state; NULL: no bytes were processed */
-  struct buffer taking;           /* the bytes that are being processed */
-  bool taking_last;               /* `taking` contains the end of the snapshot */
-  uint64_t least_bytes;           /* after a full disk: the known lower bound on the size of the snapshot */
+  struct buffer processing;       /* the bytes that are being processed */
+  bool processing_last;           /* `processing` contains the end of the snapshot */
+  uint64_t least_bytes;           /* lower bound on the snapshot size, learned when the disk was full */
   enum status status;
   struct error err;
 
-  uint64_t term;                                /* term of the leader that began the transfer */
-  uint64_t taken;                               /* number of processed bytes */
-  struct buffer queue;                          /* received bytes that follow `taking`; empty unless `busy` */
+  uint64_t term; /* term of the leader that began the transfer */
+  uint64_t processed_bytes;
+  struct buffer queue;                          /* received bytes that follow `processing`; empty unless `busy` */
   bool queue_last;                              /* `queue` contains the end of the snapshot */
   struct queued_piece pieces[QUEUE_PIECES_MAX]; /* sorted by `end` */
   size_t pieces_count;
@@ -71,7 +71,7 @@ void snapshot_receiver_take(struct snapshot_receiver *receiver, const struct raf
                             void *token);
 /* Replaces the node's state. Call this after the core has returned RAFT_INSTALL_KEEP or RAFT_INSTALL_RESET. */
 void snapshot_receiver_install(struct snapshot_receiver *receiver, enum raft_install_action action);
-/* Drops a partly received snapshot if this node no longer needs it, because it has received the log entries. */
+/* Drops a partly received snapshot if this node has meanwhile committed the entries that the snapshot covers. */
 void snapshot_receiver_run(struct snapshot_receiver *receiver);
 
 #endif

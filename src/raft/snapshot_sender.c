@@ -19,7 +19,7 @@ struct transfer {
   struct snapshot_mark mark;
   struct snapshot_reader *reader; /* the reader of the snapshot; NULL: not open yet */
   uint64_t bytes;
-  uint8_t *piece; /* owned; buffer for one piece, of raft_node_snapshots.install_bytes */
+  uint8_t *piece; /* owned; buffer for one piece; its size is raft_node_snapshots.install_bytes */
   size_t piece_bytes;
   uint64_t piece_offset;
   enum status status;
@@ -33,8 +33,8 @@ struct transfer {
   uint64_t next;     /* offset of the next piece; the bytes from `held` to `next` were sent, and have no reply yet */
   uint64_t replied;  /* the offset in the last reply of the member */
   bool window_open;  /* a reply has arrived, so several pieces can be sent at once */
-  uint32_t stalls;   /* how often the transfer went back to `replied` since the last progress */
-  uint64_t retry_ms; /* when the transfer goes back to `replied` */
+  uint32_t stalls;   /* number of times the transfer was rewound to `replied` since the last progress */
+  uint64_t retry_ms; /* time at which the transfer is rewound to `replied` */
 
   uint64_t pause_ms;   /* the earliest time for sending the next piece */
   uint64_t last_index; /* the last index of the log when the previous piece was sent */
@@ -111,22 +111,23 @@ static uint64_t log_bytes_after(const struct raft_context *context, uint64_t ind
   return log->ops->bytes(log, index + 1 < first ? first : index + 1, log->ops->last_index(log));
 }
 
-/* Returns how many bytes of the log are kept at most for a member that is catching up. */
+/* Returns the maximum number of log bytes that are kept for a member that is catching up. */
 static uint64_t kept_bytes_max(const struct raft_context *context) {
   uint64_t bytes_max = context->options.snapshots.catch_up_bytes;
   return bytes_max > context->snapshot_bytes ? bytes_max : context->snapshot_bytes;
 }
 
-/* Returns true if the next piece should wait, because clients write and the member is a learner. Its vote is not
- * needed yet, and the snapshot uses disks and processors that the clients need. But the transfer must end before the
- * log has reached its limit. So pieces only wait while the transfer is more than twice as fast as necessary. */
-static bool gives_way(const struct raft_context *context, struct transfer *transfer) {
+/* Returns true if the next piece should be delayed. Only a transfer to a learner is throttled, and only while clients
+ * write: the learner's vote is not needed yet, and the transfer competes with the clients for disk and CPU time. But
+ * the transfer must end before the log reaches kept_bytes_max. So pieces are delayed only while the transfer is more
+ * than twice as fast as necessary. */
+static bool should_throttle(const struct raft_context *context, struct transfer *transfer) {
   const struct member *to = members_find_number(&context->members, transfer->to);
   uint64_t last = context->storage->log->ops->last_index(context->storage->log);
   bool clients_write = last > transfer->last_index;
   transfer->last_index = last;
   uint64_t log_bytes = log_bytes_after(context, transfer->mark.index), bytes_max = kept_bytes_max(context);
-  bool is_shorter = log_bytes < transfer->log_bytes; /* old entries were removed, so the rest may be needed soon */
+  bool is_shorter = log_bytes < transfer->log_bytes; /* old entries were removed, so the transfer may be urgent */
   if (!clients_write || to->role != MEMBER_LEARNER || is_shorter || log_bytes >= bytes_max) return false;
   double used = (double)(log_bytes - transfer->log_bytes) / (double)(bytes_max - transfer->log_bytes);
   return used * 2 < (double)transfer->next / (double)transfer->bytes;
@@ -140,7 +141,7 @@ static void send_piece(struct raft_context *context, struct transfer *transfer) 
                                              .offset = transfer->piece_offset,
                                              .done = piece_end == transfer->bytes};
   if (transfer->next < piece_end) transfer->next = piece_end;
-  if (gives_way(context, transfer)) transfer->pause_ms = context->now_ms + LEARNER_PAUSE_MS;
+  if (should_throttle(context, transfer)) transfer->pause_ms = context->now_ms + LEARNER_PAUSE_MS;
   if (transfer->retry_ms == UINT64_MAX) transfer->retry_ms = context->now_ms + context->options.election_max_ms;
   context->metrics.snapshot_sent_bytes += transfer->piece_bytes;
   const struct member *to = members_find_number(&context->members, transfer->to);
@@ -222,9 +223,10 @@ static void retry_later(const struct raft_context *context, struct transfer *tra
   transfer->retry_ms = context->now_ms + wait_ms;
 }
 
-/* Updates a transfer. A reply can have a lower offset than an earlier one, because it is outdated, or because the
- * member has dropped the received bytes. After a member has dropped them, the offsets no longer increase, and the
- * transfer goes back to the lower offset at `retry_ms`. */
+/* Updates a transfer. A reply can have a lower offset than an earlier reply for two reasons:
+ * - The reply is outdated.
+ * - The member has dropped the received bytes. The offsets then stop increasing, so the transfer is rewound to the
+ *   lower offset at `retry_ms`. */
 void snapshot_sender_receive(struct snapshot_sender *sender, const struct raft_message *message) {
   struct raft_context *context = sender->context;
   const struct raft_install_reply *reply = &message->as.install_reply;

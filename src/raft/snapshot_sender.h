@@ -7,11 +7,11 @@
  * (snapshot_sender_needed_after).
  *
  * If there is no progress, the transfer continues at the position in the member's last reply, with one piece at a time.
- * The waiting time grows with each failure. The transfer ends when the member has been silent for an election timeout.
+ * The retry delay grows with each failure. The transfer ends when the member has been silent for an election timeout.
  * If the log no longer has the entries after the snapshot, a transfer of the newest snapshot replaces it.
  *
- * The kept part of the log has a limit. So if clients write faster than a member receives snapshots, the member cannot
- * catch up until they write less. */
+ * The leader keeps only a limited amount of log for a member. So if clients write faster than the member receives
+ * snapshots, the member cannot catch up until the write rate drops. */
 #ifndef KV_RAFT_SNAPSHOT_SENDER_H
 #define KV_RAFT_SNAPSHOT_SENDER_H
 
@@ -33,7 +33,7 @@ void snapshot_sender_link_down(struct snapshot_sender *sender, uint64_t peer);
 /* Returns when a piece must be sent again; UINT64_MAX: never. */
 uint64_t snapshot_sender_deadline_ms(const struct snapshot_sender *sender);
 /* Returns the index after which all entries must stay in the log for members that are catching up; UINT64_MAX: none.
- * Members that need too many entries are ignored, because a newer snapshot is better for them. */
+ * A member that needs too many entries is ignored, because it is better to send it a newer snapshot. */
 uint64_t snapshot_sender_needed_after(const struct snapshot_sender *sender);
 
 #endif

@@ -52,8 +52,9 @@ static uint64_t start_of_tail(struct log_store *log, uint64_t last, uint64_t byt
   return low;
 }
 
-/* Removes the entries that the newest snapshot covers. Keeps the last ones (`tail`), and those that other members need
- * to catch up, unless little disk space is left. */
+/* Removes the entries that the newest snapshot covers. Unless disk space is low, these entries are kept:
+ * - the last covered entries (`tail`)
+ * - the entries that other members need in order to catch up */
 static void cut_log(struct snapshot_taker *taker) {
   struct raft_context *context = taker->context;
   const struct raft_node_snapshots *options = &context->options.snapshots;
@@ -180,7 +181,7 @@ bool snapshot_taker_can_free_space(const struct snapshot_taker *taker) {
 }
 
 /* A snapshot is taken only when the log is at least as large as the newest snapshot. So the cost of snapshots stays in
- * proportion to that of the log, even if the state is large. If little disk space is left, a snapshot is taken
+ * proportion to the cost of writing the log, even if the state is large. If disk space is low, a snapshot is taken
  * earlier. */
 void snapshot_taker_run(struct snapshot_taker *taker) {
   struct raft_context *context = taker->context;

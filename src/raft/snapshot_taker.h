@@ -2,11 +2,11 @@
  *
  * When the log has grown enough, the state machine provides an immutable view of its state. A worker thread writes
  * this view to a file, while the node continues to work. When the file is durable, the storage records the
- * snapshot. Only then does the node remove the covered log entries. It keeps the last ones, for members that were
- * absent for a short time.
+ * snapshot. Only then does the node remove the covered log entries. It keeps the last of these entries for members
+ * that were unreachable for a short time.
  *
- * If a crash prevents the record, raft_restart adds it. If the disk has no space for a snapshot, the node tries again
- * later. Any other disk error stops the node. */
+ * If the node crashes before the snapshot is recorded, raft_restart records it. If the disk has no space for a
+ * snapshot, the node retries later. Any other disk error stops the node. */
 #ifndef KV_RAFT_SNAPSHOT_TAKER_H
 #define KV_RAFT_SNAPSHOT_TAKER_H
 
@@ -46,12 +46,13 @@ enum status snapshot_taker_begin(struct snapshot_taker *taker);
 /* Records a new durable snapshot, and removes covered entries. The log must have the last entry that the snapshot
  * covers. */
 void snapshot_taker_record(struct snapshot_taker *taker, struct snapshot_mark mark, uint64_t bytes);
-/* Removes all log entries, and continues the log after a durable snapshot that a leader sent. */
+/* Removes all log entries. The log then continues after `mark`, which is a durable snapshot from a leader. */
 void snapshot_taker_reset(struct snapshot_taker *taker, struct snapshot_mark mark, uint64_t bytes);
 /* Returns true if a snapshot can soon free space on a full disk. */
 bool snapshot_taker_can_free_space(const struct snapshot_taker *taker);
-/* Returns how long to wait after a failed snapshot. If nothing was written, this is the minimum. Otherwise, the time
- * grows with the written bytes and with *failures, which this function increases by 1. */
+/* Returns the retry delay after a failed snapshot.
+ * - If `written_bytes` is 0, the delay is the minimum.
+ * - If not, the delay grows with `written_bytes` and with *failures, and *failures is incremented. */
 uint64_t snapshot_retry_wait_ms(uint64_t written_bytes, uint32_t *failures);
 
 #endif

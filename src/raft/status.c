@@ -4,7 +4,7 @@
 
 static const struct raft_unready storage_failed = {
     "storage_failed", "the storage of the node has failed",
-    "see its log; repair the disk and restart the node, or replace it with a new member"};
+    "see the server log; repair the disk and restart the node, or replace it with a new member"};
 static const struct raft_unready disk_full = {
     "disk_full", "the disk of the node is full",
     "free some space; the node then accepts writes again, and reads still work"};
@@ -16,7 +16,7 @@ static const struct raft_unready not_committed = {
     "if this persists, check that the other members can be reached and that the disks are not slow"};
 static const struct raft_unready founding = {"founding", "the node is new, and belongs to no cluster yet",
                                              "to create a cluster, start all nodes that --peers lists; to join one, "
-                                             "start this node with --join; if this persists, see its log"};
+                                             "start this node with --join; if this persists, see the server log"};
 static const struct raft_unready learner = {
     "learner", "the node is still receiving the data, and does not vote yet",
     "wait; if this persists, check that the leader and this node can reach each other"};
@@ -90,7 +90,8 @@ void raft_status_fill(const struct raft_context *context, const struct readiness
   const struct raft *core = &context->core;
   const struct members *members = &context->members;
   struct log_store *log = context->storage->log;
-  bool founds = core->role == RAFT_LEADER && !raft_leads(core); /* clients cannot use a founding leader yet */
+  /* A leader that is still founding the cluster cannot serve clients. */
+  bool founds = core->role == RAFT_LEADER && !raft_leads(core);
   *out = (struct raft_status){.role = raft_role_name(founds ? RAFT_CANDIDATE : core->role),
                               .term = core->hard_state.term,
                               .commit_index = core->commit_index,

@@ -1,9 +1,12 @@
 /* Fills in the status of a Raft node, and decides whether the node is ready. A ready node is up to date, and is not a
  * learner. So an operator can restart the nodes one after the other, and wait until each is ready.
  *
- * A follower has caught up when it has applied all entries that its leader has reported as committed. Afterwards it can
- * lag by up to NODE_READY_LAG_MAX entries. Without this tolerance, it would often not be ready under load. The core's
- * commit index never exceeds the node's own log, so this module reads the leader's commit index from the messages. */
+ * A follower has caught up when it has applied all entries that its leader has reported as committed. Once it has
+ * caught up, it stays ready while it lags by at most NODE_READY_LAG_MAX entries. Without this tolerance, a follower
+ * under load would often not be ready.
+ *
+ * The core's commit index never exceeds the last index of the node's own log. So this module reads the leader's commit
+ * index from the messages. */
 #ifndef KV_RAFT_STATUS_H
 #define KV_RAFT_STATUS_H
 

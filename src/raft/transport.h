@@ -1,9 +1,9 @@
 /* The interface through which the Raft node sends messages. Implementations: raft/transporthttp/ and the simulated
  * network. For incoming messages and broken connections, the transport calls functions of raft/node.h. Messages can be
- * lost, late, repeated or reordered. Only the loop thread calls these functions.
+ * lost, delayed, duplicated or reordered. Only the loop thread calls these functions.
  *
- * A node can be reachable at several addresses. So with an incoming RAFT_IDENTITY, `entries` is the HOST:PORT to which
- * the request was sent. Empty `entries` stand for the address in the message. */
+ * A node can be reachable at several addresses. So when the transport delivers a RAFT_IDENTITY, `entries` holds the
+ * HOST:PORT to which the matching request was sent. If `entries` is empty, the node uses the address in the message. */
 #ifndef KV_RAFT_TRANSPORT_H
 #define KV_RAFT_TRANSPORT_H
 
@@ -13,9 +13,10 @@
 
 struct raft_transport;
 struct raft_transport_ops {
-  /* Sends a request to the node at this address, or drops it. Never blocks. `entries` holds the entries of a
-   * RAFT_APPEND, encoded as in raft/storage/storage.h, or the piece of a RAFT_INSTALL: 1 to RAFT_PIECE_BYTES_MAX bytes
-   * (types/limits.h); the last piece can be empty. Borrows all arguments. */
+  /* Sends a request to the node at the address `to`, or drops the request. Never blocks. Borrows all arguments. The
+   * content of `entries` depends on the message type:
+   * - RAFT_APPEND: the log entries, encoded as in raft/storage/storage.h.
+   * - RAFT_INSTALL: a piece of 1 to RAFT_PIECE_BYTES_MAX bytes (types/limits.h). The last piece can be empty. */
   void (*send)(struct raft_transport *transport, const struct node_address *to, const struct raft_message *message,
                struct bytes entries);
   /* Replies to the request that came with `token`. Each token gets one reply. If `message` is NULL, the reply is empty.

@@ -10,11 +10,11 @@ int luaopen_kvserver_loop(lua_State *L);       /* tasks, timers and wakers, for 
 int luaopen_kvserver_log(lua_State *L);        /* the process log */
 int luaopen_kvserver_types(lua_State *L);      /* base64, UTF-8 */
 int luaopen_kvserver_httpclient(lua_State *L); /* HTTP client; a request blocks only the calling task */
-int luaopen_kvserver_httpserver(lua_State *L); /* HTTP server whose requests a Lua program answers */
+int luaopen_kvserver_httpserver(lua_State *L); /* HTTP server; a Lua program answers the requests */
 int luaopen_kvserver_server(lua_State *L);     /* a node in this process */
 int luaopen_kvserver_sim(lua_State *L);        /* simulated clusters, linearizability */
 int luaopen_kvserver_datadir(lua_State *L);    /* reads the files of a data directory */
-int luaopen_kvserver_tls(lua_State *L);        /* creates certificates; loads those that a client trusts */
+int luaopen_kvserver_tls(lua_State *L);        /* creates certificates; loads trusted certificates for clients */
 int luaopen_kvserver_ui(lua_State *L);         /* the files of the web pages */
 int luaopen_kvserver_program(lua_State *L);    /* path and signals of this program, execve */
 int luaopen_kvserver_unixsocket(lua_State *L); /* Unix sockets that only their owner can use; datagrams */

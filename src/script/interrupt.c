@@ -42,8 +42,8 @@ void signals_open(void) {
   block_hangup(SIG_BLOCK);
 }
 
-/* The handler of SIGPIPE. Ends the process if stdout has no reader. Otherwise does nothing, because the write that
- * caused the signal also returns an error. */
+/* The handler of SIGPIPE. Ends the process if stdout has no reader. For other pipes and sockets it does nothing,
+ * because the failed write also returns an error. */
 static void on_broken_pipe(int number) {
   struct pollfd output = {.fd = STDOUT_FILENO, .events = POLLOUT};
   if (poll(&output, 1, 0) != 1 || (output.revents & POLLERR) == 0) return;
@@ -99,7 +99,7 @@ static void on_wake_up(uv_async_t *async) {
 
 void interrupt_open(struct script_vm *vm) {
   struct sigaction inherited;
-  /* The parent process has disabled SIGINT. */
+  /* If the parent process has set SIGINT to be ignored, keep this setting. */
   if (sigaction(SIGINT, NULL, &inherited) == 0 && inherited.sa_handler == SIG_IGN) return;
   wake_up = xmalloc(sizeof *wake_up);
   CHECK(uv_async_init(io_loop_uv(vm->loop), wake_up, on_wake_up) == 0);

@@ -34,7 +34,7 @@ struct line_editor {
   EditLine *el;
   HistoryW *history;
   wchar_t prompt[PROMPT_CHARS_MAX]; /* including escape marks */
-  struct buffer input;              /* bytes that were fed and not read yet */
+  struct buffer input;              /* bytes from line_editor_feed that have not been read yet */
   bool input_ended;                 /* the input has ended: no more bytes will be fed */
   enum line_outcome outcome;        /* the outcome of the current or last read */
   bool reading;
@@ -49,7 +49,8 @@ void line_editor_use_utf8(void) {
   setlocale(LC_CTYPE, "C.UTF-8");
 }
 
-/* Returns the length of a character from its first byte; 0 if no character begins with this byte. */
+/* Returns the length in bytes of the UTF-8 character that begins with this byte; 0 if the byte cannot begin a
+ * character. */
 static size_t char_bytes(uint8_t first) {
   if (first < 0x80) return 1;
   if (first >= 0xc2 && first < 0xe0) return 2;
@@ -101,7 +102,7 @@ static void append_chars(struct buffer *out, const wchar_t *from, const wchar_t 
     append_char(out, *from);
 }
 
-/* Converts UTF-8 to wide characters, ended by a NUL. A NUL in the text becomes U+FFFD. Returns owned. */
+/* Converts UTF-8 to a NUL-terminated wide string. A NUL in the text becomes U+FFFD. The caller owns the result. */
 static wchar_t *to_wide(struct bytes text) {
   wchar_t *wide = xmalloc((text.len + 1) * sizeof *wide);
   size_t count = 0;
@@ -303,8 +304,8 @@ static unsigned char on_suspend(EditLine *el, int key) {
   return CC_NORM;
 }
 
-/* Inserts pasted text, without the newlines at its end. Other newlines and control characters are inserted, too, and
- * do not act as keys. */
+/* Inserts pasted text, without its trailing newlines. Other newlines and control characters are inserted as text and do
+ * not act as keys. */
 static unsigned char on_paste(EditLine *el, int key) {
   (void)key;
   size_t end_length = wcslen(paste_end), end_seen = 0, length = 0;
@@ -390,7 +391,7 @@ static void bind_keys(EditLine *el) {
   el_wset(el, EL_ADDFN, L"kv-paste", L"Insert pasted text", on_paste);
   for (size_t i = 0; i < sizeof keys / sizeof keys[0]; i++)
     el_wset(el, EL_BIND, keys[i].sequence, keys[i].command, NULL);
-  /* While a line is edited, Ctrl-C and Ctrl-Z are read as keys. They send no signals. */
+  /* While a line is being edited, Ctrl-C and Ctrl-Z are read as keys and do not send signals. */
   el_wset(el, EL_SETTY, L"-d", L"-isig", NULL);
 }
 

@@ -24,9 +24,10 @@ struct line_completion {
 
 struct line_editor_host {
   void *context;
-  /* Runs the loop until line_editor_feed or line_editor_end_input is called. Returns false if this can never happen. */
+  /* Runs the loop until line_editor_feed or line_editor_end_input is called. Returns false if neither call can ever
+   * happen. */
   bool (*wait)(void *context);
-  /* Called when Tab is pressed, to complete `before`, the text before the cursor. Borrows `before`. */
+  /* Called when Tab is pressed. Completes the text before the cursor, which is passed in `before` (borrowed). */
   void (*complete)(void *context, struct bytes before, struct line_completion *out);
   /* Appends to `out` the hint to show in grey after `text`, if any. The cursor is at the end of the text. */
   void (*hint)(void *context, struct bytes text, struct buffer *out);
@@ -34,12 +35,14 @@ struct line_editor_host {
 
 enum line_outcome { LINE_READ, LINE_INTERRUPTED, LINE_ENDED };
 
-/* Keeps `host`. Returns owned, or NULL if libedit cannot use this terminal. */
+/* Creates an editor, which the caller owns. Keeps `host`. Returns NULL if libedit cannot use this terminal. */
 struct line_editor *line_editor_create(const struct line_editor_host *host);
 void line_editor_destroy(struct line_editor *editor);
 
-/* Reads a line. LINE_READ: *text is the line without its newline. LINE_INTERRUPTED: Ctrl-C. LINE_ENDED: Ctrl-D on an
- * empty line, or the end of the input. Must not be called while another read is active. */
+/* Reads a line. Must not be called while another read is active. Returns:
+ *   - LINE_READ: *text is the line without its newline;
+ *   - LINE_INTERRUPTED: the user pressed Ctrl-C;
+ *   - LINE_ENDED: the user pressed Ctrl-D on an empty line, or the input has ended. */
 enum line_outcome line_editor_read(struct line_editor *editor, struct buffer *text);
 bool line_editor_is_reading(const struct line_editor *editor);
 
@@ -57,9 +60,10 @@ void line_editor_add_history(struct line_editor *editor, struct bytes text);
 
 /* Gets the size of the terminal on stdout. Returns false and sets nothing if stdout is not a terminal. */
 bool line_editor_terminal_size(int *columns, int *rows);
-/* Returns the number of columns of a UTF-8 text on a terminal. Control characters and invalid bytes count as one. */
+/* Returns the width of a UTF-8 text in terminal columns. Each control character or invalid byte counts as one
+ * column. */
 size_t line_editor_width(struct bytes text);
-/* Sets the locale for wide characters: that of the environment if it uses UTF-8, else C.UTF-8. */
+/* Sets the locale for wide characters. Uses the environment's locale if its encoding is UTF-8, and C.UTF-8 if not. */
 void line_editor_use_utf8(void);
 
 #endif

@@ -5,7 +5,7 @@
 #include "base/check.h"
 #include "script/lua_values.h"
 
-/* Names a value in error messages: a field such as `key`, or a member of a list such as `entries[2].key`. */
+/* Names a value in error messages: a field such as `key`, or a list element such as `entries[2].key`. */
 struct field_name {
   const char *field;
   lua_Integer index; /* 0: the field itself */
@@ -147,7 +147,7 @@ static void push_txn_operation(lua_State *L, int at, struct txn_item *item) {
   item->lease = opt_item_lease(L, at);
 }
 
-/* Reads the lists of a transaction. Pushes the buffer that owns their items. */
+/* Reads the `if`, `then` and `else` lists of a transaction. Pushes the buffer that owns their items. */
 static void push_txn(lua_State *L, int table, struct command *command) {
   struct buffer *items = lua_buffer_push(L);
   for (enum txn_part part = TXN_IF; part <= TXN_ELSE; part++) {
@@ -183,7 +183,7 @@ static struct condition check_condition(lua_State *L, int table) {
   return condition;
 }
 
-/* Reads the fields that the type of the command needs. Their strings stay on the stack. */
+/* Reads the fields that this type of command needs. String values stay on the stack. */
 static void push_operands(lua_State *L, int table, struct command *command) {
   switch (command->op) {
   case OP_CAS:

@@ -17,7 +17,7 @@
  *   {op = "level", level = 1}                        proposed only by leaders
  *   {op = "tokens", value = "...", if_modified = 17} `value` is an encoded list (types/tokens.h)
  *
- * Each command can have the number of an access token: token = 5, and is_admin = true for an admin token.
+ * Any command can name an access token by its number: token = 5. For an admin token, it also has is_admin = true.
  *
  * Strings can contain any bytes. A missing field or a wrong type raises an error that names the field
  * ("entries[2].key: expected a string, got nil"). Most of the content is not checked: see command_validate. All
@@ -35,13 +35,14 @@
 struct bytes lua_command_push(lua_State *L, int index, struct command *out);
 
 void lua_command_push_table(lua_State *L, const struct command *command);
-/* Adds the fields of a transaction's result to the table at the top of the stack: succeeded and results, or condition.
- * Does nothing for other results. */
+/* Adds the result of a transaction to the table at the top of the stack: either the fields `succeeded` and `results`,
+ * or the field `condition`. Does nothing for the results of other commands. */
 void lua_command_set_txn(lua_State *L, const struct apply_result *result);
 /* Pushes a list of the log entries in `encoded` (see raft/storage/storage.h). `index` is the log index of the first
- * entry. Each entry is a table as above with the additional fields index and term. An entry without a command has op =
- * "noop", a command of a newer version op = "unknown". A configuration of the cluster has op = "members" and the fields
- * of lua_push_members (script/lua_values.h). */
+ * entry. Each entry is a table as above, with the additional fields `index` and `term`. Special cases:
+ *   - an entry without a command has op = "noop";
+ *   - a command from a newer version of the program has op = "unknown";
+ *   - a cluster configuration has op = "members" and the fields of lua_push_members (script/lua_values.h). */
 void lua_command_push_entries(lua_State *L, struct bytes encoded, uint64_t index);
 
 #endif

@@ -14,7 +14,7 @@
  *               spares = {number, ...},                   unused segment files, which the log will use later
  *               fillings = {number, ...},                 spares that were not completely written
  *               file =, offset =, cut_bytes =, what =,    if the log is torn or damaged: where, and what is wrong
- *               error =}                                  if the log is damaged: the error that a starting node gives
+ *               error =}                                  if the log is damaged: the startup error of a node
  *     state = {last_index =, last_term =, snapshot_index =, snapshot_term =,
  *              hard_state = {term =, voted_for = 16 hex digits}}
  *
@@ -61,7 +61,7 @@ static void set_state(lua_State *L, const struct wal_state *state) {
   lua_setfield(L, -2, "state");
 }
 
-/* An item that the scan passes to the visitor. Pointers that do not belong to its kind are NULL. */
+/* An item that the scan passes to the visitor. Pointer fields that do not apply to this kind of item are NULL. */
 struct item {
   const char *kind;
   uint64_t sequence;
@@ -123,10 +123,11 @@ static int call_visitor(lua_State *L) {
 struct visit {
   lua_State *L;
   int visitor; /* stack index of the visitor function */
-  bool raised; /* the visitor raised an error, which is at the top of the stack; it is not called again */
+  bool raised; /* the visitor raised an error and is not called again; the error is at the top of the stack */
 };
 
-/* Calls the visitor. An error must not jump over the C frames of the scan, so it is only raised after the scan. */
+/* Calls the visitor. A Lua error must not unwind the C frames of the scan, so it is caught here and raised again after
+ * the scan. */
 static void visit_item(struct visit *visit, const struct item *item) {
   if (visit->raised) return;
   lua_pushcfunction(visit->L, call_visitor);

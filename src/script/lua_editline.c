@@ -9,12 +9,12 @@
  *
  *   editor:read(prompt) -> the line; or nil and "interrupt" (Ctrl-C) or "end" (Ctrl-D on an empty line)
  *   editor:feed(bytes)         adds bytes that were read from the terminal; nil marks the end of the input
- *   editor:set_prompt(text)    changes the prompt, also of the current line; escape sequences are enclosed in "\1"
+ *   editor:set_prompt(text)    changes the prompt, even during a read; enclose escape sequences in "\1"
  *   editor:print(lines)        prints above the line that is being read
  *   editor:resize(), editor:add_history(text), editor:close()
  *
- * libedit calls `complete` and `hint`, and a Lua error must not jump over its C frames. So errors in these functions
- * are ignored, as if they had returned nothing. */
+ * libedit calls `complete` and `hint`, and a Lua error must not unwind the C frames of libedit. So if one of these
+ * functions raises an error, it is treated as if it had returned nothing. */
 #include <errno.h>
 #include <lauxlib.h>
 #include <string.h>

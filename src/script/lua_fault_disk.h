@@ -12,13 +12,15 @@ struct fault_disk_state lua_fault_disk_check(lua_State *L, int arg);
 /* Simulates a power cut: undoes all writes that are not durable (kvserver.power_cut). Pushes the values of
  * lua_push_result, and returns their number. */
 int lua_fault_disk_lose(lua_State *L, struct fault_disk *disk);
-/* Pushes a table with the fields of lua_fault_disk_check, `lost` (whether the power is cut), and the counters unsynced,
- * refused_full, slow_syncs and failed_syncs. */
+/* Pushes a table with these fields:
+ *   - the fields that lua_fault_disk_check reads;
+ *   - `lost`: whether the power is cut;
+ *   - the counters `unsynced`, `refused_full`, `slow_syncs` and `failed_syncs`. */
 void lua_fault_disk_push(lua_State *L, struct fault_disk *disk);
 
-/* These functions read one field of a table of faults inside a lua_next loop, with the key and the value at the top of
- * the stack. lua_fault_field returns the key. The other functions return the value; a wrong value raises an error that
- * names the field. */
+/* These functions read one field of a table of faults. Call them inside a lua_next loop, with the key and the value at
+ * the top of the stack. lua_fault_field returns the key, and the other functions return the value. An invalid value
+ * raises an error that names the field. */
 const char *lua_fault_field(lua_State *L);
 bool lua_fault_boolean(lua_State *L, const char *field);
 uint32_t lua_fault_ms(lua_State *L, const char *field, uint32_t most);

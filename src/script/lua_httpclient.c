@@ -8,8 +8,10 @@
  *   httpclient.percent_encode("a/b") -> "a%2Fb"
  *
  * A response is {status =, headers = {lower-case name = value}, body =}. If a request fails, the results are nil, the
- * kind of the failure, and a message. The kinds are "connect" (the server has not handled the request), "closed" and
- * "timeout" (the outcome is unknown), and "overloaded" (too many requests are in flight). */
+ * kind of the failure, and a message. The kinds are:
+ *   - "connect": the server has not handled the request;
+ *   - "closed", "timeout": the outcome is unknown;
+ *   - "overloaded": too many requests are in flight. */
 #include "base/check.h"
 #include "http/message.h"
 #include "io/http_client.h"
@@ -241,8 +243,8 @@ static int client_close(lua_State *L) {
 }
 
 /* open{host=, port=, max_body=, tls=, member=} -> client. The client connects when it sends its first request. `tls`
- * comes from kvserver.tls; without it, connections are not encrypted. The certificate of the server must be for the id
- * `member`, or by default for `host`. */
+ * comes from kvserver.tls; without it, connections are not encrypted. The server's certificate must be issued for the
+ * node id in `member`, or for `host` if `member` is absent. */
 static int httpclient_open(lua_State *L) {
   luaL_checktype(L, 1, LUA_TTABLE);
   lua_getfield(L, 1, "host");

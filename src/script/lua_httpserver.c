@@ -1,4 +1,4 @@
-/* kvserver.httpserver: an HTTP server whose requests a Lua program answers. It is for pages that a program shows to the
+/* kvserver.httpserver: an HTTP server that lets a Lua program answer the requests. It serves web pages for the
  * user of this machine, such as the laboratory (lua/kvserver/lab.lua). Requests to nodes never enter Lua.
  *
  *   local httpserver = require "kvserver.httpserver"

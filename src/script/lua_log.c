@@ -43,14 +43,15 @@ static struct log_field check_field(lua_State *L) {
   return LOG_U64(key, lua_tointeger(L, -1));
 }
 
-/* Reads the optional table of log fields at `index`, and returns their number. The table keeps their strings alive. */
+/* Reads the optional table of log fields at `index`, and returns the number of fields. The table keeps the strings of
+ * the fields alive. */
 static size_t check_fields(lua_State *L, int index, struct log_field fields[FIELDS_MAX]) {
   size_t count = 0;
   if (lua_isnoneornil(L, index)) return 0;
   luaL_checktype(L, index, LUA_TTABLE);
   lua_pushnil(L);
   while (lua_next(L, index) != 0) {
-    if (count == FIELDS_MAX) return (size_t)luaL_error(L, "log fields: expected at most %d", FIELDS_MAX);
+    if (count == FIELDS_MAX) return (size_t)luaL_error(L, "log fields: expected at most %d fields", FIELDS_MAX);
     fields[count++] = check_field(L);
     lua_pop(L, 1);
   }

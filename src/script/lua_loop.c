@@ -15,7 +15,7 @@ static const char *const waker_name = "kvserver.waker";
 
 enum { TIMEOUT_MS_MAX = 1000000000 }; /* eleven days */
 
-/* A wait that ends when Lua calls wake() or when its timeout is over. */
+/* A wait that ends when Lua calls wake() or when its timeout expires. */
 struct waker {
   struct io_timer *timer;         /* timer for the timeout; NULL if there is no timeout, or after closing */
   struct script_pending *pending; /* the operation that await() waits for, or NULL */

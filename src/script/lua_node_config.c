@@ -72,7 +72,7 @@ static void read_cluster(lua_State *L, struct config *config) {
   config->election_max_ms = (uint32_t)strtoul(separator + 1, NULL, 10);
 }
 
-/* Reads the seed of the random numbers. Without a configured seed, each start uses a different one. */
+/* Reads the seed of the random number generator. If no seed is configured, each start uses a different seed. */
 static uint64_t read_seed(lua_State *L) {
   uint64_t seed;
   CHECK(getrandom(&seed, sizeof seed, 0) == (ssize_t)sizeof seed);

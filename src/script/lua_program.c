@@ -2,15 +2,15 @@
  *
  *   path() -> the absolute path of this program; works without /proc, too
  *   outlive_terminal(boolean)      sets whether the process keeps running when its terminal closes (interrupt.h)
- *   end_on_interrupt()             lets SIGINT end the process at once, also while a C function blocks the loop
+ *   end_on_interrupt()             lets SIGINT end the process at once, even while a C function blocks the loop
  *   lua_text(module)               -> the text of a Lua module that is part of the program; nil if there is none
- *   end_within(ms)                 ends the process with exit code 0 if it still runs after this time
- *   limit_memory(bytes, f, ...)    calls f(...), and returns its results. If f needs more memory for Lua values, it
- *                                  fails with the error "not enough memory"
+ *   end_within(ms)                 ends the process with exit code 0 if it is still running after this time
+ *   limit_memory(bytes, f, ...)    calls f(...), and returns its results. If f needs more than `bytes` additional bytes
+ *                                  for Lua values, it fails with the error "not enough memory"
  *   replace(path, {name, argument...})   runs another program in this process (execve). Returns only if this fails:
  *                                        nil and a message
  *
- * replace keeps the process id, the environment, the working directory, stdin, stdout and stderr. It closes all other
+ * `replace` keeps the process id, the environment, the working directory, stdin, stdout and stderr. It closes all other
  * descriptors, but does not clean up anything else. So stop all nodes before calling it. */
 #include <errno.h>
 #include <fcntl.h>
@@ -65,8 +65,8 @@ struct memory_limit {
   size_t free_bytes;
 };
 
-/* Allocates, resizes and frees memory for Lua. For a new block, `block` is NULL, and `old_bytes` is not a size, but can
- * be the type of a Lua object. */
+/* Allocates, resizes and frees memory for Lua. For a new block, `block` is NULL. In this case `old_bytes` is not a
+ * size: Lua may pass the type of the new object in it. */
 static void *allocate_limited(void *context, void *block, size_t old_bytes, size_t bytes) {
   struct memory_limit *limit = context;
   if (block == NULL) old_bytes = 0;
@@ -87,7 +87,7 @@ static int limit_memory(lua_State *L) {
 }
 
 /* Sets close-on-exec for descriptors that libraries opened without this flag. Errors are ignored, because older kernels
- * do not have this call. */
+ * do not have close_range. */
 static void close_others_on_exec(void) {
   syscall(SYS_close_range, STDERR_FILENO + 1U, ~0U, CLOSE_ON_EXEC);
 }

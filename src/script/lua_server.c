@@ -53,7 +53,8 @@ static int push_failure(lua_State *L, const char *why) {
   return 3;
 }
 
-/* Takes the open server from *server, starts it and pushes it. If it cannot be started, pushes the failure. */
+/* Takes ownership of the open server in *server, starts it and pushes it. If it cannot be started, pushes nil, a
+ * message and "failed". */
 static int push_serving(lua_State *L, struct server **server) {
   struct lua_server *self = lua_newuserdatauv(L, sizeof *self, 0);
   *self = (struct lua_server){.server = NULL};
@@ -70,9 +71,9 @@ static int push_serving(lua_State *L, struct server **server) {
 
 /* ---- opening a node: first a thread reads the data directory, then the host name to listen on is looked up ---- */
 
-/* A node that is being opened. A userdata (the guard) on the stack of the waiting task owns this struct, so that an
- * error or a cancellation of the task ends the opening. When the opening is complete, the pending operation owns the
- * struct. */
+/* A node that is being opened. This struct is owned by the guard, a userdata on the stack of the waiting task. So an
+ * error in the task, or its cancellation, aborts the opening. When the opening is complete, ownership passes to the
+ * pending operation. */
 struct opening {
   struct io_job job; /* must be the first member */
   struct io_loop *loop;
@@ -181,7 +182,7 @@ static void start_thread(struct opening *opening) {
   io_thread_run(opening->thread, &opening->job);
 }
 
-/* __close and __gc of the guard. Ends the opening if it is not complete. */
+/* __close and __gc of the guard. Aborts the opening if it is not complete. */
 static int abandon(lua_State *L) {
   struct opening **guard = luaL_checkudata(L, 1, opening_name);
   struct opening *opening = *guard;
@@ -224,8 +225,8 @@ static int open_and_wait(lua_State *L, const struct config *config) {
 }
 
 /* start(config) -> server; or nil, a message, and "refused" (the data directory cannot be used) or "failed" (any other
- * reason). Blocks the task while it reads a data directory or looks up a host name. Upvalue 1 is the version of the
- * program. */
+ * reason). Blocks the calling task while the data directory is read or the host name is looked up. Upvalue 1 is the
+ * version of the program. */
 static int start(lua_State *L) {
   luaL_checktype(L, 1, LUA_TTABLE);
   lua_settop(L, 1);
@@ -275,10 +276,11 @@ static int get_stats(lua_State *L) {
   return 1;
 }
 
-/* status() -> the fields of lua_set_raft_status, and leader_id, behind and next_action. leader_id is "" if no leader is
- * known. not_ready, behind and next_action are nil if the node is ready. Otherwise not_ready is the reason, and
- * next_action is what the user should do. If the reason is that the node is catching up, behind is the number of
- * entries that it has not applied yet; otherwise 0. */
+/* status() -> a table with the fields of lua_set_raft_status, and `leader_id` ("" if no leader is known). These fields
+ * are set only if the node is not ready:
+ *   - not_ready: the reason;
+ *   - next_action: what the user should do;
+ *   - behind: the number of entries that the node has not applied yet if it is catching up; 0 for any other reason. */
 static int get_status(lua_State *L) {
   struct raft_status status;
   struct kvsm_stats stats;
@@ -370,7 +372,7 @@ static int reload_tls(lua_State *L) {
   return lua_push_result(L, status, &err);
 }
 
-/* transfer(id) -> true, or nil and the name of a status. Starts a leadership transfer to that member; status() shows
+/* transfer(id) -> true, or nil and the name of a status. Starts a leadership transfer to member `id`; status() shows
  * the result. */
 static int transfer(lua_State *L) {
   struct lua_server *self = check_open(L);
@@ -398,8 +400,8 @@ static void copy_entry(void *context, const struct log_entry *entry) {
 }
 
 /* raft_log([from [, to]]) -> {{index =, term =, op =, ...}, ...}, or nil and a message. Returns the log entries from
- * `from` (default: the first) to `to` (default: the last), at most LOG_ENTRIES_MAX entries and LOG_BYTES_MAX bytes. The
- * first entry is returned even if it has more than LOG_BYTES_MAX bytes. */
+ * `from` (default: the first) to `to` (default: the last). The result is limited to LOG_ENTRIES_MAX entries and
+ * LOG_BYTES_MAX bytes, but the first entry is returned even if it exceeds LOG_BYTES_MAX. */
 static int raft_log(lua_State *L) {
   struct lua_server *self = check_open(L);
   lua_Integer from = luaL_optinteger(L, 2, 1), to = luaL_optinteger(L, 3, LUA_MAXINTEGER);
@@ -449,7 +451,7 @@ static void on_failed(void *context) {
 }
 
 /* wait_failed() -> message, and "refused" (the node must not use its data directory) or "failed" (any other reason).
- * Waits until the node fails. The node cannot continue after that. */
+ * Waits until the node fails. A failed node cannot continue. */
 static int wait_failed(lua_State *L) {
   struct lua_server *self = check_open(L);
   if (server_failure(self->server) != NULL) {

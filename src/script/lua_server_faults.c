@@ -2,12 +2,12 @@
  * enable_faults = true.
  *
  *   node:fault_link(peer [, {cut =, delay_ms =, jitter_ms =, drop =, dup =, reorder =}])
- *                                       sets all faults of the messages to this peer; an absent field turns its fault
- *                                       off. Without a table, ends all faults of these messages, including fault_hold
- *                                       and fault_drop_next
+ *                                       sets all faults of the link to this peer; an absent field turns its fault off.
+ *                                       Without a table, clears all faults of the link, including those set by
+ *                                       fault_hold and fault_drop_next
  *   node:fault_drop_next(peer [, type [, count]])
  *                                       drops the next `count` (default 1) messages of this type: "append",
- *                                       "vote_reply", ... or "any" (the default). With 0, drops no more messages
+ *                                       "vote_reply", ... or "any" (the default). A count of 0 cancels the fault
  *   node:fault_hold(peer)               holds back all messages to this peer
  *   node:fault_release(peer)            sends the held messages in order, and ends fault_hold
  *   node:fault_disk{full =, slow_ms =, fail_sync =, torn_next =}
@@ -48,7 +48,7 @@ static struct fault_disk *check_disk(lua_State *L) {
   return disk;
 }
 
-/* Returns whether there is another node with this id: a member, or a founder of the cluster. */
+/* Returns whether `id` names a member or a founder of the cluster, other than this node. */
 static bool is_other_node(const struct server *server, const char *id) {
   const struct config *config = server_config(server);
   bool known = members_find(server_members(server), id) != NULL;

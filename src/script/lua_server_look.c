@@ -3,14 +3,15 @@
  *   node:raft() -> {voted_for =, last_term =, leader_silent_ms =, campaign_in_ms =, granted = {id, ...},
  *                   peers = {{id =, match_index =, next_index =, inflight =, last_contact_ms =}, ...}}
  *                                       see struct raft_status in distributedkv/consensus.h. `peers` is empty unless
- *                                       the node is the leader; `granted` is empty unless it is leader or candidate
+ *                                       the node is the leader; `granted` is empty unless the node is the leader or a
+ *                                       candidate
  *   node:members() -> {cluster =, members = {{id =, address =, role =, number =}, ...}}
- *                                       the configuration in force at this node; nil if it belongs to no cluster yet.
+ *                                       the configuration in force at this node; nil if the node has no cluster yet.
  *                                       `role` is "voter", "learner" or "reader"; `number` identifies the disk
  *   node:clients([prefix [, limit]]) -> {{client_id =, last_seq =, last_index =, reply =, deleted =}, ...}, more
  *                                       the clients in the deduplication table whose id begins with `prefix`, sorted by
- *                                       id, at most `limit` (default and maximum: CLIENTS_MAX). `reply` is "ok" or an
- *                                       error code. `more` is true if the table has more such clients */
+ *                                       id. Returns at most `limit` clients (default and maximum: CLIENTS_MAX). `reply`
+ *                                       is "ok" or an error code. `more` is true if more clients match */
 #include <lauxlib.h>
 #include <lua.h>
 #include <string.h>

@@ -1,15 +1,15 @@
-/* kvserver.sim: simulated clusters (sim/world.h). Nodes are numbers from 1. Times are milliseconds of virtual time.
+/* kvserver.sim: simulated clusters (sim/world.h). Nodes are numbered from 1. Times are milliseconds of virtual time.
  * Probabilities are numbers from 0 to 1.
  *
  *   local sim = require "kvserver.sim"
  *   local world <close> = sim.world{nodes = 3, seed = 7}     all fields: see read_config
  *
  *   world:run(ms)                runs the cluster for this time -> true; or nil and the text of a violation
- *   world:run(ms, condition)     also ends when condition() returns true; it is called every millisecond
+ *   world:run(ms, condition)     ends early when condition() returns true; condition() is called every millisecond
  *                                -> true; false if the condition was never true; or nil and the text of a violation
- *   world:run(ms, "response")    also ends when a submitted request ends -> true; false if none has ended; or nil and
- *                                the text of a violation. Returns at once if a request has ended since the last run,
- *                                and world:ended() has not returned it yet
+ *   world:run(ms, "response")    ends early when a submitted request ends -> true; false if no request has ended; or
+ *                                nil and the text of a violation. Returns at once if a request has ended since the last
+ *                                run and world:ended() has not returned this request yet
  *   world:stop_at(event | nil)   makes runs end before this event, with the results false and "stopped". Events are
  *                                counted as in stats().events
  *   world:step([n])              handles the next n events (default 1) and ignores stop_at -> the number of handled
@@ -28,11 +28,12 @@
  *   world:trace([records])       -> the newest records (default: 200), one per line, oldest first
  *   world:trace_after(number [, max]) -> {{number =, event =, at_us =, kind =, node =, peer =, text =}, ...}, lost
  *                                the records after this number (0: all records), at most `max`. `event` is the number
- *                                of the latest event at that time. `lost` is true if some records were overwritten
+ *                                of the latest event when the record was written. `lost` is true if some records were
+ *                                overwritten
  *   world:record()               begins to record what happens, for a web page (src/ui/README.md)
  *   world:note(kind, fields)     adds a record; `fields` is a JSON object
- *   world:recording([after]) -> the records after the first `after` bytes of the recording, one per line; the size of
- *                                the whole recording
+ *   world:recording([after]) -> text, size. `text` has the records after the first `after` bytes of the recording,
+ *                                one per line. `size` is the size of the whole recording
  *   world:leaders() -> {{term =, node =, at_ms =}, ...}      the newest 1000 elections, oldest first
  *
  *   sim.prng(seed) -> random; random(n) -> 1 .. n; random(a, b) -> a .. b; random() -> 0 <= x < 1
@@ -524,7 +525,7 @@ static int prng_call(lua_State *L) {
   }
   uint64_t distance = (uint64_t)high - (uint64_t)low; /* unsigned, because high - low can overflow */
   luaL_argcheck(L, low <= high, 2, "the range is empty");
-  luaL_argcheck(L, distance < UINT64_C(1) << 62, 2, "the range has more than 2^62 numbers");
+  luaL_argcheck(L, distance < UINT64_C(1) << 62, 2, "expected a range of at most 2^62 numbers");
   lua_pushinteger(L, low + (lua_Integer)prng_below(prng, distance + 1));
   return 1;
 }

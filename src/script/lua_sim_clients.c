@@ -8,7 +8,8 @@
  *   world:history() -> {{client =, key =, kind =, outcome =, ...}, ...}
  *                                        the operations of these clients. `kind` is get, put, cas or delete. `value`,
  *                                        `expected` and `saw` are numbers that stand for values; 0: no value. `saw` is
- *                                        the result: the value for a get; 1 (done) or 0 for a cas or delete
+ *                                        the result: for a get, the value that was read; for a cas or delete, 1 if it
+ *                                        changed the key and 0 if not
  *   world:check_history([steps]) -> "pass" | "fail" | "undecided", {op = index, states = {...}, steps = n}
  *                                        checks that the history is linearizable (sim/linear.h)
  *
@@ -23,18 +24,21 @@
  *                                          {op = "add", node =, role = "voter" | "reader"}      membership changes
  *                                          {op = "update", node =, role =}  {op = "remove", node =}
  *   world:ended() -> {number, ...}       the requests that have ended since the last call, in the order of completion
- *   world:forget(number)                 frees a request; otherwise it is kept until the world is closed
+ *   world:forget(number)                 frees a request. Without this call, it is kept until the world is closed
  *   world:outcome(number [, forget])     -> nil while the request is in flight; otherwise a table:
  *       status       "ok", "not_leader", ...
- *       failure      why there is no response: "connect" (the node was down; the request had no effect), "closed" (the
- *                    node ended), "timeout" (the request may still take effect); nil if there is a response
+ *       failure      nil if there is a response, or the reason why there is none:
+ *                      "connect"  the node was down; the request had no effect
+ *                      "closed"   the node went down before it responded
+ *                      "timeout"  the request may still take effect
  *       index        the log index of the write, or of the state that was read; 0: unknown
- *     and with a response, as in the HTTP API:
+ *     If there is a response, the table also has these fields, as in the HTTP API:
  *       ok, err_code, err_msg
  *       leader_hint  {leader_id =, leader_addr =}, with not_leader and no_leader
  *       value, created, modified, lease, expires_in_ms     get
  *       values       mget: in the order of the keys; false for a missing key
- *       entries      scan: {{key =, value =}, ...}, and `next`, the `after` for the next scan; "" at the end
+ *       entries      scan: {{key =, value =}, ...}
+ *       next         scan: the value to pass as `after` in the next scan; "" at the end
  *       events       watch: {{index =, changes = {{op =, key =, ...}, ...}}, ...}. The next watch continues at `index`
  *       deleted, modified, lease, ttl_ms, expires_in_ms, replay ("same" or "older")         writes
  *       succeeded, results, condition              transactions, see script/lua_command.h
@@ -90,7 +94,8 @@ static int world_load(lua_State *L) {
   options.value_bytes_max = lua_sim_field_u32(L, 2, "value_bytes_max", options.value_bytes_max);
   if (lua_getfield(L, 2, "mix") != LUA_TNIL) read_mix(L, lua_gettop(L), &options.mix);
   check_load(L, &options);
-  if (!sim_world_load(world, &options)) return luaL_error(L, "load: this world already has a load");
+  if (!sim_world_load(world, &options))
+    return luaL_error(L, "load: already called for this world; it can be called only once");
   return 0;
 }
 
@@ -321,7 +326,7 @@ static bool read_change(lua_State *L, const char *op, struct sim_request *reques
   return false;
 }
 
-/* Reads the request at index 3. `request` points to Lua values, which this function leaves on the stack. */
+/* Reads the request at index 3. `request` points into Lua values, so this function leaves these values on the stack. */
 static void read_request(lua_State *L, struct sim_request *request) {
   static const struct {
     const char *op;

@@ -4,8 +4,8 @@
  *   world:crash(n [, last])      cuts the power. `last` sets what happens to disk jobs that are running: "not_begun"
  *                                (the default), "done" or "cut_short"
  *   world:kill(n [, last])       ends the process; the disk keeps its power
- *   world:restart(n)             -> true; false and "refused: ..." if the node runs, or if its disk is full, faulty or
- *                                damaged
+ *   world:restart(n)             -> true; false and "refused: ..." if the node is already up, or if its disk is full,
+ *                                faulty or damaged
  *   world:cut_start(n, calls)    starts the node, and cuts its power after this number of disk calls
  *   world:wipe(n [, "always"])   deletes all data on the disk if the cluster can survive the loss of this disk.
  *                                With "always", it is enough that one other disk belongs to the cluster
@@ -17,8 +17,8 @@
  *   world:campaign(n)            moves the clock of node n to the end of its election timeout
  *   world:expect(rule)           sets which behaviour is a violation from now on:
  *                                  "persistence"  a leader steps down although no node has a later term
- *                                  "no_election"  the same, and any successful election
- *                                  "nothing"      neither of them
+ *                                  "no_election"  as "persistence", and also any successful election
+ *                                  "nothing"      neither a step-down nor an election is a violation
  *
  *   world:slow_disk(n, ms)       makes each sync take up to `ms` longer
  *   world:set_free_space(n [, bytes])  sets the free space of the disk; the default is unlimited
@@ -26,12 +26,13 @@
  *                                makes calls of the disk fail. Without `call`, calls of any kind fail
  *   world:disk_calls(n)          -> the number of disk calls so far
  *   world:files(n)               -> {["wal/..."] = bytes, ...}
- *   world:flip(n [, pattern])    flips a random bit on the disk of a node that is down, in a file whose name matches
- *                                the Lua pattern -> name, offset; nil if there is no such file
+ *   world:flip(n [, pattern])    flips a random bit in a file whose name matches the Lua pattern. The node must be
+ *                                down -> name, offset; nil if there is no such file
  *   world:clock_rate(n, rate)    makes the clock of the node run `rate` times as fast as virtual time
  *
  *   world:cut(from, to)          blocks all messages in this direction until world:reconnect(from, to) or world:heal().
- *                                The blocked messages then arrive; in a world without `connections`, they are lost
+ *                                The blocked messages are then delivered. In a world without `connections`, they are
+ *                                lost instead
  *   world:link_down(n, peer)     reports to node n that its connection to `peer` broke
  *   world:net{delay_us =, jitter_us =, tail =, tail_us =, loss =, duplicate =, reorder =}     between all nodes
  *   world:net({...}, from, to)                                                                in one direction

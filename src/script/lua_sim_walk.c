@@ -1,9 +1,11 @@
 /* sim.walk(t): iterates over the fields of a table in a fixed order: numbers first, then strings in byte order. It
- * ignores metamethods. kvserver.scenario.sandbox calls it often, for small tables, so it is written in C.
+ * ignores metamethods. It is written in C for speed, because kvserver.scenario.sandbox calls it often on small tables.
  *
- * Returns an iterator, or true if Lua's `next` already returns the fields in this order. Returns nil for tables that it
- * does not support: a key is neither a positive integer nor a string, or more than REST_MAX keys do not belong to the
- * sequence 1 .. n. */
+ * Returns:
+ *   - true if Lua's `next` already returns the fields in this order;
+ *   - nil if a key is neither a positive integer nor a string;
+ *   - nil if more than REST_MAX keys are outside the sequence 1 .. n;
+ *   - an iterator in all other cases. */
 #include <lauxlib.h>
 #include <string.h>
 
@@ -22,7 +24,7 @@ struct keys {
   lua_Integer count; /* length of the sequence: the keys 1 .. count were found in order */
   struct key rest[REST_MAX];
   int rest_count;
-  bool moved; /* the sorted order differs from the order of `next` */
+  bool order_differs; /* the sorted order differs from the order of `next` */
 };
 
 static bool is_before(const struct key *a, const struct key *b) {
@@ -37,15 +39,15 @@ static bool insert(struct keys *keys, const struct key *key) {
   int place = keys->rest_count++;
   for (; place > 0 && is_before(key, &keys->rest[place - 1]); place--) {
     keys->rest[place] = keys->rest[place - 1];
-    keys->moved = true;
+    keys->order_differs = true;
   }
   keys->rest[place] = *key;
   return true;
 }
 
-/* Adds the key at `index`. Returns false if its type is not supported or there are too many keys. An integer that does
- * not continue 1 .. n goes to `rest`. */
-static bool take(lua_State *L, int index, struct keys *keys) {
+/* Adds the key at `index` to `keys`. An integer key that does not extend the sequence 1 .. n is stored in `rest`.
+ * Returns false if the key is not supported or `rest` is full. */
+static bool add_key(lua_State *L, int index, struct keys *keys) {
   struct key key = {.is_number = lua_isinteger(L, index)};
   if (lua_type(L, index) == LUA_TSTRING) {
     size_t len;
@@ -57,7 +59,7 @@ static bool take(lua_State *L, int index, struct keys *keys) {
   key.number = lua_tointeger(L, index);
   if (key.number != keys->count + 1) return key.number >= 1 && insert(keys, &key);
   keys->count++;
-  if (keys->rest_count > 0) keys->moved = true;
+  if (keys->rest_count > 0) keys->order_differs = true;
   return true;
 }
 
@@ -77,7 +79,7 @@ static void push_rest(lua_State *L, const struct keys *keys) {
 enum { WALKED = 1, REST, COUNT, PLACE, UPVALUES = PLACE };
 
 /* The iterator. Skips fields that were cleared during the iteration. */
-static int go_on(lua_State *L) {
+static int next_field(lua_State *L) {
   lua_Integer count = lua_tointeger(L, lua_upvalueindex(COUNT)), place = lua_tointeger(L, lua_upvalueindex(PLACE));
   for (;;) {
     lua_settop(L, 0);
@@ -99,18 +101,18 @@ int lua_sim_walk(lua_State *L) {
   struct keys keys;
   keys.count = 0;
   keys.rest_count = 0;
-  keys.moved = false;
+  keys.order_differs = false;
   lua_settop(L, 1);
   for (lua_pushnil(L); lua_next(L, 1) != 0; lua_pop(L, 1)) {
-    if (!take(L, 2, &keys)) return 0;
+    if (!add_key(L, 2, &keys)) return 0;
   }
-  if (!keys.moved) {
+  if (!keys.order_differs) {
     lua_pushboolean(L, true);
     return 1;
   }
   push_rest(L, &keys);
   lua_pushinteger(L, keys.count);
   lua_pushinteger(L, 0);
-  lua_pushcclosure(L, go_on, UPVALUES);
+  lua_pushcclosure(L, next_field, UPVALUES);
   return 1;
 }

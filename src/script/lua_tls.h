@@ -6,8 +6,8 @@
 
 struct tls;
 
-/* Returns the certificates in the kvserver.tls userdata at `index`, borrowed. Raises an error if the value at `index`
- * is not such a userdata. */
+/* Returns a borrowed pointer to the certificates in the kvserver.tls userdata at `index`. Raises an error if the value
+ * at `index` is not such a userdata. */
 struct tls *lua_tls_check(lua_State *L, int index);
 
 #endif

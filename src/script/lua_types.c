@@ -1,4 +1,5 @@
-/* kvserver.types: base64, UTF-8, and `command_level`, the newest level of commands (types/command.h). */
+/* kvserver.types: functions for base64 and UTF-8. The field `command_level` is the highest command level that this
+ * program supports (types/command.h). */
 #include <lauxlib.h>
 #include <lua.h>
 

@@ -1,12 +1,12 @@
 /* kvserver.unixsocket: Unix sockets (io/unix_socket.h).
  *
- *   bind(path) -> fd             creates a socket that only its owner can use. Pass the descriptor to the method open
- *                                of a luv pipe, and listen there. Returns nil and a message on failure
+ *   bind(path) -> fd             creates a socket that only its owner can use. Pass the descriptor to pipe:open of
+ *                                luv, and listen on that pipe. Returns nil and a message on failure
  *   send(address, text) -> true  sends the text as one datagram. `address` is a path, or "@name" for an abstract
  *                                socket. Returns false if the queue of the receiver is full; nil and a message on
  *                                failure
  *   check_peer(fd, path) -> true checks which process listens on the other end of a connected socket. Returns nil and
- *                                a message if this user must not trust that process
+ *                                a message if that process belongs to an untrusted user
  *   peer(fd) -> uid, pid         the user and the process at the other end of a connected socket; nothing on failure */
 #include <lauxlib.h>
 #include <string.h>

@@ -18,8 +18,8 @@ void lua_set_hex(lua_State *L, const char *field, uint64_t number); /* stores `n
 struct bytes lua_check_bytes(lua_State *L, int arg); /* returns the string argument `arg`, borrowed */
 void lua_push_bytes(lua_State *L, struct bytes view);
 
-/* Pushes a userdata that owns an empty buffer. Lua frees the buffer, so code that fills it can raise errors. The
- * pointer is valid while the userdata is reachable, for example on the stack. */
+/* Pushes a userdata that owns an empty buffer. The garbage collector frees the buffer, so code that fills it can raise
+ * errors without leaking memory. The pointer is valid while the userdata is reachable, for example on the stack. */
 struct buffer *lua_buffer_push(lua_State *L);
 void lua_buffer_push_string(lua_State *L, const struct buffer *buffer);
 
@@ -34,7 +34,7 @@ void lua_set_raft_peers(lua_State *L, const struct raft_status *status);
 
 /* Pushes nil, the name of the status, and the message of `err`. Returns 3. */
 int lua_push_failure(lua_State *L, enum status status, const struct error *err);
-/* Pushes true for STATUS_OK, otherwise the same values as lua_push_failure. Returns their number. */
+/* Pushes true for STATUS_OK, otherwise the same values as lua_push_failure. Returns the number of values. */
 int lua_push_result(lua_State *L, enum status status, const struct error *err);
 
 #endif

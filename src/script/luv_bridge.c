@@ -42,7 +42,7 @@ static const struct {
     {"run", "the loop is already running; wait with task.sleep, handle:join or event:wait (kvserver.task)"},
     {"stop", "the node uses this loop, too; return from the main script or call os.exit"},
     {"loop_close", "the loop is closed automatically when the process ends"},
-    {"walk", "the loop has handles of the node, too; keep your own handles in a table"},
+    {"walk", "the loop also contains the node's handles; keep your own handles in a table"},
     {"new_thread", "threads cannot use the modules of this program; start a task (kvserver.task)"},
     {"new_work", "threads cannot use the modules of this program; start a task (kvserver.task)"},
     {"queue_work", "threads cannot use the modules of this program; start a task (kvserver.task)"},
@@ -70,8 +70,8 @@ int luv_bridge_open(lua_State *L) {
 enum luv_kind { LUV_NEITHER, LUV_HANDLE, LUV_REQUEST };
 
 /* Returns the kind of the registry value at the top of the stack. luv keeps every open handle and every request in
- * flight in the registry, by number. The userdata of a handle holds a pointer to the handle; the userdata of a request
- * is the uv_req_t itself. */
+ * flight in the registry, under an integer key. The userdata of a handle holds a pointer to the handle; the
+ * userdata of a request is the uv_req_t itself. */
 static enum luv_kind kind_of(lua_State *L) {
   enum luv_kind kind = LUV_NEITHER;
   if (lua_type(L, -1) != LUA_TUSERDATA || !lua_getmetatable(L, -1)) return kind;
@@ -123,8 +123,8 @@ static bool makes_handles(const char *name) {
          strcmp(name, "getnameinfo") == 0;
 }
 
-/* Disables the functions that create handles. Otherwise finalizers, which run later, could create handles that are
- * never closed, and whose callbacks run without a VM. */
+/* Disables the functions that create handles, because finalizers run later and could call them. Such handles would
+ * never be closed, and their callbacks would run without a VM. */
 static int withhold_handles(lua_State *L) {
   if (lua_rawgetp(L, LUA_REGISTRYINDEX, &module_key) != LUA_TTABLE) return 0;
   lua_pushnil(L);

@@ -7,8 +7,8 @@
 #include "script/vm.h"
 
 int luv_bridge_open(lua_State *L);
-/* Kills running child processes, closes the handles of luv, and waits for its requests. Returns false if some of them
- * do not end in time. In this case, the main Lua state must not be closed. */
+/* Kills running child processes, closes luv's handles, and waits for luv's requests. Returns false if a handle or
+ * request does not end in time. In this case, the main Lua state must not be closed. */
 bool luv_bridge_close(struct script_vm *vm);
 
 #endif

@@ -25,7 +25,7 @@ struct task {
   enum task_phase phase;
   bool ended;
   bool claimed; /* join was called, so the task's error is not reported */
-  /* The task was cancelled while its wait was running other tasks. It ends at its next yield. */
+  /* The task was cancelled by code that ran during its nested wait (script_run_until). It ends at its next yield. */
   bool cancel_requested;
   int args_count;                 /* number of arguments on co's stack for the first resume */
   int results_count;              /* number of results on co's stack when the task is done */
@@ -39,8 +39,9 @@ struct joiner {
   struct script_pending *pending;
 };
 
-/* A pending operation. It has two users: the code that completes the operation, until the operation is completed or
- * dropped, and the Lua userdata, until it is collected. */
+/* A pending operation. The struct is freed when both of its users have released it:
+ *   - the code that performs the operation, by completing or dropping the operation;
+ *   - the Lua userdata, when it is collected. */
 struct script_pending {
   struct list link; /* in vm->pendings */
   struct script_vm *vm;
@@ -60,7 +61,7 @@ static const char *const pending_type = "kvserver.pending";
 
 enum { HOOK_INSTRUCTIONS = 10000 }; /* number of Lua instructions between two checks of the clock: about 0.1 ms */
 
-/* Returns the CPU time of this thread, which does not depend on other processes. */
+/* Returns the CPU time of this thread. Unlike wall-clock time, it is not affected by other processes. */
 static uint64_t cpu_now_ns(void) {
   struct timespec now;
   clock_gettime(CLOCK_THREAD_CPUTIME_ID, &now);
@@ -73,8 +74,8 @@ static bool can_yield(const struct script_vm *vm, lua_State *L) {
   return vm->current != NULL && vm->current->co == L && lua_isyieldable(L);
 }
 
-/* The count hook of every coroutine. Makes a task yield at the end of its slice, or after SIGINT. If the running code
- * cannot yield, SIGINT raises an error in it, except inside a callback of libuv. */
+/* The count hook of every coroutine. Makes a task yield at the end of its time slice, or after SIGINT. If the running
+ * code cannot yield after SIGINT, the hook raises an error instead, except inside a libuv callback. */
 static void on_count(lua_State *L, lua_Debug *activation) {
   (void)activation;
   struct script_vm *vm = script_vm_of(L);
@@ -177,8 +178,8 @@ void scheduler_free_pendings(struct script_vm *vm) {
 
 /* ---- waiting ---- */
 
-/* Pushes the results of a completed operation and releases them. If `push` raises an error, they are released when the
- * userdata is collected. */
+/* Pushes the results of a completed operation and releases them. If `push` raises an error, the results are released
+ * when the userdata is collected. */
 static int push_results(lua_State *L, struct script_pending *pending) {
   if (!pending->has_results)
     return luaL_error(L, "waiting forever: all tasks wait, and no timer or other operation can wake them");
@@ -235,8 +236,8 @@ static void end(struct task *task, enum task_phase phase) {
   lua_pushnil(vm->L);
   lua_rawsetp(vm->L, LUA_REGISTRYINDEX, task); /* sets an existing field, so it cannot run out of memory */
   if (phase != TASK_FAILED || task->claimed) return;
-  /* The error of a task that nobody has joined is reported when the handle of the task is collected. The call of lua_gc
-   * collects the handle now, unless the program still has a reference to it and can join the task later. */
+  /* If a failed task is never joined, its error is reported when its handle is collected. lua_gc collects the handle
+   * now, unless the program still has a reference to the handle and so can join the task later. */
   list_push_back(&vm->unclaimed, &task->link);
   lua_gc(vm->L, LUA_GCCOLLECT);
 }
@@ -306,7 +307,8 @@ static void step(struct script_vm *vm, struct task *task) {
   }
 }
 
-/* Runs each ready task at most once. Stops after about one slice, so that tasks that compute do not block the loop. */
+/* Runs each ready task at most once. Stops after about one time slice, so that CPU-bound tasks do not block the
+ * loop. */
 static void run_ready(struct script_vm *vm) {
   uint64_t pass = ++vm->pass;
   uint64_t end_ns = io_clock_ns() + (uint64_t)SLICE_MS * 1000000;
@@ -348,7 +350,8 @@ bool script_run_until(lua_State *L, const bool *done) {
 
 int task_yield(lua_State *L) {
   struct script_vm *vm = script_vm_of(L);
-  if (io_loop_in_turn(vm->loop)) return luaL_error(L, "cannot yield inside a libuv callback");
+  if (io_loop_in_turn(vm->loop))
+    return luaL_error(L, "cannot yield inside a libuv callback: start a task there (task.spawn) and yield in it");
   if (can_yield(vm, L)) return lua_yield(L, 0);
   if (vm->nesting > WAIT_NESTING_MAX) {
     io_loop_turn(vm->loop, IO_TURN_NOWAIT);
@@ -472,7 +475,7 @@ static int handle_collect(lua_State *L) {
     size_t len;
     lua_pushfstring(L, "kvserver: a task failed: %s", lua_tostring(L, -1));
     const char *text = lua_tolstring(L, -1, &len);
-    log_say(bytes_make(text, len)); /* unlike a write to stderr, this never blocks a node in this process */
+    log_say(bytes_make(text, len)); /* a direct write to stderr could block a node in this process */
     task->vm->failed = true;
   }
   list_remove(&task->link);

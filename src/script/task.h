@@ -15,9 +15,13 @@
  *     return script_await(L, pending);                           // may yield
  *   }
  *
- * A wait in a task yields. A coroutine inside a task, or a function that C code calls, cannot yield to the scheduler.
- * There, the wait itself runs the loop and the other tasks, up to WAIT_NESTING_MAX levels deep. Inside a callback of
- * libuv, a wait raises an error. All functions run on the loop thread. */
+ * The behaviour of a wait depends on its caller:
+ *   - In a task, the wait yields.
+ *   - A coroutine inside a task, or a function that C code calls, cannot yield to the scheduler. So the wait itself
+ *     runs the loop and the other tasks, up to WAIT_NESTING_MAX levels deep.
+ *   - In a libuv callback, the wait raises an error.
+ *
+ * All functions run on the loop thread. */
 #ifndef KV_SCRIPT_TASK_H
 #define KV_SCRIPT_TASK_H
 
@@ -40,9 +44,9 @@ struct script_pending *script_pending_push(lua_State *L);
 /* Pushes the results and returns their number, or raises an error. */
 typedef int script_push_results(lua_State *L, void *data);
 
-/* Completes an operation that was neither completed nor dropped before. `push` is called later, at most once, when the
- * waiting task continues: it can raise errors, which must not jump over the C frames of libuv. `push` is NULL if there
- * are no results. Takes `data`. `release` frees `data` (NULL: nothing to free). */
+/* Completes an operation, which must still be pending. `push` is called at most once, when the waiting task continues.
+ * This call is deferred because `push` can raise errors, which must not jump over the C frames of libuv. Pass NULL as
+ * `push` if there are no results. Takes `data`. `release` frees `data` (NULL: nothing to free). */
 void script_pending_complete(struct script_pending *pending, script_push_results *push, void *data,
                              void (*release)(void *data));
 
@@ -64,7 +68,7 @@ struct io_loop *script_loop(lua_State *L);
 
 /* ---- tasks ---- */
 
-/* Takes a function and its arguments from the top of the stack, and pushes the handle of a task that runs it. */
+/* Pops a function and its arguments, and pushes the handle of a new task that runs the function. */
 struct task *task_spawn(lua_State *L, int args_count);
 /* Pushes the error of a failed task, with its traceback. Returns false and pushes nothing if the task did not fail. */
 bool task_push_failure(lua_State *L, int handle_index);
@@ -74,7 +78,7 @@ int task_yield(lua_State *L);
 /* ---- for vm.c ---- */
 
 void scheduler_run_task(struct script_vm *vm, struct task *task);
-/* Installs the hook that interrupts long computations. Coroutines inherit it. */
+/* Installs the hook that interrupts long computations. Coroutines inherit the hook. */
 void scheduler_open(struct script_vm *vm);
 /* Cancels all tasks, and reports the errors of failed tasks that were never joined. */
 void scheduler_close(struct script_vm *vm);

@@ -7,7 +7,7 @@
 #include <termios.h>
 #include <unistd.h>
 
-static struct termios found;         /* the original settings */
+static struct termios original_settings;
 static int terminal_fd = -1;         /* -1: not open */
 static const char *volatile to_undo; /* NULL: not armed */
 
@@ -15,37 +15,38 @@ static void restore(void) {
   const char *undo = to_undo;
   if (undo == NULL) return;
   to_undo = NULL;
-  tcsetattr(terminal_fd, TCSADRAIN, &found);
+  tcsetattr(terminal_fd, TCSADRAIN, &original_settings);
   ssize_t written = write(STDOUT_FILENO, undo, strlen(undo));
   (void)written;
 }
 
-static const int numbers[] = {SIGTERM, SIGHUP, SIGQUIT, SIGABRT, SIGSEGV, SIGBUS, SIGFPE, SIGILL};
+static const int fatal_signals[] = {SIGTERM, SIGHUP, SIGQUIT, SIGABRT, SIGSEGV, SIGBUS, SIGFPE, SIGILL};
 
-enum { SIGNALS_COUNT = sizeof numbers / sizeof numbers[0] };
+enum { SIGNALS_COUNT = sizeof fatal_signals / sizeof fatal_signals[0] };
 
-static struct sigaction before[SIGNALS_COUNT]; /* the previous action of each signal */
+static struct sigaction previous_actions[SIGNALS_COUNT];
 
-/* Restores the terminal, then repeats the signal with its previous action, which usually ends the process. */
+/* Restores the terminal and the signal's previous action, then raises the signal again. This usually ends the
+ * process. */
 static void on_signal(int number) {
   restore();
   for (size_t i = 0; i < SIGNALS_COUNT; i++)
-    if (numbers[i] == number) sigaction(number, &before[i], NULL);
+    if (fatal_signals[i] == number) sigaction(number, &previous_actions[i], NULL);
   raise(number);
 }
 
-static void take_signal(size_t i) {
-  if (sigaction(numbers[i], NULL, &before[i]) != 0 || before[i].sa_handler == SIG_IGN) return;
+static void install_handler(size_t i) {
+  if (sigaction(fatal_signals[i], NULL, &previous_actions[i]) != 0 || previous_actions[i].sa_handler == SIG_IGN) return;
   struct sigaction action = {.sa_handler = on_signal};
   sigemptyset(&action.sa_mask);
-  sigaction(numbers[i], &action, NULL);
+  sigaction(fatal_signals[i], &action, NULL);
 }
 
 void terminal_guard_open(int fd) {
-  if (terminal_fd >= 0 || tcgetattr(fd, &found) != 0) return;
+  if (terminal_fd >= 0 || tcgetattr(fd, &original_settings) != 0) return;
   terminal_fd = fd;
   for (size_t i = 0; i < SIGNALS_COUNT; i++)
-    take_signal(i);
+    install_handler(i);
   atexit(restore);
 }
 

@@ -1,4 +1,4 @@
-/* Restores the settings of the terminal when the process exits, or when one of the signals in terminal_guard.c ends it.
+/* Restores the terminal settings when the process exits or gets a fatal signal (listed in terminal_guard.c).
  * A process has one guard. All functions run on the loop thread. */
 #ifndef KV_SCRIPT_TERMINAL_GUARD_H
 #define KV_SCRIPT_TERMINAL_GUARD_H
@@ -10,7 +10,7 @@ void terminal_guard_open(int fd);
 /* Arms the guard: if the process ends, the guard restores the settings and writes `undo` (a string constant) to the
  * terminal. Call this before you change the settings. */
 void terminal_guard_arm(const char *undo);
-/* Disarms the guard: it does nothing when the process ends. Call this after you have restored the settings. */
+/* Disarms the guard, so that it does nothing when the process ends. Call this after you have restored the settings. */
 void terminal_guard_disarm(void);
 
 #endif

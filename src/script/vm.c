@@ -57,7 +57,7 @@ void script_report(struct script_vm *vm) {
   lua_insert(vm->L, -2);
   if (lua_pcall(vm->L, 1, 0, 0) == LUA_OK) return;
   lua_pop(vm->L, 1);
-  fputs("kvserver: an error occurred, and creating its message failed\n", stderr);
+  fputs("kvserver: an error occurred, but the error value could not be converted to text\n", stderr);
 }
 
 void script_request_exit(struct script_vm *vm, int code) {
@@ -96,8 +96,8 @@ void script_exit(struct script_vm *vm) {
   exit(close_vm(vm, vm->exit_code));
 }
 
-/* Replaces os.exit. Inside a callback of libuv, the loop cannot be closed, so the second argument (`close`) is ignored
- * there. */
+/* Replaces os.exit. The second argument (`close`) is ignored inside a libuv callback, where the loop cannot be
+ * closed. */
 static int os_exit(lua_State *L) {
   struct script_vm *vm = script_vm_of(L);
   int code = lua_isboolean(L, 1) ? !lua_toboolean(L, 1) : (int)luaL_optinteger(L, 1, EXIT_SUCCESS);
@@ -166,8 +166,8 @@ static int run(struct script_vm *vm, char **argv) {
   return vm->failed ? 1 : 0;
 }
 
-/* Opens /dev/null for each of stdin, stdout and stderr that is closed. Otherwise a socket could get the number of
- * stdout, and a client would receive printed text. */
+/* If stdin, stdout or stderr is closed, opens /dev/null in its place. Without this, a socket could get the file
+ * descriptor of stdout, and a client would receive printed text. */
 static void hold_standard_descriptors(void) {
   int fd;
   do

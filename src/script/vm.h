@@ -1,7 +1,7 @@
 /* The embedded Lua VM. A process has one VM and one event loop, which luv and the node share.
  *
- * Lua code runs in two ways. Callbacks of libuv run on the main state (script_enter). Tasks run between the turns of
- * the loop (task.c), never inside a callback, so turns are never nested. All functions run on the loop thread. */
+ * Lua code runs in two ways. The libuv callbacks run on the main Lua state (script_enter). Tasks run between the turns
+ * of the loop (task.c), never inside a callback, so turns are never nested. All functions run on the loop thread. */
 #ifndef KV_SCRIPT_VM_H
 #define KV_SCRIPT_VM_H
 
@@ -12,8 +12,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/* Runs the command line (main in lua/kvserver/cli.lua) as a task, closes everything and returns the exit code. It does
- * not return if Lua calls os.exit. */
+/* Runs the command line (main in lua/kvserver/cli.lua) as a task, closes everything and returns the exit code. Does not
+ * return if Lua calls os.exit. */
 int script_main(int argc, char **argv);
 
 /* ---- for the other files of src/script ---- */
@@ -51,20 +51,19 @@ static inline struct script_vm *script_vm_of(lua_State *L) {
 /* Calls lua_pcall, and adds a traceback to the error value. Returns the status of lua_pcall. */
 int script_enter(lua_State *L, int args_count, int results_count);
 
-/* Prints "kvserver: <message>" for the error value at the top of the main state's stack, pops it, and sets
- * vm->failed. */
+/* Pops an error value from the main state's stack, prints it as "kvserver: <message>", and sets vm->failed. */
 void script_report(struct script_vm *vm);
-/* Converts any error value to a text, as the `lua` program does. Pushes and returns the text. */
+/* Converts any error value to a string, as the `lua` program does. Pushes and returns the string. */
 const char *script_error_text(lua_State *L, int index);
 
-/* Ends the program after this turn. If it is called several times, the first exit code is used. */
+/* Ends the program after this turn. If this function is called several times, the first exit code is used. */
 void script_request_exit(struct script_vm *vm, int code);
 /* Closes everything and ends the process. Must not be called inside a turn of the loop. */
 _Noreturn void script_exit(struct script_vm *vm);
 
 /* Makes `require` find the modules that are embedded in the program. */
 void preload_install(lua_State *L);
-/* A Lua function: name -> the text of an embedded Lua module, or nil. */
+/* Called from Lua with a module name. Returns the source of that embedded module, or nil. */
 int preload_text(lua_State *L);
 
 #endif

@@ -17,7 +17,7 @@
 #define FORMAT_TEMPORARY "FORMAT.tmp"
 
 enum {
-  FORMAT_BYTES = DISK_SECTOR_BYTES, /* size of FORMAT as this version writes it; spaces fill the rest */
+  FORMAT_BYTES = DISK_SECTOR_BYTES, /* this version pads FORMAT with spaces to this size */
   FORMAT_BYTES_MAX = 65536,
   NUMBER_CHARS = 16
 };
@@ -50,7 +50,7 @@ static void encode(const struct format *format, struct buffer *out) {
   buffer_append_byte(out, '\n');
 }
 
-/* Overwrites the temporary file that the last start has left, so no free space is needed. */
+/* Writes FORMAT.tmp. If the previous start left this file, overwrites it in place, which needs no free space. */
 static enum status write_temporary(struct disk *disk, struct bytes text, struct error *err) {
   struct disk_file *file;
   enum status status = disk->ops->open(disk, FORMAT_TEMPORARY, DISK_OPEN_WRITE, &file, err);
@@ -135,7 +135,7 @@ static enum status damaged(const char *why, struct error *err) {
                    why);
 }
 
-/* Reads the version first, because the other fields can have another form in other versions. */
+/* Reads the version first, because the other fields can have a different form in other versions. */
 static enum status decode(struct bytes text, struct format *out, struct error *err) {
   struct decoding decoding = {0};
   struct buffer strings = {0};
@@ -221,14 +221,15 @@ static void on_snapshot(void *context, const char *name) {
   *(bool *)context = true;
 }
 
-/* Checks, by the names of its files, whether the directory can be used for the purpose `use`. Call this before any
+/* Checks the file names in the directory to decide whether the directory is suitable for `use`. Call this before any
  * file, even LOCK, is created in the directory. */
 static enum status check_names(struct disk *disk, enum datadir_use use, struct error *err) {
   struct names names = {.has_format = false};
   enum status status = disk->ops->list(disk, ".", on_name, &names, err);
   if (status != STATUS_OK || (names.has_format && use == DATADIR_FOR_NODE)) return status;
   if (names.has_format)
-    return error_set(err, STATUS_INVALID, "it has the data of a node; choose an empty or new directory with --data");
+    return error_set(err, STATUS_INVALID,
+                     "the directory has the data of a node; choose an empty or new directory with --data");
   if (names.foreign[0] != '\0')
     return error_set(
         err, STATUS_INVALID,
@@ -237,13 +238,14 @@ static enum status check_names(struct disk *disk, enum datadir_use use, struct e
   if (!names.has_snapshots) return STATUS_OK;
   if (use == DATADIR_FOR_NODE)
     return error_set(err, STATUS_INVALID,
-                     "it has an unfinished restore; run kvserver --restore again, or choose another directory with "
-                     "--data");
+                     "the directory has an unfinished restore; run kvserver --restore again, or choose another "
+                     "directory with --data");
   bool has_data = false;
   if (!names.has_temporary) status = disk->ops->list(disk, SNAPSHOT_DIRECTORY, on_snapshot, &has_data, err);
   if (status != STATUS_OK || !has_data) return status;
   return error_set(err, STATUS_INVALID,
-                   "it has snapshots (" SNAPSHOT_DIRECTORY "); choose an empty or new directory with --data");
+                   "the directory has snapshots (" SNAPSHOT_DIRECTORY
+                   "); choose an empty or new directory with --data");
 }
 
 enum status datadir_open(const struct config *config, enum datadir_use use, struct io_disk_watch *watch,

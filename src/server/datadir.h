@@ -1,21 +1,21 @@
 /* Opens data directories (see "The data directory" in src/server/README.md). This module owns two files: LOCK
- * prevents another process from using the directory, and FORMAT says which node it belongs to. FORMAT is one line of
- * JSON:
+ * prevents another process from using the directory, and FORMAT names the node that owns the directory. FORMAT is one
+ * line of JSON:
  *
  *   {"format":2,"id":"n1","number":"9f86d081884c7d65","starts":3,"fixed_leader":""}
  *
- * Each start writes FORMAT (as FORMAT.tmp, fdatasync, rename, fsync of the directory), because it counts the starts. It
- * then creates FORMAT.tmp again, so that the next start also works while the disk is full. A new directory gets FORMAT
- * before wal/ and snap/. So a directory without FORMAT has no data, and the next start treats it as new. The only
- * exception is an unfinished restore (see datadir_begin_restore). */
+ * FORMAT counts the starts, so the node replaces it at each start (write FORMAT.tmp, fdatasync, rename, fsync of the
+ * directory). The node then creates FORMAT.tmp again, so that the next start also works while the disk is full. A new
+ * directory gets FORMAT before wal/ and snap/. So a directory without FORMAT has no data, and the next start treats it
+ * as new. The only exception is an unfinished restore (see datadir_begin_restore). */
 #ifndef KV_SERVER_DATADIR_H
 #define KV_SERVER_DATADIR_H
 
 #include "io/disk.h"
 #include "types/config.h"
 
-/* The format of all files in the directory. A node refuses a directory of any other format, older ones included. So
- * increase this number only if this version cannot read the files of older versions. */
+/* The format version of all files in the directory. A node refuses a directory of any other format, older ones
+ * included. So increase this number only if this version cannot read the files of older versions. */
 enum { DATADIR_FORMAT = 2 };
 
 /* Identifies the disk of a node, and one start of the node (types/members.h). */
@@ -24,18 +24,20 @@ struct datadir_identity {
   uint64_t start;
 };
 
-/* The functions below wait for the disk. STATUS_INVALID: the directory cannot be used. STATUS_CORRUPT: FORMAT is
- * damaged. `err` then says what to do. Other errors come from the disk. */
+/* The functions below block on disk I/O. They return the errors of the disk, and these two errors, for which `err` says
+ * what to do:
+ *   STATUS_INVALID   the directory cannot be used
+ *   STATUS_CORRUPT   FORMAT is damaged */
 
 enum datadir_use {
   DATADIR_FOR_NODE,
-  DATADIR_FOR_RESTORE /* refuses a directory with data, except that of an unfinished restore */
+  DATADIR_FOR_RESTORE /* refuses a directory with data, unless an unfinished restore left the data */
 };
-/* Opens and locks config->data. Creates the directory if its parent exists. Refuses a directory with files of another
- * program. Keeps `watch` (NULL: none). Returns owned in *out: close it with io_disk_close. */
+/* Opens and locks config->data. Creates a missing directory if its parent exists. Refuses a directory with files of
+ * another program. Keeps `watch` (NULL: none). Returns owned in *out: close it with io_disk_close. */
 enum status datadir_open(const struct config *config, enum datadir_use use, struct io_disk_watch *watch,
                          struct disk **out, struct error *err);
-/* Checks that the directory belongs to this node, and counts this start. `random` is the number for a new directory.
+/* Checks that the directory belongs to this node, and counts this start. A new directory gets `random` as its number.
  * The lower half of `random` becomes a part of out->start. */
 enum status datadir_claim(struct disk *disk, const struct config *config, uint64_t random, struct datadir_identity *out,
                           struct error *err);
@@ -44,13 +46,13 @@ enum status datadir_claim(struct disk *disk, const struct config *config, uint64
  * then recognize the copy, however often it is started. */
 enum status datadir_reset_starts(struct disk *disk, struct error *err);
 
-/* Returns a random number, not 0. It comes from the system and never depends on --seed, because two disks must have
- * different numbers. */
+/* Returns a nonzero random number. It comes from the operating system and never depends on --seed, because two disks
+ * must have different numbers. */
 uint64_t datadir_random(void);
 
 /* A restore (restore.h) writes FORMAT in two steps. The first step writes FORMAT.tmp. This file marks the directory
- * as unfinished: no node starts from it, and another restore can replace its snapshot. The last step of the restore
- * renames FORMAT.tmp to FORMAT. */
+ * as unfinished: no node starts from the directory, and another restore can replace the snapshot in it. The last step
+ * of the restore renames FORMAT.tmp to FORMAT. */
 enum status datadir_begin_restore(struct disk *disk, const struct config *config, uint64_t number, struct error *err);
 enum status datadir_end_restore(struct disk *disk, struct error *err);
 

@@ -12,11 +12,11 @@
 
 enum {
   RESPONSE_BYTES_MAX = 1 << 27, /* maximum size of a response; exceeds the largest response to a transaction */
-  LATE_MS = 1000, /* extra time after the request timeout, in which a member can respond with its own timeout error */
+  TIMEOUT_MARGIN_MS = 1000,     /* added to the request timeout, so that the member can send its own timeout error */
   WHY_BYTES_MAX = 256,
   LINK_REQUESTS_MAX = 1024, /* maximum number of requests in flight on one connection to a member */
-  OWN_HEADERS = 4,          /* number of added headers: FORWARDED_HEADER, CLIENT_ADDRESS_HEADER, Host, Content-Length */
-  OWN_HEAD_BYTES = 1024     /* upper bound for the size of these headers and the request line, without the path */
+  ADDED_HEADERS = 4,        /* FORWARDED_HEADER, CLIENT_ADDRESS_HEADER, Host, Content-Length */
+  ADDED_HEAD_BYTES = 1024   /* maximum size of the added headers and the request line, without the path */
 };
 
 /* The connections to one member. */
@@ -26,7 +26,7 @@ struct target {
   struct http_client *links[FORWARDER_LINKS]; /* the connections; links[0] is for reads; NULL: not used yet */
 };
 
-/* The requests in flight of one client. */
+/* The number and size of one client's requests in flight. */
 struct usage {
   size_t requests;
   size_t bytes;
@@ -75,8 +75,9 @@ void forwarder_destroy(struct forwarder *forwarder) {
   free(forwarder);
 }
 
-/* Returns whether a header concerns only one connection, or was already checked by this node (httpapi/site.h). The
- * headers that identify the client (httpapi/access.h) are never local, so that both nodes see the same token. */
+/* Returns whether a header is local, and so is not forwarded. Local headers are the hop-by-hop headers, and the headers
+ * that this node has already checked (httpapi/site.h). The headers that identify the client (httpapi/access.h) are
+ * never local, so that both nodes see the same token. */
 static bool is_local_header(const struct http_message *message, struct bytes name) {
   static const char *const local[] = {"Host",           "Content-Length",   "Transfer-Encoding",
                                       "Expect",         "Connection",       "Upgrade",
@@ -152,8 +153,8 @@ static void on_response(void *context, enum status status, const struct http_mes
   free(request);
 }
 
-/* Returns the element of `targets` for a member. A member that has no element yet takes over one without requests in
- * flight. Returns NULL if there is no such element. */
+/* Returns the target for a member. If the member has none yet, reuses a target that has no requests in flight. Returns
+ * NULL if all targets are busy. */
 static struct target *find_target(struct forwarder *forwarder, const struct node_address *at) {
   struct target *unused = NULL;
   for (size_t i = 0; i < MEMBERS_MAX; i++) {
@@ -215,9 +216,10 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
   buffer_clear(&forwarder->headers);
   buffer_append_text(&forwarder->headers, FORWARDED_HEADER ": 1\r\n");
   buffer_append_format(&forwarder->headers, CLIENT_ADDRESS_HEADER ": %s\r\n", address);
-  /* Refuses an oversized head. Otherwise the member would close the connection, which other clients share. */
-  if (append_headers(request, &forwarder->headers) + OWN_HEADERS > HTTP_HEADERS_MAX ||
-      forwarder->path.len + forwarder->headers.len + OWN_HEAD_BYTES > HTTP_HEAD_BYTES_MAX) {
+  /* Refuses an oversized request head. The member would reject it by closing the connection, which other clients
+   * share. */
+  if (append_headers(request, &forwarder->headers) + ADDED_HEADERS > HTTP_HEADERS_MAX ||
+      forwarder->path.len + forwarder->headers.len + ADDED_HEAD_BYTES > HTTP_HEAD_BYTES_MAX) {
     refuse(exchange, 431, ERR_TOO_LARGE, "the headers are too large to be forwarded; send the request to the leader");
     return;
   }
@@ -229,7 +231,7 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
                                   .exchange = exchange,
                                   .bytes = forwarder->path.len + forwarder->headers.len + request->body.len,
                                   .is_write = is_write};
-  uint64_t timeout_ms = config->request_timeout_ms + LATE_MS + request->body.len / LINK_BYTES_PER_MS_MIN;
+  uint64_t timeout_ms = config->request_timeout_ms + TIMEOUT_MARGIN_MS + request->body.len / LINK_BYTES_PER_MS_MIN;
   enum status status = http_client_send(link, method, buffer_view(&forwarder->path), buffer_view(&forwarder->headers),
                                         request->body, timeout_ms, on_response, forwarded);
   if (status != STATUS_OK) {

@@ -1,4 +1,5 @@
-/* Forwards requests to other members, and returns their responses to the clients. Only the loop thread may use it.
+/* Forwards requests to other members, and returns their responses to the clients. Only the loop thread may use this
+ * module.
  *
  * The node opens up to FORWARDER_LINKS connections to each member. All writes of one client connection use the same
  * connection to the member, so they take effect in order. A write is never sent twice. */
@@ -19,11 +20,12 @@ enum { FORWARDER_LINKS = 32 };
 struct forwarder *forwarder_create(struct io_loop *loop, struct tls *tls, const struct config *config);
 /* Destroys the forwarder, and responds to the requests in flight with an error. */
 void forwarder_destroy(struct forwarder *forwarder);
-/* Sends the request to the member at `to`, and its response to the client. The client gets one of these errors instead:
+/* Forwards the request to the member at `to`, and relays the member's response to the client. If this fails, the client
+ * gets one of these errors:
  *   429 too_many_requests   this client has too many requests or bytes in flight (exceeds_share)
  *   431 too_large           the headers are too large to be forwarded
  *   503 overloaded          too many requests, or more than --connections-bytes, are in flight
- *   503 no_leader           the member cannot be reached, or does not lead; nothing was done
+ *   503 no_leader           the member cannot be reached, or is not the leader; nothing was done
  *   504 timeout             the member did not respond, so the outcome of a write is unknown */
 void forwarder_send(struct forwarder *forwarder, const struct node_address *to, const struct http_message *request,
                     struct http_exchange *exchange);

@@ -41,7 +41,7 @@ static void write_peers(const struct raft_status *raft, struct buffer *out) {
   static const char lag[] = "kvserver_raft_peer_match_lag_entries";
   static const char contact[] = "kvserver_raft_peer_last_contact_seconds";
   if (raft->peers_count == 0) return;
-  metrics_family(out, lag, METRIC_GAUGE, "Leader only: entries that this peer has not reported to be on its disk.");
+  metrics_family(out, lag, METRIC_GAUGE, "Leader only: entries that this peer has not yet acknowledged as durable.");
   for (uint32_t i = 0; i < raft->peers_count; i++)
     put(out, lag, "peer", raft->peers[i].id, raft->last_index - raft->peers[i].match_index);
   metrics_family(out, contact, METRIC_GAUGE, "Leader only: time since the last reply of this peer.");
@@ -57,7 +57,7 @@ static void write_leases(struct kvsm *sm, struct buffer *out) {
   metrics_gauge(out, "kvserver_leases", "Leases, including those of keys with a TTL.", leases.leases);
   metrics_counter(out, "kvserver_leases_expired_total", "Leases that have expired.", leases.ended);
   metrics_family(out, "kvserver_leases_late_seconds", METRIC_GAUGE,
-                 "Time since the earliest deadline of a lease that has not ended yet; 0 if no lease is late.");
+                 "Time by which the most overdue lease has passed its deadline; 0 if no lease is overdue.");
   metrics_seconds(out, "kvserver_leases_late_seconds", NULL, leases.late_ms * US_PER_MS);
 }
 
@@ -110,10 +110,10 @@ static void write_raft(const struct raft_node *node, struct buffer *out) {
   metrics_counter(out, "kvserver_raft_elections_started_total", "Elections in which this node was a candidate.",
                   raft->elections_started);
   metrics_counter(out, "kvserver_raft_elections_won_total", "Elections that this node won.", raft->elections_won);
-  metrics_counter(out, "kvserver_raft_leader_changes_total", "Changes of the leader that this node has noticed.",
+  metrics_counter(out, "kvserver_raft_leader_changes_total", "Leader changes that this node has noticed.",
                   raft->leader_changes);
   metrics_counter(out, "kvserver_raft_proposals_total", "Writes that this node accepted as leader.", raft->proposals);
-  metrics_counter(out, "kvserver_raft_applied_total", "Entries applied since the start.", raft->applied);
+  metrics_counter(out, "kvserver_raft_applied_total", "Entries applied since the process started.", raft->applied);
   write_refused(raft, out);
   metrics_gauge(out, "kvserver_raft_writes_waiting", "Writes that wait for their result.",
                 raft_node_writes_waiting(node));
@@ -195,7 +195,7 @@ static void write_watchers(const struct metrics_sources *sources, struct buffer 
 
 static void write_connections(const struct metrics_sources *sources, struct buffer *out) {
   metrics_gauge(out, "kvserver_http_connections", "Open connections.", http_server_connections(sources->http));
-  metrics_gauge(out, "kvserver_http_connections_max", "Limit for the connections of clients.",
+  metrics_gauge(out, "kvserver_http_connections_max", "Maximum number of client connections.",
                 sources->config->connections_max);
   metrics_counter(out, "kvserver_http_connections_accepted_total", "Connections accepted.",
                   http_server_accepted(sources->http));
@@ -253,8 +253,7 @@ static void write_start_time(struct buffer *out) {
   uint64_t tick_us = US_PER_S / (uint64_t)sysconf(_SC_CLK_TCK);
   uint64_t boot_us = clock_us(CLOCK_REALTIME) - clock_us(CLOCK_BOOTTIME);
   uint64_t start_us = boot_us + strtoull(field, NULL, 10) * tick_us;
-  /* Rounds to ticks. Otherwise the result would change between calls, because the clocks are not read at the same
-   * moment. */
+  /* The two clocks are not read at the same moment, so start_us varies between calls. Rounding to ticks hides this. */
   metrics_family(out, "process_start_time_seconds", METRIC_GAUGE, "Process start time, in seconds since 1970.");
   metrics_seconds(out, "process_start_time_seconds", NULL, (start_us + tick_us / 2) / tick_us * tick_us);
 }
@@ -286,8 +285,8 @@ void metrics_write(const struct metrics_sources *sources, struct buffer *out) {
   write_requests(httpapi_metrics(sources->api), out);
   write_connections(sources, out);
   write_watchers(sources, out);
-  metrics_durations(out, "kvserver_loop_turn_duration_seconds", "Time of one turn of the event loop, without waiting.",
-                    io_loop_turns(sources->loop));
+  metrics_durations(out, "kvserver_loop_turn_duration_seconds",
+                    "Time of one turn of the event loop, excluding idle time.", io_loop_turns(sources->loop));
   metrics_counter(out, "kvserver_log_lines_dropped_total",
                   "Log lines that were dropped because stderr did not accept them.", log_dropped_total());
   metrics_counter(out, "kvserver_log_lines_suppressed_total",

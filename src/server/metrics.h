@@ -1,4 +1,4 @@
-/* Writes the text of GET /metrics, with the counters of all parts of a node. Call it on the loop thread. */
+/* Writes the text of GET /metrics, with the counters of all parts of a node. Runs on the loop thread. */
 #ifndef KV_SERVER_METRICS_H
 #define KV_SERVER_METRICS_H
 

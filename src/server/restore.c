@@ -46,7 +46,7 @@ struct survivor {
   struct kvsm *sm;
   struct snapshot_mark newest; /* the newest snapshot in the directory; index 0: none */
   char newest_name[DISK_NAME_BYTES_MAX + 1];
-  bool is_ambiguous;  /* there are two newest snapshots, with different terms */
+  bool is_ambiguous;  /* two snapshots have the highest index, but different terms */
   bool follows;       /* the log continues the newest snapshot */
   struct buffer ends; /* one uint64_t index per record that changes the entries: see note_record and find_ends */
   size_t record;      /* position of the next record in `ends` */
@@ -68,7 +68,7 @@ static uint64_t *end_of(struct survivor *survivor, size_t record) {
   return (uint64_t *)(void *)survivor->ends.data + record;
 }
 
-/* Appends to survivor->ends the index from which this record replaces the entries of earlier records. */
+/* Appends the first index that this record replaces to survivor->ends. */
 static void note_record(void *context, uint64_t sequence, uint64_t offset, const struct wal_record *record,
                         const struct wal_state *state) {
   struct survivor *survivor = context;
@@ -79,8 +79,8 @@ static void note_record(void *context, uint64_t sequence, uint64_t offset, const
   if (record->type == WAL_ENTRIES || record->type == WAL_RESET) buffer_append(&survivor->ends, &first, sizeof first);
 }
 
-/* Replaces each index in survivor->ends with the end of the record's valid entries: later records replace the entries
- * from this index on. */
+/* Sets each element of survivor->ends to the lowest index that a later record replaces. The entries of the element's
+ * record are valid only below this index. */
 static void find_ends(struct survivor *survivor) {
   uint64_t end = UINT64_MAX;
   for (size_t i = survivor->ends.len / sizeof end; i > 0; i--) {
@@ -141,8 +141,8 @@ static enum status scan(struct survivor *survivor, const struct wal_visitor *vis
   return status;
 }
 
-/* Loads the newest snapshot and applies the log after it, by the rules of raft/restart.c. Unlike a start of the
- * node, this also applies entries that may not be committed. */
+/* Loads the newest snapshot and applies the log after it, by the rules of raft/restart.c. Unlike a starting node, this
+ * function also applies entries that might be uncommitted. */
 static enum status read_survivor(struct survivor *survivor, uint64_t *bytes) {
   struct disk *disk = survivor->disk;
   const struct wal_visitor noting = {.context = survivor, .record = note_record};
@@ -159,7 +159,8 @@ static enum status read_survivor(struct survivor *survivor, uint64_t *bytes) {
     return error_set(survivor->err, STATUS_CORRUPT,
                      SNAPSHOT_DIRECTORY
                      ": the log needs the snapshot of index %" PRIu64 ", term %" PRIu64
-                     ", but it is missing, or there are two; use the directory of another node, or a backup",
+                     ", but this snapshot is missing, or two snapshots have the same index; use the directory of "
+                     "another node, or a backup",
                      recorded.index, recorded.term);
   if (newest->index > 0) {
     struct error why;
@@ -255,7 +256,7 @@ static void note_name(void *context, const char *name) {
 }
 
 /* Creates snap/, or removes the snapshots that an interrupted restore has left there. */
-static enum status make_empty(struct disk *disk, struct error *err) {
+static enum status reset_snapshot_directory(struct disk *disk, struct error *err) {
   struct buffer names = {0};
   enum status status = disk->ops->make_directory(disk, SNAPSHOT_DIRECTORY, err);
   if (status == STATUS_OK) status = disk->ops->sync_directory(disk, ".", err);
@@ -271,8 +272,8 @@ static enum status make_empty(struct disk *disk, struct error *err) {
   return status;
 }
 
-/* Adds the path at the beginning of the error message. */
-static enum status failed(enum status status, const char *path, struct error *err) {
+/* Prepends `path` to the error message, and returns `status`. */
+static enum status prefix_error(enum status status, const char *path, struct error *err) {
   struct error why = *err;
   return error_set(err, status, "%s: %s", path, why.text);
 }
@@ -283,13 +284,13 @@ enum status restore_run(const struct config *config, const char *source, struct 
   struct members members;
   *report = (struct restore_report){0};
   enum status status = datadir_open(config, DATADIR_FOR_RESTORE, NULL, &disk, err);
-  if (status != STATUS_OK) return failed(status, config->data, err);
+  if (status != STATUS_OK) return prefix_error(status, config->data, err);
   uint64_t number = datadir_random();
-  status = make_empty(disk, err);
+  status = reset_snapshot_directory(disk, err);
   if (status == STATUS_OK) status = datadir_begin_restore(disk, config, number, err);
   if (status != STATUS_OK) {
     io_disk_close(disk);
-    return failed(status, config->data, err);
+    return prefix_error(status, config->data, err);
   }
   struct kvsm *sm = kvsm_create();
   status = read_source(source, sm, report, err);
@@ -297,18 +298,21 @@ enum status restore_run(const struct config *config, const char *source, struct 
   kvsm_members(sm, &members);
   report->source_index = report->stats.last_applied;
   if (status == STATUS_OK && members.cluster == 0)
-    status = error_set(err, STATUS_INVALID,
-                       "there is no data to restore, because the node belonged to no cluster yet; use the directory of "
-                       "another node, or a backup");
+    status =
+        error_set(err, STATUS_INVALID,
+                  "there is no data to restore, because the node never belonged to a cluster; use the directory of "
+                  "another node, or a backup");
   if (status == STATUS_OK && report->source_index > INT64_MAX - RESTORE_INDEX_STEP)
-    status = error_set(err, STATUS_INVALID, "its index is too close to the highest possible index, 2^63 - 1");
+    status = error_set(err, STATUS_INVALID,
+                       "the last index is too close to the highest possible index, 2^63 - 1; a restore must be able to "
+                       "add 10^12 to it");
   if (status != STATUS_OK) {
-    failed(status, source, err);
+    prefix_error(status, source, err);
   } else {
     found_cluster(sm, config, number, report->source_index + RESTORE_INDEX_STEP);
     status = write_snapshot(disk, sm, report->source_bytes, err);
     if (status == STATUS_OK) status = datadir_end_restore(disk, err);
-    if (status != STATUS_OK) failed(status, config->data, err);
+    if (status != STATUS_OK) prefix_error(status, config->data, err);
   }
   kvsm_stats(sm, &report->stats);
   kvsm_members(sm, &members);

@@ -5,11 +5,11 @@
  * has a new id. So members of the old cluster and of the new cluster ignore each other.
  *
  * The keys, their versions and the last requests of clients stay the same. The index increases by RESTORE_INDEX_STEP,
- * which is more than the number of entries that the old cluster can have written after the backup. So an index
- * never refers to two different writes. A client can recognize the restore by this large step.
+ * which exceeds the number of entries that the old cluster could have written after the backup. So an index never
+ * refers to two different writes. A client can recognize the restore by this large jump.
  *
- * There are three steps. Each step is durable before the next one begins:
- *   1. The directory snap/ and FORMAT.tmp are written. From now on, no node starts from the directory.
+ * A restore has three steps. Each step is durable before the next one begins:
+ *   1. snap/ and FORMAT.tmp are created. From now on, no node starts from the data directory.
  *   2. The source is read, and the snapshot is written.
  *   3. FORMAT.tmp is renamed to FORMAT. Now a node can start from the directory. It treats the snapshot like one that
  *      was completed just before a crash (raft/restart.c), and creates its log.
@@ -23,9 +23,10 @@
 
 #define RESTORE_INDEX_STEP UINT64_C(1000000000000)
 
-/* Reads a backup, which has the format of a snapshot, into `sm`. Sets *bytes to its size. STATUS_CORRUPT: it is damaged
- * or incomplete, and `err` says in which line and why. STATUS_UNSUPPORTED: a newer version has written it. After an
- * error, `sm` has not changed. */
+/* Reads a backup into `sm`, and sets *bytes to the size of the backup. A backup has the format of a snapshot. After an
+ * error, `sm` is unchanged. Errors:
+ *   STATUS_CORRUPT       the backup is damaged or incomplete; `err` gives the line and the reason
+ *   STATUS_UNSUPPORTED   a newer version wrote the backup */
 enum status restore_read_backup(struct disk *disk, const char *name, struct kvsm *sm, uint64_t *bytes,
                                 struct error *err);
 
@@ -38,9 +39,11 @@ struct restore_report {
 };
 
 /* Restores `source`, a backup or a data directory, into config->data. This directory must be empty or new, and its
- * parent must exist. The only member of the new cluster is config->self. Does not change the source. STATUS_INVALID: a
- * directory cannot be used, or the source has no data. STATUS_CORRUPT: the source is damaged. STATUS_UNSUPPORTED: a
- * newer version has written it. `err` names the directory or the file. */
+ * parent must exist. The only member of the new cluster is config->self. Does not change the source. After an
+ * error, `err` names the directory or the file. Errors:
+ *   STATUS_INVALID       a directory cannot be used, or the source has no data
+ *   STATUS_CORRUPT       the source is damaged
+ *   STATUS_UNSUPPORTED   a newer version wrote the source */
 enum status restore_run(const struct config *config, const char *source, struct restore_report *report,
                         struct error *err);
 

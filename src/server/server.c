@@ -1,5 +1,8 @@
-/* At the end of each turn of the loop, three hooks run in this order: on_raft_turn (the Raft node), the hook of the
- * HTTP server, which sends the responses, and on_turn_end. server_serve adds them. */
+/* At the end of each turn of the loop, three hooks run in this order:
+ *   1. on_raft_turn, which runs the Raft node
+ *   2. the hook of the HTTP server, which sends the responses
+ *   3. on_turn_end
+ * server_serve adds these hooks. */
 #include "server/server.h"
 
 #include "base/check.h"
@@ -32,12 +35,12 @@ enum {
   INSTALL_BYTES = 1 << 18,                 /* size of the pieces in which a snapshot is sent to another member */
   INSTALL_WINDOW = 1 << 22,                /* limit for snapshot bytes in flight: 50 MB/s at a round trip of 80 ms */
   SNAPSHOT_LOG_BYTES = 1 << 26,            /* log size that triggers a snapshot, whatever the number of entries */
-  SNAPSHOT_TAIL_SHARE = 10,                /* divisor of the snapshot thresholds that gives the log tail to keep */
+  LOG_TAIL_DIVISOR = 10,                   /* log kept after a snapshot = snapshot threshold / this divisor */
   CATCH_UP_BYTES = 2 * SNAPSHOT_LOG_BYTES, /* bytes of log that a leader keeps for members that catch up */
   LINK_TIMEOUT_ELECTIONS = 5               /* the timeout of a message to another member, in election timeouts */
 };
 
-/* The lookup of the name of another member, to warn about loopback addresses. */
+/* A lookup of another member's host name. The node warns if the result is a loopback address. */
 struct member_lookup {
   const struct node_address *member;
   struct io_lookup *lookup; /* the running lookup; NULL: done, or never started */
@@ -49,7 +52,7 @@ struct server {
   struct kvsm *sm;
   struct storage *storage;
 
-  /* server_serve sets the following members. Until then, `raft` is NULL. */
+  /* server_serve sets the following fields. Until then, `raft` is NULL. */
   struct io_pool *pool; /* thread pool for the background work of the Raft node */
   struct tls *tls;      /* NULL: not configured */
   struct transporthttp *transport;
@@ -58,7 +61,7 @@ struct server {
   struct io_hook raft_hook;
   struct io_timer *raft_timer;               /* timer that only wakes the loop; its callback does nothing */
   uint64_t raft_timer_ms;                    /* the deadline of raft_timer; UINT64_MAX: none */
-  char logged_leader[NODE_ID_BYTES_MAX + 1]; /* the id in the last log line about leaders; "": none */
+  char logged_leader[NODE_ID_BYTES_MAX + 1]; /* the leader that was logged last; "": none */
 
   struct distributedkv dkv;
   struct httpapi *api;
@@ -74,12 +77,12 @@ struct server {
 
   void (*failed)(void *context); /* callback for a failure of the node; NULL: not set, or already called */
   void *failed_context;
-  void (*stopped)(void *context); /* callback for the end of the stop; set while the server is stopping */
+  void (*stopped)(void *context); /* called when the server has stopped; set only while it is stopping */
   void *stopped_context;
   uint64_t stop_deadline_ms; /* end of the grace period; then all connections are closed */
   bool is_transferring;
   uint64_t transfer_deadline_ms;
-  bool clean; /* the server has stopped as intended, so the log is sealed */
+  bool clean; /* the server has stopped cleanly, so server_destroy seals the log */
 };
 
 static uint64_t get_now_ms(void *context) {
@@ -110,7 +113,7 @@ uint64_t server_opening_bytes(const struct server *server) {
 
 /* ---- transferring the leadership before a stop ---- */
 
-/* Transfers the leadership to another member. Returns false if this node does not lead, or if there is no successor. */
+/* Transfers the leadership to another member. Returns false if this node is not the leader or has no successor. */
 static bool transfer_leadership(struct server *server, uint64_t now_ms) {
   uint64_t number = raft_successor(raft_node_core(server->raft), 0);
   const struct member *successor = members_find_number(raft_node_members(server->raft), number);
@@ -201,7 +204,7 @@ static void on_raft_timer(void *context) {
   server->raft_timer_ms = UINT64_MAX;
 }
 
-/* Runs the Raft node's part of a turn. For a node in memory, a sync is complete as soon as it is requested, and can
+/* Runs the Raft node's part of a turn. For an in-memory node, a sync is complete as soon as it is requested, and can
  * commit more entries. So the Raft node then runs again. The messages are sent at the end, while the disk is still
  * writing. */
 static void on_raft_turn(struct io_hook *hook) {
@@ -287,8 +290,8 @@ static void create_raft(struct server *server) {
                                       .seed = seeds.high,
                                       .snapshots = {.threshold = config->snapshot_threshold,
                                                     .threshold_bytes = SNAPSHOT_LOG_BYTES,
-                                                    .tail = config->snapshot_threshold / SNAPSHOT_TAIL_SHARE,
-                                                    .tail_bytes = SNAPSHOT_LOG_BYTES / SNAPSHOT_TAIL_SHARE,
+                                                    .tail = config->snapshot_threshold / LOG_TAIL_DIVISOR,
+                                                    .tail_bytes = SNAPSHOT_LOG_BYTES / LOG_TAIL_DIVISOR,
                                                     .catch_up_bytes = CATCH_UP_BYTES,
                                                     .install_bytes = INSTALL_BYTES,
                                                     .install_window = INSTALL_WINDOW},
@@ -309,10 +312,10 @@ static void create_raft(struct server *server) {
 
 /* ---- warnings about loopback addresses ---- */
 
-/* Returns true for IP addresses, and for names such as localhost. Their loopback addresses are intended, and cause
- * no warning. Other names may have a loopback address by mistake: Debian gives a machine's own name the address
+/* Returns true for IP addresses, and for names such as localhost. With such a host, a loopback address is intended and
+ * causes no warning. Other names may resolve to a loopback address by mistake: Debian maps a machine's own name to
  * 127.0.1.1. A node that listens on this address seems to work, but other machines cannot reach it. */
-static bool is_obvious(const char *host) {
+static bool is_ip_or_localhost(const char *host) {
   struct io_addresses literal;
   return strstr(host, "localhost") != NULL || strstr(host, "loopback") != NULL || io_address_read(host, &literal);
 }
@@ -335,7 +338,7 @@ static void warn_of_loopback(struct server *server) {
   const char *own_host = config->listen_host;
   struct io_addresses own;
   char text[IO_ADDRESS_CHARS];
-  if (!is_obvious(own_host) && io_name_known(server->loop, own_host, &own) && io_addresses_are_loopback(&own))
+  if (!is_ip_or_localhost(own_host) && io_name_known(server->loop, own_host, &own) && io_addresses_are_loopback(&own))
     LOG_WARN(
         "server", "loopback_only", LOG_STR("listen", own_host), LOG_STR("address", io_address_text(&own.list[0], text)),
         LOG_STR("why",
@@ -344,7 +347,7 @@ static void warn_of_loopback(struct server *server) {
   for (uint8_t i = 0; i < config->peers_count; i++) {
     struct member_lookup *lookup = &server->lookups[i];
     lookup->member = &config->peers[i];
-    if (strcmp(lookup->member->host, own_host) == 0 || is_obvious(lookup->member->host)) continue;
+    if (strcmp(lookup->member->host, own_host) == 0 || is_ip_or_localhost(lookup->member->host)) continue;
     lookup->lookup = io_lookup_start(server->loop, lookup->member->host, on_member_found, lookup);
   }
 }
@@ -357,7 +360,8 @@ static void on_turn_end(struct io_hook *hook) {
   httpapi_release_views(server->api);
   httpapi_end_slow_backup(server->api);
   bool more = kvsm_reclaim(server->sm, RECLAIM_STEPS_PER_TURN);
-  /* The HTTP server may have queued requests after the Raft node's part of the turn. They need another turn. */
+  /* The HTTP server may have queued requests after the Raft node's part of the turn. These requests need another
+   * turn. */
   if (more || raft_node_deadline_ms(server->raft) <= io_loop_now_ms(server->loop)) io_loop_wake(server->loop);
   if (server->failed == NULL || server_failure(server) == NULL) return;
   void (*failed)(void *) = server->failed;
@@ -420,8 +424,8 @@ static void create_api(struct server *server) {
                                         .idle_timeout_ms = config->idle_timeout_ms,
                                         .memory = &server->memory,
                                         .requests = &server->requests};
-  /* Members have separate limits: this node must accept each entry of the leader, even if it would refuse the same size
-   * from a client. */
+  /* Members have separate limits: this node must accept every entry from the leader, even if it would refuse a client
+   * request of the same size. */
   http_memory_init(&server->member_memory, config->connections_bytes);
   server->member_limits = (struct http_limits){.body_bytes_max = RAFT_BODY_BYTES_MAX,
                                                .request_timeout_ms = RAFT_BODY_BYTES_MAX / LINK_BYTES_PER_MS_MIN,
@@ -468,7 +472,9 @@ enum status server_serve(struct server *server, struct error *err) {
   bool is_member = config->joins;
   for (uint8_t i = 0; i < config->peers_count; i++)
     is_member |= strcmp(config->peers[i].id, config->id) == 0;
-  if (!is_member) return error_set(err, STATUS_INVALID, "peers: this node (%s) is not in the list", config->id);
+  if (!is_member)
+    return error_set(err, STATUS_INVALID, "peers: this node (%s) is not in the list; add it, or use --join",
+                     config->id);
   if (config->tls_cert[0] != '\0') {
     struct tls_files files = tls_files(server);
     enum status read = tls_create(&files, &server->tls, err);

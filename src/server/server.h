@@ -22,12 +22,12 @@ struct server;
 /* Creates a server. Reads and writes no files. Copies `config`. Returns owned. */
 struct server *server_create(struct io_loop *loop, const struct config *config);
 
-/* Opens the data directory: recovers the log and loads the newest snapshot, which can take long. Without a data
- * directory it returns at once. The errors are those of storage_open (server/storage.h). Afterwards call server_serve
- * or server_destroy. */
+/* Opens the data directory: recovers the log and loads the newest snapshot, which can take a long time. Returns at once
+ * if the node has no data directory. The errors are those of storage_open (server/storage.h). When this function has
+ * returned, call server_serve or server_destroy. */
 enum status server_open(struct server *server, struct error *err);
-/* Call these two functions only while server_open runs on another thread. server_stop_opening makes it return
- * STATUS_CLOSED soon. server_opening_bytes returns the number of bytes that it has read so far. */
+/* Call these two functions only while server_open runs on another thread. server_stop_opening makes server_open return
+ * STATUS_CLOSED soon. server_opening_bytes returns the number of bytes read so far. */
 void server_stop_opening(struct server *server);
 uint64_t server_opening_bytes(const struct server *server);
 
@@ -41,27 +41,31 @@ enum status server_reload_tls(struct server *server, struct error *err);
 
 /* Stops the server. A leader first tries to transfer its leadership, for at most one election timeout. Then the
  * server answers the requests in flight, and accepts no new requests. `stopped` runs after `grace_ms` at the latest,
- * and never inside this call. Then call server_destroy. */
+ * and never inside this call. After `stopped` has run, call server_destroy. */
 void server_stop(struct server *server, uint32_t grace_ms, void (*stopped)(void *context), void *context);
-/* Destroys the server. Takes `server`. Waits for the disk write that is running. If `stopped` has already run, the
- * shutdown is clean, and the log is sealed. Otherwise, the shutdown is abrupt: connections are closed, and if
- * server_stop was called, `stopped` runs inside this call. Do not call this function while server_open runs. */
+/* Destroys the server. Takes `server`. Waits for the disk write in progress. Do not call this function while
+ * server_open runs.
+ *   - If `stopped` has already run, the shutdown is clean, and the log is sealed.
+ *   - If not, the shutdown is abrupt, and connections are closed. If server_stop was called, `stopped` runs inside this
+ *     call. */
 void server_destroy(struct server *server);
 
-/* Returns the configuration. Once the server serves, listen_port is the port that it has bound. */
+/* Returns the configuration. After server_serve has succeeded, listen_port is the bound port. */
 const struct config *server_config(const struct server *server);
 struct kvsm *server_kvsm(struct server *server);
 /* Returns the secret that gives the console of this node all rights (httpapi/access.h); "" without --tokens. Borrowed.
- * Call this only while the server serves. */
+ * Call this only after server_serve has succeeded. */
 const char *server_console_secret(const struct server *server);
-/* Returns the key-value store, borrowed. Call this function and all functions below only while the server serves. */
+/* Returns the key-value store, borrowed. Call this function and all functions below only after server_serve has
+ * succeeded. */
 struct distributedkv *server_dkv(struct server *server);
 
 /* Takes a snapshot now. The errors are those of raft_node_create_snapshot (raft/node.h). */
 enum status server_create_snapshot(struct server *server);
 /* Transfers the leadership to the member `id`. The errors are those of raft_node_transfer (raft/node.h). */
 enum status server_transfer(struct server *server, const char *id);
-/* Returns the configuration in force at this node, borrowed. Its cluster is 0 if there is no configuration yet. */
+/* Returns this node's current membership configuration, borrowed. Its `cluster` field is 0 if the node has no
+ * configuration yet. */
 const struct members *server_members(const struct server *server);
 /* Calls `visit` for the entries of the log from `from` to `to`. Stops before the encoded entries exceed bytes_max, but
  * passes at least one entry. `visit` borrows the entries until it returns. Can read from the disk. STATUS_NOT_FOUND:
@@ -69,9 +73,10 @@ const struct members *server_members(const struct server *server);
 enum status server_read_log(struct server *server, uint64_t from, uint64_t to, uint64_t bytes_max, log_visit *visit,
                             void *context);
 
-/* Returns why the node has failed; NULL while it works. After a failure, the node must end. */
+/* Returns why the node has failed, or NULL if it has not failed. After a failure, the node must exit. */
 const char *server_failure(const struct server *server);
-/* Returns whether the node failed because it must not use its data directory. Then a restart does not help. */
+/* Returns true if the cause of the failure is that the node must not use its data directory. A restart does not fix
+ * such a failure. */
 bool server_is_refused(const struct server *server);
 /* Sets a function that runs once, at the end of the turn in which the node fails. NULL: none. */
 void server_on_failed(struct server *server, void (*failed)(void *context), void *context);
@@ -88,7 +93,7 @@ struct server_durations {
 void server_durations(const struct server *server, struct server_durations *out);
 
 /* These functions return the objects that inject faults. They return NULL without config->enable_faults.
- * server_fault_disk also returns NULL for a node in memory. */
+ * server_fault_disk also returns NULL for an in-memory node. */
 struct fault_transport *server_fault_transport(struct server *server);
 struct fault_disk *server_fault_disk(struct server *server);
 

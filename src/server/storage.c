@@ -1,6 +1,6 @@
 /* The log thread (`thread`) writes the batches of the log, one at a time. When a batch is durable, wal_job_done runs on
- * the loop thread, and can submit the next batch. At the end of this turn, the server asks for the completed syncs. The
- * shared thread pool prepares spare segments, because that takes long and is rarely urgent. */
+ * the loop thread, and can submit the next batch. At the end of the same turn of the loop, the server asks for the
+ * completed syncs. The shared thread pool prepares spare segments, because that takes long and is rarely urgent. */
 #include "server/storage.h"
 
 #include "base/check.h"
@@ -126,7 +126,7 @@ enum status storage_open(struct storage *storage, const struct config *config, s
     return STATUS_OK;
   }
   enum status status = open_directory(storage, config, sm, err);
-  /* System errors only say what happened, so this code adds advice. Other errors already contain advice. */
+  /* A system error only says what happened, so advice is added here. Other errors already contain advice. */
   const char *advice = NULL;
   if (status == STATUS_DISK_FULL) advice = "free some space, or choose a directory on another disk with --data";
   if (status == STATUS_NOT_FOUND) advice = "create its parent directory first, or choose another directory with --data";

@@ -164,7 +164,8 @@ bool sim_check_is_replaced(const struct sim_check *check, const struct sim_confi
          check->committed[check->committed_last].link.members > index;
 }
 
-/* Stores the configuration in `entry`, unless it is known. Checks that no disk has moved to another member. */
+/* Stores the configuration that `entry` contains, unless it is already stored. Checks that no disk has moved to a
+ * different member. */
 static void add_configuration(struct sim_check *check, uint8_t node, const struct log_entry *entry, uint64_t chain) {
   struct command command;
   struct members members;
@@ -212,7 +213,7 @@ void sim_check_used_members(struct sim_check *check, uint8_t node, const struct 
                    (unsigned long long)log->last, is_founded ? "does not belong" : "belongs");
   else if (is_founded && (newest == NULL || !is_equal(&newest->members, &core->members)))
     sim_check_fail(check, SIM_RULE_MEMBERS, node,
-                   "members: the node does not use the newest configuration of its log, that of index %llu",
+                   "members: the node does not use the newest configuration in its log, which is at index %llu",
                    (unsigned long long)log->links[log->last].members);
 }
 
@@ -225,8 +226,8 @@ static uint32_t voters_missing(const struct raft_members *from, const struct raf
   return count;
 }
 
-/* Checks that the newest committed entry, a configuration, belongs to the same cluster as the previous configuration,
- * and differs from it in at most one voter. */
+/* Checks the configuration in the newest committed entry. It must belong to the same cluster as the previous
+ * configuration, and the two may differ in at most one voter. */
 static void check_change(struct sim_check *check, uint8_t node) {
   uint64_t index = check->committed_last, before = check->committed[index - 1].link.members;
   const struct sim_configuration *new = configuration_at(check, check->committed[index].link.chain);
@@ -235,16 +236,16 @@ static void check_change(struct sim_check *check, uint8_t node) {
   uint32_t changes = voters_missing(&old->members, &new->members) + voters_missing(&new->members, &old->members);
   if (changes > 1)
     sim_check_fail(check, SIM_RULE_MEMBERS, node,
-                   "members: the configurations of the indices %llu and %llu differ in %u voters; expected at most 1",
+                   "members: the configurations at indices %llu and %llu differ in %u voters; expected at most 1",
                    (unsigned long long)before, (unsigned long long)index, changes);
   else if (new->members.cluster != old->members.cluster)
     sim_check_fail(check, SIM_RULE_MEMBERS, node,
-                   "members: the configurations of the indices %llu and %llu belong to different clusters",
+                   "members: the configurations at indices %llu and %llu belong to different clusters",
                    (unsigned long long)before, (unsigned long long)index);
 }
 
-/* Checks that all logs on disks belong to the same cluster as the log of this node. Call this when the log of the node
- * gets its second entry, and so belongs to a cluster. */
+/* Checks that all logs on disks belong to the same cluster as the log of this node. Call this when the node's log gets
+ * its second entry: from then on, the log belongs to a cluster. */
 static void check_founding(struct sim_check *check, uint8_t node) {
   uint64_t chain = check->nodes[node].ledger->log.links[1].chain;
   bool is_same = check->committed_last == 0 || check->committed[1].link.chain == chain;
@@ -296,7 +297,8 @@ void sim_check_counted(struct sim_check *check, uint8_t node, const struct log_e
   seen->counted_ms += command.elapsed_ms;
   if (seen->counted_ms <= clock_ms - seen->clock_ms + CLOCK_SLACK_MS) return;
   sim_check_fail(check, SIM_RULE_LEASES, node,
-                 "leases: the leader of term %llu advances the cluster time by %llu ms, but its own clock by %llu ms",
+                 "leases: the leader of term %llu advances the cluster time by %llu ms, but its own clock "
+                 "advanced by only %llu ms",
                  (unsigned long long)entry->term, (unsigned long long)seen->counted_ms,
                  (unsigned long long)(clock_ms - seen->clock_ms));
 }
@@ -331,12 +333,12 @@ static void voted(struct sim_check *check, uint8_t node, uint64_t term, uint64_t
   const struct raft_hard_state *durable = &check->nodes[node].ledger->hard_state;
   bool on_disk = durable->term > term || (durable->term == term && durable->voted_for == candidate);
   if (on_disk) return;
-  sim_check_fail(check, SIM_RULE_VOTES, node, "the node's vote of term %llu for %s is sent before it is durable",
+  sim_check_fail(check, SIM_RULE_VOTES, node, "the node's vote in term %llu for %s is sent before it is durable",
                  (unsigned long long)term, disk_name(check, candidate).text);
 }
 
-/* Checks that the entries which a follower acknowledges are durable. If its durable term is later than that of the
- * message, the entries can have been replaced, and are not checked. */
+/* Checks that the entries which a follower acknowledges are durable. Skips the check if the follower's durable term is
+ * later than the message's term, because the entries may have been replaced. */
 static void acknowledged(struct sim_check *check, uint8_t node, const struct raft_message *message) {
   const struct sim_ledger *ledger = check->nodes[node].ledger;
   uint64_t match_index = message->as.append_reply.match_index;
@@ -448,7 +450,7 @@ static void extend_committed(struct sim_check *check, uint8_t node, const struct
   uint32_t voters, count = holders(check, core, core->commit_index, link->chain, &voters);
   if (count <= voters / 2) {
     sim_check_fail(check, SIM_RULE_COMMITMENT, node,
-                   "the node commits index %llu in term %llu, which only %u of %u voters have on disk",
+                   "the node commits index %llu in term %llu, but only %u of %u voters have the entry on disk",
                    (unsigned long long)core->commit_index, (unsigned long long)core->hard_state.term, count, voters);
   }
   while (check->committed_last < core->commit_index) {
@@ -464,7 +466,8 @@ static void check_commit(struct sim_check *check, uint8_t node, const struct raf
   const struct sim_chain *log = &seen->ledger->log;
   if (commit < seen->commit_index || commit > log->last) {
     sim_check_fail(check, SIM_RULE_PROGRESS, node,
-                   "the node's commit index goes from %llu to %llu; its log ends at %llu",
+                   "the node's commit index goes from %llu to %llu; its log ends at %llu, and the commit index "
+                   "must neither decrease nor exceed this index",
                    (unsigned long long)seen->commit_index, (unsigned long long)commit, (unsigned long long)log->last);
     return;
   }
@@ -485,7 +488,7 @@ static void check_commit(struct sim_check *check, uint8_t node, const struct raf
 static void check_completeness(struct sim_check *check, uint8_t node, uint64_t term) {
   uint64_t index = check->committed_last;
   while (index > 0 && check->committed[index].in_term >= term)
-    index--; /* a leader of an older term does not need entries of later terms */
+    index--; /* skip entries that were committed in `term` or later: this leader does not need them */
   if (sim_chain_holds(&check->nodes[node].ledger->log, index, committed_chain(check, index))) return;
   sim_check_fail(check, SIM_RULE_LEADER_COMPLETENESS, node,
                  "leader completeness: the new leader of term %llu lacks an entry that was committed at or "
@@ -586,9 +589,9 @@ void sim_check_truncating(struct sim_check *check, uint8_t node, uint64_t index)
 
 static const char *why_not_reset(const struct sim_check *check, uint8_t node, struct snapshot_mark mark) {
   const struct sim_checked_node *seen = &check->nodes[node];
-  if (!is_committed(check, mark)) return "this entry is not committed";
+  if (!is_committed(check, mark)) return "the snapshot's last entry is not committed";
   if (seen->leads) return "the node is the leader";
-  if (mark.index <= seen->commit_index) return "the commit index is not lower";
+  if (mark.index <= seen->commit_index) return "the node has already committed this index";
   uint64_t chain = check->committed[mark.index].link.chain;
   return sim_chain_holds(&seen->ledger->log, mark.index, chain) ? "the log matches the snapshot" : NULL;
 }
@@ -653,7 +656,7 @@ void sim_check_found(struct sim_check *check, uint8_t node, const struct sim_fou
 static uint64_t pack_result(const struct apply_result *result) {
   uint64_t bits = (uint64_t)result->ok | (uint64_t)result->has_deleted << 1 | (uint64_t)result->err_code << 2 |
                   (uint64_t)result->replay << 8 | (uint64_t)result->more << 10;
-  bits |= (result->deleted | result->modified) << 16; /* `deleted` or `modified` is always 0 */
+  bits |= (result->deleted | result->modified) << 16; /* at least one of `deleted` and `modified` is 0 */
   if (!result->is_txn) return bits;
   return hash64_mix(hash64_of(result->results, bits), (uint64_t)result->condition << 1 | (uint64_t)result->succeeded);
 }
@@ -714,18 +717,18 @@ void sim_check_applied(struct sim_check *check, uint8_t node, const struct log_e
   }
   if (committed->result != pack_result(result)) {
     sim_check_fail(check, SIM_RULE_STATE_MACHINE_SAFETY, node,
-                   "state machine safety: the result of index %llu differs from that of other nodes",
+                   "state machine safety: the node's result at index %llu differs from the result on other nodes",
                    (unsigned long long)entry->index);
   }
   if (!hash128_equal(committed->state, state)) {
     sim_check_fail(check, SIM_RULE_STATE_MACHINE_SAFETY, node,
-                   "state machine safety: the node's state at index %llu differs from that of other nodes",
+                   "state machine safety: the node's state at index %llu differs from the state of other nodes",
                    (unsigned long long)entry->index);
   }
 }
 
 /* Applies the changes of the entry at `index` to check->keys. */
-static void follow_changes(struct sim_check *check, uint64_t index, struct bytes changes) {
+static void apply_changes(struct sim_check *check, uint64_t index, struct bytes changes) {
   struct buffer *content = &check->scratch;
   for (struct change change; change_next(&changes, &change);) {
     uint64_t *part = table_at(&check->keys, hash128_of(change.key, 0).low | 1);
@@ -749,19 +752,19 @@ void sim_check_changed(struct sim_check *check, uint8_t node, uint64_t index, co
   bool has_changes = history_get(history, history_find(history, index - 1), &record) && record.index == index;
   struct bytes changes = has_changes ? record.changes : bytes_make(NULL, 0);
   uint64_t hash = hash64_of(changes, time_ms);
-  if (index <= check->followed_last) {
+  if (index <= check->changes_last) {
     if (check->committed[index].changes != hash)
       sim_check_fail(check, SIM_RULE_WATCH, node,
-                     "watch: the node's changes of index %llu differ from those of other nodes",
+                     "watch: the node's changes at index %llu differ from the changes on other nodes",
                      (unsigned long long)index);
     return;
   }
-  check->followed_last = index;
+  check->changes_last = index;
   check->committed[index].changes = hash;
-  follow_changes(check, index, changes);
+  apply_changes(check, index, changes);
   if (check->keys_digest != keys_digest.low)
     sim_check_fail(check, SIM_RULE_WATCH, node,
-                   "watch: the changes up to index %llu do not result in the keys of the node",
+                   "watch: replaying the changes up to index %llu does not produce the node's keys",
                    (unsigned long long)index);
   if (time_ms < check->time_ms)
     sim_check_fail(check, SIM_RULE_LEASES, node,
@@ -780,7 +783,7 @@ void sim_check_acked(struct sim_check *check, uint8_t node, uint64_t index, uint
   if (known && index > check->acked_index) check->acked_index = index;
   if (known && is_write(&check->committed[index].link, term, command)) return;
   sim_check_fail(check, SIM_RULE_ACKNOWLEDGED_WRITES, node,
-                 "the node acknowledges a write at index %llu of term %llu, which is not in the committed log",
+                 "the node acknowledges a write at index %llu of term %llu, but the write is not in the committed log",
                  (unsigned long long)index, (unsigned long long)term);
 }
 

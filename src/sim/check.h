@@ -1,5 +1,5 @@
-/* The checks of the simulator. After every event, they check the nodes against the rules in sim/rules.c. The first
- * violation is stored as a text, and ends the checks. Only one thread can use them.
+/* The checks of the simulator. After every event, they check the nodes against the rules in sim/rules.c. They store the
+ * first violation as text, and then stop. Only one thread may use the checks.
  *
  * After the run, sim/linear.h checks that the history of the clients is linearizable. */
 #ifndef KV_SIM_CHECK_H
@@ -14,7 +14,7 @@
 
 enum { SIM_NODES_MAX = 7, SIM_NO_NODE = 255, SIM_VIOLATION_BYTES_MAX = 512, SIM_ELECTIONS_KEPT = 1000 };
 
-/* Makes the number of a disk, which contains the number of its node. */
+/* Returns a new disk number. The disk number contains the number of the node. */
 static inline uint64_t sim_disk_make(uint64_t random, uint8_t node) {
   return random << 8 | (node + 1u);
 }
@@ -34,7 +34,7 @@ struct sim_checked_disk {
 struct sim_configuration {
   uint64_t chain; /* hash of the log up to the entry of this configuration (sim_link.chain) */
   struct raft_members members;
-  uint64_t starts[MEMBERS_MAX]; /* the newest start of each member (types/members.h) */
+  uint64_t starts[MEMBERS_MAX]; /* the newest start number of each member (types/members.h) */
 };
 
 /* A hash table from numbers to numbers. Keys must not be 0, and should differ in their low bits. */
@@ -65,12 +65,12 @@ struct sim_committed {
   uint64_t in_term; /* term of the leader that committed the entry */
   uint64_t result;  /* the packed apply_result; `result` and `state` are valid up to applied_last */
   struct hash128 state;
-  uint64_t changes; /* hash of the changes of keys; valid up to followed_last */
+  uint64_t changes; /* hash of the changes of keys; valid up to changes_last */
 };
 
 struct sim_checked_node {
   const struct sim_ledger *ledger;
-  size_t disk; /* index of its disk in sim_check.disks */
+  size_t disk; /* index of the node's disk in sim_check.disks */
   uint64_t start;
   uint64_t term;
   bool leads;
@@ -90,7 +90,7 @@ struct sim_checked_node {
 struct sim_check {
   char violation[SIM_VIOLATION_BYTES_MAX]; /* "": none */
   enum sim_rule violated_rule;             /* the broken rule; like violated_by, only valid after a violation */
-  uint8_t violated_by;                     /* the node that broke the rule; SIM_NO_NODE: no single node */
+  uint8_t violated_by;                     /* the node that broke the rule; SIM_NO_NODE: not a specific node */
   uint64_t now_us;
   uint8_t nodes_count;
   struct sim_checked_node nodes[SIM_NODES_MAX];
@@ -107,16 +107,17 @@ struct sim_check {
   struct sim_committed *committed;   /* owned; [1 .. committed_last] */
   uint64_t committed_last;
   uint64_t committed_capacity;
-  uint64_t applied_last;  /* highest index that any node has applied */
-  uint64_t followed_last; /* highest index whose changes were applied to `keys` */
-  struct sim_table keys;  /* hash of a key -> low half of its part of keys_digest (kvsm/kvsm_state.h); 0: deleted */
-  uint64_t keys_digest;   /* the sum of all values in `keys` */
-  uint64_t time_ms;       /* the cluster time after followed_last */
+  uint64_t applied_last; /* highest index that any node has applied */
+  uint64_t changes_last; /* highest index whose changes were applied to `keys` */
+  /* hash of a key -> low 64 bits of the key's contribution to keys_digest (kvsm/kvsm_state.h); 0: deleted */
+  struct sim_table keys;
+  uint64_t keys_digest; /* the sum of all values in `keys` */
+  uint64_t time_ms;     /* the cluster time after the entry at changes_last */
   struct buffer scratch;
   uint64_t acked_index;
   uint64_t elections;
   struct sim_election *newest_elections; /* owned; ring buffer: election n (from 0) is at n % SIM_ELECTIONS_KEPT */
-  uint64_t leader_changes;               /* number of elections in which the leader changed to another node */
+  uint64_t leader_changes;               /* number of elections that a node other than the previous leader won */
   uint64_t last_leader;
   enum sim_expectation expectation;
 };
@@ -132,7 +133,8 @@ void sim_check_fail(struct sim_check *check, enum sim_rule rule, uint8_t node, c
  * one. `is_copy`: the new disk is an older copy of the previous one, with the same number. */
 void sim_check_disk(struct sim_check *check, uint8_t node, uint64_t number, bool is_copy,
                     const struct sim_ledger *ledger);
-/* Forgets what the node did before this start. Call this when a node starts, with an empty state machine. */
+/* Forgets what the node did before this start. Call this at each start, while the node's state machine is still
+ * empty. */
 void sim_check_started(struct sim_check *check, uint8_t node);
 
 /* ---- members ---- */
@@ -150,7 +152,7 @@ void sim_check_used_members(struct sim_check *check, uint8_t node, const struct 
 /* ---- the log of a node changes ---- */
 
 void sim_check_appended(struct sim_check *check, uint8_t node, const struct raft *core, const struct log_entry *entry);
-/* Checks the time in an entry that a leader appends. `clock_ms` is the clock of the leader. */
+/* Checks the time in an entry that a leader appends. `clock_ms` is the current time on the leader's clock. */
 void sim_check_counted(struct sim_check *check, uint8_t node, const struct log_entry *entry, uint64_t clock_ms);
 void sim_check_cutting(struct sim_check *check, uint8_t node, const struct raft *core, uint64_t index);
 void sim_check_truncating(struct sim_check *check, uint8_t node, uint64_t index);
@@ -172,15 +174,15 @@ void sim_check_stepped(struct sim_check *check, uint8_t node, const struct raft 
 /* Checks an entry that the node has applied. `state` is the digest of its state machine after this entry. */
 void sim_check_applied(struct sim_check *check, uint8_t node, const struct log_entry *entry,
                        const struct apply_result *result, struct hash128 state);
-/* Checks the changes that the node reports for the entry at `index`. Call this after sim_check_applied, with the digest
- * of the keys and the cluster time after the entry. */
+/* Checks the changes that the node reports for the entry at `index`. Call this after sim_check_applied. `keys_digest`
+ * and `time_ms` (the cluster time) describe the state after the entry. */
 void sim_check_changed(struct sim_check *check, uint8_t node, uint64_t index, const struct history *history,
                        struct hash128 keys_digest, uint64_t time_ms);
 /* Checks a write that the node has acknowledged. `command` is the hash of its encoded command. `term` and `command` are
  * 0 if they are unknown. */
 void sim_check_acked(struct sim_check *check, uint8_t node, uint64_t index, uint64_t term, uint64_t command);
-/* Checks a read that the node has answered from its state after `index`. `acked_index` is the newest write that was
- * acknowledged before the read began. */
+/* Checks a read that the node has answered from its state after `index`. `acked_index` is the index of the newest write
+ * that was acknowledged before the read began. */
 void sim_check_read(struct sim_check *check, uint8_t node, uint64_t index, uint64_t acked_index);
 
 #endif

@@ -3,12 +3,12 @@
 #include "sim/recorder.h"
 
 enum {
-  /* If the world simulates no connections (config.connections): the probability that another node notices a crash, and
-   * the longest time until it does. */
+  /* Without connections (config.connections is false): the probability that another node notices a crash, and the
+   * longest time that this takes. */
   CRASH_NOTICED_PPM = 500000,
   CRASH_NOTICED_US = 20000,
-  /* The probability that a resumed node handles its timers before the messages that waited. On a real machine, this
-   * happens when epoll_wait returns without events after SIGCONT. */
+  /* The probability that a resumed node handles its timers before the messages that arrived during the pause. On a real
+   * machine, this happens when epoll_wait returns without events after SIGCONT. */
   TIME_FIRST_PPM = 500000
 };
 
@@ -96,13 +96,13 @@ bool sim_world_cut_start(struct sim_world *world, uint8_t number, uint64_t calls
 }
 
 /* Replaces the disk of the node with an empty one. Also chooses at random how an operator starts the node: with --join,
- * or with an updated --peers. With an outdated list, nodes could found a second cluster. */
+ * or with an updated --peers. With an outdated --peers, nodes could found a second cluster. */
 static void lose_disk(struct sim_node *node) {
   struct sim_world *world = node->world;
   if (world->check.committed_last > 0 && prng_below(&world->node_random, 2) == 0) node->founders = 0;
   for (uint8_t i = 0; i < world->config.nodes_count && node->founders != 0; i++)
     if (sim_world_membership(world, i) != SIM_STRANGER) node->founders |= (uint8_t)(1u << i);
-  /* As the only founder, the node would found a second cluster at once. */
+  /* If the node were the only founder, it would found a second cluster at once. */
   if (world->check.committed_last > 0 && node->founders == 1u << node->number) node->founders = 0;
   node->disk = sim_disk_make(prng_next(&world->node_random), node->number);
   node->starts = 0;

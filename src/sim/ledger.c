@@ -130,7 +130,7 @@ void sim_ledger_sync(struct sim_ledger *ledger, uint64_t number) {
 }
 
 /* Applies a change to the durable state. For a reset, copies the links of the snapshot's entries from the log in
- * memory. They are still there, because these entries are committed. */
+ * memory. That log still has the links, because the entries are committed. */
 static void make_durable(struct sim_ledger *ledger, const struct sim_change *change) {
   switch (change->kind) {
   case SIM_CHANGE_STATE:

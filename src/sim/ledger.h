@@ -16,7 +16,7 @@
 
 struct sim_link {
   uint64_t term;
-  uint64_t members; /* index of the newest configuration up to this entry; 0: none. sim_ledger_append sets it */
+  uint64_t members; /* index of the newest configuration up to this entry; 0: none; set by sim_ledger_append */
   uint64_t command; /* hash of the encoded command */
   uint64_t chain;   /* hash of this entry and the previous link; always odd */
 };
@@ -83,8 +83,8 @@ void sim_ledger_publish(struct sim_ledger *ledger, struct snapshot_mark mark);
 /* Returns the index up to which all entries survive a crash, in the log or in a snapshot. */
 uint64_t sim_ledger_safe_index(const struct sim_ledger *ledger);
 
-/* Marks a boundary. After a crash, the disk can contain all changes before a boundary, and none of the later
- * changes. */
+/* Marks a boundary: a point between two changes at which a crash can cut the log. The disk then contains all changes
+ * before the boundary, and none after it. */
 void sim_ledger_boundary(struct sim_ledger *ledger);
 /* Records that sync `number`, counted from 1, covers all changes so far. */
 void sim_ledger_sync(struct sim_ledger *ledger, uint64_t number);
@@ -99,8 +99,8 @@ struct sim_found {
   const struct sim_link *links; /* the entries, from first_index on; only term and command are set */
 };
 /* Compares the ledger with the log that a starting node found. The log must contain all durable changes, and can
- * contain later changes up to a boundary. Returns true if the ledger agrees with this log, and sets *more to true if
- * there were later changes. After a result of false, the ledger is invalid until sim_ledger_wipe or sim_ledger_copy
+ * contain later changes up to a boundary. Returns whether the log meets this condition. Sets *more to true if the log
+ * contains later changes. If the function returns false, the ledger is invalid until sim_ledger_wipe or sim_ledger_copy
  * replaces it. */
 bool sim_ledger_found(struct sim_ledger *ledger, const struct sim_found *found, bool *more);
 void sim_ledger_wipe(struct sim_ledger *ledger);

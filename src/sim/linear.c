@@ -51,7 +51,8 @@ struct search {
   uint32_t pending_point;
   struct branch *branches; /* owned stack */
   size_t branches_count, branches_capacity;
-  struct position *dead; /* owned; hash set of remembered positions; a free slot has `point` UINT32_MAX */
+  /* owned; hash set of the positions from which no valid order was found; `point` is UINT32_MAX in a free element */
+  struct position *dead;
   size_t dead_count, dead_capacity;
   uint64_t steps_left;
   uint32_t furthest;
@@ -171,7 +172,7 @@ static void grow_dead(struct search *search) {
   search->dead_capacity = capacity;
 }
 
-/* Returns true if the search was already at this position. Otherwise, stores the position. */
+/* Returns true if the search has visited this position before. If it has not, stores the position. */
 static bool been_here(struct search *search, const struct position *position) {
   if (2 * search->dead_count >= search->dead_capacity) grow_dead(search);
   struct position *slot = dead_slot(search->dead, search->dead_capacity, position);
@@ -253,8 +254,10 @@ static void push(struct search *search, const struct position *position) {
   search->branches[search->branches_count++] = (struct branch){*position, 0};
 }
 
-/* Lets the pending operation in `slot` take effect. Returns false if it has already taken effect, if its result does
- * not match the value, or if its outcome is unknown and it would change nothing. */
+/* Lets the pending operation in `slot` take effect. Returns false if:
+ * - the operation has already taken effect;
+ * - its result does not match the value;
+ * - its outcome is unknown, and it would change nothing. */
 static bool take_effect(const struct search *search, const struct position *from, uint32_t slot, struct position *to) {
   const struct linear_op *op = &search->ops[search->pending[slot]];
   uint64_t after;

@@ -46,8 +46,8 @@ struct linear_report {
   uint64_t steps;
 };
 
-/* Checks a history. LINEAR_UNDECIDED: the search needs more than `steps_max` steps, or more than LINEAR_PENDING_MAX
- * operations of a key overlap. `report` is complete only with LINEAR_VIOLATED. */
+/* Checks a history. Returns LINEAR_UNDECIDED if the search needs more than `steps_max` steps, or if more than
+ * LINEAR_PENDING_MAX operations on one key overlap. `report` is complete only if the result is LINEAR_VIOLATED. */
 enum linear_verdict linear_check(const struct linear_op *ops, size_t ops_count, uint64_t steps_max,
                                  struct linear_report *report);
 

@@ -1,7 +1,7 @@
 /* The clients of the load. A client pauses, chooses an operation, and sends it to one node. Each such request is an
  * attempt. A write goes to the node that the client believes to be the leader, a read to any node. The client waits for
- * the response for a limited time, and ignores a later response. sim/load.h describes what a client does when an
- * attempt fails. */
+ * the response for a limited time, and ignores a response that arrives too late. sim/load.h describes what a client
+ * does when an attempt fails. */
 #include "sim/load.h"
 
 #include <stdio.h>
@@ -13,25 +13,26 @@
 #include "sim/recorder.h"
 
 enum {
-  REQUEST_US = 400, /* upper bound for the random time that a request takes to arrive */
-  ANSWER_US = 300,
+  REQUEST_DELAY_US = 400, /* upper bound for the random time that a request takes to arrive */
+  RESPONSE_DELAY_US = 300,
   LATE_PPM = 4000, /* fraction of requests that take up to LATE_US longer */
   LATE_US = 1500000,
   BACKOFF_MIN_US = 5000,
   BACKOFF_US = 60000,
   FOLLOW_HINT_PPM = 800000,
   FOLLOWED_AFTER_US = 2000,
-  ASK_US = 20000,         /* longest pause before a client asks for the result of an asynchronous write */
-  BLIND_CAS_PPM = 100000, /* fraction of cas operations that expect no value, although the client has seen one */
+  POLL_PAUSE_US = 20000, /* longest pause before a client asks for the result of an asynchronous write */
+  /* fraction of cas operations that expect the key to be missing, even if the client has seen a value */
+  BLIND_CAS_PPM = 100000,
   HISTORY_CAPACITY_MIN = 1024,
   NAME_BYTES_MAX = 16,
   VALUE_ID_BYTES = 8,
   LARGE_ONE_IN = 64,
   SMALL_BYTES = 64,
   EXPIRING_KEYS = 32,
-  EXPIRING_STEP_MS = 37,
-  EXPIRING_MS = 5000, /* width of the range of TTLs, which begins at LEASE_TTL_MS_MIN */
-  LEASE_ONE_IN = 8    /* interval, in writes of a client, between two operations on its lease */
+  TTL_STEP_MS = 37,
+  TTL_RANGE_MS = 5000, /* width of the range of TTLs, which begins at LEASE_TTL_MS_MIN */
+  LEASE_ONE_IN = 8     /* one in this many writes of a client is an operation on its lease */
 };
 
 struct sim_operation {
@@ -47,15 +48,15 @@ struct sim_operation {
   struct condition condition;
   /* The TTL of an extra key that some puts write, or of a new lease; 0: none. Clients never read the extra key. */
   uint64_t ttl_ms;
-  /* True if this delete is sent as OP_DELETE_PREFIX. That is equivalent, because no other key has this prefix. */
+  /* True if this delete is sent as OP_DELETE_PREFIX. The effect is the same, because no other key has this prefix. */
   bool by_prefix;
-  /* The type of a lease operation: a command for the client's lease, or a put of a key with this lease; 0: not a lease
-   * operation. Lease operations are not part of the history, because only the checks of the state see their effects. */
+  /* The type of a lease operation; 0 for other operations. A lease operation is a command for the client's lease, or a
+   * put of a key with this lease. It is not part of the history, because only the state checks see its effects. */
   enum op_type lease_op;
-  uint64_t record_id; /* number of the operation on keys[0] in the recording; the next keys have the next numbers */
+  uint64_t record_id; /* id in the recording of the operation on keys[0]; keys[i] has record_id + i */
 };
 
-/* One request of a client. It has its own memory, because the client can stop waiting before the request ends. */
+/* One request of a client. It is allocated separately, because the client can stop waiting before the request ends. */
 struct sim_attempt {
   struct sim_call call; /* must be the first member */
   struct sim_attempt *next_free;
@@ -160,7 +161,7 @@ static uint64_t next_value(struct bytes *found) {
   return number;
 }
 
-/* Adds the operation on keys[position] to the history. `node` has answered; SIM_NO_NODE: none. */
+/* Adds the operation on keys[position] to the history. `node` is the node that responded, or SIM_NO_NODE. */
 static void record(struct sim_world *world, uint32_t number, uint32_t position, enum linear_outcome outcome,
                    uint64_t saw, uint8_t node) {
   const struct sim_client *client = client_of(world, number);
@@ -240,7 +241,8 @@ static void end_write(struct sim_world *world, const struct sim_attempt *attempt
 
 static void on_answer(struct sim_call *call) {
   struct sim_world *world = call->world;
-  uint64_t at_us = world->now_us + world->nodes[call->node].spent_us + prng_below(&world->load_random, ANSWER_US);
+  uint64_t at_us =
+      world->now_us + world->nodes[call->node].spent_us + prng_below(&world->load_random, RESPONSE_DELAY_US);
   sim_push(world, at_us, SIM_RESPONSE, call->node, 0, call);
 }
 
@@ -352,7 +354,7 @@ static void send_attempt(struct sim_world *world, uint32_t number) {
     else if (operation->condition.type != CONDITION_NONE && operation->value % 4 == 0)
       make_txn(&request.command, &clients->items);
   }
-  uint64_t us = prng_below(random, REQUEST_US);
+  uint64_t us = prng_below(random, REQUEST_DELAY_US);
   if (sim_chance(random, LATE_PPM)) us += prng_below(random, LATE_US);
   sim_call_send(&attempt->call, &request, world->now_us + us);
 
@@ -372,8 +374,8 @@ static void try_again(struct sim_world *world, uint32_t number, uint8_t leader) 
   wake_in(world, number, follow ? FOLLOWED_AFTER_US : BACKOFF_MIN_US + prng_below(random, BACKOFF_US));
 }
 
-/* Ends an attempt whose outcome is unknown. The client repeats reads, and writes with a client id. Other writes end,
- * and are recorded with an unknown outcome. */
+/* Ends an attempt whose outcome is unknown. The client retries the operation if it is a read, or if the client has an
+ * id. A write without a client id ends, and is recorded with an unknown outcome. */
 static void end_attempt_unknown(struct sim_world *world, uint32_t number) {
   struct sim_client *client = client_of(world, number);
   if (client->operation.is_read || !client->nameless) {
@@ -426,7 +428,7 @@ static void take_answer(struct sim_world *world, const struct sim_attempt *attem
     client->op_id = outcome->op_id;
     client->asked = attempt->call.node;
     client->waiting = false;
-    wake_in(world, attempt->client, prng_below(&world->load_random, ASK_US));
+    wake_in(world, attempt->client, prng_below(&world->load_random, POLL_PAUSE_US));
   }
 }
 
@@ -528,7 +530,7 @@ static void begin(struct sim_world *world, uint32_t number) {
   if (operation->kind == LINEAR_CAS && operation->value % 2 == 0 && (version > 0 || operation->expected == 0))
     operation->condition = (struct condition){CONDITION_MODIFIED, version};
   if (operation->kind == LINEAR_PUT && operation->value % 4 == 1)
-    operation->ttl_ms = LEASE_TTL_MS_MIN + operation->value * EXPIRING_STEP_MS % EXPIRING_MS;
+    operation->ttl_ms = LEASE_TTL_MS_MIN + operation->value * TTL_STEP_MS % TTL_RANGE_MS;
   if (!operation->is_read && !client->nameless) operation->seq = ++client->next_seq;
   uint32_t key = operation->keys[0];
   operation->by_prefix = operation->kind == LINEAR_DELETE && operation->seq % 2 == 1 &&
@@ -536,7 +538,7 @@ static void begin(struct sim_world *world, uint32_t number) {
   if (operation->seq % LEASE_ONE_IN == 1) {
     static const enum op_type ops[] = {OP_PUT, OP_RENEW, OP_PUT, OP_RELEASE};
     operation->lease_op = client->lease == 0 ? OP_LEASE : ops[operation->seq / LEASE_ONE_IN % 4];
-    operation->ttl_ms = LEASE_TTL_MS_MIN + operation->seq * EXPIRING_STEP_MS % EXPIRING_MS;
+    operation->ttl_ms = LEASE_TTL_MS_MIN + operation->seq * TTL_STEP_MS % TTL_RANGE_MS;
   }
   if (!operation->is_read && sim_chance(random, clients->options.async_ppm)) operation->mode = WRITE_MODE_ASYNC;
   client->busy = true;

@@ -3,10 +3,10 @@
  *
  * - If a node refuses the operation (not the leader, no leader, overloaded, disk full), the client tries another node
  *   after a pause.
- * - If the outcome is unknown, the client repeats a read. A client with an id also repeats a write, with the same seq.
+ * - If the outcome is unknown, the client retries a read. A client with an id also retries a write, with the same seq.
  *   A client without an id gives up a write, and the history records an unknown outcome.
- * - After an asynchronous write, the client asks the node that accepted the write for its result. If this node does
- *   not have the result, the outcome is unknown. */
+ * - After an asynchronous write, the client requests the result from the node that accepted the write. If this node
+ *   does not have the result, the outcome is unknown. */
 #ifndef KV_SIM_LOAD_H
 #define KV_SIM_LOAD_H
 

@@ -1,6 +1,6 @@
 /* Decides which disks can be lost without harm to the cluster. Raft needs a majority of the voters. So at most a
- * minority of the voters can be lost in each configuration that is still relevant: those in force in the logs of the
- * nodes, and those in messages that can still arrive. */
+ * minority of the voters can be lost in each configuration that is still relevant. A configuration is relevant if it is
+ * in force in the log of a node, or is in a message that can still arrive. */
 #include "sim/world_state.h"
 
 static bool is_lost(const struct sim_world *world, uint64_t disk) {
@@ -9,8 +9,8 @@ static bool is_lost(const struct sim_world *world, uint64_t disk) {
 }
 
 /* Returns whether this configuration and the next one survive the loss of the disk of node `number`. The leader does
- * not notice the loss while earlier replies of the node still arrive. So in the next configuration, it can make a lost
- * learner a voter, or remove the vote of another member at the request of a client. */
+ * not notice the loss while earlier replies of the node still arrive. So in the next configuration, the leader can
+ * promote a lost learner to voter. It can also demote or remove another voter at the request of a client. */
 static bool survives(const struct sim_world *world, const struct sim_configuration *configuration, uint8_t number) {
   if (configuration == NULL || sim_check_is_replaced(&world->check, configuration)) return true;
   const struct raft_members *members = &configuration->members;
@@ -29,7 +29,7 @@ static bool survives(const struct sim_world *world, const struct sim_configurati
 }
 
 /* Returns whether the configuration in force in this log survives the loss of the disk of node `number`. Returns true
- * for a log with at most one entry, because it belongs to no cluster yet (raft/core/raft.h). */
+ * for a log with at most one entry, because such a log belongs to no cluster yet (raft/core/raft.h). */
 static bool log_survives(struct sim_world *world, const struct sim_chain *log, uint8_t number) {
   return log->last < 2 || survives(world, sim_check_members(&world->check, log), number);
 }
@@ -43,8 +43,8 @@ static bool message_survives(struct sim_world *world, const struct sim_packet *p
   return true;
 }
 
-/* Returns true if the first entry is committed, or if a majority of the founders keep their disks after another
- * loss. */
+/* Returns true if the first entry is committed, or if a majority of the founders would still have their disks after one
+ * more disk is lost. */
 static bool founding_survives(const struct sim_world *world) {
   const struct sim_check *check = &world->check;
   uint32_t founders = world->config.founders_count == 0 ? world->config.nodes_count : world->config.founders_count;
@@ -78,7 +78,8 @@ static bool log_knows(struct sim_world *world, const struct sim_chain *log, cons
   return position >= 0 && newest->starts[position] >> 32 > copy->starts;
 }
 
-/* Returns whether a node would lead at once with this copy: the copy has a single voter, or belongs to no cluster. */
+/* Returns whether a node would lead at once with this copy. This is the case if the copy's configuration has a single
+ * voter, or if the copy belongs to no cluster. */
 static bool leads_alone(struct sim_world *world, const struct sim_copy *copy) {
   const struct sim_configuration *newest = sim_check_members(&world->check, &copy->ledger.log);
   uint32_t voters = 0;

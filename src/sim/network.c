@@ -2,14 +2,14 @@
  *
  * - Without connections, each message travels separately. It can be lost, delayed, duplicated or overtaken. This is
  *   harder for Raft than a real network.
- * - With connections, messages travel as in production (raft/transporthttp/, io/http_client.c). Each pair of
- *   nodes has one connection per lane. Requests arrive in order, and responses are sent in the order of the
- *   requests. So a response that waits for a disk delays all later responses. While a link is cut, its packets wait. A
- *   connection breaks when a response is late, or when the receiver stops or restarts. The sender notices the break
- *   once, and then sends nothing for a while. Requests that were on their way can still arrive.
+ * - With connections, messages travel as in production (raft/transporthttp/, io/http_client.c). Each pair of nodes has
+ *   one connection per lane. Requests arrive in order, and responses are sent in the order of the requests. So a
+ *   response that waits for a disk delays all later responses. While a link is cut, its packets wait. A connection
+ *   breaks when a response is late, or when the receiver stops or restarts. The sender notices the break once, and then
+ *   sends nothing for a while. Requests that were in flight can still arrive.
  *
- * In both modes, messages on their way survive a crash of their sender, and can reach their receiver after a restart.
- * HTTP itself is not simulated: no bytes, no parser, no limits of the server. */
+ * In both modes, messages in flight survive a crash of their sender, and can reach a receiver that has restarted. HTTP
+ * itself is not simulated: no bytes, no parser, no limits of the server. */
 #include <stdlib.h>
 #include <string.h>
 
@@ -17,18 +17,18 @@
 #include "sim/recorder.h"
 
 enum {
-  /* Without connections: the probability that the sender notices a lost message, and the longest time until it does. */
+  /* Without connections: the probability that the sender notices a lost message, and the longest time this takes. */
   LOSS_NOTICED_PPM = 60000,
   LOSS_NOTICED_US = 50000,
 
   /* With connections: */
-  TIMEOUT_ELECTIONS = 5,      /* timeout of a response, in election timeouts (as in server/server.c) */
-  BACKOFF_MIN_US = 10000,     /* as in transporthttp.c */
-  BACKOFF_MAX_US = 320000,    /* as in transporthttp.c */
-  LARGE_MESSAGES_MAX = 32,    /* limit for the entry bytes in flight, as a multiple of message_bytes_max */
-  RESET_NOTICED_US = 2000,    /* longest time until a node notices a reset */
-  RETRANSMITTED_US = 1000000, /* longest time until packets continue after a cut */
-  ARRIVES_STILL_PPM = 500000  /* fraction of requests on a broken connection that still arrive */
+  TIMEOUT_ELECTIONS = 5,       /* timeout of a response, in election timeouts (as in server/server.c) */
+  BACKOFF_MIN_US = 10000,      /* as in transporthttp.c */
+  BACKOFF_MAX_US = 320000,     /* as in transporthttp.c */
+  INFLIGHT_BYTES_FACTOR = 32,  /* limit for the entry bytes in flight, as a multiple of message_bytes_max */
+  RESET_NOTICED_US = 2000,     /* longest time until a node notices a reset */
+  RETRANSMIT_US_MAX = 1000000, /* longest time until packets continue after a cut */
+  STILL_ARRIVES_PPM = 500000   /* fraction of requests on a broken connection that still arrive */
 };
 
 /* ---- packets ---- */
@@ -245,7 +245,7 @@ static void send_request(struct sim_world *world, struct sim_packet *packet) {
   struct sim_connection *connection = &world->connections[packet->from][packet->to][raft_lane_of(&packet->message)];
   size_t bytes = packet->entries.len;
   bool has_space = connection->count < HTTP_PIPELINE_MAX &&
-                   (bytes == 0 || connection->bytes <= LARGE_MESSAGES_MAX * world->config.message_bytes_max);
+                   (bytes == 0 || connection->bytes <= INFLIGHT_BYTES_FACTOR * world->config.message_bytes_max);
   if (world->now_us < connection->retry_us || !has_space) {
     world->faults[SIM_FAULT_LOST]++;
     sim_packet_free(world, packet);
@@ -292,8 +292,8 @@ static void lose(struct sim_world *world, uint8_t from, uint8_t to, struct sim_e
   sim_push(world, at_us, SIM_PEER_DOWN, from, to, NULL);
 }
 
-/* Returns whether sim_world_drop_next drops this message, and counts the drop. Drops for the type of the message are
- * used before drops for any type. */
+/* Returns whether sim_world_drop_next drops this message, and counts the drop. A drop for this message type takes
+ * precedence over a drop for any type. */
 static bool take_drop(struct sim_direction *direction, enum raft_message_type type) {
   uint32_t *count = &direction->drop_next[direction->drop_next[type] > 0 ? (uint32_t)type : SIM_MESSAGE_TYPES];
   if (*count == 0) return false;
@@ -301,8 +301,8 @@ static bool take_drop(struct sim_direction *direction, enum raft_message_type ty
   return true;
 }
 
-/* Returns the delay that sim_world_delay_next has set for this message, and clears it; 0: none. A delay for the type of
- * the message is used before a delay for any type. */
+/* Returns and clears the delay that sim_world_delay_next has set for this message; 0: none. A delay for this message
+ * type takes precedence over a delay for any type. */
 static uint64_t take_delay(struct sim_direction *direction, enum raft_message_type type) {
   uint64_t *delay_us =
       &direction->delay_next_us[direction->delay_next_us[type] > 0 ? (uint32_t)type : SIM_MESSAGE_TYPES];
@@ -311,8 +311,8 @@ static uint64_t take_delay(struct sim_direction *direction, enum raft_message_ty
   return us;
 }
 
-/* Sends a message, unless a fault loses or holds it. If the message is a reply on a connection, `exchange` is the
- * exchange of its request; otherwise NULL. */
+/* Sends a message, unless a fault drops or holds it. For a reply on a connection, `exchange` is the exchange of the
+ * request. For other messages, it is NULL. */
 static void send_message(struct sim_world *world, uint8_t from, uint8_t to, const struct raft_message *message,
                          struct bytes entries, struct sim_exchange *exchange) {
   sim_check_sent(&world->check, from, message);
@@ -369,8 +369,8 @@ static void transport_send(struct raft_transport *transport, const struct node_a
   if (node->up) send_message(node->world, node->number, to, message, entries, NULL);
 }
 
-/* Replies to a request. With connections, the token is the exchange; otherwise it is the number of the requesting node
- * plus 1. A node that goes down replies to all open requests, but these replies are lost. */
+/* Replies to a request. With connections, the token is the exchange. Without connections, it is the number of the
+ * requesting node plus 1. A node that goes down replies to all open requests, but these replies are lost. */
 static void transport_reply(struct raft_transport *transport, const struct node_address *address, void *token,
                             const struct raft_message *message) {
   (void)address;
@@ -393,8 +393,8 @@ const struct raft_transport_ops sim_transport_ops = {transport_send, transport_r
 
 /* ---- messages arrive ---- */
 
-/* Ends the exchange whose response has arrived. Responses arrive in the order of the requests, so it is the oldest
- * exchange of its connection. Returns false if the response contains no message, or arrived after the connection
+/* Ends the exchange whose response has arrived. Responses arrive in the order of the requests, so this exchange is the
+ * oldest on its connection. Returns false if the response contains no message, or arrived after the connection
  * broke. */
 static bool take_answer(struct sim_world *world, const struct sim_packet *packet) {
   struct sim_exchange *exchange = packet->exchange;
@@ -418,7 +418,7 @@ static bool receive_on_connection(struct sim_node *node, const struct sim_packet
   if (exchange->state == SIM_EXCHANGE_RETURNS) return take_answer(world, packet);
   if (connection != NULL && connection->peer_start == 0) connection->peer_start = node->start;
   bool arrives =
-      connection != NULL ? connection->peer_start == node->start : sim_chance(&world->net_random, ARRIVES_STILL_PPM);
+      connection != NULL ? connection->peer_start == node->start : sim_chance(&world->net_random, STILL_ARRIVES_PPM);
   if (!arrives) {
     if (connection != NULL) reset_connection(world, connection);
     lose_exchange(world, exchange);
@@ -493,13 +493,13 @@ void sim_world_cut(struct sim_world *world, uint8_t from, uint8_t to) {
   sim_fault_count(world, SIM_FAULT_CUT, to, from, 0);
 }
 
-/* Ends a cut. Stopped packets continue after a random delay. The maximum delay grows with the length of the cut,
- * because TCP waits longer before each retransmission. */
+/* Ends a cut. The packets that the cut blocked continue after a random delay. The maximum delay grows with the length
+ * of the cut, because TCP waits longer before each retransmission. */
 void sim_world_reconnect(struct sim_world *world, uint8_t from, uint8_t to) {
   struct sim_direction *direction = direction_of(world, from, to);
   uint64_t cut_us = world->now_us - direction->cut_at_us;
   uint64_t until_us =
-      world->now_us + sim_below(&world->net_random, cut_us < RETRANSMITTED_US ? cut_us : RETRANSMITTED_US);
+      world->now_us + sim_below(&world->net_random, cut_us < RETRANSMIT_US_MAX ? cut_us : RETRANSMIT_US_MAX);
   struct sim_packet *packet;
   while ((packet = take_packet(&direction->stopped)) != NULL)
     travel(world, packet, until_us);

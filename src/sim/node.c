@@ -1,12 +1,12 @@
-/* One simulated node. It runs the production code: the Raft node, the log and snapshots on a simulated disk, the
- * state machine and DistributedKV. The simulator provides its clock, its event loop and its worker threads.
+/* One simulated node. It runs the production code: the Raft node, the log and snapshots on a simulated disk, the state
+ * machine and DistributedKV. The simulator provides its clock, its event loop and its worker threads.
  *
- * An event starts a turn of the node's event loop. Virtual time does not advance during the turn. Afterwards, the node
- * is busy for the time that the turn would have taken. Events that reach a busy or paused node wait for the next turn.
- * This turn handles client requests only for a limited time; the others wait again.
+ * An event starts a turn of the node's event loop. Virtual time does not advance during the turn. After the turn, the
+ * node is busy for the time that the turn would have taken. Events that reach a busy or paused node wait for the next
+ * turn. That turn handles client requests only for a limited time; the remaining requests wait for a later turn.
  *
- * A job of another thread (a log write, a snapshot) ends after a random time, and then takes effect at one moment. So
- * the simulator cannot find races between threads. */
+ * A job of another thread (a log write, a snapshot) ends after a random time, and then takes effect atomically. So the
+ * simulator cannot find races between threads. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -16,14 +16,15 @@
 
 enum {
   TURN_US = 20,
-  WORK_US = 10,            /* fixed time per message, request, entry and response; the time for its bytes is added */
-  BINARY_FASTER = 4,       /* factor by which binary entries are processed faster than JSON */
-  CLIENTS_US = 2000,       /* time for client requests in one turn; other requests wait for the next turn */
-  SPARE_SLOWER = 3,        /* longest time to prepare a segment, as a multiple of the sync time */
-  WORK_SLOWER = 2,         /* longest time for a snapshot job, as a multiple of the sync time */
-  SPACE_US = 300000,       /* interval between checks for free space while the disk is full */
+  ITEM_US = 10,       /* fixed time per message, request, entry and response; the time for its bytes is added */
+  BINARY_SPEEDUP = 4, /* factor by which binary entries are processed faster than JSON */
+  /* time limit for client requests in one turn; the remaining requests wait for the next turn */
+  CLIENT_BUDGET_US = 2000,
+  SPARE_JOB_FACTOR = 3,    /* longest time to prepare a segment, as a multiple of the sync time */
+  SNAPSHOT_JOB_FACTOR = 2, /* longest time for a snapshot job, as a multiple of the sync time */
+  SPACE_RETRY_US = 300000, /* interval between checks for free space while the disk is full */
   HISTORY_BYTES = 1 << 20, /* memory for the latest changes, which watches read */
-  CUT_SHORT_CALLS = 16,    /* exclusive upper bound for the disk calls of an interrupted job */
+  CUT_SHORT_CALLS = 16,    /* an interrupted job makes fewer disk calls than this */
   WAITING_CAPACITY_MIN = 64,
   COPY_PPM = 300000, /* the probability that a start keeps a copy of the disk, for sim_world_use_copy */
   SLOWEST_PPM = SIM_MILLION / 2
@@ -72,7 +73,7 @@ void sim_node_set_clock(struct sim_node *node, uint64_t local_ms) {
 }
 
 void sim_node_spend(struct sim_node *node, uint64_t bytes) {
-  node->spent_us += WORK_US + bytes * node->world->config.byte_ns / 1000;
+  node->spent_us += ITEM_US + bytes * node->world->config.byte_ns / 1000;
 }
 
 static uint64_t clock_us(void *context) {
@@ -94,7 +95,7 @@ static uint64_t when_done(struct sim_node *node, uint64_t slower) {
 
 void sim_node_submit_job(struct sim_node *node, enum sim_job job) {
   bool log = job == SIM_JOB_LOG;
-  uint64_t at_us = when_done(node, log ? 1 : SPARE_SLOWER);
+  uint64_t at_us = when_done(node, log ? 1 : SPARE_JOB_FACTOR);
   sim_push(node->world, at_us, log ? SIM_LOG_JOB : SIM_SPARE_JOB, node->number, node->start, NULL);
 }
 
@@ -102,7 +103,7 @@ static void submit_work(void *context, struct raft_work *work) {
   struct sim_node *node = context;
   CHECK(node->works_count < SIM_WORKS_MAX);
   node->works[node->works_count++] = work;
-  sim_push(node->world, when_done(node, WORK_SLOWER), SIM_WORK, node->number, node->start, work);
+  sim_push(node->world, when_done(node, SNAPSHOT_JOB_FACTOR), SIM_WORK, node->number, node->start, work);
 }
 
 static void on_applied(void *context, const struct log_entry *entry, const struct apply_result *result) {
@@ -110,7 +111,7 @@ static void on_applied(void *context, const struct log_entry *entry, const struc
   struct sim_check *check = &node->world->check;
   struct kvsm_stats stats;
   kvsm_stats(node->sm, &stats);
-  sim_node_spend(node, entry->command.len / BINARY_FASTER);
+  sim_node_spend(node, entry->command.len / BINARY_SPEEDUP);
   sim_check_stepped(check, node->number, raft_node_core(node->raft));
   sim_check_applied(check, node->number, entry, result, stats.digest);
   struct kvsm_lease_stats leases;
@@ -184,7 +185,7 @@ static enum status open_storage(struct sim_node *node, struct error *err) {
     error_set(err, status, "its log cannot be read");
   } else if (!sim_ledger_found(&node->storage.ledger, &found, &more)) {
     sim_check_found(&node->world->check, node->number, &found);
-    status = error_set(err, STATUS_INVALID, "the state on its disk is not one that a crash can leave");
+    status = error_set(err, STATUS_INVALID, "no crash can explain the state on its disk");
   }
   buffer_deinit(&links);
   if (files != NULL && status == STATUS_OK)
@@ -210,9 +211,9 @@ static enum status restore(struct sim_node *node, struct error *err) {
   return STATUS_OK;
 }
 
-/* Returns the number of the node's next start (types/members.h). All starts on an older copy of the disk have the same
- * count. If the count increased, it could exceed the count that the other members know, and they would no longer
- * recognize the copy. */
+/* Returns the number of the node's next start (types/members.h). The number contains a start count, which stays the
+ * same for all starts on an older copy of the disk. If the count increased, it could exceed the count that the other
+ * members know, and they would no longer recognize the copy. */
 static uint64_t next_start(struct sim_node *node) {
   uint32_t count = node->starts + 1;
   if (!node->is_on_copy) node->starts = count;
@@ -341,7 +342,7 @@ void sim_node_stop(struct sim_node *node, enum sim_last_work last) {
   sim_storage_close(&node->storage);
 }
 
-/* ---- jobs of other threads that are complete ---- */
+/* ---- completed jobs of other threads ---- */
 
 static void complete_syncs(struct sim_node *node) {
   uint64_t number, last_index;
@@ -354,11 +355,11 @@ static void complete_syncs(struct sim_node *node) {
   }
 }
 
-/* If the disk is full, schedules the next check for free space. In a server, a timer causes these checks. */
+/* If the disk is full, schedules the next check for free space. In a real server, a timer causes these checks. */
 static void look_for_space(struct sim_node *node) {
   if (!sim_storage_is_full(&node->storage) || node->looks_for_space) return;
   node->looks_for_space = true;
-  sim_push(node->world, node->world->now_us + SPACE_US, SIM_SPACE, node->number, node->start, NULL);
+  sim_push(node->world, node->world->now_us + SPACE_RETRY_US, SIM_SPACE, node->number, node->start, NULL);
 }
 
 static void end_job(struct sim_node *node, enum sim_job job) {
@@ -397,8 +398,8 @@ static void trace_state(struct sim_node *node) {
                              .numbers = {core->role, core->hard_state.term, core->last_index, core->commit_index}});
 }
 
-/* Checks the node after a step. After a disk fault, the node has stopped, and its state can be newer than its log, so
- * it is not checked any more. */
+/* Checks the node after a step. Skips a node that has stopped because of a disk fault, because its state can be newer
+ * than its log. */
 static void check_now(struct sim_node *node) {
   if (raft_node_failed(node->raft)) {
     const char *refused = raft_node_refused(node->raft);
@@ -422,7 +423,7 @@ static void check_now(struct sim_node *node) {
 static void end_turn(struct sim_node *node) {
   struct sim_world *world = node->world;
   raft_node_turn(node->raft, sim_node_now_ms(node));
-  complete_syncs(node); /* a sync without anything to write completes at once */
+  complete_syncs(node); /* a sync with nothing to write completes at once */
   check_now(node);
   trace_state(node);
   sim_record_node(world, node->number);
@@ -441,7 +442,7 @@ static void receive(struct sim_node *node, struct sim_packet *packet) {
     packet->record_id = 0;
     world->messages_count++;
     if (token != NULL) node->tokens++;
-    sim_node_spend(node, packet->entries.len / BINARY_FASTER);
+    sim_node_spend(node, packet->entries.len / BINARY_SPEEDUP);
     raft_node_receive(node->raft, &packet->message, buffer_view(&packet->entries), token, sim_node_now_ms(node));
   }
   sim_packet_free(world, packet);
@@ -484,14 +485,14 @@ static void take(struct sim_node *node, const struct sim_event *event) {
   case SIM_RESPONSE:
   case SIM_CLIENT:
   case SIM_DEADLINE:
-    CHECK(!"not an event of a node");
+    CHECK(!"this kind of event is not handled by a node");
   }
   check_now(node);
 }
 
-/* Returns whether the node must ignore an event: it belongs to an earlier start, or its timer was set to another
- * time. */
-static bool is_void(struct sim_node *node, const struct sim_event *event) {
+/* Returns whether the node must ignore an event, because the event belongs to an earlier start or to a timer that was
+ * rescheduled. */
+static bool is_obsolete(struct sim_node *node, const struct sim_event *event) {
   if (event->kind == SIM_CONNECTION) return !sim_connection_look(node->world, event);
   bool shared = event->kind == SIM_MESSAGE || event->kind == SIM_PEER_DOWN || event->kind == SIM_REQUEST;
   if (!shared && event->number != node->start) return true;
@@ -505,8 +506,8 @@ static bool is_void(struct sim_node *node, const struct sim_event *event) {
 
 /* ---- waiting events ---- */
 
-/* Returns the position of an event in its turn: timers of connections come first, then messages and disk jobs, then
- * client requests. */
+/* Returns the rank of an event within a turn. Connection timers come first, then messages and disk jobs, then client
+ * requests. */
 static int rank_of(const struct sim_event *event) {
   if (event->kind == SIM_CONNECTION) return 0;
   return event->kind == SIM_REQUEST ? 2 : 1;
@@ -526,16 +527,16 @@ static void wait_in_line(struct sim_node *node, const struct sim_event *event) {
   if (node->wake == 0 && !node->paused) wake_at(node, node->busy_until_us);
 }
 
-/* Handles all waiting events, but client requests only for a limited time. */
+/* Handles the waiting events. Client requests are handled only for a limited time; the remaining ones keep waiting. */
 static void take_waiting(struct sim_node *node) {
   size_t count = node->waiting_count, left = 0;
   for (int rank = 0; rank < 2; rank++) {
     for (size_t i = 0; i < count; i++) {
       const struct sim_event *event = &node->waiting[i];
-      if (rank_of(event) == rank && !is_void(node, event)) take(node, event);
+      if (rank_of(event) == rank && !is_obsolete(node, event)) take(node, event);
     }
   }
-  uint64_t end_us = node->spent_us + CLIENTS_US;
+  uint64_t end_us = node->spent_us + CLIENT_BUDGET_US;
   for (size_t i = 0; i < count; i++) {
     const struct sim_event event = node->waiting[i];
     if (rank_of(&event) < 2) continue;
@@ -577,7 +578,7 @@ void sim_node_event(struct sim_node *node, const struct sim_event *event) {
     drop_event(node, event, true);
   } else if (is_busy(node)) {
     wait_in_line(node, event);
-  } else if (!is_void(node, event)) {
+  } else if (!is_obsolete(node, event)) {
     sim_event_begin(node->world);
     take(node, event);
     end_turn(node);

@@ -222,7 +222,7 @@ static const char *const field_names[SIM_RECORDED_FIELDS] = {
     [SIM_RECORDED_APPLIED] = "applied",  [SIM_RECORDED_DURABLE] = "durable", [SIM_RECORDED_FIRST] = "first",
     [SIM_RECORDED_SNAPSHOT] = "snapshot"};
 
-/* Returns the index up to which the log in memory is also on the disk, in the log or in a snapshot. */
+/* Returns the index up to which the entries in memory are durable, either in the log or in a snapshot. */
 static uint64_t durable_index(const struct sim_ledger *ledger) {
   uint64_t index = ledger->durable.last < ledger->log.last ? ledger->durable.last : ledger->log.last;
   while (index > 0 && ledger->durable.links[index].chain != ledger->log.links[index].chain)
@@ -230,7 +230,7 @@ static uint64_t durable_index(const struct sim_ledger *ledger) {
   return index > ledger->published.index ? index : ledger->published.index;
 }
 
-/* Reads the state of a node for a record. If the node is down, this is the state on its disk. */
+/* Reads the state of a node for a record. If the node is down, reads the state on its disk. */
 static void read_fields(struct sim_world *world, uint8_t number, uint64_t fields[SIM_RECORDED_FIELDS]) {
   struct sim_node *node = &world->nodes[number];
   const struct sim_ledger *ledger = &node->storage.ledger;
@@ -264,8 +264,8 @@ static void add_field(struct buffer *out, enum sim_recorded_field field, uint64_
     add_number(out, name, value);
 }
 
-/* Adds the change of the log, and updates `seen`. Compares only terms: entries with the same index and term are equal,
- * unless there is a bug. */
+/* Adds the changes of the log since the previous record, and updates `seen`. Compares only terms: entries with the same
+ * index and term are equal, unless there is a bug. */
 static void add_log(struct buffer *out, struct sim_recorded_node *seen, const struct sim_chain *log) {
   uint64_t last = seen->terms_count;
   if (last > log->last) last = log->last;

@@ -16,11 +16,12 @@ void sim_record_lost(struct sim_world *world, uint64_t id, const char *why);
 void sim_record_node(struct sim_world *world, uint8_t number);
 /* Records an entry that a leader has created. */
 void sim_record_entry(struct sim_world *world, uint8_t number, const struct log_entry *entry);
-/* Records that an operation of the load begins or ends. `id` is the same both times; seq is 0 without a client id. */
+/* Records that an operation of the load begins or ends. Both records have the same `id`. `seq` is 0 if the client has
+ * no id. */
 void sim_record_operation(struct sim_world *world, uint64_t id, uint64_t seq, const struct linear_op *op,
                           bool has_ended, uint8_t node);
 /* Records a violation, if there is one, and the state of all nodes at this moment. The simulator still finishes the
- * current event, but the recorder ignores everything that it reports after the violation. */
+ * current event, but the recorder ignores everything that happens after the violation. */
 void sim_record_violation(struct sim_world *world);
 void sim_record_fault(struct sim_world *world, const char *name, uint8_t node, uint8_t peer, uint64_t value);
 void sim_recorder_deinit(struct sim_recorder *recorder);

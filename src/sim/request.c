@@ -92,7 +92,7 @@ static void read_entries(struct sim_call *call) {
   kvsm_view_release(sm, view);
 }
 
-/* Appends the changes of a record that concern the watched key or prefix. */
+/* Appends those changes in a record that affect the watched key or prefix. */
 static void append_changes(struct sim_call *call, const struct history_record *record) {
   struct bytes rest = buffer_view(&call->body), text = next_sized(&rest), changes = record->changes;
   struct buffer *found = &call->found;
@@ -111,7 +111,7 @@ static void append_changes(struct sim_call *call, const struct history_record *r
     le_store(found->data + begin + 8, found->len - begin - head_bytes, LENGTH_BYTES);
 }
 
-/* Reads the changes after an index. The response never waits for changes, so the client must repeat the request. */
+/* Reads the changes after an index. The node never waits for changes, so the client must poll. */
 static void read_changes(struct sim_call *call) {
   const struct history *history = kvsm_history(call->request.dkv->sm);
   uint64_t last = history_last(history);

@@ -16,16 +16,17 @@ struct sim_request {
   struct command command;      /* WRITE: the command; the node refuses an invalid one */
   enum write_mode mode;        /* WRITE */
   struct op_id op_id;          /* OPERATION: the asynchronous write whose result is wanted */
-  struct member_change change; /* CHANGE: a change of the members; only the leader accepts it */
+  struct member_change change; /* CHANGE: a membership change; only the leader accepts it */
   enum read_policy policy;     /* reads */
   uint64_t min_index;          /* reads; 0: any */
   const struct bytes *keys;    /* GET, WATCH: one key; MGET: one or more; SCAN: prefix and `after` (can be empty) */
   size_t keys_count;
-  bool is_prefix;       /* WATCH: the key is a prefix */
-  bool has_after;       /* WATCH: returns the changes after the index `after`; otherwise only the current index */
+  bool is_prefix; /* WATCH: the key is a prefix */
+  /* WATCH: if true, returns the changes after the index `after`; if false, only the current index */
+  bool has_after;
   uint64_t after;       /* WATCH */
   size_t limit;         /* SCAN: maximum number of entries, 1 .. SCAN_LIMIT_MAX */
-  uint64_t deadline_ms; /* timeout, counted from the arrival of the request by the node's clock */
+  uint64_t deadline_ms; /* timeout on the node's clock, counted from the arrival of the request */
 };
 
 enum sim_failure {
@@ -39,11 +40,12 @@ struct sim_outcome {
   enum sim_request_kind kind;
   enum write_mode mode; /* WRITE */
   enum sim_failure failure;
-  enum status status;           /* status from DistributedKV; no response: STATUS_CLOSED, or STATUS_TIMEOUT if late */
+  /* status from DistributedKV; STATUS_TIMEOUT for SIM_LATE, STATUS_CLOSED for other failures */
+  enum status status;
   const char *why;              /* STATUS_INVALID: the error message; static */
   struct leader_hint hint;      /* STATUS_NOT_LEADER */
   struct apply_result result;   /* the result of a synchronous write, a CHANGE or a WATCH */
-  struct op_id op_id;           /* the id of an asynchronous write, or of the OPERATION */
+  struct op_id op_id;           /* the id of an asynchronous write; OPERATION: the id that was looked up */
   enum op_found op_found;       /* OPERATION */
   struct op_result operation;   /* OPERATION: the result of the asynchronous write, if it was found */
   uint64_t index;               /* the index of the write, or of the state that was read; 0: unknown */

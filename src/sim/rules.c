@@ -11,9 +11,10 @@ static const struct {
     [SIM_RULE_APPEND_ONLY] = {"leader append-only",
                               "A leader does not truncate its log. No node truncates committed entries."},
     [SIM_RULE_LOG_MATCHING] = {"log matching",
-                               "If two logs have the same term at an index, they are the same up to that index."},
-    [SIM_RULE_ACKNOWLEDGED_ENTRIES] = {"acknowledged entries", "A node acknowledges only entries that are on its disk, "
-                                                               "in its log or in a snapshot."},
+                               "If two logs have the same term at an index, they are identical up to that index."},
+    [SIM_RULE_ACKNOWLEDGED_ENTRIES] = {"acknowledged entries",
+                                       "A node acknowledges only entries that are on its disk, either "
+                                       "in its log or in a snapshot."},
     [SIM_RULE_COMMITMENT] = {"commitment", "A leader commits an entry of its own term, and all entries before it, only "
                                            "when a majority of the voters has this entry on disk."},
     [SIM_RULE_MEMBERS] = {"members", "A node uses the newest configuration in its log. Successive configurations "
@@ -34,15 +35,15 @@ static const struct {
                                  "turn the keys and values at the previous index into those at this index."},
     [SIM_RULE_LEASES] = {"leases",
                          "The cluster time never decreases, and never runs faster than the clock of the leader."},
-    [SIM_RULE_SNAPSHOTS] = {"snapshots", "A snapshot covers only committed entries, and contains the same state "
-                                         "that every node has at its index. It replaces only logs that do not match "
-                                         "it. No entry is removed before a snapshot covers it."},
+    [SIM_RULE_SNAPSHOTS] = {"snapshots", "A snapshot covers only committed entries. It contains the state that every "
+                                         "node has at the snapshot's index. A snapshot replaces a log only if the two "
+                                         "do not match. No entry is removed before a snapshot covers it."},
     [SIM_RULE_DAMAGE] = {"damage", "A damaged disk can lose entries, but never contains entries that no node wrote."},
     [SIM_RULE_NEEDLESS_ELECTION] = {"needless election", "While a majority is reachable and nothing stops the leader, "
-                                                         "no other node replaces it."},
+                                                         "no other node becomes leader."},
     [SIM_RULE_REPLIES] = {"replies", "Every request gets a reply with a known status."},
-    [SIM_RULE_STORAGE] = {"storage", "A node stops, or cannot start, only because of a disk fault. Its log contains "
-                                     "what the node has written."},
+    [SIM_RULE_STORAGE] = {"storage", "Only a disk fault can make a node stop or fail to start. A node's log contains "
+                                     "the entries that the node has written."},
 };
 
 const char *sim_rule_name(enum sim_rule rule) {

@@ -1,6 +1,6 @@
-/* The operations of the simulated disk. Each call is counted, and added to the trace if there is one. It fails if the
- * fault of simdisk_fail applies to it; otherwise it works on the names here, or on the content of files
- * (simdisk_file.h). A mutex allows several threads to share the disk. */
+/* The operations of the simulated disk. Each call is counted, and added to the trace if there is one. A call fails if
+ * the fault set by simdisk_fail applies to it. This file manages the names; simdisk_file.h manages the content of
+ * files. A mutex allows several threads to share the disk. */
 #include "sim/simdisk.h"
 
 #include <pthread.h>
@@ -144,8 +144,8 @@ static void drop_change(const struct simname_change *change) {
   if (change->file != NULL) simfile_drop(change->file);
 }
 
-/* Makes the first `count` changes of the directory durable. The other changes of the directory stay pending if
- * `keep_others` is true, otherwise they are lost. */
+/* Makes the first `count` changes of the directory durable. Its other changes stay pending if `keep_others` is true,
+ * and are lost if it is false. */
 static void settle(struct simnames *names, const char *directory, size_t count, bool keep_others) {
   size_t left = 0;
   const char *base;

@@ -51,8 +51,8 @@ void simdisk_destroy(struct simdisk *disk);                          /* close al
 struct simdisk *simdisk_clone(const struct simdisk *disk);
 struct disk *simdisk_base(struct simdisk *disk);
 
-/* Simulates a power cut. Files that are open at this time can only be closed; other calls on them return
- * STATUS_CLOSED. The fault of simdisk_fail stays. */
+/* Simulates a power cut. Files that are open at this time can only be closed; other calls on them return STATUS_CLOSED.
+ * A fault set by simdisk_fail stays active. */
 void simdisk_crash(struct simdisk *disk, uint64_t seed);
 
 /* ---- faults ---- */
@@ -64,10 +64,12 @@ struct simdisk_fault {
   bool once;              /* true: only one call fails; false: all later calls fail, too */
 };
 
-/* Makes calls fail, and replaces the previous fault. A failed write writes a random prefix of its data. A failed
- * sync makes random unsynced sectors durable; later syncs of the file return STATUS_OK, but have no effect until a
- * crash. A failed directory sync makes a random number of the oldest changes durable. Other failed calls have no
- * effect. */
+/* Makes calls fail, and replaces the previous fault. A failed call has these effects:
+ * - A write writes a random prefix of its data.
+ * - A sync makes random unsynced sectors durable. Later syncs of the file return STATUS_OK, but have no effect until a
+ *   crash.
+ * - A directory sync makes a random number of the oldest changes durable.
+ * - Other calls have no effect. */
 void simdisk_fail(struct simdisk *disk, const struct simdisk_fault *fault);
 void simdisk_heal(struct simdisk *disk);
 bool simdisk_failed(const struct simdisk *disk);

@@ -1,8 +1,8 @@
-/* A file stores the bytes that readers see in `pages`. If a page differs from the disk, `dirty` contains a copy of
- * its durable bytes. The copy is made at the first write after a sync, and freed by the next sync.
+/* A file stores the bytes that readers see in `pages`. If a page differs from the disk, `dirty` contains a copy of its
+ * durable bytes. The copy is made at the first write after a sync, and freed by the next sync.
  *
  * `changes` are the writes and truncations since the last sync. A crash resets the pages to the durable bytes and
- * repeats the changes in order. After each change, any of the sectors that it touched can be written to the disk. So
+ * replays the changes in order. After each change, any of the sectors that it touched can be written to the disk. So
  * after a crash, each sector is unchanged, has the state after one of its changes, or is torn, as on a real disk. */
 #include "sim/simdisk_file.h"
 

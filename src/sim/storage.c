@@ -8,7 +8,7 @@
 enum {
   FLIPS_MAX = 3,
   FRONT_BYTES = 8192, /* size of the front part of a file, where the data is; the rest is mostly zeros */
-  FRONT_ONE_IN = 2    /* one in this many bit flips in a large file is limited to the front part */
+  FRONT_ONE_IN = 2    /* in a large file, one in this many bit flips is placed in the front part */
 };
 
 static struct sim_storage *of_base(struct raft_storage *base) {
@@ -205,8 +205,8 @@ void sim_storage_run(struct sim_storage *storage, enum sim_job job) {
   }
 }
 
-/* Reports to the log that its job is complete. Marks a boundary in the ledger first, because the log can submit the
- * next job at once, with all changes so far. */
+/* Reports to the log that its job is complete. Marks a boundary in the ledger first, because the log can immediately
+ * submit a new job that contains all changes so far. */
 void sim_storage_done(struct sim_storage *storage, enum sim_job job) {
   CHECK(sim_storage_busy(storage, job) && storage->ran[job]);
   sim_ledger_boundary(&storage->ledger);

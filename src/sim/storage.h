@@ -1,12 +1,12 @@
 /* The storage of one simulated node: the production write-ahead log and snapshot files on a simulated disk. The files
  * survive a stop of the node. The log is opened when the node starts, and closed when it stops.
  *
- * All calls from the node to its log pass through this module. It records in the ledger what the disk must contain,
- * and reports each change of the log to the checks.
+ * All calls from the node to its log pass through this module. It records in the ledger what the disk must contain, and
+ * reports each change of the log to the checks.
  *
  * Jobs of the log run in virtual time: sim_node_submit_job is called for each new job, and the node later calls
- * sim_storage_run and sim_storage_done. A job takes effect at one moment, so this model cannot find races between
- * the log thread and the loop thread. */
+ * sim_storage_run and sim_storage_done. A job takes effect atomically, so this model cannot find races between the log
+ * thread and the loop thread. */
 #ifndef KV_SIM_STORAGE_H
 #define KV_SIM_STORAGE_H
 
@@ -46,14 +46,14 @@ void sim_storage_deinit(struct sim_storage *storage);
 enum status sim_storage_open(struct sim_storage *storage, struct error *err);
 /* Describes the content of the log in *out. `links` holds the memory of out->links. */
 enum status sim_storage_found(struct sim_storage *storage, struct sim_found *out, struct buffer *links);
-/* Closes the log and the snapshot files as if the process had been killed: nothing more is written. Also ends the
- * fault of sim_storage_fail. */
+/* Closes the log and the snapshot files as if the process had been killed: nothing more is written. Also clears the
+ * fault set by sim_storage_fail. */
 void sim_storage_close(struct sim_storage *storage);
 
 bool sim_storage_busy(const struct sim_storage *storage, enum sim_job job);
 void sim_storage_run(struct sim_storage *storage, enum sim_job job);
 void sim_storage_done(struct sim_storage *storage, enum sim_job job);
-/* Sets the number and the last index of the next complete sync. Returns false if there is none. */
+/* Sets *number and *last_index for the next completed sync. Returns false if there is none. */
 bool sim_storage_take_completed(struct sim_storage *storage, uint64_t *number, uint64_t *last_index);
 void sim_storage_note_snapshot(struct sim_storage *storage);
 
@@ -64,7 +64,8 @@ void sim_storage_wipe(struct sim_storage *storage);
 /* Replaces the disk. Takes `files`; borrows `ledger`, which describes them. */
 void sim_storage_replace(struct sim_storage *storage, struct simdisk *files, const struct sim_ledger *ledger);
 void sim_storage_rot(struct sim_storage *storage);
-/* Flips a random bit of a file, and sets *offset to its position. Returns false if the file is missing or empty. */
+/* Flips a random bit of a file, and sets *offset to the position of the changed byte. Returns false if the file is
+ * missing or empty. */
 bool sim_storage_flip(struct sim_storage *storage, const char *name, uint64_t *offset);
 void sim_storage_fail(struct sim_storage *storage, const struct simdisk_fault *fault);
 void sim_storage_set_free_space(struct sim_storage *storage, uint64_t bytes);

@@ -6,7 +6,7 @@
 #include "base/hash.h"
 #include "sim/check.h"
 
-/* The name of a kind of record or message, and the names of its numbers; NULL: no such number. */
+/* The name of a kind of record or message, and the names of the record's `numbers`. Unused numbers have NULL. */
 struct labels {
   const char *name;
   const char *numbers[4];

@@ -7,14 +7,15 @@
 #include "raft/core/message.h"
 
 enum { SIM_TRACE_RECORDS = 4096 };
-enum { SIM_MESSAGE_TYPES = RAFT_IDENTITY + 1 }; /* number of message types; as a type, it means any message */
+/* number of message types; when passed as a type, it matches any message */
+enum { SIM_MESSAGE_TYPES = RAFT_IDENTITY + 1 };
 
 /* Faults, and some of their effects. The simulator counts each of them. */
 enum sim_fault {
   SIM_FAULT_CRASH,        /* a power cut */
   SIM_FAULT_KILL,         /* only the process ends, so its writes survive */
   SIM_FAULT_LEADER_CRASH, /* CRASH or KILL of the leader */
-  SIM_FAULT_CUT_SHORT,    /* a crash during a job of the disk */
+  SIM_FAULT_CUT_SHORT,    /* a crash during a disk job */
   SIM_FAULT_UNTOLD,       /* at a start, the log contained writes whose sync had not been reported to the node */
   SIM_FAULT_RESTART,
   SIM_FAULT_START_CUT,
@@ -36,7 +37,7 @@ enum sim_fault {
   SIM_FAULT_TRANSFER,
   SIM_FAULT_CAMPAIGN,
   SIM_FAULT_LINK_DOWN,
-  SIM_FAULT_LOST, /* this fault and those up to SIM_FAULT_HELD concern one message */
+  SIM_FAULT_LOST, /* the faults from here to SIM_FAULT_HELD each affect one message */
   SIM_FAULT_DUPLICATED,
   SIM_FAULT_OVERTAKEN,
   SIM_FAULT_DELAYED,
@@ -87,10 +88,10 @@ void sim_trace_fold(struct sim_trace *trace, uint64_t a, uint64_t b);
 const char *sim_message_name(uint32_t type);
 struct sim_trace_record sim_trace_message(uint8_t from, uint8_t to,
                                           const struct raft_message *message); /* for a received message */
-/* Returns record `number`, counted from 1, borrowed until the next record. Returns NULL if it is no longer kept, or
- * does not exist yet. */
+/* Returns record `number`, counted from 1. The result is borrowed until the next record is added. Returns NULL if the
+ * record is no longer kept, or does not exist yet. */
 const struct sim_trace_record *sim_trace_record_at(const struct sim_trace *trace, uint64_t number);
-/* Returns the names of the record's numbers; NULL for a number that is not used. Static. */
+/* Returns a static array with the names of the record's numbers. The name of an unused number is NULL. */
 const char *const *sim_trace_names(const struct sim_trace_record *record);
 const char *sim_trace_record_name(const struct sim_trace_record *record); /* "append", "turn", "crash", ...; static */
 /* Appends the record without its time, such as "n2 <- n1 append term=1 prev=7 entries=1 commit=7". */

@@ -121,7 +121,7 @@ void sim_push(struct sim_world *world, uint64_t at_us, enum sim_event_kind kind,
   sim_events_push(&world->events, &event);
 }
 
-/* Handles the next event. If there is none until `end_us`, advances the time to `end_us` and returns false. */
+/* Handles the next event. If no event is due by `end_us`, advances the time to `end_us` and returns false. */
 static bool handle_next(struct sim_world *world, uint64_t end_us) {
   if (world->events.count == 0 || world->events.heap[0].at_us > end_us) {
     world->now_us = end_us;

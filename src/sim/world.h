@@ -1,7 +1,7 @@
-/* A simulated cluster in virtual time. The nodes run the production code: Raft node, write-ahead log, snapshots,
- * state machine and DistributedKV. The network, the disks, the clocks and the threads are simulated. Clients send
- * requests to the nodes, and checks run after every event (sim/check.h). The same configuration, seed and calls
- * always give the same history, and the same digest of the trace.
+/* A simulated cluster in virtual time. The nodes run the production code: Raft node, write-ahead log, snapshots, state
+ * machine and DistributedKV. The network, the disks, the clocks and the threads are simulated. Clients send requests to
+ * the nodes, and checks run after every event (sim/check.h). The same configuration, seed and calls always give the
+ * same history, and the same digest of the trace.
  *
  * Time only passes inside sim_world_run and its variants. Between two runs, functions of this header inject faults;
  * usually a Lua script decides when. After a violation, no more events are handled.
@@ -9,7 +9,7 @@
  * The simulator finds neither bugs in the parts that it replaces (HTTP, sockets, the event loop) nor races between
  * threads.
  *
- * Only one thread can use a world. */
+ * Only one thread may use a world. */
 #ifndef KV_SIM_WORLD_H
 #define KV_SIM_WORLD_H
 
@@ -38,11 +38,11 @@ struct sim_net {
 
 struct sim_config {
   uint8_t nodes_count;    /* 1 .. SIM_NODES_MAX */
-  uint8_t founders_count; /* number of nodes that found the cluster, from n1 on; 0: all nodes */
-  bool is_down;           /* no node runs at the beginning */
+  uint8_t founders_count; /* number of founders of the cluster, starting with n1; 0: all nodes */
+  bool is_down;           /* all nodes are down at the beginning */
   uint64_t seed;
   uint8_t fixed_leader; /* the only node that can lead; SIM_NO_NODE: the nodes elect a leader */
-  /* The level of commands that a node understands before its first restart. After that, it runs the current version. */
+  /* The command level that a node supports until its first restart. After a restart, it supports COMMAND_LEVEL. */
   uint8_t command_level;
   uint32_t heartbeat_ms;
   uint32_t election_min_ms;
@@ -50,8 +50,8 @@ struct sim_config {
   uint32_t inflight_max;
   uint64_t message_bytes_max;
   uint32_t turn_us; /* upper bound for the random time of a turn; the time for its events is added */
-  /* Time to read or write a byte of JSON; a byte of a log entry takes a quarter of it. The default is 256 times the
-   * real time, because values are small in simulations: 4 kB take as long as a value of 1 MiB in production. */
+  /* Time to read or write a byte of JSON. A byte of a log entry takes a quarter of this time. The default is 256 times
+   * the real time, because values are small in simulations: a 4 kB value takes as long as 1 MiB in production. */
   uint32_t byte_ns;
   uint32_t sync_us;       /* upper bound for the random time of a sync; other disk jobs take longer */
   uint32_t segment_bytes; /* size of a log segment: WAL_SEGMENT_BYTES_MIN .. WAL_SEGMENT_BYTES_MAX */
@@ -73,7 +73,7 @@ struct sim_stats {
   uint64_t acked_writes; /* acknowledged writes; this and the next four counters only cover the load */
   uint64_t async_writes; /* number of asynchronous writes in acked_writes */
   uint64_t answered_reads;
-  uint64_t operations;     /* ended operations, with any outcome */
+  uint64_t operations;     /* finished operations, with any outcome */
   uint64_t unanswered;     /* requests without a response yet */
   uint64_t leases_expired; /* expired leases: the highest count among the running nodes */
   struct raft_snapshot_metrics snapshots;
@@ -82,20 +82,21 @@ struct sim_stats {
 
 struct sim_world;
 struct sim_world *
-sim_world_create(const struct sim_config *config); /* returns owned; the nodes run, unless `is_down` */
+sim_world_create(const struct sim_config *config); /* returns owned; starts the nodes, unless `is_down` */
 void sim_world_destroy(struct sim_world *world);
 
-/* Runs for `us` of virtual time, or until the event of sim_world_stop_at. Returns false after a violation. */
+/* Runs for `us` of virtual time, or until the event set by sim_world_stop_at. Returns false after a violation. */
 bool sim_world_run(struct sim_world *world, uint64_t us);
 /* Like sim_world_run, but also stops when a submitted request has ended, and then sets *ended to true. A request can
- * also end between two runs, because its node was stopped. Then the second run stops at once, unless
- * sim_world_next_ended has returned 0 in between. */
+ * also end between two runs, because its node was stopped. In that case, the next run stops at once, unless
+ * sim_world_next_ended has returned 0 since the request ended. */
 bool sim_world_run_until_ended(struct sim_world *world, uint64_t us, bool *ended);
-/* Makes runs stop before this event, counted from 1 as in sim_stats.events. 0: runs do not stop at an event. */
+/* Makes runs stop before event number `event`, counted from 1 as in sim_stats.events. 0 removes the stop. */
 void sim_world_stop_at(struct sim_world *world, uint64_t event);
-bool sim_world_stopped(const struct sim_world *world); /* returns whether the next event is that of sim_world_stop_at */
+/* Returns whether the next event is the one set by sim_world_stop_at. */
+bool sim_world_stopped(const struct sim_world *world);
 /* Handles the next `events` events, even if sim_world_stop_at has set an earlier end. Returns the number of handled
- * events. This number is smaller after a violation, or when no event comes for a minute of virtual time. */
+ * events. This is less than `events` after a violation, or if no event occurs for a minute of virtual time. */
 uint64_t sim_world_step(struct sim_world *world, uint64_t events);
 uint8_t sim_world_nodes_count(const struct sim_world *world);
 /* Returns the address of a node. Nodes are called n1, n2, ...; the port is the number in the name. */
@@ -110,13 +111,13 @@ struct sim_node_view {
   bool up;
   bool paused;
   bool faulty;         /* an injected fault makes disk calls fail, now or later */
-  bool failed;         /* the node has stopped, because its disk failed or is an older copy */
-  bool is_on_copy;     /* the disk is an older copy, so the other nodes refuse messages from it */
+  bool failed;         /* the node has stopped, because its disk has failed or because it runs on an older copy */
+  bool is_on_copy;     /* the disk is an older copy, so the other nodes refuse this node's messages */
   bool disk_full;      /* the node's log found no space for a spare segment */
   uint64_t disk_bytes; /* size of all files */
 
   /* Only valid while the node is up: */
-  bool votes; /* the disk is a voter in the newest configuration, which the node knows to be committed */
+  bool votes; /* the node knows that its newest configuration is committed, and its disk is a voter in it */
   struct raft_status status;
   struct hash128 state;
   struct leader_hint hint;
@@ -147,7 +148,7 @@ void sim_world_stats(const struct sim_world *world, struct sim_stats *out);
 struct sim_trace *sim_world_trace(struct sim_world *world); /* borrowed */
 /* Starts to record the run as JSON Lines. src/ui/README.md describes the records. */
 void sim_world_record(struct sim_world *world);
-/* Adds a record with the given fields, a JSON object. */
+/* Adds a record. `fields` is a JSON object with the fields of the record. */
 void sim_world_note(struct sim_world *world, const char *kind, struct bytes fields);
 /* Reads the recording from byte `after` to its end. Sets `parts` to the two pieces of this text, which are valid until
  * the next run. Returns the size of the whole recording. To limit its memory, the recorder removes the oldest records:
@@ -157,7 +158,7 @@ uint64_t sim_world_recording(struct sim_world *world, uint64_t after, struct byt
  * yet, or if SIM_ELECTIONS_KEPT later ones have replaced it. */
 const struct sim_election *sim_world_election(const struct sim_world *world, uint64_t number);
 
-/* ---- faults of a node; they return false if the state of the node does not allow them ---- */
+/* ---- faults of a node; a function returns false if the node's state does not allow the fault ---- */
 
 /* What happens to the running disk jobs of a node that goes down. */
 enum sim_last_work {
@@ -165,22 +166,24 @@ enum sim_last_work {
   SIM_WORK_DONE,     /* the jobs complete, but the node does not notice */
   SIM_WORK_CUT_SHORT /* the jobs are interrupted after some disk calls */
 };
-/* Stops a node. If `power` is true, cuts its power, so unsynced writes can be lost. Otherwise only ends its process. */
+/* Stops a node. If `power` is true, cuts its power, so unsynced writes can be lost. If `power` is false, only kills its
+ * process. */
 bool sim_world_crash(struct sim_world *world, uint8_t number, enum sim_last_work last, bool power);
 /* Starts a node. Returns false and sets *why if it is already up, or if its disk is full, faulty or damaged. */
 bool sim_world_restart(struct sim_world *world, uint8_t number, struct error *why);
-/* Starts a node, and cuts its power after `calls` disk calls, or right after the start if this comes first. */
+/* Starts a node, and cuts its power after `calls` disk calls. If the start makes fewer calls, cuts the power right
+ * after the start. */
 bool sim_world_cut_start(struct sim_world *world, uint8_t number, uint64_t calls);
 /* Replaces the disk of a node that is down with an empty one. Returns false and does nothing if:
  *   - the node is up;
  *   - `always` is false, and the cluster would not survive the loss of the disk;
  *   - `always` is true, and no other node has a disk that belongs to the cluster. */
 bool sim_world_wipe(struct sim_world *world, uint8_t number, bool always);
-/* Replaces the disk of a node that is down with an older copy, if the cluster survives the loss of the disk, and the
- * other nodes can recognize the copy. The node stops soon after its next start. */
+/* Replaces the disk of a node that is down with an older copy. Does so only if the cluster survives the loss of the
+ * disk and the other nodes can recognize the copy. The node stops soon after its next start. */
 bool sim_world_use_copy(struct sim_world *world, uint8_t number);
-/* Flips bits on the disk of a node that is down, if the cluster can survive the loss of this disk, and starts the
- * node. If the start fails because of the damage, wipes the disk and starts the node again. */
+/* Flips bits on the disk of a node that is down, and starts the node. Does so only if the cluster survives the loss of
+ * this disk. If the start fails because of the damage, wipes the disk and starts the node again. */
 bool sim_world_rot(struct sim_world *world, uint8_t number);
 /* Flips a random bit in the file `name` of a node that is down, and sets *offset to the position of the changed byte.
  * Returns false if the file is missing or empty. If the node detects the damage when it starts, it cannot start until
@@ -189,12 +192,12 @@ bool sim_world_flip(struct sim_world *world, uint8_t number, const char *name, u
 bool sim_world_pause(struct sim_world *world, uint8_t number);
 bool sim_world_resume(struct sim_world *world, uint8_t number);
 bool sim_world_transfer(struct sim_world *world, uint8_t number, uint8_t to); /* transfers the leadership */
-/* Moves the clock of a node that does not lead to the end of its election timeout. If the node is a voter, it then asks
- * for votes, which the others refuse while they hear from a leader. */
+/* Advances the clock of a non-leader to the end of its election timeout. If the node is a voter, it then asks for
+ * votes. The other nodes refuse their votes as long as they hear from a leader. */
 bool sim_world_campaign(struct sim_world *world, uint8_t number);
 /* Sets what the checks expect of leaders from now on. Other behaviour is a violation. */
 void sim_world_expect(struct sim_world *world, enum sim_expectation expectation);
-/* Makes syncs slower: each takes 0 .. us - 1 longer. */
+/* Makes each sync take 0 .. us - 1 microseconds longer. */
 void sim_world_slow_disk(struct sim_world *world, uint8_t number, uint32_t us);
 /* Makes disk calls fail until the node goes down, or until its next start has failed. */
 bool sim_world_fail_disk(struct sim_world *world, uint8_t number, const struct simdisk_fault *fault);
@@ -218,7 +221,7 @@ void sim_world_delay_next(struct sim_world *world, uint8_t from, uint8_t to, uin
 /* Holds messages of this type (SIM_MESSAGE_TYPES: of any type) until sim_world_release. Other types pass. */
 void sim_world_hold(struct sim_world *world, uint8_t from, uint8_t to, uint32_t type);
 void sim_world_release(struct sim_world *world, uint8_t from, uint8_t to);
-/* Ends all cuts, holds, pending drops and pending delays, in all directions. The settings of sim_world_net stay. */
+/* Ends all cuts, holds, pending drops and pending delays, in all directions. Keeps the settings of sim_world_net. */
 void sim_world_heal(struct sim_world *world);
 bool sim_world_link_down(struct sim_world *world, uint8_t number, uint8_t peer);
 
@@ -226,14 +229,15 @@ bool sim_world_link_down(struct sim_world *world, uint8_t number, uint8_t peer);
 
 /* Starts the clients of the load. Returns false if there is a load already. */
 bool sim_world_load(struct sim_world *world, const struct sim_load_options *options);
-/* Stops the load: the clients finish their pending operations, and begin no more. Returns false if there is no load. */
+/* Stops the load: the clients finish their pending operations, and start no new ones. Returns false if there is no
+ * load. */
 bool sim_world_stop_load(struct sim_world *world);
-/* Returns the operations of the load, without those on leases. Pending writes have an unknown outcome, and pending
+/* Returns the operations of the load, except lease operations. Pending writes have an unknown outcome, and pending
  * reads are left out. Borrowed until the next run. */
 const struct linear_op *sim_world_history(struct sim_world *world, size_t *count);
 
-/* Sends one request to a node, where it arrives during the next run. Returns its number, from 1. Without a response
- * after deadline_ms of virtual time, the request ends as SIM_LATE. */
+/* Sends one request to a node. The request arrives during the next run. Returns the request's number, counted from 1.
+ * Without a response after deadline_ms of virtual time, the request ends as SIM_LATE. */
 uint64_t sim_world_submit(struct sim_world *world, uint8_t number, const struct sim_request *request);
 uint64_t sim_world_submitted(const struct sim_world *world);
 /* Sets *out to the outcome of a request, borrowed until sim_world_forget. Returns false while the request has no
@@ -241,7 +245,7 @@ uint64_t sim_world_submitted(const struct sim_world *world);
 bool sim_world_outcome(const struct sim_world *world, uint64_t number, struct sim_outcome *out);
 /* Frees the outcome of a request as soon as the request has ended. */
 void sim_world_forget(struct sim_world *world, uint64_t number);
-/* Returns the number of a request that has ended, and whose number was not returned before; 0: there is none. */
+/* Returns the number of a request that has ended; 0 if there is none. Each number is returned only once. */
 uint64_t sim_world_next_ended(struct sim_world *world);
 
 #endif

@@ -15,7 +15,7 @@ enum sim_event_kind {
   SIM_MESSAGE,    /* a packet (`data`) reaches `node` */
   SIM_LOG_JOB,    /* the log of `node` has finished its job */
   SIM_SPARE_JOB,  /* the log of `node` has prepared a spare segment */
-  SIM_WORK,       /* a job for snapshots (`data`: struct raft_work) of `node` is complete */
+  SIM_WORK,       /* a snapshot job of `node` (`data`: struct raft_work) is complete */
   SIM_SPACE,      /* the log of `node` checks whether its disk is still full */
   SIM_TIMER,      /* a Raft timer of `node` expires */
   SIM_TURN,       /* `node` runs a turn after a start, sim_world_transfer or sim_world_campaign */
@@ -82,7 +82,7 @@ enum sim_exchange_state {
 struct sim_exchange {
   struct sim_exchange *next_free;
   struct sim_exchange *next_all;
-  struct sim_connection *connection; /* the connection that carries the exchange; NULL: it broke */
+  struct sim_connection *connection; /* the connection that carries the exchange; NULL: the connection broke */
   enum sim_exchange_state state;
   uint64_t deadline_us;
   size_t bytes;
@@ -94,7 +94,7 @@ struct sim_connection {
   uint8_t to;
   struct sim_exchange *exchanges[HTTP_PIPELINE_MAX]; /* ring buffer of open exchanges, in request order */
   uint32_t first, count;
-  uint32_t returning; /* number of responses on their way; their exchanges are the oldest in the ring buffer */
+  uint32_t returning; /* number of responses in flight; their exchanges are the oldest in the ring buffer */
   size_t bytes;
   uint64_t newest_us[2]; /* arrival times of the newest request and of the newest response */
   uint64_t peer_start;   /* start number of `to` when the first request arrived; 0: none has arrived */
@@ -110,13 +110,13 @@ struct sim_direction {
   uint64_t entry_bytes;
   bool is_cut;
   uint64_t cut_at_us;
-  struct sim_packets stopped;                    /* with connections: packets that the cut stops */
+  struct sim_packets stopped;                    /* with connections: packets that the cut blocks */
   uint32_t drop_next[SIM_MESSAGE_TYPES + 1];     /* number of messages to drop, by type; the last element: any type */
   uint64_t delay_next_us[SIM_MESSAGE_TYPES + 1]; /* delay of the next message, by type, as in drop_next; 0: none */
   /* bit mask of the held message types (1 << type); bit SIM_MESSAGE_TYPES means all types */
   uint32_t held_types;
   struct sim_packets held;
-  uint64_t ordered_at_us; /* latest arrival of the messages that must not overtake others */
+  uint64_t ordered_at_us; /* latest arrival time of the messages that must not overtake others */
   uint64_t newest_at_us;
 };
 
@@ -156,16 +156,16 @@ struct sim_node {
   struct sim_world *world;
   uint8_t number;
   bool up;
-  /* The machine has power. Without power, the machine of a stopped node cannot refuse connections. */
+  /* True if the machine has power. Without power, the machine of a stopped node cannot refuse connections. */
   bool has_power;
   bool paused;
   uint64_t start; /* number of the current start, from 1; keeps counting when the disk is replaced */
   struct sim_clock clock;
   struct node_address address;
-  uint64_t disk;   /* the number of its disk, made by sim_disk_make */
+  uint64_t disk;   /* the number of the node's disk, from sim_disk_make */
   uint32_t starts; /* number of starts with this disk */
-  /* The nodes in the --peers of this node, one bit each; 0: it was started with --join. Only used with an empty
-   * disk. */
+  /* The nodes that this node's --peers lists, one bit each; 0: the node was started with --join. Only used if the disk
+   * is empty. */
   uint8_t founders;
   bool is_on_copy; /* the node's disk was replaced with the older copy */
   struct sim_copy copy;
@@ -179,7 +179,7 @@ struct sim_node {
   struct distributedkv dkv;
   uint64_t timer_at_us; /* time of the next SIM_TIMER; UINT64_MAX: none */
   uint64_t timer_sequence;
-  uint64_t tokens; /* number of requests from other members without a reply */
+  uint64_t tokens; /* number of unanswered requests from other members */
   struct raft_work *works[SIM_WORKS_MAX];
   uint32_t works_count;
   bool looks_for_space;
@@ -194,8 +194,8 @@ struct sim_node {
 
 void sim_node_init(struct sim_world *world, uint8_t number);
 void sim_node_deinit(struct sim_node *node);
-/* Starts a node that is down. After an error, the node stays down. STATUS_INVALID: the state on its disk is not one
- * that a crash can leave. Other errors are those of snapshot_files_open, wal_open and raft_restart. */
+/* Starts a node that is down. After an error, the node stays down. Returns STATUS_INVALID if no crash can explain the
+ * state on its disk. Other errors come from snapshot_files_open, wal_open and raft_restart. */
 enum status sim_node_start(struct sim_node *node, struct error *err);
 void sim_node_stop(struct sim_node *node, enum sim_last_work last);
 void sim_node_event(struct sim_node *node, const struct sim_event *event);
@@ -221,7 +221,7 @@ bool sim_is_copy_known(struct sim_world *world, uint8_t number);
 /* ---- request.c ---- */
 
 /* A request that is on its way to a node, or at the node. The owner sets `world`, `node` and `done` before it calls
- * sim_call_send, and keeps the memory until `done` was called. */
+ * sim_call_send, and keeps the memory until `done` has been called. */
 struct sim_call {
   struct dkv_request request; /* must be the first member */
   struct sim_world *world;
@@ -237,7 +237,7 @@ struct sim_call {
   uint64_t after;
   uint64_t deadline_ms;
   uint64_t acked_index; /* index of the newest acknowledged write when the request arrived */
-  struct buffer body;   /* owned: the encoded command, or the keys, each after its length */
+  struct buffer body;   /* owned: the encoded command, or the keys, each preceded by its length */
   struct buffer found;  /* owned: the result of a read, encoded like sim_outcome.found */
   struct sim_outcome outcome;
   void (*done)(struct sim_call *call);
@@ -289,7 +289,7 @@ struct sim_recorded_node {
   uint64_t *terms; /* owned; the terms of the log entries 1 .. terms_count */
   uint64_t terms_count, terms_capacity;
   uint64_t chain;   /* hash of the log up to terms_count (struct sim_link) */
-  uint64_t members; /* chain of the entry with the configuration in force; 0: none */
+  uint64_t members; /* chain hash of the entry that contains the configuration in force; 0: none */
 };
 
 struct sim_recorder {

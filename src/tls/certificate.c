@@ -28,12 +28,12 @@ static void add_extension(X509 *cert, X509 *issuer, int nid, const char *value) 
   X509_EXTENSION_free(extension);
 }
 
-/* Makes a certificate without extensions, which is not signed yet. Returns owned. */
+/* Makes an unsigned certificate without extensions. Returns owned. */
 static X509 *start_certificate(EVP_PKEY *key, const char *name, int days) {
   uint8_t serial[SERIAL_BYTES];
   X509 *cert = X509_new();
   CHECK(cert != NULL && RAND_bytes(serial, sizeof serial) == 1);
-  serial[0] = (serial[0] & 0x7f) | 0x40; /* makes the serial number positive, and always of the same length */
+  serial[0] = (serial[0] & 0x7f) | 0x40; /* gives a positive serial number of fixed length */
   BIGNUM *number = BN_bin2bn(serial, sizeof serial, NULL);
   CHECK(number != NULL && BN_to_ASN1_INTEGER(number, X509_get_serialNumber(cert)) != NULL);
   BN_free(number);
@@ -54,7 +54,7 @@ static void take_text(BIO *bio, struct buffer *out) {
   BIO_free(bio);
 }
 
-/* Signs the certificate, and writes it and its key as PEM. Takes `cert` and `key`. */
+/* Signs the certificate. Writes the certificate and its key to `out` as PEM. Takes `cert` and `key`. */
 static void finish(X509 *cert, EVP_PKEY *key, EVP_PKEY *signer, struct certificate *out) {
   CHECK(X509_sign(cert, signer, EVP_sha256()) > 0);
   BIO *text = BIO_new(BIO_s_mem());
@@ -78,7 +78,8 @@ void certificate_create_authority(struct certificate *out) {
   finish(cert, key, key, out);
 }
 
-/* Adds the names and addresses for which the certificate is valid. Returns false if `host` cannot be one of them. */
+/* Adds the names and addresses for which the certificate is valid. Returns false if `host` is not a valid name or
+ * address. */
 static bool add_names(X509 *cert, const char *host) {
   char names[NAMES_BYTES_MAX];
   ASN1_OCTET_STRING *address = a2i_IPADDRESS(host);

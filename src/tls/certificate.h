@@ -1,5 +1,5 @@
-/* Makes certificates for `kvserver --pki`: one for a certificate authority (CA), and those for the members of a
- * cluster. Keys use the elliptic curve P-256. All texts are PEM. Any thread can call these functions. */
+/* Makes certificates for `kvserver --pki`: one for a certificate authority (CA), and one for each member of a cluster.
+ * Keys use the elliptic curve P-256. Certificates and keys are in PEM format. Any thread can call these functions. */
 #ifndef KV_TLS_CERTIFICATE_H
 #define KV_TLS_CERTIFICATE_H
 

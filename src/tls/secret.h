@@ -6,7 +6,7 @@
 
 enum { SECRET_CHARS = 43 };
 
-/* Writes a new secret: 256 random bits in Base64 without padding, with - and _ (RFC 4648, section 5), and a NUL. */
+/* Writes a new secret as a C string: 256 random bits in base64url (RFC 4648, section 5), without padding. */
 void secret_create(char out[SECRET_CHARS + 1]);
 /* Computes the SHA-256 hash of a secret. */
 void secret_hash(struct bytes secret, uint8_t out[32]);

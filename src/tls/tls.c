@@ -11,13 +11,13 @@
 
 #include "base/check.h"
 
-enum { OUTPUT_KEEP_BYTES = 4096 }; /* capacity of the output buffer that an idle session keeps */
+enum { OUTPUT_KEEP_BYTES = 4096 }; /* an idle session shrinks its output buffer to this capacity */
 
 struct tls {
-  SSL_CTX *context; /* OpenSSL context for new sessions; replaceable, as each session keeps its own reference */
+  SSL_CTX *context; /* used for new sessions; can be replaced, because each session keeps its own reference */
   BIO_METHOD *bio;
   int64_t expires_at;
-  struct error defect; /* why members refuse the certificate; "": they accept it */
+  struct error defect; /* why other members will refuse the certificate of this node; "": no defect */
 };
 
 struct tls_session {
@@ -112,7 +112,8 @@ static enum status load_files(SSL_CTX *context, const struct tls_files *files, s
   return STATUS_OK;
 }
 
-/* Resuming sessions is off. Connections live long, and a resumed session would keep an old certificate in use. */
+/* Session resumption is disabled: connections are long-lived, and a resumed session would keep an old certificate in
+ * use. */
 static SSL_CTX *create_context(const struct tls_files *files, struct error *err) {
   ERR_clear_error();
   SSL_CTX *context = SSL_CTX_new(TLS_method());
@@ -144,7 +145,8 @@ static int64_t expiry_of(const SSL_CTX *context) {
   return (int64_t)days * 86400 + seconds;
 }
 
-/* Copies the id of the member to which a certificate belongs; "" if it is not the certificate of a member (tls.h). */
+/* Copies the member id from a certificate to `out`. Writes "" if the certificate does not belong to a member
+ * (tls.h). */
 static void read_member_id(X509 *certificate, char out[NODE_ID_BYTES_MAX + 1]) {
   const X509_NAME *subject = X509_get_subject_name(certificate);
   int len = X509_NAME_get_text_by_NID(subject, NID_commonName, NULL, 0);
@@ -223,7 +225,7 @@ const char *tls_defect(const struct tls *tls) {
 
 /* ---- sessions ---- */
 
-/* Checks the certificate of the server, which is already verified, against the member or host that was called. */
+/* Checks that the server's certificate is for the expected member or host. OpenSSL has already verified the chain. */
 static enum status check_server(struct tls_session *session, X509 *certificate) {
   if (session->expected[0] != '\0') {
     if (strcmp(session->peer, session->expected) == 0) return STATUS_OK;
@@ -235,8 +237,8 @@ static enum status check_server(struct tls_session *session, X509 *certificate) 
       X509_check_ip_asc(certificate, session->host, 0) == 1)
     return STATUS_OK;
   return error_set(&session->failure, STATUS_INVALID,
-                   "TLS: the certificate of %s is for another address or name; connect with an address or name that "
-                   "the certificate lists",
+                   "TLS: the certificate of %s is for a different address or name; connect with an address or name "
+                   "that the certificate lists",
                    session->host);
 }
 
@@ -254,7 +256,7 @@ static void fail(struct tls_session *session, long verified) {
             verified != X509_V_OK ? X509_verify_cert_error_string(verified) : last_error());
 }
 
-/* Updates the state after a call of OpenSSL that returned `result`. */
+/* Updates the state after an OpenSSL call that returned `result`. */
 static void update_state(struct tls_session *session, int result) {
   int error = SSL_get_error(session->ssl, result);
   if (session->state == TLS_HANDSHAKE && SSL_is_init_finished(session->ssl)) open_session(session);

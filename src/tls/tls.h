@@ -2,10 +2,12 @@
  * output. A node uses the same certificate for clients and for members. Only one thread may use a `struct tls` and its
  * sessions.
  *
- * A member proves its id with a server certificate whose common name is this id. A server certificate has a
- * subjectAltName, and its extendedKeyUsage, if there is one, includes serverAuth. Other clients need no certificate,
- * and a client certificate proves nothing. A certificate that no certificate authority (CA) in --tls-ca has signed ends
- * the handshake. */
+ * A member proves its id with a server certificate whose common name is this id. A certificate counts as a server
+ * certificate if both of these conditions hold:
+ *   - It has a subjectAltName.
+ *   - It has no extendedKeyUsage, or its extendedKeyUsage includes serverAuth.
+ * Clients that are not members need no certificate, and a client certificate proves nothing. The handshake fails if the
+ * peer presents a certificate that is not signed by a certificate authority (CA) in --tls-ca. */
 #ifndef KV_TLS_TLS_H
 #define KV_TLS_TLS_H
 
@@ -19,8 +21,8 @@ struct tls_session;
 
 /* Paths of PEM files. A process that is only a client needs no certificate: then `cert` and `key` are "". */
 struct tls_files {
-  const char *cert; /* --tls-cert: the certificate of this node, then those of intermediate CAs */
-  const char *key;  /* --tls-key: its private key, not encrypted */
+  const char *cert; /* --tls-cert: the certificate of this node, followed by any intermediate CA certificates */
+  const char *key;  /* --tls-key: the unencrypted private key of this node */
   const char *ca;   /* --tls-ca: the certificate authorities that sign the certificates of members */
   const char *id;   /* id of the member that uses the files; NULL: the process is not a node */
 };
@@ -33,20 +35,21 @@ enum {
 /* Reads the files. STATUS_INVALID: `err` names the file and the reason. The caller owns *out. */
 enum status tls_create(const struct tls_files *files, struct tls **out, struct error *err);
 /* Reads the files again. New sessions use the new certificates; existing sessions continue. STATUS_INVALID: `err` names
- * the file and the reason, and the old certificates stay in use. A certificate with a defect (tls_defect) is such an
- * error, too, unless the old certificate also has a defect. */
+ * the file and the reason, and the old certificates stay in use. A new certificate with a defect (tls_defect) also
+ * gives STATUS_INVALID, unless the old certificate also has a defect. */
 enum status tls_reload(struct tls *tls, const struct tls_files *files, struct error *err);
 void tls_destroy(struct tls *tls); /* call it after all sessions are closed */
-/* Returns the time at which the certificate of this node expires, in seconds since 1970; 0 if it has none. */
+/* Returns the time at which the certificate of this node expires, in seconds since 1970; 0 if there is no
+ * certificate. */
 int64_t tls_expires_at(const struct tls *tls);
-/* Returns why other members will refuse the certificate of this node; NULL if they will accept it. A single node can
- * serve its clients in spite of such a defect. Borrowed. */
+/* Returns why other members will refuse the certificate of this node; NULL if they will accept it. A single-node
+ * cluster can serve its clients in spite of such a defect. Borrowed. */
 const char *tls_defect(const struct tls *tls);
 
 /* Starts the server side of a connection. Returns owned. */
 struct tls_session *tls_accept(struct tls *tls);
-/* Starts the client side. The server must have a certificate for the member `id`; if `id` is "", for the address or
- * name `host`. Returns owned. */
+/* Starts the client side. The server must have a certificate for the member `id`. If `id` is "", the certificate must
+ * be for the address or name `host` instead. Returns owned. */
 struct tls_session *tls_connect(struct tls *tls, const char *host, const char *id);
 void tls_close(struct tls_session *session); /* takes `session`, which can be NULL */
 
@@ -60,15 +63,16 @@ enum tls_state tls_state(const struct tls_session *session);
 const char *tls_failure(const struct tls_session *session);
 /* Returns whether the handshake failed because the server answered without TLS. */
 bool tls_is_unknown_to_server(const struct tls_session *session);
-/* Returns the id in the verified certificate of the peer; "" if it has no certificate of a member. Borrowed. */
+/* Returns the member id in the peer's verified certificate; "" if the peer has no member certificate. Borrowed. */
 const char *tls_peer(const struct tls_session *session);
 
-/* Decrypts received bytes: moves *in forward, and writes up to `size` bytes to `out`. Returns their number. 0: all of
- * *in was used, or the session has ended or failed. */
+/* Decrypts received bytes: moves *in forward, and writes up to `size` bytes to `out`. Returns the number of bytes
+ * written. Returns 0 if all of *in was consumed, or if the session has ended or failed. */
 size_t tls_read(struct tls_session *session, struct bytes *in, uint8_t *out, size_t size);
-/* Encrypts the first bytes of `plain`. Returns their number; 0 until the handshake is complete, and after a failure. */
+/* Encrypts the first bytes of `plain`. Returns the number of bytes encrypted. Returns 0 during the handshake and after
+ * a failure. */
 size_t tls_write(struct tls_session *session, struct bytes plain);
-/* Tells the peer that no more bytes follow: adds this message to the output. */
+/* Adds a close_notify alert to the output. The alert tells the peer that no more bytes follow. */
 void tls_end(struct tls_session *session);
 /* Returns the bytes to send. Report the number of sent bytes with tls_sent. */
 struct bytes tls_output(const struct tls_session *session);

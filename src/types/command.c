@@ -11,15 +11,15 @@
 enum {
   COMMAND_VERSION = 1,
   VERSION_WITH_TOKEN = 2,
-  COMMAND_HEAD_BYTES = 12, /* size of version, op, length of client_id, and seq */
+  COMMAND_HEAD_BYTES = 12, /* total size of: version, op, length of client_id, seq */
   OP_CONDITIONAL = 8,      /* op code of a put or delete with a condition; the real op follows the condition */
   OP_PUT_LEASED = 15,      /* op code of a put with a lease */
-  CONDITION_BYTES = 10,    /* size of the condition's type, index and op */
-  LEASED_BYTES = 25,       /* size of the condition's type, index, lease and ttl_ms */
+  CONDITION_BYTES = 10,    /* total size of: condition type, condition index, op */
+  LEASED_BYTES = 25,       /* total size of: condition type, condition index, lease, ttl_ms */
   HAS_ELSE = 1,            /* flags of a transaction */
   GRANTS_LEASES = 2,
-  TXN_ITEM_HEAD_BYTES = 10,  /* size of part, condition or operation, and index or lease */
-  TXN_RESULT_HEAD_BYTES = 26 /* size of operation, is_omitted, number, lease and expires_in_ms */
+  TXN_ITEM_HEAD_BYTES = 10,  /* total size of: part, condition or operation, index or lease */
+  TXN_RESULT_HEAD_BYTES = 26 /* total size of: operation, is_omitted, number, lease, expires_in_ms */
 };
 
 static bool is_known(enum op_type op) {
@@ -109,8 +109,11 @@ static bool take_items(struct bytes *cursor, struct command *command) {
   return count == command->items_count;
 }
 
-/* Counts the items of each part of a transaction. Returns false if the parts are not in order, if the total is not
- * items_count, if there is an unexpected `else`, or if `grants_leases` is wrong. */
+/* Counts the items of each part of a transaction. Returns false in these cases:
+ * - An item is malformed, or the parts are not in order.
+ * - The total differs from `items_count`.
+ * - There is an `else` item, but `has_else` is not set.
+ * - `grants_leases` does not match the items. */
 static bool count_txn_items(const struct command *command, uint32_t counts[TXN_PARTS]) {
   struct bytes rest = command->items;
   struct txn_item item;
@@ -206,7 +209,7 @@ static enum key_fault key_fault(struct bytes key) {
   return utf8_valid(key) ? KEY_FINE : KEY_NOT_UTF8;
 }
 
-/* The field of the request that contains the key. The error message begins with it. */
+/* The request field that contains the key. The error message begins with the name of this field. */
 enum key_place { IN_KEY, IN_ENTRIES, IN_KEYS, IN_TXN };
 
 static const char *key_message(struct bytes key, enum key_place place) {

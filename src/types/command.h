@@ -13,7 +13,7 @@
  *                      (u8 part  u8 condition or operation  u64 index or lease  u32 n, key  u32 n, value)
  * Since level 2, a put or delete with a condition has op = 8, and these fields before its operands:
  *   u8 condition   u64 index   u8 op
- * These commands, and transactions (txn), also need level 2:
+ * Transactions (txn) and the following commands also need level 2:
  *             time     u32 elapsed_ms
  *             lease    u64 ttl_ms
  *             renew    u64 lease
@@ -26,9 +26,10 @@
  *   u64 token   u8 is_admin
  * These commands need level 3, too:
  *             tokens   u64 index   u32 n, list (types/tokens.h)
- *             members with a client_id. A configuration is in force as soon as it is in the log, so the leader checks
- *                      the seq, and the command is always applied. If the next configuration has the same client_id
- *                      and seq, it takes the change back, and the client can use this seq again.
+ *             members with a client_id. A configuration is in force as soon as it is in the log, so this command is
+ *                      always applied. The leader checks the seq before it appends the command. If the next
+ *                      configuration has the same client_id and seq, it reverts the change, and the client can use
+ *                      this seq again.
  * Decoding checks every length and rejects trailing bytes. It never allocates: a decoded command is a view of the
  * encoded bytes. command_validate checks the values, such as the length of a key. Any thread may call these
  * functions. */
@@ -48,7 +49,7 @@ enum op_type {
   OP_BATCH_DELETE,
   OP_MEMBERS,   /* the configuration of the cluster; only leaders propose it */
   OP_LEVEL,     /* allows the cluster to use all commands of this level; only leaders propose it */
-  OP_TXN = 9,   /* a transaction; the encoding uses 8 for a put or delete with a condition, 15 for a put with a lease */
+  OP_TXN = 9,   /* a transaction; the op codes 8 and 15 are reserved for the encoding (see above) */
   OP_TIME = 10, /* advances the cluster time, and ends leases; only leaders propose it */
   OP_LEASE,
   OP_RENEW,
@@ -66,7 +67,7 @@ enum op_type {
 enum { COMMAND_LEVEL = 3 };
 enum { MEMBERS_SEQ_LEVEL = 3 }; /* the command level that an OP_MEMBERS with a client_id needs */
 
-const char *op_type_name(enum op_type op);     /* "put", "mdelete", ...; otherwise "unknown" */
+const char *op_type_name(enum op_type op);     /* "put", "mdelete", ...; "unknown" for an invalid op */
 enum op_type op_type_parse(struct bytes name); /* 0: there is none */
 
 /* A put or delete with a condition changes nothing if the condition is false when the command is applied. */
@@ -75,7 +76,7 @@ enum condition_type {
   CONDITION_EXISTS,
   CONDITION_MODIFIED, /* the key was last written at `index`; 0: it does not exist */
   CONDITION_CREATED,  /* only in transactions: the key was created at `index`; 0: it does not exist */
-  CONDITION_VALUE     /* only in transactions: the key exists and has this value */
+  CONDITION_VALUE     /* only in transactions: the key exists and has the expected value */
 };
 struct condition {
   enum condition_type type;
@@ -85,9 +86,13 @@ struct condition {
 /* A lease is identified by the log index of the command that granted it. If the command grants several leases, because
  * several of its items have a TTL, lease n = 2, 3, ... has the number
  *   LEASE_FURTHER + (index * LEASE_STEP + n) % LEASE_FURTHER
- * So all numbers are below 2^53, and exact as doubles. These numbers repeat after 2^35 entries; a number that is still
- * in use is skipped. An item contains the number of an existing lease, 0 for none, or LEASE_NEW plus a TTL for a new
- * lease. */
+ * So all lease numbers are below 2^53, and a double represents them exactly. The formula repeats its results after 2^35
+ * entries; a number that is still in use is skipped.
+ *
+ * The `lease` field of an item is one of:
+ *   - 0: no lease;
+ *   - the number of an existing lease;
+ *   - LEASE_NEW plus a TTL: a new lease. */
 #define LEASE_NEW     (UINT64_C(1) << 63)
 #define LEASE_FURTHER (UINT64_C(1) << 52)
 #define LEASE_STEP    (UINT64_C(1) << 17) /* lease numbers reserved per log entry; more than BATCH_ITEMS_MAX */
@@ -98,16 +103,16 @@ enum { LEASE_TTL_MS_MIN = 500, ELAPSED_MS_MAX = 1000 };
 struct command {
   struct bytes client_id; /* id of the client, at most CLIENT_ID_BYTES_MAX bytes; empty: no deduplication */
   uint64_t seq;           /* the client's sequence number, at most 2^63-1; 0: no deduplication */
-  uint64_t token;         /* number of the client's access token, which has its own client_ids; 0: none */
+  uint64_t token;         /* number of the client's access token; 0: none. Each token has its own client_ids. */
   bool is_admin;          /* the token is an admin token; see command_lease_owner */
   enum op_type op;
   struct condition condition; /* put, delete: optional; tokens: CONDITION_MODIFIED with the current list's index */
   struct bytes key;           /* put, delete, cas: the key; delete_prefix: the prefix, which can be empty */
-  struct bytes value;         /* put, cas: the new value; other ops: the encoded configuration or tokens */
+  struct bytes value; /* put, cas: the new value; members: the encoded configuration; tokens: the encoded list */
   struct bytes expected;
   uint32_t items_count; /* mput, mdelete, txn */
   struct bytes items;   /* mput, mdelete, txn: the encoded items; read them with command_next_item or txn_next_item */
-  bool has_else;        /* txn: a false condition selects TXN_ELSE; if not set, a false condition is an error */
+  bool has_else;        /* txn: if set, a false condition selects TXN_ELSE; if not set, it is an error */
   bool grants_leases;   /* txn: at least one item has a TTL */
   uint64_t level;       /* level: the new command level, 1 to COMMAND_LEVEL */
   uint64_t lease;       /* renew, release: the lease; put: the lease of the key, 0: none */
@@ -116,8 +121,8 @@ struct command {
   uint64_t limit;       /* delete_prefix: maximum number of keys to delete, 1 to SCAN_LIMIT_MAX */
 };
 
-/* Returns the token that owns the leases which the command grants. The command finds only leases of this token. If the
- * result is 0, the new leases belong to no token, and the command finds all leases. */
+/* Returns the token that owns any lease that the command grants. The command can access only the leases of this token.
+ * If the result is 0, new leases belong to no token, and the command can access all leases. */
 static inline uint64_t command_lease_owner(const struct command *command) {
   return command->is_admin ? 0 : command->token;
 }
@@ -126,32 +131,32 @@ static inline uint64_t command_lease_owner(const struct command *command) {
 void command_encode(const struct command *command, struct buffer *out);
 /* Appends one encoded item of a batch to `items`, the buffer for command.items. Ignores `value` for OP_BATCH_DELETE. */
 void command_append_item(struct buffer *items, enum op_type op, struct bytes key, struct bytes value);
-/* Like command_append_item, for OP_BATCH_PUT_LEASED. `lease` is 0 for an entry without a lease; it can also be
+/* Like command_append_item, for OP_BATCH_PUT_LEASED. `lease` is the number of an existing lease, 0 for no lease, or
  * LEASE_NEW plus a TTL. */
 void command_append_leased_item(struct buffer *items, uint64_t lease, struct bytes key, struct bytes value);
 
 static inline bool command_is_members(struct bytes encoded) {
   return encoded.len > 1 && encoded.data[1] == OP_MEMBERS;
 }
-/* Returns whether the command can grant or renew a lease. The cluster time must then be exact. */
+/* Returns whether the command can grant or renew a lease. Such a command needs an exact cluster time. */
 bool command_needs_time(struct bytes encoded);
 /* Returns the lowest level that a node must understand to apply this command. Takes constant time. */
 uint64_t command_level(struct bytes encoded);
 /* Decodes a command. `out` borrows `encoded`. STATUS_INVALID: the bytes are not exactly one command.
- * STATUS_UNSUPPORTED: a newer version wrote the command: its operation or its level is unknown. */
+ * STATUS_UNSUPPORTED: the operation or the level is unknown, because a newer version wrote the command. */
 enum status command_decode(struct bytes encoded, struct command *out);
-/* Writes one line that says why a version with this command level cannot apply the command. */
+/* Writes a one-line message that explains why a node that supports at most `level` cannot apply the command. */
 enum { COMMAND_REASON_MAX = 160 };
 void command_explain_unsupported(struct bytes encoded, uint64_t level, char out[COMMAND_REASON_MAX]);
 
 /* Reads the next item of a batch or transaction. `cursor` starts as command->items and shrinks. Returns false at the
  * end, and if the next item is malformed. Does not set `value` for OP_BATCH_DELETE. */
 bool command_next_item(enum op_type op, struct bytes *cursor, struct bytes *key, struct bytes *value);
-/* Returns the lease of the next item, in the form of the argument `lease` of command_append_leased_item; 0: none. */
+/* Returns the `lease` field of the next item (see command_append_leased_item); 0: no lease. */
 uint64_t command_item_lease(enum op_type op, struct bytes cursor);
 
-/* Checks the rules that do not depend on options, such as KEY_BYTES_CAP. Returns NULL if the command is valid,
- * otherwise a static message that names the field ("key: must not be empty"). */
+/* Checks the fixed rules, such as the limit KEY_BYTES_CAP. Does not check limits that depend on options. Returns NULL
+ * if the command is valid, otherwise a static message that names the field ("key: must not be empty"). */
 const char *command_validate(const struct command *command);
 /* These functions do the work of command_validate in steps, for a large batch. command_validate_head checks everything
  * but the content of the items. command_validate_items checks the next `items_max` items; `rest` starts as
@@ -162,9 +167,10 @@ const char *key_validate(struct bytes key);
 
 /* ---- transactions ----
  *
- * The items are the conditions, then the operations of TXN_THEN, then those of TXN_ELSE. If all conditions are true,
- * the operations of TXN_THEN are executed in order, otherwise those of TXN_ELSE. Without has_else, a false condition is
- * an error, and nothing is executed. */
+ * The items come in this order: conditions, TXN_THEN operations, TXN_ELSE operations.
+ *   - If all conditions are true, the TXN_THEN operations are executed in order.
+ *   - If a condition is false and has_else is set, the TXN_ELSE operations are executed in order.
+ *   - If a condition is false and has_else is not set, the result is an error, and nothing is executed. */
 
 enum txn_part { TXN_IF, TXN_THEN, TXN_ELSE };
 enum { TXN_PARTS = 3 };
@@ -183,8 +189,8 @@ bool txn_next_item(struct bytes *cursor, struct txn_item *item);
 
 struct txn_result {
   enum txn_op op;
-  uint64_t number; /* delete: number of deleted keys; otherwise `modified` of the key, or 0 if it does not exist */
-  uint64_t lease;  /* the lease of the key; 0: none */
+  uint64_t number;        /* delete: number of deleted keys; put, get: the key's `modified`, or 0 for a missing key */
+  uint64_t lease;         /* the lease of the key; 0: none */
   uint64_t expires_in_ms; /* the time until the lease ends; 0 without a lease */
   bool is_omitted;        /* get: the value was left out, because of TXN_READ_BYTES_MAX */
   struct bytes value;

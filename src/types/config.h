@@ -1,5 +1,5 @@
-/* The complete configuration of one node. lua/kvserver/config.lua checks it and makes it from the command line and
- * the config file. lua/kvserver/options.lua has the defaults and ranges. */
+/* The complete configuration of one node. lua/kvserver/config.lua builds it from the command line and the config file,
+ * and validates it. lua/kvserver/options.lua has the defaults and ranges. */
 #ifndef KV_TYPES_CONFIG_H
 #define KV_TYPES_CONFIG_H
 
@@ -19,12 +19,13 @@ enum { VERSION_BYTES_MAX = 31, DATA_PATH_BYTES_MAX = 4095, HOST_NAMES_BYTES_MAX 
 
 struct config {
   char id[NODE_ID_BYTES_MAX + 1];
-  char version[VERSION_BYTES_MAX + 1];       /* version of the program, as /status reports it */
-  char listen_host[HOST_BYTES_MAX + 1];      /* IP address or host name to listen on */
-  uint16_t listen_port;                      /* port to listen on; 0: the system picks a free port */
-  struct node_address peers[MEMBERS_MAX];    /* --peers: the founders of a new cluster, in any order */
-  uint8_t peers_count;                       /* number of peers; if 1, peers[0].port is 0 when listen_port is 0 */
-  struct node_address self;                  /* the id of this node, and its address for other nodes */
+  char version[VERSION_BYTES_MAX + 1];    /* version of the program, as /status reports it */
+  char listen_host[HOST_BYTES_MAX + 1];   /* IP address or host name to listen on */
+  uint16_t listen_port;                   /* port to listen on; 0: the system picks a free port */
+  struct node_address peers[MEMBERS_MAX]; /* --peers: the founders of a new cluster, in any order */
+  /* Number of peers. If there is only one peer and listen_port is 0, then peers[0].port is also 0. */
+  uint8_t peers_count;
+  struct node_address self;                  /* the id of this node, and the address at which others reach it */
   bool joins;                                /* --join: this node joins a cluster instead of founding one */
   char host_names[HOST_NAMES_BYTES_MAX + 1]; /* --host-names: separated by commas; "": none */
   char fixed_leader[NODE_ID_BYTES_MAX + 1];  /* --fixed-leader; "": the members elect a leader */
@@ -47,15 +48,15 @@ struct config {
   enum write_mode write_mode;
   bool forward_writes; /* --forward-writes: writes are forwarded to the leader, and clients are not redirected */
   uint32_t async_result_ttl_seconds; /* --async-result-ttl: how long results of asynchronous writes are kept */
-  uint32_t async_ops_max;            /* limit for pending asynchronous writes and kept results; up to ASYNC_OPS_MAX */
-  uint64_t body_bytes_max;           /* --max-body-bytes */
-  uint64_t key_bytes_max;            /* --max-key-bytes */
-  uint64_t value_bytes_max;          /* --max-value-bytes */
-  uint32_t connections_max;          /* --max-connections */
-  uint32_t request_timeout_ms;       /* --request-timeout-ms: time limit to receive a request, and to respond */
-  uint32_t idle_timeout_ms;          /* --idle-timeout-ms: how long a connection can stay without a request */
-  uint64_t connections_bytes;        /* --connections-bytes: memory for requests and responses of all clients */
-  uint64_t watch_history_bytes;      /* --watch-history-bytes: memory for the latest changes */
+  uint32_t async_ops_max; /* maximum number of pending asynchronous writes plus stored results; at most ASYNC_OPS_MAX */
+  uint64_t body_bytes_max;      /* --max-body-bytes */
+  uint64_t key_bytes_max;       /* --max-key-bytes */
+  uint64_t value_bytes_max;     /* --max-value-bytes */
+  uint32_t connections_max;     /* --max-connections */
+  uint32_t request_timeout_ms;  /* --request-timeout-ms: time limit to receive a request, and to respond */
+  uint32_t idle_timeout_ms;     /* --idle-timeout-ms: how long a connection may be idle */
+  uint64_t connections_bytes;   /* --connections-bytes: memory for requests and responses of all clients */
+  uint64_t watch_history_bytes; /* --watch-history-bytes: memory for the latest changes */
 };
 
 #endif

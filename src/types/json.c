@@ -5,7 +5,7 @@
  *
  * To find duplicates, the reader keeps the names of the fields of all open objects. In a small object, it compares
  * each new name with the others. The names of a larger object go into a hash table when the object ends. If too many
- * of them collide, the text is refused, because this can be an attack that makes the check slow. */
+ * names collide, the text is refused, because an attacker could use collisions to make the check slow. */
 #include "types/json.h"
 
 #include <stdio.h>
@@ -18,7 +18,7 @@
 
 enum {
   NAMES_COMPARED_MAX = 16,   /* maximum number of fields for which names are compared pairwise */
-  NAMES_CHECKED_MAX = 4096,  /* maximum number of names of a larger object that one step checks */
+  NAMES_CHECKED_MAX = 4096,  /* maximum number of names that one step adds to the hash table */
   PROBES_PER_NAME_MAX = 8,   /* allowed average number of probes in the hash table; normal names need less than 2 */
   NAME_SHOWN_BYTES_MAX = 64, /* longest part of a duplicate name that an error message shows */
   NUMBER_CHARS_MAX = 4096,
@@ -27,7 +27,7 @@ enum {
 
 enum expected { VALUE, VALUE_OR_END, NAME, NAME_OR_END, COLON, COMMA_OR_END, NOTHING };
 
-/* The name of a field: in the text, or in `unescaped` if it was copied there. */
+/* The location of a field name: in the text, or in `unescaped` if the name was copied. */
 struct name {
   size_t at; /* offset in the text; for a copied name: offset in `unescaped` plus the length of the text */
   size_t len;
@@ -47,7 +47,7 @@ struct json_reader {
   size_t string_at;
   struct buffer unescaped; /* unescaped field names of the open objects, then the string that is being read */
 
-  struct name *names; /* the fields of all open objects, outermost first; points to `few`, or is owned */
+  struct name *names; /* field names of all open objects, outermost first; owned unless it points to `few` */
   size_t names_count;
   size_t names_capacity;
   struct {
@@ -56,7 +56,7 @@ struct json_reader {
   } before[JSON_DEPTH_MAX]; /* for each open object or array: the sizes of `names` and `unescaped` when it began */
   struct name few[NAMES_COMPARED_MAX];
 
-  uint32_t *slots; /* owned; hash table for the duplicate check: index of a name plus 1, or 0 if free */
+  uint32_t *slots; /* owned; hash table for the duplicate check; a slot is 1 + the index of a name, or 0 if free */
   size_t slots_count;
   size_t slots_used;
   size_t probes_left;
@@ -107,8 +107,8 @@ static bool fail_expected(struct json_reader *reader) {
   return fail_at(reader, reader->at, what);
 }
 
-/* Handles the result of a callback. If it is an error message, sets the error and returns false. */
-static bool go_on(struct json_reader *reader, const char *message) {
+/* Returns true if a callback returned NULL. If it returned an error message, sets the error and returns false. */
+static bool callback_ok(struct json_reader *reader, const char *message) {
   if (message != NULL) error_set(reader->err, STATUS_INVALID, "%s", message);
   return message == NULL;
 }
@@ -151,7 +151,7 @@ static bool add_name(struct json_reader *reader, struct name name) {
   return true;
 }
 
-/* Checks the next names of an object for duplicates, at most NAMES_CHECKED_MAX. */
+/* Checks up to NAMES_CHECKED_MAX more names of the innermost object for duplicates. */
 static bool check_names(struct json_reader *reader) {
   size_t first = reader->before[reader->depth - 1].names_count;
   size_t count = reader->names_count - first;
@@ -198,7 +198,7 @@ static bool begin(struct json_reader *reader, enum json_kind kind) {
   reader->objects = reader->objects << 1 | (kind == JSON_OBJECT);
   reader->expected = kind == JSON_OBJECT ? NAME_OR_END : VALUE_OR_END;
   reader->at++;
-  return go_on(reader, reader->events->begin(reader->context, kind));
+  return callback_ok(reader, reader->events->begin(reader->context, kind));
 }
 
 static bool end(struct json_reader *reader) {
@@ -207,7 +207,7 @@ static bool end(struct json_reader *reader) {
   reader->names_count = reader->before[reader->depth].names_count;
   reader->unescaped.len = reader->before[reader->depth].unescaped_bytes;
   end_value(reader);
-  return go_on(reader, reader->events->end(reader->context));
+  return callback_ok(reader, reader->events->end(reader->context));
 }
 
 static bool read_end(struct json_reader *reader, bool is_object) {
@@ -234,7 +234,7 @@ static bool read_colon(struct json_reader *reader) {
 
 /* ---- strings ---- */
 
-/* Returns whether one of the 16 bytes must be escaped. The compiler uses SIMD instructions for the vector type. */
+/* Returns whether any of the 16 bytes must be escaped. The compiler uses SIMD instructions for the vector type. */
 static bool must_escape16(const uint8_t *at) {
   uint8_t __attribute__((vector_size(16))) bytes;
   uint64_t halves[2];
@@ -335,14 +335,15 @@ static bool end_string(struct json_reader *reader) {
   reader->in_string = false;
   if (reader->expected == NAME || reader->expected == NAME_OR_END) {
     reader->expected = COLON;
-    return add_name(reader, string) && go_on(reader, reader->events->field(reader->context, text));
+    return add_name(reader, string) && callback_ok(reader, reader->events->field(reader->context, text));
   }
   end_value(reader);
   if (reader->is_unescaped) reader->unescaped.len = reader->string_at;
-  return go_on(reader, reader->events->scalar(reader->context, JSON_STRING, text));
+  return callback_ok(reader, reader->events->scalar(reader->context, JSON_STRING, text));
 }
 
-/* Reads the current string up to its end, the next escape sequence, or `stop`, which must be between two characters. */
+/* Reads the current string up to its end, the next escape sequence, or `stop`, whichever comes first. `stop` must be at
+ * a character boundary. */
 static bool read_string(struct json_reader *reader, size_t stop) {
   struct bytes run = bytes_make(reader->text.data + reader->at, 0);
   run.len = json_plain_bytes(bytes_make(run.data, stop - reader->at));
@@ -407,7 +408,7 @@ static bool read_scalar(struct json_reader *reader) {
   if (len == 0) return fail_expected(reader);
   reader->at += len;
   end_value(reader);
-  return go_on(reader, reader->events->scalar(reader->context, kind, bytes_make(rest.data, len)));
+  return callback_ok(reader, reader->events->scalar(reader->context, kind, bytes_make(rest.data, len)));
 }
 
 /* ---- the text ---- */

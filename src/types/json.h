@@ -5,8 +5,8 @@
  * UTF-8, lone surrogates, duplicate fields in an object, and nesting deeper than JSON_DEPTH_MAX. Numbers are reported
  * as text, so that integers stay exact.
  *
- * The library yajl is not used, because it scans a long string from its beginning again for each piece of input. So a
- * large value takes quadratic time. yajl also accepts duplicate fields. */
+ * The library yajl is not used, because it takes quadratic time for a large value: it rescans a long string from the
+ * beginning for each piece of input. yajl also accepts duplicate fields. */
 #ifndef KV_TYPES_JSON_H
 #define KV_TYPES_JSON_H
 
@@ -17,9 +17,9 @@ enum json_kind { JSON_NULL, JSON_BOOLEAN, JSON_NUMBER, JSON_STRING, JSON_OBJECT,
 
 const char *json_kind_name(enum json_kind kind); /* "a number", "an object", ... */
 
-/* The callbacks of the reader. Each callback returns NULL to continue. Otherwise it returns an error message, which
- * ends reading with STATUS_INVALID. The message must be static or belong to the context. Views are borrowed until the
- * callback returns. */
+/* The callbacks of the reader. Each callback returns NULL to continue, or an error message to stop the reader with
+ * STATUS_INVALID. The message must be static or belong to the context. Views are borrowed until the callback
+ * returns. */
 struct json_events {
   /* Reports null, a boolean ("true" or "false"), a number (as written) or a string (unescaped, can contain NUL). */
   const char *(*scalar)(void *context, enum json_kind kind, struct bytes text);
@@ -41,7 +41,7 @@ enum json_progress { JSON_MORE, JSON_DONE, JSON_FAILED };
  * memory. The caller owns the result. */
 struct json_reader *json_reader_create(struct bytes text, const struct json_events *events, void *context);
 void json_reader_destroy(struct json_reader *reader); /* NULL is legal */
-/* Reads about `bytes` more bytes. If it returns JSON_FAILED, *err is set. Call it again only after JSON_MORE. */
+/* Reads about `bytes` more bytes. Sets *err on JSON_FAILED. Call this function again only after JSON_MORE. */
 enum json_progress json_reader_run(struct json_reader *reader, size_t bytes, struct error *err);
 
 /* Parses an unsigned integer: digits only, without sign, fraction, exponent or leading zero. Returns false if `text` is

@@ -19,9 +19,9 @@ static size_t append(char *out, size_t len, const char *format, ...) {
   return end < JSON_MESSAGE_BYTES_MAX ? end : JSON_MESSAGE_BYTES_MAX - 1;
 }
 
-/* Writes the path of the field `name` to object->message, such as "entries[2].cmd.key". The levels of an array and of
- * an object in it have the same `field`, whose name is written only once. */
-static size_t write_place(struct json_object *object, const char *name) {
+/* Writes the path of the field `name`, such as "entries[2].cmd.key", to object->message. An array and an object inside
+ * it are two levels with the same `field`. The name of that field is written only once. */
+static size_t write_path(struct json_object *object, const char *name) {
   char *out = object->message;
   size_t len = 0;
   for (unsigned i = 1; i < object->depth; i++) {
@@ -35,7 +35,7 @@ static size_t write_place(struct json_object *object, const char *name) {
 }
 
 const char *json_object_refuse(struct json_object *object, const char *name, const char *format, ...) {
-  size_t len = append(object->message, write_place(object, name), ": ");
+  size_t len = append(object->message, write_path(object, name), ": ");
   va_list arguments;
   va_start(arguments, format);
   vsnprintf(object->message + len, JSON_MESSAGE_BYTES_MAX - len, format, arguments);
@@ -66,7 +66,7 @@ static struct json_level *innermost(struct json_object *object) {
   return &object->levels[object->depth - 1];
 }
 
-/* Checks the type of the value that begins, and marks its field as present. */
+/* Called at the start of a value. Checks the type of the value, and marks its field as present. */
 static const char *begin_field(struct json_object *object, enum json_kind kind) {
   const struct json_field *field = object->field;
   struct json_level *level = innermost(object);
@@ -76,7 +76,7 @@ static const char *begin_field(struct json_object *object, enum json_kind kind) 
     return refuse_kind(object, object->name, is_base64 ? "a string of base64" : json_kind_name(field->kind), kind);
   if ((level->present & bit) != 0 && field->name != NULL) {
     const char *other_name = is_base64 ? field->name : field->base64_name;
-    /* In a small object, the reader has already refused a duplicate name. */
+    /* Only a large object can have a duplicate name here. In a small object, the reader refuses it earlier. */
     if (other_name == NULL) return json_object_refuse(object, object->name, "duplicate field");
     return json_object_refuse(object, object->name, "%s and %s are mutually exclusive", other_name, object->name);
   }

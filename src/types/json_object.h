@@ -1,4 +1,4 @@
-/* Reads a JSON object into a C struct. Tables list the fields: name, type, and the member that gets the value.
+/* Reads a JSON object into a C struct. Tables list the fields: name, type, and the struct member that gets the value.
  *
  *   struct pair { struct bytes key; uint64_t seq; };
  *   static const struct json_field fields[] = {
@@ -15,24 +15,24 @@
 
 #include "types/json.h"
 
-#define JSON_BIT(field) (1u << (field)) /* the bit of the field with this index in its table */
+#define JSON_BIT(field) (1u << (field)) /* the bit for a field; `field` is the field's index in its table */
 
 struct json_object;
 struct json_shape;
 
 struct json_field {
-  /* Name of the field. NULL matches any name without NUL; this is only allowed for a string in the last field of a
-   * table. */
+  /* Name of the field. NULL matches any name without NUL. Only the last field of a table may use NULL, and that field
+   * must be a string. */
   const char *name;
   enum json_kind kind;
   /* The offset of the member that gets the value: a bool, a uint64_t or a struct bytes. The bytes are valid until the
    * surrounding object ends. Not used for objects and arrays. */
   size_t offset;
-  /* Called with the text of a string, or of each string in an array. Returns NULL or an error message, which
-   * json_object_refuse can make from `name`. */
+  /* Called with the text of a string, or of each string in an array. Returns NULL or an error message. To build the
+   * message, pass `name` to json_object_refuse. */
   const char *(*check)(struct json_object *object, const char *name, struct bytes text);
   uint64_t max; /* JSON_NUMBER: the largest valid value */
-  /* alternative name of the field, under which its string is in Base64 and gets decoded */
+  /* Alternative name of the field. A string with this name is decoded from Base64. */
   const char *base64_name;
   const struct json_shape *inside; /* fields of an object, or of the objects in an array; NULL: an array of strings */
   bool nullable;                   /* null is accepted; an array that is null counts as absent */
@@ -42,8 +42,8 @@ struct json_shape {
   const struct json_field *fields;
   size_t fields_count; /* up to 32 */
   uint32_t required;   /* JSON_BIT of each required field */
-  uint32_t ignored;    /* JSON_BIT of fields that are treated as if they were not in the table */
-  /* Called when an object is complete. Returns NULL or an error message. The function itself may be NULL. */
+  uint32_t ignored;    /* JSON_BIT of each field that is treated as if it were not in the table */
+  /* Called when an object is complete. Returns NULL or an error message. This callback is optional. */
   const char *(*end)(struct json_object *object, uint32_t present);
 };
 
@@ -62,7 +62,7 @@ struct json_object {
     uint32_t items;    /* array: number of complete items */
     size_t text_bytes; /* object: length of json_object.text when the object began */
   } levels[JSON_LEVELS_MAX];
-  struct buffer *text;            /* buffer for the decoded strings; each stays until its object ends */
+  struct buffer *text;            /* buffer for the decoded strings; a string is kept until its object ends */
   unsigned skipping;              /* number of open objects and arrays inside an ignored value */
   const struct json_field *field; /* the field whose value comes next; NULL: the value is ignored */
   const char *name;               /* the name of that field in the JSON text */

@@ -39,8 +39,8 @@ void node_address_format(const struct node_address *address, char out[ADDRESS_CH
   snprintf(out, ADDRESS_CHARS_MAX, ipv6 ? "[%s]:%u" : "%s:%u", address->host, (unsigned)address->port);
 }
 
-/* Returns whether `host` can be a name or an address: printable ASCII without spaces, and without the characters
- * below, which have a meaning in URLs. */
+/* Returns whether `host` can be a name or an address. It must be printable ASCII without spaces. It must not contain
+ * any of / [ ] @, because these characters have a meaning in URLs. */
 static bool host_valid(struct bytes host) {
   if (host.len == 0 || host.len > HOST_BYTES_MAX) return false;
   for (size_t i = 0; i < host.len; i++)
@@ -95,7 +95,7 @@ void members_remove(struct members *members, const char *id) {
 }
 
 bool members_put(struct members *members, const struct member *member) {
-  struct member copy = *member; /* `member` can be an element of `members` */
+  struct member copy = *member; /* copied, because `member` can point into `members` */
   members_remove(members, copy.at.id);
   if (members->count == MEMBERS_MAX) return false;
   size_t position = members->count++;

@@ -11,7 +11,7 @@
 
 enum { HOST_BYTES_MAX = 255, ADDRESS_CHARS_MAX = HOST_BYTES_MAX + 9 /* size of "[HOST]:PORT" with its NUL */ };
 
-/* The id of a node, and its address for other nodes. */
+/* The id of a node, and the address at which other nodes reach it. */
 struct node_address {
   char id[NODE_ID_BYTES_MAX + 1];
   char host[HOST_BYTES_MAX + 1]; /* an IP address without brackets, or a name; printable ASCII */
@@ -25,15 +25,15 @@ struct program {
 
 enum member_role {
   MEMBER_VOTER = 1,
-  MEMBER_LEARNER, /* does not vote yet; the leader makes it a voter when it has caught up */
+  MEMBER_LEARNER, /* does not vote yet; is promoted to voter by the leader after catching up */
   MEMBER_READER   /* never votes */
 };
 
 struct member {
   struct node_address at;
-  uint64_t number;        /* the number of its disk, not 0 */
+  uint64_t number;        /* the number of the member's disk; never 0 */
   uint64_t start;         /* the newest known start of the node (see below); 0: unknown */
-  struct program program; /* the program that the node has run since this start */
+  struct program program; /* the program that the node has been running since `start` */
   enum member_role role;
 };
 
@@ -59,7 +59,8 @@ bool node_id_valid(struct bytes id);
  * member. */
 const struct member *members_find(const struct members *members, const char *id);
 const struct member *members_find_number(const struct members *members, uint64_t number);
-/* Adds a member, or replaces the member with the same id. Returns false if there are MEMBERS_MAX other members. */
+/* Adds a member, or replaces the member with the same id. Returns false if the id is new and the list already has
+ * MEMBERS_MAX members. */
 bool members_put(struct members *members, const struct member *member);
 void members_remove(struct members *members, const char *id);
 
@@ -87,11 +88,14 @@ static inline bool start_is_older(uint64_t start, uint64_t known) {
  * This is the operand of the command `members` (types/command.h). */
 
 void node_address_encode(const struct node_address *address, struct buffer *out);
-/* Removes an address from the beginning of `rest`. Returns false if it is incomplete or invalid. */
+/* Decodes the address at the beginning of `rest`, and advances `rest` past it. Returns false if the address is
+ * incomplete or invalid. */
 bool node_address_decode(struct bytes *rest, struct node_address *out);
 void members_encode(const struct members *members, struct buffer *out);
-/* Decodes a configuration. Returns STATUS_INVALID unless the bytes are exactly one valid configuration: 1 to
- * MEMBERS_MAX members, with at least one voter, sorted by id, and with different numbers. */
+/* Decodes a configuration. Returns STATUS_INVALID unless the bytes are exactly one valid configuration:
+ * - It has 1 to MEMBERS_MAX members, and at least one of them is a voter.
+ * - The members are sorted by id.
+ * - No two members have the same disk number. */
 enum status members_decode(struct bytes encoded, struct members *out);
 
 #endif

@@ -48,7 +48,8 @@ void op_id_write(const struct op_id *id, struct buffer *out) {
   buffer_append_format(out, "%s-%016" PRIx64 "-%" PRIu64, id->node, id->start, id->number);
 }
 
-/* Splits `text` at its last '-': *last gets the part after it. Returns false if there is no '-'. */
+/* Splits `text` at its last '-': `text` keeps the part before the '-', and *last gets the part after it. Returns false
+ * if there is no '-'. */
 static bool take_last(struct bytes *text, struct bytes *last) {
   size_t at = text->len;
   while (at > 0 && text->data[at - 1] != '-')

@@ -43,8 +43,8 @@ const char *err_code_name(enum err_code code); /* such as "bad_request"; "" for 
 
 enum replay {
   REPLAY_NONE = 0, /* the command was applied */
-  REPLAY_SAME,     /* the client has repeated its last seq; this is the stored result */
-  REPLAY_OLDER     /* the client has sent a smaller seq; this is the result of a later request */
+  REPLAY_SAME,     /* the client has retried with its last seq; this is the stored result */
+  REPLAY_OLDER     /* the seq is below the client's last seq; this is the result of a later request */
 };
 
 struct apply_result {
@@ -55,17 +55,19 @@ struct apply_result {
   enum err_code err_code;
   const char *err_msg; /* static, "" when ok */
   uint64_t deleted;
-  /* After a successful put, cas or transaction: its log index. After condition_failed: the log index of the last
-   * write to the key, or 0 if the key does not exist. Otherwise 0. */
+  /* A log index that depends on the outcome:
+   * - after a successful put, cas or transaction: the index of that command;
+   * - after condition_failed: the index of the last write to the key, or 0 if the key does not exist;
+   * - in all other cases: 0. */
   uint64_t modified;
-  uint64_t lease;         /* the lease that was granted or renewed, or that the written key has; 0: none */
+  uint64_t lease;         /* the granted or renewed lease, or the lease of the written key; 0: none */
   uint64_t ttl_ms;        /* the TTL of a lease that was granted or renewed; otherwise 0 */
-  uint64_t expires_in_ms; /* the time until `lease` ends, after a put */
+  uint64_t expires_in_ms; /* after a put: the time until `lease` ends */
   enum replay replay;
-  bool is_txn;          /* this is the result of a transaction; only then are the members below set */
+  bool is_txn;          /* this is the result of a transaction; the fields below are set only in this case */
   bool succeeded;       /* all conditions were true */
-  uint32_t condition;   /* after condition_failed: the number of the first false condition, from 0 */
-  bool has_results;     /* `results` is set; false for a repeated transaction, because results are not stored */
+  uint32_t condition;   /* after condition_failed: the 0-based position of the first false condition */
+  bool has_results;     /* `results` is set; false for a retried transaction, because results are not stored */
   struct bytes results; /* the encoded results (txn_next_result); borrowed until the next command is applied */
 };
 
@@ -74,9 +76,9 @@ struct apply_result {
 /* The id of an asynchronous write is `<node>-<start>-<number>`:
  *   - node: the member that accepted the write;
  *   - start: 16 lower-case hex digits that change with each start of the member;
- *   - number: the number of the write since this start, in decimal from 1.
+ *   - number: a decimal counter of the writes since this start; the first write has 1.
  *
- * The name of a node can contain '-', so an id is parsed from its end. Each write has exactly one valid id. */
+ * A node id can contain '-', so the id of a write is parsed from its end. Each write has exactly one valid id. */
 
 enum {
   OP_START_CHARS = 16,
@@ -92,9 +94,9 @@ struct op_id {
 
 struct op_result {
   uint64_t owner;             /* number of the access token of the write; 0: none */
-  bool ready;                 /* the write has ended; while it is pending, the members below are not set */
+  bool ready;                 /* the write has ended; while it is pending, the fields below are not set */
   struct apply_result result; /* the result that a synchronous write would have had */
-  uint64_t index;             /* the log index of the write; 0: unknown, or it is not in the log */
+  uint64_t index;             /* the log index of the write; 0: unknown, or the write is not in the log */
 };
 
 /* Appends the id as text: at most OP_ID_BYTES_MAX bytes, all of them a-z A-Z 0-9 . _ - */

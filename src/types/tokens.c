@@ -20,10 +20,10 @@ static bool take_number(struct bytes *cursor, size_t bytes, uint64_t *out) {
   return true;
 }
 
-/* Reads a text with a length prefix, and advances the cursor. `bytes` is the size of the prefix. */
-static bool take_text(struct bytes *cursor, size_t bytes, struct bytes *out) {
+/* Reads a text with a length prefix, and advances the cursor. */
+static bool take_text(struct bytes *cursor, size_t length_bytes, struct bytes *out) {
   uint64_t len;
-  return take_number(cursor, bytes, &len) && take(cursor, (size_t)len, out);
+  return take_number(cursor, length_bytes, &len) && take(cursor, (size_t)len, out);
 }
 
 static bool has_prefix(struct bytes text, struct bytes prefix) {

@@ -26,9 +26,10 @@ struct token_secret {
 };
 
 struct token {
-  struct bytes id; /* name of the token; allows the same characters as the id of a node */
-  /* The number of the token: 1 plus the log index of the list to which it was added. It distinguishes the token from
-   * all earlier and later ones, even with the same id. A rotation keeps the number. */
+  struct bytes id; /* name of the token; may contain the same characters as a node id */
+  /* The number of the token: 1 plus the log index of the list to which the token was added. The number distinguishes
+   * the token from all earlier and later tokens, even if they have the same id. Rotating the secret does not change the
+   * number. */
   uint64_t number;
   bool admin; /* the token allows everything */
   uint8_t secrets_count;
@@ -49,9 +50,10 @@ bool token_allows(const struct token *token, enum token_right right, struct byte
  * not a token. */
 bool tokens_next(struct bytes *cursor, struct token *out);
 bool tokens_find(struct bytes list, struct bytes id, struct token *out);
-/* Finds the token with this secret. Returns false if there is none, or if the secret has expired. */
+/* Finds the token that has a secret with this hash. Returns false if there is no such token, or if the secret has
+ * expired. */
 bool tokens_find_secret(struct bytes list, const uint8_t hash[SECRET_HASH_BYTES], uint64_t now_ms, struct token *out);
-/* Returns whether the bytes are an encoded list of tokens that is sorted by id and within the limits. */
+/* Returns whether the bytes are a valid encoded list of tokens: sorted by id, and within the limits above. */
 bool tokens_valid(struct bytes list);
 /* These functions write a changed copy of the list to `out`. tokens_put adds or replaces a token. */
 void tokens_put(struct bytes list, const struct token *token, struct buffer *out);

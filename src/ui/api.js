@@ -1,5 +1,5 @@
-// Requests to the node that this page came from. With access tokens, the browser adds a cookie, which scripts cannot
-// read.
+// Requests to the node that this page came from. If the cluster uses access tokens, the browser adds a cookie that
+// scripts cannot read.
 
 const TIMEOUT_MS = 6000;
 const RETRY_MS = 10000;
@@ -46,8 +46,8 @@ export async function getText(path) {
   return response.text();
 }
 
-// Repeats a request while `isTemporary` returns true for its error, but not after RETRY_MS.
-async function repeat(isTemporary, attempt) {
+// Retries a request as long as `isTemporary` returns true for the error. Gives up after RETRY_MS.
+async function retry(isTemporary, attempt) {
   const deadline = Date.now() + RETRY_MS;
   for (;;) {
     try {
@@ -59,17 +59,17 @@ async function repeat(isTemporary, attempt) {
   }
 }
 
-// Sends a change of the cluster, such as a new member. A follower forwards it to the leader, because a browser does not
-// follow redirects to another node.
+// Sends a request that changes the cluster, for example to add a member. A follower forwards the request to the leader,
+// because a browser does not follow redirects to another node.
 export function change(method, path, body) {
   const hadNoEffect = error => error.status === 503;
-  return repeat(hadNoEffect, () => send(method, `${path}?forward=true`, { body, timeout: 4 * TIMEOUT_MS }));
+  return retry(hadNoEffect, () => send(method, `${path}?forward=true`, { body, timeout: 4 * TIMEOUT_MS }));
 }
 
 // ---- writes to keys ----
 
-// Each write has a sequence number, so that it is applied only once, even if it must be repeated. This only works if
-// each write is sent after the previous one has ended.
+// Each write has a sequence number, so that it is applied only once, even if it is retried. This only works if each
+// write is sent after the previous one has ended.
 const clientId = "page-" + Array.from(crypto.getRandomValues(new Uint8Array(12)), byte => byte.toString(16)).join("");
 let seq = 0;
 let last = Promise.resolve();
@@ -79,7 +79,7 @@ function write(method, key, version, body) {
   const headers = { ...condition, "X-Client-Id": clientId, "X-Seq": String(++seq) };
   const isTemporary = error => [0, 503, 504].includes(error.status);
   const attempt = () => send(method, `${pathOf(key)}?forward=true`, { headers, body });
-  const result = last.then(() => repeat(isTemporary, attempt));
+  const result = last.then(() => retry(isTemporary, attempt));
   last = result.catch(() => {});
   return result;
 }
@@ -89,11 +89,11 @@ export function pathOf(key) {
   return "/kv/" + encodeURIComponent(key);
 }
 
-// Sets a key if `version` is still its current version; 0 means that the key must not exist. Otherwise, throws an
-// ApiError with the code "condition_failed". `value` has the field `value`. If the key has a lease, `value` must also
-// have the field `lease`, or the key would no longer expire.
-export function put(key, version, value) {
-  return write("PUT", key, version, value);
+// Sets a key if `version` is still its current version; 0 means that the key must not exist. If this condition is
+// false, throws an ApiError with the code "condition_failed". `body` has the field `value`. If the key has a lease,
+// `body` must also have the field `lease`, or the key would no longer expire.
+export function put(key, version, body) {
+  return write("PUT", key, version, body);
 }
 
 export function remove(key, version) {

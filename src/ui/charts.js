@@ -36,9 +36,10 @@ function increase(now, before, name, filter = () => true) {
   return sum;
 }
 
-// Returns the quantile `part` (0 to 1) of the new observations of a histogram, in seconds; null if there are no new
-// observations. Assumes that the observations in a bucket are spread evenly.
-function quantile(now, before, name, part, filter) {
+// Returns a quantile, in seconds, of the observations that a histogram gained between the samples `before` and `now`.
+// `fraction` is from 0 to 1. Returns null if there are no new observations. Assumes that the observations in a bucket
+// are spread evenly.
+function quantile(now, before, name, fraction, filter) {
   const buckets = new Map(); // upper bound -> number of observations up to it
   for (const [labels, value] of Object.entries(now[name + "_bucket"] ?? {})) {
     if (filter && !filter(labels)) continue;
@@ -49,8 +50,8 @@ function quantile(now, before, name, part, filter) {
   let low = 0, below = 0;
   if (total <= 0) return null;
   for (const [bound, count] of [...buckets].sort(([a], [b]) => a - b)) {
-    if (count >= part * total) {
-      return bound === Infinity ? low : low + (bound - low) * (part * total - below) / (count - below);
+    if (count >= fraction * total) {
+      return bound === Infinity ? low : low + (bound - low) * (fraction * total - below) / (count - below);
     }
     low = bound;
     below = count;
@@ -75,7 +76,7 @@ function evaluate(now, before, seconds) {
   };
 }
 
-// Reads the metrics, unless the last sample is new enough.
+// Reads the metrics, unless the last sample is less than SAMPLE_MS old.
 export async function takeSample() {
   const last = samples.at(-1);
   if (last && Date.now() - last.at < SAMPLE_MS) return;
@@ -99,7 +100,7 @@ function durationText(seconds) {
   return `${value < 10 ? Number(value.toFixed(1)) : Math.round(value)} ${unit}`;
 }
 
-// Returns the smallest of 1, 2, 4, 10, 20, ... that is not below `value`; for bytes, a power of 2.
+// Returns the smallest of 1, 2, 4, 10, 20, ... that is not below `value`. For bytes, rounds up to a power of 2.
 function roundUp(value, text) {
   if (text === bytesText) return 2 ** Math.ceil(Math.log2(Math.max(value, 2048)));
   if (text !== durationText) value = Math.max(value, 4);
@@ -200,7 +201,7 @@ function draw(chart, shown) {
   })) chart.picture.setAttribute("aria-" + name, value);
 }
 
-// Draws all charts that can be seen.
+// Draws all visible charts.
 export function showCharts() {
   if (samples.length === 0 || root.offsetParent === null) return;
   if (root.childElementCount === 0) root.append(...charts.map(create));

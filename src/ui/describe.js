@@ -76,7 +76,7 @@ export function outcomeText(fields) {
   if (fields.outcome === "fail") return "not applied";
   if (fields.outcome !== "ok") return fields.returned === undefined ? "no response yet" : "unknown outcome";
   if (fields.kind === "get") return "saw " + valueText(fields.saw ?? fields.saw_base64) + where;
-  if (fields.kind === "cas") return (fields.saw ? "done" : "refused: another value") + where;
+  if (fields.kind === "cas") return (fields.saw ? "done" : "refused: different value") + where;
   if (fields.kind === "delete") return (fields.saw ? "removed it" : "found nothing") + where;
   return (fields.saw === false ? "refused: condition is false" : "acknowledged") + where;
 }
@@ -102,7 +102,7 @@ function stateChangeText(record) {
   return record.node + " " + parts.join(", ");
 }
 
-// Returns the text of a violation, without the time, the node and the rule that the simulator writes before it.
+// Returns the text of a violation without the simulator's prefix (time, node and rule).
 export function violationText({ text, rule, node }) {
   const rest = text.replace(/^at [\d.]+ s: (n\d+: )?/, "");
   const sentence = rest.startsWith(rule + ": ") ? rest.slice(rule.length + 2) : rest;

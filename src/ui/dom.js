@@ -21,8 +21,8 @@ export function svg(name, attributes = {}, ...children) {
   return fill(document.createElementNS("http://www.w3.org/2000/svg", name), attributes, children);
 }
 
-// Changes the text of an element. Does nothing if the element already has this text, so that a selection and the output
-// of a screen reader are not disturbed.
+// Changes the text of an element. Does nothing if the element already has this text, so that the user keeps any text
+// selection and a screen reader is not interrupted.
 export function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
@@ -81,13 +81,13 @@ export function ask({ title, explanation, fields = [], button, danger = false, r
   (form.querySelector("input, textarea") ?? start).focus();
 }
 
-// Returns a field of a dialog with its label: an input, or a textarea if `tag` is "textarea".
+// Returns a labelled field for a dialog. The field is an input, or a textarea if `tag` is "textarea".
 export function field(label, name, { tag = "input", ...properties } = {}) {
   const input = h(tag, { name, required: tag === "input", autocomplete: "off", ...properties });
   return h("label", {}, h("span", {}, label), input);
 }
 
-// Returns a command with a button that copies it.
+// Returns an element that shows a shell command and a button to copy the command.
 export function copyable(text) {
   const code = h("code", { className: "command" }, text);
   const button = h("button", {

@@ -1,5 +1,7 @@
-// Finds the events that led to a violation: those about the terms, log entries and requests that its text names, the
-// operations that prove it, and the latest faults.
+// Finds the events that led to a violation:
+// - the events about the terms, log entries and requests that the text of the violation mentions;
+// - the operations that prove the violation;
+// - the latest faults.
 
 import { operationText, recordText } from "./describe.js";
 import { lastAfter, logLast, termAt } from "./run.js";
@@ -11,7 +13,7 @@ function numbersIn(text, pattern) {
   return [...new Set([...text.matchAll(pattern)].flatMap((match) => match.slice(1)).filter(Boolean).map(Number))];
 }
 
-// Returns what the text of a violation names: {terms, indices, requests}. A request is {client, seq}.
+// Returns the {terms, indices, requests} that the text of a violation mentions. A request is {client, seq}.
 export function namesIn(text) {
   const requests = [...text.matchAll(/seq (\d+) of client ([^\s,]+)|client ([^\s,]+), seq (\d+)/g)];
   return {
@@ -21,7 +23,8 @@ export function namesIn(text) {
   };
 }
 
-// Says where the log of a node ends at the time `at`. Voters compare this with the end of their own log.
+// Says where the log of a node ends at the time `at`. In an election, each voter compares this position with the end of
+// its own log.
 function logEndText(run, node, at) {
   const { log } = run.node(node, at), last = logLast(log);
   return last === 0 ? "log is empty" : "log ends at index " + last + ", term " + termAt(log, last);
@@ -36,7 +39,7 @@ function addElections(run, term, add) {
       add(record, record.node + " becomes leader of term " + term);
     else if (record.kind === "send" && record.type === "vote_reply" && record.granted && !record.pre &&
              record.vote_term === term)
-      add(record, record.from + " sends its vote of term " + term + " to " + record.to +
+      add(record, record.from + " sends its vote for term " + term + " to " + record.to +
         " (its own " + logEndText(run, record.from, record.at) + ")");
   }
 }
@@ -77,7 +80,7 @@ function addRequest(run, { client, seq }, add) {
   }
 }
 
-// Returns the steps that led to the violation, in the order of time: [{record, text}].
+// Returns the steps that led to the violation, in chronological order: [{record, text}].
 export function explain(run) {
   const { violation } = run;
   if (!violation) return [];

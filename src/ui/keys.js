@@ -1,4 +1,4 @@
-// The list of keys, as a tree: "/" separates the levels. It loads only folders that are open, and follows changes with
+// The list of keys, as a tree: "/" separates the levels. The page loads only the open folders, and follows changes with
 // GET /watch.
 import { get, may, put, session } from "./api.js";
 import { ask, field, h, setText } from "./dom.js";
@@ -28,7 +28,7 @@ let openKey = null;
 // Returns a sort key for a UTF-16 code unit. Surrogates sort last, as in the order of code points.
 const rank = unit => unit >= 0xe000 ? unit - 0x800 : unit >= 0xd800 ? unit + 0x2000 : unit;
 
-// Compares keys like the cluster: by their bytes in UTF-8, which is the order of their code points.
+// Compares keys as the cluster does: by their UTF-8 bytes. This gives the same order as comparing code points.
 function compare(a, b) {
   const length = Math.min(a.length, b.length);
   for (let i = 0; i < length; i++) {
@@ -130,7 +130,7 @@ class Folder {
     return elements[low];
   }
 
-  // Shows a change of a key: "put" or "delete".
+  // Updates the list after a key has changed. `op` is "put" or "delete".
   apply(op, key) {
     const item = this.itemOf(key);
     const folder = this.folders.get(item);
@@ -198,7 +198,7 @@ function follow() {
   source.addEventListener("compacted", () => open()); // some changes are missing, so the list is read again
 }
 
-// Loads the list, and then follows the changes from the index of this list on.
+// Loads the list, and then follows the changes, starting from the log index at which the list was read.
 async function open() {
   const prefix = search.value;
   const folder = new Folder(prefix, 0);
@@ -254,7 +254,7 @@ function create() {
     tree);
 }
 
-// Shows the list, and the value of `key` unless it is null.
+// Shows the list. If `key` is not null, also shows its value.
 export function openKeys(key) {
   openKey = key;
   place.classList.toggle("has-key", key !== null);

@@ -204,7 +204,7 @@ function showLinkMenu(from, to, anchor = diagram.buttons.get(to)) {
     addAction(items, "Cut both directions", { act: "cut_both", from, to });
   if (cuts.size > 0) addAction(items, "Repair all links", { act: "heal" });
   const label = add(items, "label");
-  add(label, "span", "The next message of the type");
+  add(label, "span", "The next message of type");
   const type = add(label, "select");
   for (const [value, text] of [["", "any"], ["append", "entries or heartbeat"], ["append_reply", "acknowledgement"],
     ["vote", "request for a vote"], ["vote_reply", "vote"]])
@@ -258,7 +258,7 @@ function showGuide(before) {
     showLessons();
     span = innerWidth < 600 ? SPAN_MS / 2 : SPAN_MS;
   }
-  // The newest explanation, or the task, is in a box. The earlier ones are in a list above it.
+  // A box shows the newest explanation, or the task if there is no explanation yet. Earlier texts are listed above it.
   const told = state.marks.map((mark) => mark.text);
   if (state.task) told.unshift(state.task.replaceAll("\n", " "));
   const now = told.pop(), list = byId("marks");
@@ -326,7 +326,7 @@ function openLesson(name) {
   return send({ do: "lesson", name });
 }
 
-// Fills the list with the scenarios of the scenario file, if there is one, and with the lessons.
+// Fills the drop-down list: first the scenarios of the scenario file, if there is such a file, then the lessons.
 function showLessons() {
   const list = byId("lesson"), scenarios = state.scenarios ?? [];
   list.replaceChildren();

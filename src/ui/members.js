@@ -65,12 +65,12 @@ function summarize(state) {
   const spare = voters.filter(member => !silent.includes(member)).length - majority;
   if (state.silentSince > 0) {
     return ["bad", `${node.id} does not answer`,
-      "This page gets everything from this node. Check that its process runs, or open the page of another member."];
+      "This page gets all its data from this node. Check that the node is running, or open another member's page."];
   }
   if (!state.leader) {
     if (["founding", "removed"].includes(ready?.reason)) return ["bad", "No leader", sentence(ready.err_msg)];
     return ["bad", "No leader", "The cluster accepts no writes. If this persists, check that at least "
-      + `${majority} of the ${plural(voters.length, "voter")} run and can reach each other.`];
+      + `${majority} of the ${plural(voters.length, "voter")} are running and can reach each other.`];
   }
   const leads = `${state.leader} leads in term ${node.term}`;
   const missing = `${listText(silent.map(member => member.id))} ${silent.length === 1 ? "does" : "do"} not answer`;
@@ -109,7 +109,8 @@ function askRemove(id, state) {
   });
 }
 
-// Returns the input fields for a new member, and the command that starts it. The command is updated as the user types.
+// Returns the input fields for a new member, and the shell command that starts the new node. The command is updated as
+// the user types.
 function newMember(cluster) {
   const numbers = cluster.members.map(member => Number(member.id.match(/\d+$/)?.[0] ?? 0));
   const known = cluster.members.find(member => member.reachable) ?? cluster.members[0];
@@ -133,7 +134,7 @@ function askAdd(state) {
     title: "Add a member",
     explanation: "The new node joins by itself when it starts. It first receives all data, and then begins to vote.",
     fields: [...newMember(state.cluster), h("p", { className: "muted" },
-      "If the node already runs, but could not join, add it here.")],
+      "If the node is already running but could not join, add it here.")],
     button: "Add this node",
     run: ({ id, address }) => change("POST", "/cluster/members", { id, address }),
   });

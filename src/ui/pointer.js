@@ -1,4 +1,4 @@
-// Turns the events of mouse, pen and fingers into gestures.
+// Turns mouse, pen and touch events into gestures.
 
 const MOVED = 4; // a pointer that moves less than this many pixels clicks
 
@@ -41,7 +41,7 @@ export function watchPointer(element, on) {
   });
   const release = (event) => {
     const target = button && document.elementFromPoint(event.clientX, event.clientY)?.closest("button");
-    // A click event follows this event. It would close a menu that `connect` has opened, so `connect` runs later.
+    // `connect` is deferred, because the click event that follows would close any menu that `connect` has opened.
     if (target && target !== button && element.contains(target)) setTimeout(on.connect, 0, button, target, event);
     button = null;
     if (pointers.delete(event.pointerId) && moved <= MOVED && event.type === "pointerup") on.tap(...place(event));

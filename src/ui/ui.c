@@ -11,8 +11,9 @@ extern const struct ui_file embedded_ui_files[];
 enum {
   READ_BYTES = 65536,
   GZIP_FORMAT = 16 + MAX_WBITS, /* windowBits value that selects gzip in inflateInit2 and deflateInit2 */
-  FAST_LEVEL = 3,               /* compression level; for recordings, twice the default speed, 10 % more output */
-  MEMORY_LEVEL = 8              /* memLevel for deflateInit2; the default of zlib */
+  /* Compression level. On recordings, it is twice as fast as zlib's default level, and the output is 10 % larger. */
+  FAST_LEVEL = 3,
+  MEMORY_LEVEL = 8 /* memLevel for deflateInit2; the default of zlib */
 };
 
 const struct ui_file *ui_file_find(struct bytes name) {

@@ -17,7 +17,7 @@ const struct ui_file *ui_file_find(struct bytes name);
 const char *ui_file_type(const struct ui_file *file);
 /* Appends the uncompressed content of a file. */
 void ui_file_read(const struct ui_file *file, struct buffer *out);
-/* Compresses `text` with gzip, and appends the result to `out`. Use it for data that a page contains. */
+/* Compresses `text` with gzip, and appends the result to `out`. Use this function for data embedded in a page. */
 void ui_compress(struct bytes text, struct buffer *out);
 
 #endif

@@ -27,7 +27,7 @@ function bytesOf(value) {
   return Uint8Array.from(atob(value.value_base64), character => character.charCodeAt(0));
 }
 
-// Indents JSON. Keeps every number and text as it is written, because JSON.parse would round large numbers. Throws a
+// Indents JSON. Keeps every number and string as it is written, because JSON.parse would round large numbers. Throws a
 // SyntaxError if the text is not JSON, or if the result would be too long.
 export function formatJson(text) {
   let out = "", indent = "\n";
@@ -97,7 +97,7 @@ function createControls() {
     controls.text);
 }
 
-// Shows the value in the chosen format, or in another one if the value does not have this format.
+// Shows the value in the chosen format. Falls back to text, then to hex, if the value does not fit the format.
 function showText() {
   const texts = Object.fromEntries(Object.entries(formats).map(([name, format]) => [name, format(entry)]));
   const shown = [view, "Text", "Hex"].find(name => texts[name] !== undefined);
@@ -119,7 +119,7 @@ function showMissing() {
   body.replaceChildren(h("p", { className: "notice" }, "This key does not exist."));
 }
 
-// Opens a key. Afterwards, the page shows its value, or that it does not exist.
+// Loads a key and shows its value, or a notice that the key does not exist.
 export async function showValue(wanted) {
   if (key === wanted && entry) return;
   key = wanted;
@@ -152,7 +152,7 @@ export function closeValue() {
   root.replaceChildren(h("p", { className: "muted empty" }, "Choose a key to see its value."));
 }
 
-// Shows a change of the open key. The list of keys receives these changes.
+// Shows a change of the open key. keys.js receives the changes and passes them to this function.
 export function followValue(change) {
   const isOwn = draft?.disabled || change.modified !== undefined && change.modified === entry?.modified;
   if (isOwn) return;
@@ -210,7 +210,7 @@ async function save(version) {
   for (const element of elements) element.disabled = false;
 }
 
-// Shows the value that somebody else has saved, above the user's own value, so that the user can choose.
+// Shows the other writer's value above the user's own value, so that the user can choose between them.
 async function showConflict(version) {
   const theirs = version === 0 ? null : await get(pathOf(key)).catch(() => null);
   const overwrite = h("button", {

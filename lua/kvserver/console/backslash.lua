@@ -14,7 +14,7 @@ local function note(text)
   sessions.write(io.stderr, text .. "\n")
 end
 
--- Each function of M.rows gets the session and the text after the name of the command, and raises errors as strings.
+-- Each `run` function in M.rows receives the session and the text after the command name. It raises errors as strings.
 
 local function set_format(session, text)
   for _, name in ipairs(options.formats) do
@@ -47,7 +47,7 @@ local function set_timing(session)
 end
 
 local function set_rw(session)
-  local question <const> = "Allow commands that write, and that change what the node does?"
+  local question <const> = "Allow commands that write data or change the node's behaviour?"
   session.rw = not session.rw and (not session.prompting or session:confirm(question))
   note(session.rw and "commands that write are allowed" or "commands that write are refused")
 end
@@ -76,7 +76,7 @@ local function watch(session, text)
     session:print(("-- %s, every %g s: %s"):format(os.date "%H:%M:%S", seconds, code:gsub("\n", " ")))
     outcome = session:evaluate(code, "=console", 1)
     local interrupted <const> = outcome == "done" and session.watching:wait(math.ceil(seconds * 1000))
-    if interrupted then note "" end -- ends the line in which the terminal shows ^C
+    if interrupted then note "" end -- starts a new line after the ^C that the terminal has echoed
   until outcome ~= "done" or interrupted
   session.watching = nil
   return outcome == "cancelled" and "done" or outcome
@@ -101,13 +101,13 @@ end
 M.rows = {
   { name = "\\o", argument = "FORMAT", summary = "show results as json, table, csv, ...; Tab lists all formats",
     run = set_format },
-  { name = "\\x", summary = "show records field by field, or as tables again", run = set_expanded },
-  { name = "\\w", argument = "COLUMNS", summary = "wrap table cells that are wider than COLUMNS; 0: never",
+  { name = "\\x", summary = "switch between showing records field by field and as tables", run = set_expanded },
+  { name = "\\w", argument = "COLUMNS", summary = "wrap table cells that are wider than COLUMNS (0: no limit)",
     run = set_width },
   { name = "\\timing", summary = "turn the timing of statements on or off", run = set_timing },
   { name = "\\watch", argument = "SECONDS [STATEMENT]",
     summary = "repeat STATEMENT (default: the last one) until Ctrl-C", run = watch },
-  { name = "\\rw", summary = "allow commands that write, or refuse them again", run = set_rw },
+  { name = "\\rw", summary = "switch between read-only and read-write mode", run = set_rw },
   { name = "\\help", argument = "[NAME]", summary = "list all commands, or explain one", run = help },
   { name = "?", argument = "[NAME]", summary = "the same as \\help", run = help },
   { name = "\\shortcuts", summary = "list the keyboard shortcuts", run = shortcuts },

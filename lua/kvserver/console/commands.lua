@@ -3,9 +3,9 @@
 --     local n2 <const> = commands.of(node, session)
 --     print(n2.status().role, n2.kv.get "a")
 --
--- The console gets the table of commands from the node (kvserver.admin_commands). A command is one request to the admin
--- socket, unless it has a function in `own`. Many of these functions use the HTTP API, which reads and writes keys
--- without using the Lua VM of the node.
+-- The console gets the table of commands from the node (kvserver.admin_commands). By default, a command sends one
+-- request to the admin socket. The commands in the table `own` are implemented in the console instead. Many of them use
+-- the HTTP API, which reads and writes keys without using the Lua VM of the node.
 local client = require "kvserver.client"
 local config = require "kvserver.config"
 local task = require "kvserver.task"
@@ -14,12 +14,12 @@ local uv = require "luv"
 
 local M = {}
 
---- The error message for a command that writes, if the console is read-only.
+--- The error message with which a read-only console refuses a write command.
 M.READ_ONLY = "this console is read-only: start it with --rw, or type \\rw, to allow writes"
-local RESPONSE_MS <const> = 1000 -- timeout of a status request to a member
+local STATUS_TIMEOUT_MS <const> = 1000 -- timeout of a status request to a member
 local SNAPSHOT_MS <const>, TRANSFER_MS <const>, POLL_MS <const> = 30000, 5000, 20
 local COUNT_PAGE <const>, LOG_ENTRIES_MAX <const> = 1000, 1000
--- Request options that make writes synchronous and reads linearizable, whatever the defaults of the node are.
+-- Request options that make writes synchronous and reads linearizable, regardless of the node's defaults.
 local SYNC <const>, LINEARIZABLE <const> = { mode = "sync" }, { read = "readindex" }
 
 -- ---- helpers ----
@@ -52,8 +52,8 @@ local function wait_status(node, what, timeout_ms, condition)
   error(("%s after %d s"):format(what, timeout_ms // 1000), 0)
 end
 
--- The commands that the console runs itself. Each function gets the node and the arguments of the command, and raises
--- errors as strings.
+-- The commands that the console runs itself. Each function receives the node and the arguments of the command. It
+-- raises errors as strings.
 local own <const> = {}
 
 -- ---- help ----
@@ -233,7 +233,7 @@ local ALL_COLUMNS <const> = {
 
 local function ask_member(node, member)
   local http <close> = client.connect(member.address, node.access)
-  local now <const>, kind, text = http:status { timeout_ms = RESPONSE_MS }
+  local now <const>, kind, text = http:status { timeout_ms = STATUS_TIMEOUT_MS }
   if not now then return { id = member.id, response = ("%s: %s"):format(kind, text) } end
   if now.err_code then return { id = member.id, response = ("%s: %s"):format(now.err_code, now.err_msg) } end
   return {
@@ -258,7 +258,7 @@ function own.status(node, which)
   return setmetatable(rows, { columns = ALL_COLUMNS })
 end
 
--- Returns entries of the log. A response has at most 256 KiB, so several requests can be necessary.
+-- Returns entries of the log. A response is limited to 256 KiB, so the function may need several requests.
 own["raft.log"] = function(node, from, to)
   local entries <const> = expect(node:call("raft.log", from, to))
   while #entries > 0 and #entries < LOG_ENTRIES_MAX do
@@ -272,7 +272,7 @@ end
 own["raft.snapshot"] = function(node)
   local index <const> = expect(node:call "status").applied
   expect(node:call "raft.snapshot")
-  return { snapshot_index = wait_status(node, "the snapshot is not on disk", SNAPSHOT_MS, function(status)
+  return { snapshot_index = wait_status(node, "the snapshot is still not on disk", SNAPSHOT_MS, function(status)
     return status.snapshot_index >= index
   end).snapshot_index }
 end
@@ -287,8 +287,8 @@ end
 
 -- ---- members ----
 
--- Returns the members after a change, sorted by id, and the number of voters. Learners count as voters, because they
--- will become voters.
+-- Returns the list of members that would result from a change, and the number of voters in this list. The list is
+-- sorted by id. Learners are counted too, because they will become voters.
 local function preview(members, id, change)
   local after <const>, voters, found = {}, 0, false
   for _, member in ipairs(members) do
@@ -309,8 +309,8 @@ local function preview(members, id, change)
   return after, voters
 end
 
--- Changes the cluster membership with `request`, and returns the new list of members. With dry_run, only returns the
--- list as it would be after the change. `change` is nil if the member is removed.
+-- Calls `request` to change the cluster membership, and returns the new list of members. With `dry_run`, changes
+-- nothing and returns the list that would result. `change` is nil if the member is to be removed.
 local function change_members(node, id, change, dry_run, request)
   local members <const> = expect(node:http():cluster()).members
   if not dry_run then
@@ -320,7 +320,7 @@ local function change_members(node, id, change, dry_run, request)
   local after <const>, voters = preview(members, id, change)
   local majority <const> = voters // 2 + 1
   for _, member in ipairs(after) do
-    member.note = ("the cluster works while %d of %d voters run"):format(majority, voters)
+    member.note = ("the cluster needs at least %d of %d voters to be running"):format(majority, voters)
   end
   return after
 end
@@ -333,7 +333,7 @@ local function take_options(given, names)
     elseif names[name] then
       rest[name] = value
     else
-      error(("%s: expected one of the options in help('cluster')"):format(tostring(name)), 0)
+      error(("%s: unknown option; help('cluster') lists the options"):format(tostring(name)), 0)
     end
   end
   return rest, dry_run
@@ -413,7 +413,7 @@ local function in_order(result, columns)
   return setmetatable(result, { columns = columns })
 end
 
--- Returns a command as a function. Errors of the function report the source position of its caller.
+-- Returns a function that runs a command. The function raises errors with the source position of its caller.
 local function bind(node, session, row)
   local run <const> = own[row.name] or function(_, ...) return expect(node:call(row.name, ...)) end
   local function act(...)
@@ -429,14 +429,16 @@ local function bind(node, session, row)
   return function(...)
     if row.writes and not session.rw then error(("%s: %s"):format(row.name, M.READ_ONLY), 2) end
     local results <const> = table.pack(finish(uv.hrtime(), pcall(act, ...)))
-    return table.unpack(results, 1, results.n) -- with a tail call, errors would get the wrong position
+    return table.unpack(results, 1, results.n) -- a tail call of `finish` would give errors the wrong position
   end
 end
 
 --- Returns the commands of a node.
 -- @param node the connection to the node (see kvserver.console.node)
--- @tparam table session `rw` (true: commands that write are allowed), `waited_ms` (the total time of all commands,
--- which this module increases), `print`, `show`, `style`
+-- @tparam table session the session of the console. This module uses these fields:
+--   - `rw`: true if commands that write are allowed
+--   - `waited_ms`: each command adds its duration to this field
+--   - `print`, `show`, `style`: for output
 -- @treturn table name -> function. A command such as "raft.log" is the function `log` in the table `raft`
 function M.of(node, session)
   local functions <const> = {}
@@ -445,7 +447,7 @@ function M.of(node, session)
     local group <const>, name = row.name:match "^([%w_]+)%.([%w_]+)$"
     if group then
       local found <const> = functions[group]
-      if type(found) ~= "table" then -- a group can also be a command: "config" and "config.set"
+      if type(found) ~= "table" then -- a group can also be a command, such as "config" with "config.set"
         functions[group] = setmetatable({}, { __call = found and function(_, ...) return found(...) end })
       end
       functions[group][name] = command

@@ -1,5 +1,5 @@
---- Completes the typed text when the user presses Tab, and shows the arguments of a command as a grey hint. Does not
--- evaluate the text, and calls no metamethods.
+--- Completes the typed text when the user presses Tab, and shows the arguments of a command as a grey hint. This
+-- module never evaluates the text or calls metamethods.
 local backslash = require "kvserver.console.backslash"
 local config = require "kvserver.config"
 local editline = require "kvserver.editline"
@@ -16,8 +16,8 @@ local GAP <const> = 2 -- columns between candidates
 local KEYWORDS <const> = [[and break do else elseif end false for function goto if in local nil not or repeat return
 then true until while]]
 
--- The functions `paths`, `own_commands`, `arguments` and `names` get the text before the cursor. They return candidates
--- for the last word of the text, and the position of this word; nil if they cannot complete the text.
+-- The functions `paths`, `own_commands`, `arguments` and `names` receive the text before the cursor. Each returns the
+-- candidates for the last word, and the position of this word. A function that does not apply to the text returns nil.
 
 -- Completes file names in a string that begins with "/", "./", "../" or "~/".
 local function paths(text)
@@ -141,7 +141,7 @@ function M.complete(session, before, columns)
   return utf8.len(word) or 0, prefix
 end
 
---- Returns the arguments of the command at the end of a text, or nil.
+--- If a text ends with the name of a command, returns a hint that lists the command's arguments. Otherwise returns nil.
 -- @tparam table commands rows of kvserver.admin_commands
 -- @tparam string text
 -- @treturn ?string

@@ -4,8 +4,8 @@
 --     for _, text in ipairs(history.entries) do print(text) end
 --     history:add "status()"
 --
--- Several consoles can run at the same time: each appends its entries to the file as soon as they are typed, under a
--- lock. In the file, `\n` stands for a line end inside an entry, and `\\` for a backslash.
+-- Several consoles can run at the same time. As soon as an entry is typed, the console locks the file and appends the
+-- entry. In the file, `\n` stands for a newline inside an entry, and `\\` for a backslash.
 local editline = require "kvserver.editline"
 local task = require "kvserver.task"
 local uv = require "luv"
@@ -16,7 +16,7 @@ M.ENTRIES_MAX = 2000 -- number of entries that are kept when the file is shorten
 local ENTRIES_SLACK <const> = 500 -- number of entries by which the file may exceed ENTRIES_MAX before it is shortened
 local ENTRY_BYTES_MAX <const> = 16384 -- maximum length of an entry; longer entries are not stored
 local MODE <const> = 384 -- rw-------
-local LOCK_MS <const> = 1000 -- timeout for locking the file; after a timeout, the file is not read or written
+local LOCK_MS <const> = 1000 -- timeout for locking the file; without the lock, the file is neither read nor written
 
 local History = {}
 History.__index = History
@@ -28,8 +28,10 @@ end
 -- Lua patterns that match statements with secrets.
 local SECRETS <const> = { "token", "secret", "password", "passwd", "api_?key", "authorization", "bearer%s" }
 
---- Returns whether a statement may be stored. Refuses statements that are empty or too long, begin with white space, or
--- match a pattern of SECRETS.
+--- Returns whether a statement may be stored. A statement is not stored if it:
+--   - is empty or too long
+--   - begins with white space
+--   - matches a pattern in SECRETS
 -- @tparam string text
 -- @treturn boolean
 function M.may_store(text)
@@ -54,8 +56,8 @@ local function lock(fd)
   return task.wait_until(function() return editline.lock(fd) end, LOCK_MS)
 end
 
--- Opens and locks the file, and returns the result of f(fd); nil if the file cannot be opened or locked. Only the owner
--- of the file can read it.
+-- Opens and locks the file, and returns the result of f(fd). Returns nil if the file cannot be opened or locked. Also
+-- sets the permissions of the file, so that only its owner can read it.
 local function with_file(path, f)
   local fd <const> = path and uv.fs_open(path, "a+", MODE)
   if not fd then return nil end
@@ -75,15 +77,15 @@ local function trim(fd, entries)
   return kept
 end
 
---- Reads the history file. Without a path, or if the file cannot be used, the history is only in memory.
+--- Reads the history file. Without a path, or if the file cannot be used, the history is kept only in memory.
 -- @tparam ?string path
--- @return the history: `entries`, oldest first; `add(text)`
+-- @return the history, with the list `entries` (oldest first) and the method `add`
 function M.open(path)
   local entries <const> = with_file(path, function(fd) return trim(fd, read_entries(fd)) end) or {}
   return setmetatable({ path = path, entries = entries, latest = entries[#entries] }, History)
 end
 
---- Adds an entry, unless it equals the previous entry, or `may_store` returns false for it.
+--- Adds an entry. Skips the entry if it equals the previous one, or if `may_store` rejects it.
 -- @tparam string text
 -- @treturn boolean whether the entry was added
 function History:add(text)

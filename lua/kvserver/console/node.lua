@@ -1,5 +1,5 @@
---- The connection of a console to a node on the same machine, through its admin socket and its HTTP port. For a
--- URL, `attach` returns a connection of kvserver.console.remote.
+--- The connection of a console to a node on the same machine, through the node's admin socket and HTTP port. If the
+-- target is a URL, `attach` uses kvserver.console.remote instead.
 --
 --     local node <close> = assert(console_node.attach "n1.data/admin.sock")
 --     print(node.about.id, node:call("health").ready, node:http():get("a").value)
@@ -15,7 +15,8 @@ local M = {}
 
 local ATTACH_MS <const> = 5000
 
--- Returns the name of the person who runs the console, with only characters that an HTTP header can contain.
+-- Returns the name of the user who runs the console. Replaces special characters, so the name is valid in an HTTP
+-- header.
 local function user_name()
   local name <const> = os.getenv "SUDO_USER" or os.getenv "USER" or (uv.os_get_passwd() or {}).username
   return (tostring(name or uv.getuid()):gsub("[^%w._@-]", "_"))
@@ -24,15 +25,15 @@ end
 local Node = {}
 Node.__index = Node
 
--- Copies the response of the commands `attach` and `ping` to `self.about`. Escapes the strings in the response for
--- terminals, because many functions print them.
+-- Copies the response to the command `attach` or `ping` into `self.about`. Many functions print the strings in this
+-- table, so the strings are escaped for the terminal here.
 local function learn(self, about)
   for name, value in pairs(about) do
     self.about[name] = type(value) == "string" and texts.terminal(value) or math.type(value) and value or nil
   end
 end
 
---- Connects to the node, for the first time or again after the connection was lost.
+--- Connects to the node, or reconnects after the connection was lost.
 -- @tparam[opt=5000] number timeout_ms
 -- @treturn boolean whether the console is connected
 -- @treturn ?string the error message
@@ -60,9 +61,11 @@ end
 -- @tparam string path the path of the admin socket, or the URL of the node
 -- @tparam[opt=5000] number timeout_ms
 -- @tparam[opt] string ca the file with the certificate authorities for https (see kvserver.console.remote)
--- @return the node, a `<close>` value: `about` (`id`, `role`, `term`, `leader_id`, `address`, ...), `commands` (rows of
--- kvserver.admin_commands), `path`, `access` (options of kvserver.client that give all rights); or nil and an error
--- message
+-- @return the node; or nil and an error message. The node is a `<close>` value with these fields:
+--   - `about`: `id`, `role`, `term`, `leader_id`, `address`, ...
+--   - `commands`: rows of kvserver.admin_commands
+--   - `path`: the argument `path`
+--   - `access`: options for kvserver.client that grant full access
 function M.attach(path, timeout_ms, ca)
   if remote.is_url(path) then return remote.attach(path, timeout_ms, ca) end
   local self <const> = setmetatable({ path = path }, Node)
@@ -128,7 +131,7 @@ local function inodes_of_program()
 end
 
 --- Returns the nodes on this machine whose admin sockets this user can open.
--- @treturn {table,...} `id`, `pid` and `path` of each, sorted by path
+-- @treturn {table,...} the `id`, `pid` and `path` of each node, sorted by path
 function M.nodes()
   local file <close> = io.open "/proc/net/unix"
   local inodes <const>, paths, found = inodes_of_program(), {}, {}
@@ -151,8 +154,8 @@ end
 
 -- ---- the target ----
 
--- Returns the admin socket of the node of ./kvdata, or of the only node on this machine. Otherwise, returns nil, an
--- error message, and the exit code.
+-- Returns the path of the default admin socket: the socket in ./kvdata if it exists, or else the socket of the only
+-- node on this machine. If there is no node or more than one, returns nil, an error message, and the exit code.
 local function find_node()
   if kind_of "./kvdata/admin.sock" == "socket" then return "./kvdata/admin.sock" end
   local found <const> = M.nodes()
@@ -168,9 +171,9 @@ local function find_node()
   return nil, table.concat(lines, "\n"), EXIT_USAGE
 end
 
---- Returns the path of the admin socket that belongs to a TARGET of the command line.
--- @tparam ?string target a data directory, the path of a socket, or a URL, which is returned as it is; nil: the node of
--- ./kvdata, or the only node on this machine
+--- Returns the path of the admin socket for the command-line argument TARGET. A URL is returned unchanged.
+-- @tparam ?string target a data directory, the path of a socket, or a URL. Default: the node that uses ./kvdata, or the
+-- only node on this machine
 -- @treturn ?string the path; or nil, an error message, and the exit code
 function M.resolve(target)
   if not target then return find_node() end
@@ -188,7 +191,7 @@ function M.resolve(target)
   elseif not kind then
     return nil, target .. ": expected an existing data directory or socket", EXIT_NO_NODE
   elseif kind ~= "directory" and kind ~= "socket" then
-    return nil, target .. ": not a socket; TARGET is a data directory or an admin socket", EXIT_USAGE
+    return nil, target .. ": not a socket; TARGET must be a data directory or an admin socket", EXIT_USAGE
   end
   return path
 end

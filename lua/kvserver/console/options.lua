@@ -1,4 +1,4 @@
---- The table of the console's options. The command line, help, manual and completion use it.
+--- The options of the console. The argument parser, the help text, the manual and completion all use this table.
 --
 --     local given <const>, why = options.read({ "n1.data", "-e", "status()" })
 --     --> { target = "n1.data", programs = { { flag = "-e", text = "status()" } }, words = {} }
@@ -8,7 +8,7 @@ local M = {}
 
 local TIMEOUT_S_MAX <const> = 86400
 
---- The formats of results. "auto" is "table" on a terminal, otherwise "raw".
+--- The formats of results. "auto" means "table" on a terminal, and "raw" for other output.
 M.formats = { "auto", "json", "lua", "table", "yaml", "csv", "markdown", "raw" }
 
 local function seconds(text)
@@ -19,21 +19,21 @@ end
 
 M.rows = {
   { flag = "-e", key = "programs", argument = "CODE", repeatable = true,
-    help = "Run this statement. -e and -f can occur several times, and run in the given order" },
+    help = "Run this statement. -e and -f can be repeated; statements and scripts run in the given order" },
   { flag = "-f", key = "programs", argument = "FILE", repeatable = true, completes = "lua",
-    help = "Run an admin script: a Lua file, or - for standard input. rolling_restart.lua is part of the program" },
+    help = "Run an admin script: a Lua file, or - for standard input. The script rolling_restart.lua is built in" },
   { flag = "-o", key = "format", argument = "FORMAT", choices = M.formats,
     environment = "KVSERVER_OUTPUT",
     help = "Format of results: " .. table.concat(M.formats, ", ") },
   { flag = "-i", key = "interactive",
     help = "Show a prompt even after -e or -f, and even if the input is not a terminal" },
   { flag = "-X", key = "no_startup", help = "Do not run the start-up file ~/.kvserverrc.lua" },
-  { flag = "--rw", key = "rw", help = "Allow commands that write, or that change what the node does" },
+  { flag = "--rw", key = "rw", help = "Allow commands that write data or change the node's behaviour" },
   { flag = "--yes", key = "yes", help = "Answer yes to the questions of \\rw and of admin scripts" },
   { flag = "--timeout", key = "timeout_s", argument = "SECONDS", parse = seconds, environment = "KVSERVER_TIMEOUT",
     help = "Cancel a statement after this time (default: never)" },
   { flag = "--ca", key = "ca", argument = "FILE", environment = "KVSERVER_CA",
-    help = "Trust the certificate authorities in this PEM file, if TARGET is a URL with https" },
+    help = "Trust the certificate authorities in this PEM file, if TARGET is an https URL" },
   { flag = "--keep-going", key = "keep_going", help = "Continue after a failed statement; the exit code is still 1" },
   { flag = "--help", key = "help", help = "Print this text and exit" },
 }
@@ -41,8 +41,11 @@ M.rows = {
 --- Reads the command line of the console.
 -- @tparam {string,...} list the arguments after --console
 -- @tparam[opt] function getenv name -> value of an environment variable, or nil
--- @treturn ?table `target` (nil: none), `programs` ({{flag = "-e" or "-f", text =}, ...}), `words`, and the value of
--- each option under the key of its row; or nil and a message
+-- @treturn ?table the options; or nil and a message. The table has these fields:
+--   - `target`: the TARGET, or nil
+--   - `programs`: {{flag = "-e" or "-f", text =}, ...}
+--   - `words`: the WORD arguments
+--   - the value of each option, under the `key` of the option's row
 function M.read(list, getenv)
   local given <const>, detail = arguments.read(M.rows, list, getenv)
   if not given then return nil, detail end
@@ -54,11 +57,12 @@ end
 function M.help()
   return arguments.help(M.rows, "kvserver --console [TARGET] [OPTIONS] [--] [WORD...]",
     "Opens a console on a running node. TARGET is the data directory or the admin socket of the node, or a URL such as "
-    .. "https://10.0.0.1:7000. Without TARGET, the console uses the node of ./kvdata, or the only running node. You "
-    .. "type Lua statements, in which the commands of the node are functions. With a URL, set the variable "
+    .. "https://10.0.0.1:7000. The default is the node that uses ./kvdata, or the only running node. You "
+    .. "type Lua statements, in which the commands of the node are functions. With a URL, set the environment variable "
     .. "KVSERVER_TOKEN if the cluster needs an access token.",
-    "Without -e and -f, statements come from standard input. A terminal gets a prompt. The global table `arg` contains "
-    .. "each WORD. Exit codes: 0 done, 1 a statement failed, 2 wrong command line, 3 no connection, "
+    "Without -e and -f, statements come from standard input. On a terminal, the console shows a prompt. The global "
+    .. "table `arg` contains the WORD arguments. "
+    .. "Exit codes: 0 done, 1 a statement failed, 2 wrong command line, 3 no connection, "
     .. "130 interrupted.")
 end
 

@@ -1,6 +1,6 @@
---- The connection of a console to a node over HTTP or HTTPS. It has the same functions as the connection of
--- kvserver.console.node, but only the commands that need no admin socket. The rights are those of the access token in
--- KVSERVER_TOKEN.
+--- The connection of a console to a node over HTTP or HTTPS. It has the same methods as a connection from
+-- kvserver.console.node, but supports only the commands that need no admin socket. The access token in KVSERVER_TOKEN
+-- determines what the console is allowed to do.
 --
 --     local node <close> = assert(remote.attach("https://10.0.0.1:7000", 5000, "ca.pem"))
 --     print(node.about.id, node:call("status").role, node:http():get("a").value)
@@ -14,8 +14,8 @@ local M = {}
 local Remote = {}
 Remote.__index = Remote
 
--- Checks the results of a call to kvserver.client. Returns the response; or nil and an error message if there is no
--- response, or if the response is an error.
+-- Checks the results of a call to kvserver.client. Returns the response if the call succeeded. Returns nil and an error
+-- message if there is no response, or if the response is an error.
 local function check(response, kind, text)
   if not response then return nil, ("%s: %s"):format(kind, text) end
   if response.err_code then return nil, ("%s: %s"):format(response.err_code, response.err_msg) end
@@ -88,7 +88,7 @@ function Remote:http()
   return self.http_client
 end
 
---- Connects to the node, for the first time or again after the connection was lost.
+--- Connects to the node, or reconnects after the connection was lost.
 -- @treturn boolean whether the node responds
 -- @treturn ?string the error message
 function Remote:connect()
@@ -129,10 +129,10 @@ end
 -- @tparam string url "https://HOST:PORT" or "http://HOST:PORT"
 -- @tparam[opt=5000] number timeout_ms the timeout of each request
 -- @tparam[opt] string ca the path of a PEM file with the certificate authorities that the console trusts for https
--- @return the node, a `<close>` value, as kvserver.console.node returns it; or nil and an error message
+-- @return the node, a `<close>` value (see `attach` in kvserver.console.node); or nil and an error message
 function M.attach(url, timeout_ms, ca)
   if url:find "^https" and not ca then
-    return nil, url .. ": expected --ca, the file ca.pem of the cluster, for a connection with TLS"
+    return nil, url .. ": expected --ca for a TLS connection; give the path of the cluster's ca.pem"
   end
   local self <const> = setmetatable({
     path = url, about = {}, commands = {}, access = { timeout_ms = timeout_ms, ca = ca },

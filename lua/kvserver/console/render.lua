@@ -74,8 +74,8 @@ end
 -- ---- tables: a list of records as an aligned table, a record as `key = value`, nested values as YAML ----
 
 local COLUMNS_DEFAULT <const> = 80
--- Fields whose numbers are identifiers, and get no thousands separators.
-local NAMES <const> = { pid = true, port = true }
+-- Fields that contain numeric identifiers. These numbers are written without thousands separators.
+local IDENTIFIER_FIELDS <const> = { pid = true, port = true }
 local BOLD <const>, NORMAL <const> = "\27[1m", "\27[0m"
 
 local function pad(text, width, right)
@@ -98,7 +98,7 @@ local function wrap(text, width)
 end
 
 local function value_text(key, view, style)
-  return views.text(view, { thousands = style.thousands and not NAMES[key] })
+  return views.text(view, { thousands = style.thousands and not IDENTIFIER_FIELDS[key] })
 end
 
 -- ---- lists of records ----
@@ -112,8 +112,8 @@ local function heading(key, style, narrow)
   return lines
 end
 
--- Returns a column of a table: a list of cells, with the heading as cell 0. Each cell is a list of lines. `right` is
--- true if the column has only numbers, which are right-aligned.
+-- Returns a column of a table: a list of cells, with the heading as cell 0. Each cell is a list of lines. The field
+-- `right` is true if the column contains only numbers; such a column is right-aligned.
 local function make_column(list, key, style, narrow)
   local column <const> = { [0] = heading(key, style, narrow), width = 0, right = true }
   for i, record in ipairs(list) do
@@ -166,8 +166,8 @@ local function field_lines(record, style)
   return table.concat(lines, "\n")
 end
 
--- Returns whether each value of a record fits on the line of its key. A value that is a list or a record must be short,
--- and contain no other lists or records.
+-- Returns whether each value of a record fits on the line of its key. A list or record fits only if it is short and
+-- contains no nested lists or records.
 local function is_flat(record, style)
   for _, view in ipairs(record.values) do
     if views.has_parts(view) then
@@ -209,8 +209,10 @@ local formats <const> = { table = table_text, yaml = function(view) return yaml_
 
 -- ---- JSON ----
 
--- Writes bytes that are not UTF-8 as {"base64":"..."}, functions and userdata as {"other":"function: 0x..."}, and inf
--- and nan as strings, because JSON has no such values.
+-- Writes a view as JSON. Values that JSON cannot represent are converted:
+--   - a string that is not UTF-8 becomes {"base64":"..."}
+--   - a function or userdata becomes {"other":"function: 0x..."}
+--   - inf and nan become strings
 function formats.json(view)
   if type(view) == "string" and not types.utf8_valid(view) then
     return ('{"base64":"%s"}'):format(types.base64_encode(view))
@@ -309,7 +311,7 @@ function formats.markdown(view)
   return table.concat(lines, "\n")
 end
 
--- ---- Lua: the text is valid code, in which functions and userdata are nil with a comment ----
+-- ---- Lua: the text is valid code; functions and userdata are written as nil, followed by a comment ----
 
 local LUA_COLUMNS <const> = 100
 local LUA_ESCAPES <const> = { ['"'] = '\\"', ["\\"] = "\\\\", ["\n"] = "\\n", ["\t"] = "\\t", ["\r"] = "\\r" }
@@ -324,7 +326,7 @@ function formats.lua(view, _, indent)
   indent = indent or ""
   if view == json.null then return "nil" end
   if type(view) == "string" then return lua_string(view) end
-  -- Writes a float with 14 digits if they represent it exactly. Otherwise uses %q, which also writes inf as valid Lua.
+  -- Writes a float with 14 digits if that loses no precision. Otherwise uses %q, which also writes inf as valid Lua.
   if math.type(view) == "float" then
     local short <const> = ("%.14g"):format(view)
     return tonumber(short) == view and tostring(view) or ("%q"):format(view)
@@ -353,11 +355,11 @@ function formats.lua(view, _, indent)
   return "{\n" .. deeper .. table.concat(items(deeper), ",\n" .. deeper) .. ",\n" .. indent .. "}"
 end
 
---- Writes a value.
+--- Returns a value as text.
 -- @param value
--- @tparam table style `format`, `terminal` (true: the text is for a terminal), and the fields that table_text describes
--- @treturn string lines, without a line end after the last one
--- @treturn integer the number of items that the text leaves out because the value has too many
+-- @tparam table style `format`, `terminal` (true: the text is for a terminal), and the fields listed at table_text
+-- @treturn string the text, without a final newline
+-- @treturn integer the number of items that were omitted because of the limit for terminals
 function M.text(value, style)
   local view <const>, left_out = views.of(value, style.terminal)
   local text = formats[style.format](view, style)

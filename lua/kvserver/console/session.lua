@@ -1,5 +1,5 @@
---- Runs the statements and admin scripts of a console, with the commands of a node as functions, and prints their
--- results. The variables of a session remain when the node restarts.
+--- Runs the statements and admin scripts of a console, and prints their results. Statements and scripts can call the
+-- commands of a node as functions. The variables of a session keep their values when the node restarts.
 --
 --     local session <const> = session.new(node, { format = "json" })
 --     local outcome <const> = session:evaluate("status().role", "=stdin", 1)   --> "done"
@@ -22,7 +22,7 @@ local M = {}
 
 local EXIT_FAILED <const>, EXIT_INTERRUPTED <const>, EXIT_BROKEN_PIPE <const> = 1, 130, 141
 local EPIPE <const> = 32
--- Formats whose output other programs read. With these formats, `print` writes to standard error.
+-- Machine-readable formats. With these formats, `print` writes to standard error.
 local FOR_PROGRAMS <const> = { json = true, lua = true, yaml = true, csv = true, markdown = true }
 local RED <const>, NORMAL <const> = "\27[31m", "\27[0m"
 
@@ -83,9 +83,9 @@ end
 
 -- ---- running ----
 
---- A task that handles SIGINT. The first SIGINT cancels the running statement. If the statement still runs, the second
--- SIGINT ends the program.
--- @tparam function on_idle called if SIGINT arrives while no statement runs, or while a pager shows a result
+--- A task that handles SIGINT. The first SIGINT cancels the running statement. If the statement does not stop, a
+-- second SIGINT ends the program.
+-- @tparam function on_idle called if SIGINT arrives while no statement is running, or while a pager shows a result
 function Session:watch_interrupts(on_idle)
   while true do
     loop.wait_interrupt()
@@ -114,8 +114,8 @@ local function perform(self, chunk, ...)
   return failure
 end
 
--- Runs a chunk until it ends, is cancelled or reaches the timeout. Prints its error, with a hint derived from `code`,
--- the text of the chunk. Returns the outcome as `evaluate` does.
+-- Runs a chunk until it ends, is cancelled or reaches the timeout. If the chunk fails, prints the error and a hint.
+-- `code` is the source text of the chunk, from which the hint is derived. Returns the outcome (see `evaluate`).
 local function run(self, code, chunk, ...)
   self.cancelled, self.waited_ms = false, 0
   local running <const>, timed_out = task.spawn(perform, self, chunk, ...), false
@@ -147,7 +147,8 @@ end
 -- @tparam string code
 -- @tparam string name the chunk name for error messages, as in load
 -- @tparam integer line the number of the first line of the code
--- @treturn string "done", "failed", "cancelled", or "disconnected" (it failed, and the connection to the node is lost)
+-- @treturn string "done", "failed", "cancelled", or "disconnected" (the statement failed, and the connection to the
+-- node is lost)
 function Session:evaluate(code, name, line)
   local chunk <const>, why = statement.compile(code, name, line, self.environment)
   if chunk then return run(self, code, chunk) end
@@ -156,10 +157,10 @@ function Session:evaluate(code, name, line)
 end
 
 --- Runs an admin script.
--- @tparam string name a file, "-" for standard input, or the name of a script that is part of the program. Such a
--- script can write even without --rw
+-- @tparam string name a file, "-" for standard input, or the name of a built-in script. A built-in script can write
+-- even without --rw
 -- @tparam {string,...} words the arguments of the script
--- @treturn string the outcome, as `evaluate` returns it
+-- @treturn string the outcome (see `evaluate`)
 function Session:run_script(name, words)
   local chunk <const>, why, is_own = script_file.load(name, self.environment)
   if not chunk then
@@ -226,9 +227,10 @@ end
 -- @tparam boolean settings.rw true: commands that write are allowed
 -- @tparam boolean settings.yes true: `confirm` asks no questions
 -- @tparam table settings.words the global `arg`
--- @return the session. The caller can change these fields: `style` (see kvserver.console.render), `timing`, `rw`,
--- `prompting` (true: messages do not begin with the name of the program), and `page` (a function that shows a text in a
--- pager, and returns false if it did not show the text)
+-- @return the session. The caller can change these fields:
+--   - `style` (see kvserver.console.render), `timing` and `rw`
+--   - `prompting`: if true, messages do not begin with the name of the program
+--   - `page`: a function that shows a text in a pager. It returns false if it did not show the text
 function M.new(node, settings)
   local self <const> = setmetatable({
     node = node, timeout_s = settings.timeout_s, rw = settings.rw or false, yes = settings.yes or false,

@@ -1,4 +1,4 @@
---- Finds the end of Lua statements in the input of the console, runs them, and explains their errors.
+--- Splits the input of the console into Lua statements, runs the statements, and explains their errors.
 --
 --     statement.state "for i = 1, 3 do"                                 --> "incomplete"
 --     statement.run(statement.compile("1 + 1", "=console", 1, _G))      --> { n = 1, 2 }
@@ -12,8 +12,10 @@ local function is_incomplete(why)
   return why ~= nil and why:find "near <eof>$" ~= nil and not why:find("unfinished string near", 1, true)
 end
 
---- Returns the state of a text: "empty" (only white space and comments), "incomplete" (the statement continues on the
--- next line) or "complete" (ready to run, although it may have errors).
+--- Returns the state of a text:
+--   - "empty": the text contains only white space and comments
+--   - "incomplete": the statement continues on the next line
+--   - "complete": the statement is ready to run, although it may have errors
 -- @tparam string text
 -- @treturn string
 function M.state(text)
@@ -26,7 +28,7 @@ function M.state(text)
   return (is_incomplete(why) or is_incomplete(why_expression)) and "incomplete" or "complete"
 end
 
---- Returns whether a line is a command of kvserver.console.backslash: it begins with a backslash or a question mark.
+--- Returns whether a line begins with a backslash or a question mark. kvserver.console.backslash runs such lines.
 -- @tparam string line
 -- @treturn boolean
 function M.is_backslash(line)
@@ -59,13 +61,14 @@ end
 -- @tparam string name the chunk name for error messages, as in load
 -- @tparam integer line the number of the first line of the code
 -- @tparam table environment
--- @treturn ?function runs the code and returns its values; or nil and the error
+-- @treturn ?function a function that runs the code and returns the results; or nil and an error message
 function M.compile(code, name, line, environment)
   code = ("\n"):rep(line - 1) .. code:gsub("^%s*=", "", 1)
   if load("return " .. code, name, "t", environment) then
-    -- Compiles the expression as the argument of a call. With `return f()`, a tail call, errors in f would not have the
-    -- position of the statement. Adds a line end before the closing bracket only if the expression ends in a comment,
-    -- because this line end can make errors name the wrong line.
+    -- Compiles the expression as the argument of a call. A plain `return f()` would be a tail call, so errors in f
+    -- would not report the position of the statement.
+    -- A newline before the closing bracket can make errors report the wrong line. So the newline is added only if the
+    -- expression ends in a comment.
     local chunk <const> = load("return (...)(" .. code .. ")", name, "t", environment)
       or load("return (...)(" .. code .. "\n)", name, "t", environment)
     if chunk then return function() return chunk(pass) end end
@@ -75,7 +78,7 @@ function M.compile(code, name, line, environment)
 end
 
 -- Returns the stack trace of the user's code, without the frames of kvserver. Returns nil if only one frame remains,
--- because the error message has the position of this frame.
+-- because the error message already contains the position of this frame.
 local function traceback()
   local text = debug.traceback("", 3):gsub("\n\t%[C%]: in function 'xpcall'.*$", "")
   for _, frame in ipairs { "%[C%]: in [^\n]*", "[^\n]*lua/kvserver/[^\n]*", "%(%.%.%.tail calls%.%.%.%)" } do

@@ -1,4 +1,5 @@
---- The interactive prompt of the console: reads statements from a terminal, or with -i from a pipe, and runs them.
+--- The interactive prompt of the console. It reads statements from a terminal and runs them. With -i, the input can
+-- also be a pipe.
 local backslash = require "kvserver.console.backslash"
 local complete = require "kvserver.console.complete"
 local editline = require "kvserver.editline"
@@ -12,9 +13,9 @@ local uv = require "luv"
 local M = {}
 
 local STDIN <const>, STDOUT <const>, STDERR <const> = 0, 1, 2
-local FOLLOW_MS <const> = 250 -- time between two updates of the prompt, which shows the role of the node
+local REFRESH_MS <const> = 250 -- how often the node's role in the prompt is updated
 local RECONNECT_MS_MAX <const> = 3000
-local MARK <const> = "\1" -- delimiter around the control sequences of a prompt, which have no width on the screen
+local MARK <const> = "\1" -- encloses control sequences in a prompt, to mark them as having no width
 local COLOURS <const> = { leader = "\27[32m", follower = "\27[36m", candidate = "\27[33m", disconnected = "\27[31m" }
 local NORMAL <const> = "\27[0m"
 
@@ -70,7 +71,7 @@ end
 
 -- A task that updates the prompt, and reconnects to the node after the connection was lost.
 local function follow(self)
-  local node <const>, wait_ms = self.session.node, FOLLOW_MS
+  local node <const>, wait_ms = self.session.node, REFRESH_MS
   while true do
     task.sleep(wait_ms)
     local why <const>, news = node:why_closed(), nil
@@ -79,7 +80,7 @@ local function follow(self)
     elseif not self.lost then
       self.lost, news = true, ("disconnected: %s; trying to connect again\n"):format(why)
     elseif node:connect() then
-      self.lost, wait_ms = false, FOLLOW_MS
+      self.lost, wait_ms = false, REFRESH_MS
       news = ("connected again to %s%s\n"):format(node.about.id, pid_of(node.about))
     else
       wait_ms = math.min(2 * wait_ms, RECONNECT_MS_MAX)
@@ -89,8 +90,8 @@ local function follow(self)
   end
 end
 
--- Shows a text with the program in $PAGER (default: less). Returns false, without showing the text, if it fits on the
--- terminal, or if there is no pager.
+-- Shows a text with the program in $PAGER (default: less). If the text fits on the terminal, or if there is no pager,
+-- shows nothing and returns false.
 local function page(text)
   local program <const>, _, rows = os.getenv "PAGER" or "less -FRX", editline.size()
   if program == "" or program == "cat" or select(2, text:gsub("\n", "")) < (rows or math.huge) then return false end
@@ -147,7 +148,7 @@ function M.run(session, no_startup)
   end
   local past <const> = history.open(self.editor and home and home .. "/.kvserver_history" or nil)
   for _, text in ipairs(past.entries) do if self.editor then self.editor:add_history(text) end end
-  task.spawn(session.watch_interrupts, session, function() -- Ctrl-C between two runs of \watch ends \watch
+  task.spawn(session.watch_interrupts, session, function() -- Ctrl-C ends \watch while it waits for the next run
     if session.watching then session.watching:set() end
   end)
   task.spawn(follow, self)

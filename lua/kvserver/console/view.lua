@@ -1,4 +1,4 @@
---- Converts Lua values to views, from which kvserver.console.render makes text.
+--- Converts Lua values to views, which kvserver.console.render formats as text.
 --
 -- A view is json.null (for nil), a boolean, a number, a string, or one of these tables:
 --
@@ -6,8 +6,8 @@
 --     { kind = "record", keys = {"id", 1}, values = {"n1", true} }
 --     { kind = "other", text = "function: 0x55d0" }
 --
--- The keys of a record are sorted: first those in the field `columns` of the metatable, then numbers, then strings. A
--- cyclic reference to a table becomes a view of the kind "other".
+-- The keys of a record are ordered: first the keys listed in `columns` in the table's metatable, then numbers, then
+-- strings. A cyclic reference to a table becomes a view of the kind "other".
 local json = require "kvserver.json"
 local texts = require "kvserver.texts"
 local types = require "kvserver.types"
@@ -147,7 +147,7 @@ function M.has_parts(view)
   return type(view) == "table" and view.kind ~= "other"
 end
 
---- Returns whether a view is a list that has at least one item, and only records.
+--- Returns whether a view is a non-empty list whose items are all records.
 -- @param view
 -- @treturn boolean
 function M.is_rows(view)
@@ -158,8 +158,8 @@ function M.is_rows(view)
   return true
 end
 
---- Returns the columns of a table that shows a list of records: first the field `columns` of the list, then all other
--- keys of the records.
+--- Returns the columns for showing a list of records as a table. The keys in `list.columns` come first, followed by all
+-- other keys of the records.
 -- @tparam table list
 -- @treturn table list of keys
 function M.columns(list)

@@ -1,5 +1,5 @@
 --- The actions that a reader can perform by hand in the laboratory. An action becomes a line of Lua. The laboratory
--- executes this line, and writes it into the saved scenario, so the saved scenario does the same as the session.
+-- executes this line and also writes it into the saved scenario, so the saved scenario reproduces the session.
 local kv = require "kvserver.scenario"
 
 local M = {}
@@ -154,11 +154,14 @@ local function at(event, ms, line)
   return ('  kv.at(%d, "%.15gms")%s'):format(event, ms, line and " " .. line or "")
 end
 
---- Writes a scenario that repeats a session.
--- @tparam string source the text of the scenario
+--- Returns the text of a scenario that replays a session.
+-- @tparam string source the text of the original scenario
 -- @tparam table list the actions: {{event=, at=, text=}, ...}
--- @tparam table session `seed`, `event` and `at` (the number and time of the last event), `nodes` (the ids of the
--- nodes), `declared` (the scenario)
+-- @tparam table session the session, with these fields:
+--   - `seed`: the seed of the run
+--   - `event`, `at`: the number and the time of the last event
+--   - `nodes`: the ids of the nodes
+--   - `declared`: the scenario
 -- @treturn string
 function M.write_scenario(source, list, session)
   local names, lines = {}, {}
@@ -179,8 +182,8 @@ end
 
 --- Splits a saved scenario into the original text and the actions.
 -- @tparam string saved
--- @treturn ?string the original text; or nil
--- @treturn table the actions; or an error message
+-- @treturn ?string the original text; nil after an error
+-- @treturn table|string the actions; after an error, the error message
 -- @treturn ?string the name of the scenario
 -- @treturn ?integer the seed
 function M.read_scenario(saved)

@@ -5,14 +5,14 @@
 --     session:step()                            -- runs the next event
 --     session:act { act = "kill", node = "n1" } -- kills a node now
 --     session:go(10)                            -- goes back to event 10
---     io.write(session:save())                  -- a scenario that repeats the session
+--     io.write(session:save())                  -- a scenario that replays the session
 --
--- The simulator repeats a run exactly. So the session goes back by running the scenario again from the beginning, with
--- the same actions after the same events, and stopping earlier. Actions after the current event are kept, and are
--- repeated when the run reaches their events. A new action of the reader discards them.
+-- The simulator is deterministic. So the session goes back by replaying the scenario from the beginning up to an
+-- earlier event, with the same actions after the same events. Later actions are kept, and are replayed when the run
+-- reaches their events. If the reader performs a new action, the later actions are discarded.
 --
--- The run is a coroutine, which the session resumes for each command. Between two commands, the simulation is stopped
--- between two events.
+-- The run is a coroutine, which the session resumes for each command. While the session waits for a command, the
+-- simulation is paused between two events.
 local actions = require "kvserver.lab.actions"
 local execution = require "kvserver.scenario.execution"
 local sandbox = require "kvserver.scenario.sandbox"
@@ -21,9 +21,9 @@ local uv = require "luv"
 
 local M = {}
 
-local BUSY_NS <const> = 40e6 -- maximum real time for one call of `run_for`; it is checked before each event
-local JUMP_MS <const> = 60000 -- maximum virtual time for which `jump` searches for an event
-local JUMP_NS <const> = 5e9 -- maximum real time for which `jump` searches for an event
+local RUN_FOR_REAL_NS <const> = 40e6 -- limit for one call of `run_for`; checked before each event
+local JUMP_VIRTUAL_MS <const> = 60000 -- maximum virtual time for which `jump` searches for an event
+local JUMP_REAL_NS <const> = 5e9 -- maximum real time for which `jump` searches for an event
 
 local Session = {}
 Session.__index = Session
@@ -49,9 +49,9 @@ local function load_scenario(self)
   return nil, self.name .. ": expected a scenario (kv.scenario)"
 end
 
--- Repeats the recorded actions. Does not return after the last one, because the reader can add further actions. So
--- `kv.wait_by_hand` waits until the run is closed.
-local function repeat_actions(self, cluster)
+-- Replays the recorded actions. Does not return after the last one, because the reader can add further actions.
+-- `kv.wait_by_hand` waits for this function, so it blocks until the run is closed.
+local function replay_actions(self, cluster)
   local list <const> = table.move(self.actions, 1, #self.actions, 1, {})
   for i, action in ipairs(list) do
     cluster.world:wait_event(action.event)
@@ -66,7 +66,7 @@ local function update_position(self)
   self.event, self.at = world:events(), world:now()
 end
 
--- Executes the commands of the session until the run ends. It is called when the run stops before its first event.
+-- Executes the commands of the session until the run ends. Called when the run pauses before its first event.
 local function obey(self, run, cluster)
   self.cluster, self.nodes = cluster, cluster.world.ids
   repeat
@@ -96,7 +96,7 @@ local function begin_run(self)
     self.result = execution.run(declared.name, declared.options, declared.f, {
       world = "sim", seed = self.seed, stop_at = 1, record = true,
       on_stop = function(cluster) obey(self, run, cluster) end,
-      by_hand = function(cluster) repeat_actions(self, cluster) end,
+      by_hand = function(cluster) replay_actions(self, cluster) end,
       listener = function(line) self.lines[#self.lines + 1] = line end,
     })
   end)
@@ -106,8 +106,8 @@ local function begin_run(self)
   return true
 end
 
---- Passes a function to the coroutine of the run, which calls it between two events.
--- @tparam function f its argument is the simulated world
+--- Calls a function in the coroutine of the run, between two events.
+-- @tparam function f receives the simulated world as its argument
 function Session:command(f)
   local ok <const>, why = coroutine.resume(self.run.thread, f)
   if not ok then error(why, 0) end
@@ -141,14 +141,14 @@ Session.__close = Session.close
 
 -- ---- moving in time ----
 
---- Returns how often the scenario has called kv.mark.
+--- Returns how many times the scenario has called kv.mark.
 local function marks_of(self)
   local count = 0
   for _, line in ipairs(self.lines) do count = count + (line.is_mark and 1 or 0) end
   return count
 end
 
---- Returns why no further event can happen, or nil.
+--- Returns the reason why no further event can happen; nil if the run can continue.
 function Session:end_reason()
   if self:is_over() then return "The scenario has ended." end
   if not self.declared.options.at_once then return nil end
@@ -184,8 +184,8 @@ end
 --- Returns the records that were added to the recording (src/ui/README.md) since the last call, one per line.
 -- @tparam boolean all true: returns all records
 -- @treturn string
--- @treturn ?integer the number of an event: before adding these records, the page must remove its records of this event
--- and of all later events; nil: it removes none
+-- @treturn ?integer an event number, or nil if the page keeps all its records. Before the page adds the new records, it
+-- must remove its records of this event and of all later events
 function Session:take_records(all)
   if all then self.sent, self.truncated = 0, 0 end
   local truncated <const> = self.truncated
@@ -196,7 +196,7 @@ function Session:take_records(all)
 end
 
 -- Replays the scenario up to an event. The page keeps the records of the earlier events, so they are not sent again.
-local function repeat_until(self, event)
+local function replay_until(self, event)
   local ok, why = begin_run(self)
   if ok and event > 1 then ok, why = self:step(event - 1) end
   if not ok then return nil, why end
@@ -208,15 +208,15 @@ end
 --- Goes to the moment after an event.
 -- @tparam integer event the number of the event; 0: the beginning
 function Session:go(event)
-  if event < self.event then return repeat_until(self, event) end
+  if event < self.event then return replay_until(self, event) end
   return event == self.event or self:step(event - self.event)
 end
 
---- Runs events until a duration of virtual time has passed. Returns earlier if the simulation needs too much real time,
+--- Runs events until `ms` of virtual time have passed. Returns earlier if the simulation needs too much real time,
 -- or when the scenario calls kv.mark.
 -- @tparam number ms
 function Session:run_for(ms)
-  local aim <const>, deadline <const>, world = self.at + ms, uv.hrtime() + BUSY_NS, self.cluster.world
+  local aim <const>, deadline <const>, world = self.at + ms, uv.hrtime() + RUN_FOR_REAL_NS, self.cluster.world
   local said <const> = marks_of(self)
   return run_until(self, function()
     return world:now() >= aim or marks_of(self) > said or uv.hrtime() > deadline
@@ -235,14 +235,15 @@ local COUNTS <const> = {
   fault = faults_of,
 }
 
---- Runs the simulation until an event of the given kind has happened: a node has won an election, an entry was
--- committed, or there was a fault. Returns earlier after JUMP_MS or JUMP_NS, or when the scenario calls kv.mark.
--- @tparam string kind "election", "commit" or "fault"
+--- Runs the simulation until an event of the given kind has happened. Returns earlier if the scenario calls kv.mark, or
+-- if the search exceeds JUMP_VIRTUAL_MS or JUMP_REAL_NS.
+-- @tparam string kind "election" (a node wins an election), "commit" (an entry is committed) or "fault"
 function Session:jump(kind)
   local count <const>, world <const> = COUNTS[kind], self.cluster.world
   if not count then return nil, "jump: expected election, commit or fault" end
   local before <const>, found = count(world.inner:stats()), false
-  local said <const>, last_ms <const>, deadline <const> = marks_of(self), self.at + JUMP_MS, uv.hrtime() + JUMP_NS
+  local said <const> = marks_of(self)
+  local last_ms <const>, deadline <const> = self.at + JUMP_VIRTUAL_MS, uv.hrtime() + JUMP_REAL_NS
   local ok <const>, why = run_until(self, function()
     found = count(world.inner:stats()) > before or marks_of(self) > said
     return found or world:now() > last_ms or uv.hrtime() > deadline
@@ -255,7 +256,7 @@ end
 
 -- ---- actions ----
 
---- Executes an action of the reader now. If the reader has gone back, forgets the actions after later events.
+--- Executes an action of the reader now. If the reader has gone back, discards the actions recorded for later events.
 -- @tparam table action see kvserver.lab.actions
 -- @treturn ?boolean true; or nil and an error message
 function Session:act(action)
@@ -273,21 +274,21 @@ function Session:act(action)
   return true
 end
 
---- Forgets the actions after an event.
+--- Discards the actions that were recorded for events later than `event`.
 function Session:forget(event)
   for i = #self.actions, 1, -1 do
     if self.actions[i].event > event then table.remove(self.actions, i) end
   end
 end
 
---- Goes back to the moment of the last action, and forgets this action.
+--- Goes back to the moment of the last action, and discards this action.
 function Session:undo()
   local action <const> = table.remove(self.actions)
   if not action then return nil, "There is no action to undo." end
-  return repeat_until(self, action.event)
+  return replay_until(self, action.event)
 end
 
---- Returns the text of a scenario that repeats the run, with its actions, up to the current event.
+--- Returns the text of a scenario that replays the run, with its actions, up to the current event.
 -- @treturn string
 function Session:save()
   return actions.write_scenario(self.text, self.actions, self)

@@ -1,7 +1,7 @@
 --- Runs one scenario with many seeds, on all processors, until the first failure.
 --
--- Each child process runs the scenario with a few seeds, and prints a line of JSON for each of them. This process adds
--- up the results.
+-- Each child process runs the scenario with a few seeds, and prints a line of JSON for each seed. The parent process
+-- adds up the results.
 local json = require "kvserver.json"
 local process = require "kvserver.process"
 local task = require "kvserver.task"
@@ -10,13 +10,13 @@ local uv = require "luv"
 
 local M = {}
 
-local PIECE_SEEDS <const> = 10 -- the number of seeds for each child process
-local PIECE_TIMEOUT_MS <const> = 600000
--- Minimum number of seeds for checking kv.sometimes. In a campaign of this size, each event must happen at least once.
-local SEEDS_SOMETIMES <const> = 50
+local SEEDS_PER_CHILD <const> = 10
+local CHILD_TIMEOUT_MS <const> = 600000
+-- In a campaign with at least this many seeds, each event of kv.sometimes must happen at least once.
+local SOMETIMES_SEEDS_MIN <const> = 50
 local PROGRESS_MS <const> = 1000
 -- Prefix that distinguishes the lines of JSON from other lines that a scenario prints.
-local LINE_MARK <const> = "\1seed "
+local JSON_PREFIX <const> = "\1seed "
 
 -- ---- the children ----
 
@@ -33,7 +33,7 @@ function M.work(list, options, run_once)
       options.is_repeated = true
       result = run_once(list[1], options, seed)
     end
-    print(LINE_MARK .. json.encode {
+    print(JSON_PREFIX .. json.encode {
       seed = seed, verdict = result.verdict, why = result.why and tostring(result.why), ms = result.ms,
       operations = #result.history, happened = result.happened, kept = result.kept,
       counts = result.counts, gap_ms = result.gap_ms,
@@ -83,16 +83,16 @@ end
 
 -- Returns the error message for a child process that failed without reporting the failure of a seed.
 local function why_it_ended(ended, stdout)
-  if not ended then return ("timeout: the program did not end within %d s"):format(PIECE_TIMEOUT_MS // 1000) end
-  local said <const> = stdout:gsub(LINE_MARK .. "[^\n]*\n", "")
+  if not ended then return ("timeout: the program did not end within %d s"):format(CHILD_TIMEOUT_MS // 1000) end
+  local said <const> = stdout:gsub(JSON_PREFIX .. "[^\n]*\n", "")
   return ("the program ended with exit code %d, signal %d\n%s"):format(ended.code, ended.signal, said)
 end
 
-local function run_piece(self, first, last)
+local function run_child(self, first, last)
   local child <close> = process.spawn { args = arguments(self, first, last), stderr = "inherit" }
-  local ended = child:wait(PIECE_TIMEOUT_MS)
+  local ended = child:wait(CHILD_TIMEOUT_MS)
   local seen, verdict = 0, nil
-  for line in child.stdout:gmatch(LINE_MARK .. "([^\n]+)\n") do
+  for line in child.stdout:gmatch(JSON_PREFIX .. "([^\n]+)\n") do
     verdict = self:add(line)
     seen = seen + 1
   end
@@ -105,8 +105,8 @@ end
 function Campaign:work()
   while self.next_seed <= self.last and not self.failure and not self.skipped do
     local first <const> = self.next_seed
-    self.next_seed = first + PIECE_SEEDS
-    run_piece(self, first, math.min(self.last, first + PIECE_SEEDS - 1))
+    self.next_seed = first + SEEDS_PER_CHILD
+    run_child(self, first, math.min(self.last, first + SEEDS_PER_CHILD - 1))
   end
 end
 
@@ -154,7 +154,7 @@ end
 local function verdict_of(self)
   if self.failure then return "fail", ("seed %d: %s"):format(self.failure.seed, self.failure.why) end
   if self.skipped then return "skipped", self.skipped end
-  local missing <const> = self.done >= SEEDS_SOMETIMES and never_happened(self)
+  local missing <const> = self.done >= SOMETIMES_SEEDS_MIN and never_happened(self)
   if missing then return "fail", ("this did not happen with any seed: %s"):format(missing) end
   return self.verdicts.undecided and "undecided" or "pass",
     self.verdicts.undecided and ("%d seeds are undecided"):format(self.verdicts.undecided) or nil

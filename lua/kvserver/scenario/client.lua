@@ -1,4 +1,4 @@
---- The clients of a scenario. A client finds the leader, repeats requests, and records its operations in the history of
+--- The clients of a scenario. A client finds the leader, retries requests, and records its operations in the history of
 -- the cluster.
 local locks = require "kvserver.lock"
 local texts = require "kvserver.texts"
@@ -11,7 +11,7 @@ Client.__index = Client
 
 local TIMEOUT <const> = "5s"
 local ATTEMPT_MS <const> = 1000 -- timeout of the first attempt, if retries are allowed
-local PAUSE_MS <const> = 20 -- the pause before a retry
+local RETRY_DELAY_MS <const> = 20
 local OUTCOME_WITHIN <const> = "10s"
 local DELETE_LIMIT <const> = 10000 -- default maximum number of keys for delete_prefix, as in the HTTP API
 local MODES <const> = { sync = true, async = true }
@@ -22,12 +22,12 @@ local RETRY <const> = { none = true, same_seq = true }
 -- @tparam table cluster
 -- @tparam[opt] table options
 -- @tparam string|boolean options.id the client_id (default: a unique one). With false, the client has no client_id, so
--- the cluster may apply a repeated write twice
+-- the cluster may apply a retried write twice
 -- @tparam node options.via the node to which the client sends each request first (default: the node that answered last)
 -- @tparam string options.read "readindex" or "stale"
--- @tparam string options.timeout the longest duration of an operation, including retries
--- @tparam string options.retry "same_seq": the client repeats a request whose outcome is unknown, with the same
--- sequence number. "none": the client only repeats a request that a follower refuses
+-- @tparam string options.timeout the time limit for an operation, including retries
+-- @tparam string options.retry "same_seq": if the outcome of a request is unknown, the client retries with the same
+-- sequence number. "none": the client retries only if a follower refuses the request
 -- @tparam boolean options.record false: the history does not record the operations of this client, which saves memory
 -- @return the client
 function M.new(cluster, options)
@@ -48,12 +48,12 @@ end
 
 -- ---- one operation ----
 
--- The errors after which it is certain that the request had no effect.
-local NOT_DONE <const> = {
+-- The errors that guarantee that the request had no effect.
+local NO_EFFECT <const> = {
   not_leader = true, no_leader = true, overloaded = true, disk_full = true, bad_request = true, too_large = true,
   not_ready = true, lease_not_found = true, unsupported = true, no_quorum = true, removed = true,
 }
--- The errors in NOT_DONE after which a retry can succeed.
+-- The errors in NO_EFFECT after which a retry can succeed.
 local RETRYABLE <const> = {
   not_leader = true, no_leader = true, overloaded = true, disk_full = true, not_ready = true, no_quorum = true,
   removed = true,
@@ -82,8 +82,10 @@ local function attempt_timeout_ms(attempts)
   return ms
 end
 
--- Sends the request to one node. Returns three values: the outcome ("done", "unknown", or "not_done" if the request had
--- no effect), the response, and the node that answered. If there is no response, the third value is the error.
+-- Sends the request to one node. Returns:
+--   * the outcome: "done", "not_done" (the request had no effect) or "unknown"
+--   * the response, or nil
+--   * the node that answered if the outcome is "done", or the error if there is no response
 local function attempt(self, request, deadline, attempts)
   local node <const> = choose_node(self)
   local left <const> = deadline - self.world:now()
@@ -96,7 +98,7 @@ local function attempt(self, request, deadline, attempts)
   self.target = nil
   if not response then return why == "connect" and "not_done" or "unknown", nil, why end
   if response.err_code == "timeout" then return request.is_read and "not_done" or "unknown", response end
-  if NOT_DONE[response.err_code] then
+  if NO_EFFECT[response.err_code] then
     self.target = hint_of(response)
     return "not_done", response
   end
@@ -112,9 +114,13 @@ local function may_retry(self, state, response, redirected)
   return state == "unknown" or not response or RETRYABLE[response.err_code] or response.err_code == "timeout"
 end
 
--- Sends a request until a node answers it, the operation times out, or `may_retry` returns false. Returns the outcome
--- ("ok", "fail" or "unknown"), the response, all attempts, the node that answered, the error if there is no response,
--- and whether an earlier attempt may have taken effect.
+-- Sends a request until a node answers it, the operation times out, or `may_retry` returns false. Returns:
+--   * the outcome: "ok", "fail" or "unknown"
+--   * the response
+--   * all attempts
+--   * the node that answered
+--   * the error, if there is no response
+--   * whether an earlier attempt may have taken effect
 local function ask(self, request)
   local deadline <const> = self.world:now() + (request.retry_ms or self.timeout_ms) + (request.wait_ms or 0)
   local attempts, unsure, redirected = {}, false, 0
@@ -124,10 +130,10 @@ local function ask(self, request)
     unsure = unsure or state == "unknown"
     redirected = redirected + 1
     local again <const> = may_retry(self, state, response, redirected)
-    if not again or self.world:now() + PAUSE_MS >= deadline then
+    if not again or self.world:now() + RETRY_DELAY_MS >= deadline then
       return unsure and not request.is_read and "unknown" or "fail", response, attempts, nil, detail, unsure
     end
-    if not self.target then self.world:sleep(PAUSE_MS) end
+    if not self.target then self.world:sleep(RETRY_DELAY_MS) end
   end
 end
 
@@ -189,7 +195,7 @@ local function write(self, request, ops, see, options)
   request.mode = mode
   request.retry_ms, request.timeout_ms = options and options.retry_ms, options and options.timeout_ms
   local result <const> = run(self, request, ops, see)
-  request.mode = nil -- if client:again repeats this request, it must be synchronous
+  request.mode = nil -- a retry by client:again must be synchronous
   return result
 end
 
@@ -203,17 +209,18 @@ end
 
 --- Reads a key. `value` is nil if the key does not exist.
 -- @verb client:get(key, {read=, min_index=})
--- @treturn table the fields of the response, such as ok, value and err_code; outcome ("ok": a node answered; "fail":
--- the request had no effect; "unknown"); node (the id of the node that answered); attempts (for each HTTP request, a
--- table with node, at, and response: "ok", an err_code, "connect", "closed" or "timeout")
+-- @treturn table the fields of the response, such as ok, value and err_code, and three more fields. `outcome` is "ok"
+-- (a node answered), "fail" (the request had no effect) or "unknown". `node` is the id of the node that answered.
+-- `attempts` has a table {node=, at=, response=} for each HTTP request, where response is "ok", an err_code, "connect",
+-- "closed" or "timeout"
 function Client:get(key, options)
   local request <const> = read_request(self, { op = "get", key = key }, options)
   local op = begin(self, "get", key, { stale = request.read == "stale" or nil })
   return run(self, request, { op }, function(response) op.saw, op.modified = response.value, response.modified end)
 end
 
--- Adds the condition in the options of a put or delete to the request. Returns the condition for the history, in the
--- form of a transaction's condition.
+-- Copies the condition of a put or delete from the options to the request. Returns the condition for the history, in
+-- the form of a transaction's condition.
 local function add_condition(request, options)
   request.if_match, request.if_none_match = options.if_match, options.if_none_match
   if options.if_none_match then return { exists = false } end
@@ -229,14 +236,15 @@ local function see_write(op)
   end
 end
 
---- Writes a key. With {mode="async"}, a write returns as soon as the leader has accepted it. Its outcome is unknown
--- until client:outcome returns it.
+--- Writes a key. With {mode="async"}, a write returns as soon as the leader has accepted it. Call client:outcome to get
+-- the outcome, which is unknown until then.
 -- @verb client:put(key, value, {mode="sync", if_match=, if_none_match=, ttl_ms=, lease=})
 -- @tparam string key
 -- @tparam string value
 -- @tparam[opt] table options
--- @tparam integer|string options.if_match write only if the key has this version (`modified` of an earlier response),
--- or "*": only if the key exists. Otherwise, outcome is "ok", ok is false, and err_code is "condition_failed"
+-- @tparam integer|string options.if_match write only if the key has this version (`modified` of an earlier response).
+-- With "*", write only if the key exists. If the condition fails, outcome is "ok", ok is false, and err_code is
+-- "condition_failed"
 -- @tparam string options.if_none_match "*": write only if the key does not exist
 -- @tparam integer options.ttl_ms the key is deleted after this time
 -- @tparam integer options.lease the key is deleted when this lease ends
@@ -254,7 +262,7 @@ end
 
 --- Writes a key if it has the expected value ("" for a missing key).
 -- @verb client:cas(key, expected, value, {mode="sync"})
--- @treturn table as for client:get. If the key has another value, outcome is "ok", ok is false, and err_code is
+-- @treturn table as for client:get. If the key has a different value, outcome is "ok", ok is false, and err_code is
 -- "cas_failed"
 function Client:cas(key, expected, value, options)
   local request <const> = write_request(self, { op = "cas", key = key, expected = expected, value = value })
@@ -324,7 +332,8 @@ function Client:mdelete(keys, options)
   end, options)
 end
 
---- Deletes the first keys with a prefix. `deleted` is their number. If `more` is true, further keys have the prefix.
+--- Deletes the first `limit` keys that have a prefix. `deleted` is the number of deleted keys. `more` is true if keys
+-- with the prefix remain.
 -- @verb client:delete_prefix(prefix, {limit=10000, mode="sync"})
 function Client:delete_prefix(prefix, options)
   local request <const> = write_request(self, {
@@ -339,8 +348,8 @@ end
 
 local KINDS <const> = { "put", "delete", "get" }
 
--- Adds the operations of a transaction's branch to the history, and returns them. If there is a condition on the key of
--- a write, the write gets this condition.
+-- Adds the operations of a transaction's branch to the history, and returns them. If the transaction has a condition on
+-- the key of a write, the history records this condition with the write.
 local function begin_branch(self, items, conditions, fields)
   local ops = {}
   for i, item in ipairs(items or {}) do
@@ -369,11 +378,13 @@ local function see_branch(ops, was_executed, results)
   end
 end
 
---- Atomically executes the operations of "then" if all conditions of "if" are true, otherwise those of "else".
+--- Atomically executes the operations of "then" if all conditions of "if" are true. If a condition is false, executes
+-- the operations of "else".
 -- @verb client:txn({["if"]={...}, ["then"]={...}, ["else"]={...}}, {mode="sync"})
 -- @tparam table txn the lists of `POST /txn`: conditions such as {key="a", modified=17}, {key="b", exists=false} or
 -- {key="c", value="x"}; operations such as {put="a", value="1"}, {get="a"} or {delete="a"}
--- @treturn table as for client:get, and succeeded (whether all conditions were true) and results (nil after a retry)
+-- @treturn table as for client:get, with two more fields: `succeeded` (whether all conditions were true) and `results`
+-- (nil after a retry)
 function Client:txn(txn, options)
   local request <const> = write_request(self, {
     op = "txn", ["if"] = txn["if"] or {}, ["then"] = txn["then"] or {}, ["else"] = txn["else"],
@@ -388,37 +399,36 @@ function Client:txn(txn, options)
   end, options)
 end
 
--- Sends a request that the history does not record.
-local function ask_plainly(self, request, options)
+local function ask_unrecorded(self, request, options)
   request.retry_ms, request.timeout_ms = options and options.retry_ms, options and options.timeout_ms
   local outcome <const>, response, attempts, node, detail = ask(self, request)
   return result_of(outcome, response, node, attempts, detail)
 end
 
---- Creates a lease. `lease` is its number, which identifies the lease in other calls. When the lease ends, its keys are
--- deleted.
+--- Creates a lease. The field `lease` of the result is a number that identifies the lease in other calls. When the
+-- lease ends, its keys are deleted.
 -- @verb client:grant_lease(ttl_ms)
 -- @tparam integer ttl_ms the time until the lease ends, unless it is renewed
 function Client:grant_lease(ttl_ms, options)
-  return ask_plainly(self, write_request(self, { op = "lease", ttl_ms = ttl_ms }), options)
+  return ask_unrecorded(self, write_request(self, { op = "lease", ttl_ms = ttl_ms }), options)
 end
 
 --- Renews a lease for its whole ttl_ms. If the lease has ended, err_code is "lease_not_found".
 -- @verb client:renew_lease(lease)
 function Client:renew_lease(lease, options)
-  return ask_plainly(self, write_request(self, { op = "renew", lease = lease }), options)
+  return ask_unrecorded(self, write_request(self, { op = "renew", lease = lease }), options)
 end
 
 --- Ends a lease and deletes its keys.
 -- @verb client:release_lease(lease)
 function Client:release_lease(lease, options)
-  return ask_plainly(self, write_request(self, { op = "release", lease = lease }), options)
+  return ask_unrecorded(self, write_request(self, { op = "release", lease = lease }), options)
 end
 
 --- Sends one request for the changes of keys. kvserver.watch calls this function.
 -- @tparam table options key or prefix, after, wait_ms
 function Client:changes(options)
-  return ask_plainly(self, {
+  return ask_unrecorded(self, {
     op = "watch", key = options.key, prefix = options.prefix, after = options.after, wait_ms = options.wait_ms,
     is_read = true,
   }, options)
@@ -430,20 +440,22 @@ end
 
 --- Reports the changes of keys, without gaps or duplicates, even when nodes fail.
 -- @verb client:watch(what)
--- @tparam string|table what a prefix; or a table with key or prefix, and after (an index; default: now)
--- @return the watch. `watch:next(within)` waits for the next event: a table with index and changes, a list of
--- {op="put", key=, value=, created=, modified=} and {op="delete", key=, reason=}. If there is no event, it returns nil
--- and "timeout", or nil and "compacted" if some changes are no longer in the cluster's history
+-- @tparam string|table what a prefix, {key=, after=} or {prefix=, after=}. The watch begins after the index `after`
+-- (default: now)
+-- @return the watch. `watch:next(within)` waits for the next event, and returns it as {index=, changes=}. Each item of
+-- `changes` is {op="put", key=, value=, created=, modified=} or {op="delete", key=, reason=}. If no event arrives in
+-- time, the call returns nil and "timeout". If some changes are no longer in the cluster's history, the call returns
+-- nil and "compacted"
 function Client:watch(what)
   return watches.open(create_session(self), what)
 end
 
---- Acquires a lock, and renews it until it is released. Only one client at a time can have a lock.
+--- Acquires a lock, and renews it until it is released. Only one client at a time can hold a lock.
 -- @verb client:lock(name, {ttl="10s", wait=, on_lost=})
 -- @tparam string name the key of the lock
 -- @tparam[opt] table options
 -- @tparam string options.ttl if the client fails, other clients can get the lock after this time
--- @tparam string options.wait the longest time to wait if another client has the lock (default: no limit)
+-- @tparam string options.wait the longest time to wait if another client holds the lock (default: no limit)
 -- @tparam function options.on_lost called with the reason if the lock is lost
 -- @return the lock: token (a number that increases with each new holder), `:is_held()`, `:release()`; or nil and "held"
 function Client:lock(name, options)
@@ -452,8 +464,8 @@ end
 
 -- ---- outcomes and retries ----
 
--- Polls the node that accepted an asynchronous write, until the node returns a final response. Returns
--- this response; or nil and the last error after a timeout.
+-- Polls the node that accepted an asynchronous write, until the node returns a final response. Returns this response.
+-- After a timeout, returns nil and the last error.
 local function await_outcome(self, result, deadline)
   local request <const> = { op = "operation", op_id = result.op_id, is_read = true }
   local why
@@ -463,7 +475,7 @@ local function await_outcome(self, result, deadline)
     response, why = self.world:operate(result.node, request, left)
     if response and response.ready ~= false then return response end
     why = why or "pending"
-    self.world:sleep(PAUSE_MS)
+    self.world:sleep(RETRY_DELAY_MS)
   until self.world:now() >= deadline
   return nil, why
 end
@@ -471,7 +483,7 @@ end
 local function judge(entry, response)
   local final <const> = response and response.result
   if not final or final.err_code == "timeout" or response.replay == "older" then return "unknown" end
-  if NOT_DONE[final.err_code] then return entry.unsure and "unknown" or "fail" end
+  if NO_EFFECT[final.err_code] then return entry.unsure and "unknown" or "fail" end
   return "ok"
 end
 
@@ -496,13 +508,14 @@ function Client:outcome(written, options)
   return result
 end
 
---- Repeats a write of this client with the same sequence number, as after a timeout. The history gets no new operation.
+--- Retries a write of this client with the same sequence number, as after a timeout. The history gets no new operation.
 -- If the outcome of the write was unknown, the history gets the outcome from the new response.
 -- @verb client:again(seq)
--- @tparam[opt] integer seq the sequence number of the write; the first write of a client has the number 1 (default: the
--- last write)
--- @treturn table as for client:get, and replay: "same" if the cluster had already applied the write; "older" if the
--- cluster had already applied a later write of this client, to which the response belongs
+-- @tparam[opt] integer seq the sequence number of the write (default: the last write). The first write of a client has
+-- the number 1
+-- @treturn table as for client:get, with the field `replay`. "same" means that the cluster had already applied the
+-- write. "older" means that the cluster had already applied a later write of this client, and the response belongs to
+-- that later write
 function Client:again(seq)
   local sent <const> = self.sent[seq or self.seq] or error("client:again: expected the seq of an earlier write", 2)
   local outcome, response, attempts, node, detail = ask(self, sent.request)

@@ -16,7 +16,7 @@ local CONVERGED_WITHIN <const> = "30s"
 
 -- ---- creating a cluster ----
 
---- Creates a cluster. In sim, the nodes that create the cluster already run. In other worlds, `start` starts them.
+--- Creates a cluster. In sim, the initial members start at once. In other worlds, `start` starts them.
 -- @tparam table spec the arguments of kvserver.world.open, world (its name; default: "sim"), and log (a function that
 -- prints a line; it takes the same arguments as string.format)
 -- @return the cluster
@@ -39,8 +39,8 @@ function M.new(spec)
   return self
 end
 
---- Returns whether this world has a feature, such as "pause" or "net.cut". The option `needs` of kv.scenario lists all
--- features.
+--- Returns whether this world has a feature, such as "pause" or "net.cut". For a list of all features, see the option
+-- `needs` of kv.scenario.
 -- @verb c:can(feature)
 -- @treturn boolean
 -- @treturn ?string the reason if the feature is missing
@@ -73,7 +73,7 @@ end
 
 -- ---- nodes ----
 
---- Starts all members that do not run, and waits until all members are ready, as c:wait_ready does.
+--- Starts all members that are down, and waits until all members are ready, as c:wait_ready does.
 -- @verb c:start{within="10s", wait=true}
 -- @tparam[opt] table options within (the longest time to wait), wait (false: do not wait)
 function Cluster:start(options)
@@ -150,7 +150,8 @@ local function is_among(member, among)
   return false
 end
 
---- Returns the leader with the highest term, and this term; nil if no node leads.
+--- Returns the leader and its term, or nil if no node leads. If several nodes lead, returns the one with the highest
+-- term.
 -- @verb c:leader()
 function Cluster:leader()
   if self.world.leader then
@@ -195,9 +196,9 @@ end
 
 -- ---- waiting ----
 
--- Waits until a condition holds. Fails the scenario after a timeout, or if a node ends by itself. `what` returns a
--- description of the problem.
-function Cluster:await(within, what, condition)
+-- Waits until a condition holds. Fails the scenario after a timeout, or if a node ends by itself. `failure_text`
+-- returns the error message for a timeout.
+function Cluster:await(within, failure_text, condition)
   local ms <const> = texts.ms(within)
   local function check()
     for _, member in ipairs(self.list) do
@@ -206,10 +207,10 @@ function Cluster:await(within, what, condition)
     end
     return condition()
   end
-  return self.world:wait_until(check, ms) or fail("%s within %s", what(), within)
+  return self.world:wait_until(check, ms) or fail("%s within %s", failure_text(), within)
 end
 
---- Waits until there is a leader, and a majority of the members has its term.
+--- Waits until there is a leader, and a majority of the members are in the leader's term.
 -- @verb c:wait_leader{among=, within="10s"}
 -- @tparam[opt] table options among (a list of nodes, one of which must lead), within
 -- @return the leader
@@ -258,8 +259,8 @@ end
 
 --- Waits until nodes have applied a log index.
 -- @verb c:wait_applied{index=, on=, within="30s"}
--- @tparam table options index (default: the highest index that a node has applied at the time of the call), on (a list
--- of nodes; default: all running nodes), within
+-- @tparam table options index (default: the highest index that any node has applied at the time of the call), on (a
+-- list of nodes; default: all running nodes), within
 function Cluster:wait_applied(options)
   options = options or {}
   local index = options.index or 0
@@ -286,7 +287,7 @@ local function have_applied(self, term, index)
   return true
 end
 
---- Waits until there is a leader, and all running nodes have applied its log.
+--- Waits until there is a leader, and all running nodes have applied the leader's log.
 -- @verb c:wait_converged{within="30s"}
 function Cluster:wait_converged(options)
   local within <const> = options and options.within or CONVERGED_WITHIN

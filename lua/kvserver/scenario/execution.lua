@@ -80,8 +80,8 @@ function Run:watch(kind, name, f)
   self.properties[#self.properties + 1] = { kind = kind, name = name, f = f }
 end
 
--- Ends the recording with the verdict. If the scenario has failed, also adds a record of the reason. If the simulator
--- has found a violation, it has already added this record itself.
+-- Ends the recording with the verdict. If the scenario has failed, also adds a record of the reason, unless the
+-- simulator has already recorded a violation.
 local function note_verdict(self, header, result, why)
   local world <const> = self.cluster.world
   if result.verdict == "fail" and not (world.violation and world:violation()) then
@@ -140,12 +140,12 @@ end
 -- @tparam integer how.seed
 -- @tparam string how.directory the directory for the files of the nodes
 -- @tparam boolean how.record whether the world keeps a recording of the run
--- @tparam string how.replay the command that repeats the run
+-- @tparam string how.replay the command that replays the run
 -- @tparam function how.listener called with each line of output: {at =, text =}
 -- @tparam integer how.stop_at the number of the event before which the run stops
--- @tparam function how.on_stop called with the cluster when the run stops before this event
+-- @tparam function how.on_stop called with the cluster when the run stops before the event `stop_at`
 -- @tparam string how.for_time the value of --for
--- @tparam function how.by_hand runs beside f from the beginning, with the same argument (kv.by_hand)
+-- @tparam function how.by_hand runs concurrently with f from the beginning, with the same argument (kv.by_hand)
 -- @treturn table the result:
 --
 --   name, world, seed, replay
@@ -154,8 +154,8 @@ end
 --   lines     the output
 --   history   the operations of all clients
 --   happened  name of a kv.sometimes event -> whether it happened
---   ms        the duration, by the clock of the scenario
---   counts    name -> number: the elected leaders, and the faults of each kind
+--   ms        the duration, measured on the scenario's clock
+--   counts    name -> count, for elected leaders and for each kind of fault
 --   gap_ms    the longest time without a response to a client
 --   events    the number of simulated events (only in sim)
 --   cluster   the cluster, which the caller must destroy

@@ -16,17 +16,18 @@
 --   skipped           in a transaction: true if this operation was not executed, or if it is a get whose result is not
 --                     in the response
 --   saw_any           true for a delete if it is unknown whether the key existed
---   is_prefix, more   for a delete: true if `key` is a prefix; true if some keys with this prefix were left
+--   is_prefix         true for a delete if `key` is a prefix
+--   more              true for a delete of a prefix if some keys with this prefix remain
 --   stale             true for a stale read
 --   outcome           "ok" (a node answered), "fail" (the operation had no effect) or "unknown"
 --   called, returned  when the operation began and ended, in milliseconds of the scenario's clock
 --   node              the node that answered
 --   attempts          for each HTTP request, a table with node, at (milliseconds) and response ("ok", "timeout", ...)
---   op_id             the id of an asynchronous write. The outcome is "unknown" until the client has asked for it
---   batch             the number of an mput, mget, mdelete or transaction, which has several operations
+--   op_id             the id of an asynchronous write. The outcome is "unknown" until client:outcome is called
+--   batch             a number that all operations of the same mput, mget, mdelete or transaction share
 --
--- The field `watches` of the history lists the watches of loads. Each has `prefix`, `after` (the index after which it
--- began) and `events`.
+-- The field `watches` of the history lists the watches that c:load has started. Each has `prefix`, `after` (the index
+-- after which the watch began) and `events`.
 local json = require "kvserver.json"
 local texts = require "kvserver.texts"
 
@@ -83,7 +84,7 @@ function History:batch()
 end
 
 --- Returns the longest time between two successive responses.
--- @tparam table list operations of a history
+-- @tparam table list the operations of a history
 -- @tparam[opt] string kind the kind of operations to consider, such as "put" (default: all)
 -- @treturn ?number milliseconds; nil if there are fewer than two responses
 -- @treturn ?number the time at which this gap began
@@ -168,7 +169,7 @@ function M.sentence(op)
 end
 
 -- Returns the chosen operations, and other operations on the same key between `from` and `to`, sorted by start time. If
--- there are more than OPERATIONS_MAX, leaves out the earliest of the other operations.
+-- the list would exceed OPERATIONS_MAX, omits the earliest operations that were not chosen.
 local function choose(history, key, from, to, chosen)
   local list, has = {}, {}
   for _, op in ipairs(chosen) do
@@ -199,7 +200,7 @@ end
 --- Draws a timeline with operations on one key.
 -- @tparam table history
 -- @tparam table chosen the operations that the timeline must include; the first of them is marked
--- @treturn string lines
+-- @treturn string the lines of the timeline
 function M.draw(history, chosen)
   local from, to = math.huge, -math.huge
   for _, op in ipairs(chosen) do

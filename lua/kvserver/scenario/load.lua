@@ -39,8 +39,8 @@ local function check_mix(mix)
   if sum <= 0 then error("mix: expected frequencies with a sum above 0", 3) end
 end
 
--- One client of the load. `known` maps each key to the last value that this client saw, which is the expected value of
--- its next cas. `versions` maps each key to the last version that it saw (0: the key does not exist).
+-- One client of the load. `known` maps each key to the last value that this client saw. The next cas of the key expects
+-- this value. `versions` maps each key to the last version that the client saw (0: the key does not exist).
 local Worker = {}
 Worker.__index = Worker
 
@@ -119,7 +119,8 @@ function act.update(self)
   if result.outcome == "ok" then self.versions[key] = result.modified end
 end
 
--- Writes several keys if all of them still have the versions that this client saw last; otherwise, reads them.
+-- Writes several keys if all of them still have the versions that this client saw last. If a version differs, reads the
+-- keys instead.
 function act.txn(self)
   local txn = { ["if"] = {}, ["then"] = {}, ["else"] = {} }
   for i, key in ipairs(self:keys()) do
@@ -143,7 +144,8 @@ function act.delete_prefix(self)
   self.client:delete_prefix(self:key())
 end
 
--- Grants a lease if this client has none. Otherwise writes a key with the lease, or renews or releases the lease.
+-- Creates a lease if this client has none. If it has one, chooses at random: writes a key with the lease, renews the
+-- lease, or releases the lease.
 function act.lease(self)
   if not self.lease then
     self.lease = self.client:grant_lease(self.random(TTL_MS_MIN, TTL_MS_MAX)).lease
@@ -181,12 +183,13 @@ end
 --- Starts clients that read and write random keys until load:stop. Each client sends one request at a time.
 -- @verb c:load{clients=8, keys=16, mix={put=5, get=3, cas=2}, async=0, watchers=0, read=, retry=, think="10ms"}
 -- @tparam table cluster
--- @tparam[opt] table options those below, and `read`, `retry` and `timeout` of c:client
+-- @tparam[opt] table options the options below, and the options `read`, `retry` and `timeout` of c:client
 -- @tparam integer options.clients the number of clients
 -- @tparam integer options.keys the number of keys
 -- @tparam table options.mix the relative frequency of put, get, cas, delete, mput, mget, update (a put with if_match),
--- txn, expire (a put with ttl_ms), delete_prefix and lease (grants, renews or releases a lease, or puts a key under it)
--- @tparam integer options.watchers the number of further clients that watch the keys, for check.watches
+-- txn, expire (a put with ttl_ms), delete_prefix and lease (grants, renews or releases a lease, or puts a key with the
+-- lease)
+-- @tparam integer options.watchers the number of additional clients that watch the keys, for check.watches
 -- @tparam number options.async the fraction of put, cas, delete and mput operations that are asynchronous, from 0 to 1
 -- @tparam string options.think the average pause of a client after an operation
 -- @return the load: `history` (of the cluster), `:stop()`, `:stats()`
@@ -225,8 +228,9 @@ function Load:stop()
     #self.history, counts.ok, counts.fail, counts.unknown)
 end
 
---- Returns the number of operations of this load (`operations`, `per_s`), and the numbers of all operations of the
--- cluster's clients, by outcome (`ok`, `fail`, `unknown`) and by kind (`put`, `get`, ...).
+--- Returns statistics. `operations` and `per_s` are the number and the rate of this load's operations. The other fields
+-- count the operations of all clients of the cluster, by outcome (`ok`, `fail`, `unknown`) and by kind (`put`, `get`,
+-- ...).
 -- @verb load:stats()
 -- @treturn table operations, per_s, ok, fail, unknown
 function Load:stats()

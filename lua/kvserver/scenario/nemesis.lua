@@ -1,8 +1,8 @@
 --- Causes random faults in a scenario, until nemesis:stop.
 --
--- The table `faults` has a function for each fault. The function causes the fault, and returns another function,
--- which ends the fault. For a fault that makes a node unavailable, the function also returns this node. The function
--- returns nil if it cannot cause the fault at the moment, or if the fault ends by itself.
+-- The table `faults` has a function for each fault. Such a function causes the fault, and returns:
+--   * a function that ends the fault; or nil if the fault is not possible at the moment, or ends by itself
+--   * the affected node, if the fault makes a node unavailable
 local sim = require "kvserver.sim"
 local texts = require "kvserver.texts"
 
@@ -52,7 +52,7 @@ end
 -- Chooses a node for a fault, and marks the node as disturbed. Returns nil if the undisturbed nodes would no longer be
 -- a majority. With the faults of `mixed`, this rule is ignored with a probability of 1/8.
 local function claim(self)
-  local leader <const> = draw_leader(self) -- draw_leader can wait, so the node states must be read afterwards
+  local leader <const> = draw_leader(self) -- can yield, so it must run before the node states are read
   local nodes <const>, healthy = self.cluster:nodes(), {}
   for _, node in ipairs(nodes) do
     if node:state() == "up" and not self.disturbed[node] then healthy[#healthy + 1] = node end
@@ -132,8 +132,8 @@ end
 
 -- ---- faults of simulated nodes ----
 
---- Converts the faults of individual messages to faults of connections, on which no message is lost, duplicated or
--- reordered. A connection retransmits a lost packet, so a loss becomes a delay.
+--- Converts message faults to connection faults. A connection never loses, duplicates or reorders a message. It
+-- retransmits a lost packet, so a loss becomes a delay.
 -- @tparam table net the argument for the method `net` of a simulated world (see kvserver.sim)
 -- @treturn table the converted argument
 function M.over_connections(net)
@@ -159,7 +159,8 @@ local function later(self, ms, f)
   end)
 end
 
-local LAST_WORK <const> = { "not_begun", "done", "cut_short" } -- how much of the current write to disk survives a crash
+-- What happens to the running disk jobs of a node that crashes.
+local LAST_WORK <const> = { "not_begun", "done", "cut_short" }
 
 -- Kills a node, with or without a power cut. Returns false if the node is already down.
 local function crash(self, node)
@@ -209,13 +210,13 @@ function faults.wipe(self)
   return function() restart(self, node) end, node
 end
 
--- Replaces the disk of a node by an older copy. The other nodes must recognize the copy, and the node must stop. To end
--- the fault, the node gets an empty disk.
+-- Replaces the disk of a node with an older copy. The other nodes must detect the old copy, and the node must stop.
+-- When the fault ends, the node gets an empty disk.
 function faults.old_copy(self)
   local node <const> = claim(self)
   if not node then return nil end
   crash(self, node)
-  self.sim:use_copy(node.number) -- does nothing if the other nodes could not recognize the copy
+  self.sim:use_copy(node.number) -- does nothing if the other nodes would be unable to detect the old copy
   restart(self, node)
   return function()
     if not self.sim:status(node.number).on_copy then return end
@@ -237,13 +238,12 @@ function faults.change_members(self)
     request.op, request.role = "update", role == "reader" and "voter" or "reader"
   end
   local ms <const>, world <const> = self.random(500, 2000), self.cluster.world
-  -- After a timeout, the leader may still make the change within another `ms` milliseconds, because its clock may run
-  -- at half speed.
+  -- After a timeout, the leader may still make the change within another `ms` milliseconds, because the leader's clock
+  -- may run at half speed.
   if not world:operate(leader.id, request, ms) then world:sleep(ms) end
 end
 
--- Kills a node and damages a file on its disk. At the next start, the node must detect the damage, unless it is
--- harmless.
+-- Kills a node and damages a file on its disk. At the next start, the node must detect any damage that is not harmless.
 function faults.bit_rot(self)
   local node <const> = claim(self)
   if not node then return nil end
@@ -272,8 +272,8 @@ end
 
 local FAILING_CALLS <const> = { "sync", "write", "sync_directory", "rename", "read" }
 
--- Lets some disk calls of a node succeed, and then makes a single call, or all further calls, fail. Sometimes, this
--- affects only calls of one kind, such as sync.
+-- Makes the disk of a node fail after a random number of successful calls. Either a single call fails, or all further
+-- calls fail. Sometimes, the fault affects only calls of one kind, such as sync.
 function faults.fail_disk(self)
   local node <const> = claim(self)
   if not node then return nil end
@@ -328,9 +328,11 @@ function faults.late_link(self)
   return reset_net(self)
 end
 
--- Creates two leaders: an old leader keeps its role after the other nodes have elected a new leader, and receives late
--- acknowledgements. To cause this, the clock of the old leader runs slowly, and the clocks of the other nodes run fast.
--- Some disks are slow. Messages from the old leader are blocked, but it still receives messages.
+-- Creates two leaders: an old leader keeps its role after the other nodes have elected a new leader. The old leader
+-- also receives late acknowledgements. The fault has these parts:
+--   * The clock of the old leader runs slowly, and the clocks of the other nodes run fast.
+--   * Some disks are slow.
+--   * Messages from the old leader are blocked, but messages to it still arrive.
 function faults.slow_leader(self)
   local leader <const> = self.cluster:leader()
   if not leader then return nil end
@@ -352,10 +354,11 @@ function faults.slow_leader(self)
   end
 end
 
--- A leader loses the leadership and regains it in a later term. Then it receives delayed replies from its earlier term.
--- To cause this, the leader and one follower, whose replies are delayed, are separated from the other nodes, which
--- elect a new leader. Then the old leader is connected to the other nodes again, and the new leader transfers the
--- leadership to it.
+-- Makes a leader regain the leadership in a later term, and then receive delayed replies from its earlier term:
+--   1. The replies of one follower are delayed.
+--   2. The leader and this follower are separated from the other nodes, which elect a new leader.
+--   3. The old leader is reconnected to those nodes.
+--   4. The new leader transfers the leadership to the old leader.
 function faults.relapse(self)
   local old <const> = self.cluster:leader()
   if not old then return nil end
@@ -380,7 +383,7 @@ function faults.relapse(self)
   set_net(self, self.net)
 end
 
--- For up to 4 s, kills every new leader soon after its election, and restarts it after a short time.
+-- For up to 4 s, kills every new leader soon after its election, and restarts the node after a short time.
 function faults.hunt(self)
   local world <const>, last_term = self.cluster.world, 0
   local deadline <const> = world:now() + self.random(500, 4000)
@@ -468,12 +471,12 @@ end
 -- @tparam string spec.KIND.lasts the average duration of a fault
 -- @tparam boolean spec.kill.keep true: a killed node keeps the data that was not synced to disk
 -- @tparam table spec.partition.kinds a list (default: all of these): "isolate" (one node is separated from the others),
--- "oneway" (one node receives nothing), "halves" (the cluster is divided) and "flaky" (one node has slow links, which
--- lose messages)
+-- "oneway" (one node receives nothing), "halves" (the cluster is divided) and "flaky" (the links from one node are slow
+-- and lose messages)
 -- @tparam table spec.disk.kinds a list: "slow", "full" (default: both)
 -- @tparam string spec.disk.by the longest delay of a sync on a slow disk (default: "50ms")
--- @tparam table spec.mixed only in sim: many more kinds of faults, several at the same time, sometimes at a majority of
--- the nodes. The only option is `every`
+-- @tparam table spec.mixed only in sim: causes many more kinds of faults. Several faults can be active at the same
+-- time, and they sometimes affect a majority of the nodes. The only option is `every`
 -- @return the nemesis: `counts`, `:stop()`
 function M.start(cluster, spec)
   local self = setmetatable({
@@ -514,8 +517,8 @@ local function repair(self)
   end
 end
 
--- Makes all nodes voters. Repeats this until all of them are voters, because an earlier membership change
--- can still take effect.
+-- Turns every node into a voter. Checks the result and retries, because an earlier membership change can still take
+-- effect.
 local function make_all_voters(self)
   local cluster <const>, voters = self.cluster, 0
   if cluster.world.config.command_level then -- upgrades all nodes, because new members must have the current version

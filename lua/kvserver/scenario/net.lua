@@ -56,8 +56,8 @@ end
 
 --- Delays, drops, duplicates or reorders messages from a to b.
 -- @verb c.net:link(a, b, {delay="20ms", jitter="5ms", drop=0.1, dup=0.1, reorder=0.5})
--- @tparam table options delay, jitter (the longest additional random delay), drop, dup, reorder (probabilities from 0
--- to 1)
+-- @tparam table options `delay` is a fixed delay, and `jitter` is the longest additional random delay. `drop`, `dup`
+-- and `reorder` are probabilities from 0 to 1
 function Net:link(from, to, options)
   self.cluster:need "net.link"
   local link, parts = {}, {}
@@ -82,7 +82,8 @@ function Net:drop_next(which)
   self.cluster.log("the next %s from %s to %s is lost", which.type or "message", which.from.id, which.to.id)
 end
 
---- Delays the next message from one node to another (only in sim). Later messages on the same connection wait for it.
+--- Delays the next message from one node to another (only in sim). Later messages on the same connection queue behind
+-- the delayed message.
 -- @verb c.net:delay_next{from=, to=, by="100ms", type=}
 -- @tparam table which from, to (nodes), by (a duration), type (as in c.net:drop_next)
 function Net:delay_next(which)

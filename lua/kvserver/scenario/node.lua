@@ -24,13 +24,13 @@ end
 
 -- ---- starting and stopping ----
 
---- Returns "up", "paused", "down" or "dead" (the node ended by itself). After "dead", also returns the reason.
+--- Returns "up", "paused", "down" or "dead" (the node ended by itself). With "dead", also returns the reason.
 -- @verb n:state()
 function Node:state()
   return self.world:state(self.id)
 end
 
---- Starts the node and waits until it serves. If the node does not start, the scenario fails.
+--- Starts the node and waits until it accepts requests. If the node does not start, the scenario fails.
 -- @verb n:start()
 function Node:start()
   local ok, why = self:try_start()
@@ -39,7 +39,7 @@ end
 
 --- Tries to start the node.
 -- @verb n:try_start()
--- @treturn boolean whether the node serves
+-- @treturn boolean whether the node has started and accepts requests
 -- @treturn ?string the error message
 function Node:try_start()
   self.may_die = nil
@@ -63,7 +63,7 @@ function Node:restart()
   self:start()
 end
 
---- Ends the node at once. Afterwards, `n.last_status` has the last status of the node.
+--- Kills the node. `n.last_status` keeps the last status of the node before the kill.
 -- @verb n:kill{lose_unsynced=false}
 -- @tparam[opt] table options lose_unsynced (true: as in a power cut, data that was not synced to disk is lost)
 function Node:kill(options)
@@ -90,8 +90,8 @@ function Node:resume()
   self.world:resume(self.id)
 end
 
--- Returns whether the cluster keeps its data if this node loses its disk. If the node is a voter, a majority of the
--- voters must be ready without it.
+-- Returns whether the cluster's data survives the loss of this node's disk. If the node is a voter, a majority of the
+-- voters must be ready, not counting this node.
 local function survives_loss(self)
   local members, voters, ready = self.cluster:members(), 0, 0
   if not members or members[self.id] ~= "voter" then return members ~= nil end
@@ -103,7 +103,7 @@ local function survives_loss(self)
 end
 
 --- Deletes the data of a node that is down, as if its disk were lost. If the node is a voter, a majority of the voters
--- must be ready without it. After its next start, the node gets all data from the other nodes.
+-- must be ready, not counting this node. After its next start, the node gets all data from the other nodes.
 -- @verb n:wipe()
 function Node:wipe()
   self.cluster:need "wipe"
@@ -136,8 +136,10 @@ end
 
 -- ---- membership ----
 
--- Changes the membership of the cluster. `next_request(members)` returns the next request for the leader, false to
--- wait, or nil if the change is complete.
+-- Changes the membership of the cluster. `next_request(members)` returns one of:
+--   * the next request for the leader
+--   * false, to wait
+--   * nil, if the change is complete
 local function change_members(self, within, what, next_request)
   local cluster <const>, why = self.cluster, "no leader"
   local function failure_text() return ("%s has not %s (%s)"):format(self.id, what, why) end
@@ -153,7 +155,8 @@ local function change_members(self, within, what, next_request)
   end)
 end
 
---- Makes the node a member of the cluster, and starts it if it is down. Waits until the node has all data and its role.
+--- Starts the node if it is down, and adds it to the cluster. Waits until the node has caught up and has the requested
+-- role.
 -- @verb n:join{role="voter", within="30s"}
 -- @tparam[opt] table options role ("voter", or "reader": a member that never votes), within
 function Node:join(options)
@@ -170,7 +173,7 @@ function Node:join(options)
   if is_new then self.cluster.log("%s has joined as a %s", self.id, role) end
 end
 
---- Removes the node from the cluster, and then stops it. A leader first transfers its leadership.
+--- Removes the node from the cluster, and then stops the node. A leader first transfers its leadership.
 -- @verb n:leave{within="30s"}
 function Node:leave(options)
   change_members(self, options and options.within, "left", function(members)
@@ -276,13 +279,13 @@ function Node:transfer(to)
   return self.world:transfer(self.id, to.id)
 end
 
---- Makes the election timeout of the node end now (only in sim). The node then asks the other nodes for their votes.
+--- Makes the election timeout of the node expire now (only in sim). The node then asks the other nodes for their votes.
 -- They refuse as long as they receive messages from a leader.
 -- @verb n:campaign()
 -- @treturn boolean false if the node leads, or is not running
 function Node:campaign()
   self.cluster:need "campaign"
-  self.cluster.log("the election timeout of %s ends", self.id)
+  self.cluster.log("the election timeout of %s expires", self.id)
   return self.world:campaign(self.id)
 end
 
@@ -299,13 +302,13 @@ local function change(self, feature, name, value, text, ...)
   self.node.world:disk(self.node.id, self.state)
 end
 
---- Makes the disk full.
+--- Simulates a full disk.
 -- @verb n.disk:full()
 function Disk:full()
   change(self, "disk.full", "full", true, "the disk of %s is full")
 end
 
---- Delays every sync by up to this time.
+--- Delays every sync by up to the given duration.
 -- @verb n.disk:slow("80ms")
 function Disk:slow(by)
   change(self, "disk.slow", "slow_ms", texts.ms(by), "the disk of %s delays each sync by up to %s", by)
@@ -333,9 +336,10 @@ function Disk:flip(options)
   local pattern <const> = options and options.file
   local name = self.node.world:flip(self.node.id, pattern)
   if not name then
-    error({ failed = ("%s has no file that matches %s, or is running"):format(self.node.id, pattern or "any name") }, 0)
+    error({ failed = ("expected %s to be down and to have a file that matches %s"):format(self.node.id,
+      pattern or "any name") }, 0)
   end
-  self.node.cluster.log("a bit of %s flips on the disk of %s", name, self.node.id)
+  self.node.cluster.log("one bit is flipped in %s on the disk of %s", name, self.node.id)
   return name
 end
 

@@ -1,5 +1,5 @@
---- Writes the reports of scenarios. Each run has a folder SCENARIO-WORLD-SEED in the folder of `--report`, with these
--- files:
+--- Writes the reports of scenarios. Each run has a folder SCENARIO-WORLD-SEED in the folder that `--report` names, with
+-- these files:
 --
 --   verdict.json     the result of the run
 --   account.txt      the printed lines of the run
@@ -9,8 +9,8 @@
 --   n1.log, ...      the logs of the nodes (only in child)
 --   n1/, ...         the data directories of the nodes (not in sim)
 --
--- The link `latest` refers to the folder of the last run. Without `--report`, runs use a folder below /tmp, which is
--- kept only if the scenario fails or is undecided.
+-- The link `latest` refers to the folder of the last run. Without `--report`, a run uses a temporary folder in /tmp.
+-- This folder is kept only if the scenario fails or is undecided.
 local files = require "kvserver.files"
 local histories = require "kvserver.scenario.history"
 local json = require "kvserver.json"
@@ -77,8 +77,8 @@ local function history_lines(history)
   return lines
 end
 
--- Bundles a module of src/ui/ and all modules that it imports into one module. This works because no two of these files
--- declare the same name at the top level.
+-- Merges a module of src/ui/ and all its imports into a single module. This works because no two of these files declare
+-- the same name at the top level.
 local function bundle(name, seen)
   if seen[name] then return "" end
   seen[name] = true
@@ -101,12 +101,12 @@ local function page(recording)
   return before .. types.base64_encode(ui.compress(recording)) .. after
 end
 
---- Returns a line of output with its time in seconds.
+--- Formats a line of output, with its time in seconds as a prefix.
 function M.line_text(line)
   return ("%10.3f  %s"):format(line.at / 1000, line.text)
 end
 
---- Writes the files of the report. The caller must not have closed the world yet.
+--- Writes the files of the report. Call this function before closing the world.
 -- @tparam ?table folder the result of `open`
 -- @tparam table result the result of the run (see kvserver.scenario.execution)
 function M.write(folder, result)
@@ -127,7 +127,7 @@ function M.write(folder, result)
   write_file(folder.path .. "/report.html", page(recording))
 end
 
---- Removes a temporary folder if the scenario passed or was skipped. The caller must have closed the world.
+--- Removes a temporary folder if the scenario passed or was skipped. Call this function after closing the world.
 function M.close(folder, result)
   if not folder then return end
   folder.is_settled = true

@@ -37,12 +37,12 @@ M.options = {
   { flag = "--seeds", argument = "A..B", parse = M.range,
     help = "Run each scenario with these seeds, until a seed fails; only in sim" },
   { flag = "--jobs", argument = "N", parse = number,
-    help = "Number of seeds that run at the same time (default: one per processor)" },
+    help = "Number of seeds to run in parallel (default: one per processor)" },
   { flag = "--only", argument = "PATTERN", help = "Run only the scenarios whose name matches this Lua pattern" },
   { flag = "--until", argument = "EVENT", parse = number,
     help = "Stop before the event with this number, and open a Lua prompt; only in sim" },
   { flag = "--for", argument = "DURATION", parse = duration_text,
-    help = "Duration of the scenarios that call kv.duration, such as 5m" },
+    help = "Duration, such as 5m, for scenarios that call kv.duration" },
   { flag = "--report", argument = "DIR", completes = "directory",
     help = "Write a report with history, events and logs to DIR" },
   { flag = "--junit", argument = "FILE", completes = "file", help = "Write the results to FILE, as JUnit XML" },
@@ -84,7 +84,7 @@ local function quoted(text)
   return "'" .. text:gsub("'", [['\'']]) .. "'"
 end
 
---- Returns the command line that repeats a run.
+--- Returns the command line that replays a run.
 -- @tparam table options the options of the run, with `file` and `alone` (true: the file has only one scenario)
 -- @tparam table result seed, name
 -- @treturn string
@@ -155,7 +155,7 @@ local function sum_up(results)
   return counts.fail > 0 and 1 or 0
 end
 
---- Runs scenarios. Ends the program if the arguments are wrong.
+--- Runs scenarios. Ends the program if the arguments are invalid.
 -- @tparam table list the declared scenarios: {{name=, options=, f=}, ...}
 -- @tparam {string,...} given the arguments
 -- @treturn integer the exit code: 1 if a scenario failed, otherwise 0

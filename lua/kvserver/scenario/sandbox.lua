@@ -13,14 +13,14 @@
 --   * tostring, print and string.format show object numbers instead of addresses.
 --
 -- Objects are numbered from 1. A thread gets its number when it is created, a table when it gets a metatable. Functions
--- and other tables get their number when they are first printed or used as a key in a loop. So the order of two such
--- objects is not deterministic if the same loop finds both for the first time.
+-- and other tables get their number when they are first printed or used as a key in a loop. So if two such objects get
+-- their numbers in the same loop, their order is not deterministic.
 --
 -- In the sandbox, a loop with pairs takes 1.5 times as long for an array, 4 times as long for a few named fields, and
 -- up to 30 times as long for other tables.
 --
--- Code that has stored the original functions in local variables is not affected. After `leave`, stored replacements
--- behave like the original functions.
+-- Code that has stored the original functions in local variables is not affected. If code has stored the replacements,
+-- then after `leave` they behave like the original functions.
 local sim = require "kvserver.sim"
 
 local M = {}
@@ -38,7 +38,7 @@ local rawget <const>, select <const>, type <const> = rawget, select, type
 local getmetatable <const> = debug.getmetatable -- unlike the global function, this one ignores __metatable
 local quick_walk <const> = sim.walk
 
-local current -- the state of the sandbox; nil if it is not active
+local current -- the state of the sandbox; nil if the sandbox is not active
 
 -- ---- errors ----
 
@@ -164,8 +164,8 @@ local function add(list, key)
   return list
 end
 
--- Returns the keys of a table in their fixed order, as a number n and a list. The first keys are the integers 1 to n,
--- and the list contains the remaining keys.
+-- Returns a number n and a list, which describe the fixed order of a table's keys: first the integers 1 to n, then the
+-- keys in the list.
 local function keys_of(walked)
   local count, numbers, strings, others = 0, NOTHING, NOTHING, NOTHING
   for key in next, walked do
@@ -254,9 +254,9 @@ local function new_walk(walked)
   return walk
 end
 
--- Returns the stored order of a table, and the position of `key` in it. If another loop has begun since the order was
--- stored, sorts the keys again, because there may be new keys. If the new order does not contain `key`, returns the
--- position of the last key that sorts before it.
+-- Returns the stored order of a table's keys, and the position of `key` in this order. If another loop has begun since
+-- the order was stored, sorts the keys again, because there may be new keys. If the new order does not contain `key`,
+-- returns the position of the last key that sorts before `key`.
 local function walk_after(walked, key)
   local walk = current.walks[walked]
   local position = walk and walk.positions[key]
@@ -371,7 +371,7 @@ function M.leave()
   current = nil
 end
 
---- Calls a function with the original global functions. Afterwards, restores the replacements.
+--- Calls a function with the original global functions. Restores the replacements when the function returns.
 -- @tparam function f may yield
 -- @param ... the arguments of f
 -- @return the results of f

@@ -5,8 +5,8 @@
 --     tasks:run(function() ... tasks:wait { at = now_ms() + 1000 } ... end)
 --
 -- The order of execution is deterministic: each task runs until it waits, and tasks run in the order in which they
--- became ready. `wait` can also be called outside a task, or in another coroutine inside a task. Then it runs the other
--- tasks and advances the clock itself.
+-- became ready. `wait` can also be called outside a task, or in another coroutine inside a task. In these cases, `wait`
+-- itself runs the other tasks and advances the clock.
 local M = {}
 
 -- A binary heap. Item `a` comes before item `b` if `heap.before(a, b)` returns true.
@@ -26,8 +26,8 @@ function Heap:push(item)
   self[at] = item
 end
 
--- Returns the index of the child of `at` that comes first; nil if `at` has no child.
-local function first_below(self, at)
+-- Returns the index of the smaller child of the item at index `at`, or nil if the item has no child.
+local function smaller_child(self, at)
   local left <const>, right <const> = 2 * at, 2 * at + 1
   if self[right] and self.before(self[right], self[left]) then return right end
   return self[left] and left
@@ -36,10 +36,10 @@ end
 function Heap:pop()
   local first <const>, last <const> = self[1], table.remove(self)
   if first == last then return first end
-  local at, below = 1, first_below(self, 1)
+  local at, below = 1, smaller_child(self, 1)
   while below and self.before(self[below], last) do
     self[at] = self[below]
-    at, below = below, first_below(self, below)
+    at, below = below, smaller_child(self, below)
   end
   self[at] = last
   return first
@@ -60,8 +60,12 @@ local STEP_MS <const> = 1000 -- maximum time by which the clock advances in one 
 -- @tparam table spec
 -- @tparam function spec.now returns the time in milliseconds
 -- @tparam function spec.advance advances the clock by the given number of milliseconds, or until a request ends.
--- Returns true; or nil and why the simulation has ended; or false and "stopped"
--- @tparam function spec.ended returns the keys of the requests that have ended since its last call
+-- It returns:
+--
+--   * true, if the simulation continues
+--   * nil and the reason, if the simulation has ended
+--   * false and "stopped", if the simulation has stopped before an event
+-- @tparam function spec.ended returns the keys of the requests that have ended since the previous call
 -- @tparam function spec.on_stop called when `advance` returns "stopped"
 -- @return the object. The caller can set the field `failure`: an error that the main task raises at its next wait
 function M.new(spec)
@@ -83,7 +87,7 @@ local function settle(self, wait, value)
   if wait.task then self.ready[#self.ready + 1] = wait.task end
 end
 
--- Registers a wait. A wait for a task that has already ended is over at once.
+-- Registers a wait. If the awaited task has already ended, the wait ends at once.
 local function begin(self, wait)
   self.waits_count = self.waits_count + 1
   wait.number = self.waits_count
@@ -187,9 +191,10 @@ local function run_ready(self)
   end
 end
 
--- Advances the clock to the next moment for which a task waits, but not by more than STEP_MS. If the simulation stops
--- before this target time, the next call keeps the target, unless the earliest wake-up time has changed. So a stop does
--- not affect the times at which the tasks run.
+-- Advances the clock to the earliest wake-up time of a task, but by at most STEP_MS.
+--
+-- A stop of the simulation must not affect the times at which the tasks run. So after a stop, the next call continues
+-- to the same target time, unless the earliest wake-up time has changed.
 local function advance(self)
   local moment <const>, now <const>, stopped <const> = next_moment(self), self.now(), self.stopped
   self.stopped = nil
@@ -219,7 +224,11 @@ local function drive(self, wait)
 end
 
 --- Waits until one of the events in `wait` happens.
--- @tparam table wait `at` (a time in milliseconds), `key` (of a request that ends), `ended` (a task that ends)
+-- @tparam table wait has any of these fields:
+--
+--   * at: the time to wait for, in milliseconds
+--   * key: the key of the request to wait for
+--   * ended: the task to wait for
 -- @treturn ?boolean true if the request has ended
 function Virtual:wait(wait)
   begin(self, wait)
@@ -236,7 +245,7 @@ function Virtual:wait(wait)
 end
 
 --- Ends a wait before its event happens.
--- @tparam table wait the argument of `wait`
+-- @tparam table wait the table that was passed to Virtual:wait
 function Virtual:settle(wait)
   settle(self, wait)
 end

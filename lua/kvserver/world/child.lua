@@ -36,7 +36,7 @@ local function flags_of(self, id)
   return list
 end
 
---- Opens a world. No node runs yet.
+--- Opens a world. Does not start any node.
 -- @tparam table spec the argument of kvserver.world.open
 -- @return the world
 function M.open(spec)
@@ -48,7 +48,7 @@ function M.open(spec)
   self.admins = {}    -- id -> kvserver.admin_client
   self.serves = {}    -- id -> true while the node is expected to serve
   self.paused = {}    -- id -> true
-  self.log_start = {} -- id -> the length of the log file at the last start of the node
+  self.log_start = {} -- id -> the size that the log file had when the node last started
   self.cluster = cluster.start {
     size = spec.nodes, founders = spec.founders, host = host, first_port = FIRST_PORT,
     data = not self.config.memory and self.directory or nil,
@@ -76,7 +76,8 @@ local function log_bytes(self, id)
   return status and status.size or 0
 end
 
--- Returns why the node ended: the last line of its log if that line is an error message, otherwise the last few lines.
+-- Returns why the node ended. If its log ends with an error message, returns this message. If not, returns the last
+-- few lines of the log.
 local function final_message(self, id)
   local lines = {}
   for line in read_log(self, id, self.log_start[id]):gmatch "[^\n]+" do lines[#lines + 1] = line end
@@ -95,7 +96,7 @@ end
 -- ---- admin sockets ----
 
 -- Sends a command to the admin socket of a node. Returns nil and an error message if the command fails, or if the node
--- ends. If there is no connection to a running node, the scenario fails.
+-- ends. If the node keeps running but its socket is unreachable, the scenario fails.
 local function ask(self, id, ...)
   local client, why = self.admins[id], nil
   if not client then
@@ -140,7 +141,7 @@ function World:launch(id)
     return true
   end
   local why <const> = child.exit_status and how_it_ended(self, id)
-    or ("the node did not begin to serve within %d ms"):format(START_MS)
+    or ("the node did not start serving within %d ms"):format(START_MS)
   self:destroy(id, {})
   return false, why
 end
@@ -166,7 +167,7 @@ function World:halt(id)
     error({ failed = ("%s did not stop within %d ms"):format(id, END_MS) }, 0)
   end
   if ended.code == 0 and ended.signal == 0 then return forget(self, id) end
-  self.serves[id] = true -- the node failed while it stopped, so state() must return "dead"
+  self.serves[id] = true -- the node failed during its shutdown, so state() must return "dead"
 end
 
 -- Simulates a power cut: the node undoes all changes that were not synced, and kills itself.

@@ -1,5 +1,5 @@
---- Stores the active network and disk faults of real nodes, and sends them to the nodes. After a restart, a node gets
--- its faults again. The node that sends messages on a link applies the faults of the link.
+--- Stores the active network and disk faults of real nodes, and sends them to the nodes. When a node restarts, its
+-- faults are sent to it again. The faults of a link are applied by the sending node.
 local files = require "kvserver.files"
 
 local M = {}
@@ -8,8 +8,8 @@ local Faults = {}
 Faults.__index = Faults
 
 --- Creates a table of active faults, which is empty at first.
--- @tparam function send (id, name, ...) sends a fault command to a node, if the node runs. Names and arguments are
--- those of kvserver.server, without the prefix "fault_"
+-- @tparam function send (id, name, ...) sends a fault command to a node, if the node is running. The command stands for
+-- the method `fault_NAME` of kvserver.server, and has the same arguments
 -- @return the table
 function M.new(send)
   return setmetatable({ send = send, links = {}, disks = {} }, Faults)
@@ -51,23 +51,23 @@ function Faults:reconnect(from, to)
   send_link(self, from, to)
 end
 
---- Sets the faults of the messages from one node to another.
+--- Sets the faults of the link from one node to another.
 -- @tparam string from
 -- @tparam string to
--- @tparam ?table options delay, jitter (milliseconds), drop, dup, reorder (probabilities); nil: no faults
+-- @tparam ?table options delay and jitter in milliseconds; drop, dup and reorder as probabilities. nil means no faults
 function Faults:link(from, to, options)
   direction(self, from, to).options = options or {}
   send_link(self, from, to)
 end
 
---- Drops the next message from one node to another. If `from` does not run, drops the first such message after its
--- start.
+--- Drops the next message from one node to another. If `from` is down, drops the first such message after `from`
+-- has started.
 -- @tparam string from
 -- @tparam string to
 -- @tparam ?string kind the type of the message, such as "append"; nil: any message
--- @tparam boolean runs whether `from` runs
-function Faults:drop_next(from, to, kind, runs)
-  if runs then return self.send(from, "drop_next", to, kind or "any", 1) end
+-- @tparam boolean is_running whether `from` is running
+function Faults:drop_next(from, to, kind, is_running)
+  if is_running then return self.send(from, "drop_next", to, kind or "any", 1) end
   table.insert(direction(self, from, to).drops, kind or "any")
 end
 
@@ -83,7 +83,7 @@ end
 
 --- Sets the faults of a disk.
 -- @tparam string id
--- @tparam table state full, slow_ms, fail_sync, torn_next; a missing field ends this fault
+-- @tparam table state the fields full, slow_ms, fail_sync and torn_next. If a field is missing, its fault ends
 function Faults:disk(id, state)
   local copy = {}
   for name, value in pairs(state) do copy[name] = value end
@@ -92,7 +92,7 @@ function Faults:disk(id, state)
   self.send(id, "disk", copy)
 end
 
---- Removes the fault torn_next, which only affects one power cut.
+--- Removes the fault torn_next, which applies to only one power cut.
 function Faults:torn(id)
   if self.disks[id] then self.disks[id].torn_next = nil end
 end
@@ -114,7 +114,7 @@ end
 local BLOCK_BYTES <const> = 65536
 local BITS <const> = 8
 
--- Returns the size of a file without the zeros at its end, which are preallocated space.
+-- Returns the size of a file, not counting the trailing zeros (preallocated space).
 local function used_bytes(file)
   local size = file:seek "end"
   while size > 0 do

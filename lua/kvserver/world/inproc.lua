@@ -16,13 +16,13 @@ local FIRST_PORT <const> = 7001
 local POLL_MS <const> = 5
 local GRACE_MS <const> = 2000 -- time limit for a stopping node to answer its pending requests
 local STOP_MS <const> = 10000
-local LOG_LEVEL <const> = "error" -- log level of the nodes; lines of lower levels would mix with the scenario's output
+local LOG_LEVEL <const> = "error" -- at a more verbose level, the nodes' log would clutter the scenario's output
 
 local MISSING <const> = {
   pause = "the nodes share a process", log = "the nodes share one log", clock = "the nodes share a clock",
 }
 
---- Opens a world. No node runs yet.
+--- Opens a world. Does not start any node.
 -- @tparam table spec the argument of kvserver.world.open
 -- @return the world
 function M.open(spec)

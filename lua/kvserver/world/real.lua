@@ -1,8 +1,12 @@
 --- The base class of the worlds inproc and child, whose nodes use real time, HTTP and files.
 --
--- inproc and child add the functions that depend on how a node runs: `launch(id)` (starts a node; returns whether it
--- serves, and if not, why), `state`, `halt(id)` (stops a node cleanly), `destroy(id, how)` (ends a node at once),
--- `send_fault(id, name, ...)` (sends a fault command), `raft_log`, `transfer` and `close`.
+-- inproc and child add the functions that depend on how a node runs:
+--
+--   * launch(id): starts a node. Returns true if the node is serving; or false and the reason
+--   * halt(id): stops a node cleanly
+--   * destroy(id, how): ends a node at once
+--   * send_fault(id, name, ...): sends a fault command
+--   * state, raft_log, transfer and close
 local config = require "kvserver.config"
 local faults = require "kvserver.world.faults"
 local files = require "kvserver.files"
@@ -17,8 +21,8 @@ local M = {}
 
 -- Size of a log segment; smaller than the default, because each node preallocates a segment.
 local SEGMENT_BYTES <const> = 4 << 20
-local READY_MS <const> = 1000 -- timeout of GET /readyz
-local FLIP_SEED <const> = 11 -- offset that is added to the seed of the world to give `flip` its own random numbers
+local READYZ_TIMEOUT_MS <const> = 1000
+local FLIP_SEED_OFFSET <const> = 11 -- gives `flip` its own sequence of random numbers
 local GIVEN_BY_WORLD <const> = {
   id = true, listen = true, peers = true, data = true, enable_faults = true, admin_socket = true,
 }
@@ -51,12 +55,12 @@ local function check_config(given)
   return checked
 end
 
---- Creates the object of a world.
+--- Creates a world object.
 -- @tparam table class the class of the world, which inherits from World
 -- @tparam table spec the argument of kvserver.world.open
--- @tparam table own
+-- @tparam table own the settings that are specific to the class
 -- @tparam string own.name the name of the world
--- @tparam string own.host the address of all nodes
+-- @tparam string own.host the address on which all nodes listen
 -- @tparam integer own.first_port the port of the first node
 -- @tparam integer own.poll_ms the time between two checks of a condition
 -- @tparam table own.missing the features that this world lacks: name -> reason
@@ -74,7 +78,7 @@ function M.open(class, spec, own)
     if i <= (spec.founders or spec.nodes) then self.founders[id] = self.addresses[id] end
   end
   self.directory, self.is_temporary = spec.directory or files.make_temporary "world", not spec.directory
-  self.random = sim.prng(self.seed + FLIP_SEED)
+  self.random = sim.prng(self.seed + FLIP_SEED_OFFSET)
   self.requests = requests.new(self.addresses)
   self.faults = faults.new(function(...) self:pass_on(...) end)
   return self
@@ -185,7 +189,7 @@ function World:pass_on_queued(id)
   for _, what in ipairs(list) do self:send_fault(id, table.unpack(what, 1, what.n)) end
 end
 
---- Returns the body of GET /status, and adds the field `starts`: how often this world has started the node.
+--- Returns the response to GET /status. An added field, `starts`, counts how many times the node has been started.
 function World:status(id)
   if self:state(id) ~= "up" then return nil end
   local starts <const> = self.starts[id]
@@ -196,11 +200,11 @@ end
 
 function World:ready(id)
   if self:state(id) ~= "up" then return false end
-  local response <const> = self:http(id, "GET", "/readyz", { timeout_ms = READY_MS })
+  local response <const> = self:http(id, "GET", "/readyz", { timeout_ms = READYZ_TIMEOUT_MS })
   return response ~= nil and response.status == 200
 end
 
---- Returns the members according to the leader.
+--- Returns the members of the cluster, as the leader reports them.
 -- @treturn ?table id -> "voter", "learner" or "reader"; nil if no leader responds
 function World:members()
   for _, id in ipairs(self.ids) do

@@ -14,7 +14,8 @@ Requests.__index = Requests
 function M.new(addresses)
   return setmetatable({
     addresses = addresses,
-    views = {},   -- id -> a client for GET /status and GET /cluster, so that they do not wait for other requests
+    -- id -> a separate client, so that GET /status and GET /cluster do not wait for other requests
+    status_clients = {},
     clients = {}, -- id -> client_id or task -> a client for all other requests
   }, Requests)
 end
@@ -24,7 +25,7 @@ local function connect(self, id, options)
   return client.connect("http://" .. self.addresses[id], options)
 end
 
--- Returns the kvserver.client that sends requests to the node `id`. `who` is the client_id or the task that needs it.
+-- Returns the kvserver.client that sends requests to the node `id`. `who` is the sender: a client_id or a task.
 -- Each client_id and each task has its own connection, because requests on the same connection wait for each other.
 local function client_of(self, id, who)
   local of_node = self.clients[id]
@@ -36,9 +37,9 @@ local function client_of(self, id, who)
   return of_node[who]
 end
 
-local function view_of(self, id)
-  self.views[id] = self.views[id] or connect(self, id, { timeout_ms = STATUS_MS })
-  return self.views[id]
+local function status_client_of(self, id)
+  self.status_clients[id] = self.status_clients[id] or connect(self, id, { timeout_ms = STATUS_MS })
+  return self.status_clients[id]
 end
 
 local verbs = {}
@@ -124,14 +125,14 @@ local NO_RESPONSE <const> = { connect = true, timeout = true, closed = true }
 -- @tparam string id the id of the node
 -- @tparam table op the field `op` is the name of the request. The other fields are its arguments:
 --
---   * get, put, cas, delete, mget, mput, mdelete, txn: the fields of the HTTP API, also client_id, seq, mode, read and
---     min_index; for put also if_match and if_none_match, for delete if_match
+--   * get, put, cas, delete, mget, mput, mdelete, txn: the fields of the HTTP API, and client_id, seq, mode, read and
+--     min_index. put also takes if_match and if_none_match. delete also takes if_match
 --   * delete_prefix: prefix, limit
 --   * lease (creates a lease): ttl_ms
 --   * renew, release: lease
---   * watch: key or prefix, after, wait_ms (the longest time to wait for changes; `timeout_ms` includes it)
+--   * watch: key or prefix, after, wait_ms (the longest time to wait for changes, which is part of `timeout_ms`)
 --   * operation (asks for the outcome of an asynchronous write): op_id
---   * add, update, remove (changes a member): node (the id of the member), role
+--   * add, update, remove (membership changes): node (the id of the member), role
 -- @tparam number timeout_ms
 -- @treturn ?table the response, as kvserver.client returns it; or nil and "connect", "timeout" or "closed"
 function Requests:operate(id, op, timeout_ms)
@@ -141,20 +142,20 @@ function Requests:operate(id, op, timeout_ms)
     min_index = op.min_index,
   }, self.addresses)
   if not response and not NO_RESPONSE[kind] then
-    error({ failed = ("%s sent no valid response to a %s: %s, %s"):format(id, op.op, kind, text) }, 0)
+    error({ failed = ("%s sent an invalid response to the request %s: %s, %s"):format(id, op.op, kind, text) }, 0)
   end
   return response, kind
 end
 
---- Returns the body of GET /status, or nil if the node does not respond.
+--- Returns the response to GET /status, or nil if the node does not respond.
 function Requests:status(id)
-  local status <const> = view_of(self, id):status()
+  local status <const> = status_client_of(self, id):status()
   return status and status.ok ~= false and status or nil
 end
 
 --- Sends GET /cluster. Returns a table id -> role, or nil if the node does not respond or knows no leader.
 function Requests:members(id)
-  local cluster <const> = view_of(self, id):cluster()
+  local cluster <const> = status_client_of(self, id):cluster()
   if not cluster or not cluster.ok or cluster.leader_id == "" then return nil end
   local roles = {}
   for _, member in ipairs(cluster.members) do roles[member.id] = member.role end
@@ -175,11 +176,11 @@ function Requests:http(id, method, path, options)
 end
 
 function Requests:close()
-  for _, c in pairs(self.views) do c:close() end
+  for _, c in pairs(self.status_clients) do c:close() end
   for _, of_node in pairs(self.clients) do
     for _, c in pairs(of_node) do c:close() end
   end
-  self.views, self.clients = {}, {}
+  self.status_clients, self.clients = {}, {}
 end
 
 return M

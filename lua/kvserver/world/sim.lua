@@ -18,11 +18,11 @@ local CONFIG <const> = {
 local NET <const> = { delay = "delay_us", jitter = "jitter_us", drop = "loss", dup = "duplicate", reorder = "reorder" }
 local US_PER_MS <const> = 1000
 local POLL_MS <const> = 1
-local WATCH_MS <const> = 10 -- polling interval of a watch
+local WATCH_POLL_MS <const> = 10
 local TRACE_RECORDS <const> = 4096
-local TRANSFER_MS <const> = 600 -- timeout for transferring the leadership: the longest election timeout
--- Ratio of the snapshot threshold to the number of entries that the log keeps after a snapshot, as in real nodes.
-local TAIL_SHARE <const> = 10
+local TRANSFER_TIMEOUT_MS <const> = 600 -- equals the maximum election timeout
+-- After a snapshot, the log keeps snapshot_threshold // TAIL_DIVISOR entries, as in real nodes.
+local TAIL_DIVISOR <const> = 10
 
 local SUPPORTED <const> = {
   lose_unsynced = true, pause = true, wipe = true, clock = true, ["net.cut"] = true, ["net.link"] = true,
@@ -44,7 +44,7 @@ local function world_config(spec)
       config.election_min_ms, config.election_max_ms = math.tointeger(min), math.tointeger(max)
     end
   end
-  config.snapshot_tail = config.snapshot_threshold and config.snapshot_threshold // TAIL_SHARE
+  config.snapshot_tail = config.snapshot_threshold and config.snapshot_threshold // TAIL_DIVISOR
   return config
 end
 
@@ -62,7 +62,7 @@ end
 -- @tparam table spec the argument of kvserver.world.open
 -- @return the world
 function M.open(spec)
-  log.configure("none", "logfmt") -- turns the log off, because its timestamps would be real time
+  log.configure("none", "logfmt") -- turns the log off, because its timestamps would be in real time
   local config <const> = spec.sim or world_config(spec)
   local self = setmetatable({
     name = "sim", virtual = true, seed = spec.seed, ids = {}, numbers = {}, torn = {}, starts = {}, stops = {},
@@ -108,7 +108,7 @@ function World:sleep(ms)
   self.tasks:wait { at = self:now() + ms }
 end
 
--- Waits until a condition holds, but not longer than `ms`. Checks the condition every millisecond. The condition may
+-- Waits at most `ms` milliseconds for a condition to hold. Checks the condition every millisecond. The condition may
 -- call functions that wait.
 function World:wait_until(condition, ms)
   local deadline <const> = self:now() + ms
@@ -133,7 +133,7 @@ function World:events()
 end
 
 --- Stops the simulation before an event, and calls a function.
--- @tparam integer event the number of the event; if it has already happened, the simulation stops before the next event
+-- @tparam integer event the number of the event. If this event is in the past, the simulation stops before the next one
 -- @tparam function f
 function World:stop_at(event, f)
   local place = #self.stops + 1
@@ -150,9 +150,8 @@ function World:wait_event(event)
   self.tasks:wait(wait)
 end
 
---- Runs events of a stopped simulation, and the tasks that wait for them. Ends early if the scenario ends.
--- @tparam function is_done a function that is called before each event, with the number of events so far; it returns
--- true to stop the simulation
+--- Continues a stopped simulation, including its tasks, until `is_done` returns true or the scenario ends.
+-- @tparam function is_done called before each event, with the number of events so far
 -- @tparam[opt] integer event the number of the event after which `is_done` is first called (default: the latest event)
 function World:run_until(is_done, event)
   local wait = { ended = self.tasks.main }
@@ -174,7 +173,7 @@ end
 --- Runs the next events of a stopped simulation.
 -- @tparam integer count the number of events
 -- @treturn integer how many events ran
--- @treturn ?string the violated guarantee of Raft, if any
+-- @treturn ?string the Raft guarantee that was violated, if any
 function World:step(count)
   local before <const> = self:events()
   self:run_until(function() return true end, before + count)
@@ -191,7 +190,7 @@ function World:start(id)
   return ok, why and why:match "^refused: (.*)"
 end
 
--- Returns the id of the node with the longest log, ignoring the node `id`. Returns nil if no other node is up.
+-- Among the nodes other than `id`, returns the id of the one with the longest log. Returns nil if none of them is up.
 local function successor(self, id)
   local best
   for _, other in ipairs(self.ids) do
@@ -209,7 +208,7 @@ function World:stop(id)
   end
   local next_leader <const> = leads() and successor(self, id)
   if next_leader and self:transfer(id, next_leader) then
-    self:wait_until(function() return not leads() end, TRANSFER_MS)
+    self:wait_until(function() return not leads() end, TRANSFER_TIMEOUT_MS)
   end
   self.inner:kill(self.numbers[id], "done")
 end
@@ -254,9 +253,9 @@ function World:status(id)
   return status
 end
 
---- Returns whether a real node would respond to `GET /readyz` with 200: it has caught up, and knows a leader.
+--- Returns whether the node has caught up and knows a leader. In this state, a real node answers GET /readyz with 200.
 function World:ready(id)
-  if not self.inner:leader() then return false end -- skips the slower check until the first election
+  if not self.inner:leader() then return false end -- avoids the slower check below while there is no leader
   local status <const> = self:status(id)
   return status ~= nil and not status.not_ready and status.leader_hint.leader_id ~= ""
 end
@@ -265,7 +264,7 @@ function World:raft_log(id, from, to)
   return self.inner:raft_log(self.numbers[id], from, to)
 end
 
---- Makes the election timeout of a node end now. Returns false if the node is the leader, or is not up.
+--- Makes the election timeout of a node expire now. Returns false if the node is the leader, or is not up.
 function World:campaign(id)
   return self.inner:campaign(self.numbers[id])
 end
@@ -290,7 +289,7 @@ local function by_key(keys, list)
   return values
 end
 
--- Adds the conditions of a put or delete, under the names that src/script/lua_command.h expects.
+-- Adds the conditions of a put or delete to `request`, with the field names that src/script/lua_command.h expects.
 local function add_condition(request, op)
   request.if_exists = op.if_match == "*" or nil
   request.if_modified = op.if_none_match and 0 or op.if_match ~= "*" and op.if_match or nil
@@ -310,8 +309,7 @@ local function submit(self, id, op, timeout_ms)
   return response
 end
 
--- Waits for changes of keys. Repeats the request until there are changes, because a simulated node responds at once
--- even if there are none.
+-- Waits for changes to keys. Polls the node, because a simulated node responds at once even if nothing has changed.
 local function await_changes(self, id, op, timeout_ms)
   local deadline <const> = self:now() + op.wait_ms
   local request <const> = { op = "watch", key = op.key, prefix = op.prefix, after = op.after }
@@ -319,11 +317,11 @@ local function await_changes(self, id, op, timeout_ms)
     local response <const>, why = submit(self, id, request, math.max(1, timeout_ms - op.wait_ms))
     if not response or not response.ok or #response.events > 0 or self:now() >= deadline then return response, why end
     request.after = response.index
-    self:sleep(math.min(WATCH_MS, deadline - self:now()))
+    self:sleep(math.min(WATCH_POLL_MS, deadline - self:now()))
   end
 end
 
---- Sends a request to a node, without retries. Arguments and results are those of kvserver.world.requests.
+--- Sends a request to a node, without retries. See `operate` in kvserver.world.requests for the arguments and results.
 function World:operate(id, op, timeout_ms)
   return (op.op == "watch" and await_changes or submit)(self, id, op, timeout_ms)
 end
@@ -403,7 +401,7 @@ end
 
 --- Returns the recording of the run. If the run is very long, the oldest records are missing.
 -- @tparam[opt] integer after the number of bytes to skip at the start of the recording
--- @treturn string one record per line, as src/ui/README.md describes them
+-- @treturn string one record per line, in the format that src/ui/README.md describes
 -- @treturn integer the size of the whole recording, in bytes
 function World:recording(after)
   return self.inner:recording(after)
@@ -413,7 +411,7 @@ function World:digest()
   return self.inner:digest()
 end
 
---- Returns the violated guarantee of Raft, or nil. The simulation checks all guarantees after every event.
+--- Returns the Raft guarantee that was violated, or nil. The simulation checks all guarantees after every event.
 function World:violation()
   return self.inner:violation()
 end

@@ -8,8 +8,8 @@ local uv = require "luv"
 local M = {}
 
 local NS_PER_MS <const> = 1e6
--- Maximum time to wait for a cancelled main task to end. The end can be delayed if the task waits in another coroutine.
-local UNWIND_MS <const> = 1000
+-- A cancelled main task may not end at once if it is waiting in a nested coroutine.
+local CANCEL_TIMEOUT_MS <const> = 1000
 
 local Tasks = {}
 Tasks.__index = Tasks
@@ -30,8 +30,8 @@ function Tasks:now()
   return (uv.hrtime() - self.began) / NS_PER_MS
 end
 
--- Waits for `ms`. In the main task, raises an error as soon as the scenario has failed. Other tasks get no error,
--- because they are cancelled after the failure.
+-- Sleeps for `ms` milliseconds. In the main task, raises an error as soon as the scenario has failed. Other tasks get
+-- no error, because they are cancelled after the failure.
 local function pause(self, ms)
   if self.background[coroutine.running()] then return task.sleep(ms) end
   if self.failed:wait(ms) then error(self.failure, 0) end
@@ -119,7 +119,7 @@ function Tasks:run(f)
   local main <const> = task.spawn(run_main, self.over, f)
   local _, ok, why, trace = self.over:wait()
   main:cancel()
-  task.wait_until(function() return main:status() ~= "running" end, UNWIND_MS)
+  task.wait_until(function() return main:status() ~= "running" end, CANCEL_TIMEOUT_MS)
   self.over = nil
   self:close()
   return ok, why, trace

@@ -3,8 +3,8 @@
 local raft = require "native.raft"
 local cluster = require "spec.support.raft_cluster"
 
--- Returns the core of a leader of term 2. Its log has the terms 1 1 2 2, and entry 3 is its no-op. The entries 3 and 4
--- are not on its disk yet.
+-- Returns the Raft core of a leader in term 2. The log has the terms 1 1 2 2, and entry 3 is the leader's no-op. The
+-- entries 3 and 4 are not on disk yet.
 local function new_leader(nodes)
   local core = raft.core { nodes = nodes, self = 1, log = { 1, 1 }, hard_state = { term = 1 }, now = 0 }
   core:step { type = "timeout", now = 1000 }
@@ -27,15 +27,15 @@ local function ack(core, peer, match_index, fields)
   return core:step { type = "message", message = message }
 end
 
--- Completes the leader's disk writes up to the entry `index`, which is 2 to 4. In a cluster of one, the vote and the
+-- Completes the leader's disk writes up to the entry `index` (2, 3 or 4). In a cluster of one, the vote and the
 -- no-op are one disk write.
 local function own_disk(core, nodes, index)
   local syncs = nodes == 1 and { [2] = 0, [3] = 1, [4] = 2 } or { [2] = 1, [3] = 2, [4] = 3 }
   return core:step { type = "synced", sync = syncs[index], index = index }
 end
 
--- Returns the expected commit index (thesis 3.6.2): the largest index of the leader's own term that a majority holds,
--- or 0. The leader's entries of its own term are 3 and 4.
+-- Returns the expected commit index (thesis 3.6.2). Only the entries 3 and 4 are of the leader's own term. The result
+-- is the highest of these indices that a majority holds, or 0 if a majority holds neither.
 local function expected_commit_index(match_indices)
   for index = 4, 3, -1 do
     local holders = 0
@@ -62,7 +62,7 @@ end
 
 describe("commitment", function()
   for nodes = 1, 5 do
-    it(("needs an entry of the leader's own term at a majority of %d nodes"):format(nodes), function()
+    it(("needs an entry of the leader's own term on a majority of %d nodes"):format(nodes), function()
       for_all_match_indices(nodes, function(match_indices)
         local core = new_leader(nodes)
         local output = own_disk(core, nodes, match_indices[1])
@@ -98,7 +98,7 @@ describe("commitment", function()
     assert.equal(4, core:state().peers[2].match_index)
   end)
 
-  it("ignores an acknowledgement beyond the end of the leader's log", function()
+  it("ignores an acknowledgement of an index beyond the end of the leader's log", function()
     local core = new_leader(3)
     own_disk(core, 3, 4)
     assert.equal(0, ack(core, 2, 5).commit_index)
@@ -163,7 +163,7 @@ describe("commitment", function()
     end)
   end)
 
-  it("is final when the leader changes, and when the old leader returns", function()
+  it("is not undone by a change of leader, or by the return of the old leader", function()
     local c = cluster.new()
     c:elect(1)
     c:propose(1, 2)

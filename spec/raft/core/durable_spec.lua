@@ -107,7 +107,7 @@ describe("a node", function()
     assert.is_true(reply_of(c, 2, "vote_reply").granted)
   end)
 
-  it("still has its vote after a restart, and grants it again only to the same candidate", function()
+  it("remembers its vote after a restart, and grants the vote again only to the same candidate", function()
     local c = cluster.new()
     c:give { type = "vote", from = 3, to = 2, term = 2 }
     c:take()
@@ -163,7 +163,7 @@ describe("a node", function()
     assert.equal(1, reply_of(c, 2, "append_reply").match_index)
   end)
 
-  it("sends entries as the leader while its own disk still writes them", function() -- thesis 10.2.1
+  it("as the leader, sends entries while it is still writing them to its own disk", function() -- thesis 10.2.1
     local c = cluster.new()
     c:elect(1)
     c:slow_disk(1)
@@ -251,7 +251,7 @@ describe("a node", function()
       assert.equal(3, c:state(2).durable_index)
     end)
 
-    it("raises its durable index only after the last write if it replaces entries twice", function()
+    it("raises its durable index only when the last write completes, if the entries were replaced twice", function()
       c:give { type = "append", from = 1, to = 2, term = 3, prev_index = 2, prev_term = 2, terms = { 3 } }
       c:sync(2)
       assert.equal(1, c:state(2).durable_index)

@@ -124,7 +124,7 @@ describe("an election", function()
     end
   end)
 
-  it("yields a leader although the node with the highest term has the shortest log", function()
+  it("yields a leader even if the node with the highest term has the shortest log", function()
     local c = cluster.new { logs = { { 1, 1, 1 }, { 1, 1, 1 }, { 1 } },
       hard_states = { { term = 1 }, { term = 1 }, { term = 9 } } }
     c.random = function(number) return number * 100 end
@@ -156,8 +156,8 @@ end)
 
 describe("a vote", function()
   for _, case in ipairs {
-    -- Each case has the terms of the voter's log, the candidate's last index and last term, and whether the vote is
-    -- granted (thesis 3.6.1).
+    -- Each case is { the terms in the voter's log, the candidate's last index, the candidate's last term, whether the
+    -- vote is granted }. See thesis 3.6.1.
     { {}, 0, 0, true }, { { 1 }, 0, 0, false }, { { 1 }, 1, 1, true }, { { 1, 1 }, 1, 1, false }, { { 1 }, 2, 1, true },
     { { 1, 2 }, 9, 1, false }, { { 1, 1, 1 }, 1, 2, true }, { { 1, 2 }, 2, 2, true }, { { 1, 2 }, 1, 2, false },
   } do
@@ -170,7 +170,7 @@ describe("a vote", function()
     end)
   end
 
-  it("is granted to one candidate per term, and again if this candidate repeats its request", function()
+  it("is granted to one candidate per term, and is granted again if this candidate retries its request", function()
     for first = 1, 16 do
       local voter = first == 16 and 15 or 16
       local c = cluster.new { nodes = 16 }
@@ -200,14 +200,14 @@ describe("a vote", function()
     assert.is_false(vote(c, { term = 1, last_index = 9, last_term = 1 }).granted)
   end)
 
-  it("restarts the voter's election timeout if it is granted", function()
+  it("restarts the voter's election timeout if the vote is granted", function()
     local c = cluster.new { hard_states = { { term = 5 } } } -- the voter is in the candidate's term
     c:advance(250)
     assert.is_true(vote(c, { term = 5 }).granted)
     assert.equal(550, c.nodes[1].deadline)
   end)
 
-  it("does not restart the voter's election timeout if it is refused, even in a new term", function()
+  it("does not restart the voter's election timeout if the vote is refused, even in a new term", function()
     local c = cluster.new { logs = { { 4 } } }
     local due = c.nodes[1].deadline
     c:advance(250)
@@ -245,7 +245,7 @@ describe("a pre-vote", function()
     assert.is_true(vote(c, ask).granted)
   end)
 
-  it("keeps an isolated node from raising its term, so that the leader stays when the node returns", function()
+  it("keeps an isolated node from raising its term, so that the node's return does not depose the leader", function()
     local c = randomised({}, 4)
     c:elect(1)
     c:isolate(3)
@@ -390,7 +390,7 @@ describe("a live leader", function()
     assert.equal("leader", c:state(1).role)
   end)
 
-  it("waits for a whole election timeout after it has stepped down, before it starts an election", function()
+  it("starts no election for a whole election timeout after it has stepped down", function()
     local c = cluster.new()
     c:elect(1)
     c:advance(250)

@@ -1,4 +1,4 @@
--- Tests the option `fixed_leader`. Only the node that it names can lead, and the other nodes never start an election.
+-- Tests the option `fixed_leader`. Only the specified node can lead, and the other nodes never start an election.
 
 local cluster = require "spec.support.raft_cluster"
 
@@ -58,7 +58,7 @@ describe("with a fixed leader", function()
     assert.equal(2, c:state(2).commit_index)
   end)
 
-  it("no entry is committed before it is on the leader's own disk, even if all followers have it", function()
+  it("an entry is committed only after it is on the leader's own disk, even if all followers have the entry", function()
     c:timeout(1)
     c:deliver()
     c:heartbeat(1)
@@ -112,7 +112,7 @@ describe("with a fixed leader", function()
     assert.equal(0, #c.network)
   end)
 
-  it("the leader keeps its role without contact with a majority, but commits nothing", function()
+  it("the leader keeps its role if it loses contact with a majority, but commits nothing", function()
     c:timeout(1)
     c:deliver()
     c:isolate(1)

@@ -2,7 +2,7 @@
 
 local cluster = require "spec.support.raft_cluster"
 
--- Creates a cluster of three in which node 2 has this log. Returns the cluster and a function. The function sends
+-- Creates a cluster of three in which node 2 has `log`. Returns the cluster and a function. The function sends
 -- node 2 an AppendEntries from node 1, the leader of `term`, and returns the reply.
 local function follower(log, term)
   local c = cluster.new { logs = { {}, log } }
@@ -17,7 +17,7 @@ local function follower(log, term)
 end
 
 describe("a follower", function()
-  it("refuses entries if it lacks the entry before them, and replies with the end of its log"
+  it("refuses entries if it lacks the entry before them, and reports where its log ends"
     .. " [TestRaft_M3_FollowerRejectsOnPrevMismatch]", function()
       local c, append = follower({ 1, 1 }, 2)
       local reply = append { prev_index = 5, prev_term = 2, terms = { 2 } }
@@ -27,7 +27,7 @@ describe("a follower", function()
       assert.same({ 1, 1 }, c:log(2))
     end)
 
-  it("refuses entries if the preceding entry has another term, and replies with that term's first index", function()
+  it("refuses entries if the preceding entry has a different term, and reports that term's first index", function()
     local c, append = follower({ 1, 2, 2, 2 }, 4)
     local reply = append { prev_index = 4, prev_term = 3, terms = { 4 } }
     assert.is_false(reply.success)
@@ -50,7 +50,7 @@ describe("a follower", function()
     assert.same({ 1, 1 }, c:log(2))
   end)
 
-  it("replaces an entry of another term, and deletes all entries after it", function()
+  it("replaces an entry that has a conflicting term, and deletes all later entries", function()
     local c, append = follower({ 1, 2, 2, 2 }, 3)
     assert.equal(2, append({ prev_index = 1, prev_term = 1, terms = { 3 } }).match_index)
     assert.same({ 1, 3 }, c:log(2))
@@ -78,7 +78,7 @@ describe("a follower", function()
     assert.same({ 1, 2, 2 }, c:log(2))
   end)
 
-  it("has the correct log in the end, even if messages are reordered or duplicated", function()
+  it("eventually has the correct log, even if messages are reordered or duplicated", function()
     -- Each message is { prev_index, prev_term, the term of its only entry }.
     local parts = { { 0, 0, 1 }, { 1, 1, 1 }, { 2, 1, 2 }, { 3, 2, 2 } }
     for round = 0, 4 ^ 5 - 1 do
@@ -116,7 +116,7 @@ describe("a follower", function()
       assert.same({ 1, 1, 1, 5 }, c:log(2))
     end)
 
-    it("does not lower its commit index if a message has a lower one", function()
+    it("does not lower its commit index if a message has a lower commit index", function()
       append { prev_index = 4, prev_term = 1, commit_index = 1 }
       assert.equal(3, c:state(2).commit_index)
     end)
@@ -171,7 +171,7 @@ describe("a follower", function()
       assert.same({ 1, 3 }, c:log(2))
     end)
 
-    it("refuses entries that differ from earlier entries of the same leader", function()
+    it("refuses entries that conflict with entries which the same leader sent earlier", function()
       local c, append = follower({ 1 }, 2)
       append { prev_index = 1, prev_term = 1, terms = { 1, 1 } }
       assert.is_false(append({ prev_index = 1, prev_term = 1, terms = { 2 } }).success)
@@ -232,7 +232,7 @@ describe("a message of a higher term", function()
     assert.is_false(c:step(1, { type = "propose" }).accepted)
   end)
 
-  it("makes a candidate a follower", function()
+  it("turns a candidate into a follower", function()
     local c = cluster.new()
     c:advance(1000)
     c:timeout(1, 0)

@@ -1,6 +1,7 @@
 -- Tests the founding of a cluster. The founders elect the first leader, which writes the first entry: a configuration
--- with the founders' disks. The cluster is founded when its log has a second entry. Until then, all founders must vote
--- for the leader and store its entry, so the attempt can fail. Afterwards, a majority is enough.
+-- with the founders' disks. The cluster is founded when its log has a second entry. To reach this point, all founders
+-- must vote for the leader and store the first entry, so an attempt can fail. Once the cluster is founded, a majority
+-- is enough.
 
 local cluster = require "spec.support.raft_cluster"
 
@@ -161,7 +162,7 @@ describe("a node whose log belongs to no cluster", function()
   it("does not count entries of another cluster as received, even if both clusters use the same term", function()
     local c = new { clusters = 2 }
     c:give { type = "append", from = 2, to = 1, term = 1, cluster = 7, terms = { 1 } }
-    c:timeout(1, 1000) -- node 1 requests pre-votes, which does not raise its term
+    c:timeout(1, 1000) -- node 1 requests pre-votes, so its term does not change
     c:take()
     c:give { type = "append", from = 3, to = 1, term = 1, cluster = 8, prev_index = 5, prev_term = 1,
       commit_index = 5 }
@@ -171,7 +172,7 @@ describe("a node whose log belongs to no cluster", function()
     assert.equal(2, c:state(1).commit_index)
   end)
 
-  it("commits no entry before it has the second entry", function()
+  it("commits nothing until its log has a second entry", function()
     local c = new()
     c:give { type = "append", from = 2, to = 1, term = 1, cluster = 7, commit_index = 3, terms = { 1 } }
     assert.equal(0, c:state(1).commit_index)
@@ -182,7 +183,7 @@ describe("a node whose log belongs to no cluster", function()
 end)
 
 describe("a node whose log belongs to a cluster", function()
-  it("ignores founders, and the leaders and candidates of other clusters", function()
+  it("ignores vote requests from founders, and messages from the leaders and candidates of other clusters", function()
     local c = new()
     c:elect(1)
     c:heartbeat(1)
@@ -234,7 +235,7 @@ describe("a node with an empty disk that two clusters add as a member", function
   end)
 end)
 
--- Without the rules that the specs above check, the nodes would create two clusters here, or no cluster.
+-- Without the rules that the specs above check, the following cases would create two clusters, or no cluster.
 -- `a2` is the new disk of node A, which has lost its first disk.
 describe("the founding of a cluster in which a founder loses its disk", function()
   local A <const>, B <const>, C <const> = 1, 2, 3
@@ -266,7 +267,7 @@ describe("the founding of a cluster in which a founder loses its disk", function
     assert.is_truthy(leader_of(c))
   end)
 
-  it("creates only one cluster if the new disk votes in an earlier attempt of another founder", function()
+  it("creates only one cluster if the new disk votes in another founder's attempt from before the loss", function()
     c:timeout(A, 1000)
     c:deliver { pre = true }
     c:deliver { type = "vote", from = A }

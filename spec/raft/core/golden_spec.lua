@@ -1,7 +1,9 @@
 -- Compares the traces of important message exchanges with the reviewed traces in golden/. KVSERVER_GOLDEN=write
--- updates the files there.
+-- updates these files.
 --
--- In a trace, `after 4/2` means after the entry with index 4 and term 2, and `entries 1 1` are two entries of term 1.
+-- Notation in a trace:
+--   after 4/2     the preceding entry has index 4 and term 2
+--   entries 1 1   two entries of term 1
 
 local cluster = require "spec.support.raft_cluster"
 
@@ -51,7 +53,7 @@ describe("a trace", function()
     compare("proposal", c:text())
   end)
 
-  it("of the repair of two logs in conflict matches golden/repair.txt", function()
+  it("of the repair of two conflicting logs matches golden/repair.txt", function()
     local c = cluster.new { logs = { { 1, 1, 4, 4 }, { 1, 1, 2, 2, 3, 3 }, { 1 } } }
     assert.equal("leader", c:take_office(1).role)
     c.trace = {}

@@ -1,10 +1,11 @@
 -- Tests changes of the configuration (thesis 4.1 to 4.4). A member is identified by its disk. A node that has lost its
--- disk gets a new one, which replaces the old member. The new disk of a voter is a learner at first.
+-- disk gets a new disk, and thus becomes a new member that replaces the old one. If the old member was a voter, the new
+-- member starts as a learner.
 
 local cluster = require "spec.support.raft_cluster"
 
--- Returns a cluster that the nodes 1 to `voters` have founded. Node 1 leads. The other nodes, by default one, are not
--- members yet.
+-- Returns a cluster that the nodes 1 to `voters` have founded. Node 1 leads. The remaining nodes are not members
+-- yet. By default, there is one such node.
 local function founded(voters, options)
   options = options or {}
   options.nodes, options.founders = options.nodes or voters + 1, {}
@@ -86,7 +87,7 @@ describe("a learner", function()
     change(c, { [4] = "learner" })
   end)
 
-  it("receives entries, but its acknowledgements do not commit them", function()
+  it("receives entries, but its acknowledgements do not count towards commitment", function()
     c:isolate(2)
     c:isolate(3)
     c:propose(1)
@@ -107,7 +108,7 @@ describe("a learner", function()
     assert.equal(c.nodes[2].deadline + 600, c.nodes[4].deadline)
   end)
 
-  it("needs a majority of the voters to commit entries if it leads, and transfers its leadership to a voter", function()
+  it("as the leader, needs a majority of the voters to commit entries, and transfers leadership to a voter", function()
     assert.not_equal("leader", c:campaign(4, { 2 }))
     assert.equal("leader", c:campaign(4, { 2, 3 }))
     local before <const> = c:state(4).commit_index
@@ -155,7 +156,7 @@ describe("a leader in a cluster of two voters", function()
     c = founded(2)
   end)
 
-  it("stays leader without contact with the other voter, but commits nothing and confirms no read", function()
+  it("stays leader if it loses contact with the other voter, but commits nothing and confirms no read", function()
     c:isolate(2)
     local committed <const> = c:state(1).commit_index
     c:propose(1)
@@ -253,7 +254,7 @@ describe("a change of the configuration", function()
     assert.equal(c:state(1).last_index, c:state(1).commit_index)
   end)
 
-  it("is taken back if another voter loses its disk while a member is removed", function()
+  it("is taken back if it removes a voter and a different voter loses its disk before the commit", function()
     c:change(1, { [3] = false })
     c:take()
     local new <const> = c:lose(2)
@@ -287,7 +288,7 @@ describe("a change of the configuration", function()
     assert.is_false(c:change(2, { [4] = "learner", [5] = "learner" }))
   end)
 
-  it("is refused if more than one disk would get or lose its vote", function()
+  it("is refused if more than one disk would gain or lose the right to vote", function()
     change(c, { [4] = "learner" })
     assert.is_false(c:change(1, { [3] = false, [4] = "voter" }))
     assert.is_false(c:change(1, { [2] = false, [3] = "learner" }))
@@ -317,7 +318,7 @@ describe("a change of the configuration", function()
     assert.is_false(c:change(2, { [1] = false, [new] = "learner" }))
   end)
 
-  it("is refused by followers, and by a leader that transfers its leadership", function()
+  it("is refused by followers, and by a leader that is transferring its leadership", function()
     c:isolate(2)
     c:propose(1)
     c:transfer(1, 2)
@@ -334,7 +335,7 @@ describe("a change of the configuration", function()
     assert.is_true(c:state(1).confirmed_round >= round)
   end)
 
-  it("makes the leader send no more messages to a removed member", function()
+  it("stops the leader from sending messages to a removed member", function()
     change(c, { [3] = false })
     c:propose(1)
     c:timeout(1)
@@ -402,7 +403,7 @@ describe("a cluster whose configuration changes during elections", function()
     assert.is_truthy(leader_of(c))
   end)
 
-  it("can elect a leader if a voter becomes a reader, and only this node has the entry with the change", function()
+  it("can elect a leader if a voter becomes a reader, and only the new reader has the entry with the change", function()
     local c = founded(2)
     c:slow_disk(A)
     assert.is_truthy(c:change(A, { [B] = "reader" }))

@@ -3,7 +3,7 @@
 -- invariants after each step. At the end, all faults stop. Then the cluster must elect a leader, replace all lost
 -- disks, and make all learners voters.
 --
--- Some clusters lose the disks of a majority. They can become unavailable, but must keep the invariants.
+-- Some clusters lose the disks of a majority. These clusters can become unavailable, but the invariants must hold.
 
 local cluster = require "spec.support.raft_cluster"
 local sim = require "kvserver.sim"
@@ -31,7 +31,7 @@ local function some_leader(c, random)
   return leaders[random(math.max(#leaders, 1))]
 end
 
--- Returns whether the other voters would still have a running majority if the leader removed this member.
+-- Returns whether a majority of the remaining voters would be running if the leader removed the member `number`.
 local function can_remove(c, leader, number)
   local voters, running = 0, 0
   for _, member in ipairs(c.nodes[leader].members.list) do
@@ -83,7 +83,7 @@ local ACTIONS <const> = {
     end
   end },
   { 6, add_or_remove },
-  { 1, function(c, _, number) -- wipes a disk; if a cluster exists, the node can then only join, not found one
+  { 1, function(c, _, number) -- wipes a disk; if a cluster exists, the node is no longer a founder and can only join
     local may_lose = c:tolerates_loss(c.nodes[number].id) or c.may_lose_majority and c.clusters[1]
     if may_lose then c:lose(number, c.clusters[1] and {}) end
   end },
@@ -152,7 +152,7 @@ local function run(seed)
 end
 
 describe("a cluster whose members change and lose their disks at random", function()
-  it("keeps the invariants, and has a leader and no learners once the faults have ended", function()
+  it("maintains the invariants, and has a leader and no learners once the faults have ended", function()
     local lost, changes = 0, 0
     for seed = 1, SEEDS do
       local c = run(seed)

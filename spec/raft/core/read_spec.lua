@@ -85,7 +85,7 @@ describe("a read index", function()
     assert.equal(before, confirmed(c))
   end)
 
-  it("is not confirmed by replies of another term", function()
+  it("is not confirmed by replies from a different term", function()
     local c = cluster.new()
     c:elect(1)
     local round = c:read(1).read_round
@@ -136,7 +136,7 @@ describe("a read index", function()
     assert.equal(round, confirmed(c))
   end)
 
-  it("is confirmed without waiting for the followers to write the entries of the same turn", function()
+  it("is confirmed without waiting for the followers to write entries that were proposed in the same turn", function()
     local c = cluster.new()
     c:elect(1)
     c:slow_disk(2)
@@ -185,7 +185,7 @@ describe("the commit index in the leader's reply to a read request", function()
     assert.equal(2, c:state(2).commit_index)
   end)
 
-  it("is not adopted in another term", function()
+  it("is not adopted in a different term", function()
     c:give { type = "append", from = 3, to = 2, term = 2, prev_index = 9, prev_term = 2 }
     c:step(2, { type = "learn", term = 1, index = 2 })
     c:step(2, { type = "learn", term = 2, index = 2 })

@@ -28,7 +28,7 @@ describe("a leader", function()
         { 1, 1, 1, 4, 4, 4, 4 },
         { 1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3 },
       }, hard_states = { { term = 7 } } }
-      c:crash(5) -- node 5 has a more up-to-date log than node 1, so it would refuse its vote
+      c:crash(5) -- node 5 has a more up-to-date log, so it would not vote for node 1
       assert.equal(8, c:elect(1))
       c:restart(5)
       c:heartbeat(1)
@@ -103,7 +103,7 @@ describe("a leader", function()
       assert.equal(2, peer(c, 2).inflight)
     end)
 
-    it("puts as many entries into a message as its size limit allows", function()
+    it("puts as many entries into a message as the message size limit allows", function()
       c:propose(1, 5)
       local sizes = {}
       for _, message in ipairs(c:take { to = 2 }) do table.insert(sizes, #message.terms) end
@@ -153,7 +153,7 @@ describe("a leader", function()
       assert.equal(0, peer(c, 2).inflight)
     end)
 
-    it("resends nothing after a lost acknowledgement, because a later acknowledgement covers these entries", function()
+    it("resends nothing after a lost acknowledgement, because a later one covers the same entries", function()
       c:propose(1)
       c:deliver { to = 2 }
       c:drop { from = 2 }
@@ -174,8 +174,8 @@ describe("a leader", function()
       assert.equal(4, c:state(1).commit_index)
     end)
 
-    -- Returns how many messages of each kind are sent to node 2 during this number of heartbeats. Only heartbeats are
-    -- delivered.
+    -- Runs the leader for `heartbeats` heartbeat intervals. Returns how many messages of each kind it sends to node 2.
+    -- Node 2 receives only the heartbeats.
     local function sent_with(heartbeats)
       local sent = { heartbeats = 0, entries = 0, after_entries = 0 }
       for _ = 1, heartbeats do
@@ -232,7 +232,7 @@ describe("a leader", function()
       assert.equal(3, peer(c, 2).match_index) -- one sync covers one message, with entries 2 and 3
     end)
 
-    it("does not resend entries while a link is slow, and asks less and less often whether they arrived", function()
+    it("does not resend entries while a link is slow, and asks at growing intervals whether they arrived", function()
       c:propose(1, 5)
       local entries = c:take { to = 2 }
       local sent = sent_with(40)

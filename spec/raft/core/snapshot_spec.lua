@@ -5,8 +5,8 @@ local raft = require "native.raft"
 
 local FLUSH <const> = { type = "flush" }
 
--- Returns a leader of term 3 in a cluster of three. Its log has entries `base` + 1 to `base` + `count` of term 2, and
--- then its no-op.
+-- Returns a leader of term 3 in a cluster of three. Its log has the entries `base` + 1 to `base` + `count` of term 2,
+-- followed by the leader's no-op.
 local function new_leader(base, count)
   local log = {}
   for i = 1, count do log[i] = 2 end
@@ -76,7 +76,7 @@ describe("a node whose log begins after a snapshot", function()
     assert.equal(5, state.last_term)
   end)
 
-  it("sends no reply before its term is on disk, if it took the term from the snapshot", function()
+  it("sends no reply until a term that it took from the snapshot is on disk", function()
     local core = raft.core { nodes = 3, self = 2, log = {}, log_base = 8, log_base_term = 5, snapshot_index = 8,
       hard_state = { term = 5 }, unsynced = true }
     local out <const> = core:step { type = "message", message = { type = "append", from = 1, to = 2, term = 5,
@@ -100,7 +100,7 @@ describe("a leader whose log begins after a snapshot", function()
     assert.same({}, sent_to(core:step(FLUSH), 2))
   end)
 
-  it("still waits for a peer to install the snapshot after the peer refused a heartbeat", function()
+  it("keeps waiting for a peer to install the snapshot, even if the peer refuses a heartbeat", function()
     local core = new_leader(10, 5)
     refuse(core, 2, 15, 4)
     heartbeat(core)
@@ -163,7 +163,7 @@ describe("a leader whose log begins after a snapshot", function()
     assert.equal("snapshot", core:state().peers[2].state)
   end)
 
-  it("probes a peer from the first entry of its own log if the peer reports a conflict before that entry", function()
+  it("starts probing at its first log entry if a peer reports a conflict before that entry", function()
     local core = new_leader(10, 5)
     core:step { type = "message", message = { type = "append_reply", from = 2, to = 1, term = 3, success = false,
       prev_index = 15, conflict_index = 3, conflict_term = 1, cluster = 1, round = 0 } }
@@ -172,7 +172,7 @@ describe("a leader whose log begins after a snapshot", function()
     assert.equal(11, core:state().peers[2].next_index)
   end)
 
-  it("steps down if a peer answers a snapshot piece with a higher term", function()
+  it("steps down if the reply to a snapshot piece has a higher term", function()
     local core = new_leader(10, 5)
     installed(core, 2, 10, false, { term = 9 })
     assert.equal("follower", core:state().role)
@@ -228,7 +228,7 @@ describe("a follower that receives a snapshot", function()
     local core = new_follower { 1, 1 }
     assert.is_nil(piece(core, 9, 3).install)
     assert.is_nil(piece(core, 0, 1).install)
-    assert.is_nil(piece(core, 1, 1).install) -- entry 1 is only committed together with entry 2
+    assert.is_nil(piece(core, 1, 1).install) -- entry 1 is never committed without entry 2
     assert.is_nil(piece(core, 9, 0).install)
     assert.is_nil(core:state().leader)
   end)
@@ -246,7 +246,7 @@ describe("a follower that receives a snapshot", function()
     assert.same({}, core:log())
   end)
 
-  it("replaces its log with an empty one if its entry at the snapshot's index has another term", function()
+  it("replaces its log with an empty one if its entry at the snapshot's index has a different term", function()
     local core = new_follower { 1, 1, 1, 1, 1 }
     assert.equal("reset", snapshot(core, 3, 2).install)
     assert.equal(3, core:state().last_index)
@@ -307,11 +307,11 @@ describe("a follower that receives a snapshot", function()
     local core = new_follower { 1, 1 }
     core:step { type = "message", message = { type = "append", from = 1, to = 2, term = 2, prev_index = 2,
       prev_term = 1, commit_index = 0, round = 0, cluster = 1, terms = { 2, 2, 2, 2, 2, 2, 2, 2, 2, 2 } } }
-    local before <const> = 1 -- the number of the disk write for entries 3 to 12
+    local older_write <const> = 1 -- the number of the disk write for entries 3 to 12
     snapshot(core, 5, 1)
     core:step { type = "message", message = { type = "append", from = 1, to = 2, term = 2, prev_index = 5,
       prev_term = 1, commit_index = 0, round = 0, cluster = 1, terms = { 2, 2, 2 } } }
-    core:step { type = "synced", sync = before, index = 12 }
+    core:step { type = "synced", sync = older_write, index = 12 }
     assert.equal(5, core:state().durable_index)
     core:step { type = "synced", sync = 3, index = 8 }
     assert.equal(8, core:state().durable_index)
@@ -343,13 +343,13 @@ describe("a leader with a full disk", function()
     assert.is_true(core:state().has_space)
   end)
 
-  it("transfers its leadership to a member with space if a majority has space", function()
+  it("transfers its leadership to a member with free disk space if a majority has free space", function()
     core:step { type = "disk", disk_full = true }
     core:step { type = "timeout", now = core:state().now + 50 }
     assert.equal(2, core:state().transfer_to)
   end)
 
-  it("stays leader if no majority of the cluster has space", function()
+  it("stays leader unless a majority of the cluster has free disk space", function()
     accept(core, 2, 2, { disk_full = true })
     core:step { type = "disk", disk_full = true }
     core:step { type = "timeout", now = core:state().now + 50 }
@@ -403,7 +403,7 @@ describe("a leader that has a follower with a full disk", function()
     assert.equal(3, entries_to(core:step(FLUSH), 2))
   end)
 
-  it("ignores a delayed reply from before the disk was full", function()
+  it("ignores a delayed reply that the follower sent before its disk became full", function()
     local core = new_leader(0, 1)
     accept(core, 2, 2)
     accept(core, 3, 2)

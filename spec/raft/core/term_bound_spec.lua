@@ -14,7 +14,7 @@ local function leader_after(c, ms)
 end
 
 describe("a message whose term is far above the receiver's", function()
-  it("is ignored, whatever its type, and the cluster keeps its leader", function()
+  it("is ignored regardless of its type, and the cluster keeps its leader", function()
     local c = cluster.new()
     local term = c:elect(1)
     for _, far in ipairs { math.maxinteger, math.maxinteger - 1, term + JUMP_MAX + 1, -1 } do
@@ -30,7 +30,7 @@ describe("a message whose term is far above the receiver's", function()
     assert.equal(term, c:state(1).term)
   end)
 
-  it("is accepted if the difference is at most 2^32, and the cluster elects a leader in a higher term", function()
+  it("is accepted if the terms differ by at most 2^32, and the cluster elects a leader in a higher term", function()
     local c = cluster.new()
     local term = c:elect(1)
     c:give { type = "vote", from = 3, to = 2, term = term + JUMP_MAX, transfer = true }

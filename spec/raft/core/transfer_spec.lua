@@ -59,7 +59,7 @@ describe("a leadership transfer", function()
     assert.is_true(c:propose(1).accepted)
   end)
 
-  it("repeats the TimeoutNow message with each heartbeat, because the message can be lost", function()
+  it("resends the TimeoutNow message with each heartbeat, because the message can be lost", function()
     c:transfer(1, 2)
     assert.equal(1, #c:take { type = "timeout_now" })
     c:deliver { type = "append" }
@@ -70,14 +70,14 @@ describe("a leadership transfer", function()
     assert.equal("leader", c:state(2).role)
   end)
 
-  it("is refused if the node is not the leader, if the target is the leader, and during another transfer", function()
+  it("is refused if the node is not the leader, the target is the leader, or another transfer is under way", function()
     assert.is_false(c:transfer(2, 3).accepted)
     assert.is_false(c:transfer(1, 1).accepted)
     assert.is_true(c:transfer(1, 2).accepted)
     assert.is_false(c:transfer(1, 3).accepted)
   end)
 
-  it("ends if the leader steps down for another reason", function()
+  it("ends if the leader steps down for an unrelated reason", function()
     c:transfer(1, 2)
     c:take()
     c:give { type = "append_reply", from = 3, to = 1, term = 5 }

@@ -7,7 +7,7 @@ local nodes = require "spec.raft.node.nodes"
 
 local INTERVAL <const> = 64 -- the number of entries between two comparisons
 
--- Writes `count` new keys. The first key of a cluster is `k1`.
+-- Writes `count` new keys. In each cluster, the keys are numbered from `k1`.
 local function write(n, count)
   for _ = 1, count do
     n.keys = (n.keys or 0) + 1
@@ -17,7 +17,7 @@ local function write(n, count)
   for _ = 1, 3 do n:heartbeat(1) end -- the followers commit, report their digests, and learn the result
 end
 
--- Restarts a node with a forged snapshot, in which the key `k1` has another value.
+-- Restarts a node with a forged snapshot, in which the key `k1` has a different value.
 local function forge_state(n, number)
   local last <const>, storage <const> = n[number]:status().last_applied, n.storage[number]
   local state <close> = kvsm.new()
@@ -37,7 +37,7 @@ local function forge_state(n, number)
 end
 
 describe("the comparison of the members' states", function()
-  it("stops a member whose state differs from that of a majority, and the other members continue", function()
+  it("stops a member whose state differs from the majority's state, while the other members keep running", function()
     local n <close> = nodes.new(3)
     n:elect(1)
     write(n, 10)
@@ -50,7 +50,7 @@ describe("the comparison of the members' states", function()
     assert.same({ false, false }, { n[1]:failed(), n[2]:failed() })
   end)
 
-  it("also stops the leader if its state differs from that of a majority", function()
+  it("also stops the leader if its state differs from the majority's state", function()
     local n <close> = nodes.new(3)
     n:elect(1)
     write(n, 10)
@@ -62,7 +62,7 @@ describe("the comparison of the members' states", function()
 
   for _, case in ipairs { { 0, true }, { 1 << 56, false } } do
     local other_version <const>, stops <const> = case[1], case[2]
-    it(stops and "stops a member that reports a different digest" or "ignores digests of another version", function()
+    it(stops and "stops a member that reports a different digest" or "ignores digests of other versions", function()
       local n <close> = nodes.new(3)
       local forged = 0
       local function forge(message)

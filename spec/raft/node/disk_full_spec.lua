@@ -60,7 +60,7 @@ describe("a node whose disk is full", function()
   end)
 end)
 
-describe("a node that is making space on its disk", function()
+describe("a node that is freeing space on its disk", function()
   local n
 
   before_each(function()
@@ -161,7 +161,7 @@ describe("a cluster", function()
     assert.equal(2, n[3]:status().last_index)
   end)
 
-  it("commits a write that is too large for a follower's disk, and sends it again once there is space", function()
+  it("commits a write that is too large for a follower's disk, and resends the entry once there is space", function()
     n.storage[3]:set_space(SMALL_SPACE, false)
     local wait = n[1]:propose(put("large", ("v"):rep(5000)))
     n:settle()
@@ -213,7 +213,7 @@ describe("a cluster", function()
     assert.same({ nil, "disk_full" }, { n[1]:propose(put("k", "v")) })
   end)
 
-  it("elects another leader if the leader's disk is full, and accepts writes", function()
+  it("elects a new leader and accepts writes if the old leader's disk is full", function()
     n.storage[1]:set_space(0, true)
     n:settle()
     n:heartbeat(1)

@@ -1,5 +1,5 @@
--- Each member keeps a history of changes for its watchers. These specs check it while members restart and get
--- snapshots.
+-- Each member keeps a history of changes for its watchers. These specs check this history while members restart and
+-- receive snapshots.
 local nodes = require "spec.raft.node.nodes"
 local seeded = require "spec.support.seeded"
 local state_machine = require "spec.support.state_machine"
@@ -15,7 +15,7 @@ local function settle(n)
 end
 
 describe("the history of each member", function()
-  it("contains all changes between any index that it covers and the current state", seeded.run(function(random)
+  it("contains all changes from any index in its range up to the current state", seeded.run(function(random)
     local n <close> = nodes.new(3, { snapshot_threshold = 10, snapshot_tail = 2 })
     n:elect(1)
     local model <const>, states <const> = state_machine.new_model(), { [0] = {} }

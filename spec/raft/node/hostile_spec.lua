@@ -1,5 +1,5 @@
 --- Sends a node random messages that are well-formed, but often have wrong content. A faulty or malicious member could
--- send them. The node must keep running.
+-- send such messages. The node must keep running.
 local raft = require "native.raft"
 local sim = require "kvserver.sim"
 
@@ -16,7 +16,7 @@ local commands <const> = {
   { op = "cas", key = "a", expected = "", value = "z", client_id = "c", seq = 7 },
 }
 
--- Returns the encoded first entries of a cluster of three nodes, and the number of this cluster.
+-- Founds a cluster of three nodes. Returns the first log entries in encoded form, and the cluster number.
 local function found_cluster()
   local n <close> = nodes.new(3)
   local entries, cluster = {}, nil
@@ -63,8 +63,8 @@ function Victim:index()
   return math.max(0, index + self:one_of(-1, 0, 0, 1))
 end
 
--- Returns a random term, usually at most the node's own term. Higher terms make a leader step down. They are rare with
--- odd seeds, so that the node can lead for some time.
+-- Returns a random term, usually at most the node's own term. A higher term makes a leader step down. If the seed is
+-- odd, higher terms are rare, so that the node can lead for some time.
 function Victim:term()
   local state <const> = self.state
   local risen <const> = self.random(self.seed % 2 == 0 and 4 or 400) == 1
@@ -126,8 +126,8 @@ function make.read_reply(self)
     index = self:index() }
 end
 
--- Node 3 can report another disk and another cluster. Node 2 reports the cluster of n1 or no cluster. If both reported
--- other clusters, n1 would stop on purpose.
+-- n3 can report a different disk and a different cluster. n2 reports the cluster of n1 or no cluster. If both nodes
+-- reported a different cluster, n1 would stop by design.
 function make.hello(self, from)
   local stranger <const> = from == 3 and self.random(4) == 1
   return { id = "n" .. from, host = self:one_of("127.0.0.1", "other"), port = self:one_of(7000 + from, 1),
@@ -174,8 +174,11 @@ function Victim:message()
   return message, 1
 end
 
--- Causes random events: time passes, a disk write completes, a client sends a request or, rarely, the node loses power
--- and restarts.
+-- Causes random events:
+-- - Time passes.
+-- - A disk write completes.
+-- - A client sends a request.
+-- - The node loses power and restarts (rarely).
 function Victim:cause_events()
   local node <const>, what <const> = self.node, self.random(40)
   if what <= 8 then self.now = self.now + self:one_of(1, 10, 60, self.state.role == "leader" and 100 or 700) end

@@ -3,8 +3,8 @@
 local nodes = require "spec.raft.node.nodes"
 local seeded = require "spec.support.seeded"
 
-local TURN_MS <const> = 50 -- time by which the clocks advance in one step
-local COUNT_MS <const> = 500 -- interval at which the leader writes the time while leases exist (LEASE_CLOCK_MS)
+local STEP_MS <const> = 50 -- time by which the clocks advance in one step
+local LEASE_CLOCK_MS <const> = 500 -- interval at which the leader writes the time to the log while leases exist
 
 -- Proposes a command at the leader, waits for its outcome, and returns its index and its result.
 local function write(n, leader, command)
@@ -22,9 +22,9 @@ end
 
 -- Lets time pass until the key no longer exists at this node. Returns how many milliseconds have passed.
 local function time_to_end(n, number, key)
-  for passed = 0, 20000, TURN_MS do
+  for passed = 0, 20000, STEP_MS do
     if not n[number]:get(key) then return passed end
-    n:run(TURN_MS)
+    n:run(STEP_MS)
   end
   error(key .. " still exists", 2)
 end
@@ -53,7 +53,7 @@ describe("a lease", function()
       n:elect(1)
       n:run(5000) -- a long time passes without leases
       write(n, 1, command)
-      assert_between(3000 - TURN_MS, 3000 + TURN_MS, time_to_end(n, 1, "k"))
+      assert_between(3000 - STEP_MS, 3000 + STEP_MS, time_to_end(n, 1, "k"))
       n:run(100)
       for number = 1, count do assert.is_nil(n[number]:get "k") end
     end
@@ -69,7 +69,7 @@ describe("a lease", function()
     assert.equal(last, n[1]:status().last_index)
   end)
 
-  it("makes the leader write the time twice a second", function()
+  it("makes the leader write the time to the log twice a second", function()
     local n <close> = nodes.new(3)
     n:elect(1)
     write(n, 1, put("k", 1000000))
@@ -79,7 +79,7 @@ describe("a lease", function()
     assert_between(9500, 10000, n[1]:status().time_ms - time_ms)
   end)
 
-  it("does not end when an old leader resumes, if the new leader has renewed the lease", function()
+  it("does not end when an old leader resumes after the new leader has renewed the lease", function()
     local n <close> = nodes.new(3)
     n:elect(1)
     write(n, 1, put("k", 2000))
@@ -107,7 +107,7 @@ describe("a lease", function()
     n:run(1000)
     local leader <const> = n:leader()
     assert.is_true(select(2, write(n, leader, { op = "renew", lease = lease })).ok)
-    assert_between(2000 - TURN_MS, 2000 + TURN_MS, time_to_end(n, leader, "k"))
+    assert_between(2000 - STEP_MS, 2000 + STEP_MS, time_to_end(n, leader, "k"))
   end)
 
   it("does not end while a fixed leader has no contact with a majority", function()
@@ -129,7 +129,7 @@ describe("a lease", function()
     n:advance(1, 60000)
     n:settle()
     assert.equal("v", n[1]:get "k")
-    assert_between(2000 - 2 * TURN_MS, 2000 + TURN_MS, time_to_end(n, 1, "k"))
+    assert_between(2000 - 2 * STEP_MS, 2000 + STEP_MS, time_to_end(n, 1, "k"))
   end)
 
   it("ends even if the leader changes several times during its TTL", function()
@@ -142,7 +142,7 @@ describe("a lease", function()
       passed = passed + 1500
       changes = changes + 1
       n:elect(changes % 3 + 1)
-      assert.is_true(passed <= 4000 + (changes + 1) * (COUNT_MS + 1000))
+      assert.is_true(passed <= 4000 + (changes + 1) * (LEASE_CLOCK_MS + 1000))
     end
     assert.is_true(changes >= 2)
   end)
@@ -156,10 +156,10 @@ describe("a lease", function()
     n:elect(1)
     n:heartbeat(1)
     assert.equal("v", n[1]:get "k")
-    assert_between(1000, 2000 + COUNT_MS + TURN_MS, time_to_end(n, 1, "k"))
+    assert_between(1000, 2000 + LEASE_CLOCK_MS + STEP_MS, time_to_end(n, 1, "k"))
   end)
 
-  it("ends in time even if 3,000 leases end together, which takes several log entries", function()
+  it("ends on time even if 3,000 leases end together and need several log entries", function()
     local n <close> = nodes.new(3)
     n:elect(1)
     for i = 1, 3000 do assert(n[1]:propose(put("k" .. i, 1000))) end
@@ -175,7 +175,8 @@ describe("a lease", function()
     n:elect(1)
     local rates <const> = {}
     for number = 1, 3 do rates[number] = random.pick { 25, 50, 100 } end -- clock rates in ms per step
-    -- `led` is the time in ms that leaders have counted. `written[key].led` is its value at the last write of the key.
+    -- `led` is the time in ms that leaders have counted.
+    -- `written[key].led` is the value of `led` at the last write of the key.
     local led, changes, last_leader, paused, written, waits = 0, 0, 1, nil, {}, {}
     local ended = 0
     for _ = 1, 1500 do

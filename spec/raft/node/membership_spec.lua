@@ -1,4 +1,4 @@
--- The membership of Raft nodes: the founding of a cluster, replaced disks, new members, and refused data directories.
+-- Tests the membership of Raft nodes: cluster founding, replaced disks, new members, and refused data directories.
 local nodes = require "spec.raft.node.nodes"
 local raft = require "native.raft"
 
@@ -60,13 +60,13 @@ describe("nodes with empty disks", function()
     for number = 1, 3 do assert.is_false(founded(n[number])) end
   end)
 
-  it("create no cluster if one of them was started to join a cluster", function()
+  it("create no cluster if one of them is configured to join an existing cluster", function()
     local n <close> = nodes.new(3, {}, { [3] = { joins = true } })
     n:run(5000)
     for number = 1, 3 do assert.is_false(founded(n[number])) end
   end)
 
-  it("begin another attempt if a founder loses its disk while the cluster is being founded", function()
+  it("retry the founding of the cluster if a founder loses its disk during the first attempt", function()
     local n <close> = nodes.new(3)
     local lost -- the first founder to which an entry is sent; all messages from and to this founder are dropped
     n:run(1500, function(message)
@@ -96,7 +96,7 @@ describe("a cluster", function()
   end)
   after_each(function() n:__close() end)
 
-  it("replaces a lost disk after an election timeout, and makes the new disk a voter when it has all data", function()
+  it("replaces a lost disk after an election timeout, and makes the new disk a voter once it has caught up", function()
     n[1]:propose(PUT)
     n:settle()
     n:wipe(3)
@@ -119,7 +119,7 @@ describe("a cluster", function()
     assert.same({ "voter", "voter", "voter" }, roles(n[1]))
   end)
 
-  it("does not make a learner a voter if it has all entries, but has not replied recently", function()
+  it("does not promote a learner that has all entries but has not replied recently", function()
     n:wipe(3)
     n:run(2000, function(message) return message.to == 103 and message.type == "append" end)
     local replies, complete
@@ -151,7 +151,7 @@ describe("a cluster", function()
     assert.same({ "voter", "voter", "voter" }, roles(n[1]))
   end)
 
-  it("does not replace the disk of a node that is down if a node of another cluster has the same id", function()
+  it("keeps the disk of a stopped node even if a node of a different cluster has the same id", function()
     n.down[3] = true
     n:run(1000)
     n[1]:receive { type = "hello", from = 203, id = "n3", host = "elsewhere", port = 7003, start = 1 << 32 }
@@ -159,7 +159,7 @@ describe("a cluster", function()
     assert.same({ 1, 2, 3 }, disks(n[1]))
   end)
 
-  it("does not replace the disk of a node that is down if another disk reported the same id earlier", function()
+  it("keeps the disk of a stopped node even if a node with a different disk reported the same id earlier", function()
     n[1]:receive { type = "identity", from = 203, to = 1, id = "n3", host = "127.0.0.1", port = 7003, start = 1 << 32 }
     n:run(1000)
     n.down[3] = true
@@ -294,7 +294,7 @@ describe("a cluster", function()
     assert.is_true(n:leader() > 2)
   end)
 
-  it("keeps the address of a member if another disk replies at the new address", function()
+  it("keeps the old address of a member if the node at the new address has a different disk", function()
     n.own[3] = { address = 9 }
     n:wipe(3)
     local change <const> = n[1]:change("update", 3, "", 9)
@@ -314,7 +314,7 @@ describe("a cluster", function()
     assert.equal("unreachable", result.err_code)
   end)
 
-  it("reports an error if the requested leader replies, but does not take over", function()
+  it("reports an error if the target of a leadership transfer replies but does not take over", function()
     local change <const> = n[1]:change("lead", 2)
     n:run(1500, function(message) return message.type == "timeout_now" end)
     local _, _, result <const> = n[1]:outcome(change)
@@ -332,7 +332,7 @@ describe("a cluster", function()
     assert.same({ 1, 2, 103 }, disks(n[1]))
   end)
 
-  it("informs a removed node, which then refuses reads and can be added again", function()
+  it("notifies a node of its removal; the node then refuses reads and can be added again", function()
     local remove <const> = n[1]:change("remove", 3)
     n:run(100)
     assert.equal("ok", (n[1]:outcome(remove)))
@@ -359,7 +359,7 @@ describe("a leader that cannot commit a change because a voter is lost", functio
     n:wipe(lost)
   end
 
-  it("takes back a promotion, so that a cluster of one node can still grow", function()
+  it("reverts a promotion, so that a cluster of one node can still grow", function()
     local n <close> = nodes.new(2, { nodes = 1 }, { [2] = { joins = true } })
     n:elect(1)
     n[1]:change("add", 2, "voter")
@@ -370,7 +370,7 @@ describe("a leader that cannot commit a change because a voter is lost", functio
     assert.equal("v", n[2]:get("k"))
   end)
 
-  it("takes back a removal, and reports to the client that the outcome is unknown", function()
+  it("reverts a removal, and reports to the client that the outcome is unknown", function()
     local n <close> = nodes.new(3)
     n:elect(1)
     local remove <const> = n[1]:change("remove", 3)
@@ -381,7 +381,7 @@ describe("a leader that cannot commit a change because a voter is lost", functio
   end)
 
   for _, seq in ipairs { 1, 7 } do
-    it(("lets the client repeat a change with the seq %d after it has taken the change back"):format(seq), function()
+    it(("lets the client retry a reverted change with the same seq (%d)"):format(seq), function()
       local n <close> = nodes.new(3)
       n:elect(1)
       n[1]:change("remove", 3, "", nil, seq)
@@ -396,7 +396,7 @@ describe("a leader that cannot commit a change because a voter is lost", functio
 end)
 
 describe("a report that a disk was removed", function()
-  it("is ignored if it is older than the leader's last message, and a later message overrides it", function()
+  it("is ignored if it is older than the leader's last message, and is overridden by a later message", function()
     local n <close> = nodes.new(3)
     n:elect(1)
     for _, ahead in ipairs { 0, 1 } do
@@ -441,7 +441,7 @@ describe("the configuration of a node", function()
     assert.is_true(founded(n[2]))
   end)
 
-  it("is the previous configuration again if the entry with the change is removed from the log", function()
+  it("reverts to the previous configuration if the entry with the change is removed from the log", function()
     local before <const> = n[1]:members()
     n:settle()
     n[1]:change("update", 3, "reader")
@@ -541,7 +541,7 @@ describe("a data directory", function()
 
     m:restart(3)
     m[1]:peer_down(3)
-    m:deliver { before_restart } -- the leader sends snapshots only to members that have replied a short time ago
+    m:deliver { before_restart } -- the leader sends snapshots only to members that have replied recently
     replies = {}
     run(500, keep_replies)
     assert.equal(1, m[3]:counts().installed)
@@ -553,7 +553,7 @@ describe("a data directory", function()
   end)
 
   -- Replaces the disk of node 1 with a disk from another cluster.
-  local function exchange_disk()
+  local function use_foreign_disk()
     local other <close> = nodes.new(3, { new_cluster = 77 }, { { disk = 101 }, { disk = 102 }, { disk = 103 } })
     other:elect(1)
     other[1]:close()
@@ -563,8 +563,8 @@ describe("a data directory", function()
     n.disks[1] = 101
   end
 
-  it("is refused if most of the nodes in --peers belong to another cluster", function()
-    exchange_disk()
+  it("is refused if most of the nodes in --peers belong to a different cluster", function()
+    use_foreign_disk()
     n:restart(1)
     n:run(500)
     assert.is_true(n[1]:failed())
@@ -572,7 +572,7 @@ describe("a data directory", function()
     assert.is_false(n[2]:failed() or n[3]:failed())
   end)
 
-  it("is not refused if the node has had a leader for some time, even if other nodes report another cluster", function()
+  it("is not refused once the node has had a leader for a while, even if peers report a different cluster", function()
     n:run(1000)
     for number = 2, 3 do
       n[1]:receive { type = "identity", from = 200 + number, to = 1, id = "n" .. number, host = "127.0.0.1",

@@ -1,4 +1,5 @@
--- Tests how a node handles a command of a newer version of the program, in a message or in its own log.
+-- Tests how a node handles a command from a newer version of the program. The command is either in a message or in the
+-- node's own log.
 
 local members = require "native.members"
 local raft = require "native.raft"

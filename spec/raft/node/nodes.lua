@@ -5,7 +5,7 @@
 --   local n <close> = nodes.new(3)
 --   n:elect(1)                 -- makes node 1 the leader
 --   n[1]:propose(command); n:settle()
---   n.down[3] = true           -- node 3 no longer runs, and messages to it are lost
+--   n.down[3] = true           -- node 3 is stopped, and messages to it are lost
 --   n:restart(2)               -- node 2 loses power and starts again with its durable state
 --   n:wipe(2)                  -- node 2 starts again with an empty disk
 --   n:run(2000)                -- lets time pass for all nodes
@@ -53,7 +53,7 @@ function Nodes:__close()
   end
 end
 
---- Completes a node's disk writes, ends its turn, and returns the messages that it sent.
+--- Completes a node's disk writes, ends its turn, and returns the messages that the node sent.
 function Nodes:turn(number)
   local node = self[number]
   repeat until not node:synced()

@@ -199,7 +199,7 @@ describe("a node", function()
       assert.equal("ok", (n[2]:outcome(wait)))
     end)
 
-    it("uses a delayed reply only for reads that arrived before the request was sent", function()
+    it("uses a delayed reply only for reads that arrived before the read index was requested", function()
       local wait = n[2]:read()
       local late = ask()
       n:advance(2, 200)
@@ -264,7 +264,7 @@ describe("a node", function()
     end)
   end)
 
-  it("answers reads as a new leader only after the first entry of its term is committed", function()
+  it("answers no reads after its election until the first entry of its term is committed", function()
     n.down[1] = true
     n:lose_contact(3)
     n:advance(2, 1000)

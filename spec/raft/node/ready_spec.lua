@@ -60,7 +60,7 @@ describe("a node", function()
     assert.is_nil(m[1]:status().not_ready)
   end)
 
-  it("is not ready after a restart until it has applied the entries that were committed meanwhile", function()
+  it("is not ready after a restart until it has applied the entries that were committed while it was down", function()
     n.down[3] = true
     write(n, 20)
     local committed <const> = n[1]:status().commit_index
@@ -77,7 +77,7 @@ describe("a node", function()
     assert.equal(n[1]:status().last_applied, n[3]:status().last_applied)
   end)
 
-  it("is not ready after a restart as the only member until it has applied its log", function()
+  it("is not ready after a restart until it has applied its log, if it is the only member", function()
     local alone <close> = nodes.new(1)
     alone:elect(1)
     for i = 1, 5 do alone[1]:propose(put("k" .. i, "v")) end

@@ -30,7 +30,7 @@ describe("a follower whose disk is busy", function()
     return tokens
   end
 
-  it("answers heartbeats at once, and entries once they are on disk", function()
+  it("answers heartbeats immediately, but acknowledges entries only when they are on disk", function()
     local entries <const> = raft.encode_entries { { term = 1, command = { op = "put", key = "k", value = "v" } } }
     receive({ entries = entries }, 1)
     follower:turn(n.clock[2])

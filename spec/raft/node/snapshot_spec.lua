@@ -31,7 +31,7 @@ local function settle_all(n, drops)
 end
 
 -- Lets time pass until the leader no longer keeps log entries for nodes that are down.
-local function wait_out(n, leader)
+local function wait_until_log_released(n, leader)
   for _ = 1, 13 do n:heartbeat(leader) end
 end
 
@@ -148,7 +148,7 @@ describe("a snapshot", function()
     assert.is_nil(n[1]:get("k9"))
   end)
 
-  it("is refused while another snapshot is taken, and if nothing was applied since the last snapshot", function()
+  it("is refused if another snapshot is in progress, or if nothing was applied since the last snapshot", function()
     write(n, 1, 1, 3)
     assert.is_true(n[1]:create_snapshot())
     assert.same({ nil, "overloaded" }, { n[1]:create_snapshot() })
@@ -236,7 +236,7 @@ describe("a new member", function()
     error("the learner did not get the snapshot within a second")
   end
 
-  it("gets a snapshot faster if no client writes meanwhile", function()
+  it("receives a snapshot faster if no client writes during the transfer", function()
     local quick <const>, slow <const> = join(false), join(true)
     assert.is_true(quick < 100, quick .. " ms without writes")
     assert.is_true(slow > quick + 60, slow .. " ms with writes, " .. quick .. " ms without")
@@ -251,7 +251,7 @@ describe("a member that needs entries which are no longer in the leader's log", 
     n:elect(1)
     n:heartbeat(1)
     n.down[3] = true
-    wait_out(n, 1)
+    wait_until_log_released(n, 1)
     write(n, 1, 1, 20)
     settle_all(n)
     write(n, 1, 21, 25)
@@ -320,7 +320,7 @@ describe("a member that needs entries which are no longer in the leader's log", 
     assert.equal("snapshot", n[1]:status().core.peers[3].state)
   end)
 
-  it("receives lost pieces again", function()
+  it("receives the pieces that the leader resends after they were lost", function()
     local lost = {}
     n.down[3] = nil
     n[1]:peer_down(3)
@@ -407,13 +407,13 @@ describe("a member that needs entries which are no longer in the leader's log", 
     assert.equal("v25", n[3]:get("k25"))
   end)
 
-  it("continues with the pieces of a new leader that has the same snapshot", function()
+  it("continues the transfer with a new leader that has the same snapshot", function()
     n:__close()
     n = nodes.new(3, { snapshot_threshold = 10, snapshot_tail = 0, install_bytes = 100 })
     n:elect(1)
     n:heartbeat(1)
     n.down[3] = true
-    wait_out(n, 1)
+    wait_until_log_released(n, 1)
     write(n, 1, 1, 8)
     settle_all(n)
     assert.equal(10, n[1]:status().snapshot_index)
@@ -618,7 +618,7 @@ describe("a write whose index is covered by an installed snapshot", function()
     local wait = n[1]:propose(put("lost", "1"))
     n[1]:turn(n.clock[1])
     n:elect(2)
-    wait_out(n, 2)
+    wait_until_log_released(n, 2)
     write(n, 2, 1, 20)
     settle_all(n)
     n.down[1] = nil

@@ -58,7 +58,7 @@ describe("a proposal", function()
     for _, wait in ipairs(waits) do assert.equal("ok", (slow[1]:outcome(wait))) end
   end)
 
-  it("is applied over several turns if it is a large batch, but all keys become visible together", function()
+  it("is applied over several turns if it is a large batch, but all keys become visible at the same time", function()
     local slow <close> = nodes.new(1, { look_us = 500 })
     slow:elect(1)
     local entries = {}
@@ -92,7 +92,7 @@ describe("a proposal", function()
     assert.is_nil(n[1]:get("k"))
   end)
 
-  it("is answered before it is on the leader's disk if it is on the disks of the followers", function()
+  it("is answered once it is on the followers' disks, even if it is not on the leader's disk yet", function()
     local wait = n[1]:propose(put("k", "v"))
     n[1]:turn(n.clock[1])
     for _ = 1, 3 do
@@ -181,7 +181,7 @@ describe("a proposal", function()
     assert.same({ "ok", #waits + 3 }, { status, index })
   end)
 
-  it("is refused while 128 MB of entries are not committed, even if their clients have timed out", function()
+  it("is refused while 128 MB of entries are uncommitted, even if the clients that sent them have timed out", function()
     local large = put("k", ("v"):rep(1 << 20))
     local function fill()
       local count = 0
@@ -213,7 +213,7 @@ describe("a proposal", function()
     assert.is_truthy(n[1]:propose(large))
   end)
 
-  it("is refused by a leader that transfers its leadership, during and after the transfer", function()
+  it("is refused by the old leader during and after a leadership transfer", function()
     assert.is_true(n[1]:transfer(2))
     assert.is_nil(n[1]:propose(put("k", "v")))
     n:settle()
@@ -230,7 +230,7 @@ describe("a proposal", function()
       n:turn(1)
     end)
 
-    it("ends with not_leader if another entry is applied at its index", function()
+    it("ends with not_leader if a different entry is applied at its index", function()
       n:elect(2)
       n[2]:propose(put("k", "new"))
       n:settle()
@@ -331,7 +331,7 @@ describe("a follower", function()
       assert.equal("2", follower:get("b"))
     end)
 
-  it("ignores a message if its entries are truncated or invalid, or if their count is wrong", function()
+  it("ignores a message with truncated entries, invalid entries or a wrong entry count", function()
     local whole = raft.encode_entries { { term = 1 }, { term = 1, command = put("a", "1") } }
     local noise = ("\1"):rep(8) .. "\4\0\0\0" .. "\255\255\255\255"
     for _, case in ipairs { { whole:sub(1, -2), 2 }, { whole, 1 }, { whole, 3 }, { noise, 1 }, { "x", 1 } } do
@@ -343,7 +343,7 @@ describe("a follower", function()
     assert.equal(0, follower:status().term)
   end)
 
-  it("keeps at most 4096 replies until its disk write completes, and ignores further requests", function()
+  it("queues at most 4096 replies while it waits for a disk write, and ignores further requests", function()
     local held <const> = 4096
     for number = 1, held do follower:receive(append { round = number }, 1) end
     assert.same({}, sent(follower))
@@ -422,7 +422,7 @@ describe("a node whose storage fails", function()
 end)
 
 describe("a node that is closed", function()
-  it("ends all pending requests, and refuses requests that their callbacks send", function()
+  it("ends all pending requests, and refuses new requests from the callbacks of the ended requests", function()
     local ended, accepted = require("native.closing_node").run()
     assert.equal(3, ended)
     assert.equal(0, accepted)

@@ -1,4 +1,4 @@
--- Checks the contract of a disk (src/raft/storage/disk.h) for the system's files, with and without fault injection, and
+-- Checks the contract of a disk (src/raft/storage/disk.h) for the system's disk (with and without fault injection) and
 -- for the simulated disk.
 local child = require "spec.support.child"
 local disk = require "native.disk"
@@ -69,7 +69,7 @@ for _, kind in ipairs(kinds) do
       refused("not_found", d:make_directory("no/b"))
     end)
 
-    it("fails if a name is a directory instead of a file, or a file instead of a directory", function()
+    it("fails if a directory is used as a file, or a file is used as a directory", function()
       assert(d:make_directory("dir"))
       write_all(d, "file", "x")
       refused("io", d:open("dir", "read"))
@@ -84,7 +84,7 @@ for _, kind in ipairs(kinds) do
       assert.same({ "dir", "file" }, d:list())
     end)
 
-    it("reads the written bytes, and fewer than requested only at the end of the file", function()
+    it("reads back the written bytes, and returns a short read only at the end of the file", function()
       local file <close> = assert(d:open("a", "create"))
       assert.is_true(file:write(0, ("ab"):rep(5000)))
       assert.is_true(file:write(9999, "XYZ"))
@@ -116,7 +116,7 @@ for _, kind in ipairs(kinds) do
       assert.equal(0, file:size())
     end)
 
-    it("shows writes through one handle to other handles of the same file", function()
+    it("makes a write through one handle visible to the other handles of the same file", function()
       local one <close> = assert(d:open("a", "create"))
       local other <close> = assert(d:open("a", "write"))
       assert(one:write(0, "1234"))
@@ -124,7 +124,7 @@ for _, kind in ipairs(kinds) do
       assert.equal("12xx", one:read(0, 9))
     end)
 
-    it("replaces an existing file in a rename, while open handles keep their files", function()
+    it("replaces an existing file in a rename, but open handles still refer to their original files", function()
       write_all(d, "old", "old")
       write_all(d, "new", "new")
       local old <close> = assert(d:open("old", "read"))
@@ -201,7 +201,7 @@ for _, kind in ipairs(kinds) do
 end
 
 describe("the simulated disk and the system's disk", function()
-  -- Makes one random call. `open` has the open files of the disk. `number` returns random numbers; with the same
+  -- Makes one random call. `open` holds the open files of the disk. `number` returns random numbers. With the same
   -- seed, both disks get the same calls.
   local function call(d, open, number)
     local names <const> = { "a", "b", "wal", "wal/a", "wal/b", "wal/deep", "wal/deep/a", "no/a" }
@@ -335,7 +335,7 @@ describe("the system's disk", function()
     assert.is_true(other:lock())
   end)
 
-  it("is unlocked when the process that locked it ends, and its files are not inherited by child processes", function()
+  it("is unlocked when the process that locked it ends, and passes no file descriptors to child processes", function()
     local directory <close> = temporary.new()
     local result = child.run_script(([[
       local d = assert(require("native.disk").open(%q))

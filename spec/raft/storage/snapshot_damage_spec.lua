@@ -46,7 +46,7 @@ describe("a snapshot file", function()
     assert.is_nil(snapshots.check(d, NAME).what)
   end)
 
-  it("is refused if it is cut off or zeroed from any byte on", function()
+  it("is refused if it is truncated at any offset, or zeroed from any offset to its end", function()
     for size = 0, #text - 1 do
       local copy <close> = d:clone()
       assert.is_true(copy:cut(NAME, size))

@@ -3,7 +3,7 @@ local snapshots = require "native.snapshots"
 
 local function name_of(index, term) return ("snap/%016x-%016x.snap"):format(index, term) end
 
--- Returns the content of the snapshot with this index. It has several sectors, and all of them are different.
+-- Returns the content of the snapshot with this index. The content spans several sectors, which all differ.
 local function content(index)
   local sectors = {}
   for position = 1, 3 + index % 4 do sectors[position] = ("<%d:%d>"):format(index, position):rep(90) end
@@ -16,9 +16,11 @@ local function put(d, name, bytes)
   assert(file:sync())
 end
 
--- Opens a snapshot store, and returns a table with the fields `disk`, `store`, `saved` and `tried`. `saved` is the
--- index of the last snapshot that was saved successfully, and `tried` has the indices of all attempts.
-local function started(d)
+-- Opens a snapshot store, and returns a world, which is a table with these fields:
+-- - `disk` and `store`
+-- - `saved`: the index of the last snapshot that was saved successfully
+-- - `tried`: the indices of all attempts to save a snapshot
+local function new_world(d)
   return { disk = d, store = snapshots.open(d), saved = 0, tried = {} }
 end
 
@@ -29,7 +31,7 @@ local function save(world, index)
   return ok
 end
 
--- Calls all functions of the store that change files.
+-- Calls every store function that changes files.
 local function workload(world)
   if not world.store then return end
   save(world, 5)
@@ -50,13 +52,13 @@ local function workload(world)
   world.store:remove_before(12)
 end
 
--- Runs the workload on a disk on which `fault` occurs after `after` calls. Returns the table that `started` has
--- created, and whether the fault has occurred.
+-- Runs the workload on a disk on which `fault` occurs after `after` calls. Returns the world, and whether the fault
+-- has occurred.
 local function interrupted(after, fault, seed)
   local d = disk.simulate { seed = seed or after }
   fault.after = after
   d:fail(fault)
-  local world = started(d)
+  local world = new_world(d)
   workload(world)
   return world, d:failed()
 end
@@ -214,7 +216,7 @@ describe("snapshot files", function()
     assert.is_true(other:write("x"))
   end)
 
-  it("are removed if the sync of their directory fails, unless they replaced a file of the same index", function()
+  it("are removed if the sync of their directory fails, unless they replaced a snapshot with the same index", function()
     local d <close> = disk.simulate()
     local store <close> = assert(snapshots.open(d))
     assert.is_true(store:save(5, 2, content(5)))
@@ -296,7 +298,7 @@ describe("the directory of snapshot files", function()
     snapshots.open(d):close()
   end)
 
-  it("is refused if it contains two snapshots of the same index", function()
+  it("is refused if it contains two snapshots with the same index", function()
     put(d, name_of(10, 1), "x")
     put(d, name_of(11, 1), "x")
     put(d, name_of(10, 2), "x")
@@ -326,7 +328,7 @@ describe("the directory of snapshot files", function()
     assert.same({ 3, 1, "whole" }, { store:load() })
   end)
 
-  it("cannot be created if a file already has its name", function()
+  it("cannot be created if a file with the same name exists", function()
     local other <close> = disk.simulate()
     put(other, "snap", "a file")
     local store, status, message = snapshots.open(other)

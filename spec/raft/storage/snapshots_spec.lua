@@ -1,4 +1,4 @@
--- Checks the contract of a snapshot store (src/raft/storage/storage.h) for files and for memory.
+-- Checks the contract of a snapshot store (src/raft/storage/storage.h) for the file store and the in-memory store.
 local disk = require "native.disk"
 local snapshots = require "native.snapshots"
 local temporary = require "spec.support.directory"
@@ -53,7 +53,7 @@ for _, kind in ipairs(kinds) do
       assert.same({ 5, 3, "second" }, { store:load() })
     end)
 
-    it("are refused if a snapshot of the same index has another term, or if the index or the term is 0", function()
+    it("are refused if a snapshot with the same index has a different term, or if the index or term is 0", function()
       assert.is_true(store:save(5, 3, "true"))
       for _, mark in ipairs { { 5, 4 }, { 5, 2 }, { 0, 1 }, { 6, 0 } } do
         refused("invalid", store:save(mark[1], mark[2], "false"))
@@ -115,7 +115,7 @@ for _, kind in ipairs(kinds) do
       assert.equal(" snapshot", reader:read(7, 100))
     end)
 
-    it("are removed if their index is lower than the given one, except for the newest snapshot", function()
+    it("are removed by remove_before if they have a lower index, except for the newest snapshot", function()
       for index = 1, 5 do store:save(index, 1, ("%d"):format(index)) end
       assert.is_true(store:remove_before(4))
       for index = 1, 3 do assert.is_nil((store:open(index, 1))) end

@@ -35,7 +35,7 @@ function M.outcome(on, options, models, where)
   error(where .. ": the log opened with an unexpected state")
 end
 
---- Runs `count` write jobs with long, short and empty entries, votes and deletions.
+--- Runs `count` write jobs. The jobs write votes, deletions, and long, short and empty entries.
 function M.jobs(world, count)
   for round = world.number + 1, world.number + count do
     local term = round // 4 + 1

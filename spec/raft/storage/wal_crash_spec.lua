@@ -38,7 +38,7 @@ local function interrupted(after, fault)
 end
 
 describe("a write-ahead log", function()
-  it("has all synced writes after any crash, and only data that was written", function()
+  it("has all synced writes after any crash, and no data that was never written", function()
     local cuts, kills = 0, 0
     for seed = 1, 100 do
       local more_cuts, more_kills = run(seed, 300)

@@ -27,25 +27,25 @@ describe("the last 4 KiB of a write-ahead log's records", function()
   end)
   teardown(function() world.disk:close() end)
 
-  -- Returns how many batches are still intact after the last file was damaged from offset `from` on. `as_read` is the
-  -- damaged content of the file, or nil if the file was cut off at `from`.
-  local function whole_until(from, as_read)
+  -- Returns how many batches are still intact after the last file was damaged from offset `from` on. `damaged` is the
+  -- new content of the file, or nil if the file was truncated at `from`.
+  local function intact_batches(from, damaged)
     local count = #batches
     while batches[count].sequence == batches[#batches].sequence do
       local start = batches[count].offset
       local stop = start + wal_bytes.BATCH_HEAD_BYTES + batches[count].bytes
-      if stop <= from or as_read and as_read:sub(start + 1, stop) == text:sub(start + 1, stop) then return count end
+      if stop <= from or damaged and damaged:sub(start + 1, stop) == text:sub(start + 1, stop) then return count end
       count = count - 1
     end
     return count
   end
 
-  it("can be cut off at any byte, and the log then opens without the batches that were cut", function()
+  it("can be truncated at any byte, and the log then opens without the truncated batches", function()
     local seen = {}
     for size = ends - LAST_RECORDS_BYTES, ends do
       local copy <close> = world.disk:clone()
       assert.is_true(copy:cut(last_file, size))
-      local count = whole_until(size)
+      local count = intact_batches(size)
       assert.equal(1, wal_bytes.outcome(copy, options, { states[count] }, ("cut at %d"):format(size)))
       seen[count] = true
     end
@@ -58,7 +58,7 @@ describe("the last 4 KiB of a write-ahead log's records", function()
     for from = ends - LAST_RECORDS_BYTES, ends do
       local copy <close> = world.disk:clone()
       wal_bytes.overwrite(copy, last_file, from, zeros:sub(from + 1))
-      local count = whole_until(from, text:sub(1, from) .. zeros:sub(from + 1))
+      local count = intact_batches(from, text:sub(1, from) .. zeros:sub(from + 1))
       assert.equal(1, wal_bytes.outcome(copy, options, { states[count] }, ("zeros from %d"):format(from)))
       seen[count] = true
     end

@@ -58,7 +58,7 @@ describe("the last segment of a write-ahead log", function()
     end
   end)
 
-  it("is reported as torn if its last batch is damaged, with the offset and the length of this batch", function()
+  it("is reported as torn if its last batch is damaged; the report has the offset and length of the batch", function()
     local last = batches[#batches]
     overwrite(world.disk, segment(3), last.offset + 30, "?")
     local report = wal.scan(world.disk)
@@ -118,10 +118,10 @@ describe("a write-ahead log's directory", function()
     world.disk:rename(segment(2), "wal/spare-99.wal")
     world.disk:rename(segment(1), segment(2))
     world.disk:rename("wal/spare-99.wal", segment(1))
-    assert.matches("^wal/0000000000000001%.wal at offset 0: the head belongs to another segment", refusal())
+    assert.matches("^wal/0000000000000001%.wal at offset 0: the head belongs to a different segment", refusal())
   end)
 
-  it("is refused if a segment is replaced with one of another log", function()
+  it("is refused if a segment is replaced with a segment from a different log", function()
     local other = small()
     other.disk:close()
     other = wal_world.new { seed = 77 }
@@ -191,7 +191,7 @@ describe("a reused segment", function()
     world:sync()
     world:settle()
     world:kill()
-    -- Keep the old batch, but replace the head of the segment with one that has another `segment_id`.
+    -- Keep the old batch, but replace the head of the segment with a head that has a different `segment_id`.
     local old = read(world.disk, segment(1), 512, 3584)
     local other = wal_world.new { seed = 5 }
     other:kill()

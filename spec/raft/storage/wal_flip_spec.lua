@@ -12,8 +12,10 @@ describe("a write-ahead log with a flipped bit", function()
   end
 
   -- Flips one bit in each byte of each file in turn, and opens the log after each flip. `models` is a list of the
-  -- allowed states. Returns a table of counts: `bytes` (all flips), `refused` (the log was refused as corrupt), and [i]
-  -- (the log opened with the state models[i]).
+  -- allowed states. Returns a table of counts:
+  -- - `bytes`: all flips
+  -- - `refused`: the flips after which the log was refused as corrupt
+  -- - [i]: the flips after which the log opened with the state models[i]
   local function flip_all(world, models)
     local counts = { refused = 0, bytes = 0 }
     for _, name in ipairs(world.disk:list("wal")) do
@@ -43,7 +45,7 @@ describe("a write-ahead log with a flipped bit", function()
     assert.equal(wal_bytes.BATCH_HEAD_BYTES + batches[#batches].bytes, counts[2])
   end)
 
-  it("is refused or loses nothing if the log was shut down cleanly", function()
+  it("is either refused or opened without any loss after a clean shutdown", function()
     local world <close> = small()
     local states = world.states
     assert.is_true(world.w:seal())

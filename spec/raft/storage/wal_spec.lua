@@ -147,7 +147,7 @@ describe("a write-ahead log as the storage of a node", function()
     assert.same({ 137, 25 }, { w:bytes(3, 5), w:bytes(4, 5) })
   end)
 
-  it("deletes a prefix, but keeps the term of its last entry [TestLogStore_TruncatePrefix]", function()
+  it("deletes a prefix, but keeps the term of the last deleted entry [TestLogStore_TruncatePrefix]", function()
     w:append(entries(1, 1, "a", "b"))
     w:append(entries(3, 2, "c", "d"))
     assert.is_true(w:truncate_prefix(0))
@@ -232,7 +232,7 @@ describe("a write-ahead log's jobs", function()
     assert.is_false(w:job())
   end)
 
-  it("complete a sync only after job_done, with the last index at the time when the sync was requested", function()
+  it("complete a sync only after job_done, and report the last index at the time of the sync request", function()
     w:append(entries(1, 1, "a", "b"))
     w:sync(1)
     w:delete_from(2)
@@ -339,7 +339,7 @@ describe("reading from a write-ahead log", function()
     for index, entry in ipairs(list) do assert.equal(("%d,"):format(index):rep(40), entry.command) end
   end)
 
-  it("needs at most four open files, however many segments are read", function()
+  it("needs at most four open files, no matter how many segments are read", function()
     local home <close> = directory.new()
     local d <close> = disk.open(home.path)
     local w <close> = assert(wal.open(d, with { cache_bytes = 0 }))
@@ -393,7 +393,7 @@ describe("a write-ahead log's space", function()
     d, w = nil, nil
   end)
 
-  it("is enough for as many bytes as `space` returns, even if no spare segment can be created", function()
+  it("holds as many bytes as `space` reports, even if no spare segment can be created", function()
     full()
     local index, admitted = 0, 0
     while w:space() > 12 do
@@ -661,7 +661,7 @@ describe("opening and closing a write-ahead log", function()
     end
   end)
 
-  it("uses little disk space, however often it is repeated", function()
+  it("uses little disk space, no matter how often the log is reopened", function()
     local d <close> = disk.simulate()
     for index = 1, 50 do
       local w <close> = assert(wal.open(d, OPTIONS))

@@ -244,7 +244,7 @@ function World:settle()
   until self.failed or not (self.w:job() or self.w:spare_job())
 end
 
---- Checks that a log that was just opened has an allowed state, and sets the model to that state.
+--- Checks that a newly opened log has an allowed state, and sets the model to that state.
 -- @return true; or nil and a message about the difference
 function World:adopt()
   local ok, why = M.same(self.w, self.durable)

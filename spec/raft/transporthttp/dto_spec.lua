@@ -196,7 +196,7 @@ describe("the binary format of Raft messages", function()
     end
   end)
 
-  it("refuses a message that arrives on the route of another message type", function()
+  it("refuses a message that arrives on the route of a different message type", function()
     local body = raftrpc.encode("binary", cluster, rpc.messages.vote)
     assert.equal("body: the message type does not belong to this path", refuses("binary", "read", body))
   end)

@@ -24,7 +24,7 @@ describe("a link between two Raft nodes", function()
     for term = 1, 30 do assert.equal(term, rpc.take(a).message.term) end
   end)
 
-  it("drops messages while 64 requests are in flight, and sends new messages after the replies", function()
+  it("drops messages while 64 requests are in flight, and resumes sending once the replies arrive", function()
     local b <close> = rpc.serve "n2"
     local a <close> = rpc.serve("n1", { n2 = b:port() })
     for term = 1, PIPELINE_MAX + 20 do a:send { type = "vote", to = 2, term = term } end
@@ -48,7 +48,7 @@ describe("a link between two Raft nodes", function()
     assert.equal(32, count) -- each message has a little more than 1 MiB, and the limit is 32 MiB
   end)
 
-  it("sends a message that alone exceeds the limit of bytes in flight, even if other messages are in flight", function()
+  it("sends a message that is larger than the in-flight byte limit, even if other messages are in flight", function()
     local b <close> = rpc.serve "n2"
     local a <close> = rpc.serve("n1", { n2 = b:port() }, { timeout_ms = 60000 })
     local command = { op = "put", key = "k", value = ("v"):rep(1 << 20) }
@@ -114,7 +114,8 @@ describe("a link between two Raft nodes", function()
       if event then downs[#downs + 1] = task.now_ms() end
       task.sleep(1)
     end
-    -- The backoffs are 5 to 10 ms, 10 to 20 ms, and so on up to 320 ms. Without them, hundreds of attempts would fail.
+    -- The backoffs are 5 to 10 ms, 10 to 20 ms, and so on up to 320 ms. Without a backoff, hundreds of attempts
+    -- would fail.
     assert.is_true(#downs >= 3 and #downs <= 10, tostring(#downs))
     assert.is_true(connections >= #downs)
     local first, last = downs[2] - downs[1], downs[#downs] - downs[#downs - 1]

@@ -108,7 +108,7 @@ describe("Raft routes", function()
       { received.term, received.last_included_index, received.offset, received.done })
   end)
 
-  it("deliver read requests and their replies, and TimeoutNow, which has no reply", function()
+  it("deliver read requests and return the replies, and deliver TimeoutNow without a reply", function()
     local b <close> = rpc.serve "n2"
     local a <close> = rpc.serve("n1", { n2 = b:port() })
     a:send(rpc.messages.timeout_now)
@@ -172,9 +172,9 @@ describe("Raft routes", function()
     assert.equal("sender: must be another node", code '"candidate_id":"n2"')
   end)
 
-  -- After a failed attempt to found a cluster, a node still has the cluster number of that attempt. It must accept the
-  -- messages of the next attempt, which has another number.
-  it("deliver binary messages with another cluster number", function()
+  -- After a failed attempt to found a cluster, a node still has the cluster number of that attempt. The node must
+  -- accept the messages of the next attempt, which has a different number.
+  it("deliver binary messages that have a different cluster number", function()
     local b <close> = rpc.serve "n2"
     local other <const> = raftrpc.cluster({ { id = "n1" }, { id = "n2", port = b:port() } }, "n1", 77)
     local a <close> = raftrpc.transport(other, {})
@@ -182,7 +182,7 @@ describe("Raft routes", function()
     assert.equal(77, rpc.take(b).message.cluster)
   end)
 
-  it("answer a message for another disk with 421 and the identity of the node", function()
+  it("answer with 421 and the identity of the node if a message is addressed to a different disk", function()
     for _, as_json in ipairs { true, false } do
       local b <close> = rpc.serve "n2"
       local a <close> = rpc.serve("n1", { n2 = b:port() }, { json = as_json })
@@ -223,7 +223,7 @@ describe("Raft routes", function()
     assert.matches("^HTTP/1.1 204 ", text)
   end)
 
-  it("answer pipelined requests in order, even if the node replies in another order", function()
+  it("answer pipelined requests in order, even if the node replies in a different order", function()
     local b <close> = rpc.serve "n2"
     local connection <close> = connect(b)
     for term = 1, 5 do

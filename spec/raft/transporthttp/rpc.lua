@@ -1,4 +1,4 @@
---- Sample messages of all types, and HTTP transports to send them with.
+--- Sample messages of all types, and HTTP transports that send these messages.
 --
 --     local b <close> = rpc.serve("n2")                   -- node n2 of a cluster of three
 --     local a <close> = rpc.serve("n1", { n2 = b:port() })
@@ -79,7 +79,7 @@ M.messages = {
     version = BIG, level = 98, outdated_start = 97, removed_index = BIG },
 }
 
---- Maps a message type to the entries or the snapshot piece that its sample in M.messages is sent with.
+--- Maps a message type to the payload (entries or a snapshot piece) of the sample message in M.messages.
 M.payloads = { append = M.entries, install = M.piece }
 
 --- The message types, in a fixed order.
@@ -95,8 +95,8 @@ end
 
 local only_outgoing <const> = { after_sync = true, after_entries = true, cluster = true }
 
---- Fails if a decoded message has a field that its sample in M.messages lacks. This way, a new field cannot remain
--- untested.
+--- Fails if a decoded message has a field that is missing from the sample of the same type in M.messages. This way, a
+-- new field cannot remain untested.
 function M.assert_complete(got)
   for name in pairs(got) do
     assert.is_true(only_outgoing[name] or M.messages[got.type][name] ~= nil, name)

@@ -3,14 +3,14 @@
  * 1. The election timer expires. The node becomes a PRE_CANDIDATE and asks the others whether they would vote for it.
  * 2. If a majority agrees, the node becomes a CANDIDATE: it increases the term and votes for itself. When both changes
  *    are durable, it sends the vote requests.
- * 3. If a majority votes for the node, it becomes the LEADER. If a step fails, the node tries again when the election
- *    timer expires the next time. The timeout is random.
+ * 3. If a majority votes for the node, it becomes the LEADER. If the node gets no majority in step 2 or 3, it tries
+ *    again at the next election timeout. This timeout is random.
  *
- * A cluster is founded by an election that needs the votes of all founders. Its winner is the first leader (leader.c).
+ * A cluster is founded by an election that needs the votes of all founders. The winner is the first leader (leader.c).
  * Founders whose log already belongs to a cluster refuse their vote.
  *
- * With a fixed leader, only that node starts elections. Once its log belongs to a cluster, it has all committed
- * entries (leader.c), so it leads without votes. */
+ * With a fixed leader, only that node starts elections. Once its log belongs to a cluster, the fixed leader has all
+ * committed entries (leader.c), so it needs no votes to lead. */
 #include "raft/core/internal.h"
 
 #include "base/check.h"
@@ -20,10 +20,10 @@ static bool is_learner_or_reader(const struct raft *raft) {
   return position >= 0 && raft->members.list[position].role != MEMBER_VOTER;
 }
 
-/* Learners and readers can start elections, too, because the voters alone can be unable to elect a leader. Example: a
- * leader has changed the role of a member, and crashed before the other members received this entry. If only the
- * changed member has the entry, its log is the newest one, so it refuses its vote to the others. Then only this
- * member can become the leader. It does not count itself as a voter, and transfers the leadership soon (leader.c). */
+/* Learners and readers can start elections, too, because the voters may be unable to elect a leader among themselves.
+ * Example: a leader appends an entry that changes the role of a member, and crashes when only that member has received
+ * the entry. The member now has the newest log, so it refuses to vote for the others, and only it can become the
+ * leader. Such a leader does not count itself as a voter, and soon transfers the leadership (leader.c). */
 bool raft_may_campaign(const struct raft *raft) {
   if (raft_own_bit(raft) == 0) return false;
   return !raft->config.has_fixed_leader || raft->members.fixed_leader == raft->config.self;
@@ -45,8 +45,8 @@ bool raft_leader_is_alive(const struct raft *raft) {
          raft->now_ms - raft->leader_contact_ms < raft->config.election_min_ms;
 }
 
-/* Makes this node a follower. A higher term alone does not reset the election timer (thesis 3.4). Otherwise a candidate
- * that cannot win would prevent the elections of other nodes. */
+/* Makes this node a follower. A higher term alone does not reset the election timer (thesis 3.4). If it did, a
+ * candidate that cannot win would keep other nodes from starting elections. */
 void raft_become_follower(struct raft *raft, struct raft_output *out, uint64_t term, uint64_t leader) {
   if (raft->role == RAFT_LEADER || leader != RAFT_NONE) raft_reset_election_timer(raft);
   if (term > raft->hard_state.term) {
@@ -110,9 +110,10 @@ void raft_election_timeout(struct raft *raft, struct raft_output *out) {
   ask_for_votes(raft, out, raft->hard_state.term + 1, true, false);
 }
 
-/* Returns whether the candidate's log is at least as up to date as this node's (thesis 3.6.1). This node's entries
- * count even if they are not durable yet, because it can still acknowledge them. A log without a cluster is older than
- * any log with a cluster. When a cluster is being founded, candidate and voter must have the same founders. */
+/* Returns whether the candidate's log is at least as up to date as this node's log (thesis 3.6.1).
+ * - This node's entries count even if they are not durable yet, because the node may still acknowledge them.
+ * - A log that belongs to no cluster is older than any log that belongs to a cluster.
+ * - When a cluster is being founded, the candidate and the voter must have the same founders. */
 static bool log_is_acceptable(const struct raft *raft, const struct raft_message *message) {
   const struct raft_vote *vote = &message->as.vote;
   if (vote->founders != 0) return raft_is_founding(raft) && vote->founders == raft->members.founders;

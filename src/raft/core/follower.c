@@ -16,8 +16,8 @@ static struct raft_message *append_reply(struct raft *raft, const struct raft_me
   return reply;
 }
 
-/* Refuses AppendEntries of an earlier term. The reply contains 0 instead of the read round of the request. Otherwise, a
- * sender that leads again in a newer term could count the reply for a read round of its new term. */
+/* Refuses an AppendEntries from an earlier term. The reply contains 0 instead of the request's read round. The sender
+ * may be the leader again in a newer term, and must not count the reply toward a read round of that term. */
 void raft_refuse_old_append(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   append_reply(raft, message, out)->as.append_reply.round = 0;
 }
@@ -33,7 +33,7 @@ static bool terms_are_sane(const struct raft_message *message) {
   return term <= message->term;
 }
 
-/* Accepts the sender as the leader of this term. Returns false if the term already has another leader. */
+/* Accepts the sender as the leader of this term. Returns false if the term already has a different leader. */
 static bool accept_leader(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   if (raft->role == RAFT_LEADER) return false;
   if (raft->role == RAFT_FOLLOWER && raft->leader != RAFT_NONE && raft->leader != message->from) return false;
@@ -59,7 +59,8 @@ static uint64_t first_of_term(const struct raft *raft, uint64_t index) {
   return low;
 }
 
-/* Returns whether this log has the entry before the new ones. If not, tells the leader in `reply` where to continue. */
+/* Returns whether this log has the entry that precedes the new entries. If not, stores in `reply` the index at which
+ * the leader should continue. */
 static bool prev_matches(struct raft *raft, const struct raft_append *append, struct raft_append_reply *reply) {
   if (append->prev_index <= raft->commit_index) return true; /* every leader's log has the same committed entries */
   if (append->prev_index > raft->last_index) {
@@ -85,9 +86,11 @@ static uint32_t entries_present(const struct raft *raft, const struct raft_appen
   return present;
 }
 
-/* Returns true if the first new entry in the message is invalid: it would replace the first entry of the cluster or an
- * entry that matches the leader's log, or its term is lower than that of the entry before it. `present` is the number
- * of entries that the log already has. */
+/* Returns true if the first new entry in the message is invalid, for one of these reasons:
+ * - It would replace the first entry of the cluster.
+ * - It would replace an entry that is known to match the leader's log.
+ * - Its term is lower than the term of the preceding entry.
+ * `present` is the number of entries in the message that the log already has. */
 static bool contradicts(const struct raft *raft, const struct raft_append *append, uint32_t present) {
   uint64_t before = append->prev_index + present;
   if (before == 0 && raft->last_index > 0 && !raft_is_founding(raft)) return true;
@@ -120,15 +123,15 @@ static void append_rest(struct raft *raft, const struct raft_append *append, uin
   raft->last_term = append->terms[append->entries_count - 1];
 }
 
-/* Handles AppendEntries. Heartbeats can overtake entries, so their prev_index is only the last acknowledged entry,
- * which can be lower than that of earlier messages. For this reason, the commit index and the reply refer to all
- * entries that were verified in this term. */
+/* Handles AppendEntries. Heartbeats can overtake entries, so the prev_index of a heartbeat is only the index of the
+ * last acknowledged entry. It can be lower than the prev_index of earlier messages. For this reason, the commit index
+ * and the reply are based on all entries that were verified in this term, not only on this message. */
 void raft_handle_append(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   const struct raft_append *append = &message->as.append;
   if (!terms_are_sane(message) || !accept_leader(raft, message, out)) return;
-  /* Only a node without a cluster accepts entries of another cluster (cluster_allows in raft.c). So the only entry in
-   * this log is from another attempt to found a cluster. Its term can be the same as that of the leader's first entry,
-   * so a comparison of terms would not find the conflict. */
+  /* Only a node without a cluster accepts entries from a different cluster (cluster_allows in raft.c). So the only
+   * entry in this log is from a different attempt to found a cluster. That entry can have the same term as the leader's
+   * first entry, so comparing terms would not detect the conflict. */
   if (message->cluster != raft->members.cluster && raft->last_index > 0) raft_truncate(raft, 1, out);
   /* The reply is a refusal until `success` is set. */
   struct raft_message *reply = append_reply(raft, message, out);
@@ -165,7 +168,7 @@ void raft_refuse_old_install(struct raft *raft, const struct raft_message *messa
 }
 
 /* Handles a piece of a snapshot. If this node has committed all entries that the snapshot covers, it does not need the
- * snapshot. Instead, the node reports the snapshot as installed when these entries are durable. */
+ * snapshot. In that case, the node reports the snapshot as installed once these entries are durable. */
 void raft_handle_install(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   const struct raft_install *install = &message->as.install;
   bool sane = install->index > 1 && install->term > 0 && install->term <= message->term;
@@ -178,7 +181,7 @@ void raft_handle_install(struct raft *raft, const struct raft_message *message, 
 }
 
 /* Removes all log entries, because the log ends before `index` or has a conflicting entry there. A candidate becomes a
- * follower, because it got its votes for the old log. */
+ * follower, because the votes that it has received were based on the old log. */
 static void reset_log(struct raft *raft, uint64_t index, uint64_t term, struct raft_output *out) {
   if (raft->role != RAFT_FOLLOWER) raft_become_follower(raft, out, raft->hard_state.term, RAFT_NONE);
   raft->truncate_sync = raft_sync_number(raft, out);

@@ -12,7 +12,7 @@ uint64_t raft_sync_number(struct raft *raft, struct raft_output *out);
 uint64_t raft_unsynced(const struct raft *raft, uint64_t sync);
 /* Returns the number of the newest sync. When it is complete, all changes so far are durable. */
 uint64_t raft_newest_sync(const struct raft *raft);
-/* Adds a message to the output, and returns it. The caller sets its fields. NULL: the output is full. */
+/* Adds a message to the output and returns the message; NULL if the output is full. The caller sets the fields. */
 struct raft_message *raft_send(struct raft *raft, struct raft_output *out, enum raft_message_type type, uint64_t to);
 /* Returns the term of an entry in the log, or of the entry directly before the first one. */
 uint64_t raft_term_of(const struct raft *raft, uint64_t index);
@@ -20,7 +20,7 @@ uint64_t raft_term_of(const struct raft *raft, uint64_t index);
 uint64_t raft_base_index(const struct raft *raft);
 void raft_set_hard_state(struct raft *raft, struct raft_output *out, uint64_t term, uint64_t voted_for);
 void raft_advance_commit(struct raft *raft, uint64_t index);
-/* Removes the entries from `index` on, none of which is committed. */
+/* Removes the entries from `index` to the end of the log. None of them may be committed. */
 void raft_truncate(struct raft *raft, uint64_t index, struct raft_output *out);
 /* Returns whether these members can elect a leader, commit an entry or confirm a round. Such a decision needs a
  * majority of the voters, or all voters while a cluster is being founded. `members` has one bit per index in
@@ -44,7 +44,7 @@ void raft_become_follower(struct raft *raft, struct raft_output *out, uint64_t t
 void raft_reset_election_timer(struct raft *raft);
 void raft_election_timeout(struct raft *raft, struct raft_output *out);
 bool raft_may_campaign(const struct raft *raft);
-/* Returns true if this node knows a leader that is alive. The node then refuses its vote (thesis 4.2.3, 9.6), unless
+/* Returns true if this node knows of a leader that is alive. The node then refuses to vote (thesis 4.2.3, 9.6), unless
  * that leader is transferring its leadership. */
 bool raft_leader_is_alive(const struct raft *raft);
 void raft_handle_pre_vote(struct raft *raft, const struct raft_message *message, struct raft_output *out);

@@ -1,8 +1,8 @@
-/* The leader replicates entries, commits them, confirms reads, and steps down without contact to a majority.
+/* The leader replicates entries, commits them, confirms reads, and steps down if it cannot reach a majority.
  *
- * Heartbeats and read rounds are AppendEntries without entries. They use another connection than entries (raft_lane
- * in message.h), so they can arrive before entries that were sent earlier. For this reason, their prev_index is the
- * last entry that the peer has acknowledged.
+ * Heartbeats and read rounds are AppendEntries without entries. They use a separate connection (raft_lane in
+ * message.h), so they can arrive before entries that were sent earlier. For this reason, their prev_index is the index
+ * of the last entry that the peer has acknowledged.
  *
  * Each peer has one of three states:
  * - REPLICATE: the peer receives new entries at once. After an election, all peers are in this state.
@@ -10,8 +10,9 @@
  *   disk. Heartbeats find the index up to which the logs agree.
  * - SNAPSHOT: the log no longer has the entries that the peer needs.
  *
- * The leader notices lost entries when the peer refuses the entries after them. If there are no such entries, the
- * leader sends a message without entries (check_arrival). A slow disk or link alone never makes it repeat entries.
+ * The leader detects that entries were lost when the peer refuses later entries. If there are no later entries, the
+ * leader checks with a message without entries (check_arrival). A slow disk or link alone never causes the leader to
+ * resend entries.
  *
  * The first leader of a cluster founds it. The first entry contains the founders. When all founders have this entry
  * on their disks, the leader appends the second entry. From then on, a majority of the voters can commit entries. */
@@ -29,9 +30,11 @@ static bool is_self(const struct raft *raft, uint8_t position) {
   return raft->members.list[position].number == raft->config.self;
 }
 
-/* Returns the largest value that a majority of the voters has reached; 0 while a cluster is being founded. If `rounds`
- * is true, the value of a voter is the newest round to which it has replied, otherwise its match index. `own` is the
- * value of this node. */
+/* Returns the largest value that a majority of the voters has reached; 0 while a cluster is being founded. The value of
+ * a voter is:
+ * - for this node: `own`;
+ * - for a peer, if `rounds` is true: the newest round to which the peer has replied;
+ * - for a peer, if `rounds` is false: its match index. */
 static uint64_t decided_value(const struct raft *raft, uint64_t own, bool rounds) {
   uint64_t values[MEMBERS_MAX]; /* sorted in descending order */
   uint32_t voters = 0;
@@ -62,9 +65,9 @@ static void append(struct raft *raft, enum raft_append_source source, uint32_t c
   raft->last_term = raft->hard_state.term;
 }
 
-/* Advances the commit index. A leader commits an entry of its own term when a majority has it. This also commits all
- * earlier entries (thesis 3.6.2). A fixed leader leads again after a restart without an election, so it commits only
- * entries on its own disk. */
+/* Advances the commit index. A leader commits an entry of its own term when a majority has the entry. This also commits
+ * all earlier entries (thesis 3.6.2). After a restart, a fixed leader leads again without an election, so it commits
+ * only entries that are durable on its own disk. */
 static void try_commit(struct raft *raft) {
   uint64_t index = decided_value(raft, raft->durable_index, false);
   if (raft->config.has_fixed_leader) index = raft_min(index, raft->durable_index);
@@ -155,7 +158,7 @@ void raft_become_leader(struct raft *raft, struct raft_output *out) {
 /* ---- the configuration ---- */
 
 /* Returns whether a leader can change the configuration to `next`. Rules:
- * - At most one disk gets or loses its vote (thesis 4.1), and at least one voter remains.
+ * - At most one voter is added or removed (thesis 4.1), and at least one voter remains.
  * - A new voter was a learner before, so it already has the log.
  * - The leader does not change its own role. It must transfer its leadership first. */
 static bool change_is_allowed(const struct raft *raft, const struct raft_members *next) {
@@ -190,17 +193,17 @@ static bool have_same_voters(const struct raft_members *a, const struct raft_mem
   return voters == 0;
 }
 
-/* Returns whether the last change has added or removed a vote, and can still be taken back. The change must be durable
- * on this node. Otherwise a restart could remove the change from this log, but not from the log of a member that has
- * lost its vote through the change. */
+/* Returns whether the last change has added or removed a voter, and can still be taken back. The change must be durable
+ * on this node. If it were not, a restart could remove it from this log, while a member that it has made a non-voter
+ * still has it. */
 static bool can_take_back(const struct raft *raft) {
   return raft->members.index > raft->commit_index && raft->members.index <= raft->durable_index &&
          !have_same_voters(&raft->members, &raft->settled);
 }
 
-/* Returns whether a majority of these voters may be running. Disks that are no longer members count as running, because
- * this leader cannot know their state. */
-static bool may_decide(const struct raft *raft, const struct raft_members *members) {
+/* Returns whether a majority of the voters in `members` might be running. Disks that are no longer members count as
+ * running, because this leader cannot know their state. */
+static bool majority_may_be_running(const struct raft *raft, const struct raft_members *members) {
   uint32_t voters = 0, count = 0;
   for (uint8_t i = 0; i < members->count; i++) {
     if (members->list[i].role != MEMBER_VOTER) continue;
@@ -214,7 +217,7 @@ static bool may_decide(const struct raft *raft, const struct raft_members *membe
 
 bool raft_must_take_back(const struct raft *raft) {
   return raft_leads(raft) && raft->commit_index >= raft->term_first_index && can_take_back(raft) &&
-         !may_decide(raft, &raft->members) && may_decide(raft, &raft->settled);
+         !majority_may_be_running(raft, &raft->members) && majority_may_be_running(raft, &raft->settled);
 }
 
 /* Appends a change of the configuration, if it is allowed. The leader makes one change at a time. It makes the first
@@ -222,10 +225,10 @@ bool raft_must_take_back(const struct raft *raft) {
  * majorities that have no common member.
  *
  * While the last change is not committed, the leader can only take it back, with an entry that restores the previous
- * voters. Without this rule, a cluster that grows from one voter to two would stop working if the new voter lost its
- * disk before it had the entry. The rule is safe because any two configurations that can be in force still differ by at
- * most one voter. Only a leader that has committed an entry of its own term knows which configuration was committed
- * last. */
+ * voters. If this were not allowed, a cluster that grows from one voter to two would stop working if the new voter lost
+ * its disk before storing the change. Taking a change back is safe because any two configurations that can be in force
+ * still differ by at most one voter. Only a leader that has committed an entry of its own term knows which
+ * configuration was committed last. */
 void raft_change(struct raft *raft, const struct raft_members *members, struct raft_output *out) {
   if (!raft_leads(raft) || raft->transfer_to != RAFT_NONE || raft->commit_index < raft->term_first_index) return;
   bool is_settled = raft->members.index <= raft->commit_index;
@@ -235,8 +238,8 @@ void raft_change(struct raft *raft, const struct raft_members *members, struct r
   append(raft, RAFT_APPEND_PROPOSED, 1, out);
 }
 
-/* Replaces the configuration, and keeps the state of each peer that is still a member. If a founder has another disk
- * now, a leader that is founding the cluster steps down. */
+/* Replaces the configuration, and keeps the state of each peer that is still a member. A leader that is founding the
+ * cluster steps down if a founder now has a different disk. */
 void raft_set_members(struct raft *raft, const struct raft_members *members, struct raft_output *out) {
   struct raft_peer peers[MEMBERS_MAX];
   uint64_t votes = 0;
@@ -263,8 +266,9 @@ void raft_set_members(struct raft *raft, const struct raft_members *members, str
 
 /* ---- heartbeats, reads and leadership transfer ---- */
 
-/* Transfers the leadership if this node should not lead: it is not a voter, or its disk is full while a majority of
- * the voters has space. */
+/* Transfers the leadership if this node should not lead, for one of these reasons:
+ * - It is not a voter.
+ * - Its disk is full, and a majority of the voters has free space. */
 static void give_up_leadership(struct raft *raft, struct raft_output *out) {
   int own_position = raft_position_of(&raft->members, raft->config.self);
   bool is_voter = own_position >= 0 && raft->members.list[own_position].role == MEMBER_VOTER;
@@ -292,8 +296,8 @@ static void subtract_own_pause(struct raft *raft) {
   }
 }
 
-/* Returns whether the other members cannot elect a leader without this node's vote. While a cluster is being founded,
- * only a fixed leader is irreplaceable. */
+/* Returns whether the other members are unable to elect a leader without this node's vote. While a cluster is being
+ * founded, only a fixed leader is irreplaceable. */
 static bool is_irreplaceable(const struct raft *raft) {
   return raft->config.has_fixed_leader || (raft_leads(raft) && !raft_can_decide(raft, ~raft_own_bit(raft)));
 }
@@ -372,8 +376,8 @@ static struct raft_append *send_append(struct raft *raft, uint8_t position, uint
   return &message->as.append;
 }
 
-/* Sends a heartbeat, a read round or a probe, if one is due. This message never contains entries, so that its reply
- * does not wait until the peer has synced them. */
+/* Sends a heartbeat, a read round or a probe, if one is due. This message never contains entries, so that the peer can
+ * reply without waiting for entries to be synced. */
 static void send_control(struct raft *raft, uint8_t position, struct raft_output *out) {
   struct raft_peer *peer = &raft->peers[position];
   if (!peer->heartbeat_due && raft->round <= peer->sent_round) return;
@@ -400,9 +404,9 @@ static void send_entries(struct raft *raft, uint8_t position, struct raft_output
   }
 }
 
-/* If the peer has not confirmed the sent entries for a heartbeat interval, sends a message without entries whose
- * prev_index is the last sent entry. The peer refuses this message if entries were lost. If they are only slow, more
- * such messages do not help, so the interval between them grows. */
+/* Checks for lost entries if the peer has not acknowledged the sent entries within a heartbeat interval. The check is a
+ * message without entries; its prev_index is the index of the last sent entry. The peer refuses this message if entries
+ * were lost. If the entries are only delayed, more checks do not help, so the interval between checks grows. */
 static void check_arrival(struct raft *raft, uint8_t position, struct raft_output *out) {
   struct raft_peer *peer = &raft->peers[position];
   if (peer->received_index + 1 == peer->next_index || raft->now_ms <= peer->check_ms) return;
@@ -417,7 +421,7 @@ void raft_flush(struct raft *raft, struct raft_output *out) {
   for (uint8_t i = 0; i < raft->members.count; i++) {
     struct raft_peer *peer = &raft->peers[i];
     if (is_self(raft, i)) continue;
-    /* A message contains the term of the entry before its entries, so the log must still have this term. */
+    /* An AppendEntries contains prev_term, so the log must still have the term of the entry before next_index. */
     uint64_t base = raft_base_index(raft);
     if (peer->next_index <= base) {
       probe(raft, peer, base + 1);
@@ -432,7 +436,7 @@ void raft_flush(struct raft *raft, struct raft_output *out) {
   }
 }
 
-/* Records the progress that a peer has reported. After a loss of messages, peer->window grows step by step, to avoid an
+/* Records the progress that a peer has reported. After messages were lost, peer->window grows gradually, to avoid an
  * overload. */
 static void advance(const struct raft *raft, struct raft_peer *peer, uint64_t match_index, uint64_t received_index) {
   uint64_t received = raft_max(match_index, received_index);
@@ -463,8 +467,8 @@ static uint64_t last_with_term_at_most(const struct raft *raft, uint64_t term, u
   return low;
 }
 
-/* Returns the highest index up to which the logs can be equal. One refusal is enough for all entries of a conflicting
- * term (thesis 3.5). */
+/* Returns the highest index up to which the two logs can be equal. A single refusal lets the leader skip all entries of
+ * a conflicting term (thesis 3.5). */
 static uint64_t agreed_at_most(const struct raft *raft, const struct raft_peer *peer,
                                const struct raft_append_reply *reply) {
   uint64_t agreed = reply->conflict_index > 0 ? reply->conflict_index - 1 : 0;
@@ -486,8 +490,8 @@ static void handle_refusal(struct raft *raft, struct raft_peer *peer, const stru
   probe(raft, peer, agreed_at_most(raft, peer, reply) + 1);
 }
 
-/* Handles a reply with a different start number: the peer has restarted, and may have lost entries that were not
- * durable. Ignores delayed replies from an earlier start. */
+/* Handles a reply whose start number differs from peer->start: the peer has restarted, and may have lost entries that
+ * were not durable. Ignores delayed replies from an earlier start. */
 static void restarted(struct raft *raft, struct raft_peer *peer, uint64_t start) {
   bool is_first = peer->start == 0;
   if (start_is_older(start, peer->start)) return;
@@ -507,7 +511,7 @@ void raft_handle_append_reply(struct raft *raft, const struct raft_message *mess
   if (reply->round <= raft->round) peer->acked_round = raft_max(peer->acked_round, reply->round);
   raft->confirmed_round = raft_max(raft->confirmed_round, decided_value(raft, raft->round, true));
   if (peer->start != message->start) restarted(raft, peer, message->start);
-  /* The leader has all entries that a follower can confirm. Higher indices in a reply are wrong, and are ignored. */
+  /* A follower cannot acknowledge entries that the leader lacks, so indices above last_index are ignored. */
   bool possible = reply->match_index <= raft->last_index && reply->received_index <= raft->last_index;
   if (possible) advance(raft, peer, reply->match_index, reply->received_index);
   if (!reply->success) handle_refusal(raft, peer, reply);
@@ -517,7 +521,8 @@ void raft_handle_append_reply(struct raft *raft, const struct raft_message *mess
   try_timeout_now(raft, out);
 }
 
-/* Handles the reply to a piece of a snapshot. Snapshots cover only committed entries, so higher indices are ignored. */
+/* Handles the reply to a piece of a snapshot. Snapshots cover only committed entries, so an index above the commit
+ * index is ignored. */
 void raft_handle_install_reply(struct raft *raft, const struct raft_message *message) {
   int position = raft_position_of(&raft->members, message->from);
   if (raft->role != RAFT_LEADER || position < 0) return;

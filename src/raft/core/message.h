@@ -1,7 +1,7 @@
-/* The messages of Raft. A request has at most one reply; RAFT_TIMEOUT_NOW has none. The struct of an AppendEntries
- * does not contain the log entries: the node sends them together with the message, and the core never reads them.
+/* The Raft messages. A request has at most one reply; RAFT_TIMEOUT_NOW has none. The struct of an AppendEntries does
+ * not contain the log entries: the node sends them together with the message, and the core never reads them.
  *
- * The numbers of disks (types/members.h) identify sender and receiver. So a node with a new disk is a new sender. */
+ * Disk numbers (types/members.h) identify the sender and the receiver. So a node with a new disk is a new sender. */
 #ifndef KV_RAFT_CORE_MESSAGE_H
 #define KV_RAFT_CORE_MESSAGE_H
 
@@ -31,11 +31,11 @@ struct raft_append {
   uint64_t prev_index;
   uint64_t prev_term;
   uint64_t commit_index;
-  uint64_t round;         /* newest read round of this term; the reply repeats it (thesis 6.4) */
+  uint64_t round;         /* newest read round of this term; the reply echoes it (thesis 6.4) */
   uint32_t entries_count; /* number of entries; the first one has the index prev_index + 1 */
   /* Only for outgoing messages without entries: the message must arrive after the entries that were sent before it. */
   bool after_entries;
-  bool differs;          /* the receiver's state differs from that of most members (raft/digests.h) */
+  bool differs;          /* the receiver's state differs from the majority's state (raft/digests.h) */
   const uint64_t *terms; /* incoming: the terms of the entries; borrowed */
 };
 
@@ -70,7 +70,7 @@ struct raft_install_reply {
 
 struct raft_vote {
   bool pre;      /* a pre-vote: asks whether an election could succeed, and changes no state (thesis 9.6) */
-  bool transfer; /* the leader asked for this election, so voters grant their vote although the leader is alive */
+  bool transfer; /* the leader asked for this election, so voters may grant their vote although it is alive */
   uint64_t last_index;
   uint64_t last_term;
   uint64_t founders; /* if a new cluster is being founded: raft_members.founders; otherwise 0 */
@@ -98,7 +98,7 @@ struct raft_read_reply {
 struct raft_identity {
   struct node_address at;
   struct program program;
-  uint64_t outdated_start; /* the receiver's start number if it uses an older copy of its disk; otherwise 0 */
+  uint64_t outdated_start; /* the receiver's start number if the receiver's disk is an older copy; otherwise 0 */
   uint64_t removed_index;  /* a committed index at which the receiver's disk is not a member; 0: unknown */
 };
 
@@ -106,7 +106,7 @@ struct raft_message {
   enum raft_message_type type;
   uint64_t from;
   uint64_t to;         /* disk number of the receiver; RAFT_NONE in a RAFT_HELLO */
-  uint64_t cluster;    /* the cluster of the sender, or the one that it is founding; 0: none */
+  uint64_t cluster;    /* the cluster that the sender belongs to or is founding; 0: none */
   uint64_t start;      /* number of the sender's current start (types/members.h) */
   uint64_t term;       /* the term of the sender; in a pre-vote: the term of the election */
   uint64_t after_sync; /* outgoing: number of the sync that must complete before the message is sent; 0: none */
@@ -128,9 +128,9 @@ static inline bool raft_is_reply(const struct raft_message *message) {
          message->type == RAFT_INSTALL_REPLY || message->type == RAFT_IDENTITY;
 }
 
-/* A node sends its requests to another member on one connection per lane. The replies on a connection arrive in the
- * order of its requests, so a reply that waits for the disk delays all later ones. Heartbeats, read rounds and votes
- * have their own lane, so that they do not wait for entries. */
+/* A node has one connection per lane for its requests to another member. The replies on a connection arrive in request
+ * order, so a reply that waits for the disk delays all later replies. Heartbeats, read rounds and votes share a
+ * separate lane, so that they do not wait for entries. */
 enum raft_lane {
   RAFT_LANE_CONTROL, /* heartbeats, read rounds, votes */
   RAFT_LANE_ENTRIES,

@@ -87,8 +87,8 @@ void raft_set_hard_state(struct raft *raft, struct raft_output *out, uint64_t te
 
 void raft_advance_commit(struct raft *raft, uint64_t index) {
   CHECK(index <= raft->last_index);
-  /* The first entry of a cluster is committed only when the log has a second one. Until then, the attempt to found the
-   * cluster can still fail. */
+  /* The first entry of a cluster is committed only when the log has a second entry. Until then, the attempt to found
+   * the cluster can still fail. */
   if (raft_is_founding(raft) && raft->last_index == 1) return;
   raft->commit_index = raft_max(raft->commit_index, index);
 }
@@ -126,8 +126,8 @@ static void timeout(struct raft *raft, struct raft_output *out) {
   }
 }
 
-/* Adopts the term of a message if it is higher (thesis 3.3), and refuses requests of a lower term. Returns false if
- * nothing else must be done for the message. */
+/* Adopts the term of a message if that term is higher (thesis 3.3), and refuses requests with a lower term. Returns
+ * false if the message needs no further handling. */
 static bool adopt_term(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
   uint64_t term = raft->hard_state.term;
   if (message->term < term) {
@@ -145,9 +145,9 @@ static bool adopt_term(struct raft *raft, const struct raft_message *message, st
   return true;
 }
 
-/* With a fixed leader, returns false for requests from other members, because only the leader sends requests. A node
- * that belongs to no cluster does not always know the fixed leader. It then accepts entries and snapshots from any
- * node. */
+/* If there is a fixed leader, returns false for requests from any other member, because only the leader sends requests.
+ * A node that belongs to no cluster may not know the fixed leader yet. Such a node accepts entries and snapshots from
+ * any node. */
 static bool fixed_leader_allows(const struct raft *raft, const struct raft_message *message) {
   if (!raft->config.has_fixed_leader || raft_is_reply(message)) return true;
   bool leads = message->type == RAFT_APPEND || message->type == RAFT_INSTALL;
@@ -155,8 +155,10 @@ static bool fixed_leader_allows(const struct raft *raft, const struct raft_messa
   return message->from == raft->members.fixed_leader;
 }
 
-/* Returns whether the sender belongs to this node's cluster. A node without a cluster accepts messages from all
- * clusters. The other nodes also accept the replies of new members, which have no cluster yet. */
+/* Returns whether the cluster of the sender allows this node to handle the message. This is true in these cases:
+ * - The sender belongs to this node's cluster.
+ * - This node belongs to no cluster yet.
+ * - The message is a reply from a new member, which belongs to no cluster yet. */
 static bool cluster_allows(const struct raft *raft, const struct raft_message *message) {
   if (raft_is_founding(raft) || message->cluster == raft->members.cluster) return true;
   return message->cluster == 0 && raft_is_reply(message);
@@ -205,8 +207,8 @@ static void handle_message(struct raft *raft, const struct raft_message *message
   }
 }
 
-/* Updates durable_index after a sync. If the sync began before entries were removed, the entries that replaced them
- * are not durable yet. */
+/* Updates durable_index after a sync. A sync that began before a truncation does not cover the entries that were
+ * appended after the truncation. */
 static void synced(struct raft *raft, uint64_t sync, uint64_t index, struct raft_output *out) {
   CHECK(sync < raft->sync_next);
   raft->synced = raft_max(raft->synced, sync);

@@ -1,5 +1,5 @@
-/* The Raft algorithm as a pure function: raft_step takes one event and returns what its caller, the owner, must do.
- * Section numbers refer to Ongaro's thesis.
+/* The Raft algorithm as a pure function: raft_step takes one event and returns what the caller must do. The caller
+ * is called the owner. Section numbers refer to Ongaro's thesis.
  *
  * The core uses no clock, file, socket, heap memory or global variable. Each event contains the time and a random
  * number. The owner stores the log, and the core reads it through `raft_log_view`. The same config, hard state, log
@@ -12,21 +12,21 @@
  *   3. It sends each message when the sync `after_sync` of that message is complete; 0 means at once.
  *   4. It applies committed entries up to `commit_index`, in log order. It may do this later.
  *
- * What must be durable first:
+ * The following must be durable:
  *   - before a vote request or its reply is sent (not for a pre-vote): the term, the vote, and all entries appended so
  *     far;
  *   - before entries are acknowledged: these entries and the term;
  *   - before a heartbeat is acknowledged: the term. The reply reports which entries are durable.
- *   - before the leader counts itself for an entry: this entry on its own disk.
+ *   - before the leader counts itself toward the majority for an entry: this entry on its own disk.
  *
  * The owner steps RAFT_EVENT_FLUSH at the end of each turn of its event loop. Only then does the leader send entries.
- * So all new entries of a turn are sent together, while the leader's own disk still writes them (10.2.1).
+ * So all new entries of a turn are sent together, while the leader is still writing them to its disk (10.2.1).
  *
  * The owner may take a snapshot at any time, and remove the log entries that the snapshot covers. It sends the newest
  * snapshot in pieces to peers in the state RAFT_PEER_SNAPSHOT.
  *
  * The configuration of the cluster is part of the log. `struct raft_members` contains the last configuration in the
- * log. When a step changes it, the owner steps RAFT_EVENT_MEMBERS directly afterwards.
+ * log. Directly after a step that changes the configuration, the owner steps RAFT_EVENT_MEMBERS.
  *
  * sizeof(struct raft) is all the memory that the core uses. */
 #ifndef KV_RAFT_CORE_RAFT_H
@@ -35,17 +35,18 @@
 #include "raft/core/message.h"
 
 enum {
-  RAFT_INFLIGHT_MAX = 64, /* maximum number of unacknowledged AppendEntries with entries, per peer */
-  RAFT_BATCHES_MAX = 4, /* maximum number of AppendEntries with entries per peer and flush; the next flush sends more */
-  /* The maximum number of messages in one output: for each peer, RAFT_BATCHES_MAX with entries and one without. */
+  RAFT_INFLIGHT_MAX = 64, /* maximum number of unacknowledged non-empty AppendEntries per peer */
+  /* Maximum number of non-empty AppendEntries per peer in one flush. The next flush sends more. */
+  RAFT_BATCHES_MAX = 4,
+  /* Maximum number of messages in one output: per peer, RAFT_BATCHES_MAX messages with entries and one without. */
   RAFT_MESSAGES_MAX = (RAFT_BATCHES_MAX + 1) * MEMBERS_MAX
 };
 
 /* The highest possible term. Messages with a higher term are ignored, so terms cannot overflow. */
 #define RAFT_TERM_MAX (UINT64_MAX / 2)
-/* The largest difference by which the term of a message can exceed this node's term. Other messages are ignored: such a
- * term must be an error, and would spread to all members. As a consequence, a new node can only join a cluster whose
- * term is not higher than this number. */
+/* The largest amount by which the term of a message may exceed this node's term. A message with a higher term is
+ * ignored: such a term can only come from a fault, and would spread to all members. As a consequence, a new node can
+ * only join a cluster whose term is at most this number. */
 #define RAFT_TERM_JUMP_MAX (UINT64_C(1) << 32)
 
 enum raft_role { RAFT_FOLLOWER, RAFT_PRE_CANDIDATE, RAFT_CANDIDATE, RAFT_LEADER };
@@ -69,7 +70,7 @@ struct raft_members {
   /* The index of the entry with the configuration, even if the log no longer has this entry. */
   uint64_t index;
   uint64_t founders;     /* if is_founded is false: a hash of the ids of all founders; 0: there are none */
-  uint64_t fixed_leader; /* disk number of the fixed leader; RAFT_NONE: unknown, or there are elections (raft_config) */
+  uint64_t fixed_leader; /* disk number of the fixed leader; RAFT_NONE: unknown, or no fixed leader (raft_config) */
   uint8_t count;
   struct raft_member list[MEMBERS_MAX];
 };
@@ -79,12 +80,13 @@ struct raft_members {
 /* Read access to the log entries first_index .. last_index. */
 struct raft_log_view {
   void *context;
-  /* Returns the index of the first entry: 1, or more if a snapshot covers earlier entries. The result can increase
-   * between steps. */
+  /* Returns the index of the first entry. It is 1 unless entries that a snapshot covers were removed. The result can
+   * increase between steps. */
   uint64_t (*first_index)(void *context);
   /* Returns the term of an entry in the log, or of the entry directly before first_index. */
   uint64_t (*term_at)(void *context, uint64_t index);
-  /* Returns the largest hi <= last for which the entries lo..hi have at most bytes_max bytes in total; at least lo. */
+  /* Returns the largest index hi <= last for which the entries lo..hi have at most bytes_max bytes in total. The result
+   * is at least lo. */
   uint64_t (*batch_end)(void *context, uint64_t lo, uint64_t last, uint64_t bytes_max);
 };
 
@@ -110,7 +112,7 @@ struct raft_start {
   uint64_t snapshot_index; /* index of the newest snapshot, at most last_index; 0: none */
   uint64_t last_index;     /* last index of the log on the disk; 0: empty */
   uint64_t last_term;
-  bool unsynced;  /* it is unknown whether term and vote are durable; sync number 1 makes them durable */
+  bool unsynced;  /* the term and the vote might not be durable yet; sync number 1 makes them durable */
   uint64_t start; /* the value of raft_message.start in all messages of this node */
   struct raft_members members;
 };
@@ -118,7 +120,7 @@ struct raft_start {
 /* ---- events ---- */
 
 enum raft_event_type {
-  RAFT_EVENT_TIMEOUT, /* the deadline of the last output has passed; an earlier or later event does no harm */
+  RAFT_EVENT_TIMEOUT, /* the deadline of the last output has passed; stepping this early or late is harmless */
   RAFT_EVENT_MESSAGE, /* `message` has arrived; it is well-formed, and this disk is its receiver */
   RAFT_EVENT_PROPOSE, /* append `count` entries; a leader accepts them unless it is transferring its leadership */
   RAFT_EVENT_CHANGE,  /* append an entry that changes the configuration to `members` (raft_change in leader.c) */
@@ -181,10 +183,12 @@ struct raft_output {
   struct raft_message messages[RAFT_MESSAGES_MAX];
 
   uint64_t commit_index; /* never decreases */
-  /* The request was accepted. PROPOSE, CHANGE: the owner appends the entries. READ: see the next two fields. TRANSFER:
-   * the transfer has begun. */
+  /* The request was accepted. The meaning depends on the event:
+   * - PROPOSE, CHANGE: the owner appends the entries.
+   * - READ: see the next two fields.
+   * - TRANSFER: the transfer has begun. */
   bool accepted;
-  uint64_t read_round;      /* READ: the round that confirmed_round must reach, in the same term, to confirm the read */
+  uint64_t read_round;      /* READ: the read is confirmed when confirmed_round reaches this round in the same term */
   uint64_t read_index;      /* READ: index of the last entry that the read must see */
   uint64_t confirmed_round; /* leader: the newest round to which a majority has replied */
   bool leader_changed;      /* the role, the term or the known leader changed: waiting reads start again */
@@ -195,7 +199,7 @@ struct raft_output {
 
 enum raft_peer_state {
   RAFT_PEER_REPLICATE, /* the peer receives new entries at once */
-  /* The peer receives only heartbeats, because the logs can differ before next_index, or because its disk is full. */
+  /* The peer receives only heartbeats, because the logs may differ before next_index, or the peer's disk is full. */
   RAFT_PEER_PROBE,
   RAFT_PEER_SNAPSHOT /* the peer needs entries that were removed from the log, so the owner sends a snapshot */
 };
@@ -203,23 +207,24 @@ enum raft_peer_state {
 struct raft_peer {
   enum raft_peer_state state;
   uint64_t match_index; /* index up to which the peer's log is durable; never decreases within a term */
-  /* The index up to which the peer has probably received the log; >= match_index. A restart of the peer can lose the
+  /* The index up to which the peer has probably received the log; >= match_index. If the peer restarts, it can lose the
    * entries after match_index. */
   uint64_t received_index;
   uint64_t next_index; /* index of the next entry to send; > received_index */
-  /* The number of the peer's newest start that this leader knows (types/members.h); 0: none yet. A new start does not
-   * change match_index, because the entries up to there are durable. */
+  /* The peer's newest start number that this leader knows (types/members.h); 0: none yet. A restart of the peer does
+   * not change match_index, because the entries up to that index are durable. */
   uint64_t start;
-  uint64_t contact_ms;  /* time of the last reply in this term; while this node is paused, this time advances, too */
+  uint64_t contact_ms;  /* time of the last reply in this term; moved forward after a pause of this node */
   uint64_t acked_round; /* the newest read round to which the peer has replied */
   uint64_t sent_round;  /* the newest read round that was sent to the peer */
-  uint64_t probe_round; /* round of the newest probe; refusals of earlier rounds are ignored */
+  uint64_t probe_round; /* round of the newest probe; refusals from earlier rounds are ignored */
   bool heartbeat_due;
-  bool disk_full;          /* the peer's last reply reported a full disk */
-  uint64_t entries_ms;     /* REPLICATE: when the last entries were sent */
-  uint64_t check_ms;       /* REPLICATE: when to check whether these entries have arrived */
-  uint32_t window;         /* REPLICATE: how many messages with entries can be in flight, 1 .. inflight_max */
-  uint32_t inflight_count; /* REPLICATE: number of elements in `inflight`, a ring with the last index of each message */
+  bool disk_full;      /* the peer's last reply reported a full disk */
+  uint64_t entries_ms; /* REPLICATE: when the last entries were sent */
+  uint64_t check_ms;   /* REPLICATE: when to check whether these entries have arrived */
+  uint32_t window;     /* REPLICATE: how many messages with entries can be in flight, 1 .. inflight_max */
+  /* REPLICATE: number of messages in flight. The ring `inflight` holds the last entry index of each message. */
+  uint32_t inflight_count;
   uint32_t inflight_first;
   uint64_t inflight[RAFT_INFLIGHT_MAX];
 };
@@ -235,12 +240,12 @@ struct raft {
   uint64_t last_index;
   uint64_t last_term;
   uint64_t commit_index;
-  uint64_t verified_index; /* follower: index up to which the log equals that of this term's leader */
+  uint64_t verified_index; /* follower: index up to which the log is known to match the log of this term's leader */
 
   uint64_t sync_next;
   uint64_t synced;        /* number of the newest complete sync */
-  uint64_t term_sync;     /* number of the sync with the current term and vote */
-  uint64_t truncate_sync; /* number of the sync with the newest truncation */
+  uint64_t term_sync;     /* number of the sync that covers the current term and vote */
+  uint64_t truncate_sync; /* number of the sync that covers the newest truncation */
   uint64_t truncate_low;  /* lowest index of the truncations that are not durable yet; 0: none */
   uint64_t durable_index; /* index up to which this node's log is durable */
 
@@ -272,9 +277,11 @@ bool raft_leads(const struct raft *raft);
 /* Returns whether this leader is in contact with a majority: enough members have replied within the shortest election
  * timeout. */
 bool raft_has_contact(const struct raft *raft);
-/* Returns the best voter for a transfer of the leadership; RAFT_NONE: there is none, or this node does not lead. The
- * voter must have replied within the shortest election timeout, and to the read round `round` (0: any round). Among
- * these voters, the longest log wins, and then the latest reply. */
+/* Returns the best target for a leadership transfer; RAFT_NONE if there is none, or if this node does not lead. The
+ * target must be a voter that has replied
+ * - within the shortest election timeout, and
+ * - to the read round `round` (0: any round).
+ * The voter with the longest log is chosen. If several have the same length, the one that replied last is chosen. */
 uint64_t raft_successor(const struct raft *raft, uint64_t round);
 /* Returns whether this leader should return to the configuration `settled`, because the last change cannot be
  * committed: too few voters reply. See raft_change in leader.c. */

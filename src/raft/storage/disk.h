@@ -1,18 +1,22 @@
 /* The interface to the disk, for the write-ahead log and the snapshot files. Implementations: real files (io/disk.c),
  * and a simulated disk with crashes, torn sectors and failures (sim/simdisk.c).
  *
- * The functions block. Any thread may call them, but only one at a time for each file; only `sync` can run at the
- * same time as another function. Names are relative to the root directory of the disk, with '/' between their parts.
+ * The functions block. Any thread may call them. Calls for the same file must not overlap, except that `sync` may run
+ * during another call. Names are relative to the root directory of the disk, with '/' as the separator.
  *
  * After a power cut, the disk has:
- *   - all bytes that were written before a successful `sync` of their file. Of later writes, each sector of 512 bytes
- *     can be old, new, or a mixture (torn).
- *   - all changes of names before a successful `sync_directory`. The newest of the later changes can be lost.
+ *   - all bytes that were written before a successful `sync` of their file. Each sector (512 bytes) that was written
+ *     later can be old, new, or a mixture (torn).
+ *   - all changes to file names that were made before a successful `sync_directory`. Later changes can be lost, from
+ *     the newest one backwards.
  *
- * Errors: STATUS_NOT_FOUND; STATUS_DISK_FULL, also for EDQUOT and EFBIG; STATUS_CLOSED after the disk was stopped, or
- * for files that were open during a simulated power cut; otherwise STATUS_IO. `err`, which may be NULL, gets the
- * operation, the file and the error message. After a failed `sync`, the content of the file is unknown: do not use this
- * file any more. */
+ * Errors:
+ *   - STATUS_NOT_FOUND: the file or directory does not exist.
+ *   - STATUS_DISK_FULL: there is no space. This includes EDQUOT and EFBIG.
+ *   - STATUS_CLOSED: the disk was stopped, or the file was open during a simulated power cut.
+ *   - STATUS_IO: any other error.
+ * `err` may be NULL. It receives the operation, the file and the error message. After a failed `sync`, the content of
+ * the file is unknown: do not use this file any more. */
 #ifndef KV_RAFT_STORAGE_DISK_H
 #define KV_RAFT_STORAGE_DISK_H
 

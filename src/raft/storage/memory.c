@@ -356,8 +356,8 @@ struct raft_storage *mem_storage_base(struct mem_storage *storage) {
 
 /* ---- snapshots ---- */
 
-/* A snapshot. The store has a reference to the newest one, and each reader to the one that it reads. When the last
- * reference is released, the memory is freed. */
+/* A reference-counted snapshot. The store holds a reference to the newest snapshot, and each reader holds a reference
+ * to the snapshot that it reads. When the last reference is released, the memory is freed. */
 struct snapshot_reader {
   uint64_t holders;
   struct snapshot_mark mark;
@@ -413,7 +413,7 @@ static enum status snapshot_publish(struct snapshot_store *store, struct snapsho
   if (mark.index == 0 || mark.term == 0)
     status = error_set(err, STATUS_INVALID, "a snapshot needs the index and the term of its last entry");
   else if (newest != NULL && newest->mark.index == mark.index && newest->mark.term != mark.term)
-    status = error_set(err, STATUS_INVALID, "there is a snapshot with the same index and another term");
+    status = error_set(err, STATUS_INVALID, "there is a snapshot with the same index and a different term");
   struct snapshot_reader *unused = snapshot; /* the snapshot to free: the new one, unless it replaces `newest` */
   if (status == STATUS_OK && (newest == NULL || mark.index >= newest->mark.index)) {
     unused = snapshots->newest;

@@ -1,5 +1,5 @@
-/* The list of snapshots is also in memory, so `newest` does not read the disk. The lock `mutex` protects this list,
- * and is only held briefly. The lock `naming` is held while files are renamed or removed, which can be slow. */
+/* The list of snapshots is also in memory, so `newest` does not read the disk. `mutex` protects this list, and is only
+ * held briefly. `directory_mutex` is held while files are renamed or removed, which can be slow. */
 #include "raft/storage/snapshot_files.h"
 
 #include <inttypes.h>
@@ -27,7 +27,7 @@ struct snapshot_writer {
   uint64_t bytes;
   uint64_t unsynced_bytes;
   bool failed;
-  /* These members are used only after snapshot_files_sync_behind. */
+  /* These members are used only if snapshot_files_sync_behind was called. */
   struct disk *disk; /* the disk that `thread` syncs; NULL: the writer has no thread */
   pthread_t thread;
   atomic_bool ending;
@@ -44,7 +44,7 @@ struct snapshot_files {
   struct disk *disk;
   uint64_t sync_bytes;
   bool syncs_behind;
-  pthread_mutex_t naming; /* held while files are renamed or removed; lock it before `mutex` */
+  pthread_mutex_t directory_mutex; /* held while files are renamed or removed; lock it before `mutex` */
   pthread_mutex_t mutex;
   struct snapshot_mark *marks; /* the snapshots, in ascending order; owned */
   size_t marks_count;
@@ -212,7 +212,8 @@ static enum status put_in_place(struct snapshot_files *files, const struct snaps
   const struct snapshot_mark *existing = find(files, mark.index);
   bool replaces = existing != NULL, contradicts = replaces && existing->term != mark.term;
   mutex_unlock(&files->mutex);
-  if (contradicts) return error_set(err, STATUS_INVALID, "there is a snapshot with the same index and another term");
+  if (contradicts)
+    return error_set(err, STATUS_INVALID, "there is a snapshot with the same index and a different term");
   enum status status = disk->ops->rename(disk, from->text, to.text, err);
   if (status != STATUS_OK) return status;
   status = disk->ops->sync_directory(disk, SNAPSHOT_DIRECTORY, err);
@@ -233,9 +234,9 @@ static enum status publish(struct snapshot_store *store, struct snapshot_writer 
   if (writer->failed) status = error_set(err, STATUS_IO, "publish %s: a write failed", writer->name.text);
   if (status == STATUS_OK) status = sync_writer(files->disk, writer, err);
   if (status == STATUS_OK) {
-    mutex_lock(&files->naming);
+    mutex_lock(&files->directory_mutex);
     status = put_in_place(files, &writer->name, mark, err);
-    mutex_unlock(&files->naming);
+    mutex_unlock(&files->directory_mutex);
   }
   if (status == STATUS_OK)
     abandon(store, writer);
@@ -293,7 +294,7 @@ static void close(struct snapshot_store *store, struct snapshot_reader *reader) 
 static enum status remove_before(struct snapshot_store *store, uint64_t index, struct error *err) {
   struct snapshot_files *files = files_of(store);
   enum status status = STATUS_OK;
-  mutex_lock(&files->naming);
+  mutex_lock(&files->directory_mutex);
   mutex_lock(&files->mutex);
   while (status == STATUS_OK && files->marks_count > 1 && files->marks[0].index < index) {
     struct snapshot_name name = snapshot_name_of(files->marks[0]);
@@ -306,7 +307,7 @@ static enum status remove_before(struct snapshot_store *store, uint64_t index, s
     memmove(files->marks, files->marks + 1, files->marks_count * sizeof files->marks[0]);
   }
   mutex_unlock(&files->mutex);
-  mutex_unlock(&files->naming);
+  mutex_unlock(&files->directory_mutex);
   return status;
 }
 
@@ -381,7 +382,7 @@ enum status snapshot_files_open(struct disk *disk, struct snapshot_files **out, 
   files->disk = disk;
   files->next_writing = 1;
   files->sync_bytes = SNAPSHOT_SYNC_BYTES;
-  CHECK(pthread_mutex_init(&files->naming, NULL) == 0);
+  CHECK(pthread_mutex_init(&files->directory_mutex, NULL) == 0);
   CHECK(pthread_mutex_init(&files->mutex, NULL) == 0);
   status = read_directory(files, err);
   if (status == STATUS_OK)
@@ -398,7 +399,7 @@ void snapshot_files_sync_behind(struct snapshot_files *files) {
 
 void snapshot_files_close(struct snapshot_files *files) {
   CHECK(pthread_mutex_destroy(&files->mutex) == 0);
-  CHECK(pthread_mutex_destroy(&files->naming) == 0);
+  CHECK(pthread_mutex_destroy(&files->directory_mutex) == 0);
   free(files->marks);
   free(files);
 }

@@ -14,14 +14,14 @@
  * the rename leaves a writing-N.tmp. A crash between the rename and the fsync leaves one of the two names, and in
  * both cases the state is valid.
  *
- * While a snapshot is written, fdatasync is called after every SNAPSHOT_SYNC_BYTES. Otherwise an fdatasync of the log
- * on the same disk could have to wait for the whole snapshot.
+ * While a snapshot is written, fdatasync is called after every SNAPSHOT_SYNC_BYTES. Without this, an fdatasync of the
+ * log on the same disk could have to wait for the whole snapshot.
  *
  * An error or a full disk only affects the snapshot that is being written. If the fsync of the directory fails, the
  * new file is removed, unless it has replaced a file with the same name.
  *
- * A start reads only the file names. Damage to the content is found when a node loads the snapshot. The node then does
- * not use an older snapshot, because the log entries between the two can be missing. */
+ * At startup, the store reads only the file names. Damage to the content is found when a node loads the snapshot. The
+ * node does not fall back to an older snapshot, because the log entries between the two snapshots can be missing. */
 #ifndef KV_RAFT_STORAGE_SNAPSHOT_FILES_H
 #define KV_RAFT_STORAGE_SNAPSHOT_FILES_H
 
@@ -46,7 +46,7 @@ struct snapshot_store *snapshot_files_base(struct snapshot_files *files);
 
 enum snapshot_file_kind { SNAPSHOT_FILE_WHOLE, SNAPSHOT_FILE_WRITING, SNAPSHOT_FILE_FOREIGN };
 
-/* Parses the name of a file in snap/, without the directory. Sets *mark if it belongs to a complete snapshot. */
+/* Parses the name of a file in snap/, without the directory. Sets *mark if the file is a complete snapshot. */
 enum snapshot_file_kind snapshot_name_parse(const char *name, struct snapshot_mark *mark);
 
 #endif

@@ -1,9 +1,10 @@
-/* The interfaces for the storage of a Raft node: StableStore, LogStore and SnapshotStore. Implementations: memory.h;
- * and wal.h with snapshot_files.h, whose data survives a power cut.
+/* The interfaces for the storage of a Raft node: StableStore, LogStore and SnapshotStore. Implementations:
+ * - memory.h keeps the data in memory.
+ * - wal.h and snapshot_files.h keep the data on the disk, where it survives a power cut.
  *
  * A read sees all earlier writes. A write is durable as soon as a later sync is complete. After a failure, every write
- * returns STATUS_IO. Once the node runs, only the loop thread calls these functions, except those of the
- * SnapshotStore. */
+ * returns STATUS_IO. Once the node is running, only the loop thread calls the StableStore, the LogStore and
+ * raft_storage_ops. Any thread may call the SnapshotStore. */
 #ifndef KV_RAFT_STORAGE_STORAGE_H
 #define KV_RAFT_STORAGE_STORAGE_H
 
@@ -26,7 +27,8 @@ struct log_entry {
 };
 
 void log_entry_encode(struct buffer *out, uint64_t term, struct bytes command);
-/* Removes the first entry from `encoded`. Returns false if it has no complete entry. Does not set entry->index. */
+/* Decodes the first entry of `encoded`, and advances `encoded` past it. Returns false if `encoded` contains no complete
+ * entry. Does not set entry->index. */
 bool log_entry_next(struct bytes *encoded, struct log_entry *entry);
 
 /* ---- StableStore: the term and the vote, in one record ---- */
@@ -42,11 +44,12 @@ struct stable_store {
 };
 
 uint64_t stable_get_current_term(struct stable_store *store);
-/* Sets the current term. A higher term removes the vote. Returns STATUS_INVALID for a lower term. */
+/* Sets the current term. A higher term clears the vote. Returns STATUS_INVALID for a lower term. */
 enum status stable_set_current_term(struct stable_store *store, uint64_t term);
 /* Sets *number to the candidate that got the vote in the current term. Returns false if there is no such vote. */
 bool stable_get_voted_for(struct stable_store *store, uint64_t *number);
-/* Records a vote in the current term. Returns STATUS_INVALID if there is another vote. */
+/* Records a vote in the current term. Returns STATUS_INVALID if the node has already voted for a different
+ * candidate. */
 enum status stable_set_voted_for(struct stable_store *store, uint64_t number);
 
 /* ---- LogStore: the entries first_index .. last_index ---- */
@@ -57,7 +60,8 @@ struct log_store;
 struct log_store_ops {
   uint64_t (*first_index)(struct log_store *store); /* index of the first entry; 1 until entries are removed */
   uint64_t (*last_index)(struct log_store *store);  /* index of the last entry; first_index - 1 if the log is empty */
-  /* Finds the term of an entry, from first_index - 1 to last_index. STATUS_NOT_FOUND for 0 and for other indices. */
+  /* Finds the term of the entry `index`, which can be first_index - 1 .. last_index. Returns STATUS_NOT_FOUND if
+   * `index` is 0 or outside this range. */
   enum status (*term_at)(struct log_store *store, uint64_t index, uint64_t *term);
   /* Appends copies of the entries. STATUS_INVALID: they do not begin at last_index + 1, or have gaps or decreasing
    * terms. STATUS_TOO_LARGE: a command is too large for the log. */
@@ -75,11 +79,11 @@ struct log_store_ops {
   /* Removes the entries from `index` on, if there are any. The recorded snapshot must not cover them. Returns
    * STATUS_INVALID if index < first_index. */
   enum status (*delete_from)(struct log_store *store, uint64_t index);
-  /* Removes the entries up to `index`. A durable snapshot must cover them. A restart can bring them back.
+  /* Removes the entries up to `index`. A durable snapshot must cover them. They can reappear after a restart.
    * STATUS_NOT_FOUND: the log ends before `index`. */
   enum status (*truncate_prefix)(struct log_store *store, uint64_t index);
   /* Removes all entries, and records a durable snapshot from a leader. The next entry has the index `index` + 1.
-   * STATUS_INVALID: the recorded snapshot is not older. */
+   * STATUS_INVALID: the new snapshot is not newer than the recorded one. */
   enum status (*reset)(struct log_store *store, uint64_t index, uint64_t term);
 };
 struct log_store {
@@ -140,20 +144,21 @@ enum status snapshot_load(struct snapshot_store *store, struct snapshot_mark *ma
 
 struct raft_storage;
 struct raft_storage_ops {
-  /* Requests a sync of everything that was written so far. When it is complete, the owner of the storage calls
-   * raft_node_synced, but never inside this call. `number` must increase. A complete sync includes all earlier ones. */
+  /* Requests a sync of everything that was written so far. `number` must increase with each call. When the sync is
+   * complete, the owner of the storage calls raft_node_synced, but never from inside this call. A complete sync
+   * includes all earlier ones. */
   enum status (*sync)(struct raft_storage *storage, uint64_t number);
-  /* Records a durable snapshot. STATUS_INVALID: it is not newer than the recorded one, or the log does not have the
-   * last entry that the snapshot covers. */
+  /* Records a durable snapshot. STATUS_INVALID: the snapshot is not newer than the recorded one, or the log does not
+   * have the last entry that the snapshot covers. */
   enum status (*record_snapshot)(struct raft_storage *storage, struct snapshot_mark mark);
   struct snapshot_mark (*snapshot)(struct raft_storage *storage); /* the newest recorded snapshot */
 
-  /* Returns how many bytes of encoded entries are guaranteed to fit until the next sync. Entries that are appended
-   * without space wait in memory, and so do all later records. */
+  /* Returns how many bytes of encoded entries are guaranteed to fit until the next sync. Appended entries that do not
+   * fit wait in memory, and so do all later records. */
   uint64_t (*space)(struct raft_storage *storage);
-  /* Asks for space for `bytes` of entries. Call this if `space` returns less. Soon afterwards, `space` returns enough,
-   * or `full` returns true. Returns true if the caller can append the entries now, without waiting for this space,
-   * because the disk has plenty of free space. */
+  /* Requests space for `bytes` of entries. Call this if `space` returns less than `bytes`. Soon after the call, either
+   * `space` returns enough or `full` returns true.
+   * The result is true if the disk has plenty of free space. The caller can then append the entries without waiting. */
   bool (*want_space)(struct raft_storage *storage, uint64_t bytes);
   /* Returns true if the disk is full, so the space for entries cannot grow. */
   bool (*full)(struct raft_storage *storage);

@@ -81,13 +81,13 @@ static void fail(struct wal *wal, const struct error *err) {
 
 /* ---- spares ---- */
 
-/* Returns the last index that was removed from the log and is covered by a snapshot. */
+/* Returns the index of the last entry that is both removed from the log and covered by a snapshot. */
 static uint64_t covered(const struct wal *wal, const struct wal_state *state) {
   return wal->entries.base_index < state->snapshot_index ? wal->entries.base_index : state->snapshot_index;
 }
 
 /* Returns the size of the spare segment for which the oldest batch waits; 0 if it does not wait for one. */
-static uint64_t waiting_need(const struct wal *wal) {
+static uint64_t needed_spare_bytes(const struct wal *wal) {
   const struct wal_batch *batch = wal_entries_oldest(&wal->entries);
   if (batch == NULL || wal->job_busy || !batch->closed) return 0;
   uint64_t bytes = wal_align(batch->bytes.len);
@@ -98,7 +98,7 @@ static uint64_t waiting_need(const struct wal *wal) {
 static void keep_spares(struct wal *wal, bool retry) {
   if (wal->failed) return;
   struct wal_spare_job *job =
-      wal_segments_next_job(&wal->segments, covered(wal, &wal->durable), waiting_need(wal), retry);
+      wal_segments_next_job(&wal->segments, covered(wal, &wal->durable), needed_spare_bytes(wal), retry);
   if (job != NULL) wal->owner.submit_spare(wal->owner.context, job);
 }
 
@@ -169,11 +169,11 @@ static bool prepare_job(struct wal *wal, struct wal_batch *batch) {
   return true;
 }
 
-/* Submits the oldest batch to the log thread if a sync needs it, or if it is full. */
+/* Submits the oldest batch to the log thread if the batch is full or a sync waits for it. */
 static void pump(struct wal *wal) {
   struct wal_batch *batch = wal_entries_oldest(&wal->entries);
   if (wal->failed || wal->job_busy || batch == NULL || !(batch->closed || batch->sync.number > 0)) return;
-  close_batch(wal, batch); /* also closes a batch that must wait, so that it does not outgrow its spare */
+  close_batch(wal, batch); /* even a batch that must wait is closed, so that it does not outgrow its spare */
   bool ready = prepare_job(wal, batch);
   if (ready) wal->owner.submit(wal->owner.context, &wal->job);
   if (!ready || wal->job.starts_segment) keep_spares(wal, false);
@@ -339,7 +339,7 @@ static enum status check_entries(const struct wal *wal, const struct log_entry *
 
 /* Returns how many of the entries go into the next record: as many as fit into WAL_BATCH_BYTES_MAX, but at least
  * one. */
-static size_t record_count(const struct log_entry *entries, size_t count) {
+static size_t entries_in_next_record(const struct log_entry *entries, size_t count) {
   size_t bytes = 0, taken = 0;
   while (taken < count && taken < UINT32_MAX) {
     bytes += LOG_ENTRY_HEAD_BYTES + entries[taken].command.len;
@@ -355,7 +355,7 @@ static enum status log_append(struct log_store *store, const struct log_entry *e
   enum status status = check_entries(wal, entries, count);
   if (status != STATUS_OK) return status;
   while (count > 0) {
-    size_t taken = record_count(entries, count);
+    size_t taken = entries_in_next_record(entries, count);
     struct buffer *batch = records(wal);
     wal_put_entries_head(batch, wal->now.last_index + 1, wal->now.last_term, (uint32_t)taken);
     for (size_t i = 0; i < taken; i++) {
@@ -438,8 +438,10 @@ static struct snapshot_mark storage_snapshot(struct raft_storage *base) {
   return (struct snapshot_mark){wal->now.snapshot_index, wal->now.snapshot_term};
 }
 
-/* Returns how much space a segment needs in addition to `bytes` of entries: a reserve for hard states and no-ops, the
- * heads of two batches and their records, and 1 byte per 32 KiB for the heads of more batches. */
+/* Returns how much space a segment needs in addition to `bytes` of entries. This is the sum of:
+ * - a reserve for hard states and no-ops
+ * - the heads of two batches and of their records
+ * - 1 byte per 32 KiB for the heads of further batches */
 static uint64_t overhead(const struct wal *wal, uint64_t bytes) {
   uint64_t reserve = wal_segments_least(&wal->segments) / 4;
   if (reserve > WAL_RESERVE_BYTES) reserve = WAL_RESERVE_BYTES;
@@ -544,7 +546,8 @@ static void on_record(void *context, uint64_t sequence, uint64_t offset, const s
   CHECK(wal->entries.last_index == state->last_index);
 }
 
-/* Starts a new segment. Its first batch is a copy of the last batch that was found, unless that is a seal. */
+/* Starts a new segment. If the last batch that the scan found is not a seal, it is copied to the new segment as the
+ * first batch. */
 static enum status start_segment(struct wal *wal, const struct wal_scan *scan, struct error *err) {
   uint64_t last_sequence = wal->sequence;
   struct wal_head head = next_head(wal);

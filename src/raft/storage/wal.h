@@ -21,8 +21,9 @@
  * If a job fails, the log must not be used any more, because the content of the disk is unknown after a failed
  * fdatasync. Every later write then returns STATUS_IO, and no sync completes. On a full disk, batches wait for space.
  *
- * All functions run on the loop thread, except wal_open, which can run on any thread, and wal_job_run and
- * wal_spare_job_run, which use only their job. */
+ * All functions run on the loop thread, with these exceptions:
+ *   - wal_open can run on any thread.
+ *   - wal_job_run and wal_spare_job_run run on other threads, and use only their job. */
 #ifndef KV_RAFT_STORAGE_WAL_H
 #define KV_RAFT_STORAGE_WAL_H
 
@@ -39,11 +40,11 @@ enum {
   WAL_FIRST_BYTES_MAX = 1 << 22,   /* maximum size of the first segment after a start, if no spare exists */
   WAL_BATCH_BYTES_MAX = 1 << 22,   /* size above which a batch accepts no more records */
   WAL_COMMAND_BYTES_MAX = 1 << 29, /* maximum size of a command; a larger one causes STATUS_TOO_LARGE */
-  WAL_SPARES_MAX = 2,              /* number of spares at which old segments are removed instead of reused */
+  WAL_SPARES_MAX = 2,              /* with this many spares, old segments are removed instead of reused */
   WAL_RESERVE_BYTES = 65536,       /* maximum space in a segment that is reserved for hard states and no-ops */
-  WAL_LEAST_SHARE = 16, /* divisor for the minimum segment size: 1/16 of the usual size, on an almost full disk */
-  WAL_WORTH_SHARE = 16, /* divisor for the minimum space that an early snapshot must free: 1/16 of its own size */
-  WAL_SLOW_MS = 100     /* duration above which a write is logged as slow */
+  WAL_LEAST_SHARE = 16,            /* on an almost full disk, segments shrink down to 1/16 of the usual size */
+  WAL_WORTH_SHARE = 16,            /* an early snapshot must free at least 1/16 of its own size */
+  WAL_SLOW_MS = 100                /* duration above which a write is logged as slow */
 };
 
 struct wal_options {
@@ -58,12 +59,14 @@ struct wal_metrics {
   uint64_t batches;
   uint64_t bytes; /* size of all batches, with padding */
   uint64_t segments;
-  struct histogram append; /* duration of write and fdatasync, also for batches that start a segment */
+  struct histogram append; /* duration of write and fdatasync, including batches that start a segment */
   struct histogram sync;   /* duration of fdatasync, except for batches that start a segment */
 };
 
-/* The owner of the log provides these functions. Each must let another thread call wal_job_run (wal_spare_job_run), and
- * then let the loop thread call wal_job_done (wal_spare_job_done). At most one job of each kind exists at a time. */
+/* The owner of the log provides these functions:
+ * - `submit` must arrange for wal_job_run on another thread, and then for wal_job_done on the loop thread.
+ * - `submit_spare` must do the same with wal_spare_job_run and wal_spare_job_done.
+ * At most one job of each kind exists at a time. */
 struct wal_owner {
   void *context;
   void (*submit)(void *context, struct wal_job *job);
@@ -71,8 +74,8 @@ struct wal_owner {
 };
 
 /* Recovers the log and starts a new segment, on the calling thread. Keeps `disk`. Returns owned in *out.
- * STATUS_CORRUPT: the log is damaged, and `err` says where, why and what to do. STATUS_INVALID: the options are
- * invalid. */
+ * STATUS_CORRUPT: the log is damaged, and `err` describes the damage, its location and what to do.
+ * STATUS_INVALID: the options are invalid. */
 enum status wal_open(struct disk *disk, const struct wal_options *options, const struct wal_owner *owner,
                      struct wal **out, struct error *err);
 /* Writes the remaining batches and a seal (wal_format.h), on the calling thread. Frees the log, even after an error. No
@@ -81,8 +84,8 @@ enum status wal_close(struct wal *wal, struct error *err);
 /* Frees the log without writing anything. No job may be running, and submitted jobs must not run later. */
 void wal_destroy(struct wal *wal);
 
-/* Returns the interface for the Raft node. Reading old entries blocks. If such a read fails, the whole log has
- * failed. */
+/* Returns the interface for the Raft node. A read of old entries blocks. If such a read fails, the whole log is marked
+ * as failed. */
 struct raft_storage *wal_base(struct wal *wal);
 
 void wal_job_run(struct wal_job *job);

@@ -11,7 +11,7 @@ enum {
   RING_MIN = 64
 };
 
-/* Moves the items first .. end - 1 to a ring with another capacity. Capacities are powers of two. */
+/* Moves the items first .. end - 1 to a ring with a different capacity. Capacities are powers of two. */
 static void *resize_ring(void *ring, size_t item_bytes, size_t capacity, size_t new_capacity, uint64_t first,
                          uint64_t end) {
   uint8_t *moved = xmalloc(new_capacity * item_bytes);
@@ -145,7 +145,7 @@ static void visit_one(uint64_t index, struct bytes encoded, log_visit *visit, vo
   visit(context, &entry);
 }
 
-/* Returns the last of the entries lo .. hi that can be read together with the first one. */
+/* Returns the highest index in lo .. hi whose entry can be fetched in the same disk read as the entry `lo`. */
 static uint64_t read_end(const struct wal_entries *entries, uint64_t lo, uint64_t hi) {
   const struct wal_slot *first = slot_at(entries, lo);
   uint64_t end = lo;

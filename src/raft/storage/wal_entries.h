@@ -30,7 +30,7 @@ struct wal_batch {
 struct wal_slot {
   uint64_t term;
   uint64_t end;    /* size of all encoded entries up to this one, counted from an arbitrary entry */
-  uint32_t source; /* batch number if the entry is in memory; otherwise low half of its segment's sequence number */
+  uint32_t source; /* entry in memory: batch number; on the disk: low half of the segment's sequence number */
   uint32_t offset; /* position of the encoded entry in that batch or segment */
   uint32_t bytes : 31;
   uint32_t has_members : 1; /* the entry contains a configuration (OP_MEMBERS) */
@@ -59,8 +59,8 @@ void wal_entries_deinit(struct wal_entries *entries);
 
 /* Removes all entries. The next entry has the index `index` + 1. */
 void wal_entries_reset(struct wal_entries *entries, uint64_t index, uint64_t term);
-/* Adds an entry. `segment` is 0 if the entry is in the newest batch. First add the entries that are in segments, then
- * the entries in the newest batch. */
+/* Adds an entry. `segment` is 0 if the entry is in the newest batch. All entries that are in segments must be added
+ * before any entry in the newest batch. */
 void wal_entries_append(struct wal_entries *entries, uint64_t segment, uint64_t offset, struct bytes encoded);
 /* Removes the entries from `first` on. `term_before` is the term of the entry before `first`, even if the log no
  * longer has that entry. */
@@ -88,8 +88,8 @@ struct wal_batch *wal_entries_newest(const struct wal_entries *entries);
 struct wal_batch *wal_entries_oldest(const struct wal_entries *entries);
 struct wal_batch *wal_entries_begin(struct wal_entries *entries); /* adds an empty batch */
 uint64_t wal_entries_waiting_bytes(const struct wal_entries *entries);
-/* Marks the oldest waiting batch as durable. Then frees the oldest durable batches until the others use at most
- * `cache_bytes_max` bytes of memory. */
+/* Marks the oldest waiting batch as durable. Then frees the oldest durable batches until the remaining durable
+ * batches use at most `cache_bytes_max` bytes of memory. */
 void wal_entries_durable(struct wal_entries *entries, uint64_t cache_bytes_max);
 
 #endif

@@ -32,8 +32,8 @@ struct wal_name wal_name_of(enum wal_file_kind kind, uint64_t number) {
   CHECK(!"only files of the log have a generated name");
 }
 
-/* Parses a number that is followed by `end`. A hexadecimal number must have 16 digits, and a decimal number no leading
- * zeros. */
+/* Parses a number that is followed by `end`. A hexadecimal number must have 16 digits. A decimal number must not have
+ * leading zeros. */
 static bool parse_number(const char *text, int base, const char *end, uint64_t *number) {
   static const char digits[] = "0123456789abcdef";
   uint64_t value = 0;
@@ -237,7 +237,7 @@ static const char *apply_entries(struct wal_state *state, const struct wal_recor
   if (before == state->snapshot_index && record->term != state->snapshot_term) return "the term contradicts a snapshot";
   if (before == state->last_index && record->term != state->last_term) return "the term contradicts the last entry";
   if (before < state->last_index && record->term > state->last_term)
-    return "the term before the entries is higher than that of the last entry";
+    return "the record's previous term is higher than the term of the last entry";
   if (record->count > UINT64_MAX - 1 - before) return "the index of the last entry is too high";
   state->last_index = before;
   state->last_term = record->term;
@@ -255,7 +255,7 @@ static const char *apply_snapshot(struct wal_state *state, const struct wal_reco
   if (record->index <= state->snapshot_index) return "a snapshot is not newer than the previous one";
   if (record->index > state->last_index) return "a snapshot covers entries that do not exist";
   if (record->index == state->last_index && record->term != state->last_term)
-    return "the term of a snapshot differs from that of its last entry";
+    return "the term of a snapshot differs from the term of its last entry";
   state->snapshot_index = record->index;
   state->snapshot_term = record->term;
   return NULL;

@@ -14,16 +14,16 @@
  *     "KVWAL" 0 0 2 | u64 segment_id | u64 sequence | u64 previous_check | u64 last_index | u64 last_term |
  *     u64 snapshot_index | u64 snapshot_term | u64 term | u64 voted_for (0: nobody) | zeros | u64 check
  *
- *   segment_id      a random number. The batches of the segment contain its low half, which distinguishes them from
- *                   old batches in a reused file. The low half is never 0, so zeros are not a valid batch.
- *   previous_check  the checksum `check` of the last batch in the previous segment, or of its head if it has no batch;
- *                   0 in the first segment
+ *   segment_id      a random number. Each batch of the segment contains the low half of this number, so old batches in
+ *                   a reused file can be recognized. The low half is never 0, so zeros are not a valid batch.
+ *   previous_check  the checksum `check` of the last batch in the previous segment, or of that segment's head if the
+ *                   segment has no batch; 0 in the first segment
  *   last_index ...  the state of the log at the start of the segment: its last entry, the newest durable snapshot and
  *                   the hard state. So the term and the vote survive when older segments are removed.
  *   check           the XXH3-64 of all bytes before it
  *
- * BATCHES follow the head, each at a multiple of 8. The other bytes are zeros, or old data of a reused file. One job
- * writes one batch, with one write and one fdatasync:
+ * BATCHES follow the head, each at a multiple of 8. The rest of the file is zeros, or old data if the file is reused.
+ * One job writes one batch, with one write and one fdatasync:
  *
  *     u64 check | u32 payload bytes, not 0 | u32 low half of segment_id | u64 check of the previous batch, or of the
  *     head | payload | zeros up to a multiple of 8
@@ -58,24 +58,24 @@
  *
  *   - A segment is missing, or a head is invalid.
  *   - The last batch or the final state of a segment does not match the next head.
- *   - In the last segment, a valid batch follows an invalid one. The invalid one must have been durable before.
+ *   - In the last segment, a valid batch follows an invalid one. So the invalid batch was once durable.
  *   - A batch or a record follows a seal.
  *   - A record in a valid batch is malformed, or contradicts the state before it.
  *   - Entries between the newest snapshot and the first segment are missing.
- *   Otherwise, an invalid batch at the end of the last segment is torn, and is ignored. Without a seal, damage to the
- *   last batch looks the same.
+ *   If none of these cases applies, an invalid batch at the end of the last segment is considered torn, and is ignored.
+ *   Without a seal, a damaged last batch cannot be distinguished from a torn one.
  *
  * Then wal_open prepares the log for new writes:
  *
- *   1. It calls fsync for the directory. Otherwise a power cut could undo the renaming of a segment to a spare,
+ *   1. It calls fsync for the directory. Without this, a power cut could undo the renaming of a segment to a spare,
  *      and the segment would then contain the data that was written to the spare.
  *   2. It removes unfinished spares, and spares whose head belongs to a missing segment. An fdatasync of such a spare
- *      can have failed, and the next fdatasync could report success although data is lost. For the same reason,
- *      segments from before the start never become spares.
+ *      may have failed, and the next fdatasync could report success although data is lost. For the same reason,
+ *      segments that existed before the node started never become spares.
  *   3. It truncates each segment after its last batch, to save disk space. A power cut can undo this.
- *   4. It starts a new segment with a copy of the last batch, unless that is a seal. It is possible that the last
- *      batch was only in the page cache. The batch before it is certainly durable, so previous_check in the new head
- *      refers to that one. The original of the copied batch no longer belongs to the log.
+ *   4. It starts a new segment with a copy of the last batch, unless that batch is a seal. The copy is needed because
+ *      the last batch may exist only in the page cache. previous_check in the new head refers to the second-to-last
+ *      batch, which is certainly durable. The original of the copied batch no longer belongs to the log.
  *   After a crash before the rename in step 4, recovery starts again. After a later crash, the log is complete. */
 #ifndef KV_RAFT_STORAGE_WAL_FORMAT_H
 #define KV_RAFT_STORAGE_WAL_FORMAT_H
@@ -140,7 +140,8 @@ enum wal_file_kind wal_name_parse(const char *name, uint64_t *number);
 
 bool wal_state_equal(const struct wal_state *a, const struct wal_state *b);
 
-/* Returns the `segment_id` of a new segment: a hash of the arguments, so that it is unique even if `random` repeats. */
+/* Returns the `segment_id` of a new segment. The id is a hash of all arguments, so it is unique even if the same
+ * `random` value occurs twice. */
 uint64_t wal_segment_id(uint64_t random, uint64_t sequence, uint64_t previous_check);
 void wal_head_encode(struct wal_head *head, uint8_t out[WAL_HEAD_BYTES]);
 bool wal_head_decode(const uint8_t in[WAL_HEAD_BYTES], struct wal_head *head);
@@ -158,20 +159,21 @@ struct wal_batch_head {
 uint64_t wal_batch_bytes(const uint8_t head[WAL_BATCH_HEAD_BYTES], uint64_t segment_id);
 /* Decodes the batch at the beginning of `at`. Returns false if it is invalid, or if `segment_id` does not match. */
 bool wal_batch_decode(struct bytes at, uint64_t segment_id, struct wal_batch_head *out);
-/* Returns the size of a torn batch from its head, with padding. Returns 0 if neither `segment_id` nor `previous`
- * matches: then no batch was written here. */
+/* Returns the size of a torn batch from its head, with padding. Returns 0 if the head matches neither `segment_id` nor
+ * `previous`, which means that no batch was written here. */
 uint64_t wal_batch_claims(struct bytes at, uint64_t segment_id, uint64_t previous);
 
 void wal_put_hard_state(struct buffer *batch, const struct raft_hard_state *state);
-/* Appends the beginning of an entries record. Then append `count` entries with log_entry_encode. */
+/* Appends the beginning of an entries record. The caller must then append `count` entries with log_entry_encode. */
 void wal_put_entries_head(struct buffer *batch, uint64_t first, uint64_t term_before, uint32_t count);
 void wal_put_mark(struct buffer *batch, enum wal_record_type type, uint64_t index, uint64_t term);
 void wal_put_seal(struct buffer *batch);
 
-/* Removes the first record from `payload`. Returns false, and leaves `payload` unchanged, if there is no valid
- * record. */
+/* Decodes the first record of `payload`, and advances `payload` past it. Returns false, and leaves `payload` unchanged,
+ * if there is no valid record. */
 bool wal_record_next(struct bytes *payload, struct wal_record *record);
-/* Applies a record to `state`. Returns NULL, or a static error message; `state` is then undefined. */
+/* Applies a record to `state`. Returns NULL on success. On an error, returns a static message, and `state` is
+ * undefined. */
 const char *wal_state_apply(struct wal_state *state, const struct wal_record *record);
 
 #endif

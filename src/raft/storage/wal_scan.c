@@ -122,7 +122,8 @@ static enum status find_files(struct reader *reader) {
 
 /* ---- reading the current segment ---- */
 
-/* Returns `len` bytes at `offset`, or fewer at the end of the file. They are valid until the next call. */
+/* Returns a view of `len` bytes at `offset`, or of fewer bytes at the end of the file. The view is valid until the next
+ * call. */
 static enum status view(struct reader *reader, uint64_t offset, uint64_t len, struct bytes *out) {
   *out = bytes_make(NULL, 0);
   uint64_t left = offset < reader->file_bytes ? reader->file_bytes - offset : 0;
@@ -172,7 +173,7 @@ static enum status enter_segment(struct reader *reader, size_t at) {
   const struct wal_head *head = &reader->head;
   if (encoded.len < WAL_HEAD_BYTES || !wal_head_decode(encoded.data, &reader->head))
     return damaged(reader, sequence, 0, "the head of the segment is damaged");
-  if (head->sequence != sequence) return damaged(reader, sequence, 0, "the head belongs to another segment");
+  if (head->sequence != sequence) return damaged(reader, sequence, 0, "the head belongs to a different segment");
   if (at == 0)
     scan->start = head->start;
   else if (head->previous_check != scan->end.check || !wal_state_equal(&head->start, &scan->end.state))
@@ -247,7 +248,7 @@ static enum status find_later_batch(struct reader *reader, bool *found) {
   return STATUS_OK;
 }
 
-/* Copies the payload of the last batch to scan->tail, unless it is a seal. */
+/* Copies the payload of the last batch to scan->tail, unless the batch is a seal. */
 static enum status keep_tail(struct reader *reader) {
   struct wal_scan *scan = reader->scan;
   struct wal_batch_head batch;
@@ -281,7 +282,8 @@ static enum status judge_end(struct reader *reader) {
   return keep_tail(reader);
 }
 
-/* Reads a segment that is not the last one. It must end with the batch whose checksum is in the next head. */
+/* Reads a segment that is not the last one. It must end with the batch whose checksum is in the head of
+ * the next segment. */
 static enum status walk_whole(struct reader *reader, size_t at) {
   struct wal_scan *scan = reader->scan;
   uint64_t next = scan->segments[at + 1], bytes;

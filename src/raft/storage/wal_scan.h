@@ -38,8 +38,8 @@ struct wal_scan {
   struct wal_state start;      /* state of the log at the beginning of the first segment */
   struct wal_position end;     /* end of the log, in the last segment; `check` is 0 if the log is empty */
   struct wal_position settled; /* last position that is certainly durable: before the last batch, if there is one */
-  struct buffer tail;          /* owned; payload of the last batch, unless that is a seal */
-  uint64_t *segments;          /* sequence numbers of the segments, ascending; owned, like the lists below */
+  struct buffer tail;          /* owned; payload of the last batch, unless the batch is a seal */
+  uint64_t *segments;          /* sequence numbers, ascending; owned, like `spares` and `fillings` */
   size_t segments_count;
   struct wal_spare_found *spares;
   size_t spares_count;
@@ -57,8 +57,9 @@ struct wal_visitor {
                  const struct wal_state *state);
 };
 
-/* Scans the log. STATUS_CORRUPT: the log is damaged, and `err` has the file, the offset, a description of the damage
- * and advice. Always call wal_scan_deinit afterwards. `visitor` may be NULL. */
+/* Scans the log. `visitor` may be NULL. Call wal_scan_deinit after every scan, even after an error.
+ * STATUS_CORRUPT: the log is damaged. `err` then contains the file, the offset, a description of the damage, and
+ * advice. */
 enum status wal_scan_run(struct disk *disk, const struct wal_visitor *visitor, struct wal_scan *scan,
                          struct error *err);
 void wal_scan_deinit(struct wal_scan *scan);

@@ -106,8 +106,8 @@ static enum status make_spare(struct disk *disk, const struct wal_spare *spare, 
   return status;
 }
 
-/* Returns the size of a new spare: at most a quarter of the free space `left`, unless that is too small for a segment.
- * Returns 0 if there is no space. */
+/* Returns the size of a new spare, or 0 if there is no space. The size is at most a quarter of the free space `left`,
+ * unless a quarter is too small for a segment. */
 static uint64_t spare_size(uint64_t usual, uint64_t least, uint64_t left) {
   uint64_t bytes = usual;
   while (bytes > left / 4 && bytes / 2 >= least)
@@ -120,7 +120,7 @@ static uint64_t without_reserve(const struct wal_spare_job *job, uint64_t free_b
   return free_bytes > job->reserve_bytes ? free_bytes - job->reserve_bytes : 0;
 }
 
-/* Makes a new spare. Checks the free space before it writes, because it runs repeatedly while the disk is full. */
+/* Makes a new spare. This job is retried while the disk is full, so it checks the free space before it writes. */
 static enum status run_make(struct wal_spare_job *job, uint64_t *free_bytes) {
   struct disk *disk = job->disk;
   uint64_t usable = *free_bytes + job->replaced.bytes;
@@ -145,8 +145,8 @@ static enum status run_make(struct wal_spare_job *job, uint64_t *free_bytes) {
   return STATUS_OK;
 }
 
-/* Removes the segment job->retired. If job->reuse is set, and the segment is about as large as a new spare, it becomes
- * a spare instead. */
+/* Removes the segment job->retired. If job->reuse is set and the segment is about as large as a new spare, the segment
+ * becomes a spare instead. */
 static enum status run_retire(struct wal_spare_job *job, uint64_t *free_bytes) {
   struct disk *disk = job->disk;
   uint64_t bytes = job->retired.bytes;
@@ -281,7 +281,7 @@ enum status wal_segments_keep_spares(struct wal_segments *segments, const struct
   for (size_t i = 0; i < scan->spares_count && status == STATUS_OK; i++) {
     struct wal_spare spare = {scan->spares[i].number, scan->spares[i].bytes};
     if (spare.number >= segments->next_number) segments->next_number = spare.number + 1;
-    /* The head of a spare can belong to a segment that was never completed. Then the fdatasync of this file can have
+    /* The head of a spare can belong to a segment that was never completed. Then the fdatasync of this file may have
      * failed, and the next fdatasync could report success although data is lost. So the file is removed. */
     bool bad = spare.bytes < wal_segments_least(segments) || scan->spares[i].sequence > sequence;
     if (bad || segments->spares_count == WAL_SPARES_MAX)

@@ -8,8 +8,8 @@
  * segment if a snapshot covers all its entries.
  *
  * The log notices a full disk when it makes a spare, usually before a sync depends on that spare. Old segments can be
- * removed only after a new snapshot, which needs space on the same disk. So the log leaves `reserve_bytes` free for it.
- * When the disk is almost full, new segments are smaller, so that they can be removed sooner.
+ * removed only after a new snapshot, which needs space on the same disk. So the log leaves `reserve_bytes` free for
+ * that snapshot. When the disk is almost full, new segments are smaller, so that they can be removed sooner.
  *
  * After wal_open, only the loop thread calls these functions, except wal_segment_start and wal_spare_job_run. */
 #ifndef KV_RAFT_STORAGE_WAL_SEGMENTS_H
@@ -23,7 +23,7 @@ struct wal_segment {
   uint64_t bytes;
   uint64_t start_last_index; /* last index of the log at the start of the segment */
   uint64_t end;              /* only if `found`: end of the last batch, or of the head if there is no batch */
-  bool found;                /* the segment existed before this start, so it never becomes a spare (wal_format.h) */
+  bool found;                /* the segment existed at startup, so it never becomes a spare (wal_format.h) */
 };
 
 struct wal_spare {
@@ -84,12 +84,13 @@ void wal_segments_add(struct wal_segments *segments, const struct wal_segment *s
  * STATUS_IO: any other error. */
 enum status wal_segments_read(struct wal_segments *segments, uint32_t low, uint64_t offset, size_t len, uint8_t *out,
                               struct error *err);
-/* Returns the size of the segments that could be removed after a snapshot at `index`, without those that can be removed
- * already. `covered` is the last index that was removed from the log and is covered by a snapshot. */
+/* Returns the total size of the segments that a snapshot at `index` would make removable. Segments that are already
+ * removable are not counted. `covered` is the index of the last entry that is both removed from the log and covered by
+ * a snapshot. */
 uint64_t wal_segments_bytes_until(const struct wal_segments *segments, uint64_t covered, uint64_t index);
 
-/* Returns true if a job is removing the oldest segment, or if this segment can be removed, because it has no entries
- * after `covered` (as above). */
+/* Returns true if a job is removing the oldest segment, or if the oldest segment is removable. A segment is removable
+ * if it has no entries after `covered` (see wal_segments_bytes_until). */
 bool wal_segments_gives_back(const struct wal_segments *segments, uint64_t covered);
 
 /* ---- spares ---- */
@@ -100,11 +101,11 @@ bool wal_segments_take(struct wal_segments *segments, uint64_t bytes, struct wal
 enum status wal_segment_start(struct disk *disk, uint64_t spare, struct wal_head *head, struct bytes batch,
                               struct disk_file **out, struct error *err);
 /* Returns the next spare job; NULL if there is nothing to do. `covered` is as in wal_segments_bytes_until.
- * `waiting_bytes` is the size of the spare that a batch waits for; 0 if no batch waits. After the disk was too full for
- * a new spare, the next attempt to make one happens only if `retry` is true. */
+ * `waiting_bytes` is the size of the spare that a batch waits for; 0 if no batch waits. If the last attempt to make a
+ * spare found the disk full, a new attempt is made only if `retry` is true. */
 struct wal_spare_job *wal_segments_next_job(struct wal_segments *segments, uint64_t covered, uint64_t waiting_bytes,
                                             bool retry);
-/* Processes and returns the result of the job. If `disk_full` is true afterwards, the error is temporary. */
+/* Handles a finished spare job, and returns its status. If the job has set `disk_full`, the error is temporary. */
 enum status wal_segments_job_done(struct wal_segments *segments);
 
 /* ---- recovery ---- */
@@ -113,10 +114,10 @@ enum status wal_segments_job_done(struct wal_segments *segments);
  * segment. */
 enum status wal_segments_keep_spares(struct wal_segments *segments, const struct wal_scan *scan, uint64_t sequence,
                                      struct error *err);
-/* Cuts off the unused ends of all segments. A power cut can undo this, so each start does it for all of them. Call
- * this before the first segment of this start is added. */
+/* Truncates each segment after its last batch. A power cut can undo a truncation, so every startup truncates all
+ * segments. Call this before recovery adds the new segment. */
 enum status wal_segments_truncate(struct wal_segments *segments, struct error *err);
-/* Finds or makes a spare of at least `bytes`, for the first segment after this start. */
+/* Finds or makes a spare of at least `bytes`, for the first segment after startup. */
 enum status wal_segments_first_spare(struct wal_segments *segments, uint64_t bytes, struct wal_spare *out,
                                      struct error *err);
 

@@ -198,8 +198,8 @@ static enum status check_append(const struct dto *dto, struct error *err) {
 static const char invalid_address[] =
     "id, host, port: expected a node id, a host name or address, and a port from 1 to 65535";
 
-/* Checks the address of a node. It must be valid, because the leader can store it in the configuration, and clients are
- * redirected to it. */
+/* Checks the address of a node. The address must be valid, because the leader may store it in the configuration, and
+ * clients are then redirected to this address. */
 static enum status check_address(const struct node_address *at, struct error *err) {
   char text[ADDRESS_CHARS_MAX];
   struct node_address copy;

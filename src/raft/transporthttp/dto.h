@@ -47,24 +47,31 @@ uint64_t dto_get(const struct raft_message *message, const struct dto_field *fie
 /* Copies `text` to `id`. Returns false if it is not a valid node id. */
 bool dto_set_id(char id[NODE_ID_BYTES_MAX + 1], struct bytes text);
 
-/* Checks a decoded message: the address of a node is valid; the entries match their count, and their terms never
- * decrease; a piece of a snapshot has a valid offset and at most RAFT_PIECE_BYTES_MAX bytes. Returns STATUS_INVALID
- * with a message that names the wrong field. */
+/* Checks that a decoded message meets these conditions:
+ * - The address of a node is valid.
+ * - The number of entries matches entries_count, and the terms of the entries never decrease.
+ * - A piece of a snapshot has a valid offset and at most RAFT_PIECE_BYTES_MAX bytes.
+ * On a violation, returns STATUS_INVALID, and `err` names the invalid field. */
 enum status dto_check(const struct dto *dto, struct error *err);
 
-/* Completes a request that a person has written as JSON. A missing receiver becomes this node. If the request has
- * only the sender's id, the sender's number and cluster come from `members`, and the request must not name another
- * cluster. If it has the sender's number, the node checks the cluster later. STATUS_NOT_FOUND: the sender is not a
- * member, or is this node (except in a RAFT_HELLO), or the cluster is another one; `err` says which. */
+/* Fills in the missing fields of a hand-written JSON request:
+ * - A missing receiver is set to this node.
+ * - If the request has only the sender's id, the sender's number and the cluster are taken from `members`. The request
+ *   must not name a different cluster.
+ * - If the request has the sender's number, the node checks the cluster later.
+ * Returns STATUS_NOT_FOUND, with the reason in `err`, in these cases:
+ * - The sender is not a member.
+ * - The sender is this node, and the request is not a RAFT_HELLO.
+ * - The request names a different cluster. */
 enum status dto_identify(struct dto *dto, const struct members *members, uint64_t self, struct error *err);
 
 /* ---- binary ---- */
 
-/* The compact body between nodes (Content-Type application/x-kvserver-raft), little endian, version 3:
+/* The binary encoding that nodes use (Content-Type application/x-kvserver-raft), little endian, version 3:
  *
  *   u64 checksum (XXH3 of all following bytes) | u8 version = 3 | u8 type | u64 cluster
  *   the fields of this message type, in the order of its table in dto.c: u64, or u8 for a flag
- *   RAFT_HELLO and RAFT_IDENTITY only: u8 length, the sender's id | u8 length, its host | u16 port
+ *   RAFT_HELLO and RAFT_IDENTITY only: u8 length, the sender's id | u8 length, the sender's host | u16 port
  *   AppendEntries only: u32 count, then that many entries, encoded as in the log (raft/storage/storage.h)
  *   InstallSnapshot only: u32 length, then that many bytes of the snapshot */
 
@@ -107,12 +114,12 @@ void dto_json_scratch_init(struct dto_json_scratch *scratch);
 void dto_json_scratch_deinit(struct dto_json_scratch *scratch);
 
 /* Decodes a message. STATUS_INVALID: `err` names the field ("entries[2].cmd.key: must not be empty"), or the position
- * of invalid JSON. out->entries borrows from `scratch` until its next use. */
+ * of invalid JSON. out->entries borrows from `scratch` until `scratch` is used again. */
 enum status dto_json_decode(struct bytes json, enum raft_message_type type, struct dto_json_scratch *scratch,
                             struct dto *out, struct error *err);
 
 struct dto_json_steps;
-/* Begins to decode a large message in steps. Keeps `json` until the steps are destroyed. Returns owned. */
+/* Begins to decode a large message in steps. Keeps `json` until dto_json_steps_destroy. Returns owned. */
 struct dto_json_steps *dto_json_steps_create(struct bytes json, enum raft_message_type type);
 void dto_json_steps_destroy(struct dto_json_steps *steps);
 /* Reads about `bytes` more bytes. After JSON_DONE, *out is valid until `steps` is destroyed. */

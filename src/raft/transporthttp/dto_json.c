@@ -126,7 +126,8 @@ static const struct json_field command_fields[COMMAND_FIELDS] = {
 static const char *end_command(struct json_object *object, uint32_t present);
 static const struct json_shape command_shape = {command_fields, COMMAND_FIELDS, JSON_BIT(OP), .end = end_command};
 
-/* In JSON, the field `value` of a transaction contains its encoded items. Moves them to command->items. */
+/* Moves the encoded items of a transaction from command->value to command->items. In JSON, the items are in the field
+ * `value`. */
 static void take_txn(struct command *command) {
   struct bytes rest = command->items = command->value;
   struct txn_item item;

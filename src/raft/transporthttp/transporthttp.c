@@ -1,6 +1,6 @@
 /* Outgoing requests: transport_send selects the link, and link_send encodes the message and queues it in the
- * HTTP client. The responses of a link arrive in the order of its requests; on_response decodes them and
- * passes them to the node.
+ * HTTP client. On each link, responses arrive in the order of the requests. on_response decodes each response and
+ * passes it to the node.
  *
  * Incoming requests: transporthttp_handle decodes the request and passes it to the node with a token. Later the node
  * calls transport_reply, which encodes the reply in the same format as the request. */
@@ -24,7 +24,7 @@ enum {
   SCRATCH_KEEP_BYTES = 65536, /* maximum capacity that the encoding buffer keeps between messages */
   /* maximum number of addresses with connections; a new address replaces the least recently used one */
   PEERS_MAX = 2 * MEMBERS_MAX,
-  STATUS_MISDIRECTED = 421, /* HTTP status of a response that is a RAFT_IDENTITY (RFC 9110, section 15.5.20) */
+  STATUS_MISDIRECTED = 421, /* HTTP status of a response with a RAFT_IDENTITY (RFC 9110, section 15.5.20) */
   REFUSAL_LOG_MS = 1000     /* minimum time between two log lines about refused senders */
 };
 
@@ -53,7 +53,7 @@ struct link {
 
 struct peer {
   struct node_address at; /* port 0: free */
-  uint64_t number;        /* the number of the disk that receives the messages */
+  uint64_t number;        /* disk number of the node at this address */
   uint64_t used;          /* value of transporthttp.uses when the last message was sent */
   struct link links[RAFT_LANES];
 };
@@ -85,7 +85,7 @@ static uint64_t now_ms(const struct transporthttp *transport) {
 
 /* ---- outgoing requests ---- */
 
-/* Reports that messages may have been lost, and starts a backoff period, during which further failures are ignored. */
+/* Reports that messages may have been lost, and starts a backoff period. Failures during this period are ignored. */
 static void link_fail(struct link *link, const char *why) {
   struct transporthttp *transport = link->transport;
   if (transport->closing || now_ms(transport) < link->retry_ms) return;
@@ -144,8 +144,8 @@ static void on_response(void *context, enum status status, const struct http_mes
   }
 }
 
-/* Returns whether another request can be sent. One request can exceed LINK_INFLIGHT_BYTES_MAX, so that even the largest
- * message can be sent. */
+/* Returns whether another request can be sent. The size of the new request does not count towards
+ * LINK_INFLIGHT_BYTES_MAX, so that even the largest message can be sent. */
 static bool has_space(const struct link *link, struct bytes entries) {
   if (link->sent_count == HTTP_PIPELINE_MAX) return false;
   return entries.len == 0 || link->sent_bytes <= LINK_INFLIGHT_BYTES_MAX;
@@ -190,7 +190,7 @@ static void close_peer(struct peer *peer) {
 static void open_peer(struct transporthttp *transport, struct peer *peer, const struct node_address *at) {
   static const char *const lanes[] = {
       [RAFT_LANE_CONTROL] = "control", [RAFT_LANE_ENTRIES] = "entries", [RAFT_LANE_SNAPSHOT] = "snapshot"};
-  transport->closing = true; /* do not call `events` for the requests in flight that now end */
+  transport->closing = true; /* close_peer ends the requests in flight; do not report them to the node */
   close_peer(peer);
   transport->closing = false;
   peer->at = *at;
@@ -267,8 +267,8 @@ static void transport_reply(struct raft_transport *base, const struct node_addre
   free(inbound);
 }
 
-/* Checks that the sender of a message is the member in the certificate of the connection. If the sender has just
- * joined, this node may not know its id yet. Then the certificate of any member is accepted. */
+/* Checks that the certificate of the connection belongs to the sender of the message. If the sender has just joined,
+ * this node may not know the sender's id yet. In this case, the certificate of any member is accepted. */
 static enum status check_certificate(const struct transporthttp *transport, const struct http_exchange *exchange,
                                      const struct dto *dto, struct error *err) {
   const char *proven = http_exchange_member(exchange);

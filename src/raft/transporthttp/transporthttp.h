@@ -5,9 +5,11 @@
  * blocks. Messages are dropped if the member cannot be reached, or if too many requests have no response yet. After a
  * failure, the transport waits before it connects again. This delay doubles with each failure, up to a limit.
  *
- * The node and the transport need each other. So call the functions in this order: transporthttp_create,
- * raft_node_create, transporthttp_start; and at the end raft_node_destroy, transporthttp_destroy. All functions
- * run on the loop thread. */
+ * The node and the transport refer to each other, so the order of the calls matters:
+ *   - to start: transporthttp_create, raft_node_create, transporthttp_start;
+ *   - to stop: raft_node_destroy, transporthttp_destroy.
+ *
+ * All functions run on the loop thread. */
 #ifndef KV_RAFT_TRANSPORTHTTP_TRANSPORTHTTP_H
 #define KV_RAFT_TRANSPORTHTTP_TRANSPORTHTTP_H
 
@@ -19,7 +21,7 @@ struct tls;
 struct transporthttp;
 
 enum {
-  /* limit for the size of unanswered requests on a connection; above it, no entries are sent */
+  /* no entries are sent on a connection while its unanswered requests exceed this total size */
   LINK_INFLIGHT_BYTES_MAX = 33554432,
   LINK_BYTES_PER_MS_MIN = 1024 /* lowest transfer rate between members that the timeouts tolerate */
 };
@@ -31,16 +33,17 @@ struct transporthttp_options {
   uint32_t timeout_ms;  /* the timeout of a request to a peer; must be longer than a slow write to the peer's disk */
   uint64_t seed;        /* seed for the random jitter of the delays before reconnecting */
   struct tls *tls;      /* TLS context for the connections to members; NULL: no TLS; kept */
-  bool tls_required;    /* do not connect to members without TLS */
+  bool tls_required;    /* never use an unencrypted connection to a member */
 };
 
-/* The transport calls these functions from event-loop callbacks, never inside `send`. They borrow the arguments. */
+/* Callbacks of the node. The transport calls them from the event loop, never inside `send`. Their arguments are
+ * borrowed. */
 struct transporthttp_events {
   void *context;
   /* Called for each incoming message. For a request, the node must reply with `token`. For a reply, `token` is NULL. */
   void (*receive)(void *context, const struct raft_message *message, struct bytes entries, void *token,
                   uint64_t now_ms);
-  /* Called when requests to a node fail. Messages to it may have been lost. `peer` is the number of its disk. */
+  /* Called when requests to a peer fail, so messages may have been lost. `peer` is the peer's disk number. */
   void (*peer_down)(void *context, uint64_t peer, uint64_t now_ms);
   uint64_t self; /* the number of this node's disk */
   /* the configuration in force, used to complete hand-written JSON messages (dto_identify); kept */
@@ -51,7 +54,7 @@ struct transporthttp *transporthttp_create(const struct transporthttp_options *o
 /* Destroys the transport. The node must have replied to all tokens. */
 void transporthttp_destroy(struct transporthttp *transport);
 struct raft_transport *transporthttp_base(struct transporthttp *transport);
-/* Starts to send messages, and to pass incoming ones to `events`. Before this call, all messages are dropped. */
+/* Starts sending messages and passing incoming messages to `events`. Before this call, all messages are dropped. */
 void transporthttp_start(struct transporthttp *transport, const struct transporthttp_events *events);
 /* Sends the messages that were queued in this turn of the loop, with one write per connection. */
 void transporthttp_flush(struct transporthttp *transport);
@@ -59,9 +62,12 @@ void transporthttp_flush(struct transporthttp *transport);
 /* Returns true if requests for this path must be passed to transporthttp_handle. The HTTP server must classify these
  * requests as writes (HTTP_EFFECT_WRITE). */
 bool transporthttp_has_path(struct bytes path);
-/* Decodes a request and passes it to the node, or responds with an HTTP error: 400 for a malformed body, 403 for a
- * sender that is not a member of this cluster or has the certificate of another node, 404 for an unknown path, 405
- * for a method other than POST, 415 for a wrong Content-Type. */
+/* Decodes a request and passes it to the node, or responds with an HTTP error:
+ *   - 400: the body is malformed;
+ *   - 403: the sender is not a member of this cluster, or has the certificate of a different node;
+ *   - 404: the path is unknown;
+ *   - 405: the method is not POST;
+ *   - 415: the Content-Type is not supported. */
 void transporthttp_handle(struct transporthttp *transport, const struct http_message *request,
                           struct http_exchange *exchange);
 
