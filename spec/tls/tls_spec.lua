@@ -328,8 +328,8 @@ describe("a node to which openssl connects", function()
   end
 
   it("uses TLS 1.3 or 1.2 with forward secrecy and authenticated encryption", function()
-    assert.same({ "TLSv1.3", "TLS_AES_256_GCM_SHA384" }, { connect_with "-tls1_3" })
-    assert.same({ "TLSv1.2", "ECDHE-ECDSA-AES256-GCM-SHA384" }, { connect_with "-tls1_2" })
+    assert.same({ "TLSv1.3", "TLS_AES_128_GCM_SHA256" }, { connect_with "-tls1_3" })
+    assert.same({ "TLSv1.2", "ECDHE-ECDSA-AES128-GCM-SHA256" }, { connect_with "-tls1_2" })
   end)
 
   it("refuses older versions and all weaker ciphers", function()

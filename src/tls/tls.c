@@ -13,6 +13,10 @@
 
 enum { OUTPUT_KEEP_BYTES = 4096 }; /* capacity of the output buffer that an idle session keeps */
 
+/* The cipher suites, in the order of preference. AES-128 is the fastest, and as strong as the key exchange. */
+#define TLS_1_2_CIPHERS "ECDHE+AESGCM+AES128:ECDHE+AESGCM:ECDHE+CHACHA20"
+#define TLS_1_3_CIPHERS "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256"
+
 struct tls {
   SSL_CTX *context; /* can be replaced, because each session keeps its own reference */
   BIO_METHOD *bio;
@@ -117,7 +121,8 @@ static SSL_CTX *create_context(const struct tls_files *files, struct error *err)
   SSL_CTX *context = SSL_CTX_new(TLS_method());
   CHECK(context != NULL);
   CHECK(SSL_CTX_set_min_proto_version(context, TLS1_2_VERSION) == 1);
-  CHECK(SSL_CTX_set_cipher_list(context, "ECDHE+AESGCM:ECDHE+CHACHA20") == 1); /* for TLS 1.2 */
+  CHECK(SSL_CTX_set_cipher_list(context, TLS_1_2_CIPHERS) == 1);
+  CHECK(SSL_CTX_set_ciphersuites(context, TLS_1_3_CIPHERS) == 1);
   CHECK(SSL_CTX_set_num_tickets(context, 0) == 1);
   SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
   SSL_CTX_set_options(context, SSL_OP_NO_TICKET | SSL_OP_NO_RENEGOTIATION | SSL_OP_CIPHER_SERVER_PREFERENCE);
@@ -222,6 +227,11 @@ const char *tls_defect(const struct tls *tls) {
 
 /* ---- sessions ---- */
 
+/* Empties the error queue of this thread, as SSL_get_error requires. ERR_clear_error is slow even if it is empty. */
+static void clear_errors(void) {
+  if (ERR_peek_last_error() != 0) ERR_clear_error();
+}
+
 /* Checks the certificate of the server, which is already verified, against the member or host that was called. */
 static enum status check_server(struct tls_session *session, X509 *certificate) {
   if (session->expected[0] != '\0') {
@@ -291,7 +301,7 @@ struct tls_session *tls_connect(struct tls *tls, const char *host, const char *i
   snprintf(session->host, sizeof session->host, "%s", host);
   snprintf(session->expected, sizeof session->expected, "%s", id);
   SSL_set_connect_state(session->ssl);
-  ERR_clear_error();
+  clear_errors();
   update_state(session, SSL_do_handshake(session->ssl));
   return session;
 }
@@ -323,7 +333,7 @@ size_t tls_read(struct tls_session *session, struct bytes *in, uint8_t *out, siz
   if (session->state == TLS_ENDED || session->state == TLS_FAILED) return 0;
   if (in->len == 0 && SSL_has_pending(session->ssl) == 0) return 0;
   session->input = *in;
-  ERR_clear_error();
+  clear_errors();
   int result = SSL_read(session->ssl, out, (int)size);
   update_state(session, result);
   *in = session->input;
@@ -333,7 +343,7 @@ size_t tls_read(struct tls_session *session, struct bytes *in, uint8_t *out, siz
 
 size_t tls_write(struct tls_session *session, struct bytes plain) {
   if (session->state == TLS_HANDSHAKE || session->state == TLS_FAILED || plain.len == 0) return 0;
-  ERR_clear_error();
+  clear_errors();
   int result = SSL_write(session->ssl, plain.data, plain.len < TLS_RECORD_BYTES ? (int)plain.len : TLS_RECORD_BYTES);
   if (result <= 0) fail(session, X509_V_OK);
   return result > 0 ? (size_t)result : 0;
@@ -341,7 +351,7 @@ size_t tls_write(struct tls_session *session, struct bytes plain) {
 
 void tls_end(struct tls_session *session) {
   if (session->state != TLS_OPEN && session->state != TLS_ENDED) return;
-  ERR_clear_error();
+  clear_errors();
   SSL_shutdown(session->ssl);
 }
 
