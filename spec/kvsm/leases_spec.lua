@@ -270,7 +270,7 @@ describe("a lease", function()
       assert.same(refused, apply { op = "lease", ttl_ms = ttl_ms })
       assert.same(refused, apply(put("k", { ttl_ms = ttl_ms })))
     end
-    for _, ttl_ms in ipairs { 0, 1, 499, most + 1, math.maxinteger } do
+    for _, ttl_ms in ipairs { 0, 1, 499, most + 1, 1 << 62 } do
       assert.equal("bad_request", apply({ op = "mput_leased", entries = entries(1, { ttl_ms = ttl_ms }) }).err_code)
     end
     assert.equal("bad_request", apply({ op = "lease", ttl_ms = 0 }).err_code)

@@ -38,7 +38,7 @@ local leases <const> = {
     entries = {
       { key = "a", value = "1", ttl_ms = 500 }, { key = "b", value = "", lease = 9 }, { key = "c", value = "" },
     },
-  }] = ("<BI2i8 I4 i8s4s4 i8s4s4 i8s4s4"):pack(14, 0, 0, 3, NEW + 500, "a", "1", 9, "b", "", 0, "c", ""),
+  }] = ("<BI2i8 i8I4 i8s4s4 i8s4s4 i8s4s4"):pack(18, 0, 0, 0, 3, NEW + 500, "a", "1", 9, "b", "", 0, "c", ""),
   [{ op = "txn", client_id = "", seq = 0, ["if"] = {},
     ["then"] = { { put = "a", value = "1", ttl_ms = 500 }, { put = "b", value = "", lease = 9 } },
   }] = ("<BI2i8 BI4 BBi8s4s4 BBi8s4s4"):pack(9, 0, 0, 2, 2, 1, 0, NEW + 500, "a", "1", 1, 0, 9, "b", ""),
@@ -204,7 +204,8 @@ describe("decode_command", function()
 
   it("refuses a transaction with unknown parts, conditions or operations", function()
     local function txn(part, type, index, value)
-      return ("<BBI2i8BI4"):pack(1, 9, 0, 0, 1, 1) .. ("<BBi8s4s4"):pack(part, type, index, "k", value)
+      local flags <const> = part > 0 and index ~= 0 and 3 or 1
+      return ("<BBI2i8BI4"):pack(1, 9, 0, 0, flags, 1) .. ("<BBi8s4s4"):pack(part, type, index, "k", value)
     end
     local valid <const> = { [0] = { [1] = true, [2] = true, [3] = true, [4] = true }, { [0] = true, true, true } }
     valid[2] = valid[1]
@@ -229,7 +230,7 @@ describe("decode_command", function()
     refuses(gets(1, 1, 0), "a condition after an operation")
     refuses(gets(1, 2, 1), "`else` before `then`")
     refuses(gets(0, 1, 2), "an operation of a missing `else`")
-    refuses(gets(2, 1), "the flag of leases, without a new lease")
+    refuses(gets(2, 1), "the flag of leases, without a lease")
     refuses(gets(4, 1), "an unknown flag")
   end)
 

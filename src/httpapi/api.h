@@ -64,7 +64,7 @@ struct body {
     struct kvmap *written; /* owned; the keys that the operations write; NULL: none */
   } txn[TXN_PARTS];        /* `if`, `then` and `else`, which can be in any order in the body */
   bool is_leased;          /* `items` has the encoding of OP_BATCH_PUT_LEASED */
-  bool grants_leases;      /* a transaction: an operation has a TTL */
+  bool has_leases;         /* a transaction: an operation has a lease or a TTL */
   uint64_t ttl_ms;
   uint64_t lease;
   struct bytes entry_key;

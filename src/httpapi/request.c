@@ -171,7 +171,7 @@ static const char *add_operation(struct json_object *object, uint32_t present, e
     return json_object_refuse(object, has_ttl ? "ttl_ms" : "lease", "only a put can have this field");
   const char *message = read_lease(object, has_ttl, has_lease, &item.lease);
   if (message != NULL) return message;
-  if (has_ttl) body->grants_leases = true;
+  if (item.lease != 0) body->has_leases = true;
   if (item.op != TXN_GET && !add_written(&body->txn[part], item.key))
     return json_object_refuse(object, item.op == TXN_PUT ? "put" : "delete",
                               "an earlier operation writes this key; a branch can write each key only once");
@@ -345,7 +345,7 @@ void body_clear(struct body *body) {
   body->items_count = 0;
   for (int part = 0; part < TXN_PARTS; part++)
     clear_txn(&body->txn[part]);
-  body->is_leased = body->grants_leases = false;
+  body->is_leased = body->has_leases = false;
   body->ttl_ms = 0;
   body->lease = 0;
   buffer_clear(&body->items);

@@ -200,7 +200,7 @@ static void txn(struct call *call, const struct http_message *request, struct bo
                             .items = buffer_view(&body->items),
                             .items_count = body->items_count,
                             .has_else = (body->present & BODY_BIT(BODY_ELSE)) != 0,
-                            .grants_leases = body->grants_leases};
+                            .has_leases = body->has_leases};
   call_write(call, request, &command);
 }
 

@@ -511,6 +511,7 @@ static bool compare_and_swap(struct kvsm_state *state, uint64_t index, const str
 /* Returns the lease of an item. If the item has a TTL, grants a new lease first. */
 static uint64_t grant_item(struct kvsm *sm, uint64_t index, const struct command *command, uint64_t lease) {
   if (lease < LEASE_NEW) return lease;
+  if (lease == LEASE_SHARED) return index; /* execute_part has granted it */
   uint64_t id = index;
   while (sm->parts.numbered++ > 0) {
     id = LEASE_FURTHER + (index * LEASE_STEP + sm->parts.numbered) % LEASE_FURTHER;
@@ -572,7 +573,8 @@ static void check_item_leases(struct parts *parts, const struct kvsm_state *stat
   for (uint32_t i = 0; i < PART_ITEMS; i++) {
     if (op != OP_TXN) item.lease = command_item_lease(op, rest);
     if (op == OP_TXN ? !txn_next_item(&rest, &item) : !command_next_item(op, &rest, &item.key, &item.value)) return;
-    if (item.lease >= LEASE_NEW || parts->lease_faults[item.part] != NULL) continue;
+    bool is_new = item.lease == LEASE_SHARED ? command->ttl_ms != 0 : item.lease >= LEASE_NEW;
+    if (is_new || parts->lease_faults[item.part] != NULL) continue;
     parts->lease_faults[item.part] = lease_fault(state, command, item.lease, item.key);
   }
 }
@@ -779,7 +781,9 @@ static struct apply_result replay(const struct kvsm_state *state, const struct c
   if (result.replay == REPLAY_OLDER) return result;
   bool has_written = record->reply == CLIENT_REPLY_OK || record->reply == CLIENT_REPLY_LEASED_PUT;
   if (has_written && (command->op == OP_PUT || command->op == OP_CAS)) result.modified = record->last_index;
-  if (record->reply == CLIENT_REPLY_OK && !records_have_leases(state))
+  /* A record from level 2 lacks its lease, also after the level has risen. */
+  bool has_granted = command->ttl_ms != 0 && leases_find(&state->leases, record->last_index, NULL);
+  if (record->reply == CLIENT_REPLY_OK && (has_granted || !records_have_leases(state)))
     add_version(&result, command, record->last_index);
   return result;
 }
@@ -960,6 +964,7 @@ static bool execute_part(struct kvsm *sm, uint64_t index, const struct command *
     return true;
   }
   if (command->items_count > PART_ITEMS) keep_before(sm);
+  if (parts->executed_bytes == 0 && command->ttl_ms != 0) grant_item(sm, index, command, LEASE_NEW + command->ttl_ms);
   struct bytes rest = bytes_from(command->items, parts->executed_bytes);
   if (command->op == OP_TXN)
     execute_txn_items(sm, index, command, &rest);

@@ -163,7 +163,7 @@ static void push_txn(lua_State *L, int table, struct command *command) {
       else
         push_txn_operation(L, lua_gettop(L), &item);
       txn_append_item(items, &item);
-      command->grants_leases |= item.lease >= LEASE_NEW;
+      command->has_leases |= item.lease != 0;
       command->items_count++;
       lua_settop(L, list);
     }
@@ -206,6 +206,7 @@ static void push_operands(lua_State *L, int table, struct command *command) {
   case OP_BATCH_DELETE:
   case OP_BATCH_PUT_LEASED:
     push_items(L, table, command);
+    if (command->op == OP_BATCH_PUT_LEASED) command->ttl_ms = opt_number(L, table, "ttl_ms");
     return;
   case OP_MEMBERS:
     command->value = push_string_field(L, table, "value");
@@ -248,7 +249,7 @@ static void set_bytes(lua_State *L, const char *field, struct bytes value) {
 
 /* Sets `ttl_ms` for a new lease, or `lease` for an existing one. Without a lease, sets neither. */
 static void set_item_lease(lua_State *L, uint64_t lease) {
-  if (lease >= LEASE_NEW)
+  if (lease >= LEASE_NEW && lease != LEASE_SHARED)
     lua_set_integer(L, "ttl_ms", lease - LEASE_NEW);
   else if (lease != 0)
     lua_set_integer(L, "lease", lease);
@@ -372,6 +373,7 @@ void lua_command_push_table(lua_State *L, const struct command *command) {
   case OP_BATCH_DELETE:
   case OP_BATCH_PUT_LEASED:
     set_items(L, command);
+    if (command->ttl_ms != 0) lua_set_integer(L, "ttl_ms", command->ttl_ms);
     return;
   case OP_CAS:
     set_bytes(L, "expected", command->expected);

@@ -11,6 +11,7 @@
  *    ["then"] = {{put = "a", value = "1"}, {delete = "b"}, {get = "c"}}, ["else"] = {...}}    each list is optional
  *   {op = "put", key = "k", value = "v", ttl_ms = 60000}           or the number of an existing lease: lease = 17
  *   {op = "mput_leased", entries = {{key = "a", value = "1", ttl_ms = 60000}, ...}}
+ *   {op = "mput_leased", ttl_ms = 60000, entries = {{key = "a", value = "1", lease = -1}, ...}}    -1: LEASE_SHARED
  *   {op = "lease", ttl_ms = 60000}   {op = "renew", lease = 17}   {op = "release", lease = 17}
  *   {op = "time", elapsed_ms = 1000}                 proposed only by leaders
  *   {op = "members", value = "..."}                  proposed only by leaders

@@ -14,16 +14,29 @@ enum {
   COMMAND_HEAD_BYTES = 12, /* size of version, op, length of client_id, and seq */
   OP_CONDITIONAL = 8,      /* op code of a put or delete with a condition; the real op follows the condition */
   OP_PUT_LEASED = 15,      /* op code of a put with a lease */
+  OP_BATCH_PUT_TTLS = 18,  /* op code of an mput in which an entry has its own TTL */
   CONDITION_BYTES = 10,    /* size of the condition's type, index and op */
   LEASED_BYTES = 25,       /* size of the condition's type, index, lease and ttl_ms */
   HAS_ELSE = 1,            /* flags of a transaction */
-  GRANTS_LEASES = 2,
+  HAS_LEASES = 2,
   TXN_ITEM_HEAD_BYTES = 10,  /* size of part, condition or operation, and index or lease */
   TXN_RESULT_HEAD_BYTES = 26 /* size of operation, is_omitted, number, lease and expires_in_ms */
 };
 
 static bool is_known(enum op_type op) {
-  return op >= OP_PUT && op < OP_TYPES && (int)op != OP_CONDITIONAL && (int)op != OP_PUT_LEASED;
+  return op >= OP_PUT && op < OP_TYPES && (int)op != OP_CONDITIONAL && (int)op != OP_PUT_LEASED &&
+         (int)op != OP_BATCH_PUT_TTLS;
+}
+
+/* Returns whether the command is an mput in which an entry has its own TTL. */
+static bool has_entry_ttl(const struct command *command) {
+  struct bytes rest = command->items, key, value;
+  if (command->op != OP_BATCH_PUT_LEASED) return false;
+  do {
+    uint64_t lease = command_item_lease(command->op, rest);
+    if (lease >= LEASE_NEW && lease != LEASE_SHARED) return true;
+  } while (command_next_item(command->op, &rest, &key, &value));
+  return false;
 }
 
 /* ---- writing ---- */
@@ -43,6 +56,7 @@ static void append_head(struct buffer *out, const struct command *command) {
   bool is_conditional = command->condition.type != CONDITION_NONE && command->op != OP_TOKENS;
   uint64_t op = is_conditional ? OP_CONDITIONAL : (uint64_t)command->op;
   if (is_leased_put(command)) op = OP_PUT_LEASED;
+  if (has_entry_ttl(command)) op = OP_BATCH_PUT_TTLS;
   CHECK(command->client_id.len <= UINT16_MAX);
   uint8_t *to = buffer_reserve(out, COMMAND_HEAD_BYTES);
   to = le_store(to, command->token != 0 ? VERSION_WITH_TOKEN : COMMAND_VERSION, 1);
@@ -109,20 +123,20 @@ static bool take_items(struct bytes *cursor, struct command *command) {
 }
 
 /* Counts the items of each part of a transaction. Returns false if the parts are not in order, if the total is not
- * items_count, if there is an unexpected `else`, or if `grants_leases` is wrong. */
+ * items_count, if there is an unexpected `else`, or if `has_leases` is wrong. */
 static bool count_txn_items(const struct command *command, uint32_t counts[TXN_PARTS]) {
   struct bytes rest = command->items;
   struct txn_item item;
   enum txn_part last = TXN_IF;
-  bool grants_leases = false;
+  bool has_leases = false;
   memset(counts, 0, TXN_PARTS * sizeof counts[0]);
   for (; txn_next_item(&rest, &item); last = item.part) {
     if (item.part < last) return false;
     counts[item.part]++;
-    grants_leases |= item.lease >= LEASE_NEW;
+    has_leases |= item.lease != 0;
   }
   return rest.len == 0 && counts[TXN_IF] + counts[TXN_THEN] + counts[TXN_ELSE] == command->items_count &&
-         (command->has_else || counts[TXN_ELSE] == 0) && grants_leases == command->grants_leases;
+         (command->has_else || counts[TXN_ELSE] == 0) && has_leases == command->has_leases;
 }
 
 static bool take_level(struct bytes *cursor, uint64_t *level) {
@@ -162,17 +176,18 @@ static bool take_operands(struct bytes *cursor, struct command *command) {
            take_counted(cursor, &command->value);
   case OP_BATCH_PUT:
   case OP_BATCH_DELETE:
-  case OP_BATCH_PUT_LEASED:
     return take_items(cursor, command);
+  case OP_BATCH_PUT_LEASED:
+    return bytes_take_le(cursor, 8, &command->ttl_ms) && take_items(cursor, command);
   case OP_MEMBERS:
     return take_counted(cursor, &command->value) && members_decode(command->value, &(struct members){0}) == STATUS_OK;
   case OP_LEVEL:
     return take_level(cursor, &command->level);
   case OP_TXN: {
     uint64_t flags;
-    if (!bytes_take_le(cursor, 1, &flags) || flags > (HAS_ELSE | GRANTS_LEASES)) return false;
+    if (!bytes_take_le(cursor, 1, &flags) || flags > (HAS_ELSE | HAS_LEASES)) return false;
     command->has_else = (flags & HAS_ELSE) != 0;
-    command->grants_leases = (flags & GRANTS_LEASES) != 0;
+    command->has_leases = (flags & HAS_LEASES) != 0;
     return take_items(cursor, command) && count_txn_items(command, (uint32_t[TXN_PARTS]){0});
   }
   case OP_TIME:
@@ -304,6 +319,7 @@ void command_encode(const struct command *command, struct buffer *out) {
   case OP_BATCH_PUT:
   case OP_BATCH_DELETE:
   case OP_BATCH_PUT_LEASED:
+    if (command->op == OP_BATCH_PUT_LEASED) buffer_append_le(out, command->ttl_ms, 8);
     buffer_append_le(out, command->items_count, 4);
     buffer_append_bytes(out, command->items);
     return;
@@ -314,7 +330,7 @@ void command_encode(const struct command *command, struct buffer *out) {
     buffer_append_le(out, command->level, 4);
     return;
   case OP_TXN:
-    buffer_append_byte(out, (command->has_else ? HAS_ELSE : 0) | (command->grants_leases ? GRANTS_LEASES : 0));
+    buffer_append_byte(out, (command->has_else ? HAS_ELSE : 0) | (command->has_leases ? HAS_LEASES : 0));
     buffer_append_le(out, command->items_count, 4);
     buffer_append_bytes(out, command->items);
     return;
@@ -359,20 +375,25 @@ enum status command_decode(struct bytes encoded, struct command *out) {
   if (!take_head(&cursor, &command)) return STATUS_INVALID;
   if ((int)command.op == OP_CONDITIONAL && !take_condition(&cursor, &command)) return STATUS_INVALID;
   if ((int)command.op == OP_PUT_LEASED && !take_leased(&cursor, &command)) return STATUS_INVALID;
+  bool has_ttls = (int)command.op == OP_BATCH_PUT_TTLS;
+  if (has_ttls) command.op = OP_BATCH_PUT_LEASED;
   if (!is_known(command.op)) return STATUS_UNSUPPORTED;
-  if (!take_operands(&cursor, &command) || cursor.len > 0) return STATUS_INVALID;
+  if (!take_operands(&cursor, &command) || cursor.len > 0 || has_ttls != has_entry_ttl(&command)) return STATUS_INVALID;
   if (command.level > COMMAND_LEVEL) return STATUS_UNSUPPORTED;
   *out = command;
   return STATUS_OK;
 }
 
+static bool is_txn_with_leases(enum op_type op, struct bytes operands) {
+  return op == OP_TXN && operands.len > 0 && (operands.data[0] & HAS_LEASES) != 0;
+}
+
 bool command_needs_time(struct bytes encoded) {
   struct command command;
-  struct bytes flags;
   if (!take_head(&encoded, &command)) return false;
-  if (command.op == OP_TXN) return bytes_take(&encoded, 1, &flags) && (flags.data[0] & GRANTS_LEASES) != 0;
   return command.op == OP_LEASE || command.op == OP_RENEW || command.op == OP_BATCH_PUT_LEASED ||
-         (int)command.op == OP_PUT_LEASED;
+         (int)command.op == OP_BATCH_PUT_TTLS || (int)command.op == OP_PUT_LEASED ||
+         is_txn_with_leases(command.op, encoded);
 }
 
 uint64_t command_level(struct bytes encoded) {
@@ -380,7 +401,7 @@ uint64_t command_level(struct bytes encoded) {
   if (!take_head(&encoded, &command)) return 1;
   if (command.op == OP_LEVEL && take_level(&encoded, &command.level)) return command.level;
   if (command.op == OP_MEMBERS && command.client_id.len > 0) return MEMBERS_SEQ_LEVEL;
-  if (command.op >= OP_TOKENS || command.token != 0) return 3;
+  if (command.op >= OP_DELETE_PREFIX || command.token != 0 || is_txn_with_leases(command.op, encoded)) return 3;
   return command.op > OP_LEVEL ? 2 : 1;
 }
 
@@ -498,7 +519,8 @@ const char *command_validate_items(enum op_type op, struct bytes *rest, uint32_t
     if (lease != 0 && key.len > LEASED_KEY_BYTES_MAX)
       return op == OP_TXN ? "txn: a key with a lease is longer than 65527 bytes"
                           : "entries: a key with a lease is longer than 65527 bytes";
-    if (lease >= LEASE_NEW && !ttl_is_valid(lease - LEASE_NEW))
+    bool is_shared = op == OP_BATCH_PUT_LEASED && lease == LEASE_SHARED;
+    if (lease >= LEASE_NEW && !is_shared && !ttl_is_valid(lease - LEASE_NEW))
       return op == OP_TXN ? "txn: a ttl_ms is not in the range from 500 to 315360000000 (10 years)"
                           : "entries: a ttl_ms is not in the range from 500 to 315360000000 (10 years)";
     if (value.len > VALUE_BYTES_CAP)

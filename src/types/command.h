@@ -9,7 +9,7 @@
  *             mdelete  u32 count, then count x (u32 n, key)
  *             members  u32 n, configuration (types/members.h)
  *             level    u32 level
- *             txn      u8 flags (1: has_else, 2: grants_leases)   u32 count, then count x
+ *             txn      u8 flags (1: has_else, 2: has_leases)   u32 count, then count x
  *                      (u8 part  u8 condition or operation  u64 index or lease  u32 n, key  u32 n, value)
  * Since level 2, a put or delete with a condition has op = 8, and these fields before its operands:
  *   u8 condition   u64 index   u8 op
@@ -18,13 +18,15 @@
  *             lease    u64 ttl_ms
  *             renew    u64 lease
  *             release  u64 lease
- *             mput_leased  u32 count, then count x (u64 lease   u32 n, key  u32 n, value)
- *             delete_prefix  u32 limit   u32 n, prefix
+ *             mput_leased  u64 ttl_ms   u32 count, then count x (u64 lease   u32 n, key  u32 n, value)
  * A put with a lease has op = 15 and these operands, where condition 0 means none:
  *   u8 condition   u64 index   u64 lease   u64 ttl_ms   u32 n, key   u32 n, value
  * A command with a token needs level 3. It has version = 2, and these fields between client_id and the rest:
  *   u64 token   u8 is_admin
  * These commands need level 3, too:
+ *             txn with has_leases
+ *             mput_leased in which an entry has its own TTL. It has op = 18.
+ *             delete_prefix  u32 limit   u32 n, prefix
  *             tokens   u64 index   u32 n, list (types/tokens.h)
  *             members with a client_id. A configuration is in force as soon as it is in the log, so the leader checks
  *                      the seq, and the command is always applied. If the next configuration has the same client_id
@@ -55,14 +57,15 @@ enum op_type {
   OP_RELEASE,          /* ends a lease, and deletes its keys */
   OP_BATCH_PUT_LEASED, /* an mput in which at least one entry has a lease */
   OP_DELETE_PREFIX = 16,
-  OP_TOKENS, /* replaces the list of access tokens */
-  OP_TYPES   /* not an operation */
+  OP_TOKENS,    /* replaces the list of access tokens */
+  OP_TYPES = 19 /* not an operation; the encoding uses 18 for an mput in which an entry has its own TTL */
 };
 
 /* The newest level of commands that this version understands. Increase it when you add an operation, or change the
  * meaning of an existing one. The leader waits until all members understand a new level. Then it proposes OP_LEVEL with
  * this level, and uses the new commands only after that. A node that does not understand the level in an OP_LEVEL stops
- * with an error message. */
+ * with an error message. The encoding and the effect of a command never change after its level was released
+ * (spec/kvsm/level_2_spec.lua). */
 enum { COMMAND_LEVEL = 3 };
 enum { MEMBERS_SEQ_LEVEL = 3 }; /* the level of an OP_MEMBERS with a client_id */
 
@@ -87,8 +90,10 @@ struct condition {
  *   LEASE_FURTHER + (index * LEASE_STEP + n) % LEASE_FURTHER
  * So all numbers are below 2^53, and exact as doubles. These numbers repeat after 2^35 entries; a number that is still
  * in use is skipped. An item contains the number of an existing lease, 0 for none, or LEASE_NEW plus a TTL for a new
- * lease. */
+ * lease. In an mput, LEASE_SHARED stands for the one lease that the `ttl_ms` of the command grants. Only leaders with
+ * command level 2 propose such an mput. */
 #define LEASE_NEW     (UINT64_C(1) << 63)
+#define LEASE_SHARED  UINT64_MAX
 #define LEASE_FURTHER (UINT64_C(1) << 52)
 #define LEASE_STEP    (UINT64_C(1) << 17) /* more than BATCH_ITEMS_MAX */
 enum { LEASE_TTL_MS_MIN = 500, ELAPSED_MS_MAX = 1000 };
@@ -108,10 +113,10 @@ struct command {
   uint32_t items_count; /* mput, mdelete, txn */
   struct bytes items;   /* mput, mdelete, txn: the encoded items; read them with command_next_item or txn_next_item */
   bool has_else;        /* txn: a false condition selects TXN_ELSE; if not set, a false condition is an error */
-  bool grants_leases;   /* txn: at least one item has a TTL */
+  bool has_leases;      /* txn: at least one item has a lease or a TTL */
   uint64_t level;       /* level: 1 to COMMAND_LEVEL */
   uint64_t lease;       /* renew, release; put: the lease of the key, 0: none */
-  uint64_t ttl_ms;      /* lease: its TTL; put: the TTL of a new lease for the key, 0: no new lease */
+  uint64_t ttl_ms;      /* lease: its TTL; put, mput_leased: the TTL of a new lease for the keys, 0: no new lease */
   uint64_t elapsed_ms;  /* time: the advance of the cluster time, at most ELAPSED_MS_MAX */
   uint64_t limit;       /* delete_prefix: maximum number of keys to delete, 1 to SCAN_LIMIT_MAX */
 };
@@ -133,7 +138,7 @@ void command_append_leased_item(struct buffer *items, uint64_t lease, struct byt
 static inline bool command_is_members(struct bytes encoded) {
   return encoded.len > 1 && encoded.data[1] == OP_MEMBERS;
 }
-/* Returns whether the command can grant or renew a lease. The cluster time must then be exact. */
+/* Returns whether the command can grant, renew or use a lease. The cluster time must then be exact. */
 bool command_needs_time(struct bytes encoded);
 /* Returns the lowest level that a node must understand to apply this command. Takes constant time. */
 uint64_t command_level(struct bytes encoded);

@@ -52,6 +52,25 @@ describe("the level of commands", function()
     end
   end)
 
+  it("stays 2 while one member understands only level 2, and the leader refuses the commands of level 3", function()
+    local n <close> = nodes.new(3, {}, { [3] = { level = 2 } })
+    n:elect(1)
+    n:run(100)
+    for _, command in ipairs {
+      { op = "delete_prefix", prefix = "k", limit = 1 },
+      { op = "mput_leased", entries = { { key = "k", value = "v", ttl_ms = 500 } } },
+      { op = "txn", ["then"] = { { put = "k", value = "v", ttl_ms = 500 } } },
+      { op = "txn", ["then"] = { { put = "k", value = "v", lease = 1 } } },
+    } do
+      assert.same({ nil, "unsupported" }, { n[1]:propose(command) })
+    end
+    assert(n[1]:propose { op = "mput_leased", entries = { { key = "k", value = "v", lease = 1 } } })
+    assert(n[1]:propose { op = "txn", ["then"] = { { put = "k", value = "v" } } })
+    n:run(100)
+    assert.same({ 2, 2, 2 }, levels(n))
+    assert.equal("v", n[3]:get "k")
+  end)
+
   it("rises automatically after the last old member has been upgraded", function()
     for _, leader in ipairs { 1, 3 } do
       local n <close> = mixed(3)

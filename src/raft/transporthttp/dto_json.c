@@ -132,7 +132,7 @@ static void take_txn(struct command *command) {
   struct txn_item item;
   command->value = bytes_make(NULL, 0);
   for (command->items_count = 0; txn_next_item(&rest, &item); command->items_count++)
-    command->grants_leases |= item.lease >= LEASE_NEW;
+    command->has_leases |= item.lease != 0;
 }
 
 static const char *end_command(struct json_object *object, uint32_t present) {
