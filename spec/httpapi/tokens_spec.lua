@@ -380,22 +380,40 @@ describe("an access token that many addresses use", function()
     return node, table.unpack(headers)
   end
 
-  it("cannot use all connections with its watches", function()
+  for _, forged in ipairs { "X-Other: 1", "X-Forwarded-By-Member: 1" } do
+    it("cannot use all connections with its watches, with the header " .. forged, function()
+      local node <close>, greedy, other = start { max_connections = 90 }
+      local connections <const> = {}
+      finally(function() for _, connection in ipairs(connections) do connection:__close() end end)
+      local response
+      repeat
+        local connection <const> = http.connect_from("127.0.0." .. 2 + #connections % 2, node.server:port())
+        connections[#connections + 1] = connection
+        connection:send(http.request("GET /watch?prefix=", nil, { greedy[1], "Accept: text/event-stream", forged }))
+        response = connection:receive_head()
+      until response.status ~= 200
+      assert.equal(429, response.status)
+      assert.same({ "1", "close" }, { response.headers["retry-after"], response.headers.connection })
+      assert.equal(404, node:ask("GET /kv/k", nil, other).status)
+      for i = 1, 20 do connections[i]:__close() end
+      assert(task.wait_until(function() return node:ask("GET /kv/k", nil, greedy).status == 404 end, 10000))
+    end)
+  end
+
+  it("does not close a connection over which a member forwards the requests of other tokens, too", function()
     local node <close>, greedy, other = start { max_connections = 90 }
     local connections <const> = {}
     finally(function() for _, connection in ipairs(connections) do connection:__close() end end)
-    local response
+    local function ask(connection, token)
+      connection:send(http.request("GET /kv/k", nil, { token[1], "X-Forwarded-By-Member: 1" }))
+      return connection:receive().status
+    end
+    local shared <close> = http.connect_from("127.0.0.4", node.server:port())
+    assert.equal(404, ask(shared, other))
     repeat
-      local connection <const> = http.connect_from("127.0.0." .. 2 + #connections % 2, node.server:port())
-      connections[#connections + 1] = connection
-      connection:send(http.request("GET /watch?prefix=", nil, { greedy[1], "Accept: text/event-stream" }))
-      response = connection:receive_head()
-    until response.status ~= 200
-    assert.equal(429, response.status)
-    assert.same({ "1", "close" }, { response.headers["retry-after"], response.headers.connection })
-    assert.equal(404, node:ask("GET /kv/k", nil, other).status)
-    for i = 1, 20 do connections[i]:__close() end
-    assert(task.wait_until(function() return node:ask("GET /kv/k", nil, greedy).status == 404 end, 10000))
+      connections[#connections + 1] = http.connect_from("127.0.0." .. 2 + #connections % 2, node.server:port())
+    until ask(connections[#connections], greedy) ~= 404
+    assert.same({ 404, 404 }, { ask(shared, greedy), ask(shared, other) })
   end)
 
   it("cannot use all places for asynchronous results", function()

@@ -281,10 +281,10 @@ bool http_exchange_set_token(struct http_exchange *exchange, uint32_t token) {
   return !exceeds_share(++requests->tokens[token], requests->count, HTTP_REQUESTS_MAX);
 }
 
-bool http_exchange_bind_token(struct http_exchange *exchange) {
+bool http_exchange_bind_token(struct http_exchange *exchange, bool is_shared) {
   struct http_connection *connection = exchange->connection;
   struct http_requests *requests = exchange->requests;
-  if (connection->token == exchange->token) return true;
+  if (connection->token == exchange->token || (is_shared && connection->token != 0)) return true;
   if (connection->token != 0) requests->token_connections[connection->token]--;
   connection->token = exchange->token;
   if (!exceeds_share(requests->token_connections[connection->token]++, requests->connections,

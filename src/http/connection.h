@@ -169,8 +169,9 @@ const char *http_exchange_scheme(const struct http_exchange *exchange);
  * Returns false if the token has too many requests in flight (exceeds_share). */
 bool http_exchange_set_token(struct http_exchange *exchange, uint32_t token);
 /* Counts the connection for the token of this request, instead of the token of an earlier request. Returns false if the
- * token has too many connections; then the connection closes after the response. Call this only in `handle`. */
-bool http_exchange_bind_token(struct http_exchange *exchange);
+ * token has too many connections; then the connection closes after the response. If many clients use the connection
+ * (`is_shared`), it keeps its first token, so that no later request closes it. Call this only in `handle`. */
+bool http_exchange_bind_token(struct http_exchange *exchange, bool is_shared);
 /* Returns the note of a request, which is valid until the reply; NULL if the handler has no `notes`. */
 void *http_exchange_note(struct http_exchange *exchange);
 /* Sets the `route` for http_handler.answered. */

@@ -180,13 +180,14 @@ bool access_is_identified(struct httpapi *api, enum access access, const struct 
 }
 
 /* Counts the request and its connection for the token. If the token has too many of them, responds with an error and
- * returns false. */
+ * returns false. Any client can claim to forward a request, so only connections with a certificate are exempt. */
 static bool check_share(struct httpapi *api, const struct token *token, const struct http_message *request,
                         struct http_exchange *exchange) {
-  const char *refusal = NULL;
+  const char *refusal = NULL, *member = http_exchange_member(exchange);
+  bool is_shared = access_is_forwarded(api, request, member), is_exempt = is_shared && member[0] != '\0';
   if (!http_exchange_set_token(exchange, 1 + (uint32_t)(token->number % (CLIENT_HASHES - 1))))
     refusal = "token: has too many requests in flight; nothing was done, try again later";
-  if (!access_is_forwarded(api, request, http_exchange_member(exchange)) && !http_exchange_bind_token(exchange))
+  if (!is_exempt && !http_exchange_bind_token(exchange, is_shared))
     refusal = "token: has too many connections; close some, or try again later";
   if (refusal != NULL) api_write_error(api, exchange, ERR_TOO_MANY_REQUESTS, refusal);
   return refusal == NULL;
