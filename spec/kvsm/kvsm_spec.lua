@@ -208,6 +208,23 @@ describe("kvsm", function()
       other:apply(3, { op = "members", value = configuration "n3" })
       assert.equal(sm:stats().digest, other:stats().digest)
     end)
+
+    it("frees the seq of a change that is taken back, and invents no reply for an earlier seq", function()
+      local sm <close>, apply = machine()
+      local cas <const> = { op = "cas", client_id = "c", seq = 6, key = "k", expected = "other", value = "v" }
+      local function change(...) return { op = "members", client_id = "c", seq = 7, value = configuration(...) } end
+      assert.equal("cas_failed", apply(cas).err_code)
+      apply(change("n1", "n2"))
+      apply(change "n1")
+      local restored <close> = kvsm.new()
+      assert(restored:restore(sm:snapshot()))
+      for _, state in ipairs { sm, restored } do
+        local late <const> = state:apply(4, cas)
+        assert.same({ "timeout", "older" }, { late.err_code, late.replay })
+        assert.same(OK, state:apply(5, change("n1", "n2")))
+        assert.same({ ok = true, replay = "older" }, state:apply(6, cas))
+      end
+    end)
   end)
 
   describe("the list of access tokens", function()

@@ -64,6 +64,7 @@ static enum client_reply client_reply_of(const struct apply_result *result) {
   if (result->has_more) return result->more ? CLIENT_REPLY_PREFIX_MORE : CLIENT_REPLY_PREFIX_LAST;
   if (result->ok) return result->has_deleted ? CLIENT_REPLY_DELETED : CLIENT_REPLY_OK;
   if (result->err_code == ERR_CONDITION_FAILED) return CLIENT_REPLY_CONDITION_FAILED;
+  if (result->err_code == ERR_TIMEOUT) return CLIENT_REPLY_TAKEN_BACK;
   CHECK(result->err_code == ERR_CAS_FAILED); /* the result bad_request is never stored */
   return CLIENT_REPLY_CAS_FAILED;
 }
@@ -99,6 +100,10 @@ static struct apply_result client_reply_result(enum client_reply reply, uint64_t
   case CLIENT_REPLY_TXN_FAILED:
     return (struct apply_result){
         .err_code = ERR_CONDITION_FAILED, .err_msg = txn_failed, .is_txn = true, .modified = number};
+  case CLIENT_REPLY_TAKEN_BACK:
+    return (struct apply_result){.err_code = ERR_TIMEOUT,
+                                 .err_msg = "the last request of this client was a change of the members that the "
+                                            "leader has taken back; repeat that request, or use a higher seq"};
   case CLIENT_REPLY_CAS_FAILED:
     break;
   }
@@ -740,17 +745,8 @@ static void remember(struct kvsm *sm, struct kvmap_cursor *cursor, struct bytes 
     forget_oldest_client(state);
 }
 
-/* Lets a client use the seq of `command` again. Smaller ones remain used up. The other arguments are those of remember. */
-static void free_seq(struct kvsm *sm, struct kvmap_cursor *cursor, struct bytes old, struct bytes client,
-                     uint64_t index, const struct command *command) {
-  uint8_t index_key[INDEX_KEY_BYTES];
-  if (command->seq > 1) {
-    struct command previous = {.seq = command->seq - 1};
-    remember(sm, cursor, old, client, index, &previous, &(struct apply_result){.ok = true});
-    return;
-  }
-  CHECK(kvmap_delete(sm->state->by_index, kvsm_index_key(client_record_decode(old).last_index, index_key)));
-  state_delete(sm->state, STATE_CLIENTS, cursor, old, client);
+static bool has_used_seq(const struct client_record *record, uint64_t seq) {
+  return record->last_seq > seq || (record->last_seq == seq && record->reply != CLIENT_REPLY_TAKEN_BACK);
 }
 
 /* Completes the result of a successful command that was applied at `index`: sets `modified` to this index for a put,
@@ -989,13 +985,13 @@ static bool apply_part(struct kvsm *sm, uint64_t index, const struct command *co
   struct bytes client = client_key_encode(command->client_id, command->token, client_key);
   if (is_deduped && kvmap_find(sm->state->clients, client, &cursor, &old)) {
     struct client_record record = client_record_decode(old);
-    if (record.last_seq >= command->seq && command->op == OP_MEMBERS) { /* see types/command.h */
+    if (has_used_seq(&record, command->seq) && command->op == OP_MEMBERS) { /* see types/command.h */
       bool takes_back = record.last_seq == command->seq && record.last_index == sm->state->members_index;
       *result = execute(sm->state, index, command);
-      if (takes_back) free_seq(sm, &cursor, old, client, index, command);
+      if (takes_back) remember(sm, &cursor, old, client, index, command, &(struct apply_result){.err_code = ERR_TIMEOUT});
       return true;
     }
-    if (record.last_seq >= command->seq) {
+    if (has_used_seq(&record, command->seq)) {
       *result = replay(sm->state, &record, command);
       return true;
     }
@@ -1150,7 +1146,7 @@ bool kvsm_replay(struct kvsm *sm, const struct command *command, struct apply_re
   struct bytes client = client_key_encode(command->client_id, command->token, key);
   mutex_lock(&sm->mutex);
   if (kvmap_find(sm->state->clients, client, &cursor, &encoded)) record = client_record_decode(encoded);
-  bool is_replay = record.last_seq >= command->seq;
+  bool is_replay = has_used_seq(&record, command->seq);
   if (is_replay) *out = replay(sm->state, &record, command);
   mutex_unlock(&sm->mutex);
   return is_replay;

@@ -21,7 +21,8 @@
  * {"ok":true,"lease":N,"ttl_ms":N}, {"ok":true,"lease":N,"expires_in_ms":N},
  * {"ok":true,"deleted":N}, {"ok":true,"deleted":N,"more":true or false}, {"ok":false,"err_code":"cas_failed"} or
  * {"ok":false,"err_code":"condition_failed","modified":N}; for a transaction {"ok":true,"succeeded":true or false}
- * or {"ok":false,"err_code":"condition_failed","condition":N,"modified":N}. kvsm_state.h defines the digest. Each
+ * or {"ok":false,"err_code":"condition_failed","condition":N,"modified":N}; for a change of the members that was taken
+ * back {"ok":false,"err_code":"timeout"}. kvsm_state.h defines the digest. Each
  * state has exactly one form, and a restore accepts nothing else. The last line repeats the index, so that a change
  * of any single byte is detected. */
 #include <inttypes.h>
@@ -130,6 +131,7 @@ static const char condition_failed[] = "{\"ok\":false,\"err_code\":\"condition_f
 static const char txn_failed[] = "{\"ok\":false,\"err_code\":\"condition_failed\",\"condition\":";
 static const char txn_then[] = "{\"ok\":true,\"succeeded\":true}";
 static const char txn_else[] = "{\"ok\":true,\"succeeded\":false}";
+static const char taken_back[] = "{\"ok\":false,\"err_code\":\"timeout\"}";
 
 static const char some_left[] = ",\"more\":true}"; /* after `deleted` */
 static const char none_left[] = ",\"more\":false}";
@@ -153,6 +155,9 @@ static void append_reply(struct buffer *out, const struct client_record *record)
   case CLIENT_REPLY_PREFIX_LAST:
     append_number(out, "{\"ok\":true,\"deleted\":", record->number);
     buffer_append_text(out, record->reply == CLIENT_REPLY_PREFIX_MORE ? some_left : none_left);
+    return;
+  case CLIENT_REPLY_TAKEN_BACK:
+    buffer_append_text(out, taken_back);
     return;
   case CLIENT_REPLY_CONDITION_FAILED:
     append_number(out, condition_failed, record->number);
@@ -646,6 +651,8 @@ static bool take_reply(struct line *line, uint64_t index_max, struct client_reco
   record->lease_ms = 0;
   record->reply = CLIENT_REPLY_TXN_THEN;
   if (line_take_text(line, txn_then)) return true;
+  record->reply = CLIENT_REPLY_TAKEN_BACK;
+  if (line_take_text(line, taken_back)) return true;
   record->reply = CLIENT_REPLY_TXN_ELSE;
   if (line_take_text(line, txn_else)) return true;
   if (line_take_text(line, txn_failed)) {

@@ -33,6 +33,7 @@ enum client_reply {
   CLIENT_REPLY_TXN_FAILED,  /* a transaction with a false condition, and without `else` */
   CLIENT_REPLY_PREFIX_MORE, /* delete_prefix; there were more keys */
   CLIENT_REPLY_PREFIX_LAST, /* delete_prefix; there were no more keys */
+  CLIENT_REPLY_TAKEN_BACK,  /* a change of the members that was taken back; last_seq can be used again */
   CLIENT_REPLY_LEASE,       /* lease, renew */
   CLIENT_REPLY_LEASED_PUT   /* a put with a TTL or a lease */
 };
