@@ -204,6 +204,27 @@ describe("an access token", function()
     assert.equal("2", console:get("k").value)
   end)
 
+  it("is created, rotated and removed once if the request is repeated with the same client_id and seq", function()
+    local admin <const> = "X-Token: " .. console:create_token({ id = "ops", admin = true }).secret
+    for seq, row in ipairs {
+      { "POST /tokens", ',"id":"app","admin":true' }, { "POST /tokens/app/rotate", "" },
+      { "DELETE /tokens/app", ',"remove_others":true' },
+    } do
+      local body <const> = ('{"client_id":"c","seq":%d%s}'):format(seq, row[2])
+      local request <const> = http.request(row[1], body, { admin })
+      local connection <close> = http.connect_from("127.0.0.1", node.server:port())
+      connection:send(request:rep(2)) -- the second request arrives before the first one is applied
+      local first <const>, early = connection:receive(), connection:receive()
+      assert.same({ 200, seq < 3 }, { first.status, first.body:find '"secret"' ~= nil })
+      for _, again in ipairs { early, node:ask(row[1], body, { admin }) } do
+        assert.same({ 200, "same", '{"ok":true}' }, { again.status, again.headers["x-replay"], again.body })
+      end
+    end
+    assert.equal(1, #console:tokens().tokens)
+    local too_long <const> = { admin, "X-Client-Id: " .. ("c"):rep(257), "X-Seq: 1" }
+    assert.equal(400, node:ask("DELETE /tokens/ops", nil, too_long).status)
+  end)
+
   it("has its own sequence numbers for changes of the members, too", function()
     local function change(c)
       return assert(c:http("DELETE", "/cluster/members/n9", { body = '{"client_id":"c","seq":1}' })).status

@@ -236,6 +236,16 @@ describe("kvsm", function()
       end
       assert.same(OK, apply { op = "tokens", if_modified = 1, value = "" })
     end)
+
+    it("does not use up the seq of a command that names another index", function()
+      local _ <close>, apply = machine()
+      local function change(index)
+        return { op = "tokens", client_id = "c", seq = 1, if_modified = index, value = "" }
+      end
+      assert.equal("change_in_progress", apply(change(9)).err_code)
+      assert.same(OK, apply(change(0)))
+      assert.same({ ok = true, replay = "same" }, apply(change(0)))
+    end)
   end)
 
   describe("the level of the commands", function()

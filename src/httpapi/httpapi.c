@@ -114,7 +114,7 @@ static void on_written(struct dkv_request *request, enum status status, const st
     call_fail(call, status, NULL);
     return;
   }
-  if (result->ok && call->body.len > 0)
+  if (result->ok && result->replay == REPLAY_NONE && call->body.len > 0)
     api_write_json(call->api, call->exchange, 200, call->request.index, "Cache-Control: no-store\r\n",
                    buffer_view(&call->body));
   else
@@ -274,11 +274,11 @@ static const struct route routes[] = {
           "application/x-ndjson"),
     ROUTE(READ, ADMIN, GET, "/tokens", "", route_tokens_get, "Lists the access tokens", "read min_index", 0, 0,
           "tokens[]"),
-    ROUTE(WRITE, ADMIN, POST, "/tokens", "", route_token_create, "Creates an access token", "", BODY(ID),
-          BODY(GRANTS) | BODY(ADMIN) | BODY(EXPIRES_IN_MS) | BODY(REMOVE_OTHERS), "id secret"),
-    ROUTE(WRITE, ADMIN, POST, "/tokens/", "{id}/rotate", route_token_rotate, "Creates a new secret for a token", "", 0,
-          BODY(EXPIRES_IN_MS), "id secret"),
-    ROUTE(WRITE, ADMIN, DELETE, "/tokens/", "{id}", route_token_remove, "Removes an access token", "", 0, 0, ""),
+    ROUTE(WRITE, ADMIN, POST, "/tokens", "", route_token_create, "Creates an access token", CLIENT, BODY(ID),
+          BODY_CLIENT | BODY(GRANTS) | BODY(ADMIN) | BODY(EXPIRES_IN_MS) | BODY(REMOVE_OTHERS), "id secret"),
+    ROUTE(WRITE, ADMIN, POST, "/tokens/", "{id}/rotate", route_token_rotate, "Creates a new secret for a token", CLIENT, 0,
+          BODY_CLIENT | BODY(EXPIRES_IN_MS), "id secret"),
+    ROUTE(WRITE, ADMIN, DELETE, "/tokens/", "{id}", route_token_remove, "Removes an access token", CLIENT, 0, BODY_CLIENT, ""),
     ROUTE(READ, TOKEN, GET, "/session", "", route_session_get, "Shows the token of the client", "", 0, 0, "token{}"),
     ROUTE(READ, TOKEN, POST, "/session", "", route_session_begin, "Stores the token in a cookie for the web page", "",
           0, 0, ""),

@@ -3,7 +3,7 @@
  *
  * A change reads the current list of tokens, and proposes a new list that replaces it. If another change was applied
  * in the meantime, the new list has no effect, and the client gets the error 409. With "remove_others", the new list
- * contains only the new token. */
+ * contains only the new token. The response to a repeated request has no secret, because secrets are never stored. */
 #include <inttypes.h>
 
 #include "httpapi/access.h"
@@ -113,12 +113,32 @@ static void set_secret(struct call *call, struct token *token, uint64_t expires_
 typedef bool change_token(struct call *call, const struct body *body, bool found, struct token *token,
                           struct fault *fault);
 
-static void change(struct call *call, const struct http_message *request, const struct body *body, struct bytes id,
+/* Responds to a request whose seq is used up, and returns true then. The state machine would detect such a request, too,
+ * but its first attempt has changed the list, so the request would be refused before it is proposed. */
+static bool replay(struct call *call, const struct http_message *request, struct command command) {
+  const struct token *sender = access_identify(call->api, request, http_exchange_member(call->exchange));
+  struct apply_result stored;
+  if (!call->deduped || sender == NULL || command_validate_head(&command) != NULL) return false;
+  command.token = sender->number;
+  if (!kvsm_replay(call->api->dkv->sm, &command, &stored)) return false;
+  api_write_result(call, &stored);
+  call_end(call);
+  return true;
+}
+
+static void change(struct call *call, const struct http_message *request, struct body *body, struct bytes id,
                    change_token *apply) {
   struct buffer list = {0}, new_list = {0};
   struct fault fault;
   struct token token;
   audit_set_target(call->exchange, id);
+  if (!params_client(request, body, &fault)) {
+    call_refuse(call, &fault);
+    return;
+  }
+  struct command command = {.op = OP_TOKENS, .client_id = body->client_id, .seq = body->seq};
+  call_prepare_write(call, request, body->client_id.len > 0 && body->seq > 0);
+  if (replay(call, request, command)) return;
   uint64_t index = kvsm_tokens(call->api->dkv->sm, 0, &list);
   if (body->remove_others) buffer_clear(&list);
   bool found = tokens_find(buffer_view(&list), id, &token);
@@ -136,9 +156,8 @@ static void change(struct call *call, const struct http_message *request, const 
         "tokens: more than %d tokens, or more than %d bytes of grants; remove unused tokens, or use fewer grants",
         TOKENS_MAX, TOKENS_BYTES_MAX);
   if (valid) {
-    struct command command = {
-        .op = OP_TOKENS, .condition = {CONDITION_MODIFIED, index}, .value = buffer_view(&new_list)};
-    call_prepare_write(call, request, false);
+    command.condition = (struct condition){CONDITION_MODIFIED, index};
+    command.value = buffer_view(&new_list);
     call_write(call, request, &command);
   } else {
     call_refuse(call, &fault);
@@ -224,7 +243,10 @@ void route_token_rotate(struct httpapi *api, const struct http_message *request,
   rotate_decoded(call, request, &api->body);
 }
 
+static void remove_decoded(struct call *call, const struct http_message *request, struct body *body) {
+  change(call, request, body, path_id(request, ""), remove_token);
+}
+
 void route_token_remove(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange) {
-  body_clear(&api->body);
-  change(call_begin(api, exchange), request, &api->body, path_id(request, ""), remove_token);
+  begin_delete(api, request, exchange, remove_decoded);
 }

@@ -1000,7 +1000,8 @@ static bool apply_part(struct kvsm *sm, uint64_t index, const struct command *co
   leases_settle(&sm->state->leases);
   add_version(result, command, index);
   add_lease_time(result, command, &sm->state->leases);
-  bool is_kept = result->err_code != ERR_BAD_REQUEST && result->err_code != ERR_LEASE_NOT_FOUND;
+  bool is_kept = result->err_code != ERR_BAD_REQUEST && result->err_code != ERR_LEASE_NOT_FOUND &&
+                 result->err_code != ERR_CHANGE_IN_PROGRESS;
   if (is_deduped && is_kept) remember(sm, &cursor, old, client, index, command, result);
   return true;
 }

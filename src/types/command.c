@@ -484,9 +484,8 @@ const char *command_validate_head(const struct command *command) {
   case OP_BATCH_DELETE:
     return items_count_fault(command);
   case OP_MEMBERS:
-    return NULL;
   case OP_TOKENS:
-    return command->client_id.len == 0 ? NULL : "client_id: must be empty for this operation";
+    return NULL;
   case OP_LEVEL:
     if (command->client_id.len > 0) return "client_id: must be empty for this operation";
     return command->level >= 1 && command->level <= COMMAND_LEVEL ? NULL : "level: unknown to this version";
