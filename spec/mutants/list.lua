@@ -1208,8 +1208,8 @@ return {
     bug = "a repeated write fails because its first attempt has changed the key",
     spec = "spec/kvsm/kvsm_spec.lua",
     expect = { "has the same result for a repeated request, even if the key has changed since" },
-    edits = { { "src/kvsm/kvsm.c", "    if (record.last_seq >= command->seq) {",
-      "    if (record.last_seq >= command->seq && command->condition.type == CONDITION_NONE) {" } },
+    edits = { { "src/kvsm/kvsm.c", "    if (has_used_seq(&record, command->seq)) {",
+      "    if (has_used_seq(&record, command->seq) && command->condition.type == CONDITION_NONE) {" } },
   },
   {
     name = "level-too-early", seen = "consul#2889",

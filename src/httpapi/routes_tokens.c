@@ -113,8 +113,8 @@ static void set_secret(struct call *call, struct token *token, uint64_t expires_
 typedef bool change_token(struct call *call, const struct body *body, bool found, struct token *token,
                           struct fault *fault);
 
-/* Responds to a request whose seq is used up, and returns true then. The state machine would detect such a request, too,
- * but its first attempt has changed the list, so the request would be refused before it is proposed. */
+/* If the seq of the request is used up, responds with the stored result and returns true. A repeated request would not
+ * reach the state machine: its first attempt has changed the list, so this node would refuse it. */
 static bool replay(struct call *call, const struct http_message *request, struct command command) {
   const struct token *sender = access_identify(call->api, request, http_exchange_member(call->exchange));
   struct apply_result stored;

@@ -988,7 +988,8 @@ static bool apply_part(struct kvsm *sm, uint64_t index, const struct command *co
     if (has_used_seq(&record, command->seq) && command->op == OP_MEMBERS) { /* see types/command.h */
       bool takes_back = record.last_seq == command->seq && record.last_index == sm->state->members_index;
       *result = execute(sm->state, index, command);
-      if (takes_back) remember(sm, &cursor, old, client, index, command, &(struct apply_result){.err_code = ERR_TIMEOUT});
+      if (takes_back)
+        remember(sm, &cursor, old, client, index, command, &(struct apply_result){.err_code = ERR_TIMEOUT});
       return true;
     }
     if (has_used_seq(&record, command->seq)) {
