@@ -208,6 +208,27 @@ describe("an access token", function()
     assert.equal("2", console:get("k").value)
   end)
 
+  it("is created, rotated and removed once if the request is repeated with the same client_id and seq", function()
+    local admin <const> = "X-Token: " .. console:create_token({ id = "ops", admin = true }).secret
+    for seq, row in ipairs {
+      { "POST /tokens", ',"id":"app","admin":true' }, { "POST /tokens/app/rotate", "" },
+      { "DELETE /tokens/app", ',"remove_others":true' },
+    } do
+      local body <const> = ('{"client_id":"c","seq":%d%s}'):format(seq, row[2])
+      local request <const> = http.request(row[1], body, { admin })
+      local connection <close> = http.connect_from("127.0.0.1", node.server:port())
+      connection:send(request:rep(2)) -- the second request arrives before the first one is applied
+      local first <const>, early = connection:receive(), connection:receive()
+      assert.same({ 200, seq < 3 }, { first.status, first.body:find '"secret"' ~= nil })
+      for _, again in ipairs { early, node:ask(row[1], body, { admin }) } do
+        assert.same({ 200, "same", '{"ok":true}' }, { again.status, again.headers["x-replay"], again.body })
+      end
+    end
+    assert.equal(1, #console:tokens().tokens)
+    local too_long <const> = { admin, "X-Client-Id: " .. ("c"):rep(257), "X-Seq: 1" }
+    assert.equal(400, node:ask("DELETE /tokens/ops", nil, too_long).status)
+  end)
+
   it("has its own sequence numbers for membership changes, too", function()
     local function change(c)
       return assert(c:http("DELETE", "/cluster/members/n9", { body = '{"client_id":"c","seq":1}' })).status
@@ -384,22 +405,40 @@ describe("an access token that many addresses use", function()
     return node, table.unpack(headers)
   end
 
-  it("cannot occupy all connections with its watches", function()
+  for _, forged in ipairs { "X-Other: 1", "X-Forwarded-By-Member: 1" } do
+    it("cannot occupy all connections with its watches, with the header " .. forged, function()
+      local node <close>, greedy, other = start { max_connections = 90 }
+      local connections <const> = {}
+      finally(function() for _, connection in ipairs(connections) do connection:__close() end end)
+      local response
+      repeat
+        local connection <const> = http.connect_from("127.0.0." .. 2 + #connections % 2, node.server:port())
+        connections[#connections + 1] = connection
+        connection:send(http.request("GET /watch?prefix=", nil, { greedy[1], "Accept: text/event-stream", forged }))
+        response = connection:receive_head()
+      until response.status ~= 200
+      assert.equal(429, response.status)
+      assert.same({ "1", "close" }, { response.headers["retry-after"], response.headers.connection })
+      assert.equal(404, node:ask("GET /kv/k", nil, other).status)
+      for i = 1, 20 do connections[i]:__close() end
+      assert(task.wait_until(function() return node:ask("GET /kv/k", nil, greedy).status == 404 end, 10000))
+    end)
+  end
+
+  it("does not close a connection over which a member forwards the requests of other tokens, too", function()
     local node <close>, greedy, other = start { max_connections = 90 }
     local connections <const> = {}
     finally(function() for _, connection in ipairs(connections) do connection:__close() end end)
-    local response
+    local function ask(connection, token)
+      connection:send(http.request("GET /kv/k", nil, { token[1], "X-Forwarded-By-Member: 1" }))
+      return connection:receive().status
+    end
+    local shared <close> = http.connect_from("127.0.0.4", node.server:port())
+    assert.equal(404, ask(shared, other))
     repeat
-      local connection <const> = http.connect_from("127.0.0." .. 2 + #connections % 2, node.server:port())
-      connections[#connections + 1] = connection
-      connection:send(http.request("GET /watch?prefix=", nil, { greedy[1], "Accept: text/event-stream" }))
-      response = connection:receive_head()
-    until response.status ~= 200
-    assert.equal(429, response.status)
-    assert.same({ "1", "close" }, { response.headers["retry-after"], response.headers.connection })
-    assert.equal(404, node:ask("GET /kv/k", nil, other).status)
-    for i = 1, 20 do connections[i]:__close() end
-    assert(task.wait_until(function() return node:ask("GET /kv/k", nil, greedy).status == 404 end, 10000))
+      connections[#connections + 1] = http.connect_from("127.0.0." .. 2 + #connections % 2, node.server:port())
+    until ask(connections[#connections], greedy) ~= 404
+    assert.same({ 404, 404 }, { ask(shared, greedy), ask(shared, other) })
   end)
 
   it("cannot occupy all slots of the result cache for asynchronous writes", function()

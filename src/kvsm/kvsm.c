@@ -64,6 +64,7 @@ static enum client_reply client_reply_of(const struct apply_result *result) {
   if (result->has_more) return result->more ? CLIENT_REPLY_PREFIX_MORE : CLIENT_REPLY_PREFIX_LAST;
   if (result->ok) return result->has_deleted ? CLIENT_REPLY_DELETED : CLIENT_REPLY_OK;
   if (result->err_code == ERR_CONDITION_FAILED) return CLIENT_REPLY_CONDITION_FAILED;
+  if (result->err_code == ERR_TIMEOUT) return CLIENT_REPLY_TAKEN_BACK;
   CHECK(result->err_code == ERR_CAS_FAILED); /* the result bad_request is never stored */
   return CLIENT_REPLY_CAS_FAILED;
 }
@@ -99,6 +100,10 @@ static struct apply_result client_reply_result(enum client_reply reply, uint64_t
   case CLIENT_REPLY_TXN_FAILED:
     return (struct apply_result){
         .err_code = ERR_CONDITION_FAILED, .err_msg = txn_failed, .is_txn = true, .modified = number};
+  case CLIENT_REPLY_TAKEN_BACK:
+    return (struct apply_result){.err_code = ERR_TIMEOUT,
+                                 .err_msg = "the last request of this client was a change of the members that the "
+                                            "leader has taken back; repeat that request, or use a higher seq"};
   case CLIENT_REPLY_CAS_FAILED:
     break;
   }
@@ -513,6 +518,7 @@ static bool compare_and_swap(struct kvsm_state *state, uint64_t index, const str
 /* Returns the number of an item's lease. If the item has a TTL, grants a new lease first. */
 static uint64_t grant_item(struct kvsm *sm, uint64_t index, const struct command *command, uint64_t lease) {
   if (lease < LEASE_NEW) return lease;
+  if (lease == LEASE_SHARED) return index; /* execute_part has granted it */
   uint64_t id = index;
   while (sm->parts.lease_numbers++ > 0) {
     id = LEASE_FURTHER + (index * LEASE_STEP + sm->parts.lease_numbers) % LEASE_FURTHER;
@@ -574,7 +580,8 @@ static void check_item_leases(struct parts *parts, const struct kvsm_state *stat
   for (uint32_t i = 0; i < PART_ITEMS; i++) {
     if (op != OP_TXN) item.lease = command_item_lease(op, rest);
     if (op == OP_TXN ? !txn_next_item(&rest, &item) : !command_next_item(op, &rest, &item.key, &item.value)) return;
-    if (item.lease >= LEASE_NEW || parts->lease_faults[item.part] != NULL) continue;
+    bool is_new = item.lease == LEASE_SHARED ? command->ttl_ms != 0 : item.lease >= LEASE_NEW;
+    if (is_new || parts->lease_faults[item.part] != NULL) continue;
     parts->lease_faults[item.part] = lease_fault(state, command, item.lease, item.key);
   }
 }
@@ -744,18 +751,8 @@ static void remember(struct kvsm *sm, struct kvmap_cursor *cursor, struct bytes 
     forget_oldest_client(state);
 }
 
-/* Lets a client use the seq of `command` again. Lower sequence numbers remain used. The other arguments are the same as
- * for `remember`. */
-static void free_seq(struct kvsm *sm, struct kvmap_cursor *cursor, struct bytes old, struct bytes client,
-                     uint64_t index, const struct command *command) {
-  uint8_t index_key[INDEX_KEY_BYTES];
-  if (command->seq > 1) {
-    struct command previous = {.seq = command->seq - 1};
-    remember(sm, cursor, old, client, index, &previous, &(struct apply_result){.ok = true});
-    return;
-  }
-  CHECK(kvmap_delete(sm->state->by_index, kvsm_index_key(client_record_decode(old).last_index, index_key)));
-  state_delete(sm->state, STATE_CLIENTS, cursor, old, client);
+static bool has_used_seq(const struct client_record *record, uint64_t seq) {
+  return record->last_seq > seq || (record->last_seq == seq && record->reply != CLIENT_REPLY_TAKEN_BACK);
 }
 
 /* Completes the result of a successful command that was applied at `index`:
@@ -789,7 +786,9 @@ static struct apply_result replay(const struct kvsm_state *state, const struct c
   if (result.replay == REPLAY_OLDER) return result;
   bool has_written = record->reply == CLIENT_REPLY_OK || record->reply == CLIENT_REPLY_LEASED_PUT;
   if (has_written && (command->op == OP_PUT || command->op == OP_CAS)) result.modified = record->last_index;
-  if (record->reply == CLIENT_REPLY_OK && !records_have_leases(state))
+  /* A record from level 2 lacks its lease, also after the level has risen. */
+  bool has_granted = command->ttl_ms != 0 && leases_find(&state->leases, record->last_index, NULL);
+  if (record->reply == CLIENT_REPLY_OK && (has_granted || !records_have_leases(state)))
     complete_result(&result, command, record->last_index);
   return result;
 }
@@ -971,6 +970,7 @@ static bool execute_part(struct kvsm *sm, uint64_t index, const struct command *
     return true;
   }
   if (command->items_count > PART_ITEMS) keep_before(sm);
+  if (parts->executed_bytes == 0 && command->ttl_ms != 0) grant_item(sm, index, command, LEASE_NEW + command->ttl_ms);
   struct bytes rest = bytes_from(command->items, parts->executed_bytes);
   if (command->op == OP_TXN)
     execute_txn_items(sm, index, command, &rest);
@@ -995,13 +995,14 @@ static bool apply_part(struct kvsm *sm, uint64_t index, const struct command *co
   struct bytes client = client_key_encode(command->client_id, command->token, client_key);
   if (is_deduped && kvmap_find(sm->state->clients, client, &cursor, &old)) {
     struct client_record record = client_record_decode(old);
-    if (record.last_seq >= command->seq && command->op == OP_MEMBERS) { /* see types/command.h */
+    if (has_used_seq(&record, command->seq) && command->op == OP_MEMBERS) { /* see types/command.h */
       bool takes_back = record.last_seq == command->seq && record.last_index == sm->state->members_index;
       *result = execute(sm->state, index, command);
-      if (takes_back) free_seq(sm, &cursor, old, client, index, command);
+      if (takes_back)
+        remember(sm, &cursor, old, client, index, command, &(struct apply_result){.err_code = ERR_TIMEOUT});
       return true;
     }
-    if (record.last_seq >= command->seq) {
+    if (has_used_seq(&record, command->seq)) {
       *result = replay(sm->state, &record, command);
       return true;
     }
@@ -1010,7 +1011,8 @@ static bool apply_part(struct kvsm *sm, uint64_t index, const struct command *co
   leases_settle(&sm->state->leases);
   complete_result(result, command, index);
   add_lease_time(result, command, &sm->state->leases);
-  bool is_kept = result->err_code != ERR_BAD_REQUEST && result->err_code != ERR_LEASE_NOT_FOUND;
+  bool is_kept = result->err_code != ERR_BAD_REQUEST && result->err_code != ERR_LEASE_NOT_FOUND &&
+                 result->err_code != ERR_CHANGE_IN_PROGRESS;
   if (is_deduped && is_kept) remember(sm, &cursor, old, client, index, command, result);
   return true;
 }
@@ -1156,7 +1158,7 @@ bool kvsm_replay(struct kvsm *sm, const struct command *command, struct apply_re
   struct bytes client = client_key_encode(command->client_id, command->token, key);
   mutex_lock(&sm->mutex);
   if (kvmap_find(sm->state->clients, client, &cursor, &encoded)) record = client_record_decode(encoded);
-  bool is_replay = record.last_seq >= command->seq;
+  bool is_replay = has_used_seq(&record, command->seq);
   if (is_replay) *out = replay(sm->state, &record, command);
   mutex_unlock(&sm->mutex);
   return is_replay;

@@ -34,6 +34,7 @@ enum client_reply {
   CLIENT_REPLY_TXN_FAILED,  /* a transaction with a false condition, and without `else` */
   CLIENT_REPLY_PREFIX_MORE, /* a delete_prefix that left some matching keys */
   CLIENT_REPLY_PREFIX_LAST, /* a delete_prefix that deleted all matching keys */
+  CLIENT_REPLY_TAKEN_BACK,  /* a change of the members that was taken back; last_seq can be used again */
   CLIENT_REPLY_LEASE,       /* lease, renew */
   CLIENT_REPLY_LEASED_PUT   /* a put with a TTL or a lease */
 };
