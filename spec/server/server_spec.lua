@@ -138,7 +138,7 @@ describe("a server", function()
 end)
 
 describe("reads that wait for an index", function()
-  it("time out at their own deadlines, not in order of arrival", function()
+  it("get a 504 after the request timeout, and a 200 if the index is applied in time", function()
     local slow <close> = http.node { request_timeout_ms = 60000 }
     local quick <close> = http.node { request_timeout_ms = 20 }
     local waiting <close> = slow:connect()

@@ -182,7 +182,8 @@ bool access_is_identified(struct httpapi *api, enum access access, const struct 
 }
 
 /* Counts the request and its connection against the token. If the token has too many requests or connections, responds
- * with an error and returns false. Any client can claim to forward a request, so only connections with a certificate are exempt. */
+ * with an error and returns false. Any client can claim to forward a request, so only connections with a
+ * certificate are exempt. */
 static bool check_share(struct httpapi *api, const struct token *token, const struct http_message *request,
                         struct http_exchange *exchange) {
   const char *refusal = NULL, *member = http_exchange_member(exchange);

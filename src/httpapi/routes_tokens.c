@@ -3,7 +3,7 @@
  *
  * To change a token, the node reads the current list of tokens and proposes a new list to replace it. If another change
  * was applied in the meantime, the new list has no effect, and the client gets the error 409. With "remove_others", the
- * new list contains only the new token. The response to a repeated request has no secret, because secrets are never stored. */
+ * new list contains only the new token. The response to a retry has no secret, because secrets are never stored. */
 #include <inttypes.h>
 
 #include "httpapi/access.h"

@@ -238,7 +238,7 @@ const char *io_tcp_member(const struct io_tcp *tcp) {
 }
 
 bool io_tcp_lacks_tls(const struct io_tcp *tcp) {
-  return tcp->tls != NULL && tls_is_unknown_to_server(tcp->tls);
+  return tcp->tls != NULL && tls_server_is_plain(tcp->tls);
 }
 
 /* ---- reading and writing ---- */

@@ -15,15 +15,27 @@
  *
  * The clients are sorted by their encoded key (client_key_encode). kvsm_state.h defines the digest.
  *
- * If a key has a lease, the last field of its line is "lease":N. If a lease ends with its last key, the last field
- * of its line is "ends_with_keys":true. A value that is not UTF-8 is written as "value_base64". R is {"ok":true},
- * {"ok":true,"lease":N,"ttl_ms":N}, {"ok":true,"lease":N,"expires_in_ms":N},
- * {"ok":true,"deleted":N}, {"ok":true,"deleted":N,"more":true or false}, {"ok":false,"err_code":"cas_failed"} or
- * {"ok":false,"err_code":"condition_failed","modified":N}; for a transaction {"ok":true,"succeeded":true or false}
- * or {"ok":false,"err_code":"condition_failed","condition":N,"modified":N}; for a change of the members that was taken
- * back {"ok":false,"err_code":"timeout"}. kvsm_state.h defines the digest. Each
- * state has exactly one form, and a restore accepts nothing else. The last line repeats the index, so that a change
- * of any single byte is detected. */
+ * Optional fields:
+ *   - If a client has an access token, "token":N follows its client_id.
+ *   - If a lease belongs to an access token, "token":N follows its ttl_ms.
+ *   - If a lease ends with its last key, the last field of its line is "ends_with_keys":true.
+ *   - If a key has a lease, the last field of the key's line is "lease":N.
+ *   - If a value is not UTF-8, "value_base64" replaces "value".
+ *
+ * R is one of:
+ *   {"ok":true}
+ *   {"ok":true,"lease":N,"ttl_ms":N}
+ *   {"ok":true,"lease":N,"expires_in_ms":N}
+ *   {"ok":true,"deleted":N}
+ *   {"ok":true,"deleted":N,"more":true or false}
+ *   {"ok":false,"err_code":"cas_failed"}
+ *   {"ok":false,"err_code":"condition_failed","modified":N}
+ *   {"ok":true,"succeeded":true or false}                                    for a transaction
+ *   {"ok":false,"err_code":"condition_failed","condition":N,"modified":N}    for a transaction
+ *   {"ok":false,"err_code":"timeout"}                                        for a membership change that was taken back
+ *
+ * Each state has exactly one encoding, and a restore accepts no other. The last line repeats the last_index of the
+ * header, so that a change of any single byte is detected. */
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>

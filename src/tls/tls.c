@@ -324,7 +324,7 @@ const char *tls_failure(const struct tls_session *session) {
   return session->failure.text;
 }
 
-bool tls_is_unknown_to_server(const struct tls_session *session) {
+bool tls_server_is_plain(const struct tls_session *session) {
   return session->server_is_plain;
 }
 

@@ -62,7 +62,7 @@ enum tls_state {
 enum tls_state tls_state(const struct tls_session *session);
 const char *tls_failure(const struct tls_session *session);
 /* Returns whether the handshake failed because the server answered without TLS. */
-bool tls_is_unknown_to_server(const struct tls_session *session);
+bool tls_server_is_plain(const struct tls_session *session);
 /* Returns the member id in the peer's verified certificate; "" if the peer has no member certificate. Borrowed. */
 const char *tls_peer(const struct tls_session *session);
 

@@ -30,7 +30,7 @@
  *             tokens   u64 index   u32 n, list (types/tokens.h)
  *             members with a client_id. A configuration is in force as soon as it is in the log, so this command is
  *                      always applied. The leader checks the seq before it appends the command. If the next
- *                      configuration has the same client_id and seq, it reverts the change, and the client can use
+ *                      configuration has the same client_id and seq, it takes the change back, and the client can use
  *                      this seq again.
  * Decoding checks every length and rejects trailing bytes. It never allocates: a decoded command is a view of the
  * encoded bytes. command_validate checks the values, such as the length of a key. Any thread may call these
@@ -95,8 +95,9 @@ struct condition {
  * The `lease` field of an item is one of:
  *   - 0: no lease;
  *   - the number of an existing lease;
- *   - LEASE_NEW plus a TTL: a new lease. In an mput, LEASE_SHARED stands for the one lease that the `ttl_ms` of the command grants. Only leaders with
- * command level 2 propose such an mput. */
+ *   - LEASE_NEW plus a TTL: a new lease;
+ *   - LEASE_SHARED, in an mput: the one lease that the `ttl_ms` of the command grants. Only leaders with command
+ *     level 2 propose such an mput. */
 #define LEASE_NEW     (UINT64_C(1) << 63)
 #define LEASE_SHARED  UINT64_MAX
 #define LEASE_FURTHER (UINT64_C(1) << 52)
