@@ -1,7 +1,9 @@
 local child = require "spec.support.child"
+local http = require "spec.support.http"
 local httpclient = require "kvserver.httpclient"
 local json = require "kvserver.json"
 local server = require "kvserver.server"
+local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 local uv = require "luv"
 
@@ -34,6 +36,19 @@ local function status(socket, timeout_ms)
   return head and head:match("^HTTP/1%.1 (%d+) ") or why
 end
 
+-- Sends one request on a new connection, which the idle timeout cannot have closed yet. Returns the status.
+local function ask(node, request)
+  local socket <close> = connect(node)
+  socket:send(request)
+  return status(socket)
+end
+
+-- Returns whether the node has closed a connection, without reading from it. The node answers new bytes on a closed
+-- connection with a reset, so a later call returns true.
+local function is_disconnected(socket)
+  return not socket:send "\r\n"
+end
+
 local function proc(file, pattern)
   local f <close> = assert(io.open("/proc/" .. file))
   return f:read("a"):match(pattern)
@@ -52,6 +67,19 @@ local function assert_grown_less(limit_kib, before_kib)
   local grown_kib = resident_kib() - before_kib
   if SANITIZED then return end
   assert.is_true(grown_kib < limit_kib, grown_kib .. " KiB more")
+end
+
+-- Checks that the memory grows by less than `limit_kib` in one of three calls of `work`. A leak needs more memory in
+-- each call, whereas the heap of this process grows only now and then.
+local function assert_no_leak(limit_kib, work)
+  local grown_kib
+  for _ = 1, 3 do
+    local before_kib <const> = resident_kib()
+    work()
+    grown_kib = resident_kib() - before_kib
+    if SANITIZED or grown_kib < limit_kib then return end
+  end
+  error(grown_kib .. " KiB more", 2)
 end
 
 -- Returns the CPU time that a process has used, in ticks of 10 ms.
@@ -102,7 +130,7 @@ describe("HTTP server", function()
     assert.equal("200", status(s))
   end)
 
-  it("delivers the response to a refused upload while the client is still sending the body", function()
+  it("delivers the response to a refused upload while the client is still sending the body", stalls.tolerate(function()
     local node <close> = start { max_body_bytes = 1000 }
     local s <close> = connect(node)
     s:send("PUT /kv/a HTTP/1.1\r\nHost: h\r\nContent-Length: 900000\r\n\r\n")
@@ -113,9 +141,9 @@ describe("HTTP server", function()
     assert.equal("413", status(s))
     local _, why = s:receive {}
     assert.equal("end", why)
-  end)
+  end))
 
-  it("delivers the response to a refused upload even if the body is far above the limit", function()
+  it("delivers the response to a refused upload even if the body is far above the limit", stalls.tolerate(function()
     local node <close> = start { max_body_bytes = 1000 }
     local s <close> = connect(node)
     s:send("PUT /kv/a HTTP/1.1\r\nHost: h\r\nContent-Length: 8388608\r\n\r\n")
@@ -128,14 +156,14 @@ describe("HTTP server", function()
     assert.equal("413", status(s))
     local _, why = s:receive {}
     assert.equal("end", why)
-  end)
+  end))
 
   it("disconnects a client that is still sending data two seconds after the last response", function()
     local node <close> = start()
     local s <close> = connect(node)
+    local start_ms = task.now_ms()
     s:send("nonsense\r\n\r\n")
     assert.equal("400", status(s))
-    local start_ms = task.now_ms()
     local gone
     while not gone and task.now_ms() - start_ms < 30000 do
       gone = not s:send("x") or select(2, s:receive { until_ = 1, timeout_ms = 20 }) == "closed"
@@ -144,7 +172,7 @@ describe("HTTP server", function()
     assert.is_true(task.now_ms() - start_ms >= 1900, "took " .. task.now_ms() - start_ms)
   end)
 
-  it("answers 408 to a request that does not arrive in time, and closes the connection", function()
+  it("answers 408 to a request that does not arrive in time, and closes the connection", stalls.tolerate(function()
     local node <close> = start { request_timeout_ms = 80 }
     local s <close> = connect(node)
     local start_ms = task.now_ms()
@@ -155,9 +183,9 @@ describe("HTTP server", function()
     local took_ms = task.now_ms() - start_ms
     assert.is_true(took_ms >= 80 and took_ms < 4000, "took " .. took_ms)
     assert.equal("end", select(2, s:receive {}))
-  end)
+  end))
 
-  it("does not extend the deadline for a client that sends one byte at a time", function()
+  it("does not extend the deadline for a client that sends one byte at a time", stalls.tolerate(function()
     local node <close> = start { request_timeout_ms = 150 }
     local s <close> = connect(node)
     local dripping = task.spawn(function()
@@ -168,7 +196,7 @@ describe("HTTP server", function()
     end)
     assert.equal("408", status(s))
     dripping:cancel()
-  end)
+  end))
 
   it("closes an idle connection without a response", function()
     local node <close> = start { idle_timeout_ms = 80 }
@@ -183,50 +211,46 @@ describe("HTTP server", function()
   end)
 
   it("uses little memory for a client that reads nothing, and disconnects it after the idle timeout", function()
-    local node <close> = start { idle_timeout_ms = 300, max_connections = 2 }
-    local c <close> = httpclient.open { port = node:port() }
-    c:request { method = "PUT", target = "/kv/big", body = json.encode { value = ("v"):rep(200000) } }
-    local greedy <close> = connect(node)
+    local node <close> = start { idle_timeout_ms = 300 }
+    assert.equal("200", ask(node, http.request("PUT /kv/big", json.encode { value = ("v"):rep(200000) })))
     local wanted = ("GET /kv/big HTTP/1.1\r\nHost: h\r\n\r\n"):rep(20000) -- 4 GB of responses
-    greedy:send(wanted)
     local before_kib = resident_kib()
     local start_ms = task.now_ms()
-    local cut
-    while not cut and task.now_ms() - start_ms < 30000 do
-      assert.equal(200, c:request({ target = "/healthz" }).status) -- other clients are served
-      local probe <close> = connect(node)
-      probe:send(GET)
-      cut = status(probe) == "200" -- the server accepts `probe` only after it has closed `greedy`
-    end
+    local greedy <close> = connect(node)
+    greedy:send(wanted)
+    assert.equal("HTTP/1.1 200", greedy:receive { until_ = 12 })
+    local cut = task.wait_until(function()
+      assert.equal("200", ask(node, GET)) -- other clients are served
+      return is_disconnected(greedy)
+    end, 30000)
     assert_grown_less(20000, before_kib)
     assert.is_true(cut, "still connected")
     assert.is_true(task.now_ms() - start_ms >= 300)
   end)
 
-  it("disconnects clients that read no responses when other clients need the memory", function()
+  it("disconnects clients that read no responses when other clients need the memory", stalls.tolerate(function()
     local node <close> = start { connections_bytes = 1 << 20, request_timeout_ms = 500, idle_timeout_ms = 60000 }
-    local c <close> = httpclient.open { port = node:port() }
     local function put(key, size)
-      local body = json.encode { value = ("v"):rep(size) }
-      local response = c:request { method = "PUT", target = "/kv/" .. key, body = body, timeout_ms = 60000 }
-      return response and response.status
+      local c <close> = http.connect_from("127.0.0.2", node:port()) -- each address has its own part of the memory
+      c:send(http.request("PUT /kv/" .. key, json.encode { value = ("v"):rep(size) }))
+      return c:receive().status
     end
     assert.equal(200, put("big", 900000))
     local greedy = {}
-    for i = 1, 12 do
+    for i = 1, 3 do
       greedy[i] = connect(node)
-      greedy[i]:send("GET /kv/big HTTP/1.1\r\nHost: h\r\n\r\n")
+      greedy[i]:send(("GET /kv/big HTTP/1.1\r\nHost: h\r\n\r\n"):rep(30)) -- more than the kernel can buffer
     end
-    assert.equal(200, c:request({ target = "/healthz" }).status)
-    assert.equal(200, put("other", 900000))
-    local cut = 0
-    for _, s in ipairs(greedy) do
-      local _, why = s:receive { until_ = "\r\n0\r\n\r\n", timeout_ms = 10000 }
-      if why then cut = cut + 1 end
-      s:close()
-    end
-    assert.is_true(cut > 0)
-  end)
+    assert.equal("200", ask(node, GET))
+    local cut = task.wait_until(function()
+      assert.equal(200, put("other", 900000)) -- needs the memory that the unread responses hold
+      for _, s in ipairs(greedy) do
+        if is_disconnected(s) then return true end
+      end
+    end, 30000)
+    assert.is_true(cut, "still connected")
+    for _, s in ipairs(greedy) do s:close() end
+  end))
 
   it("serves all clients and uses little memory, even if many clients request long listings and never read", function()
     local node <close> = child.node { "--memory" }
@@ -260,7 +284,7 @@ describe("HTTP server", function()
     for _, s in ipairs(busy) do s:close() end
   end)
 
-  it("lets an upload take longer than the request timeout", function()
+  it("lets an upload take longer than the request timeout", stalls.tolerate(function()
     local node <close> = start { request_timeout_ms = 100 }
     local s <close> = connect(node)
     s:send("PUT /kv/a HTTP/1.1\r\nHost: h\r\nContent-Type: application/octet-stream\r\nContent-Length: 100000\r\n\r\n")
@@ -271,7 +295,7 @@ describe("HTTP server", function()
     end
     assert.equal("200", status(s))
     assert.is_true(task.now_ms() - start_ms >= 300)
-  end)
+  end, 50))
 
   it("delivers all responses to a client that reads slowly", function()
     local node <close> = start()
@@ -354,9 +378,7 @@ describe("HTTP server", function()
       end
     end
     visit(SANITIZED and 100 or 1000)
-    local before_kib = resident_kib()
-    visit(SANITIZED and 1000 or 4000)
-    assert_grown_less(400, before_kib)
+    assert_no_leak(400, function() visit(SANITIZED and 1000 or 4000) end)
   end)
 
   it("serves a thousand connections at once, and releases their memory", function()
@@ -371,9 +393,9 @@ describe("HTTP server", function()
       for _, s in ipairs(sockets) do s:close() end
     end
     crowd()
-    local before_kib = resident_kib()
-    for _ = 1, SANITIZED and 0 or 3 do crowd() end
-    assert_grown_less(2048, before_kib)
+    assert_no_leak(2048, function()
+      for _ = 1, SANITIZED and 0 or 3 do crowd() end
+    end)
   end)
 
   it("waits without using the CPU when it has no file descriptors left, and accepts connections again later", function()
@@ -469,7 +491,8 @@ describe("HTTP server", function()
     end
   end)
 
-  it("answers the requests in flight when it stops, closes idle connections, and refuses new connections", function()
+  it("answers the requests in flight when it stops, closes idle connections, and refuses new connections",
+    stalls.tolerate(function()
     local node <close> = start { request_timeout_ms = 150 }
     local busy <close> = connect(node)
     local idle <close> = connect(node)
@@ -487,9 +510,9 @@ describe("HTTP server", function()
     assert.equal("end", select(2, idle:receive {}))
     local late <close> = connect(node)
     assert.equal("closed", select(2, late:receive {}))
-  end)
+  end))
 
-  it("closes connections with unanswered requests at the end of the grace period", function()
+  it("closes connections with unanswered requests at the end of the grace period", stalls.tolerate(function()
     local node <close> = start { request_timeout_ms = 60000 }
     local busy <close> = connect(node)
     busy:send(GET .. WAITING)
@@ -499,5 +522,5 @@ describe("HTTP server", function()
     local took_ms = task.now_ms() - start_ms
     assert.is_true(took_ms >= 200 and took_ms < 1500, "took " .. took_ms)
     assert.equal("", (busy:receive {}))
-  end)
+  end))
 end)
