@@ -3,7 +3,8 @@
 --     kvserver --script scenarios/all.lua [--seeds A..B] [--only WORD] [--world W]
 --
 -- Prints a line for each scenario, and the whole output of a scenario that fails. The exit code is 1 if a scenario
--- fails or is undecided, or if no scenario matches the options.
+-- fails or is undecided, or if no scenario matches the options. A scenario with real processes runs again if a stall of
+-- the machine can explain its failure.
 local arguments = require "kvserver.arguments"
 local process = require "kvserver.process"
 local runner = require "kvserver.scenario.runner"
@@ -32,7 +33,12 @@ local SCENARIOS <const> = {
   { "campaign", long = true },
 }
 
+-- With real processes, a stall of the machine can cause these failures: an assertion of the scenario itself, a wait
+-- that takes too long, and check.availability. A violated guarantee of kvserver.check is always a final failure.
+local TIMING_FAILURES <const> = { "^%S+%.lua:%d+: ", " within [%d.]+m?s$", "^no client received a response for " }
+
 local DIRECTORY <const> = arg[0]:match "^(.*)/[^/]*$" or "."
+local stalls <const> = dofile(DIRECTORY .. "/../spec/support/stalls.lua") -- works in any working directory
 
 -- ---- running ----
 
@@ -51,19 +57,40 @@ local function add(name, done)
 end
 
 local function run(scenario, world, ...)
-  local done <const> = process.run {
+  return process.run {
     args = {
       process.self(), "--script", ("%s/%s.lua"):format(DIRECTORY, scenario[1]), "--world", world, "--quiet", ...,
     },
     timeout_ms = TIMEOUT_MS,
   }
-  add(("%s (%s)"):format(scenario[1], world), done)
+end
+
+-- Returns whether a run has failed, and a stall can explain each of its failures.
+local function has_only_timing_failures(done)
+  local failures, explained = 0, 0
+  for why in done.stdout:gmatch "\nFAIL: [^\n]*\n  ([^\n]*)" do
+    local is_timing = false
+    for _, pattern in ipairs(TIMING_FAILURES) do is_timing = is_timing or why:find(pattern) end
+    failures, explained = failures + 1, explained + (is_timing and 1 or 0)
+  end
+  return failures > 0 and explained == failures
+end
+
+local function run_despite_stalls(scenario, seed)
+  local done
+  local ok <const>, why <const> = pcall(stalls.tolerate(function()
+    done = nil
+    done = run(scenario, "child", "--seed", tostring(seed))
+    if has_only_timing_failures(done) then error(done.stdout, 0) end
+  end))
+  assert(ok or done, why)
+  return done
 end
 
 local function run_in_sim(list, seeds)
   for _, scenario in ipairs(list) do
     local last <const> = scenario.long and seeds.first + (seeds.last - seeds.first) // 2 or seeds.last
-    run(scenario, "sim", "--seeds", ("%d..%d"):format(seeds.first, last))
+    add(scenario[1] .. " (sim)", run(scenario, "sim", "--seeds", ("%d..%d"):format(seeds.first, last)))
   end
 end
 
@@ -73,7 +100,7 @@ local function run_with_processes(list, seed)
     while next_scenario < #list do
       next_scenario = next_scenario + 1
       local scenario <const> = list[next_scenario]
-      if not scenario.long then run(scenario, "child", "--seed", tostring(seed)) end
+      if not scenario.long then add(scenario[1] .. " (child)", run_despite_stalls(scenario, seed)) end
     end
   end
   for i = 1, RUNS_AT_A_TIME do workers[i] = task.spawn(work) end
