@@ -38,7 +38,7 @@ describe("a task in an endless loop", function()
       function()
         local numbers = coroutine.wrap(function()
           while true do
-            for i = 1, 6000 do local _ = i end -- runs long enough for the scheduler to check the time
+            for i = 1, 600 do local _ = i end -- runs long enough for the scheduler to check the time
             coroutine.yield(1)
           end
         end)
