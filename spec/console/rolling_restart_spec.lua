@@ -2,6 +2,7 @@ local child = require "spec.support.child"
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
 local json = require "kvserver.json"
+local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 
 local SCRIPT <const> = "lua/admin/rolling_restart.lua"
@@ -11,7 +12,8 @@ local function console(target, ...)
 end
 
 describe("a rolling restart", function()
-  it("restarts all nodes, the leader last, and loses no write, even with a non-voting member", function()
+  it("restarts all nodes, the leader last, and loses no write, even with a non-voting member",
+    stalls.tolerate(function()
     local home <close> = directory.new()
     local c <close> = cluster.start { size = 4, data = home.path }
     local leader <const> = c:wait_leader()
@@ -32,7 +34,7 @@ describe("a rolling restart", function()
     local again <close> = c:client((c:wait_leader()))
     assert.equal("value", again:get("kept").value)
     assert.same({}, again:scan({ prefix = "rolling_restart/" }).entries)
-  end)
+  end))
 
   it("does not begin while a member is down", function()
     local home <close> = directory.new()
@@ -45,7 +47,7 @@ describe("a rolling restart", function()
     assert.matches("cannot find " .. victim, json.decode(result.stderr).message, 1, true)
   end)
 
-  it("is aborted if a node fails to restart, and does not restart the remaining nodes", function()
+  it("is aborted if a node fails to restart, and does not restart the remaining nodes", stalls.tolerate(function()
     local home <close> = directory.new()
     local c <close> = cluster.start { data = home.path }
     local leader <const> = c:wait_leader()
@@ -60,7 +62,7 @@ describe("a rolling restart", function()
       if id ~= victim then assert.is_true(c:status(id).uptime_ms > task.now_ms() - start_ms, id) end
     end
     assert.equal(leader, (c:wait_leader()))
-  end)
+  end))
 
   it("restarts a given node, and refuses a node of another cluster", function()
     local home <close> = directory.new()

@@ -2,6 +2,7 @@
 -- replaces the Raft node: the spec decides when a write completes, and with which status.
 local http = require "spec.support.http"
 local json = require "kvserver.json"
+local stalls = require "spec.support.stalls"
 
 local fake_node = require "native.fake_node"
 local wait_until = require "spec.support.wait_until"
@@ -167,7 +168,7 @@ describe("an asynchronous write", function()
     assert.equal("no_leader", json.decode(node:ask(table.unpack(PUT)).body).err_code)
   end)
 
-  it("occupies its slot in the result cache until its result has expired", function()
+  it("occupies its slot in the result cache until its result has expired", stalls.tolerate(function()
     local node <close>, fake = open { async_ops_max = 1, async_result_ttl = 1 }
     local id = take(node)
     fake:complete(1, "ok", { index = 7, ok = true })
@@ -178,7 +179,7 @@ describe("an asynchronous write", function()
     assert.equal(404, response.status)
     assert.equal(http.error_body("not_found",
       "op_id: the result has expired (--async-result-ttl); the outcome is unknown"), response.body)
-  end)
+  end))
 
   it("is refused immediately when it is invalid", function()
     local node <close>, fake = open()

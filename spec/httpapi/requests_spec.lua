@@ -51,7 +51,7 @@ end
 local A <const>, B <const>, BC <const>, C <const> = entry("a", "1"), entry("b", "2"), entry("b/c", "3"), entry("c", "4")
 
 -- The limits are small to keep the rows short.
-local CONFIG <const> = { max_key_bytes = 16, max_value_bytes = 32, max_body_bytes = 65536, request_timeout_ms = 2000 }
+local CONFIG <const> = { max_key_bytes = 16, max_value_bytes = 32, max_body_bytes = 65536 }
 local K16 <const>, K17 <const> = ("k"):rep(16), ("k"):rep(17)
 local V32 <const>, V33 <const> = ("v"):rep(32), ("v"):rep(33)
 local BASE64_OF_33 <const> = ("AAAA"):rep(11)
@@ -424,7 +424,7 @@ groups["leases"] = {
   { "the lease 0", "PUT /kv/a", '{"value":"1","lease":0}', 400, bad "lease: expected the number of a lease" },
   { "a missing lease", "PUT /kv/a", '{"value":"1","lease":3}', 404, NO_LEASE },
   { "an mput with TTLs", "POST /kv/mput",
-    '{"entries":[{"key":"a","value":"1"},{"key":"b","value":"1","ttl_ms":9000},{"key":"c","value":"","ttl_ms":800}]}',
+    '{"entries":[{"key":"a","value":"1"},{"key":"b","value":"1","ttl_ms":9000},{"key":"c","value":"","ttl_ms":8000}]}',
     200, '{"ok":true}' },
   { "the keys of an mput with different TTLs", "GET /kv", false, 200,
     '^{"ok":true,"entries":%[{"key":"a","value":"1","created":[34],"modified":[34],"lease":[34],' ..

@@ -5,6 +5,7 @@ local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
 local own_host = require("kvserver.cluster").own_host
 local routes = require "native.routes"
+local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 
 local NO_TOKEN <const>, FORBIDDEN <const> = 401, 403
@@ -180,12 +181,12 @@ describe("an access token", function()
     assert.same({ { id = "a", grants = { ["a/"] = "rw", b = "r" }, admin = false } }, console:tokens().tokens)
   end)
 
-  it("expires after the given time", function()
+  it("expires after the given time", stalls.tolerate(function()
     local secret <const> = console:create_token({ id = "a", grants = { [""] = "r" }, expires_in_ms = 2000 }).secret
     local c <close> = connect(secret)
     assert.equal("not_found", c:get("a").err_code)
     assert(task.wait_until(function() return c:get("a").err_code == "unauthorized" end, 5000))
-  end)
+  end))
 
   it("keeps its old secret for an hour after a rotation", function()
     local secrets <const> = { console:create_token({ id = "a", grants = { [""] = "r" } }).secret }
@@ -279,7 +280,7 @@ describe("an access token", function()
     assert.same({ { id = "ops", grants = {}, admin = true } }, left:tokens().tokens)
   end)
 
-  it("ends its watches when it expires, even if the watches deliver changes continuously", function()
+  it("ends its watches when it expires, even if the watches deliver changes continuously", stalls.tolerate(function()
     local secret <const> = console:create_token({ id = "a", grants = { [""] = "r" }, expires_in_ms = 2000 }).secret
     local connection <close> = node:connect()
     connection:send(http.request("GET /watch?prefix=", nil, { "X-Token: " .. secret, "Accept: text/event-stream" }))
@@ -289,7 +290,7 @@ describe("an access token", function()
     end)
     assert.matches('event: change\ndata: {"index":', connection:receive_chunks())
     writes:cancel()
-  end)
+  end))
 
   it("owns the leases that it was granted; other tokens need admin rights to use these leases", function()
     local owner <close> = connect(console:create_token({ id = "a", grants = { a = "rw" } }).secret)

@@ -5,6 +5,7 @@ local http = require "spec.support.http"
 local json = require "kvserver.json"
 local nodes = require "spec.support.nodes"
 local sanitizer = require "spec.support.sanitizer"
+local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 local wait_until = require "spec.support.wait_until"
 
@@ -77,12 +78,12 @@ describe("GET /watch", function()
     assert.equal("b", keys_of(watch(node, "prefix=b&after=3")):sub(1, 1))
   end)
 
-  it("returns at once with wait=0ms", function()
+  it("returns at once with wait=0ms", stalls.tolerate(function()
     local node <close> = http.node()
     local start_ms <const> = task.now_ms()
     for _ = 1, 10 do node:ask "GET /watch?key=a&wait=0ms" end
     assert.is_true(task.now_ms() - start_ms < 1000)
-  end)
+  end))
 
   it("waits for the next change of the watched keys, and ignores other keys", function()
     local node <close> = http.node()
@@ -186,7 +187,7 @@ describe("GET /watch", function()
     assert.equal("b", keys_of(watch(node, "prefix=&after=" .. after)))
   end)
 
-  it("ends at once when the node stops", function()
+  it("ends at once when the node stops", stalls.tolerate(function()
     local node <close> = http.node()
     local poll <close> = node:connect()
     local connection <close> = node:connect()
@@ -197,7 +198,7 @@ describe("GET /watch", function()
     assert.equal('{"ok":true,"events":[],"index":2}', poll:receive().body)
     assert.equal("progress", (stream:next()))
     assert.is_nil(stream:next())
-  end)
+  end))
 
   it("forgets watchers whose clients have disconnected", function()
     local node <close> = http.node()
@@ -219,14 +220,21 @@ describe("GET /watch", function()
     for i = 1, 200 do
       local text <const> = ("x"):rep(i // 2)
       list[i] = node:connect()
-      list[i]:start(http.request(("GET /watch?%s=k%s&wait=700ms"):format(i % 2 == 0 and "key" or "prefix", text)))
+      list[i]:start(http.request(("GET /watch?%s=k%s&wait=10m"):format(i % 2 == 0 and "key" or "prefix", text)))
     end
     node:put("k" .. ("x"):rep(50), "1")
+    local others <const> = {}
     for i = 1, 200 do
-      local expected <const> = i == 100 or i % 2 == 1 and i // 2 <= 50
-      assert.equal(expected, #json.decode(list[i]:receive().body).events == 1, i)
-      list[i].socket:close()
+      if i == 100 or i % 2 == 1 and i // 2 <= 50 then
+        assert.equal(1, #json.decode(list[i]:receive().body).events, i)
+      else
+        others[#others + 1] = i
+      end
     end
+    assert.equal(#others, metric(node, "kvserver_watch_watchers"))
+    node.server:stop(30000) -- ends the other watches
+    for _, i in ipairs(others) do assert.equal(0, #json.decode(list[i]:receive().body).events, i) end
+    for i = 1, 200 do list[i].socket:close() end
   end)
 
   describe("with server-sent events", function()

@@ -3,6 +3,7 @@ local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
 local is_alive = require "spec.support.is_alive"
 local process = require "kvserver.process"
+local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 local wait_until = require "spec.support.wait_until"
 
@@ -29,7 +30,7 @@ local function wait_leader_but(c, old)
 end
 
 describe("a cluster of processes", function()
-  it("keeps working after kill -9 of the leader, and holds no election when the killed node restarts", function()
+  it("keeps working after kill -9 of the leader, and holds no election when the killed node restarts", stalls.tolerate(function()
     local c <close> = cluster.start()
     local first = c:wait_leader()
     write_until_acknowledged(c, "a", "1")
@@ -44,7 +45,7 @@ describe("a cluster of processes", function()
     assert.same({ second, term }, { c:wait_leader() })
     local status, leading = c:status(first), c:status(second)
     assert.same({ leading.last_applied, leading.state_digest }, { status.last_applied, status.state_digest })
-  end)
+  end))
 
   it("never returns an old value to a linearizable read at a leader that was paused", function()
     local c <close> = cluster.start()
@@ -57,12 +58,12 @@ describe("a cluster of processes", function()
     local _ <close> = setmetatable({}, { __close = close_readers })
     for i = 1, 8 do
       readers[i] = c:client(first, { timeout_ms = 20000 })
-      assert.equal("old", readers[i]:get("a").value)
+      assert.equal("old", readers[i]:get("a", { retry_ms = 20000 }).value)
     end
     c:pause(first)
     for i, reader in ipairs(readers) do reads[i] = task.spawn(function() return reader:get("a") end) end
     local second = wait_leader_but(c, first)
-    local client <close> = c:client(second)
+    local client <close> = c:client(second, { client_id = "writer", retry_ms = 20000 })
     assert.is_true(client:put("a", "new").ok)
     c:resume(first)
     for _, read in ipairs(reads) do

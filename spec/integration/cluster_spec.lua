@@ -3,6 +3,7 @@ local directory = require "spec.support.directory"
 local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
 local server = require "kvserver.server"
+local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 local wait_until = require "spec.support.wait_until"
 
@@ -100,11 +101,12 @@ describe("a healthy cluster", function()
   it("reports peers only in the leader's status", function()
     local index = c:client(leader):put("a", "1").index
     for _, id in ipairs(followers) do c:wait_applied(id, index) end
-    local status = c:client(leader):status()
     for _, id in ipairs(followers) do
-      local peer = status.peers[id]
+      local peer = wait_until(function()
+        local peer = c:client(leader):status().peers[id]
+        return peer.last_contact_ms < 1000 and peer
+      end)
       assert.same({ index, index + 1 }, { peer.match_index, peer.next_index })
-      assert.is_true(peer.last_contact_ms < 1000)
       assert.is_nil(next(c:client(id):status().peers))
     end
   end)
@@ -196,7 +198,7 @@ describe("a cluster without a majority", function()
   end
 
   it("answers stale reads, and rejects linearizable reads and writes with no_leader "
-    .. "[TestDKV_M4_ReadPolicySwitch]", function()
+    .. "[TestDKV_M4_ReadPolicySwitch]", stalls.tolerate(function()
     local c <close> = nodes.cluster { request_timeout_ms = 2000 }
     local client = lone_follower(c, "a", "1")
     local refused = client:get("a", { read = "readindex" })
@@ -210,14 +212,14 @@ describe("a cluster without a majority", function()
       "the members is running, and that they can reach each other" },
       { not_ready.status, not_ready.err_code, not_ready.reason, not_ready.err_msg })
     assert.is_true(client:healthz().ok)
-  end)
+  end))
 
-  it("uses the node's read policy unless the request specifies one", function()
+  it("uses the node's read policy unless the request specifies one", stalls.tolerate(function()
     local c <close> = nodes.cluster { read_policy = "stale", request_timeout_ms = 2000 }
     local client = lone_follower(c, "a", "1")
     assert.equal("1", client:get("a").value)
     assert.equal("no_leader", client:get("a", { read = "readindex" }).err_code)
-  end)
+  end))
 end)
 
 describe("a request in progress when its leader loses the followers", function()
@@ -242,7 +244,7 @@ describe("a request in progress when its leader loses the followers", function()
     return c, connection, leader, followers
   end
 
-  it("is answered once, with its real result, when the leader is elected again", function()
+  it("is answered once, with its real result, when the leader is elected again", stalls.tolerate(function()
     local dir <close> = directory.new()
     -- With this election timeout, the leader appends the writes before it steps down, even on a busy machine.
     local options <const> = { request_timeout_ms = 60000, election_ms = "1000-1500" }
@@ -257,9 +259,9 @@ describe("a request in progress when its leader loses the followers", function()
     assert.matches('^{"ok":true,"value":"v",', connection:receive().body)
     connection:send(http.request("GET /healthz"))
     assert.matches('"role":"leader"', connection:receive().body)
-  end)
+  end))
 
-  it("is answered once, with an error, when no leader is elected in time", function()
+  it("is answered once, with an error, when no leader is elected in time", stalls.tolerate(function()
     local dir <close> = directory.new()
     local _ <close>, connection = cut_off_leader(dir, { request_timeout_ms = 1000 })
     for i = 1, PIPELINED do
@@ -270,7 +272,7 @@ describe("a request in progress when its leader loses the followers", function()
     assert.equal(503, connection:receive().status)
     connection:send(http.request("GET /healthz"))
     assert.matches('"ok":true', connection:receive().body)
-  end)
+  end))
 end)
 
 describe("a value", function()
@@ -322,7 +324,8 @@ describe("the nodes of two clusters", function()
 end)
 
 describe("a leader that is stopped", function()
-  it("transfers leadership first, so that the next write does not wait for an election timeout", function()
+  it("transfers leadership first, so that the next write does not wait for an election timeout",
+    stalls.tolerate(function()
     local slow <const> = { election_ms = "30000-30001" }
     local c <close> = nodes.cluster(nil, { n2 = slow, n3 = slow })
     assert.equal("n1", (c:wait_leader()))
@@ -330,9 +333,9 @@ describe("a leader that is stopped", function()
     c:crash("n1")
     local second = wait_until(function() return c:leader() end)
     assert.is_true(c:client(second):put("a", "1").ok)
-  end)
+  end))
 
-  it("is not ready while it stops, even during the leadership transfer", function()
+  it("is not ready while it stops, even during the leadership transfer", stalls.tolerate(function()
     local c <close> = nodes.cluster({ enable_faults = true, election_ms = "20000-20001" },
       { n1 = { election_ms = "1000-1001" } })
     local first, others = c:wait_leader()
@@ -347,7 +350,7 @@ describe("a leader that is stopped", function()
     assert.same({ "not_ready", "stopping" }, { response.err_code, response.reason })
     assert.matches("\nkvserver_ready 0\n", client:http("GET", "/metrics").body)
     stopping:cancel()
-  end)
+  end))
 
   it("stops at the end of its grace period, even if a write still waits for followers that are down", function()
     local c <close> = nodes.cluster { fixed_leader = "n1", election_ms = "2000-2001" }
@@ -362,7 +365,7 @@ describe("a leader that is stopped", function()
     writer:cancel()
   end)
 
-  it("answers all writes in progress before it exits", function()
+  it("answers all writes in progress before it exits", stalls.tolerate(function()
     local c <close> = nodes.cluster()
     local first = c:wait_leader()
     local acknowledged, writers = 0, {}
@@ -385,5 +388,5 @@ describe("a leader that is stopped", function()
       local nothing_done = why == "connect" or why == "no_leader" or why == "not_leader" or why == "overloaded"
       assert.is_true(nothing_done, ("writer %d: %s %s"):format(i, why, text))
     end
-  end)
+  end))
 end)

@@ -45,14 +45,14 @@ describe("three durable nodes", function()
     local c <close> = cluster.start { data = home.path .. "/data", options = { "--segment-bytes", "65536" } }
     local leader <const> = c:wait_leader()
     do
-      local writer <close> = c:client(leader)
+      local writer <close> = c:client(leader, { client_id = "writer", retry_ms = START_MS })
       for i = 1, 30 do assert.is_true(writer:put("k" .. i, "v" .. i).ok) end
     end
     for _, id in ipairs(c.ids) do c:kill(id) end
     for _, id in ipairs(c.ids) do c:spawn(id) end
     for _, id in ipairs(c.ids) do c:wait_ready(id) end
     local now <const> = c:wait_leader()
-    local reader <close> = c:client(now)
+    local reader <close> = c:client(now, { retry_ms = START_MS })
     for i = 1, 30 do assert.equal("v" .. i, reader:get("k" .. i).value) end
   end)
 end)

@@ -103,7 +103,7 @@ describe("a node that loses power", function()
     local digest <const> = w.node:stats().keys_digest
     w.node:fault_disk { slow_ms = LONG_MS }
     assert.is_nil((w.client:put("k", "never acknowledged", { timeout_ms = 100 })))
-    assert.is_true(w.node:status().last_index > index)
+    wait_until(function() return w.node:status().last_index > index end)
     assert.is_true(w.node:fault_lose())
     assert.is_true(w.node:faults().disk.lost)
     w.close()

@@ -2,6 +2,7 @@ local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
 local process = require "kvserver.process"
+local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 
 local TIMEOUT_MS <const> = 30000
@@ -25,7 +26,7 @@ local function refused(...)
 end
 
 describe("a node with --join", function()
-  it("becomes a voter with all data, and is still a voter after a restart", function()
+  it("becomes a voter with all data, and is still a voter after a restart", stalls.tolerate(function()
     local dir <close> = directory.new()
     local c <close> = cluster.start { size = 2, founders = 1, data = dir.path .. "/data" }
     local http <close> = c:client "n1"
@@ -39,7 +40,7 @@ describe("a node with --join", function()
     c:restart "n2"
     wait_ready(c, "n2")
     assert.same({ n1 = "voter", n2 = "voter" }, roles(c, "n1"))
-  end)
+  end))
 
   it("joins the cluster again after it has lost its data", function()
     local dir <close> = directory.new()

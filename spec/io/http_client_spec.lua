@@ -1,6 +1,7 @@
 local fake_server = require "spec.io.fake_server"
 local httpclient = require "kvserver.httpclient"
 local server = require "kvserver.server"
+local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 
 local RESPONSE <const> = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
@@ -185,7 +186,8 @@ describe("HTTP client", function()
     assert.equal("12345678901", roomy:request({ target = "/" }).body)
   end)
 
-  it("fails a timed-out request with `timeout` and the requests behind it with `closed`, and then recovers", function()
+  it("fails a timed-out request with `timeout` and the requests behind it with `closed`, and then recovers",
+    stalls.tolerate(function()
     local silent = true
     local each = respond_to_each(RESPONSE)
     local fake <close> = fake_server.start(function(...)
@@ -200,7 +202,7 @@ describe("HTTP client", function()
     assert.is_true(took_ms >= 60 and took_ms < 2000, "took " .. took_ms)
     silent = false
     assert.equal("ok", c:request({ target = "/3" }).body)
-  end)
+  end))
 
   it("accepts a response that arrived in time but is read after the deadline", function()
     local fake <close> = fake_server.start(function(connection)

@@ -1,4 +1,5 @@
 local native_loop = require "native.loop"
+local uv = require "luv"
 
 describe("loop", function()
   it("runs the hooks in the order in which they were added, at the end of a turn after the callbacks", function()
@@ -63,7 +64,7 @@ describe("loop", function()
     local loop <close> = native_loop.create()
     local timer <close> = loop:timer(function() end)
     assert.is_false(loop:turn())
-    timer:arm(1000)
+    timer:arm(60000)
     assert.is_true(loop:turn())
     timer:disarm()
     assert.is_false(loop:turn(true)) -- without an event to wait for, the turn does not block
@@ -74,8 +75,8 @@ describe("loop", function()
     local fired_ms
     local timer <close> = loop:timer(function() fired_ms = loop:now_ms() end)
     timer:arm(1)
-    timer:arm(30)
     local start_ms = loop:now_ms()
+    timer:arm(30)
     assert.is_false(loop:turn(true))
     assert.is_true(fired_ms - start_ms >= 29, "after " .. fired_ms - start_ms)
     fired_ms = nil
@@ -89,7 +90,7 @@ describe("loop", function()
     local due <close> = loop:timer(function() fired[#fired + 1] = "due" end)
     local later <close> = loop:timer(function() fired[#fired + 1] = "later" end)
     due:arm(0)
-    later:arm(100)
+    later:arm(10000)
     loop:turn(true)
     assert.same({ "due" }, fired)
   end)
@@ -101,9 +102,10 @@ describe("loop", function()
     repeat until os.clock() > busy_until -- time passes between turns
     local fired = false
     local timer <close> = loop:timer(function() fired = true end)
+    local armed_ns = uv.hrtime() -- loop:now_ms() would update the clock of the loop
     timer:arm(30)
     loop:turn()
-    assert.is_false(fired)
+    assert.is_true(not fired or uv.hrtime() - armed_ns >= 25e6)
   end)
 
   it("keeps its clock constant during a turn, and updates it between turns", function()

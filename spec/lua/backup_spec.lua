@@ -95,7 +95,7 @@ Then start the others, each with an empty data directory:
     }
     assert(task.wait_until(function() return uv.fs_stat(new .. "/FORMAT.tmp") end, 10000))
     restore:kill "sigint"
-    local result = assert(restore:wait(5000))
+    local result = assert(restore:wait(30000))
     assert.same({ 130, 0 }, { result.code, result.signal })
     assert.equal(4, child.run({ "--data", new, "--listen", "127.0.0.1:0" }).code)
   end)

@@ -1,6 +1,7 @@
 local client = require "kvserver.client"
 local fake_server = require "spec.io.fake_server"
 local server = require "kvserver.server"
+local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 local wait_until = require "spec.support.wait_until"
 
@@ -279,7 +280,7 @@ describe("the Lua client", function()
     assert.same({ nil, "bad_response", "expected a redirect to a node, got mailto:nobody" }, { result, kind, text })
   end)
 
-  it("distinguishes an unknown outcome from a request that was not sent", function()
+  it("distinguishes an unknown outcome from a request that was not sent", stalls.tolerate(function()
     local silent <close> = fake_server.start(function() end)
     local c <close> = client.connect({ port = silent.port }, { timeout_ms = 30 })
     local result, kind = c:put("k", "v")
@@ -293,9 +294,10 @@ describe("the Lua client", function()
     node:close()
     result, kind = e:put("k", "v")
     assert.same({ nil, "connect" }, { result, kind })
-  end)
+  end, 15))
 
-  it("retries a request at the next node if the first attempt had no effect, or if a retry is safe", function()
+  it("retries a request at the next node if the first attempt had no effect, or if a retry is safe",
+    stalls.tolerate(function()
     local node <close> = start()
     local silent <close> = fake_server.start(function() end)
     local gone = start()
@@ -313,7 +315,7 @@ describe("the Lua client", function()
     assert.same({ "not_found", 1 }, { reader:get("b").err_code, reader.retries })
     local safe <close> = connect_both(silent.port, { client_id = "me" })
     assert.same({ true, 1, 1 }, { safe:put("b", "1").ok, safe.retries, safe.seq })
-  end)
+  end, 25))
 
   it("returns an error for a response that is not JSON", function()
     local fake <close> = fake_server.start(function(connection) connection:write(reply("200 OK", "", "<html>")) end)

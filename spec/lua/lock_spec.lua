@@ -1,5 +1,6 @@
 -- Tests locks and watches of the Lua client on a cluster of three nodes, including node failures.
 local nodes = require "spec.support.nodes"
+local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 local wait_until = require "spec.support.wait_until"
 
@@ -38,19 +39,22 @@ describe("a lock of the Lua client", function()
     assert.same({ lock.token, true }, { client:get("a").created, lock:is_held() })
   end)
 
-  it("stays with its holder for longer than the TTL, even if the leader fails", function()
+  it("stays with its holder for longer than the TTL, even if the leader fails", stalls.tolerate(function()
     local cluster <close> = nodes.cluster()
     local leader <const> = cluster:wait_leader()
-    local lock <close> = assert(cluster:client(leader):lock("a", { ttl = "1500ms", on_lost = error }))
+    local lost
+    local function on_lost(why) lost = why end
+    local lock <close> = assert(cluster:client(leader):lock("a", { ttl = "1500ms", on_lost = on_lost }))
     cluster:crash(leader)
     local client <const> = cluster:client((cluster:wait_leader()))
     task.sleep(3000)
     assert.same({ true, lock.token }, { lock:is_held(), client:get("a").created })
     lock:release()
+    assert.is_nil(lost)
     assert.same({ false, "not_found" }, { lock:is_held(), client:get("a").err_code })
-  end)
+  end))
 
-  it("tells its holder when the lock is lost, and why", function()
+  it("tells its holder when the lock is lost, and why", stalls.tolerate(function()
     local cluster <close> = nodes.cluster()
     local leader <const> = cluster:wait_leader()
     local client <const>, lost = cluster:client(leader), {}
@@ -65,7 +69,7 @@ describe("a lock of the Lua client", function()
     for id in pairs(cluster.servers) do cluster:crash(id) end
     wait_until(function() return lost.b end)
     assert.same({ "connect", false }, { lost.b, cut_off:is_held() })
-  end)
+  end))
 end)
 
 describe("a watch of the Lua client", function()

@@ -1,4 +1,5 @@
 local loop = require "kvserver.loop"
+local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 
 local function waiter()
@@ -36,7 +37,7 @@ describe("task.spawn", function()
 end)
 
 describe("task.sleep", function()
-  it("lets other tasks run and never returns early", function()
+  it("lets other tasks run and never returns early", stalls.tolerate(function()
     local ticks = 0
     local ticker = task.spawn(function()
       while true do
@@ -49,7 +50,7 @@ describe("task.sleep", function()
     ticker:cancel()
     assert.is_true(task.now_ms() - start_ms >= 40)
     assert.is_true(ticks > 1)
-  end)
+  end, 20))
 
   it("yields across pcall, xpcall, metamethods, iterators and close handlers", function()
     local trail = {}

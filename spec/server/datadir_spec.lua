@@ -17,7 +17,7 @@ local function start(dir, more)
 end
 
 local function stop(node)
-  assert.is_true(node:stop(1000))
+  assert.is_true(node:stop(30000))
   node:close()
 end
 

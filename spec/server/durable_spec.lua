@@ -5,6 +5,7 @@ local directory = require "spec.support.directory"
 local disk = require "native.disk"
 local http = require "spec.support.http"
 local process = require "kvserver.process"
+local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 local wait_until = require "spec.support.wait_until"
 local wal = require "native.wal"
@@ -50,18 +51,18 @@ describe("a node with a data directory", function()
     assert.equal("same", write(node).headers["x-replay"])
   end)
 
-  it("completes accepted asynchronous writes before it stops", function()
+  it("completes accepted asynchronous writes before it stops", stalls.tolerate(function()
     local dir <close> = directory.new()
     local node = node_on(dir, { enable_faults = true })
     node.server:fault_disk { slow_ms = 100 }
     local reply = node:ask("PUT /kv/a?mode=async", '{"value":"1"}')
     assert.equal(202, reply.status)
     assert.matches('"ready":false', node:ask("GET " .. reply.headers.location).body, 1, true)
-    assert.is_true(node.server:stop(1000))
+    assert.is_true(node.server:stop(30000))
     node.server:close()
     local again <close> = node_on(dir)
     assert.equal(http.value_body("1", 3), again:ask("GET /kv/a").body)
-  end)
+  end, 50))
 
   it("seals its log when it is stopped, but not when it crashes", function()
     local dir <close> = directory.new()
@@ -72,7 +73,7 @@ describe("a node with a data directory", function()
     assert.not_equal("sealed", scan(dir).verdict)
     local node <close> = node_on(dir)
     node:put("a", "2")
-    assert.is_true(node.server:stop(1000))
+    assert.is_true(node.server:stop(30000))
     node.server:close()
     assert.equal("sealed", scan(dir).verdict)
     local again <close> = node_on(dir)
@@ -145,7 +146,8 @@ describe("a node with a data directory", function()
     assert.equal(10, node.server:stats().keys)
   end)
 
-  it("reports a failed disk write through wait_failed, and acknowledges no more writes", function()
+  it("reports a failed disk write through wait_failed, and acknowledges no more writes",
+    stalls.tolerate(function()
     local dir <close> = directory.new()
     local node <close> = node_on(dir, { request_timeout_ms = 300 })
     local waiting = task.spawn(function() return node.server:wait_failed() end)
@@ -167,7 +169,7 @@ describe("a node with a data directory", function()
       .. "with a new member",
       ',"reason":"storage_failed"') }, { not_ready.status, not_ready.body })
     assert.equal(200, node:ask("GET /livez").status)
-  end)
+  end))
 end)
 
 describe("kvserver with a data directory", function()

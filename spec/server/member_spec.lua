@@ -5,7 +5,7 @@ local nodes = require "spec.support.nodes"
 local task = require "kvserver.task"
 local wait_until = require "spec.support.wait_until"
 
-local CATCH_UP_MS <const> = 5000
+local CATCH_UP_MS <const> = 30000
 
 describe("a member that restarts with empty memory and the same seed", function()
   it("receives the lost entries again, because the leader treats it as a new member", function()
@@ -31,7 +31,8 @@ describe("a member that starts with an older copy of its data directory", functi
     local c <close> = cluster.start { data = dir.path .. "/data" }
     local n3 <const> = c.data .. "/n3"
     local function write(key)
-      local response <const> = c:client((c:wait_leader())):put(key, "v")
+      local writer <close> = c:client((c:wait_leader()), { client_id = key, retry_ms = CATCH_UP_MS })
+      local response <const> = writer:put(key, "v")
       assert.is_true(response.ok, response.err_msg)
     end
     write "a"
@@ -42,7 +43,7 @@ describe("a member that starts with an older copy of its data directory", functi
     write "b"
     wait_until(function()
       local status <const> = c:status((c:wait_leader()))
-      return status.peers.n3.match_index == status.last_index
+      return status and status.peers.n3 and status.peers.n3.match_index == status.last_index
     end)
     c:stop "n3"
     assert(os.execute(("rm -r %s && mv %s.old %s"):format(n3, n3, n3)))

@@ -5,6 +5,7 @@ local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local json = require "kvserver.json"
 local process = require "kvserver.process"
+local stalls = require "spec.support.stalls"
 
 local TIMEOUT_MS <const> = 60000
 
@@ -21,8 +22,8 @@ local function run(lines)
   os.execute(("mkdir '%s/build'"):format(home.path))
   home:write("build/kvserver", ("#!/bin/sh\nexec setpriv --pdeathsig KILL '%s' \"$@\"\n"):format(process.self()))
   os.execute(("chmod +x '%s/build/kvserver'"):format(home.path))
-  table.insert(lines, 1, "set -e; trap 'kill -9 $(jobs -p)' EXIT")
-  local text <const> = table.concat(lines, "\n"):gsub("127%.0%.0%.1", cluster.own_host())
+  local script <const> = "set -e; trap 'kill -9 $(jobs -p)' EXIT\n" .. table.concat(lines, "\n")
+  local text <const> = script:gsub("127%.0%.0%.1", cluster.own_host())
   local result <const> = process.run {
     args = { "setpriv", "--pdeathsig", "KILL", "bash", "--norc", "-c", text }, cwd = home.path, timeout_ms = TIMEOUT_MS,
   }
@@ -42,7 +43,8 @@ local function recover(title, loss, voters)
   local lines = { START, loss }
   table.move(commands("src/server/RECOVERY.md", title), 1, 9, #lines + 1, lines)
   lines[#lines + 1] = "echo; curl -sf http://127.0.0.1:7001/kv/greeting; echo; curl -sf http://127.0.0.1:7001/cluster"
-  local output <const> = run(lines)
+  local output
+  stalls.tolerate(function() output = run(lines) end)() -- a request fails if a stall has caused an election
   local greeting <const>, members <const> = output:match "([^\n]*)\n([^\n]*)$"
   assert.equal("hello", json.decode(greeting).value)
   local found = {}

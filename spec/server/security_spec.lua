@@ -4,6 +4,7 @@ local examples = require "spec.support.examples"
 local task = require "kvserver.task"
 
 local CLIENTS <const> = 3
+local PAUSE_MS <const> = 20 -- time between two connections of a client; each handshake needs much CPU time
 local REPLACED_MS <const> = 60000
 
 -- Writes and reads a key through each node in turn, until `self.stop` is set. Each round uses a new connection.
@@ -22,6 +23,7 @@ local function send_requests(self, number)
       end
       self.answered = self.answered + 1
     end
+    task.sleep(PAUSE_MS)
   end
 end
 
@@ -63,13 +65,19 @@ grep -hv -e ----- certs/ca.key certs/*/key.pem >secrets
 printf '%s\n' $TOKEN $NEW $ADMIN >>secrets
 wc -l <secrets]]
 
+-- Adds options to the commands that start the nodes. With a fixed leader, a stall of the machine causes no election, in
+-- which requests would fail.
+local function with_fixed_leader(commands, options)
+  return (commands:gsub("%-%-tokens", "%0 --fixed-leader n1 " .. (options or "")))
+end
+
 describe("src/server/SECURITY.md", function()
   it("has commands that start a cluster with TLS and tokens, and replace all certificates without a failed request",
     function()
       local blocks <const> = examples.open("src/server/SECURITY.md"):blocks "A cluster on a network"
       assert.equal(6, #blocks)
       local shell <close> = examples.shell()
-      shell:run(blocks[1])
+      shell:run(with_fixed_leader(blocks[1]))
       local written <const>, read <const> = shell:run(blocks[2]):match '({"ok":true})\n?({"ok":true,"value":"hello".*)$'
       assert.truthy(written and read, shell.process.stderr)
 
@@ -96,7 +104,7 @@ describe("src/server/SECURITY.md", function()
   it("starts nodes that never write a secret to their data, logs, metrics, backups or responses", function()
     local blocks <const> = examples.open("src/server/SECURITY.md"):blocks "A cluster on a network"
     local shell <close> = examples.shell()
-    shell:run((blocks[1]:gsub("%-%-tokens", "%0 --log-level debug")))
+    shell:run(with_fixed_leader(blocks[1], "--log-level debug"))
     shell:run(blocks[2])
     assert.equal(4 * 3 + 3, tonumber(shell:run(USE_SECRETS))) -- each private key takes three lines
     shell.home:write("log", shell.process.stderr)

@@ -4,6 +4,7 @@ local client = require "kvserver.client"
 local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
 local server = require "kvserver.server"
+local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
@@ -15,7 +16,7 @@ describe("a server", function()
     local port = node.server:port()
     assert.is_true(port > 0)
     assert.equal(200, node:ask("GET /healthz").status)
-    assert.is_true(node.server:stop(1000))
+    assert.is_true(node.server:stop(30000))
     node.server:close()
     local again <close> = http.node { listen = "127.0.0.1:" .. port }
     assert.equal(port, again.server:port())
@@ -78,7 +79,7 @@ describe("a server", function()
     end
   end)
 
-  it("answers the requests in flight when it stops, then closes their connections", function()
+  it("answers the requests in flight when it stops, then closes their connections", stalls.tolerate(function()
     local node <close> = http.node { request_timeout_ms = 300 }
     local waiting <close> = node:connect()
     waiting:start(http.request("GET /kv/a?min_index=3"))
@@ -95,7 +96,7 @@ describe("a server", function()
     assert.is_true(stopping:join())
     assert.same({ "", "end" }, { late:rest() })
     assert.same({ "", "end" }, { writer:rest() })
-  end)
+  end))
 
   it("raises an error if stop is called in a libuv callback, and then keeps serving", function()
     local node <close> = http.node()
@@ -109,10 +110,10 @@ describe("a server", function()
     assert.is_false(ok)
     assert.matches("cannot wait inside a libuv callback", why, 1, true)
     assert.equal(200, node:ask("GET /healthz").status)
-    assert.is_true(node.server:stop(1000))
+    assert.is_true(node.server:stop(30000))
   end)
 
-  it("closes the connections of unanswered requests when the grace period of server:stop expires", function()
+  it("closes the connections of unanswered requests when the grace period of server:stop expires", stalls.tolerate(function()
     local node <close> = http.node()
     local waiting <close> = node:connect()
     waiting:start(http.request("GET /kv/a?min_index=3"))
@@ -124,7 +125,7 @@ describe("a server", function()
     assert.is_true(task.now_ms() - started_ms < 2000)
     assert.equal("", (waiting:rest()))
     assert.equal("", (idle:rest()))
-  end)
+  end))
 
   it("ends a pending call to server:stop when the server is closed", function()
     local node <close> = http.node()
@@ -232,7 +233,7 @@ end)
 describe("a node that stops", function()
   -- A stopping leader transfers its leadership first. With all other members crashed, the transfer fails only after an
   -- election timeout, and the node still answers requests until then.
-  it("answers /readyz with 503 as long as it still answers requests", function()
+  it("answers /readyz with 503 as long as it still answers requests", stalls.tolerate(function()
     local c <close> = nodes.cluster()
     local leader, others = c:wait_leader()
     local connection = c:connect(leader)
@@ -248,5 +249,5 @@ describe("a node that stops", function()
       { reply.status, reply.body })
     assert.equal(200, connection:receive().status)
     assert.is_true(stopping:join())
-  end)
+  end))
 end)

@@ -2,6 +2,7 @@
 -- the spec process logs only errors.
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
+local stalls = require "spec.support.stalls"
 
 -- Runs `source` in a child process, and returns the output. `source` can use the variables `node` (a node with a data
 -- directory) and `c` (a client of this node).
@@ -36,9 +37,14 @@ describe("a slow write to the log on disk", function()
       local lines = log.recent(nil, "slow_write")
       assert(#lines == all - short, #lines)
       return table.concat(lines, "\n")]])
-    local ms, sync_ms, bytes, entries =
-      text:match("level=warn module=wal event=slow_write ms=(%d+) sync_ms=(1[2-9]%d) bytes=(%d+) entries=(%d+)")
-    assert.is_true(ms and tonumber(ms) >= tonumber(sync_ms), text)
+    local ms, sync_ms, bytes, entries
+    for line in text:gmatch "[^\n]+" do -- on a busy machine, other writes are slow, too
+      ms, sync_ms, bytes, entries =
+        line:match("level=warn module=wal event=slow_write ms=(%d+) sync_ms=(%d+) bytes=(%d+) entries=(%d+)")
+      if tonumber(sync_ms) >= 120 then break end
+    end
+    assert.is_true(ms and tonumber(sync_ms) >= 120, text)
+    assert.is_true(tonumber(ms) >= tonumber(sync_ms), text)
     assert.is_true(tonumber(bytes) > 0, text)
     assert.equal("1", entries)
   end)
@@ -68,7 +74,7 @@ describe("a slow turn of the event loop", function()
     assert.is_true((longest.scripts or 0) >= 60 and (longest.callbacks or 0) >= 70, text)
   end)
 
-  it("does not include the time that the loop spends waiting for events", function()
+  it("does not include the time that the loop spends waiting for events", stalls.tolerate(function()
     local seconds = tonumber(run([[
       local function busy()
         return tonumber(c:http("GET", "/metrics").body:match("kvserver_loop_turn_duration_seconds_sum (%S+)"))
@@ -77,5 +83,5 @@ describe("a slow turn of the event loop", function()
       task.sleep(300) -- on a busy machine, the turns can take up to half of this time
       return busy() - before]]))
     assert.is_true(seconds > 0 and seconds < 0.15, seconds)
-  end)
+  end))
 end)

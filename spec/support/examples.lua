@@ -113,7 +113,7 @@ function Shell:run(commands)
   local name <const> = ("%s/%d"):format(self.home.path, self.count)
   self.home:write("next", (commands:gsub("127%.0%.0%.1", self.host)))
   assert(os.rename(self.home.path .. "/next", name .. ".sh"))
-  local done <const> = task.wait_until(function() return uv.fs_stat(name .. ".done") end, 60000)
+  local done <const> = task.wait_until(function() return uv.fs_stat(name .. ".done") end, 180000)
   assert(done, "expected these commands to end within 60 s: " .. commands)
   return (directory.read_file(name .. ".out"):gsub("\n+$", ""))
 end

@@ -5,6 +5,7 @@ local cluster = require "kvserver.cluster"
 local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
 local server = require "kvserver.server"
+local stalls = require "spec.support.stalls"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
@@ -25,7 +26,7 @@ describe("the page of a cluster", function()
 
     -- Kills the leader of a cluster. Returns the time until the page shows the new one.
     local function kill_leader()
-      local processes <const> = cluster.start { size = 3 }
+      local processes <close> = cluster.start { size = 3 }
       local old <const> = processes:wait_leader()
       b:go(("http://%s/ui/"):format(processes.addresses[old == "n1" and "n2" or "n1"]))
       b:wait(old .. " leads in term")
@@ -43,18 +44,17 @@ describe("the page of a cluster", function()
       assert.equal(new, processes:wait_leader())
       b:wait(old .. " does not answer " .. new .. " leads in term")
       b:wait "If a running voter fails, the cluster accepts no writes."
-      processes:close()
       return noticed_ms
     end
 
-    it("shows a new leader within 2 s after the old one was killed", function()
+    it("shows a new leader within 2 s after the old one was killed", stalls.tolerate(function()
       local ms = kill_leader()
       for _ = 2, ATTEMPTS do -- retries, because other programs can slow down the election and the browser
         if ms < NEW_LEADER_MS_MAX then break end
         ms = kill_leader()
       end
       assert.is_true(ms < NEW_LEADER_MS_MAX, ms)
-    end)
+    end))
 
     it("reports that there is no leader, and says what to do", function()
       local leader <const>, others <const> = c:wait_leader()

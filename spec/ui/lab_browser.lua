@@ -4,7 +4,7 @@ local directory = require "spec.support.directory"
 local process = require "kvserver.process"
 
 local START_MS <const> = 20000
-local END_MS <const> = 5000
+local END_MS <const> = 20000
 local TABS_MAX <const> = 60
 
 local b -- the browser

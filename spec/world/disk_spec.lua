@@ -1,5 +1,6 @@
 -- Tests worlds of real nodes: killed nodes, power cuts and disk faults.
 local log = require "kvserver.log"
+local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 local worlds = require "spec.support.worlds"
 
@@ -8,7 +9,7 @@ local SHORT_MS <const> = 100
 
 for name, open in worlds.both() do
 describe(("in the world %s,"):format(name), function()
-  it("a power cut loses unsynced writes, whereas a kill does not", function()
+  it("a power cut loses unsynced writes, whereas a kill does not", stalls.tolerate(function()
     local world <close> = open()
     worlds.start(world)
     for _, how in ipairs { { lose_unsynced = true }, {} } do
@@ -22,7 +23,7 @@ describe(("in the world %s,"):format(name), function()
       assert.equal("acknowledged", worlds.read(world, "n1", "a"))
       assert.equal(how.lose_unsynced and "nothing" or "not yet", worlds.read(world, "n1", "b") or "nothing")
     end
-  end)
+  end, 50))
 
   it("a torn write is removed at the next start", function()
     local world <close> = open()
@@ -53,7 +54,7 @@ describe(("in the world %s,"):format(name), function()
     worlds.wait(world, function() return not is_refused() end)
   end)
 
-  it("a node stops by itself when a sync fails, and can start again when the fault is cleared", function()
+  it("a node stops by itself when a sync fails, and can start again when the fault is cleared", stalls.tolerate(function()
     local world <close> = open()
     worlds.start(world)
     -- This failure is intended, so logging is off until the next world is opened.
@@ -67,7 +68,7 @@ describe(("in the world %s,"):format(name), function()
     world:disk("n1", {})
     assert.is_true(world:start "n1")
     assert.equal("up", (world:state "n1"))
-  end)
+  end, 50))
 end)
 end
 

@@ -1,4 +1,5 @@
 -- Tests worlds of real nodes: network partitions, which persist across restarts.
+local stalls = require "spec.support.stalls"
 local worlds = require "spec.support.worlds"
 
 local SHORT_MS <const> = 100
@@ -20,7 +21,8 @@ end
 
 for name, open in worlds.both() do
 describe(("in the world %s,"):format(name), function()
-  it("an isolated leader is replaced, and follows the new leader when the partition has ended", function()
+  it("an isolated leader is replaced, and follows the new leader when the partition has ended",
+    stalls.tolerate(function()
     local world <close> = open { nodes = 3 }
     local old <const>, others = worlds.start(world)
     isolate(world, old, others, "cut")
@@ -30,9 +32,9 @@ describe(("in the world %s,"):format(name), function()
     isolate(world, old, others, "reconnect")
     worlds.wait_applied(world, old, index)
     assert.equal(world:status(new).term, world:status(old).term)
-  end)
+  end))
 
-  it("a cut link remains cut after a restart", function()
+  it("a cut link remains cut after a restart", stalls.tolerate(function()
     local world <close> = open { nodes = 3 }
     local away <const>, others = worlds.start(world)
     isolate(world, away, others, "cut")
@@ -44,14 +46,14 @@ describe(("in the world %s,"):format(name), function()
     assert.is_true(world:status(away).last_applied < index)
     isolate(world, away, others, "reconnect")
     worlds.wait_applied(world, away, index)
-  end)
+  end))
 end)
 end
 
 describe("in the world child,", function()
   local open <const> = worlds.opener "child"
 
-  it("a paused node does not answer requests, and gets new faults when it resumes", function()
+  it("a paused node does not answer requests, and gets new faults when it resumes", stalls.tolerate(function()
     local world <close> = open { nodes = 3 }
     local old <const>, others = worlds.start(world)
     world:pause(old)
@@ -67,5 +69,5 @@ describe("in the world child,", function()
     assert.is_true(world:status(old).last_applied < index)
     isolate(world, old, others, "reconnect")
     worlds.wait_applied(world, old, index)
-  end)
+  end))
 end)

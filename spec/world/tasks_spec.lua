@@ -1,4 +1,5 @@
 -- Tests tasks in real time: how the main task of a scenario waits, and how it ends.
+local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 local tasks = require "kvserver.world.tasks"
 
@@ -121,12 +122,12 @@ describe("the time of tasks", function()
     own:sleep(-1)
   end)
 
-  it("limits a wait for a condition that never becomes true", function()
+  it("limits a wait for a condition that never becomes true", stalls.tolerate(function()
     local own <const>, looks = tasks.new(1), 0
     assert.is_nil(own:wait_until(function() looks = looks + 1 end, 10))
     assert.is_true(looks >= 2)
     assert.is_nil(own:wait_until(function() return false end, -1))
-  end)
+  end, 8))
 
   it("advances while a task polls a condition, even if the condition itself waits", function()
     local own <const>, looks = tasks.new(1), 0

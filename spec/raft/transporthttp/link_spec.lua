@@ -1,6 +1,7 @@
 local fake_server = require "spec.io.fake_server"
 local raft = require "native.raft"
 local rpc = require "spec.raft.transporthttp.rpc"
+local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 
 local PIPELINE_MAX <const> = 64
@@ -99,7 +100,7 @@ describe("a link between two Raft nodes", function()
     assert.is_nil(a:take())
   end)
 
-  it("increases the backoff after each failure", function()
+  it("increases the backoff after each failure", stalls.tolerate(function()
     local connections = 0
     local fake <close> = fake_server.start(function(connection)
       connections = connections + 1
@@ -120,7 +121,7 @@ describe("a link between two Raft nodes", function()
     assert.is_true(connections >= #downs)
     local first, last = downs[2] - downs[1], downs[#downs] - downs[#downs - 1]
     assert.is_true(last > first, ("%d, then %d"):format(first, last))
-  end)
+  end, 20))
 
   it("reconnects when the peer is reachable again", function()
     local b = rpc.serve "n2"
@@ -138,13 +139,13 @@ describe("a link between two Raft nodes", function()
     assert.equal("vote", came.message.type)
   end)
 
-  it("closes a connection if a reply does not arrive before the timeout", function()
+  it("closes a connection if a reply does not arrive before the timeout", stalls.tolerate(function()
     local b <close> = rpc.serve "n2"
     local a <close> = rpc.serve("n1", { n2 = b:port() }, { timeout_ms = 50 })
     a:send(rpc.messages.vote)
     rpc.take(b)
     assert.equal(2, rpc.take(a).down)
-  end)
+  end, 25))
 
   local responses <const> = {
     { "the response 403", "HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n" },
