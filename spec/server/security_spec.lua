@@ -33,13 +33,12 @@ local function wait_for_requests(load)
   assert(task.wait_until(function() return load.answered > before + 6 * CLIENTS end, REPLACED_MS))
 end
 
--- Waits until all nodes have reloaded their certificates.
-local function wait_for_certificates(shell)
-  local now <const> = os.date "!%Y-%m-%dT%H:%M:%S"
+-- Waits until all nodes have reloaded their certificates, according to the log after its first `offset` bytes.
+local function wait_for_certificates(shell, offset)
   assert(task.wait_until(function()
     local read <const> = {}
-    for time, id in shell.process.stderr:gmatch "ts=(%S+) %S+ %S+ event=certificates_read cert=certs/(n%d)/" do
-      if time:match "[%d-]+T[%d:]+" > now then read[id] = true end
+    for id in shell.process.stderr:sub(offset + 1):gmatch "event=certificates_read cert=certs/(n%d)/" do
+      read[id] = true
     end
     return read.n1 and read.n2 and read.n3
   end, REPLACED_MS), shell.process.stderr)
@@ -88,10 +87,11 @@ describe("src/server/SECURITY.md", function()
       local clients <const> = {}
       for i = 1, CLIENTS do clients[i] = task.spawn(send_requests, load, i) end
       for i = 3, 6 do
+        local offset <const> = #shell.process.stderr
         local output <const> = shell:run(blocks[i])
         if i == 4 then load.ca = shell.home.path .. "/ca.pem" end
         if i == 6 then assert.matches('{"ok":true,"value":"hello"', output) end
-        wait_for_certificates(shell)
+        wait_for_certificates(shell, offset)
         wait_for_requests(load)
       end
       load.ca = shell.home.path .. "/certs-new/ca.pem"
