@@ -68,7 +68,8 @@ describe("GET /backup", function()
     assert.equal(200, writer:receive().status)
   end)
 
-  it("works at a follower; without a leader, it works only if the client accepts a stale state", stalls.tolerate(function()
+  it("works at a follower; without a leader, it works only if the client accepts a stale state",
+    stalls.tolerate(function()
     local c <close> = nodes.cluster { request_timeout_ms = 300 }
     local leader, others = c:wait_leader()
     assert.equal(200, c:ask(leader, "PUT /kv/a", '{"value":"1"}').status)

@@ -30,7 +30,8 @@ local function wait_leader_but(c, old)
 end
 
 describe("a cluster of processes", function()
-  it("keeps working after kill -9 of the leader, and holds no election when the killed node restarts", stalls.tolerate(function()
+  it("keeps working after kill -9 of the leader, and holds no election when the killed node restarts",
+    stalls.tolerate(function()
     local c <close> = cluster.start()
     local first = c:wait_leader()
     write_until_acknowledged(c, "a", "1")

@@ -39,7 +39,8 @@ describe("process.run", function()
     assert.are.equal("yes\n", result.stdout)
   end)
 
-  it("kills the child after the timeout, and raises an error that contains the child's output", stalls.tolerate(function()
+  it("kills the child after the timeout, and raises an error that contains the child's output",
+    stalls.tolerate(function()
     local ok, why = pcall(process.run, sh("echo partial; echo $$ >&2; exec sleep 60", { timeout_ms = 300 }))
     assert.is_false(ok)
     assert.matches("timeout\nstdout: partial\n", why, 1, true)

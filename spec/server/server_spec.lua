@@ -113,7 +113,8 @@ describe("a server", function()
     assert.is_true(node.server:stop(30000))
   end)
 
-  it("closes the connections of unanswered requests when the grace period of server:stop expires", stalls.tolerate(function()
+  it("closes the connections of unanswered requests when the grace period of server:stop expires",
+    stalls.tolerate(function()
     local node <close> = http.node()
     local waiting <close> = node:connect()
     waiting:start(http.request("GET /kv/a?min_index=3"))

@@ -54,7 +54,8 @@ describe(("in the world %s,"):format(name), function()
     worlds.wait(world, function() return not is_refused() end)
   end)
 
-  it("a node stops by itself when a sync fails, and can start again when the fault is cleared", stalls.tolerate(function()
+  it("a node stops by itself when a sync fails, and can start again when the fault is cleared",
+    stalls.tolerate(function()
     local world <close> = open()
     worlds.start(world)
     -- This failure is intended, so logging is off until the next world is opened.
