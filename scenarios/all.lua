@@ -33,9 +33,9 @@ local SCENARIOS <const> = {
   { "campaign", long = true },
 }
 
--- With real processes, a stall of the machine can cause these failures: an assertion of the scenario itself, a wait
--- that takes too long, and check.availability. A violated guarantee of kvserver.check is always a final failure.
-local TIMING_FAILURES <const> = { "^%S+%.lua:%d+: ", " within [%d.]+m?s$", "^no client received a response for " }
+-- With real processes, a stall of the machine can make a wait or check.availability fail. All other failures are final,
+-- because a second run could hide a rare bug.
+local TIMING_FAILURES <const> = { " within [%d.]+m?s$", "^no client received a response for " }
 
 local DIRECTORY <const> = arg[0]:match "^(.*)/[^/]*$" or "."
 local stalls <const> = dofile(DIRECTORY .. "/../spec/support/stalls.lua") -- works in any working directory

@@ -32,7 +32,7 @@ describe("a rolling restart", function()
     c:wait_leader()
     for _, id in ipairs(c.ids) do assert.is_true(c:status(id).uptime_ms <= task.now_ms() - start_ms, id) end
     local again <close> = c:client((c:wait_leader()))
-    assert.equal("value", again:get("kept").value)
+    stalls.final(function() assert.equal("value", again:get("kept").value) end)
     assert.same({}, again:scan({ prefix = "rolling_restart/" }).entries)
   end))
 

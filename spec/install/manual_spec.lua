@@ -68,7 +68,7 @@ describe("the manual", function()
 
   it("states the program's name and version, and explains the exit codes", function()
     assert.matches(('^%%.TH KVSERVER 1 "" "kvserver %s"'):format(version:gsub("%.", "%%.")), manual.text())
-    assert.matches("\n.B 4\nThe data directory is refused", manual.text(), 1, true)
+    assert.matches("\n.B 4\nThe data directory is damaged", manual.text(), 1, true)
   end)
 
   it("has no text line that roff would read as a request", function()

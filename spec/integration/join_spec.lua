@@ -35,7 +35,7 @@ describe("a node with --join", function()
     wait_ready(c, "n2")
     assert.same({ n1 = "voter", n2 = "voter" }, roles(c, "n2"))
     local joined <close> = c:client "n2"
-    assert.equal("v", joined:get("k").value)
+    stalls.final(function() assert.equal("v", joined:get("k").value) end)
     c:kill "n2"
     c:restart "n2"
     wait_ready(c, "n2")

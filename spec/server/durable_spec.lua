@@ -61,7 +61,7 @@ describe("a node with a data directory", function()
     assert.is_true(node.server:stop(30000))
     node.server:close()
     local again <close> = node_on(dir)
-    assert.equal(http.value_body("1", 3), again:ask("GET /kv/a").body)
+    stalls.final(function() assert.equal(http.value_body("1", 3), again:ask("GET /kv/a").body) end)
   end, 50))
 
   it("seals its log when it is stopped, but not when it crashes", function()

@@ -16,6 +16,8 @@ local ATTEMPTS <const> = 8
 local TICK_MS <const> = 5
 local STALL_MS <const> = 100
 
+local has_final_failure = false
+
 -- Calls `body`. Returns the longest stall in milliseconds, and the results of pcall.
 local function watch(body)
   local timer <const>, ticked_ns, longest_ns = uv.new_timer(), uv.hrtime(), 0
@@ -37,13 +39,22 @@ end
 function M.tolerate(body, stall_ms)
   return function()
     for attempt = 1, ATTEMPTS do
+      has_final_failure = false
       local longest_ms <const>, passed <const>, failure <const> = watch(body)
       if passed then return end
-      if attempt == ATTEMPTS or longest_ms < (stall_ms or STALL_MS) then error(failure, 0) end
+      if has_final_failure or attempt == ATTEMPTS or longest_ms < (stall_ms or STALL_MS) then error(failure, 0) end
       io.stderr:write(("A test runs again, because it failed after a stall of %d ms: %s\n"):format(longest_ms,
         type(failure) == "table" and failure.message or failure))
     end
   end
+end
+
+--- Runs assertions that no stall can excuse, such as that a write was not lost. Their failure is final.
+function M.final(assertions)
+  local passed <const>, failure <const> = pcall(assertions)
+  if passed then return end
+  has_final_failure = true
+  error(failure, 0)
 end
 
 return M
