@@ -28,8 +28,8 @@ static void check_text(struct bytes text) {
   buffer_deinit(&again);
 }
 
-/* Converts any bytes to a valid node name. */
-static void name_of(struct bytes in, char out[NODE_ID_BYTES_MAX + 1]) {
+/* Converts any bytes to a valid node id. */
+static void node_id_of(struct bytes in, char out[NODE_ID_BYTES_MAX + 1]) {
   static const char legal[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-----";
   size_t len = in.len == 0 ? 0 : 1 + (in.len - 1) % NODE_ID_BYTES_MAX;
   for (size_t i = 0; i < len; i++)
@@ -45,7 +45,7 @@ static void check_made(struct bytes in) {
   memcpy(&made.start, in.data, sizeof made.start);
   memcpy(&made.number, in.data + sizeof made.start, sizeof made.number);
   if (made.number == 0) made.number = 1;
-  name_of(bytes_make(in.data + 16, in.len - 16), made.node);
+  node_id_of(bytes_make(in.data + 16, in.len - 16), made.node);
   buffer_init(&text);
   op_id_write(&made, &text);
   CHECK(op_id_parse(buffer_view(&text), &read) && same(&made, &read));

@@ -19,7 +19,7 @@ local NO_OP <const> = http.error_body("not_found",
   "op_id: expected an id from the response to an asynchronous write")
 local OTHER_START <const> = http.error_body("not_found",
   "op_id: the node has restarted since this write, and the result is lost; the outcome is unknown")
-local CAS_FAILED <const> = http.error_body("cas_failed", "expected: differs from the current value")
+local CAS_FAILED <const> = http.error_body("cas_failed", "the current value differs from the expected value")
 local BAD_ESCAPE <const> = "malformed percent-encoding, expected % and two hex digits"
 local BAD_SEQ <const> = "seq: expected an integer from 0 to 9223372036854775807"
 local BAD_X_SEQ <const> = "X-Seq: expected an integer from 0 to 9223372036854775807"

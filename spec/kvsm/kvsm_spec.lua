@@ -8,7 +8,7 @@ local limits <const> = types.limits
 
 local OK <const> = { ok = true }
 local CAS_FAILED <const> = {
-  ok = false, err_code = "cas_failed", err_msg = "expected: differs from the current value",
+  ok = false, err_code = "cas_failed", err_msg = "the current value differs from the expected value",
 }
 
 -- Returns the result of a put or a cas that wrote a key at this index.

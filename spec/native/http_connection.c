@@ -232,8 +232,7 @@ static void error_body(void *context, int status, const char *text, struct buffe
   call_lua(&call, run_error_body);
 }
 
-/* Calls the function that wait_for_space has stored. The registry keeps the functions and streams that an exchange
- * needs later. The key is the address of the exchange. */
+/* Calls the function that wait_for_space has stored in the Lua registry, under the address of the exchange. */
 static int run_waiting(lua_State *L) {
   struct call *call = lua_touserdata(L, 1);
   lua_rawgetp(L, LUA_REGISTRYINDEX, call->waiting);

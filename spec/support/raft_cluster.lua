@@ -671,7 +671,7 @@ function Cluster:send_snapshots(number)
 end
 
 -- Stores a received snapshot, passes it to the core and replies to the leader, as the owner of a core does.
-local function take_snapshot(self, message)
+local function install_snapshot(self, message)
   local number = message.to
   local node = self.nodes[number]
   if message.index > node.base then node.snapshot = message end
@@ -722,7 +722,7 @@ function Cluster:give(message)
   message.start = message.start or self.nodes[message.from].start
   local number = message.to
   local output = step(self, number, { type = "message", message = message }, text_of(message) .. " arrives")
-  if output.install == "take" then take_snapshot(self, message) end
+  if output.install == "take" then install_snapshot(self, message) end
   if self.nodes[number].core:state().role == "leader" then self:flush(number) end
   return output
 end

@@ -17,7 +17,7 @@ end
 --- The maximum number of clients in the dedupe table of the model. It is small, so that clients are often evicted.
 M.CLIENTS_MAX = 20
 
-local CAS_FAILED <const> = "expected: differs from the current value"
+local CAS_FAILED <const> = "the current value differs from the expected value"
 local CONDITION_FAILED <const> =
   "the condition is false; `modified` is the current version of the key (0: the key does not exist)"
 

@@ -37,7 +37,6 @@ local function openssl(pki, arguments)
   assert.equal(0, result.code, result.stderr)
 end
 
--- Sends a request over a raw connection, without TLS.
 local function send_without_tls(node, request)
   local connection <close> = http.connect(node:port())
   connection:send(request)

@@ -47,7 +47,7 @@ void log_write(enum log_level level, const char *module, const char *event, cons
 /* The type of an audit line. The rate limit applies to refusals, because any client can cause them. Lines about
  * administrative actions are never suppressed. */
 enum log_audit_type { LOG_AUDIT_ACT, LOG_AUDIT_REFUSAL };
-/* Writes a line of the module "audit". */
+/* Writes an audit line: a log line whose module is "audit". */
 void log_audit(enum log_audit_type type, const char *event, const struct log_field *fields, size_t fields_count);
 /* Turns the audit log off for the rest of the process. This is for processes that run nodes only to test them. */
 void log_disable_audit(void);

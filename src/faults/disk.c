@@ -521,7 +521,7 @@ void fault_disk_set(struct fault_disk *disk, const struct fault_disk_state *stat
   mutex_unlock(&disk->mutex);
 }
 
-void fault_disk_hurry(struct fault_disk *disk) {
+void fault_disk_end_delay(struct fault_disk *disk) {
   mutex_lock(&disk->mutex);
   disk->hurried = true;
   CHECK(pthread_cond_broadcast(&disk->woken) == 0);

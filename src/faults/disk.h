@@ -60,7 +60,7 @@ const char *fault_disk_directory(const struct fault_disk *disk); /* the path tha
 
 void fault_disk_set(struct fault_disk *disk, const struct fault_disk_state *state);
 /* Turns off the delay of syncs. Syncs that are already waiting continue at once. */
-void fault_disk_hurry(struct fault_disk *disk);
+void fault_disk_end_delay(struct fault_disk *disk);
 /* Simulates the beginning of a power cut: all later calls return STATUS_CLOSED, and power_cut.lua can undo the changes
  * that are not durable. */
 enum status fault_disk_cut(struct fault_disk *disk, struct error *err);

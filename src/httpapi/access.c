@@ -176,7 +176,7 @@ bool access_is_identified(struct httpapi *api, enum access access, const struct 
   if (api->access == NULL || access == ACCESS_OPEN || access_identify(api, request, member) != NULL) return true;
   if (access_find_secret(request, &secret)) return false;
   /* Accepts a request without a secret if a member has forwarded it. If that member runs with --tokens, it has already
-   * checked the client's certificate. A member without --tokens has checked nothing. */
+   * checked the client's certificate. So tokens protect a cluster only if all members run with --tokens. */
   if (access == ACCESS_TOKEN) return member[0] != '\0' && members_find(dkv_members(api->dkv), member) != NULL;
   return access == ACCESS_JOIN && certified_id(request, member)[0] != '\0';
 }

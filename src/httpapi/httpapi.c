@@ -207,8 +207,8 @@ void call_proposed(struct call *call, enum status status, const char *why) {
 #define HEALTH     "id role term# leader_id"
 
 /* If several rows match a path, the first one with the right method applies. A route for GET also serves HEAD.
- * A row with a parameter matches every path that begins with `path`. The route's function checks the rest of the
- * path, such as "/renew".
+ * A row with a path parameter, such as {key}, matches every path that begins with `path`. The route's function checks
+ * the rest of the path, such as "/renew".
  *
  * If the effect of a route is WRITE, a follower forwards the request to the leader or redirects the client. So a route
  * that every node executes locally must have the effect READ. The effect also decides which requests of a connection

@@ -107,7 +107,8 @@ static struct apply_result client_reply_result(enum client_reply reply, uint64_t
   case CLIENT_REPLY_CAS_FAILED:
     break;
   }
-  return (struct apply_result){.err_code = ERR_CAS_FAILED, .err_msg = "expected: differs from the current value"};
+  return (struct apply_result){.err_code = ERR_CAS_FAILED,
+                               .err_msg = "the current value differs from the expected value"};
 }
 
 static struct apply_result client_record_result(const struct client_record *record) {

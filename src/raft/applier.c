@@ -65,7 +65,7 @@ void applier_run(struct applier *applier) {
   if (applier->applied_bytes == entries->len) forget_entries(applier);
 }
 
-void applier_jump(struct applier *applier, uint64_t index) {
+void applier_skip_to(struct applier *applier, uint64_t index) {
   forget_entries(applier);
   applier->context->last_applied = index;
   proposals_skip(applier->proposals, index);

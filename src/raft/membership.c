@@ -24,7 +24,7 @@ struct client_request client_request_make(struct bytes client_id, uint64_t seq, 
 
 void membership_appended(struct membership *membership, uint64_t index, struct bytes encoded) {
   struct command command;
-  if (index == 2) membership->changed = true; /* the log belongs to a cluster from now on */
+  if (index == 2) membership->changed = true; /* the second entry completes the founding of the cluster */
   if (!command_is_members(encoded)) return;
   CHECK(command_decode(encoded, &command) == STATUS_OK); /* the command was checked before it entered the log */
   CHECK(members_decode(command.value, &membership->in_force) == STATUS_OK);

@@ -205,8 +205,8 @@ static void on_raft_timer(void *context) {
 }
 
 /* Runs the Raft node's part of a turn. For an in-memory node, a sync is complete as soon as it is requested, and can
- * commit more entries. So the Raft node then runs again. The messages are sent at the end, while the disk is still
- * writing. */
+ * commit more entries. So the loop repeats until no sync completes. The messages are sent at the end, while the disk
+ * is still writing. */
 static void on_raft_turn(struct io_hook *hook) {
   struct server *server = (struct server *)(void *)((char *)hook - offsetof(struct server, raft_hook));
   uint64_t now_ms = io_loop_now_ms(server->loop);

@@ -204,7 +204,7 @@ static void close_log(struct storage *storage, bool clean) {
 void storage_close(struct storage *storage, bool clean) {
   if (storage->loop != NULL) {
     storage->closing = true;
-    if (storage->faults != NULL) fault_disk_hurry(storage->faults);
+    if (storage->faults != NULL) fault_disk_end_delay(storage->faults);
     io_thread_destroy(storage->thread);
     atomic_store(&storage->watch.stop, true); /* work in the pool ends at its next read or write */
     io_pool_destroy(storage->pool);

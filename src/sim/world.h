@@ -243,7 +243,7 @@ uint64_t sim_world_submitted(const struct sim_world *world);
 /* Sets *out to the outcome of a request, borrowed until sim_world_forget. Returns false while the request has no
  * outcome yet. */
 bool sim_world_outcome(const struct sim_world *world, uint64_t number, struct sim_outcome *out);
-/* Frees the outcome of a request as soon as the request has ended. */
+/* Frees the outcome of a request. If the request is still running, frees it when the request ends. */
 void sim_world_forget(struct sim_world *world, uint64_t number);
 /* Returns the number of a request that has ended; 0 if there is none. Each number is returned only once. */
 uint64_t sim_world_next_ended(struct sim_world *world);

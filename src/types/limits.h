@@ -30,7 +30,7 @@ enum {
   BATCH_ITEMS_MAX = 100000,
   /* Maximum total size of the values that one transaction returns. The first value is returned even if it is larger. */
   TXN_READ_BYTES_MAX = 1048576,
-  SCAN_LIMIT_MAX = 10000, /* maximum number of entries in one GET /kv */
+  SCAN_LIMIT_MAX = 10000, /* maximum number of keys that one GET /kv returns */
   SCAN_LIMIT_DEFAULT = 100,
   /* Maximum total size of the keys and values that one GET /kv returns; a single entry can be larger. To get more
    * entries, the client uses the field `next` of the response. */

@@ -229,7 +229,7 @@ local function add_condition(request, options)
 end
 
 -- Returns a function that records the response to a put or delete.
-local function see_write(op)
+local function write_recorder(op)
   return function(response)
     op.modified = response.modified
     if op.condition then op.saw = response.ok end
@@ -257,7 +257,7 @@ function Client:put(key, value, options)
     value = value, seq = request.seq, condition = add_condition(request, options),
     expires = (options.ttl_ms or options.lease) and true or nil,
   })
-  return write(self, request, { op }, see_write(op), options)
+  return write(self, request, { op }, write_recorder(op), options)
 end
 
 --- Writes a key if it has the expected value ("" for a missing key).

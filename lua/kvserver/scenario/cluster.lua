@@ -184,7 +184,7 @@ function Cluster:log_leader()
   self.last_leader = now or self.last_leader
 end
 
---- Returns a list of the running nodes that do not lead.
+--- Returns a list of all running nodes except the leader.
 -- @verb c:followers()
 function Cluster:followers()
   local leader <const>, rest = self:leader(), {}

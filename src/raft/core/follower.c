@@ -139,17 +139,17 @@ void raft_handle_append(struct raft *raft, const struct raft_message *message, s
   if (!prev_matches(raft, append, fields)) return;
 
   uint32_t present = entries_present(raft, append);
-  bool appended = present < append->entries_count;
-  if (appended && contradicts(raft, append, present)) return;
-  if (appended) append_rest(raft, append, present, out);
+  bool has_new = present < append->entries_count;
+  if (has_new && contradicts(raft, append, present)) return;
+  if (has_new) append_rest(raft, append, present, out);
   raft->verified_index = raft_max(raft->verified_index, append->prev_index + append->entries_count);
   raft_advance_commit(raft, raft_min(append->commit_index, raft->verified_index));
 
   fields->success = true;
   fields->received_index = raft->verified_index;
   fields->match_index = raft_min(raft->verified_index, raft->durable_index);
-  if (!appended) return;
-  fields->match_index = raft->verified_index;
+  if (!has_new) return;
+  fields->match_index = raft->verified_index; /* includes the new entries, because the reply waits for their sync */
   reply->after_sync = raft_unsynced(raft, raft_newest_sync(raft));
 }
 

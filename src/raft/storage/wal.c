@@ -170,7 +170,7 @@ static bool prepare_job(struct wal *wal, struct wal_batch *batch) {
 }
 
 /* Submits the oldest batch to the log thread if the batch is full or a sync waits for it. */
-static void pump(struct wal *wal) {
+static void submit_oldest_batch(struct wal *wal) {
   struct wal_batch *batch = wal_entries_oldest(&wal->entries);
   if (wal->failed || wal->job_busy || batch == NULL || !(batch->closed || batch->sync.number > 0)) return;
   close_batch(wal, batch); /* even a batch that must wait is closed, so that it does not outgrow its spare */
@@ -236,7 +236,7 @@ static void finish_job(struct wal *wal) {
 void wal_job_done(struct wal *wal, struct wal_job *job) {
   CHECK(job == &wal->job);
   finish_job(wal);
-  pump(wal);
+  submit_oldest_batch(wal);
   keep_spares(wal, false);
 }
 
@@ -249,7 +249,7 @@ void wal_spare_job_done(struct wal *wal, struct wal_spare_job *job) {
   } else if (status != STATUS_OK) {
     fail(wal, &job->err);
   } else {
-    pump(wal);
+    submit_oldest_batch(wal);
     keep_spares(wal, false);
   }
 }
@@ -417,7 +417,7 @@ static enum status storage_sync(struct raft_storage *base, uint64_t number) {
   struct wal_batch *newest = wal_entries_newest(&wal->entries);
   struct wal_sync *sync = newest != NULL ? &newest->sync : &wal->completed;
   *sync = (struct wal_sync){number, wal->now.last_index};
-  pump(wal);
+  submit_oldest_batch(wal);
   return STATUS_OK;
 }
 
