@@ -31,6 +31,17 @@ kv.scenario("a wrong read", { nodes = 3 }, function(c)
   check.linearizable(c.history)
 end)
 ]]
+-- The page decodes this recording in several pieces, and the bars of most operations are narrow.
+local LONG_RUN <const> = [[
+local kv = require "kvserver.scenario"
+kv.scenario("a long run", { nodes = 3 }, function(c)
+  c:wait_leader()
+  local load = c:load { clients = 4, think = "5ms" }
+  kv.sleep "1s"
+  load:stop()
+  kv.sleep "5s"
+end)
+]]
 local RUN_TIMEOUT_MS <const> = 120000
 describe("report.html", function()
   local b, dir
@@ -129,6 +140,22 @@ describe("report.html", function()
     b:fill("Search", "hello")
     b:press(browser.ENTER)
     b:wait "put greeting = </script><script>hello()</script>"
+  end)
+
+  it("shows all messages and operations of a long run, with different colours for reads and writes", function()
+    open(LONG_RUN)
+    local _, messages = dir:read "latest/trace.jsonl":gsub('"kind":"send"', "")
+    local _, operations = dir:read "latest/history.jsonl":gsub("\n", "")
+    b:wait(("%d operations · %d messages"):format(operations, messages))
+    assert.same({ true, true }, b:run [[return new Promise(requestAnimationFrame).then(() => {
+      const canvas = document.querySelector(".diagram-stage canvas"), style = getComputedStyle(canvas);
+      const { data } = canvas.getContext("2d").getImageData(0, 0, canvas.width, canvas.height);
+      const view = new DataView(data.buffer);
+      const pixels = new Set(new Uint32Array(data.length / 4).map((_, i) => view.getUint32(4 * i)));
+      return ["read", "write"].map((kind) =>
+        pixels.has(parseInt(style.getPropertyValue("--operation-" + kind).slice(1) + "ff", 16)));
+    })]])
+    assert.same({}, b:errors())
   end)
 
   it("has no serious accessibility violations, and fits on a phone", function()

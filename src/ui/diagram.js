@@ -5,15 +5,21 @@
 // An invisible text describes the selected event for screen readers.
 
 import { firstAfter } from "./run.js";
+import { setText } from "./dom.js";
 import { watchPointer } from "./pointer.js";
 import { isHeartbeat, operationText, recordText, timeText } from "./describe.js";
 
 const AXIS_HEIGHT = 30, LANE_HEIGHT = 78, ROW_HEIGHT = 15, ROWS_MAX = 10, OVERVIEW_HEIGHT = 34;
 const SPAN_MIN = 0.05; // the shortest time in view, in milliseconds
+// From this number of visible messages on, their lines have no arrowheads and are at most one pixel wide. Without a
+// GPU, wider lines take much longer to draw.
+const CROWDED = 700;
 const DENSE = 1500; // with more visible messages, only about LINES_MAX of them are drawn, evenly distributed
 const LINES_MAX = 3000;
 const PATH_LINES = 128; // many short paths are drawn faster than one long path
 const LONG = 420, STUB = 26; // of a message that takes more than LONG pixels, only STUB pixels at each end are drawn
+const NARROW = 4; // the bar of an operation is always solid if it has at most this many pixels
+const PALE = 0.12; // the opacity of operations that do not match the filter
 const NEAR = 9; // how close the pointer must be to an item, in pixels
 
 // The groups of messages, for colours and for the filter.
@@ -56,6 +62,12 @@ function element(name, className, parent) {
   return made;
 }
 
+// Converts a colour of the form "#rrggbb" to the four bytes of a pixel in an ImageData.
+function pixelOf(colour, alpha) {
+  const rgb = parseInt(colour.trim().slice(1), 16);
+  return new Int32Array(Uint8Array.of(rgb >> 16, rgb >> 8, rgb, 255 * alpha).buffer)[0];
+}
+
 // Returns a round step for the axis, so that there are at most `count` steps in `span`.
 function axisStep(span, count) {
   const power = 10 ** Math.floor(Math.log10(span / count));
@@ -88,6 +100,7 @@ export class Diagram {
       "Plus and minus: zoom. Page up and page down: move.");
     this.canvas = element("canvas", "", this.stage);
     this.canvas.setAttribute("aria-hidden", "true");
+    this.narrowBars = element("canvas"); // not on the page; see #drawOperations
     this.labels = element("div", "diagram-labels", this.stage);
     this.tip = element("div", "diagram-tip", this.stage);
     this.tip.hidden = true;
@@ -140,6 +153,7 @@ export class Diagram {
     for (const operation of this.run.operations) {
       const { client, returned } = operation.fields, previous = newest.get(client);
       operation.end = returned ?? this.run.end;
+      operation.isRead = operation.fields.kind === "get";
       if (previous?.fields.returned === undefined && previous?.at < operation.at) previous.end = operation.at;
       newest.set(client, operation);
     }
@@ -257,6 +271,8 @@ export class Diagram {
       canvas.height = height * this.ratio;
       canvas.style.height = height + "px";
     }
+    this.narrowBars.width = width;
+    this.narrowBars.height = ROWS_MAX;
     this.clients.style.top = AXIS_HEIGHT + 4 + "px";
     let lane = 0;
     for (const button of this.buttons.values()) button.style.top = this.#laneY(lane++) - 29 + "px";
@@ -384,41 +400,52 @@ export class Diagram {
     context.globalAlpha = 1;
   }
 
-  #drawMessages(context) {
-    const { starts, ends, lanes, groups, run, from, to, colours } = this;
-    const count = run.messages.length;
-    const visible = [];
-    for (let i = 0; i < count && starts[i] <= to; i++) if (ends[i] >= from) visible.push(i);
-    const isDense = visible.length > DENSE;
+  // Returns the indices of the messages to draw, as one list per group, and the number of messages in view.
+  // The count stops when it exceeds DENSE.
+  #chooseMessages() {
+    const { starts, ends, lanes, groups, run, from, to, gutter, width } = this;
+    const count = firstAfter(run.messages, to);
+    let visible = 0;
+    for (let i = 0; i < count && visible <= DENSE; i++) if (ends[i] >= from) visible++;
     const pairs = run.nodes.length * (run.nodes.length - 1) || 1;
-    const columnWidth = Math.max(1, this.width * pairs * 2 / LINES_MAX);
-    const columns = Math.ceil(this.width / columnWidth) + 1;
-    const taken = isDense ? new Uint8Array(columns * 512) : null; // by column, link, and whether it is a heartbeat
+    const columnWidth = Math.max(1, width * pairs * 2 / LINES_MAX);
+    const columns = Math.ceil(width / columnWidth) + 1;
+    // By column, link, and whether the message is a heartbeat.
+    const taken = visible > DENSE ? new Uint8Array(columns * 512) : null;
     const isFiltered = this.isMatch !== null || this.hidden.size > 0 || this.hiddenNodes.size > 0;
-    const scale = (this.width - this.gutter) / (to - from);
-    this.shown = [];
+    const scale = (width - gutter) / (to - from);
+    const chosen = MESSAGE_GROUPS.map(() => []);
+    for (let i = 0; i < count; i++) {
+      if (ends[i] < from) continue;
+      const isLong = (ends[i] - starts[i]) * scale > LONG;
+      if (isLong && starts[i] < from && ends[i] > to) continue; // it only crosses the view
+      if (taken !== null) {
+        const column = Math.max(0, (gutter + (starts[i] - from) * scale) / columnWidth | 0);
+        const place = (column * 256 + lanes[i]) * 2 + (groups[i] === 0 ? 0 : 1);
+        if (taken[place]) continue;
+        taken[place] = 1;
+      }
+      if (!isFiltered || this.isVisible(run.messages[i])) chosen[groups[i]].push(i);
+    }
+    return { chosen, visible };
+  }
+
+  #drawMessages(context) {
+    const { starts, ends, lanes, run, colours } = this;
+    const { chosen, visible } = this.#chooseMessages();
+    const isDense = visible > DENSE, isCrowded = visible >= CROWDED;
+    this.shown = isDense ? [] : chosen.flat();
     MESSAGE_GROUPS.forEach((group, number) => {
       context.strokeStyle = colours["message-" + group.name];
       context.fillStyle = context.strokeStyle;
-      context.lineWidth = number === 0 ? 0.8 : 1.3;
+      context.lineWidth = number === 0 ? 0.8 : isCrowded ? 1 : 1.3;
       context.globalAlpha = isDense ? 0.5 : number === 0 ? 0.7 : 0.9;
       context.beginPath();
       let lines = 0;
-      for (const i of visible) {
-        if (groups[i] !== number) continue;
-        const x1 = this.gutter + (starts[i] - from) * scale, x2 = this.gutter + (ends[i] - from) * scale;
-        if (x2 - x1 > LONG && x1 < this.gutter && x2 > this.width) continue; // it only crosses the view
-        if (isDense) {
-          const column = Math.max(0, Math.min(columns - 1, x1 / columnWidth | 0));
-          const place = (column * 256 + lanes[i]) * 2 + (number === 0 ? 0 : 1);
-          if (taken[place]) continue;
-          taken[place] = 1;
-        }
-        const message = run.messages[i];
-        if (isFiltered && !this.isVisible(message)) continue;
-        const y1 = this.#laneY(lanes[i] >> 4), y2 = this.#laneY(lanes[i] & 15);
-        if (!isDense) this.shown.push(i);
-        if (message.arrived === undefined && !isDense) continue;
+      for (const i of chosen[number]) {
+        if (!isDense && run.messages[i].arrived === undefined) continue;
+        const x1 = this.#x(starts[i]), y1 = this.#laneY(lanes[i] >> 4);
+        const x2 = this.#x(ends[i]), y2 = this.#laneY(lanes[i] & 15);
         if (++lines % PATH_LINES === 0) {
           context.stroke();
           context.beginPath();
@@ -434,7 +461,7 @@ export class Diagram {
         }
         context.moveTo(x1, y1);
         context.lineTo(x2, y2);
-        if (!isDense && visible.length < 700) this.#addArrow(context, x1, y1, x2, y2);
+        if (!isCrowded) this.#addArrow(context, x1, y1, x2, y2);
       }
       context.stroke();
     });
@@ -523,40 +550,66 @@ export class Diagram {
 
   // An operation is a bar from its call to its response. It is solid if the operation succeeded, empty if it was not
   // applied, and dashed if its outcome is unknown.
+  //
+  // There can be tens of thousands of narrow bars, which is too many for one call of the canvas each. They are written
+  // into an image that has one line of pixels per row, and each line is stretched to the height of a bar.
   #drawOperations(context) {
-    const { colours, run } = this;
-    const drawn = []; // the last drawn place of each row, in units of two pixels
-    let colour = null;
+    const { colours, run, from, to, gutter, width, isMatch, narrowBars } = this;
+    if (this.rows === 0) return;
+    const image = new ImageData(width, ROWS_MAX), pixels = new Int32Array(image.data.buffer);
+    const [read, write, paleRead, paleWrite] = [1, PALE].flatMap((alpha) =>
+      [pixelOf(colours["operation-read"], alpha), pixelOf(colours["operation-write"], alpha)]);
+    const scale = (width - gutter) / (to - from);
     for (const operation of run.operations) {
-      if (operation.at > this.to) break;
-      const { fields } = operation;
-      const isOpen = fields.returned === undefined;
-      if (operation.end < this.from) continue;
-      const x = this.#x(operation.at), width = Math.max(2, this.#x(operation.end) - x), y = this.#rowY(operation.row);
-      const isMarked = this.marked.has(fields.id);
-      if (width < 3 && (x >> 1) === drawn[operation.row] && !isMarked) continue;
-      drawn[operation.row] = x >> 1;
-      const own = fields.kind === "get" ? colours["operation-read"] : colours["operation-write"];
-      if (own !== colour) context.strokeStyle = context.fillStyle = colour = own;
-      if (this.isMatch !== null) context.globalAlpha = this.isMatch(operation) ? 1 : 0.12;
-      const isSolid = fields.outcome === "ok" && !isOpen;
-      if (isSolid || width <= 4) {
-        context.fillRect(x, y, width, ROW_HEIGHT - 3);
-      } else {
-        context.lineWidth = 1;
-        context.setLineDash(isOpen ? [3, 2] : []);
-        context.strokeRect(x + 0.5, y + 0.5, width - 1, ROW_HEIGHT - 4);
-        context.setLineDash([]);
+      if (operation.at > to) break;
+      if (operation.end < from) continue;
+      const length = (operation.end - operation.at) * scale;
+      if (length > NARROW) {
+        if (!this.marked.has(operation.fields.id)) this.#drawBar(context, operation);
+        continue;
       }
-      // Rows from ROWS_MAX on share their place with earlier rows, so their texts would be unreadable.
-      if (width > 46 && (operation.row < ROWS_MAX || isMarked)) this.#drawBarText(context, operation, x, y, width, isSolid);
-      if (!isMarked) continue;
-      context.strokeStyle = colours.bad;
-      context.lineWidth = 2.5;
-      context.strokeRect(x - 2, y - 2, width + 4, ROW_HEIGHT + 1);
-      colour = null;
+      const isPale = isMatch !== null && !isMatch(operation);
+      const pixel = operation.isRead ? isPale ? paleRead : read : isPale ? paleWrite : write;
+      const left = Math.round(gutter + (operation.at - from) * scale), line = operation.row % ROWS_MAX * width;
+      const right = Math.min(width, left + Math.max(2, Math.round(length)));
+      for (let x = left; x < right; x++) if (!isPale || pixels[line + x] === 0) pixels[line + x] = pixel;
     }
     context.globalAlpha = 1;
+    narrowBars.getContext("2d").putImageData(image, 0, 0);
+    context.imageSmoothingEnabled = false;
+    for (let row = 0; row < this.rows; row++)
+      context.drawImage(narrowBars, 0, row, width, 1, 0, this.#rowY(row), width, ROW_HEIGHT - 3);
+    for (const id of this.marked) { // last, so that no other bar covers them
+      const operation = run.operationsById.get(id);
+      if (operation?.at <= to && operation.end >= from) this.#drawBar(context, operation);
+    }
+    context.globalAlpha = 1;
+  }
+
+  #drawBar(context, operation) {
+    const { colours } = this, { fields } = operation;
+    const x = this.#x(operation.at), width = Math.max(2, this.#x(operation.end) - x), y = this.#rowY(operation.row);
+    const isOpen = fields.returned === undefined, isMarked = this.marked.has(fields.id);
+    const isSolid = fields.outcome === "ok" && !isOpen;
+    const colour = operation.isRead ? colours["operation-read"] : colours["operation-write"];
+    if (this.isMatch !== null) context.globalAlpha = this.isMatch(operation) ? 1 : PALE;
+    if (isSolid || width <= NARROW) {
+      context.fillStyle = colour;
+      context.fillRect(x, y, width, ROW_HEIGHT - 3);
+    } else {
+      context.strokeStyle = colour;
+      context.lineWidth = 1;
+      context.setLineDash(isOpen ? [3, 2] : []);
+      context.strokeRect(x + 0.5, y + 0.5, width - 1, ROW_HEIGHT - 4);
+      context.setLineDash([]);
+    }
+    // Rows from ROWS_MAX on share their place with earlier rows, so their texts would be unreadable.
+    if (width > 46 && (operation.row < ROWS_MAX || isMarked))
+      this.#drawBarText(context, operation, x, y, width, isSolid);
+    if (!isMarked) return;
+    context.strokeStyle = colours.bad;
+    context.lineWidth = 2.5;
+    context.strokeRect(x - 2, y - 2, width + 4, ROW_HEIGHT + 1);
   }
 
   #drawBarText(context, operation, x, y, width, isSolid) {
@@ -726,8 +779,8 @@ export class Diagram {
     for (const [id, button] of this.buttons) {
       const { state, role, term } = this.run.node(id, at);
       const isUp = state === "up", [, first, second] = button.children;
-      first.textContent = isUp ? role : state === "unknown" ? "" : state;
-      second.textContent = isUp ? "term " + term : "";
+      setText(first, isUp ? role : state === "unknown" ? "" : state);
+      setText(second, isUp ? "term " + term : "");
       button.dataset.state = isUp ? role : state;
     }
   }
