@@ -7,16 +7,38 @@ import { recordText, timeText, violationText } from "./describe.js";
 import { explain, namesIn } from "./explain.js";
 
 const CONTEXT_MS = 25; // the time in view before a violation, if its explanation does not say more
+const PIECE_CHARACTERS = 65536; // a multiple of 4, so that each piece of the recording is valid base64
 const byId = (id) => document.getElementById(id);
 
-async function readRecords() {
-  const encoded = atob(byId("recording").textContent.trim());
+function decodeBase64(text) {
+  if (Uint8Array.fromBase64) return Uint8Array.fromBase64(text); // faster, but older browsers do not have it
+  const characters = atob(text), bytes = new Uint8Array(characters.length);
+  for (let i = 0; i < bytes.length; i++) bytes[i] = characters.charCodeAt(i);
+  return bytes;
+}
+
+// Decodes the recording piece by piece. This is faster than decoding it as a whole, because it avoids several copies of
+// a text that can have tens of megabytes.
+async function readRun() {
+  const encoded = byId("recording").textContent.trim();
   byId("recording").remove();
-  const bytes = new Uint8Array(encoded.length);
-  for (let i = 0; i < bytes.length; i++) bytes[i] = encoded.charCodeAt(i);
-  const stream = new Blob([bytes]).stream().pipeThrough(new DecompressionStream("gzip"));
-  const text = await new Response(stream).text();
-  return JSON.parse("[" + text.trimEnd().replaceAll("\n", ",") + "]");
+  let offset = 0;
+  const compressed = new ReadableStream({
+    pull(controller) {
+      controller.enqueue(decodeBase64(encoded.slice(offset, offset += PIECE_CHARACTERS)));
+      if (offset >= encoded.length) controller.close();
+    },
+  });
+  const text = compressed.pipeThrough(new DecompressionStream("gzip")).pipeThrough(new TextDecoderStream());
+  const reader = text.getReader();
+  const run = new Run();
+  let unfinished = ""; // the beginning of a line that continues in the next piece
+  for (let piece = await reader.read(); !piece.done; piece = await reader.read()) {
+    const lines = (unfinished + piece.value).split("\n");
+    unfinished = lines.pop();
+    run.append(lines.map((line) => JSON.parse(line)));
+  }
+  return run;
 }
 
 function addItem(parent, name, text) {
@@ -37,8 +59,7 @@ async function copyText(button, text) {
   setTimeout(() => { button.textContent = before; }, 1500);
 }
 
-const run = new Run();
-run.append(await readRecords());
+const run = await readRun();
 const { info, violation } = run;
 const steps = explain(run);
 const namedIndex = violation ? namesIn(violation.text).indices[0] ?? 0 : 0;
