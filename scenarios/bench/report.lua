@@ -49,7 +49,6 @@ do -- The browser is closed at the end of this block, before the program exits.
     timeout_ms = RUN_TIMEOUT_MS,
   }
   local b <close> = browser.open()
-  b:go("file://" .. home.path .. "/latest/report.html")
 
   -- Returns the median of several measurements.
   local function median(measure)
@@ -59,7 +58,8 @@ do -- The browser is closed at the end of this block, before the program exits.
   end
 
   goals.at_most("time to open a report of 100,000 events", median(function()
-    b:run "location.reload()"
+    b:go "about:blank" -- otherwise the time would include closing the previous report
+    b:go("file://" .. home.path .. "/latest/report.html")
     b:find "body[data-ready]"
     return b:run "return Number(document.body.dataset.ready)"
   end), 2000, "%.0f ms")

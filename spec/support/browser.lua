@@ -216,8 +216,10 @@ function Browser:download(text)
   self:click(text)
   return directory.read_file(folder.path .. "/" .. wait_for(self, "the download", function()
     local name <const> = uv.fs_scandir_next(assert(uv.fs_scandir(folder.path)))
-    -- The file of an unfinished download is hidden, or has the suffix .crdownload.
-    return name and not name:find "^%." and not name:find "%.crdownload$" and name
+    -- The file of an unfinished download is hidden, has the suffix .crdownload, or is still empty.
+    local about <const> = name and not name:find "^%." and not name:find "%.crdownload$"
+      and uv.fs_stat(folder.path .. "/" .. name)
+    return about and about.size > 0 and name
   end))
 end
 
