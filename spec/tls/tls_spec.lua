@@ -341,6 +341,17 @@ describe("a node to which openssl connects", function()
       assert.is_nil(connect_with(options), options)
     end
   end)
+
+  it("refuses finite field groups, whose handshakes would block the node for a long time", function()
+    local defaults <const> = { OPENSSL_CONF = "/dev/null" } -- the configuration of a system may exclude these groups
+    local own <const> = pki:options("n1", {})
+    local other <close> = child.node(
+      { "--memory", "--tls-cert", own.tls_cert, "--tls-key", own.tls_key, "--tls-ca", own.tls_ca }, { env = defaults })
+    for group, accepts in pairs { X25519 = true, ["P-384"] = true, ffdhe2048 = false, ffdhe8192 = false } do
+      local args <const> = { "openssl", "s_client", "-tls1_3", "-groups", group, "-port", tostring(other.port) }
+      assert.equal(accepts, process.run { args = args, env = defaults }.code == 0, group)
+    end
+  end)
 end)
 
 describe("the start of a node with TLS options", function()

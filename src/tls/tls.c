@@ -13,7 +13,7 @@
 
 enum { OUTPUT_KEEP_BYTES = 4096 }; /* an idle session shrinks its output buffer to this capacity */
 
-/* The cipher suites, in the order of preference. AES-128 is the fastest, and as strong as the key exchange. */
+/* The cipher suites, in the order of preference. AES-128 is the fastest. */
 #define TLS_1_2_CIPHERS "ECDHE+AESGCM+AES128:ECDHE+AESGCM:ECDHE+CHACHA20"
 #define TLS_1_3_CIPHERS "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256"
 
@@ -116,6 +116,20 @@ static enum status load_files(SSL_CTX *context, const struct tls_files *files, s
   return STATUS_OK;
 }
 
+typedef int security_check(const SSL *ssl, const SSL_CTX *context, int operation, int bits, int nid, void *subject,
+                           void *data);
+static security_check *_Atomic default_check; /* the check of OpenSSL, which is the same for all contexts */
+
+/* Refuses the finite field groups of RFC 7919. A client could choose the largest one, and one handshake would then
+ * block the loop as long as a hundred others (CVE-2002-20001). OpenSSL makes all other decisions, so the
+ * configuration of the system still selects and orders the other groups. */
+static int check_security(const SSL *ssl, const SSL_CTX *context, int operation, int bits, int nid, void *subject,
+                          void *data) {
+  bool is_group = ((unsigned)operation & SSL_SECOP_OTHER_TYPE) == SSL_SECOP_OTHER_CURVE;
+  if (is_group && nid >= NID_ffdhe2048 && nid <= NID_ffdhe8192) return 0;
+  return default_check(ssl, context, operation, bits, nid, subject, data);
+}
+
 /* Session resumption is disabled: connections are long-lived, and a resumed session would keep an old certificate in
  * use. */
 static SSL_CTX *create_context(const struct tls_files *files, struct error *err) {
@@ -125,6 +139,8 @@ static SSL_CTX *create_context(const struct tls_files *files, struct error *err)
   CHECK(SSL_CTX_set_min_proto_version(context, TLS1_2_VERSION) == 1);
   CHECK(SSL_CTX_set_cipher_list(context, TLS_1_2_CIPHERS) == 1);
   CHECK(SSL_CTX_set_ciphersuites(context, TLS_1_3_CIPHERS) == 1);
+  default_check = SSL_CTX_get_security_callback(context);
+  SSL_CTX_set_security_callback(context, check_security);
   CHECK(SSL_CTX_set_num_tickets(context, 0) == 1);
   SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
   SSL_CTX_set_options(context, SSL_OP_NO_TICKET | SSL_OP_NO_RENEGOTIATION | SSL_OP_CIPHER_SERVER_PREFERENCE);
