@@ -149,7 +149,8 @@ void raft_handle_append(struct raft *raft, const struct raft_message *message, s
   fields->received_index = raft->verified_index;
   fields->match_index = raft_min(raft->verified_index, raft->durable_index);
   if (!has_new) return;
-  fields->match_index = raft->verified_index; /* includes the new entries, because the reply waits for their sync */
+  /* The reply acknowledges the new entries, so it must wait for their sync. */
+  fields->match_index = raft->verified_index;
   reply->after_sync = raft_unsynced(raft, raft_newest_sync(raft));
 }
 
