@@ -63,7 +63,7 @@ describe("the page of a cluster", function()
       c:crash(leader)
       c:crash(others[2])
       b:wait "No leader"
-      b:wait "check that at least 2 of the 3 voters run"
+      b:wait "check that at least 2 of the 3 voters are running"
     end)
 
     it("makes another member the leader", function()

@@ -96,7 +96,7 @@ struct raft_config {
   uint32_t heartbeat_ms;      /* interval between heartbeats; > 0 */
   uint32_t election_min_ms;   /* lower bound of the random election timeout; > heartbeat_ms */
   uint32_t election_max_ms;   /* exclusive upper bound of the election timeout; > election_min_ms */
-  uint32_t inflight_max;      /* maximum number of AppendEntries in flight per peer; 1 .. RAFT_INFLIGHT_MAX */
+  uint32_t inflight_max;      /* limit for non-empty AppendEntries in flight per peer; 1 .. RAFT_INFLIGHT_MAX */
   uint64_t message_bytes_max; /* maximum size of the entries in one AppendEntries; one entry can be larger */
   struct raft_log_view log;
 };
