@@ -82,8 +82,8 @@ describe("GET /backup", function()
 
   it("is aborted if its client reads too slowly, so that the node does not keep too many old values", function()
     local node <close> = http.node { max_body_bytes = 8 * MIB, max_value_bytes = 8 * MIB }
-    local reader <close> = node:connect()
     for i = 1, 10 do node:put("k" .. i, ("a"):rep(8 * MIB - 1)) end
+    local reader <close> = node:connect()
     reader:send(http.request "GET /backup")
     reader:expect "\r\n\r\n"
     for i = 1, 9 do node:put("k" .. i, ("b"):rep(8 * MIB - 1)) end

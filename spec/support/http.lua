@@ -169,7 +169,7 @@ end
 --- Starts a single node on a free port. Without `fake`, waits until the node is ready.
 -- @param[opt] fake a native.fake_node, which handles all requests instead of the Raft node
 function M.node(config, fake)
-  local options = { listen = "127.0.0.1:0" }
+  local options = { listen = "127.0.0.1:0", request_timeout_ms = TIMEOUT_MS } -- long enough for slow sanitizer builds
   for name, value in pairs(config or {}) do options[name] = value end
   local node <const> = assert(server.start(options))
   if fake then
