@@ -181,8 +181,10 @@ describe("commands of the console", function()
   it("show log entries without loss, even binary values and 64-bit integers", function()
     local asker <const> = w.cluster:client("n1", { client_id = "spec-\u{e9}" })
     assert.is_true(asker:put("logged", "\xff\0", { seq = math.maxinteger }).ok)
-    local entries <const> = c:run "raft.log()"
-    local last <const> = entries[#entries]
+    local last -- the last put; while a lease exists, the leader can append a `time` entry after it
+    for _, entry in ipairs(c:run "raft.log()") do
+      if entry.op == "put" then last = entry end
+    end
     assert.same({ "put", "logged", "\xff\0", "spec-\u{e9}", math.maxinteger },
       { last.op, last.key, last.value, last.client_id, last.seq })
     assert.equal(math.maxinteger, c:run("sessions('spec-')")[1].last_seq)
