@@ -406,7 +406,7 @@ static enum status begin_sync(struct fault_disk *disk, uint64_t *covered, struct
   return STATUS_OK;
 }
 
-/* Ends a sync. If the power was cut during the sync, or if `fail_sync` is set, the sync has made nothing durable. */
+/* Completes a sync. The sync fails and makes nothing durable if the power was cut meanwhile, or `fail_sync` is set. */
 static enum status end_sync(struct fault_disk *disk, enum status status, const struct record *record,
                             struct error *err) {
   mutex_lock(&disk->mutex);

@@ -143,9 +143,10 @@ void member_request_meet(struct member_request *request, const struct raft_messa
   request->found.role = request->change.role == MEMBER_READER ? MEMBER_READER : MEMBER_LEARNER;
 }
 
-/* Begins a read round if this request has none yet, and returns whether the request has a round. A member that replies
- * to this round was still running after the request began. The member's contact_ms cannot prove this, because the core
- * moves contact_ms forward after a pause of the leader. */
+/* Starts a round of heartbeats for this request, as for a linearizable read, unless it was already started. Returns
+ * false if the core cannot start the round yet. A reply to this round proves that the member was running after the
+ * request began. The member's contact_ms cannot prove this, because the core moves it forward after a pause of the
+ * leader. */
 static bool has_round(struct member_request *request) {
   if (request->round > 0) return true;
   const struct raft_output *out = raft_context_step(request->context, (struct raft_event){.type = RAFT_EVENT_READ});

@@ -5,8 +5,8 @@
  * caught up, it stays ready while it lags by at most NODE_READY_LAG_MAX entries. Without this tolerance, a follower
  * under load would often not be ready.
  *
- * The core's commit index never exceeds the last index of the node's own log. So this module reads the leader's commit
- * index from the messages. */
+ * The lag is measured against the commit index in the leader's messages. The node's own commit index would hide the
+ * lag, because it never exceeds the end of the node's log. */
 #ifndef KV_RAFT_STATUS_H
 #define KV_RAFT_STATUS_H
 

@@ -50,8 +50,8 @@ struct sim_config {
   uint32_t inflight_max;
   uint64_t message_bytes_max;
   uint32_t turn_us; /* upper bound for the random time of a turn; the time for its events is added */
-  /* Time to read or write a byte of JSON. A byte of a log entry takes a quarter of this time. The default is 256 times
-   * the real time, because values are small in simulations: a 4 kB value takes as long as 1 MiB in production. */
+  /* Time to read or write a byte of JSON. A byte of a log entry takes a quarter of this time. Simulations use small
+   * values, so by default a byte is 256 times slower than in production: 4 kB take as long as 1 MiB does there. */
   uint32_t byte_ns;
   uint32_t sync_us;       /* upper bound for the random time of a sync; other disk jobs take longer */
   uint32_t segment_bytes; /* size of a log segment: WAL_SEGMENT_BYTES_MIN .. WAL_SEGMENT_BYTES_MAX */

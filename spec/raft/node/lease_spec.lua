@@ -175,9 +175,8 @@ describe("a lease", function()
     n:elect(1)
     local rates <const> = {}
     for number = 1, 3 do rates[number] = random.pick { 25, 50, 100 } end -- clock rates in ms per step
-    -- `led` is the time in ms that leaders have counted.
-    -- `written[key].led` is the value of `led` at the last write of the key.
-    local led, changes, last_leader, paused, written, waits = 0, 0, 1, nil, {}, {}
+    -- `total_ms` is the time that all leaders together have counted. Each write stores this total as `written_ms`.
+    local total_ms, changes, last_leader, paused, written, waits = 0, 0, 1, nil, {}, {}
     local ended = 0
     for _ = 1, 1500 do
       if not paused and random.chance(1) then
@@ -194,12 +193,12 @@ describe("a lease", function()
           if n[number]:status().role == "leader" then counted = math.max(counted, rates[number]) end
         end
       end
-      led = led + counted
+      total_ms = total_ms + counted
       if paused then
         paused.steps = paused.steps - 1
         if paused.steps == 0 then
           resume(n, paused.number, paused.ms)
-          led = led + math.min(paused.ms, 1000) -- a leader counts a pause as at most 1 s
+          total_ms = total_ms + math.min(paused.ms, 1000) -- a leader counts a pause as at most 1 s
           paused = nil
         end
       end
@@ -209,7 +208,9 @@ describe("a lease", function()
       if leader and random.chance(20) then
         local key <const>, ttl_ms <const> = "k" .. random.int(5), random.int(500, 4000)
         local wait <const> = n[leader]:propose(put(key, ttl_ms))
-        if wait then waits[#waits + 1] = { wait = wait, at = leader, key = key, ttl_ms = ttl_ms, led = led } end
+        if wait then
+          waits[#waits + 1] = { wait = wait, at = leader, key = key, ttl_ms = ttl_ms, written_ms = total_ms }
+        end
         n:settle()
       end
       for i = #waits, 1, -1 do
@@ -217,7 +218,7 @@ describe("a lease", function()
         local status <const>, index <const> = n[w.at]:outcome(w.wait)
         if status then table.remove(waits, i) end
         if status == "ok" and (not written[w.key] or written[w.key].index < index) then
-          written[w.key] = { index = index, ttl_ms = w.ttl_ms, led = w.led, changes = changes }
+          written[w.key] = { index = index, ttl_ms = w.ttl_ms, written_ms = w.written_ms, changes = changes }
         elseif status and status ~= "ok" then
           written[w.key] = nil -- it is unknown whether the write was applied
         end
@@ -226,13 +227,13 @@ describe("a lease", function()
         local busy = false
         for _, waiting in ipairs(waits) do busy = busy or waiting.key == key end
         if leader and not busy and n[leader]:status().last_applied >= w.index and not n[leader]:get(key) then
-          if led - w.led < w.ttl_ms then
-            error(("%s ended after %d ms, expected at least %d ms"):format(key, led - w.led, w.ttl_ms))
+          if total_ms - w.written_ms < w.ttl_ms then
+            error(("%s ended after %d ms, expected at least %d ms"):format(key, total_ms - w.written_ms, w.ttl_ms))
           end
           ended = ended + 1
           written[key] = nil
-        elseif led - w.led > w.ttl_ms + (changes - w.changes + 1) * 2500 then
-          error(("%s still exists after %d ms, but its TTL is %d ms"):format(key, led - w.led, w.ttl_ms))
+        elseif total_ms - w.written_ms > w.ttl_ms + (changes - w.changes + 1) * 2500 then
+          error(("%s still exists after %d ms, but its TTL is %d ms"):format(key, total_ms - w.written_ms, w.ttl_ms))
         end
       end
     end
