@@ -482,11 +482,11 @@ local function forget_wiped(seen, node)
   seen.wiped[node.id], seen.last[node.id] = node.wiped, nil
 end
 
---- Returns a condition for kv.always that checks the guarantees of Raft. The world sim checks all guarantees after
--- every event. A term has at most one leader. A leader only appends to its log, and has all committed entries. The logs
--- match. An index has only one command. No index decreases. Votes and acknowledgements are durable. Acknowledged writes
--- are kept, and are applied once. In other worlds, the condition only checks the status of the nodes, every 20 to
--- 50 ms.
+--- Returns a condition for kv.always that checks the guarantees of Raft. With real nodes, the condition only checks
+-- their status, every 20 to 50 ms. The simulator checks the following guarantees after every event. A term has at most
+-- one leader. A leader only appends to its log, and has all committed entries. The logs match. An index has only one
+-- command. No index decreases. Votes and acknowledgements are durable. Acknowledged writes are kept, and are applied
+-- once.
 -- @verb check.raft(c)
 -- @treturn function
 function M.raft(cluster)

@@ -576,8 +576,8 @@ static void drop_child(struct kvmap *map, struct kvmap_node *parent, uint32_t sl
   kvmap_retire(map, child);
 }
 
-/* Refills, merges or removes a child that has too few slots. Returns true if the parent may now have too few slots and
- * need the same treatment. */
+/* Refills, merges or removes a child that has too few slots. Returns true if the parent may now have too few slots.
+ * The caller must then refill the parent. */
 static bool refill_child(struct kvmap *map, struct kvmap_node *parent, uint32_t slot) {
   if (node_child(parent, slot)->count == 0) {
     drop_child(map, parent, slot);

@@ -787,7 +787,7 @@ static struct apply_result replay(const struct kvsm_state *state, const struct c
   if (result.replay == REPLAY_OLDER) return result;
   bool has_written = record->reply == CLIENT_REPLY_OK || record->reply == CLIENT_REPLY_LEASED_PUT;
   if (has_written && (command->op == OP_PUT || command->op == OP_CAS)) result.modified = record->last_index;
-  /* A record from level 2 lacks its lease, also after the level has risen. */
+  /* Level 2 did not store the lease in a client record, and such records remain after an upgrade. */
   bool has_granted = command->ttl_ms != 0 && leases_find(&state->leases, record->last_index, NULL);
   if (record->reply == CLIENT_REPLY_OK && (has_granted || !records_have_leases(state)))
     complete_result(&result, command, record->last_index);

@@ -205,8 +205,8 @@ void sim_storage_run(struct sim_storage *storage, enum sim_job job) {
   }
 }
 
-/* Reports to the log that its job is complete. Marks a boundary in the ledger first, because the log can immediately
- * submit a new job that contains all changes so far. */
+/* Tells the write-ahead log that its disk job is complete. The log may then submit its next job at once, with all
+ * changes so far. So this function first marks the end of these changes in the ledger. */
 void sim_storage_done(struct sim_storage *storage, enum sim_job job) {
   CHECK(sim_storage_busy(storage, job) && storage->ran[job]);
   sim_ledger_boundary(&storage->ledger);

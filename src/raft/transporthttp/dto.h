@@ -48,7 +48,7 @@ uint64_t dto_get(const struct raft_message *message, const struct dto_field *fie
 bool dto_set_id(char id[NODE_ID_BYTES_MAX + 1], struct bytes text);
 
 /* Checks that a decoded message meets these conditions:
- * - The address of a node is valid.
+ * - If the message contains the address of a node, this address is valid.
  * - The number of entries matches entries_count, and the terms of the entries never decrease.
  * - A piece of a snapshot has a valid offset and at most RAFT_PIECE_BYTES_MAX bytes.
  * On a violation, returns STATUS_INVALID, and `err` names the invalid field. */
