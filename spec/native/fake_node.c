@@ -162,7 +162,7 @@ static void end_read(struct held *held, enum status status) {
 }
 
 static void on_turn_end(struct io_hook *hook) {
-  struct fake *fake = (struct fake *)(void *)((char *)hook - offsetof(struct fake, hook));
+  struct fake *fake = CONTAINER_OF(hook, struct fake, hook);
   while (!fake->hold_reads && !list_empty(&fake->reads))
     end_read((struct held *)(void *)fake->reads.next, STATUS_OK);
 }

@@ -5,6 +5,9 @@
 #include <stdbool.h>
 #include <stddef.h>
 
+/* Returns the struct of `type` whose field `member` is at `pointer`, for example the item that contains a link. */
+#define CONTAINER_OF(pointer, type, member) ((type *)(void *)((char *)(pointer)-offsetof(type, member)))
+
 struct list {
   struct list *next;
   struct list *prev;

@@ -127,7 +127,7 @@ static enum status propose_async(struct distributedkv *dkv, struct dkv_request *
 static void end_async(struct distributedkv *dkv) {
   while (!list_empty(&dkv->async_pending)) {
     struct list *link = dkv->async_pending.next;
-    struct async_write *write = (struct async_write *)(void *)((char *)link - offsetof(struct async_write, link));
+    struct async_write *write = CONTAINER_OF(link, struct async_write, link);
     dkv->node->ops->cancel(dkv->node, &write->wait);
     end_write(write);
   }

@@ -153,7 +153,7 @@ static bool is_first(const struct http_exchange *exchange) {
 }
 
 static struct http_exchange *exchange_of_space_link(struct list *link) {
-  return (struct http_exchange *)(void *)((char *)link - offsetof(struct http_exchange, space_link));
+  return CONTAINER_OF(link, struct http_exchange, space_link);
 }
 
 /* Returns whether the response can be written now. For the oldest exchange, held responses do not count towards the
@@ -344,8 +344,7 @@ static bool has_memory(const struct http_connection *connection) {
 }
 
 static void on_response_granted(struct http_claim *claim) {
-  struct http_connection *connection =
-      (struct http_connection *)(void *)((char *)claim - offsetof(struct http_connection, response_claim));
+  struct http_connection *connection = CONTAINER_OF(claim, struct http_connection, response_claim);
   connection->response_granted = true;
   wake_owner(connection);
 }
@@ -570,8 +569,7 @@ static void leave_memory(struct http_connection *connection) {
 }
 
 static void on_body_granted(struct http_claim *claim) {
-  struct http_connection *connection =
-      (struct http_connection *)(void *)((char *)claim - offsetof(struct http_connection, body_claim));
+  struct http_connection *connection = CONTAINER_OF(claim, struct http_connection, body_claim);
   http_parser_reserve(connection->parser, http_parser_needs(connection->parser));
   wake_owner(connection);
 }

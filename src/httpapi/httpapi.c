@@ -19,7 +19,7 @@ enum {
 /* ---- calls ---- */
 
 static struct call *call_of_link(struct list *link) {
-  return (struct call *)(void *)((char *)link - offsetof(struct call, link));
+  return CONTAINER_OF(link, struct call, link);
 }
 
 struct call *call_begin(struct httpapi *api, struct http_exchange *exchange) {

@@ -172,8 +172,7 @@ static void wake(struct watcher *watcher, uint64_t seen) {
 static void wake_filter(void *context, struct filter *filter) {
   const struct history_record *record = context;
   while (!list_empty(&filter->waiting))
-    wake((struct watcher *)(void *)((char *)filter->waiting.next - offsetof(struct watcher, filter_link)),
-         record->index - 1);
+    wake(CONTAINER_OF(filter->waiting.next, struct watcher, filter_link), record->index - 1);
 }
 
 static void wake_all(const struct httpapi *api) {

@@ -207,7 +207,7 @@ static void connect_now(struct http_client *client, bool encrypted) {
 }
 
 static void on_flush(struct io_hook *hook) {
-  struct http_client *client = (struct http_client *)((char *)hook - offsetof(struct http_client, flush));
+  struct http_client *client = CONTAINER_OF(hook, struct http_client, flush);
   if (client->out.len == 0) return;
   if (client->tcp == NULL)
     connect_now(client, true);

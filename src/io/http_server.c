@@ -93,11 +93,11 @@ struct connection {
 };
 
 static struct connection *connection_of_ready(struct list *ready) {
-  return (struct connection *)(void *)((char *)ready - offsetof(struct connection, ready));
+  return CONTAINER_OF(ready, struct connection, ready);
 }
 
 static struct connection *connection_of_arrived(struct list *arrived) {
-  return (struct connection *)(void *)((char *)arrived - offsetof(struct connection, arrived));
+  return CONTAINER_OF(arrived, struct connection, arrived);
 }
 
 static uint64_t clock_us(const struct http_server *server) {
@@ -169,8 +169,7 @@ static size_t on_readable(void *context) {
 }
 
 static void read_arrived(struct io_hook *hook) {
-  struct http_server *server =
-      (struct http_server *)(void *)((char *)hook - offsetof(struct http_server, read_arrived));
+  struct http_server *server = CONTAINER_OF(hook, struct http_server, read_arrived);
   while (!list_empty(&server->arrived) && has_time_to_read(server, 1)) {
     const struct connection *connection = connection_of_arrived(list_pop_front(&server->arrived));
     io_tcp_receive(connection->tcp, http_connection_read_bytes(connection->http));
@@ -489,7 +488,7 @@ static bool free_reserved_for(struct http_server *server, uint32_t client) {
   struct connection *victim = NULL;
   if (server->reserved_count < server->member_connections) return true;
   for (struct list *item = server->reserved.next; item != &server->reserved; item = item->next) {
-    struct connection *candidate = (struct connection *)(void *)((char *)item - offsetof(struct connection, reserved));
+    struct connection *candidate = CONTAINER_OF(item, struct connection, reserved);
     if (http_connection_is_member(candidate->http)) continue;
     if (victim == NULL || server->clients[candidate->client] > server->clients[victim->client]) victim = candidate;
   }

@@ -137,7 +137,7 @@ static void run_callbacks(struct io_loop *loop, bool wait) {
   if (!list_empty(&loop->expired)) uv_run(loop->uv, UV_RUN_NOWAIT); /* reads all bytes that have arrived by now */
   struct list *item;
   while ((item = list_pop_front(&loop->expired)) != NULL) {
-    struct io_timer *timer = (struct io_timer *)(void *)((char *)item - offsetof(struct io_timer, expired));
+    struct io_timer *timer = CONTAINER_OF(item, struct io_timer, expired);
     timer->fire(timer->context);
   }
   loop->part_end_ns += uv_metrics_idle_time(loop->uv) - idle_ns;

@@ -256,7 +256,7 @@ static void deliver(struct io_tcp *tcp, ssize_t received) {
 /* Reads the bytes that have already arrived, then calls on_closed. A server can respond and close the connection
  * while this side still writes. Then the write fails, but the response can still be read. */
 static void on_failed(struct io_hook *hook) {
-  struct io_tcp *tcp = (struct io_tcp *)((char *)hook - offsetof(struct io_tcp, failed));
+  struct io_tcp *tcp = CONTAINER_OF(hook, struct io_tcp, failed);
   for (int i = 0; i < FINAL_READS_MAX && tcp->fd >= 0 && tcp->reading && !tcp->ended; i++) {
     ssize_t received = receive(tcp, IO_READ_BYTES);
     if (received <= 0) break;
@@ -494,7 +494,7 @@ void io_tcp_reset(struct io_tcp *tcp) {
 /* Returns the lingering connection with the earliest deadline. It is the first one in the list, because all lingering
  * connections have the same timeout. */
 static struct io_tcp *oldest_lingering(struct io_loop *loop) {
-  return (struct io_tcp *)((char *)loop->lingering.next - offsetof(struct io_tcp, linger));
+  return CONTAINER_OF(loop->lingering.next, struct io_tcp, linger);
 }
 
 static void end_lingering(struct io_tcp *tcp) {

@@ -56,7 +56,7 @@ struct raft_node {
 };
 
 static struct raft_node *node_of(struct raft_context *context) {
-  return (struct raft_node *)(void *)((char *)context - offsetof(struct raft_node, context));
+  return CONTAINER_OF(context, struct raft_node, context);
 }
 
 /* ---- functions of context.h ---- */

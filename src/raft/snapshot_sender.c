@@ -58,7 +58,7 @@ static void run(struct raft_work *work) {
 /* ---- loop thread ---- */
 
 static struct transfer *transfer_of(struct list *link) {
-  return (struct transfer *)(void *)((char *)link - offsetof(struct transfer, link));
+  return CONTAINER_OF(link, struct transfer, link);
 }
 
 static struct transfer *find(const struct snapshot_sender *sender, uint64_t to) {

@@ -386,7 +386,7 @@ void scheduler_open(struct script_vm *vm) {
 void scheduler_close(struct script_vm *vm) {
   struct list *item = vm->tasks.next;
   while (item != &vm->tasks) {
-    struct task *task = (struct task *)((char *)item - offsetof(struct task, all));
+    struct task *task = CONTAINER_OF(item, struct task, all);
     item = item->next;
     if (task->phase == TASK_READY || task->phase == TASK_WAITING) {
       cancel(task);

@@ -208,7 +208,7 @@ static void on_raft_timer(void *context) {
  * commit more entries. So the loop repeats until no sync completes. The messages are sent at the end, while the disk
  * is still writing. */
 static void on_raft_turn(struct io_hook *hook) {
-  struct server *server = (struct server *)(void *)((char *)hook - offsetof(struct server, raft_hook));
+  struct server *server = CONTAINER_OF(hook, struct server, raft_hook);
   uint64_t now_ms = io_loop_now_ms(server->loop);
   complete_syncs(server, now_ms);
   do
@@ -355,7 +355,7 @@ static void warn_of_loopback(struct server *server) {
 /* ---- serving ---- */
 
 static void on_turn_end(struct io_hook *hook) {
-  struct server *server = (struct server *)(void *)((char *)hook - offsetof(struct server, end_hook));
+  struct server *server = CONTAINER_OF(hook, struct server, end_hook);
   dkv_expire(&server->dkv);
   httpapi_release_views(server->api);
   httpapi_end_slow_backup(server->api);

@@ -49,7 +49,7 @@ struct storage *storage_create(const struct config *config) {
 }
 
 static struct storage *storage_of(struct io_job *job) {
-  return (struct storage *)(void *)((char *)job - offsetof(struct storage, job));
+  return CONTAINER_OF(job, struct storage, job);
 }
 
 static void run_job(struct io_job *job) {

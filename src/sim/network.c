@@ -358,7 +358,7 @@ static void send_message(struct sim_world *world, uint8_t from, uint8_t to, cons
 }
 
 static struct sim_node *sender(struct raft_transport *transport) {
-  return (struct sim_node *)(void *)((char *)transport - offsetof(struct sim_node, transport));
+  return CONTAINER_OF(transport, struct sim_node, transport);
 }
 
 static void transport_send(struct raft_transport *transport, const struct node_address *address,

@@ -325,7 +325,7 @@ uint64_t sim_world_next_ended(struct sim_world *world) {
     world->submissions.has_news = false;
     return 0;
   }
-  return ((struct sim_submitted *)(void *)((char *)first - offsetof(struct sim_submitted, ended_link)))->number;
+  return (CONTAINER_OF(first, struct sim_submitted, ended_link))->number;
 }
 
 void sim_submissions_deinit(struct sim_submissions *submissions) {

@@ -16,11 +16,11 @@ static struct sim_storage *of_base(struct raft_storage *base) {
 }
 
 static struct sim_storage *of_stable(struct stable_store *store) {
-  return (struct sim_storage *)(void *)((char *)store - offsetof(struct sim_storage, stable));
+  return CONTAINER_OF(store, struct sim_storage, stable);
 }
 
 static struct sim_storage *of_log(struct log_store *store) {
-  return (struct sim_storage *)(void *)((char *)store - offsetof(struct sim_storage, log));
+  return CONTAINER_OF(store, struct sim_storage, log);
 }
 
 static struct log_store *inner_log(struct log_store *store) {

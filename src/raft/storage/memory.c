@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "base/list.h"
 #include "base/mutex.h"
 #include "types/command.h"
 
@@ -103,11 +104,11 @@ struct mem_storage {
 };
 
 static struct mem_storage *of_stable(struct stable_store *store) {
-  return (struct mem_storage *)(void *)((char *)store - offsetof(struct mem_storage, stable));
+  return CONTAINER_OF(store, struct mem_storage, stable);
 }
 
 static struct mem_storage *of_log(struct log_store *store) {
-  return (struct mem_storage *)(void *)((char *)store - offsetof(struct mem_storage, log_store));
+  return CONTAINER_OF(store, struct mem_storage, log_store);
 }
 
 static struct mem_storage *of_base(struct raft_storage *base) {

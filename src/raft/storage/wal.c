@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "base/list.h"
 #include "base/log.h"
 #include "base/prng.h"
 #include "raft/storage/wal_entries.h"
@@ -65,11 +66,11 @@ static struct wal *wal_of(struct raft_storage *base) {
 }
 
 static struct wal *of_stable(struct stable_store *store) {
-  return (struct wal *)(void *)((char *)store - offsetof(struct wal, stable));
+  return CONTAINER_OF(store, struct wal, stable);
 }
 
 static struct wal *of_log(struct log_store *store) {
-  return (struct wal *)(void *)((char *)store - offsetof(struct wal, log_store));
+  return CONTAINER_OF(store, struct wal, log_store);
 }
 
 static void fail(struct wal *wal, const struct error *err) {
