@@ -15,6 +15,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "base/log.h"
+#include "io/handshakes.h"
 
 #include <stdlib.h>
 #include <sys/resource.h>
@@ -40,7 +41,7 @@ struct http_server {
   uint16_t port;
   const struct http_handler *handler;
   const struct http_limits *limits;
-  struct tls *tls; /* the TLS configuration; NULL: connections are not encrypted */
+  struct io_handshakes *handshakes; /* owned; NULL: connections are not encrypted */
   bool tls_required;
   struct list connections;        /* struct connection by `link`: all open connections, owned */
   struct list ready[READY_LISTS]; /* struct connection by `ready`: to be served at the end of the turn */
@@ -529,7 +530,7 @@ static void on_accept(void *context, struct io_tcp *tcp) {
   list_push_back(&server->connections, &connection->link);
   server->connections_count++;
   http_connection_on_ready(connection->http, on_response_ready, connection);
-  if (server->tls != NULL) io_tcp_offer_tls(tcp, server->tls);
+  if (server->handshakes != NULL) io_tcp_offer_tls(tcp, server->handshakes, client);
   io_tcp_set_events(tcp, &connection_events, connection);
   scan_no_later_than(server, deadline_of(connection));
 }
@@ -576,7 +577,7 @@ enum status http_server_open(struct io_loop *loop, const char *host, uint16_t po
 }
 
 void http_server_use_tls(struct http_server *server, struct tls *tls, bool required) {
-  server->tls = tls;
+  server->handshakes = io_handshakes_create(server->loop, tls);
   server->tls_required = required;
 }
 
@@ -620,6 +621,7 @@ void http_server_close(struct http_server *server) {
   io_hook_remove(&server->end_of_turn);
   list_remove(&server->read_arrived.link);
   cut_all(server);
+  if (server->handshakes != NULL) io_handshakes_destroy(server->handshakes);
   if (server->listener != NULL) io_listener_close(server->listener);
   if (server->drain_timer != NULL) io_timer_destroy(server->drain_timer);
   io_timer_destroy(server->scan_timer);

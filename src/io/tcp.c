@@ -9,6 +9,7 @@
 
 #include "base/check.h"
 #include "base/log.h"
+#include "io/handshakes.h"
 #include "io/loop_internal.h"
 #include "io/names.h"
 #include "tls/tls.h"
@@ -24,13 +25,14 @@
 #include <unistd.h>
 
 enum {
-  ACCEPTS_PER_TURN_MAX = 128, /* maximum number of accepts per turn; leaves time for existing connections */
-  RESERVED_FDS = 64,          /* number of descriptors that are reserved for files */
-  RESERVE_DIVISOR = 3,        /* at most 1/RESERVE_DIVISOR of all descriptors are reserved */
-  CONNECT_TIMEOUT_MS = 1000,  /* time limit for connecting to one address; then the next address is tried */
-  FINAL_READS_MAX = 16,       /* maximum number of reads after a failed write; each reads up to IO_READ_BYTES */
-  TLS_BATCH_BYTES = 65536,    /* number of bytes that are encrypted before they are sent together */
-  UNREAD_BYTES_MAX = 1 << 18  /* maximum number of encrypted bytes queued for a peer that does not read */
+  ACCEPTS_PER_TURN_MAX = 128,  /* maximum number of accepts per turn; leaves time for existing connections */
+  RESERVED_FDS = 64,           /* number of descriptors that are reserved for files */
+  RESERVE_DIVISOR = 3,         /* at most 1/RESERVE_DIVISOR of all descriptors are reserved */
+  CONNECT_TIMEOUT_MS = 1000,   /* time limit for connecting to one address; then the next address is tried */
+  FINAL_READS_MAX = 16,        /* maximum number of reads after a failed write; each reads up to IO_READ_BYTES */
+  HANDSHAKE_READ_BYTES = 4096, /* maximum size of a read that may have to wait for the handshake thread */
+  TLS_BATCH_BYTES = 65536,     /* number of bytes that are encrypted before they are sent together */
+  UNREAD_BYTES_MAX = 1 << 18   /* maximum number of encrypted bytes queued for a peer that does not read */
 };
 
 enum tcp_state { TCP_CONNECTING, TCP_OPEN, TCP_FAILED, TCP_LINGERING, TCP_CLOSED };
@@ -50,10 +52,13 @@ struct io_tcp {
   bool short_write;      /* the kernel's buffer is full; on_writable runs when there is space */
   struct io_hook failed; /* hook that calls on_closed; deferred after a failure */
   const char *why;       /* TCP_FAILED: the error message */
-  /* The TLS configuration to use if the peer's first byte starts TLS. NULL: that byte has arrived, or TLS is not
-   * offered. */
-  struct tls *offer;
-  struct tls_session *tls; /* the TLS session, owned; NULL: not encrypted */
+  /* Computes the handshake of an accepted connection. NULL: TLS is not offered, the peer's first byte did not start TLS,
+   * or the handshake has ended. */
+  struct io_handshakes *handshakes;
+  uint32_t client; /* the hash of `peer`, for `handshakes` */
+  struct io_handshake_step
+      *step;               /* the step that has the session; NULL: none. Until it is done, nothing is read or sent. */
+  struct tls_session *tls; /* the TLS session, owned; NULL: not encrypted, or `step` has the session */
   bool handshaking;        /* this side has started a TLS handshake, and on_writable runs when it is complete */
   size_t encrypted_bytes;  /* number of bytes of the next write that are already encrypted, but not reported as taken */
   struct dial *dial;       /* TCP_CONNECTING: the connection attempt, owned */
@@ -86,14 +91,17 @@ static void free_handle(uv_handle_t *handle) {
 
 static void on_poll(uv_poll_t *poll, int status, int events);
 
+static bool may_read(const struct io_tcp *tcp) {
+  return tcp->reading && !tcp->ended && tcp->step == NULL;
+}
+
 static void update_interest(struct io_tcp *tcp) {
   int wanted = 0;
   if (tcp->fd < 0) return;
   if (tcp->state == TCP_CONNECTING) wanted = UV_WRITABLE;
   if (tcp->state == TCP_LINGERING) wanted = UV_READABLE;
   if (tcp->state == TCP_OPEN)
-    wanted =
-        (tcp->reading && !tcp->read_paused && !tcp->ended ? UV_READABLE : 0) | (tcp->short_write ? UV_WRITABLE : 0);
+    wanted = (may_read(tcp) && !tcp->read_paused ? UV_READABLE : 0) | (tcp->short_write ? UV_WRITABLE : 0);
   if (wanted == tcp->interest) return;
   tcp->interest = wanted;
   CHECK(wanted == 0 ? uv_poll_stop(&tcp->poll) == 0 : uv_poll_start(&tcp->poll, wanted, on_poll) == 0);
@@ -110,7 +118,8 @@ static void fail(struct io_tcp *tcp, int error) {
 
 static ssize_t receive(struct io_tcp *tcp, size_t bytes_max) {
   ssize_t received;
-  size_t bytes = bytes_max < IO_READ_BYTES ? bytes_max : IO_READ_BYTES;
+  size_t limit = tcp->handshakes != NULL ? HANDSHAKE_READ_BYTES : IO_READ_BYTES;
+  size_t bytes = bytes_max < limit ? bytes_max : limit;
   do
     received = recv(tcp->fd, tcp->loop->read_buffer, bytes, 0);
   while (received < 0 && errno == EINTR);
@@ -204,6 +213,8 @@ static size_t send_encrypted(struct io_tcp *tcp, struct bytes data) {
 
 /* Tells the peer that no more bytes follow, and frees the session. */
 static void end_tls(struct io_tcp *tcp) {
+  if (tcp->step != NULL) io_handshake_cancel(tcp->step);
+  tcp->step = NULL;
   if (tcp->tls == NULL) return;
   tls_end(tcp->tls);
   flush_tls(tcp);
@@ -211,26 +222,43 @@ static void end_tls(struct io_tcp *tcp) {
   tcp->tls = NULL;
 }
 
-static void start_session(struct io_tcp *tcp, struct tls_session *session) {
+static void set_session(struct io_tcp *tcp, struct tls_session *session) {
   tcp->tls = session;
   if (tcp->loop->plain_buffer == NULL) tcp->loop->plain_buffer = xmalloc(IO_READ_BYTES);
 }
 
 void io_tcp_start_tls(struct io_tcp *tcp, struct tls *tls, const char *host, const char *id) {
-  start_session(tcp, tls_connect(tls, host, id));
+  set_session(tcp, tls_connect(tls, host, id));
   tcp->handshaking = true;
 }
 
-void io_tcp_offer_tls(struct io_tcp *tcp, struct tls *tls) {
-  tcp->offer = tls;
+static void on_step_done(void *context, struct tls_session *session, struct bytes rest) {
+  struct io_tcp *tcp = context;
+  tcp->step = NULL;
+  if (tls_state(session) != TLS_HANDSHAKE) tcp->handshakes = NULL;
+  set_session(tcp, session);
+  update_interest(tcp);
+  deliver_decrypted(tcp, rest);
+}
+
+/* Passes received bytes and the session to the handshake thread. */
+static void start_step(struct io_tcp *tcp, struct bytes data) {
+  tcp->step = io_handshake_step(tcp->handshakes, tcp->client, tcp->tls, data, on_step_done, tcp);
+  tcp->tls = NULL;
+  update_interest(tcp);
+}
+
+void io_tcp_offer_tls(struct io_tcp *tcp, struct io_handshakes *handshakes, uint32_t client) {
+  tcp->handshakes = handshakes;
+  tcp->client = client;
 }
 
 bool io_tcp_is_encrypted(const struct io_tcp *tcp) {
-  return tcp->tls != NULL;
+  return tcp->tls != NULL || tcp->step != NULL;
 }
 
 bool io_tcp_in_handshake(const struct io_tcp *tcp) {
-  return tcp->tls != NULL && tls_state(tcp->tls) == TLS_HANDSHAKE;
+  return tcp->step != NULL || (tcp->tls != NULL && tls_state(tcp->tls) == TLS_HANDSHAKE);
 }
 
 const char *io_tcp_member(const struct io_tcp *tcp) {
@@ -245,9 +273,10 @@ bool io_tcp_lacks_tls(const struct io_tcp *tcp) {
 
 static void deliver(struct io_tcp *tcp, ssize_t received) {
   struct bytes data = bytes_make(tcp->loop->read_buffer, (size_t)received);
-  if (tcp->offer != NULL && data.data[0] == TLS_FIRST_BYTE) start_session(tcp, tls_accept(tcp->offer));
-  tcp->offer = NULL;
-  if (tcp->tls == NULL)
+  if (tcp->tls == NULL && data.data[0] != TLS_FIRST_BYTE) tcp->handshakes = NULL;
+  if (tcp->handshakes != NULL)
+    start_step(tcp, data);
+  else if (tcp->tls == NULL)
     tcp->events->on_data(tcp->context, data);
   else
     deliver_decrypted(tcp, data);
@@ -257,7 +286,7 @@ static void deliver(struct io_tcp *tcp, ssize_t received) {
  * while this side still writes. Then the write fails, but the response can still be read. */
 static void on_failed(struct io_hook *hook) {
   struct io_tcp *tcp = CONTAINER_OF(hook, struct io_tcp, failed);
-  for (int i = 0; i < FINAL_READS_MAX && tcp->fd >= 0 && tcp->reading && !tcp->ended; i++) {
+  for (int i = 0; i < FINAL_READS_MAX && tcp->fd >= 0 && may_read(tcp); i++) {
     ssize_t received = receive(tcp, IO_READ_BYTES);
     if (received <= 0) break;
     deliver(tcp, received);
@@ -299,7 +328,7 @@ static void read_once(struct io_tcp *tcp, size_t bytes_max) {
 }
 
 static void on_open_event(struct io_tcp *tcp, int status, int events) {
-  if (status < 0 && (!tcp->reading || tcp->ended)) {
+  if (status < 0 && !may_read(tcp)) {
     fail(tcp, socket_error(tcp->fd));
     return;
   }
@@ -334,12 +363,12 @@ void io_tcp_read(struct io_tcp *tcp, bool on) {
 void io_tcp_receive(struct io_tcp *tcp, size_t bytes_max) {
   tcp->read_paused = false;
   if (tcp->state != TCP_OPEN) return;
-  if (tcp->reading && !tcp->ended) read_once(tcp, bytes_max);
+  if (may_read(tcp)) read_once(tcp, bytes_max);
   if (tcp->state == TCP_OPEN) update_interest(tcp);
 }
 
 size_t io_tcp_write(struct io_tcp *tcp, struct bytes data) {
-  if (tcp->state != TCP_OPEN || tcp->short_write || data.len == 0) return 0;
+  if (tcp->state != TCP_OPEN || tcp->short_write || tcp->step != NULL || data.len == 0) return 0;
   return tcp->tls == NULL ? send_bytes(tcp, data) : send_encrypted(tcp, data);
 }
 

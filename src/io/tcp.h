@@ -14,6 +14,7 @@
 #include "io/loop.h"
 #include "types/limits.h"
 
+struct io_handshakes;
 struct io_tcp;
 struct io_listener;
 struct tls;
@@ -61,8 +62,8 @@ struct bytes io_tcp_peer(const struct io_tcp *tcp);
  * `tls`. */
 void io_tcp_start_tls(struct io_tcp *tcp, struct tls *tls, const char *host, const char *id);
 /* Offers TLS on an accepted connection. The first byte from the peer shows whether the peer uses TLS. Call this before
- * io_tcp_set_events. Keeps `tls`. */
-void io_tcp_offer_tls(struct io_tcp *tcp, struct tls *tls);
+ * io_tcp_set_events. Keeps `handshakes`. `client` is the hash of the peer's address; see io_handshake_step. */
+void io_tcp_offer_tls(struct io_tcp *tcp, struct io_handshakes *handshakes, uint32_t client);
 bool io_tcp_is_encrypted(const struct io_tcp *tcp);
 bool io_tcp_in_handshake(const struct io_tcp *tcp);
 /* Returns the id in the certificate of the peer, borrowed; "" if there is none. */

@@ -9,6 +9,14 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
+enum { NICENESS = 10 };
+
+void io_lower_priority(void) {
+  static _Thread_local bool is_nice;
+  if (!is_nice) (void)setpriority(PRIO_PROCESS, (id_t)gettid(), NICENESS); /* on Linux, each thread has its own */
+  is_nice = true;
+}
+
 /* ---- a thread ---- */
 
 struct io_thread {
@@ -90,8 +98,6 @@ void io_thread_destroy(struct io_thread *thread) {
 
 /* ---- a pool ---- */
 
-enum { POOL_NICENESS = 10 };
-
 /* A pool that uses the threads of libuv. A job that was submitted to libuv cannot be cancelled. So if libuv still has
  * jobs, io_pool_destroy does not free this struct; the last job frees it. Jobs that begin after io_pool_destroy do
  * nothing. */
@@ -113,18 +119,10 @@ struct pool_job {
   void *subject;
 };
 
-/* Lowers the priority of the current thread, so that background work does not delay the loop if there are few
- * processors. On Linux each thread has its own niceness. */
-static void lower_priority(void) {
-  static _Thread_local bool is_nice;
-  if (!is_nice) (void)setpriority(PRIO_PROCESS, (id_t)gettid(), POOL_NICENESS);
-  is_nice = true;
-}
-
 static void on_worker(uv_work_t *uv) {
   struct pool_job *job = (struct pool_job *)uv;
   struct io_pool *pool = job->pool;
-  lower_priority();
+  io_lower_priority();
   mutex_lock(&pool->mutex);
   bool closed = pool->closed;
   if (!closed) pool->running++;

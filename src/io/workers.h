@@ -10,6 +10,10 @@
 #include "base/list.h"
 #include "io/loop.h"
 
+/* Lowers the priority of the calling thread, so that its work does not delay the loop if there are few processors. This
+ * is the only function here that a job calls. */
+void io_lower_priority(void);
+
 struct io_thread;
 
 /* A job for an io_thread. The caller must keep it in memory from io_thread_run until `done`. */

@@ -1,5 +1,5 @@
 /* OpenSSL reads and writes through a BIO, its interface for input and output. The BIO of a session reads from the
- * bytes that tls_read was called with, and writes to the buffer `output`. */
+ * received bytes in `input`, and writes to the buffer `output`. */
 #include "tls/tls.h"
 
 #include <openssl/bio.h>
@@ -26,7 +26,7 @@ struct tls {
 
 struct tls_session {
   SSL *ssl;
-  struct bytes input; /* the received bytes; borrowed while tls_read runs */
+  struct bytes input; /* the received bytes; borrowed while tls_read or tls_handshake runs */
   struct buffer output;
   size_t output_sent;
   enum tls_state state;
@@ -346,6 +346,16 @@ bool tls_server_is_plain(const struct tls_session *session) {
 
 const char *tls_peer(const struct tls_session *session) {
   return session->peer;
+}
+
+size_t tls_handshake(struct tls_session *session, struct bytes in) {
+  CHECK(session->state == TLS_HANDSHAKE);
+  session->input = in;
+  clear_errors();
+  update_state(session, SSL_do_handshake(session->ssl));
+  size_t consumed = in.len - session->input.len;
+  session->input = bytes_make(NULL, 0);
+  return consumed;
 }
 
 size_t tls_read(struct tls_session *session, struct bytes *in, uint8_t *out, size_t size) {

@@ -1,6 +1,6 @@
 /* TLS 1.2 and 1.3 with OpenSSL. This module uses no sockets: io/tcp.c passes in the received bytes, and sends the
- * output. A node uses the same certificate for clients and for members. Only one thread may use a `struct tls` and its
- * sessions.
+ * output. A node uses the same certificate for clients and for members. Only one thread may use a `struct tls`. A
+ * session can move to another thread, but only one thread may use it at a time.
  *
  * A member proves its id with a server certificate whose common name is this id. A certificate counts as a server
  * certificate if both of these conditions hold:
@@ -66,6 +66,10 @@ bool tls_server_is_plain(const struct tls_session *session);
 /* Returns the member id in the peer's verified certificate; "" if the peer has no member certificate. Borrowed. */
 const char *tls_peer(const struct tls_session *session);
 
+/* Continues the handshake with received bytes, and returns the number of bytes consumed. Pass the other bytes to
+ * tls_read, and call it even if there are none: the session can hold data that followed the handshake. tls_read also
+ * continues a handshake, so this function is only needed to do that work on another thread. */
+size_t tls_handshake(struct tls_session *session, struct bytes in);
 /* Decrypts received bytes: moves *in forward, and writes up to `size` bytes to `out`. Returns the number of bytes
  * written. Returns 0 if all of *in was consumed, or if the session has ended or failed. */
 size_t tls_read(struct tls_session *session, struct bytes *in, uint8_t *out, size_t size);
