@@ -13,7 +13,6 @@ local uv = require "luv"
 local wrk = require "scenarios.bench.wrk"
 
 local ROUNDS <const> = 3
-local ROUND_SECONDS <const> = 5
 local THROUGHPUT_SECONDS <const> = 8 -- duration of a round; long enough to make the initial handshakes negligible
 local KEYS <const> = 100000
 local TIMEOUT_MS <const> = 30000
@@ -90,111 +89,79 @@ local function start_cluster(certificates, host, ...)
   return nodes, leader, term, create_token(nodes:url(leader), certificates.access)
 end
 
-local ATTACKER <const> = "127.0.0.2" -- the source address of the attacking clients
-local CONNECT_AT_ONCE <const> = 100
-local RETRY_MS <const> = 1000
-
 local function check_leader(nodes, leader, term)
   local now <const>, now_term <const> = nodes:wait_leader()
   goals.at_most("new terms", now_term - term, 0, "%d")
   assert(now == leader or now_term ~= term)
 end
 
--- Sends `bytes` over a new connection to the leader, and sends them again one second after each response. If the
--- connection ends before `attack.is_over` is true, opens a new connection.
-local function attack_with(attack, bytes)
-  local socket <const>, timer <const> = uv.new_tcp(), uv.new_timer()
-  assert(socket:bind(ATTACKER, 0))
-  local function close()
-    if socket:is_closing() then return end
-    socket:close()
-    timer:close()
-    attack.open = attack.open - 1
-    if not attack.is_over then attack_with(attack, bytes) end
-  end
-  attack.open = attack.open + 1
-  socket:connect(attack.host, attack.port, function(why)
-    if why then return close() end
-    attack.connections = attack.connections + 1
-    socket:write(bytes)
-    socket:read_start(function(_, data)
-      if not data or attack.is_over then return close() end
-      for _ in data:gmatch "HTTP/1%.1 429 " do attack.refused = attack.refused + 1 end
-      if not timer:is_active() then timer:start(RETRY_MS, 0, function() socket:write(bytes) end) end
-    end)
-  end)
+-- Starts an attack of attacker.lua on the leader, and returns the process. A real attacker has its own machine. So this
+-- one runs only on an idle processor; otherwise the benchmark would measure how the kernel shares the processors.
+local function start_attack(name, nodes, leader, argument)
+  local attacker <const> = peers.spawn {
+    "chrt", "--idle", "0", process.self(), "--script", "scenarios/bench/attacker.lua", name, nodes.addresses[leader],
+    argument,
+  }
+  attacker:wait_line("attacking\n", TIMEOUT_MS)
+  return attacker
 end
 
--- Opens connections to the leader, and sends `bytes` over each of them. Returns the state of the attack. To end the
--- attack, set its field `is_over` to true.
-local function start_attack(nodes, leader, connections, bytes)
-  local host <const>, port <const> = nodes.addresses[leader]:match "^(.*):(%d+)$"
-  local attack <const> = { host = host, port = math.tointeger(tonumber(port)), open = 0, connections = 0, refused = 0 }
-  for first = 1, connections, CONNECT_AT_ONCE do
-    for _ = first, math.min(connections, first + CONNECT_AT_ONCE - 1) do attack_with(attack, bytes) end
-    assert(task.wait_until(function() return attack.connections >= attack.open end, TIMEOUT_MS))
-  end
-  return attack
+-- Ends an attack, and returns the number of its requests that the leader has refused.
+local function end_attack(attacker)
+  attacker:kill "sigterm"
+  return math.tointeger(tonumber((attacker:wait_line("refused (%d+)\n", TIMEOUT_MS))))
 end
 
-local HANDSHAKES <const> = 1000
 local RECONNECTS <const> = 5000
 local AT_ONCE <const> = 20
-local HALF_HELLO <const> = "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" -- start of a 512-byte ClientHello record
 
 local function handshakes()
-  print(("%d clients that never finish their handshake, and %d new connections"):format(HANDSHAKES, RECONNECTS))
+  print(("1000 clients that never finish their handshake, and %d new connections"):format(RECONNECTS))
   local host <const> = cluster.own_host()
   local certificates <close> = make_certificates(host)
   local nodes <close>, leader <const>, term <const> = start_cluster(certificates, host)
-  local attack <const> = start_attack(nodes, leader, HANDSHAKES, HALF_HELLO)
+  local attacker <close> = start_attack("half_hello", nodes, leader)
+  local port <const> = math.tointeger(tonumber(nodes.addresses[leader]:match "%d+$"))
   local trusted <const> = tls.trust { ca = certificates.access.ca }
   local start_ms <const>, left, tasks <const> = task.now_ms(), RECONNECTS, {}
   for i = 1, AT_ONCE do
     tasks[i] = task.spawn(function()
       while left > 0 do
         left = left - 1
-        local connection <close> = httpclient.open { host = attack.host, port = attack.port, tls = trusted }
+        local connection <close> = httpclient.open { host = host, port = port, tls = trusted }
         assert(connection:request({ target = "/healthz", timeout_ms = TIMEOUT_MS }).status == 200)
       end
     end)
   end
   for _, each in ipairs(tasks) do each:join() end
   goals.note("new TLS connections", ("%.0f/s"):format(RECONNECTS * 1000 / (task.now_ms() - start_ms)))
-  attack.is_over = true
+  end_attack(attacker)
   check_leader(nodes, leader, term)
 end
 
--- Measures the PUTs of an honest client, which has 16 connections and pauses after each PUT. Returns the p99 latency in
--- microseconds.
-local function measure_honest(name, url, token)
-  local rounds <const> = {}
-  for round = 1, ROUNDS do
-    rounds[round] = wrk.run(url, {
-      method = "PUT", connections = 16, seconds = ROUND_SECONDS, keys = KEYS, pause_ms = 10, token = token,
-    })
-  end
-  wrk.show(name, rounds)
-  return wrk.median(rounds, "p99_us")
-end
+local ATTACK_ROUNDS <const> = 5
+local ATTACK_SECONDS <const> = 6 -- longer than a read waits, so that a round includes the timeouts of these reads
+local RECOVERY_MS <const> = 6000 -- time for the leader to end the requests of the previous attack
 
-local MESSAGES_AT_ONCE <const> = 4
-local MESSAGE_PAUSE_MS <const> = 10
-
--- Connects without a client certificate, and sends Raft messages until `attack.is_over` is true.
-local function forge_messages(attack, url, ca)
-  local body <const> = '{"term":99,"candidate_id":"n2","leader_id":"n2","last_log_index":1000000,"last_log_term":99}'
-  local c <close> = client.connect(url, { ca = ca })
-  while not attack.is_over do
-    for _, name in ipairs { "request_vote", "append_entries", "install_snapshot", "timeout_now", "read_index" } do
-      local response <const> = c:http("POST", "/raft/" .. name, {
-        body = body, headers = { ["Content-Type"] = "application/json" },
-      })
-      assert(not response or response.status == 403)
-      attack.sent = attack.sent + 1
-      task.sleep(MESSAGE_PAUSE_MS)
-    end
+-- Measures the PUTs of an honest client, which has 16 connections and pauses after each PUT. Rounds without and with
+-- an attack alternate. `start` starts the attack.
+local function compare_honest(url, token, start)
+  local options <const> = {
+    method = "PUT", connections = 16, seconds = ATTACK_SECONDS, keys = KEYS, pause_ms = 10, token = token,
+  }
+  local alone <const>, attacked <const>, refused = {}, {}, 0
+  for round = 1, ATTACK_ROUNDS do
+    if round > 1 then task.sleep(RECOVERY_MS) end
+    alone[round] = wrk.run(url, options)
+    local attacker <close> = start()
+    attacked[round] = wrk.run(url, options)
+    refused = refused + end_attack(attacker)
   end
+  wrk.show("PUT, without the attack", alone)
+  wrk.show("PUT, during the attack", attacked)
+  goals.at_least("refused requests of the attacker", refused, 1, "%d")
+  goals.at_most("p99 of PUT, ratio with/without the attack",
+    wrk.median(attacked, "p99_us") / wrk.median(alone, "p99_us"), 2, "%.2fx")
 end
 
 local function forgery()
@@ -203,36 +170,21 @@ local function forgery()
   local certificates <close> = make_certificates(host)
   local nodes <close>, leader <const>, term <const>, token <const> =
     start_cluster(certificates, host, "--tls-required")
-  local url <const> = nodes:url(leader)
-  local alone_us <const> = measure_honest("PUT, without forged messages", url, token)
-  local attack <const>, tasks <const> = { sent = 0 }, {}
-  for i = 1, MESSAGES_AT_ONCE do tasks[i] = task.spawn(forge_messages, attack, url, certificates.access.ca) end
-  local attacked_us <const> = measure_honest("PUT, with forged messages", url, token)
-  attack.is_over = true
-  for _, each in ipairs(tasks) do each:join() end
-  goals.note("refused messages", tostring(attack.sent))
-  goals.at_most("p99 of PUT, ratio with/without forged messages", attacked_us / alone_us, 2, "%.2fx")
+  compare_honest(nodes:url(leader), token, function()
+    return start_attack("forgery", nodes, leader, certificates.access.ca)
+  end)
   check_leader(nodes, leader, term)
 end
-
-local GREEDY_CONNECTIONS <const> = 5000
-local WAITING_ON_EACH <const> = 12
-local WAITING_READ <const> = "GET /kv/a?read=stale&min_index=999999999999 HTTP/1.1\r\nHost: kv\r\nX-Token: %s\r\n\r\n"
 
 local function overload()
   print "an honest client, while an attacker at a different address has too many requests in flight"
   local host <const> = cluster.own_host()
   local certificates <close> = make_certificates(host)
   local nodes <close>, leader <const>, term <const>, token <const> = start_cluster(certificates, host)
-  local url <const> = "http://" .. nodes.addresses[leader]
-  local alone_us <const> = measure_honest("PUT, without the attack", url, token)
   local other_token <const> = create_token(nodes:url(leader), certificates.access, "greedy")
-  local attack <const> = start_attack(nodes, leader, GREEDY_CONNECTIONS,
-    WAITING_READ:format(other_token):rep(WAITING_ON_EACH))
-  local attacked_us <const> = measure_honest("PUT, during the attack", url, token)
-  attack.is_over = true
-  goals.at_least("attacker's requests refused with 429", attack.refused, 1, "%d")
-  goals.at_most("p99 of PUT, ratio with/without the attack", attacked_us / alone_us, 2, "%.2fx")
+  compare_honest("http://" .. nodes.addresses[leader], token, function()
+    return start_attack("overload", nodes, leader, other_token)
+  end)
   check_leader(nodes, leader, term)
 end
 

@@ -51,12 +51,13 @@ end
 -- @param name the label
 -- @param rounds a list of the results of `run`
 function M.show(name, rounds)
-  local rates = {}
-  for i, results in ipairs(rounds) do rates[i] = ("%.0f"):format(results.rate) end
+  local rates, p99s = {}, {}
+  for i, results in ipairs(rounds) do rates[i], p99s[i] = ("%.0f"):format(results.rate), results.p99_us end
   goals.note(name, ("%.0f/s"):format(M.median(rounds, "rate")))
   goals.note("  p50, p99 and slowest request, medians", ("%d, %d, %d us"):format(M.median(rounds, "p50_us"),
     M.median(rounds, "p99_us"), M.median(rounds, "max_us")))
   goals.note("  requests per second in each round", table.concat(rates, " "))
+  goals.note("  p99 in each round", table.concat(p99s, " ") .. " us")
 end
 
 return M

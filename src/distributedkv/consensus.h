@@ -31,6 +31,7 @@ struct raft_wait {
   void (*done)(struct raft_wait *wait, enum status status, const struct apply_result *result);
 
   /* Only the Raft node uses these members. */
+  struct list due; /* link in struct deadlines (raft/deadlines.h) */
   bool is_write;
   uint64_t queue_number; /* queued write: its position in the queue */
   uint64_t term;         /* write in the log: term of its entry */

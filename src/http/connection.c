@@ -25,6 +25,7 @@ enum {
   KEEP_BYTES = 2048,       /* memory that each buffer of an idle connection keeps */
   SHORT_READ_BYTES = 4096, /* maximum size of one read while memory is short */
   SLOTS_DIVISOR = 512,     /* one connection can use 1/SLOTS_DIVISOR of the free request slots */
+  RETRY_AFTER_MS = 1000,   /* the time in HTTP_RETRY_AFTER */
   REFUSAL_TEXT_MAX = 128
 };
 
@@ -248,9 +249,17 @@ static void encode_response(const struct http_exchange *exchange, struct buffer 
   buffer_deinit(&lines);
 }
 
+/* Remembers that the token or address of a request got a 429; see http_connection_is_over_limit. */
+static void mark_over_limit(const struct http_exchange *exchange) {
+  if (exchange->requests == NULL) return;
+  exchange->requests->over_limit_until_ms[http_exchange_client(exchange)] =
+      exchange->connection->received_ms + RETRY_AFTER_MS;
+}
+
 static void report_response(const struct http_exchange *exchange, int status) {
   if (exchange->notes != NULL) exchange->notes->end(exchange->note, status);
   if (exchange->connection == NULL) return;
+  if (status == 429) mark_over_limit(exchange);
   const struct http_handler *handler = exchange->connection->handler;
   if (handler->answered == NULL) return;
   uint64_t duration_us = handler->clock_us(handler->context) - exchange->started_us;
@@ -933,6 +942,13 @@ bool http_connection_finished(const struct http_connection *connection) {
 
 bool http_connection_is_member(const struct http_connection *connection) {
   return connection->request_limits->is_member;
+}
+
+bool http_connection_is_over_limit(const struct http_connection *connection, uint64_t now_ms) {
+  const struct http_requests *requests = connection->limits->requests;
+  if (requests == NULL) return false;
+  return now_ms < requests->over_limit_until_ms[connection->client] ||
+         (connection->token != 0 && now_ms < requests->over_limit_until_ms[connection->token]);
 }
 
 void http_connection_set_encrypted(struct http_connection *connection, const char *member) {

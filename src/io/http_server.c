@@ -50,7 +50,8 @@ struct http_server {
   uint64_t served_us;          /* when serve_ready or serve last read the clock */
   uint32_t send_steps;         /* number of send-only steps since `served_us` */
   struct list arrived;         /* struct connection by `arrived`: readable connections that wait for a later turn */
-  struct io_hook read_arrived; /* hook that reads from `arrived`; deferred while that list is not empty */
+  struct list over_limit;      /* like `arrived`, for clients that got a 429; one is read per turn */
+  struct io_hook read_arrived; /* hook that reads from both lists; deferred while one of them is not empty */
   uint64_t reading_since_us;   /* when this turn began to read from clients; 0: not yet */
   size_t connections_count;
   size_t connections_max;
@@ -76,7 +77,7 @@ struct http_server {
 struct connection {
   struct list link;     /* link in server->connections; must be the first member */
   struct list ready;    /* link in a ready list; self-linked when not on any of these lists */
-  struct list arrived;  /* link in server->arrived; self-linked when not on this list */
+  struct list arrived;  /* link in server->arrived or server->over_limit; otherwise self-linked */
   struct list reserved; /* link in server->reserved if `refusal` is set; otherwise self-linked */
   uint64_t served_turn;
   uint64_t long_until_us;      /* time (clock_us) until which the connection is on READY_LONG */
@@ -95,10 +96,6 @@ struct connection {
 
 static struct connection *connection_of_ready(struct list *ready) {
   return CONTAINER_OF(ready, struct connection, ready);
-}
-
-static struct connection *connection_of_arrived(struct list *arrived) {
-  return CONTAINER_OF(arrived, struct connection, arrived);
 }
 
 static uint64_t clock_us(const struct http_server *server) {
@@ -148,8 +145,8 @@ static bool has_time_to_read(struct http_server *server, uint64_t shares) {
 }
 
 static void read_arrived_later(struct http_server *server) {
-  if (!list_empty(&server->arrived) && list_empty(&server->read_arrived.link))
-    io_defer(server->loop, &server->read_arrived);
+  bool any_waits = !list_empty(&server->arrived) || !list_empty(&server->over_limit);
+  if (any_waits && list_empty(&server->read_arrived.link)) io_defer(server->loop, &server->read_arrived);
 }
 
 /* Decides whether to read from a connection now or in a later turn. Connections of members are always read at once. A
@@ -161,20 +158,26 @@ static size_t on_readable(void *context) {
     connection->handshake_until_ms = io_loop_now_ms(server->loop) + server->limits->request_timeout_ms;
     scan_no_later_than(server, connection->handshake_until_ms);
   }
+  bool is_over_limit = http_connection_is_over_limit(connection->http, io_loop_now_ms(server->loop));
+  struct list *queue = is_over_limit ? &server->over_limit : &server->arrived;
   if (http_connection_is_member(connection->http) || (!connection->was_read && has_time_to_read(server, 2)) ||
-      (list_empty(&server->arrived) && has_time_to_read(server, 1)))
+      (!is_over_limit && list_empty(queue) && has_time_to_read(server, 1)))
     return http_connection_read_bytes(connection->http);
-  list_push_back(&server->arrived, &connection->arrived);
+  list_push_back(queue, &connection->arrived);
   read_arrived_later(server);
   return 0;
 }
 
+static void read_first(struct list *queue) {
+  const struct connection *connection = CONTAINER_OF(list_pop_front(queue), struct connection, arrived);
+  io_tcp_receive(connection->tcp, http_connection_read_bytes(connection->http));
+}
+
 static void read_arrived(struct io_hook *hook) {
   struct http_server *server = CONTAINER_OF(hook, struct http_server, read_arrived);
-  while (!list_empty(&server->arrived) && has_time_to_read(server, 1)) {
-    const struct connection *connection = connection_of_arrived(list_pop_front(&server->arrived));
-    io_tcp_receive(connection->tcp, http_connection_read_bytes(connection->http));
-  }
+  while (!list_empty(&server->arrived) && has_time_to_read(server, 1))
+    read_first(&server->arrived);
+  if (!list_empty(&server->over_limit)) read_first(&server->over_limit);
 }
 
 /* Responds to a client that cannot be served, and closes the connection. */
@@ -566,6 +569,7 @@ enum status http_server_open(struct io_loop *loop, const char *host, uint16_t po
   for (enum ready list = 0; list < READY_LISTS; list++)
     list_init(&server->ready[list]);
   list_init(&server->arrived);
+  list_init(&server->over_limit);
   list_init(&server->read_arrived.link);
   server->read_arrived.run = read_arrived;
   server->scan_timer = io_timer_create(loop, on_scan_due, server);

@@ -6,6 +6,7 @@
 #define KV_RAFT_CONTEXT_H
 
 #include "base/bytes.h"
+#include "raft/deadlines.h"
 #include "raft/node.h"
 #include "types/command.h"
 #include "types/limits.h"
@@ -24,9 +25,9 @@ enum {
   NODE_APPLY_BYTES_MAX = 1 << 20, /* maximum size of the entries that the applier copies from the log at once */
   /* Time limit per turn for applying entries, and separately for completing reads. */
   NODE_SLICE_US = 2000,
-  NODE_SWEEP_MS = 20,         /* interval between two searches for requests whose deadline has passed */
-  NODE_RETRY_MS_MIN = 1000,   /* the shortest wait before a failed snapshot is taken or received again */
-  NODE_RETRY_MS_MAX = 600000, /* the longest wait before a failed snapshot is taken or received again */
+  NODE_TIMEOUTS_PER_TURN = 64, /* maximum number of requests that end with a timeout in one turn */
+  NODE_RETRY_MS_MIN = 1000,    /* the shortest wait before a failed snapshot is taken or received again */
+  NODE_RETRY_MS_MAX = 600000,  /* the longest wait before a failed snapshot is taken or received again */
   /* Limits the average rate at which retries of a failed snapshot write to the disk. */
   NODE_RETRY_BYTES_PER_MS = 1024,
   /* Minimum free log space that a node needs to accept entries again after its disk was full. */
@@ -61,6 +62,7 @@ struct raft_context {
   bool has_work;                 /* there is work left, so the next turn must begin at once */
   atomic_bool stopping;          /* the node is stopping; worker threads read this flag, too */
   uint64_t slice_end_us;
+  struct deadlines deadlines; /* the deadlines of all waiting writes and reads */
   struct raft_node_metrics metrics;
 };
 
@@ -103,7 +105,5 @@ bool raft_context_slice_is_over(const struct raft_context *context);
 static inline struct raft_wait *raft_wait_of(struct list *link) {
   return (struct raft_wait *)(void *)link;
 }
-/* Moves the requests whose deadline has passed from `waits` to `late`. */
-void raft_waits_move_late(struct list *waits, uint64_t now_ms, struct list *late);
 
 #endif

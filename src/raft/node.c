@@ -42,13 +42,11 @@ struct raft_node {
   struct raft_output out;         /* the output of the last step */
   struct raft_output members_out; /* the output of the last RAFT_EVENT_MEMBERS */
   uint64_t core_deadline_ms;
-  uint64_t sync_wanted;   /* number of the newest sync that the core needs, if not requested yet; otherwise 0 */
-  uint64_t space_wanted;  /* free space that the node needs to accept entries again after the disk was full */
-  struct buffer terms;    /* uint64_t: terms of the entries in an incoming message */
-  struct buffer batch;    /* struct log_entry: the entries that are being appended */
-  struct list works_done; /* struct raft_work */
-  struct list late;       /* struct raft_wait: requests whose deadline has passed */
-  uint64_t sweep_ms;
+  uint64_t sync_wanted;    /* number of the newest sync that the core needs, if not requested yet; otherwise 0 */
+  uint64_t space_wanted;   /* free space that the node needs to accept entries again after the disk was full */
+  struct buffer terms;     /* uint64_t: terms of the entries in an incoming message */
+  struct buffer batch;     /* struct log_entry: the entries that are being appended */
+  struct list works_done;  /* struct raft_work */
   bool unsupported_logged; /* this node has logged that it does not understand a command from the leader */
   uint64_t last_leader;    /* the last known leader, for the metrics; RAFT_NONE: there was none yet */
   uint64_t leader_seen_ms; /* when this node last led or heard from a leader; at first, the time of its start */
@@ -135,17 +133,6 @@ void raft_context_begin_slice(struct raft_context *context) {
 
 bool raft_context_slice_is_over(const struct raft_context *context) {
   return raft_context_clock_us(context) >= context->slice_end_us;
-}
-
-void raft_waits_move_late(struct list *waits, uint64_t now_ms, struct list *late) {
-  struct list *next = waits->next;
-  while (next != waits) {
-    struct list *link = next;
-    next = next->next;
-    if (raft_wait_of(link)->deadline_ms > now_ms) continue;
-    list_remove(link);
-    list_push_back(late, link);
-  }
 }
 
 /* ---- steps of the core (raft/core/raft.h) ---- */
@@ -442,28 +429,19 @@ static void begin_sync(struct raft_node *node) {
   node->sync_wanted = 0;
 }
 
-static void end_late(struct raft_node *node, bool in_slice) {
-  raft_context_begin_slice(&node->context);
-  while (!list_empty(&node->late)) {
-    struct raft_wait *wait = raft_wait_of(node->late.next);
+/* Ends the requests whose deadline has passed. Thousands of deadlines can pass at the same time. Their errors are not
+ * urgent, so only a few of these requests end per turn. */
+static void check_deadlines(struct raft_node *node) {
+  struct raft_context *context = &node->context;
+  for (int i = 0; i < NODE_TIMEOUTS_PER_TURN; i++) {
+    struct raft_wait *wait = deadlines_first_late(&context->deadlines, context->now_ms);
+    if (wait == NULL) return;
     if (wait->is_write)
-      proposals_end(&node->proposals, wait, STATUS_TIMEOUT, NULL);
+      proposals_end_late(&node->proposals, wait);
     else
       reads_end(&node->reads, wait, STATUS_TIMEOUT);
-    if (in_slice && raft_context_slice_is_over(&node->context)) break;
   }
-  if (!list_empty(&node->late)) node->context.has_work = true;
-}
-
-/* Ends the requests whose deadline has passed. Thousands of deadlines can pass at the same time, so a time slice limits
- * how many requests end per turn. */
-static void check_deadlines(struct raft_node *node) {
-  if (node->context.now_ms >= node->sweep_ms) {
-    node->sweep_ms = node->context.now_ms + NODE_SWEEP_MS;
-    proposals_move_late(&node->proposals, &node->late);
-    reads_move_late(&node->reads, &node->late);
-  }
-  end_late(node, true);
+  context->has_work = true;
 }
 
 void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
@@ -520,7 +498,8 @@ uint64_t raft_node_deadline_ms(const struct raft_node *node) {
     if (lease_ms < deadline_ms) deadline_ms = lease_ms;
   }
   bool waiting = node->proposals.waiting > 0 || node->reads.waiting > 0;
-  return waiting && node->sweep_ms < deadline_ms ? node->sweep_ms : deadline_ms;
+  uint64_t tick_ms = deadlines_next_ms(&node->context.deadlines);
+  return waiting && tick_ms < deadline_ms ? tick_ms : deadline_ms;
 }
 
 /* ---- the interface for DistributedKV ---- */
@@ -544,6 +523,7 @@ static enum status node_wait_applied(struct consensus *base, struct raft_wait *w
 static void node_cancel(struct consensus *base, struct raft_wait *wait) {
   struct raft_node *node = node_of_base(base);
   list_remove(&wait->link);
+  list_remove(&wait->due);
   if (wait->is_write)
     node->proposals.waiting--;
   else
@@ -679,10 +659,9 @@ struct raft_node *raft_node_create(const struct raft_node_options *options, stru
   snapshot_receiver_init(&node->receiver, context, &node->outbox, &node->applier, &node->taker);
   prng_init(&node->prng, options->seed);
   node->space_wanted = NODE_SPACE_MIN;
-  node->sweep_ms = now_ms;
+  deadlines_init(&context->deadlines, now_ms);
   node->leader_seen_ms = now_ms;
   list_init(&node->works_done);
-  list_init(&node->late);
   start_core(node, now_ms);
   return node;
 }
@@ -703,7 +682,6 @@ void raft_node_stop_work(struct raft_node *node) {
 
 void raft_node_destroy(struct raft_node *node) {
   raft_node_stop_work(node);
-  end_late(node, false);
   member_request_deinit(&node->member_request);
   proposals_deinit(&node->proposals);
   reads_deinit(&node->reads);

@@ -13,6 +13,7 @@ void proposals_init(struct proposals *proposals, struct raft_context *context, s
 void proposals_end(struct proposals *proposals, struct raft_wait *wait, enum status status,
                    const struct apply_result *result) {
   list_remove(&wait->link);
+  list_remove(&wait->due);
   proposals->waiting--;
   wait->done(wait, status, result);
 }
@@ -84,6 +85,7 @@ enum status proposals_queue(struct proposals *proposals, struct bytes command, s
   wait->is_write = true;
   wait->queue_number = proposals->queued_first + proposals->queued_count++;
   list_push_back(&proposals->queued, &wait->link);
+  deadlines_add(&proposals->context->deadlines, wait);
   proposals->waiting++;
   proposals->context->metrics.proposals++;
   proposals->context->has_work = true;
@@ -137,6 +139,7 @@ void proposals_await(struct proposals *proposals, struct raft_wait *wait, uint64
   wait->index = index;
   wait->term = proposals->context->core.hard_state.term;
   list_push_back(&proposals->appended, &wait->link);
+  deadlines_add(&proposals->context->deadlines, wait);
 }
 
 void proposals_append(struct proposals *proposals) {
@@ -187,15 +190,10 @@ void proposals_measure_commits(struct proposals *proposals) {
   }
 }
 
-void proposals_move_late(struct proposals *proposals, struct list *late) {
-  const struct raft_context *context = proposals->context;
-  raft_waits_move_late(&proposals->appended, context->now_ms, late);
-  raft_waits_move_late(&proposals->orphans, context->now_ms, late);
-  struct list queued;
-  list_init(&queued);
-  raft_waits_move_late(&proposals->queued, context->now_ms, &queued);
-  bool full = context->storage->ops->full(context->storage);
-  end_all(proposals, &queued, full ? STATUS_DISK_FULL : STATUS_TIMEOUT);
+void proposals_end_late(struct proposals *proposals, struct raft_wait *wait) {
+  struct raft_storage *storage = proposals->context->storage;
+  bool waits_for_space = wait->index == 0 && storage->ops->full(storage);
+  proposals_end(proposals, wait, waits_for_space ? STATUS_DISK_FULL : STATUS_TIMEOUT, NULL);
 }
 
 /* Keeps `appended` and `orphans` sorted by index. */

@@ -58,8 +58,8 @@ void proposals_measure_commits(struct proposals *proposals);
 void proposals_applied(struct proposals *proposals, uint64_t index, uint64_t term, const struct apply_result *result);
 /* Ends the writes up to `index` with STATUS_TIMEOUT, because a snapshot has replaced their entries and results. */
 void proposals_skip(struct proposals *proposals, uint64_t index);
-/* Handles writes whose deadline has passed: ends them if they are still queued, and moves the others to `late`. */
-void proposals_move_late(struct proposals *proposals, struct list *late);
+/* Ends a write whose deadline has passed. */
+void proposals_end_late(struct proposals *proposals, struct raft_wait *wait);
 void proposals_end(struct proposals *proposals, struct raft_wait *wait, enum status status,
                    const struct apply_result *result);
 

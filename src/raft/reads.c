@@ -33,6 +33,7 @@ void reads_init(struct reads *reads, struct raft_context *context) {
 
 void reads_end(struct reads *reads, struct raft_wait *wait, enum status status) {
   list_remove(&wait->link);
+  list_remove(&wait->due);
   reads->waiting--;
   wait->done(wait, status, NULL);
 }
@@ -51,15 +52,6 @@ static void end_all(struct reads *reads, enum status status) {
 
 void reads_deinit(struct reads *reads) {
   end_all(reads, STATUS_CLOSED);
-}
-
-void reads_move_late(struct reads *reads, struct list *late) {
-  uint64_t now_ms = reads->context->now_ms;
-  raft_waits_move_late(&reads->unsent, now_ms, late);
-  raft_waits_move_late(&reads->sent, now_ms, late);
-  for (int bit = 0; bit <= INDEX_BITS; bit++)
-    raft_waits_move_late(&reads->applying[bit], now_ms, late);
-  raft_waits_move_late(&reads->ready, now_ms, late);
 }
 
 /* ---- waiting for an index to be applied ---- */
@@ -101,6 +93,7 @@ static enum status add(struct reads *reads, struct raft_wait *wait) {
     reads->context->metrics.reads_overloaded++;
     return STATUS_OVERLOADED;
   }
+  deadlines_add(&reads->context->deadlines, wait);
   reads->waiting++;
   reads->context->has_work = true;
   wait->is_write = false;

@@ -48,7 +48,6 @@ void reads_confirm(struct reads *reads);
 void reads_restart(struct reads *reads);
 /* Ends the reads whose read index is applied, as many as fit into a time slice. */
 void reads_finish(struct reads *reads);
-void reads_move_late(struct reads *reads, struct list *late);
 void reads_end(struct reads *reads, struct raft_wait *wait, enum status status);
 
 #endif
