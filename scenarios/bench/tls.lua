@@ -96,10 +96,10 @@ local function check_leader(nodes, leader, term)
 end
 
 -- Starts an attack of attacker.lua on the leader, and returns the process. A real attacker has its own machine. So this
--- one runs only on an idle processor; otherwise the benchmark would measure how the kernel shares the processors.
+-- one has the lowest priority; otherwise the benchmark would mostly measure how the kernel shares the processors.
 local function start_attack(name, nodes, leader, argument)
   local attacker <const> = peers.spawn {
-    "chrt", "--idle", "0", process.self(), "--script", "scenarios/bench/attacker.lua", name, nodes.addresses[leader],
+    "nice", "-n19", process.self(), "--script", "scenarios/bench/attacker.lua", name, nodes.addresses[leader],
     argument,
   }
   attacker:wait_line("attacking\n", TIMEOUT_MS)

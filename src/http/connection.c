@@ -112,6 +112,7 @@ struct http_connection {
   bool closing;                    /* no more requests are parsed; the pending ones are still answered */
   bool failed;                     /* the rest of a partly sent response cannot be produced */
   bool input_ended;                /* the client has sent its FIN */
+  bool was_denied;                 /* the last response was a 401 or 403 */
   bool entered;                    /* a call from the owner is in progress, so `ready` must not be called */
 
   enum awaited awaited;
@@ -249,17 +250,19 @@ static void encode_response(const struct http_exchange *exchange, struct buffer 
   buffer_deinit(&lines);
 }
 
-/* Remembers that the token or address of a request got a 429; see http_connection_is_over_limit. */
-static void mark_over_limit(const struct http_exchange *exchange) {
-  if (exchange->requests == NULL) return;
-  exchange->requests->over_limit_until_ms[http_exchange_client(exchange)] =
-      exchange->connection->received_ms + RETRY_AFTER_MS;
+/* Keeps what http_connection_is_throttled needs to know about a response. */
+static void note_refusal(const struct http_exchange *exchange, int status) {
+  struct http_connection *connection = exchange->connection;
+  connection->was_denied = status == 401 || status == 403;
+  /* If the 429 closes the connection, the client only has too many connections, and can go on using the others. */
+  if (status == 429 && !exchange->close && exchange->requests != NULL)
+    exchange->requests->throttled_until_ms[http_exchange_client(exchange)] = connection->received_ms + RETRY_AFTER_MS;
 }
 
 static void report_response(const struct http_exchange *exchange, int status) {
   if (exchange->notes != NULL) exchange->notes->end(exchange->note, status);
   if (exchange->connection == NULL) return;
-  if (status == 429) mark_over_limit(exchange);
+  note_refusal(exchange, status);
   const struct http_handler *handler = exchange->connection->handler;
   if (handler->answered == NULL) return;
   uint64_t duration_us = handler->clock_us(handler->context) - exchange->started_us;
@@ -944,11 +947,12 @@ bool http_connection_is_member(const struct http_connection *connection) {
   return connection->request_limits->is_member;
 }
 
-bool http_connection_is_over_limit(const struct http_connection *connection, uint64_t now_ms) {
+bool http_connection_is_throttled(const struct http_connection *connection, uint64_t now_ms) {
   const struct http_requests *requests = connection->limits->requests;
-  if (requests == NULL) return false;
-  return now_ms < requests->over_limit_until_ms[connection->client] ||
-         (connection->token != 0 && now_ms < requests->over_limit_until_ms[connection->token]);
+  if (connection->request_limits->is_member || connection->member[0] != '\0') return false;
+  if (connection->was_denied && connection->token == 0) return true;
+  return requests != NULL && (now_ms < requests->throttled_until_ms[connection->client] ||
+                              (connection->token != 0 && now_ms < requests->throttled_until_ms[connection->token]));
 }
 
 void http_connection_set_encrypted(struct http_connection *connection, const char *member) {

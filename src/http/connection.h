@@ -82,8 +82,8 @@ struct http_requests {
   uint32_t tokens[CLIENT_HASHES];  /* number of requests with each access token; see http_exchange_set_token */
   size_t connections;              /* number of open connections, not counting those reserved for members */
   size_t connections_max;
-  uint32_t token_connections[CLIENT_HASHES];   /* number of connections of each token; see http_exchange_bind_token */
-  uint64_t over_limit_until_ms[CLIENT_HASHES]; /* by http_exchange_client; see http_connection_is_over_limit */
+  uint32_t token_connections[CLIENT_HASHES];  /* number of connections of each token; see http_exchange_bind_token */
+  uint64_t throttled_until_ms[CLIENT_HASHES]; /* by http_exchange_client; see http_connection_is_throttled */
 };
 
 struct http_limits {
@@ -150,8 +150,11 @@ bool http_connection_failed(const struct http_connection *connection);
 bool http_connection_finished(const struct http_connection *connection);
 /* Returns whether the limits for cluster members (http_limits.is_member) applied to the last request. */
 bool http_connection_is_member(const struct http_connection *connection);
-/* Returns whether the address or the token of the connection got a 429, and its Retry-After has not passed yet. */
-bool http_connection_is_over_limit(const struct http_connection *connection, uint64_t now_ms);
+/* Returns whether the owner should give the connection little time, because its requests are being refused. This is
+ * never the case for a cluster member. For other clients, it is the case if one of these conditions holds:
+ *   - The address or the token of the connection got a 429, and the time in Retry-After has not passed.
+ *   - The last response was a 401 or 403, and no request on the connection had a valid token. */
+bool http_connection_is_throttled(const struct http_connection *connection, uint64_t now_ms);
 /* Returns the number of bytes that the connection holds in memory, without the body of the current request. */
 size_t http_connection_memory(const struct http_connection *connection);
 size_t http_connection_inflight(const struct http_connection *connection);

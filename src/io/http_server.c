@@ -6,6 +6,9 @@
  * Short requests should not wait for many long ones. So a connection that had a long step is on the list READY_LONG
  * for a while. The server alternates between this list and READY_SHORT.
  *
+ * The input of a throttled connection waits in `throttled`, whether it is still in the socket or already in the
+ * connection. A timer gives this list a small, fixed share of the time.
+ *
  * One timer serves the deadlines of all connections. Most deadlines are postponed before they pass, so the timer is
  * not rearmed for each change. When the timer fires, scan_deadlines checks all connections and arms the timer for the
  * next deadline. The scan runs at the end of a turn, after received bytes were read. So a pause of this process does
@@ -25,6 +28,7 @@ enum {
   DRAIN_TURNS = 4,
   SCAN_INTERVAL_MIN_MS = 50, /* the shortest time between two scans for expired deadlines */
   SHORT_SCAN_MS = 500,
+  THROTTLE_PAUSE_MS = 1,
   CANDIDATES = 64,      /* number of connections that are compared to find one to disconnect */
   OTHER_FILES = 256,    /* number of descriptors that the process needs in addition to client sockets */
   SEND_STEPS_MAX = 8,   /* number of send-only steps between two readings of the clock */
@@ -47,12 +51,13 @@ struct http_server {
   struct list ready[READY_LISTS]; /* struct connection by `ready`: to be served at the end of the turn */
   bool long_is_next;              /* whether READY_LONG is served before READY_SHORT if both have connections */
   uint64_t turn;
-  uint64_t served_us;          /* when serve_ready or serve last read the clock */
-  uint32_t send_steps;         /* number of send-only steps since `served_us` */
-  struct list arrived;         /* struct connection by `arrived`: readable connections that wait for a later turn */
-  struct list over_limit;      /* like `arrived`, for clients that got a 429; one is read per turn */
-  struct io_hook read_arrived; /* hook that reads from both lists; deferred while one of them is not empty */
-  uint64_t reading_since_us;   /* when this turn began to read from clients; 0: not yet */
+  uint64_t served_us;              /* when serve_ready or serve last read the clock */
+  uint32_t send_steps;             /* number of send-only steps since `served_us` */
+  struct list arrived;             /* struct connection by `arrived`: readable connections that wait for a later turn */
+  struct io_hook read_arrived;     /* hook that reads from `arrived`; deferred while that list is not empty */
+  struct list throttled;           /* struct connection by `arrived`: throttled connections with input that waits */
+  struct io_timer *throttle_timer; /* owned; armed while `throttled` is not empty */
+  uint64_t reading_since_us;       /* when this turn began to read from clients; 0: not yet */
   size_t connections_count;
   size_t connections_max;
   size_t member_connections;       /* number of additional connections that only cluster members can use */
@@ -77,10 +82,11 @@ struct http_server {
 struct connection {
   struct list link;     /* link in server->connections; must be the first member */
   struct list ready;    /* link in a ready list; self-linked when not on any of these lists */
-  struct list arrived;  /* link in server->arrived or server->over_limit; otherwise self-linked */
+  struct list arrived;  /* link in server->arrived or server->throttled; otherwise self-linked */
   struct list reserved; /* link in server->reserved if `refusal` is set; otherwise self-linked */
   uint64_t served_turn;
   uint64_t long_until_us;      /* time (clock_us) until which the connection is on READY_LONG */
+  bool is_throttled;           /* `arrived` is in server->throttled */
   bool was_read;               /* bytes of a request were read */
   int refusal;                 /* HTTP status from find_refusal; unless 0, only a member can use the connection */
   uint64_t handshake_until_ms; /* the deadline of a TLS handshake; UINT64_MAX: already checked, or no data yet */
@@ -145,8 +151,36 @@ static bool has_time_to_read(struct http_server *server, uint64_t shares) {
 }
 
 static void read_arrived_later(struct http_server *server) {
-  bool any_waits = !list_empty(&server->arrived) || !list_empty(&server->over_limit);
-  if (any_waits && list_empty(&server->read_arrived.link)) io_defer(server->loop, &server->read_arrived);
+  if (!list_empty(&server->arrived) && list_empty(&server->read_arrived.link))
+    io_defer(server->loop, &server->read_arrived);
+}
+
+/* If the connection is throttled, makes its input wait for serve_throttled, and returns true. */
+static bool throttle(struct connection *connection) {
+  struct http_server *server = connection->server;
+  if (!http_connection_is_throttled(connection->http, io_loop_now_ms(server->loop))) return false;
+  if (list_empty(&server->throttled)) io_timer_arm(server->throttle_timer, THROTTLE_PAUSE_MS);
+  if (connection->is_throttled) return true;
+  connection->is_throttled = true;
+  list_remove(&connection->arrived);
+  list_push_back(&server->throttled, &connection->arrived);
+  return true;
+}
+
+/* Continues throttled connections for HTTP_THROTTLED_US. A step of http_connection_resume runs only at the end of the
+ * turn, so its time is unknown here, and it counts as all of this time. */
+static void serve_throttled(void *context) {
+  struct http_server *server = context;
+  uint64_t until_us = clock_us(server) + HTTP_THROTTLED_US;
+  for (bool has_time = true; has_time && !list_empty(&server->throttled);) {
+    struct connection *connection = CONTAINER_OF(list_pop_front(&server->throttled), struct connection, arrived);
+    connection->is_throttled = false;
+    bool resumes = http_connection_wants_resume(connection->http);
+    if (resumes) mark_ready(connection);
+    io_tcp_receive(connection->tcp, http_connection_read_bytes(connection->http));
+    has_time = !resumes && clock_us(server) < until_us;
+  }
+  if (!list_empty(&server->throttled)) io_timer_arm(server->throttle_timer, THROTTLE_PAUSE_MS);
 }
 
 /* Decides whether to read from a connection now or in a later turn. Connections of members are always read at once. A
@@ -158,26 +192,21 @@ static size_t on_readable(void *context) {
     connection->handshake_until_ms = io_loop_now_ms(server->loop) + server->limits->request_timeout_ms;
     scan_no_later_than(server, connection->handshake_until_ms);
   }
-  bool is_over_limit = http_connection_is_over_limit(connection->http, io_loop_now_ms(server->loop));
-  struct list *queue = is_over_limit ? &server->over_limit : &server->arrived;
+  if (!list_empty(&connection->arrived) || (connection->was_read && throttle(connection))) return 0;
   if (http_connection_is_member(connection->http) || (!connection->was_read && has_time_to_read(server, 2)) ||
-      (!is_over_limit && list_empty(queue) && has_time_to_read(server, 1)))
+      (list_empty(&server->arrived) && has_time_to_read(server, 1)))
     return http_connection_read_bytes(connection->http);
-  list_push_back(queue, &connection->arrived);
+  list_push_back(&server->arrived, &connection->arrived);
   read_arrived_later(server);
   return 0;
 }
 
-static void read_first(struct list *queue) {
-  const struct connection *connection = CONTAINER_OF(list_pop_front(queue), struct connection, arrived);
-  io_tcp_receive(connection->tcp, http_connection_read_bytes(connection->http));
-}
-
 static void read_arrived(struct io_hook *hook) {
   struct http_server *server = CONTAINER_OF(hook, struct http_server, read_arrived);
-  while (!list_empty(&server->arrived) && has_time_to_read(server, 1))
-    read_first(&server->arrived);
-  if (!list_empty(&server->over_limit)) read_first(&server->over_limit);
+  while (!list_empty(&server->arrived) && has_time_to_read(server, 1)) {
+    struct connection *connection = CONTAINER_OF(list_pop_front(&server->arrived), struct connection, arrived);
+    io_tcp_receive(connection->tcp, http_connection_read_bytes(connection->http));
+  }
 }
 
 /* Responds to a client that cannot be served, and closes the connection. */
@@ -381,7 +410,7 @@ static void serve(struct connection *connection, uint64_t now) {
     connection_free(connection);
     return;
   }
-  if (http_connection_wants_resume(connection->http)) mark_ready(connection);
+  if (http_connection_wants_resume(connection->http) && !throttle(connection)) mark_ready(connection);
   io_tcp_read(connection->tcp, http_connection_wants_input(connection->http));
   scan_no_later_than(server, deadline_of(connection));
 }
@@ -569,9 +598,10 @@ enum status http_server_open(struct io_loop *loop, const char *host, uint16_t po
   for (enum ready list = 0; list < READY_LISTS; list++)
     list_init(&server->ready[list]);
   list_init(&server->arrived);
-  list_init(&server->over_limit);
+  list_init(&server->throttled);
   list_init(&server->read_arrived.link);
   server->read_arrived.run = read_arrived;
+  server->throttle_timer = io_timer_create(loop, serve_throttled, server);
   server->scan_timer = io_timer_create(loop, on_scan_due, server);
   server->end_of_turn.run = end_of_turn;
   server->end_of_turn.name = "responses";
@@ -629,5 +659,6 @@ void http_server_close(struct http_server *server) {
   if (server->listener != NULL) io_listener_close(server->listener);
   if (server->drain_timer != NULL) io_timer_destroy(server->drain_timer);
   io_timer_destroy(server->scan_timer);
+  io_timer_destroy(server->throttle_timer);
   free(server);
 }

@@ -3,7 +3,8 @@
  *
  * Time: in one turn of the loop, the server spends up to about HTTP_TURN_US on reading from clients, and as much again
  * on building and sending responses. Connections that were not served come first in the next turn. Cluster members are
- * always served.
+ * always served. All throttled connections (http_connection_is_throttled) together get about HTTP_THROTTLED_US per
+ * millisecond, so a flood of refused requests hardly delays other clients.
  *
  * Memory: the server disconnects a client in these cases:
  *   - The client reads nothing of its response until the idle timeout expires.
@@ -23,7 +24,8 @@ enum {
   /* The number of connections that are reserved for members. Each of the other members can have three connections, one
    * per lane (raft/core/message.h), and three broken connections that are not closed yet. */
   HTTP_MEMBER_CONNECTIONS = 96,
-  HTTP_TURN_US = 3000
+  HTTP_TURN_US = 3000,
+  HTTP_THROTTLED_US = 100
 };
 
 /* Starts a server that listens on `host` and `port`. Keeps `handler` and `limits`. The caller owns *out. Returns the
