@@ -48,7 +48,7 @@ kv.scenario("a watcher gets each change once, even if leaders fail", { nodes = 3
 
   local load <const> = c:load {
     clients = 4, keys = KEYS, watchers = 1,
-    mix = { put = 3, delete = 1, mput = 1, txn = 2, update = 2, expire = 1, delete_prefix = 1, lease = 2 },
+    mix = { put = 3, delete = 1, mput = 1, txn = 2, update = 2, expire = 1, delete_prefix = 1, lease = 2, lock = 1 },
   }
   for _ = 1, KILLS do
     kv.sleep "700ms"

@@ -59,10 +59,12 @@ function attacks.half_hello()
   send_on_many(1000, "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03")
 end
 
--- 5,000 connections each send 12 reads that wait for an index far in the future.
+-- 5,000 connections each send 12 reads that wait for an index far in the future. The attack begins when the node
+-- refuses requests; until then, this client is within its limits.
 function attacks.overload(token)
   local read <const> = "GET /kv/a?read=stale&min_index=999999999999 HTTP/1.1\r\nHost: kv\r\nX-Token: %s\r\n\r\n"
   send_on_many(5000, read:format(token):rep(12))
+  assert(task.wait_until(function() return refused >= 5000 end, TIMEOUT_MS), "the node refuses no requests")
 end
 
 -- Four clients without a certificate send Raft messages. Each refusal closes the connection, so each message needs a

@@ -6,6 +6,7 @@ local goals = require "scenarios.bench.goals"
 local task = require "kvserver.task"
 local wrk = require "scenarios.bench.wrk"
 
+local ROUNDS <const> = 5
 local EXPIRING <const> = 100000
 -- Time until the keys expire. It must be long enough to write the keys and then to measure PUTs.
 local EXPIRE_IN_MS <const> = 20000
@@ -16,6 +17,8 @@ local function load(url)
   return wrk.run(url, { method = "PUT", connections = 64, seconds = 5, keys = 10000 })
 end
 
+-- Runs one round on a new cluster. Returns the results of wrk without and with expiry, the time from the deadline to
+-- the last deletion, and the longest delay that /status has reported.
 local function expire_together()
   local nodes <close> = cluster.start { options = { "--memory", "--log-level", "error" } }
   local leader <const> = nodes:wait_leader()
@@ -37,12 +40,18 @@ local function expire_together()
   end)
   local during <const> = load(url)
   assert(task.wait_until(function() return gone_ms end, READY_MS), "some keys did not expire in time")
-  wrk.show("PUT, while no key expires", { before })
-  wrk.show(("PUT, while %d keys expire in one second"):format(EXPIRING), { during })
-  goals.at_most("p99 of PUT, ratio with/without expiry", during.p99_us / before.p99_us, 2, "%.2fx")
-  goals.at_most("time from the deadline to the last deletion", gone_ms, LATE_MS, "%.0f ms")
-  goals.note("longest delay of an expiry, from /status", ("%.0f ms"):format(late_ms))
+  return before, during, gone_ms, late_ms
 end
 
-expire_together()
+local without <const>, with <const>, last_ms, latest_ms = {}, {}, 0, 0
+for round = 1, ROUNDS do
+  local gone_ms, late_ms
+  without[round], with[round], gone_ms, late_ms = expire_together()
+  last_ms, latest_ms = math.max(last_ms, gone_ms), math.max(latest_ms, late_ms)
+end
+wrk.show("PUT, while no key expires", without)
+wrk.show(("PUT, while %d keys expire in one second"):format(EXPIRING), with)
+goals.at_most("p99 of PUT, ratio with/without expiry", wrk.ratio(with, without, "p99_us"), 2, "%.2fx")
+goals.at_most("time from the deadline to the last deletion", last_ms, LATE_MS, "%.0f ms")
+goals.note("longest delay of an expiry, from /status", ("%.0f ms"):format(latest_ms))
 os.exit(goals.all_met())

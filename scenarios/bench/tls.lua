@@ -12,7 +12,7 @@ local tls = require "kvserver.tls"
 local uv = require "luv"
 local wrk = require "scenarios.bench.wrk"
 
-local ROUNDS <const> = 3
+local ROUNDS <const> = 5
 local THROUGHPUT_SECONDS <const> = 8 -- duration of a round; long enough to make the initial handshakes negligible
 local KEYS <const> = 100000
 local TIMEOUT_MS <const> = 30000
@@ -57,9 +57,8 @@ local function compare(method, open, protected, token)
   wrk.show(method .. ", without tokens", plain)
   wrk.show(method .. ", with a token", authorised)
   wrk.show(method .. ", with a token, over TLS", encrypted)
-  local rate <const> = wrk.median(plain, "rate")
-  goals.at_least(method .. " with a token", wrk.median(authorised, "rate") / rate, 0.95, "%.2fx")
-  goals.at_least(method .. " with a token, over TLS", wrk.median(encrypted, "rate") / rate, 0.7, "%.2fx")
+  goals.at_least(method .. " with a token", wrk.ratio(authorised, plain, "rate"), 0.95, "%.2fx")
+  goals.at_least(method .. " with a token, over TLS", wrk.ratio(encrypted, plain, "rate"), 0.7, "%.2fx")
 end
 
 local function throughput()
@@ -160,8 +159,7 @@ local function compare_honest(url, token, start)
   wrk.show("PUT, without the attack", alone)
   wrk.show("PUT, during the attack", attacked)
   goals.at_least("refused requests of the attacker", refused, 1, "%d")
-  goals.at_most("p99 of PUT, ratio with/without the attack",
-    wrk.median(attacked, "p99_us") / wrk.median(alone, "p99_us"), 2, "%.2fx")
+  goals.at_most("p99 of PUT, ratio with/without the attack", wrk.ratio(attacked, alone, "p99_us"), 2, "%.2fx")
 end
 
 local function forgery()

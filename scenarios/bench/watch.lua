@@ -8,6 +8,7 @@ local task = require "kvserver.task"
 local uv = require "luv"
 local wrk = require "scenarios.bench.wrk"
 
+local ROUNDS <const> = 5
 local WATCHED <const> = 1000
 local CLIENTS_PER_KEY <const> = 10 -- number of watchers of each key; the last watcher never reads
 local KEYS <const> = 100 * WATCHED
@@ -143,17 +144,24 @@ local client <close> = nodes:client(leader)
 fill.run(nodes.addresses[leader], KEYS)
 local times <const> = delays_at_follower(nodes, leader)
 load(url) -- warm-up: the first run is slower
-local before <const>, before_mb <const> = load(url), resident_mb(nodes.addresses[leader])
-local started <const> = client:status().last_applied
-local watchers <const> = watch_all(nodes.addresses[leader])
-watchers.started = started
-local during <const>, during_mb <const> = load(url), resident_mb(nodes.addresses[leader])
-wrk.show("PUT, without watchers", { before })
-wrk.show(("PUT, with %d watchers"):format(#watchers), { during })
-goals.at_least("PUT rate, ratio with/without watchers", during.rate / before.rate, 0.8, "%.2fx")
-goals.at_most("watchers with lost, duplicate or reordered changes", count_wrong(client, watchers), 0, "%d")
-goals.at_most("additional memory of the leader", during_mb - before_mb, MEMORY_MB, "%.0f MB")
+local without <const>, with <const>, wrong, added_mb = {}, {}, 0, 0
+for round = 1, ROUNDS do
+  without[round] = load(url)
+  local before_mb <const>, started <const> = resident_mb(nodes.addresses[leader]), client:status().last_applied
+  local watchers <const> = watch_all(nodes.addresses[leader])
+  watchers.started = started
+  with[round] = load(url)
+  added_mb = math.max(added_mb, resident_mb(nodes.addresses[leader]) - before_mb)
+  wrong = wrong + count_wrong(client, watchers)
+  for _, watcher in ipairs(watchers) do watcher.socket:close() end
+  task.sleep(1000)
+  assert(client:status().watchers == 0, "the leader still has watchers")
+end
+wrk.show("PUT, without watchers", without)
+wrk.show(("PUT, with %d watchers"):format(WATCHED * CLIENTS_PER_KEY), with)
+goals.at_least("PUT rate, ratio with/without watchers", wrk.ratio(with, without, "rate"), 0.8, "%.2fx")
+goals.at_most("watchers with lost, duplicate or reordered changes", wrong, 0, "%d")
+goals.at_most("additional memory of the leader", added_mb, MEMORY_MB, "%.0f MB")
 goals.at_most("delay of a change at a follower, median", goals.median(times), HEARTBEAT_MS, "%.1f ms")
 goals.at_most("delay of a change at a follower, maximum", times[#times], 2 * HEARTBEAT_MS, "%.1f ms")
-for _, watcher in ipairs(watchers) do watcher.socket:close() end
 os.exit(goals.all_met())

@@ -47,6 +47,18 @@ function M.median(rounds, name)
   return goals.median(numbers)
 end
 
+--- Compares two setups that were measured in turn. Each round is compared with its neighbour, because the speed of a
+-- shared machine changes from minute to minute.
+-- @param rounds a list of the results of `run`
+-- @param baseline a list of the same length, for the setup to compare with
+-- @param name the name of a result field, such as "rate"
+-- @return the median of the ratios of the rounds
+function M.ratio(rounds, baseline, name)
+  local ratios = {}
+  for i, results in ipairs(rounds) do ratios[i] = results[name] / baseline[i][name] end
+  return goals.median(ratios)
+end
+
 --- Prints the results of several rounds.
 -- @param name the label
 -- @param rounds a list of the results of `run`

@@ -102,6 +102,68 @@ describe("a turn of the HTTP server", function()
   end)
 end)
 
+describe("the HTTP server, while it refuses requests,", function()
+  local TURNS_MAX <const> = 10000000 -- throttled connections wait for a real timer
+
+  -- Runs turns until the server has handled `count` requests. Returns one list of paths for each turn with work.
+  local function busy_turns(server, count)
+    local list <const> = {}
+    for _ = 1, TURNS_MAX do
+      local paths <const> = turns(server, 1)[1]
+      if #paths > 0 then list[#list + 1] = paths end
+      count = count - #paths
+      if count <= 0 then return list end
+    end
+    error(count .. " requests were not handled")
+  end
+
+  -- Sends a request over each of three refused connections, and then over `other`. Returns the result of busy_turns.
+  local function compete(server, refused, other)
+    server:turn() -- clears old events in epoll, which would change the order
+    for i = 1, 3 do refused[i]:send(get("/" .. i .. "?us=100")) end
+    other:send(get "/other?us=100")
+    return busy_turns(server, 4)
+  end
+
+  local function assert_throttled(list)
+    assert.equal("/other", list[1][1])
+    assert.same({ { "/2" }, { "/3" } }, { list[#list - 1], list[#list] })
+  end
+
+  for _, status in ipairs { 401, 403 } do
+    it(("serves other connections first, and only one connection per turn that got a %d"):format(status), function()
+      local server <close> = native_server.open()
+      local refused <const>, other <const> = clients(server, 3, "/?status=" .. status), clients(server, 1)[1]
+      assert_throttled(compete(server, refused, other))
+      assert.same({ { "/1", "/2", "/3", "/other" } }, compete(server, refused, other)) -- after a 200 on each
+    end)
+  end
+
+  it("throttles all connections of an address that got a 429, but no other address", function()
+    local server <close> = native_server.open()
+    local other <const>, refused <const> = server:connect(2), clients(server, 4)
+    other:send(get "/known")
+    refused[4]:send(get "/?status=429")
+    busy_turns(server, 2)
+    assert_throttled(compete(server, refused, other))
+  end)
+
+  it("answers all pipelined requests of throttled connections, but only a few per turn", function()
+    local server <close> = native_server.open()
+    local refused <const> = clients(server, 8, "/?status=401")
+    for _, each in ipairs(refused) do each:send(get("/a?status=401&us=2"):rep(500)) end
+    for _, paths in ipairs(busy_turns(server, 8 * 500)) do assert.is_true(#paths <= 128, #paths .. " in one turn") end
+    for _, each in ipairs(refused) do assert.equal(500, select(2, each:receive():gsub("HTTP/1.1 401 ", ""))) end
+  end)
+
+  it("never throttles a cluster member", function()
+    local server <close> = native_server.open()
+    local members <const> = clients(server, 3, "/raft/vote?status=403")
+    for i = 1, 3 do members[i]:send(get("/raft/" .. i .. "?us=100")) end
+    assert.same({ { "/raft/1", "/raft/2", "/raft/3" } }, turns(server, 1))
+  end)
+end)
+
 describe("the connections of the HTTP server", function()
   local function is_served(server, client)
     client:receive()

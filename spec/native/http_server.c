@@ -7,6 +7,7 @@
  *   client:send("GET /a?us=1000 HTTP/1.1\r\n...")   handling this request takes 1000 us of the server's clock
  *   client:send("GET /b?us=50&pieces=9 ...")        the response has 9 pieces, and each takes 50 us. send returns false
  *                                                   if the connection is closed
+ *   client:send("GET /c?status=401 ...")            the response has this status
  *   server:turn()                                   runs one turn that does not block
  *   server:take() -> {path, ...}                    one path for each request that was handled and each piece that was
  *                                                   created since the last call, in order
@@ -40,6 +41,7 @@ struct probe {
   struct http_handler handler;
   struct http_limits limits;
   struct http_limits member_limits;
+  struct http_requests requests;
   uint64_t now_us;
   struct buffer trace; /* the paths of the handled requests, each followed by a line feed */
 };
@@ -115,7 +117,8 @@ static void handle(void *context, const struct http_message *request, struct htt
   uint64_t pieces = number_of(request, "pieces");
   if (pieces == 0) {
     work(probe, request->path, us);
-    http_exchange_reply(exchange, 200, "text/plain", (struct bytes){0}, request->path);
+    int status = (int)number_of(request, "status");
+    http_exchange_reply(exchange, status != 0 ? status : 200, "text/plain", (struct bytes){0}, request->path);
     return;
   }
   struct streamed *streamed = xcalloc(1, sizeof *streamed);
@@ -226,6 +229,7 @@ static int open_server(lua_State *L) {
                           .now_us = 1};
   probe->member_limits = probe->limits;
   probe->member_limits.is_member = true;
+  probe->limits.requests = &probe->requests;
   probe->loop = io_loop_create();
   luaL_setmetatable(L, server_type);
   struct error err;

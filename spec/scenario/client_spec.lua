@@ -327,6 +327,23 @@ describe("conditional writes, transactions and keys that expire", function()
 end)
 
 describe("the load of a scenario", function()
+  it("can include locks, which appear in the history as conditional writes", function()
+    in_cluster(function(c)
+      local load <const> = c:load { mix = { get = 1, lock = 1 }, keys = 2, watchers = 1 }
+      kv.sleep "5s"
+      load:stop()
+      local acquired, refused = 0, 0
+      for _, op in ipairs(c.history) do
+        if op.condition and op.outcome == "ok" then
+          if op.saw then acquired = acquired + 1 else refused = refused + 1 end
+        end
+      end
+      assert.is_true(acquired > 10 and refused > 10)
+      check.linearizable(c.history)
+      check.watches(c.history)
+    end)
+  end)
+
   it("can include conditional writes, transactions and keys that expire", function()
     in_cluster(function(c)
       local load <const> = c:load { mix = { get = 1, update = 1, txn = 1, expire = 1 }, keys = 4 }

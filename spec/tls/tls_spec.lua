@@ -50,6 +50,54 @@ local function members_with_tls(pki, more)
   return own
 end
 
+local FLOOD <const> = 200
+local TIMEOUT_MS <const> = 60000
+
+-- Opens FLOOD connections from 127.0.0.2, and then begins a handshake on each of them. Returns a `<close>` value whose
+-- field `answered` counts the connections on which the node has answered.
+local function flood_with_handshakes(node, pki)
+  local hello <const> = tls_client.start(tls.trust { ca = pki:path "ca.pem" }, "127.0.0.1"):output()
+  local flood <const>, connected = { answered = 0 }, 0
+  for i = 1, FLOOD do
+    local socket <const> = uv.new_tcp()
+    flood[i] = socket
+    assert(socket:bind("127.0.0.2", 0))
+    socket:connect("127.0.0.1", node:port(), function()
+      connected = connected + 1
+      socket:read_start(function()
+        flood.answered = flood.answered + 1
+        socket:read_stop()
+      end)
+    end)
+  end
+  assert(task.wait_until(function() return connected == FLOOD end, TIMEOUT_MS))
+  for _, socket in ipairs(flood) do socket:write(hello) end
+  assert(task.wait_until(function() return flood.answered > 0 end, TIMEOUT_MS))
+  return setmetatable(flood, { __close = function()
+    for _, socket in ipairs(flood) do socket:close() end
+  end })
+end
+
+-- The node runs in this process, and completes at most four steps of handshakes per turn of the loop. So the counts do
+-- not depend on the speed of the machine.
+describe("a node that one address floods with handshakes", function()
+  it("completes the handshake of another address before most of the flood", function()
+    local pki <close> = certificates.new { "n1" }
+    local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0" })))
+    local flood <close> = flood_with_handshakes(node, pki)
+    local c <close> = connect(node, pki)
+    assert.equal(200, assert(c:http("GET", "/livez", { timeout_ms = TIMEOUT_MS })).status)
+    assert.is_true(flood.answered < FLOOD * 3 // 4, flood.answered .. " handshakes of the flood came first")
+  end)
+
+  it("closes connections whose handshake has waited for longer than the request timeout, and goes on", function()
+    local pki <close> = certificates.new { "n1" }
+    local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0", request_timeout_ms = 20 })))
+    local flood <close> = flood_with_handshakes(node, pki)
+    assert.is_truthy(task.wait_until(function() return flood.answered == FLOOD end, TIMEOUT_MS))
+  end)
+end)
+
 describe("a node with a certificate", function()
   it("serves https and http on the same port", function()
     local pki <close> = certificates.new { "n1" }

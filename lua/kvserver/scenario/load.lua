@@ -10,12 +10,14 @@ Load.__index = Load
 
 local MIX <const> = { put = 5, get = 3, cas = 2 }
 local KINDS <const> = {
-  "put", "get", "cas", "delete", "mput", "mget", "update", "txn", "expire", "delete_prefix", "lease",
+  "put", "get", "cas", "delete", "mput", "mget", "update", "txn", "expire", "delete_prefix", "lease", "lock",
 }
 local THINK <const> = "10ms"
 local MULTI_KEYS <const> = 3
 local ASYNC <const> = { mode = "async" }
 local TTL_MS_MIN <const>, TTL_MS_MAX <const> = 500, 2000 -- range of the ttl_ms of keys that expire
+local LOCK <const> = { ttl = "1s", wait = "100ms" }
+local LOCK_MS_MAX <const> = 500 -- the longest time for which a client holds a lock; long enough for a renewal
 
 local function draw_kind(random, mix)
   local sum = 0
@@ -158,6 +160,14 @@ function act.lease(self)
   if choice == 1 or result.err_code == "lease_not_found" then self.lease = nil end
 end
 
+-- Acquires a lock whose name is one of the keys, and holds it for a moment. The other operations ignore the lock.
+function act.lock(self)
+  local lock <const> = self.client:lock(self:key(), LOCK)
+  if not lock then return end
+  self.client.world:sleep(self.random(LOCK_MS_MAX))
+  lock:release()
+end
+
 -- Records the changes of the load's keys in the history. If the cluster no longer has the next changes, begins a new
 -- watch.
 local function watch(load)
@@ -187,8 +197,8 @@ end
 -- @tparam integer options.clients the number of clients
 -- @tparam integer options.keys the number of keys
 -- @tparam table options.mix the relative frequency of put, get, cas, delete, mput, mget, update (a put with if_match),
--- txn, expire (a put with ttl_ms), delete_prefix and lease (grants, renews or releases a lease, or puts a key with the
--- lease)
+-- txn, expire (a put with ttl_ms), delete_prefix, lease (grants, renews or releases a lease, or puts a key with the
+-- lease) and lock (acquires a lock, and releases it)
 -- @tparam integer options.watchers the number of additional clients that watch the keys, for check.watches
 -- @tparam number options.async the fraction of put, cas, delete and mput operations that are asynchronous, from 0 to 1
 -- @tparam string options.think the average pause of a client after an operation

@@ -58,22 +58,33 @@ describe("a node", function()
     end
   end)
 
-  it("ends expired waits over several turns if one turn is too short for all of them", function()
-    local slow <close> = nodes.new(1, { work_us = 1000 })
-    slow:elect(1)
-    local waits = {}
-    local deadline <const> = slow.clock[1] + 40
-    for i = 1, 5 do waits[i] = slow[1]:wait_applied(99, deadline) end
-    local function ended()
-      local count = 0
-      for i = 1, 5 do count = count + (slow[1]:outcome(waits[i]) and 1 or 0) end
-      return count
+  it("ends each wait at its own deadline, however far in the future the deadline is", function()
+    local start <const>, waits = n.clock[1], {}
+    local timeouts <const> = { 40, 5100, 5160, 10280, 60000 } -- the timing wheel has a rotation of 5,120 ms
+    for i = #timeouts, 1, -1 do waits[i] = n[1]:wait_applied(99, start + timeouts[i]) end
+    for i, timeout in ipairs(timeouts) do
+      n[1]:turn(start + timeout - 1)
+      assert.is_nil(n[1]:outcome(waits[i]))
+      n[1]:turn(start + timeout + 19)
+      assert.equal("timeout", (n[1]:outcome(waits[i])))
     end
-    slow[1]:turn(deadline - 1)
-    assert.equal(0, ended())
-    for _, expected in ipairs { 2, 4, 5 } do
-      slow[1]:turn(deadline + 20)
-      assert.equal(expected, ended())
+  end)
+
+  it("ends a wait whose deadline has passed before the wait began", function()
+    n[1]:turn(n.clock[1] + 100)
+    local wait <const> = n[1]:wait_applied(99, 1)
+    n[1]:turn(n.clock[1] + 120)
+    assert.equal("timeout", (n[1]:outcome(wait)))
+  end)
+
+  it("ends at most 64 expired waits per turn", function()
+    local waits, deadline <const> = {}, n.clock[1] + 40
+    for i = 1, 150 do waits[i] = n[1]:wait_applied(99, deadline) end
+    for _, expected in ipairs { 64, 128, 150 } do
+      n[1]:turn(deadline + 20)
+      local ended = 0
+      for _, wait in ipairs(waits) do ended = ended + (n[1]:outcome(wait) and 1 or 0) end
+      assert.equal(expected, ended)
     end
   end)
 
