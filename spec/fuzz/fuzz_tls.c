@@ -59,6 +59,10 @@ static void feed(struct tls_session *session, struct bytes in, uint32_t *random,
     memcpy(copy, in.data + at, len);
     struct bytes piece = bytes_make(copy, len);
     uint8_t out[100];
+    if (tls_state(session) == TLS_HANDSHAKE && draw(random, 4) != 0) { /* as on the handshake thread */
+      size_t consumed = tls_handshake(session, piece);
+      piece = bytes_make(copy + consumed, len - consumed);
+    }
     for (size_t got; (got = tls_read(session, &piece, out, sizeof out)) > 0;)
       buffer_append(plain, out, got);
     CHECK(piece.len == 0 || tls_state(session) == TLS_ENDED || tls_state(session) == TLS_FAILED);
