@@ -1187,7 +1187,7 @@ return {
     name = "condition-ignored", seen = "this project",
     bug = "a write with a condition overwrites a newer version",
     expect = { "linearizability" },
-    edits = { { "src/kvsm/kvsm.c", "    return versions.modified == condition.index;",
+    edits = { { "src/kvsm/kvsm_apply.c", "    return versions.modified == condition.index;",
       "    return versions.modified >= condition.index;" } },
   },
   {
@@ -1197,7 +1197,7 @@ return {
     expect = {
       "changes nothing if a condition is false and there is no `else`; the result names the first false condition",
     },
-    edits = { { "src/kvsm/kvsm.c", "i < PART_ITEMS && !parts->has_failed && txn_next_item",
+    edits = { { "src/kvsm/kvsm_apply.c", "i < PART_ITEMS && !parts->has_failed && txn_next_item",
       "i < PART_ITEMS && txn_next_item" } },
   },
   {
@@ -1205,7 +1205,7 @@ return {
     bug = "a transaction returns a wrong version of a key, so later conditions with this version are false",
     spec = "spec/sim/txn_spec.lua",
     expect = { "have the same results as a replay of the log, and later writes have higher indices" },
-    edits = { { "src/kvsm/kvsm.c", "    if (item.op == TXN_PUT) put_key(sm->state, index, item.key",
+    edits = { { "src/kvsm/kvsm_apply.c", "    if (item.op == TXN_PUT) put_key(sm->state, index, item.key",
       "    if (item.op == TXN_PUT) put_key(sm->state, index - 1, item.key" } },
   },
   {
@@ -1213,7 +1213,7 @@ return {
     bug = "a repeated write fails because its first attempt has changed the key",
     spec = "spec/kvsm/kvsm_spec.lua",
     expect = { "has the same result for a retry, even if the key has changed since" },
-    edits = { { "src/kvsm/kvsm.c", "    if (has_used_seq(&record, command->seq)) {",
+    edits = { { "src/kvsm/kvsm_apply.c", "    if (has_used_seq(&record, command->seq)) {",
       "    if (has_used_seq(&record, command->seq) && command->condition.type == CONDITION_NONE) {" } },
   },
   {
@@ -1254,7 +1254,7 @@ return {
     name = "unreported-expiry", seen = "etcd#18089",
     bug = "clients that watch a key are not told that it has expired",
     expect = { "watch" },
-    edits = { { "src/kvsm/kvsm.c",
+    edits = { { "src/kvsm/kvsm_apply.c",
       "  if (state->history != NULL) history_add(state->history, &(struct change){.kind = kind",
       "  if (state->history != NULL && kind == CHANGE_DELETE)\n" ..
         "    history_add(state->history, &(struct change){.kind = kind" } },
@@ -1263,7 +1263,7 @@ return {
     name = "reason-by-node", seen = "nats.py#966",
     bug = "some nodes tell watchers that a key has expired, and others that it was deleted",
     expect = { "watch" },
-    edits = { { "src/kvsm/kvsm.c", "CHECK(end_lease_part(sm, id, CHANGE_EXPIRE));",
+    edits = { { "src/kvsm/kvsm_apply.c", "CHECK(end_lease_part(sm, id, CHANGE_EXPIRE));",
       "CHECK(end_lease_part(sm, id, sm->leases_ended % 8 == 0 ? CHANGE_DELETE : CHANGE_EXPIRE));" } },
   },
   {
@@ -1284,7 +1284,7 @@ return {
     bug = "a lease ends before its TTL has passed",
     spec = "spec/kvsm/leases_spec.lua",
     expect = { "ends only after its TTL, and then deletes its keys" },
-    edits = { { "src/kvsm/kvsm.c", "deadline_ms >= leases->time_ms)", "deadline_ms >= leases->time_ms + 100)" } },
+    edits = { { "src/kvsm/kvsm_apply.c", "deadline_ms >= leases->time_ms)", "deadline_ms >= leases->time_ms + 100)" } },
   },
   -- ---- watchers ----
   {

@@ -25,7 +25,7 @@ local function scenario(check, bug, file, world, edits, expect, only)
   }
 end
 
-local KVSM <const> = "src/kvsm/kvsm.c"
+local KVSM <const> = "src/kvsm/kvsm_apply.c"
 local NO_DEDUPE <const> = {
   { KVSM, "if (has_used_seq(&record, command->seq))", "if (record.last_seq > command->seq)" },
 }

@@ -1,5 +1,5 @@
 /* The data of the state machine: the tables of keys and clients, the leases, the members, the access tokens, the
- * command level, the digest of all these, and the last applied index. Only kvsm.c and kvsm_snapshot.c use this header.
+ * command level, the digest of all these, and the last applied index. Only the files in src/kvsm/ use this header.
  * The functions below take no lock. The state machine calls them with its mutex held. A restore needs no lock, because
  * nothing else uses the state that it builds.
  *
@@ -106,6 +106,17 @@ void kvsm_state_set_members(struct kvsm_state *state, uint64_t index, const stru
 void kvsm_state_set_level(struct kvsm_state *state, uint32_t level);
 void kvsm_state_set_tokens(struct kvsm_state *state, uint64_t index, struct bytes list);
 struct hash128 kvsm_state_digest(const struct kvsm_state *state);
+void kvsm_state_stats(const struct kvsm_state *state, struct kvsm_stats *out);
+/* Frees up to `steps_max` allocations that are no longer needed. If the state is retired and has no snapshots, this
+ * includes all its entries. Returns true if there is more to free. */
+bool kvsm_state_reclaim(struct kvsm_state *state, bool retired, size_t steps_max);
+
+/* These two functions change a table, and update its digest. `cursor` and `old` are results of kvmap_find. The stored
+ * value is `head` followed by `value`. */
+void kvsm_state_put(struct kvsm_state *state, enum state_table table, struct kvmap_cursor *cursor, struct bytes old,
+                    struct bytes key, struct bytes head, struct bytes value);
+void kvsm_state_delete(struct kvsm_state *state, enum state_table table, struct kvmap_cursor *cursor, struct bytes old,
+                       struct bytes key);
 /* Appends an entry to a table, and updates the digest. Only restores use this function. The key must be greater than
  * all others of the table. The stored value is `head` followed by `value`. */
 void kvsm_state_append(struct kvsm_state *state, enum state_table table, struct bytes key, struct bytes head,

@@ -1,0 +1,194 @@
+#include "kvsm/kvsm_state.h"
+
+#include <stdlib.h>
+
+#include "base/check.h"
+
+struct bytes client_record_encode(const struct client_record *record, uint8_t out[CLIENT_RECORD_BYTES_MAX]) {
+  uint8_t *at = le_store(le_store(out, record->last_seq, 8), record->last_index, 8);
+  *at++ = (uint8_t)record->reply;
+  at = le_store(at, record->number, 8);
+  if (record->reply == CLIENT_REPLY_TXN_FAILED) at = le_store(at, record->condition, 4);
+  if (record->reply >= CLIENT_REPLY_LEASE) at = le_store(at, record->lease_ms, 8);
+  return bytes_make(out, (size_t)(at - out));
+}
+
+struct client_record client_record_decode(struct bytes encoded) {
+  CHECK(encoded.len >= CLIENT_RECORD_BYTES && encoded.len <= CLIENT_RECORD_BYTES_MAX);
+  struct client_record record = {
+      .last_seq = le_load(encoded.data, 8),
+      .last_index = le_load(encoded.data + 8, 8),
+      .reply = (enum client_reply)encoded.data[16],
+      .number = le_load(encoded.data + 17, 8),
+  };
+  const uint8_t *rest = encoded.data + CLIENT_RECORD_BYTES;
+  if (record.reply == CLIENT_REPLY_TXN_FAILED) record.condition = (uint32_t)le_load(rest, 4);
+  if (record.reply >= CLIENT_REPLY_LEASE) record.lease_ms = le_load(rest, 8);
+  return record;
+}
+
+struct bytes client_key_encode(struct bytes client_id, uint64_t token, uint8_t out[CLIENT_KEY_BYTES_MAX]) {
+  if (token == 0 || client_id.len == 0) return client_id;
+  CHECK(client_id.len <= CLIENT_ID_BYTES_MAX);
+  memcpy(out, client_id.data, client_id.len);
+  const uint8_t *end = le_store(le_store(out + client_id.len, 0xff, 1), token, 8);
+  return bytes_make(out, (size_t)(end - out));
+}
+
+struct bytes client_key_decode(struct bytes key, uint64_t *token) {
+  const uint8_t *mark = memchr(key.data, 0xff, key.len);
+  *token = mark != NULL ? le_load(mark + 1, 8) : 0;
+  return mark != NULL ? bytes_make(key.data, (size_t)(mark - key.data)) : key;
+}
+
+void key_versions_encode(struct key_versions versions, uint8_t out[KEY_VERSIONS_BYTES]) {
+  le_store(le_store(out, versions.created, 8), versions.modified, 8);
+}
+
+struct bytes key_versions_split(struct bytes stored, struct key_versions *versions) {
+  CHECK(stored.len >= KEY_VERSIONS_BYTES);
+  if (versions != NULL)
+    *versions = (struct key_versions){.created = le_load(stored.data, 8), .modified = le_load(stored.data + 8, 8)};
+  return bytes_make(stored.data + KEY_VERSIONS_BYTES, stored.len - KEY_VERSIONS_BYTES);
+}
+
+/* ---- states ---- */
+
+struct kvsm_state *kvsm_state_create(void) {
+  struct kvsm_state *state = xcalloc(1, sizeof(*state));
+  list_init(&state->link);
+  state->entries = kvmap_create();
+  state->clients = kvmap_create();
+  state->by_index = kvmap_create();
+  leases_init(&state->leases);
+  kvsm_state_set_level(state, 1);
+  return state;
+}
+
+void kvsm_state_destroy(struct kvsm_state *state) {
+  CHECK(state->snapshots_count == 0);
+  kvmap_destroy(state->entries);
+  kvmap_destroy(state->clients);
+  kvmap_destroy(state->by_index);
+  leases_deinit(&state->leases);
+  buffer_deinit(&state->tokens);
+  free(state);
+}
+
+bool kvsm_state_reclaim(struct kvsm_state *state, bool retired, size_t steps_max) {
+  struct kvmap *maps[3 + LEASE_MAPS] = {state->entries, state->clients, state->by_index};
+  for (int i = 0; i < LEASE_MAPS; i++)
+    maps[3 + i] = state->leases.maps[i];
+  for (size_t i = 0; i < sizeof(maps) / sizeof(maps[0]); i++) {
+    if (!kvmap_reclaimable(maps[i])) continue;
+    if (kvmap_reclaim(maps[i], steps_max)) return true;
+  }
+  if (!retired || state->snapshots_count > 0) return false;
+  for (size_t i = 0; i < sizeof(maps) / sizeof(maps[0]); i++) {
+    if (kvmap_dismantle(maps[i], steps_max)) return true;
+  }
+  return false;
+}
+
+static struct kvmap *table_map(struct kvsm_state *state, enum state_table table) {
+  return table == STATE_ENTRIES ? state->entries : state->clients;
+}
+
+static struct hash128 content_hash(enum state_table table, size_t key_bytes, struct bytes value) {
+  return hash128_of(kvmap_content(key_bytes, value), (uint64_t)table << 32 | key_bytes);
+}
+
+static struct hash128 *table_digest(struct kvsm_state *state, enum state_table table) {
+  return table == STATE_ENTRIES ? &state->keys_digest : &state->rest_digest;
+}
+
+void kvsm_state_put(struct kvsm_state *state, enum state_table table, struct kvmap_cursor *cursor, struct bytes old,
+                    struct bytes key, struct bytes head, struct bytes value) {
+  struct hash128 *digest = table_digest(state, table);
+  if (cursor->found) hash128_sub(digest, content_hash(table, key.len, old));
+  struct bytes stored = kvmap_put_at(table_map(state, table), cursor, key, head, value);
+  hash128_add(digest, content_hash(table, key.len, stored));
+}
+
+void kvsm_state_delete(struct kvsm_state *state, enum state_table table, struct kvmap_cursor *cursor, struct bytes old,
+                       struct bytes key) {
+  hash128_sub(table_digest(state, table), content_hash(table, key.len, old));
+  kvmap_delete_at(table_map(state, table), cursor);
+}
+
+void kvsm_state_append(struct kvsm_state *state, enum state_table table, struct bytes key, struct bytes head,
+                       struct bytes value) {
+  struct bytes stored = kvmap_append(table_map(state, table), key, head, value);
+  hash128_add(table_digest(state, table), content_hash(table, key.len, stored));
+}
+
+static struct hash128 members_hash(uint64_t index, const struct members *members) {
+  struct buffer encoded = {0};
+  buffer_append_le(&encoded, index, 8);
+  members_encode(members, &encoded);
+  struct hash128 hash = hash128_of(buffer_view(&encoded), UINT64_C(3) << 32);
+  buffer_deinit(&encoded);
+  return hash;
+}
+
+void kvsm_state_set_members(struct kvsm_state *state, uint64_t index, const struct members *members) {
+  if (state->members.cluster != 0)
+    hash128_sub(&state->rest_digest, members_hash(state->members_index, &state->members));
+  state->members = *members;
+  state->members_index = index;
+  hash128_add(&state->rest_digest, members_hash(index, members));
+}
+
+static struct hash128 level_hash(uint32_t level) {
+  uint8_t encoded[4];
+  le_store(encoded, level, sizeof encoded);
+  return hash128_of(bytes_make(encoded, sizeof encoded), UINT64_C(4) << 32);
+}
+
+void kvsm_state_set_level(struct kvsm_state *state, uint32_t level) {
+  if (state->level != 0) hash128_sub(&state->rest_digest, level_hash(state->level));
+  state->level = level;
+  hash128_add(&state->rest_digest, level_hash(level));
+}
+
+static struct hash128 tokens_hash(const struct kvsm_state *state) {
+  struct buffer encoded = {0};
+  buffer_append_le(&encoded, state->tokens_index, 8);
+  buffer_append_bytes(&encoded, buffer_view(&state->tokens));
+  struct hash128 hash = hash128_of(buffer_view(&encoded), UINT64_C(8) << 32);
+  buffer_deinit(&encoded);
+  return hash;
+}
+
+void kvsm_state_set_tokens(struct kvsm_state *state, uint64_t index, struct bytes list) {
+  if (state->tokens_index != 0) hash128_sub(&state->rest_digest, tokens_hash(state));
+  buffer_clear(&state->tokens);
+  buffer_append_bytes(&state->tokens, list);
+  state->tokens_index = index;
+  hash128_add(&state->rest_digest, tokens_hash(state));
+}
+
+struct hash128 kvsm_state_digest(const struct kvsm_state *state) {
+  struct hash128 digest = state->keys_digest;
+  hash128_add(&digest, state->rest_digest);
+  hash128_add(&digest, state->leases.digest);
+  return digest;
+}
+
+struct bytes kvsm_index_key(uint64_t index, uint8_t out[INDEX_KEY_BYTES]) {
+  for (int i = 0; i < INDEX_KEY_BYTES; i++)
+    out[i] = (uint8_t)(index >> (8 * (INDEX_KEY_BYTES - 1 - i)));
+  return bytes_make(out, INDEX_KEY_BYTES);
+}
+
+void kvsm_state_stats(const struct kvsm_state *state, struct kvsm_stats *out) {
+  *out = (struct kvsm_stats){
+      .last_applied = state->last_applied,
+      .keys = kvmap_count(state->entries),
+      .clients = kvmap_count(state->clients),
+      .bytes = kvmap_bytes(state->entries) - kvmap_count(state->entries) * KEY_VERSIONS_BYTES,
+      .level = state->level,
+      .digest = kvsm_state_digest(state),
+      .keys_digest = state->keys_digest,
+  };
+}
