@@ -442,6 +442,18 @@ describe("an access token that many addresses use", function()
     assert.same({ 404, 404 }, { ask(shared, greedy), ask(shared, other) })
   end)
 
+  it("cannot occupy all memory for large bodies", function()
+    local node <close>, greedy, other = start { connections_bytes = 16 << 20, request_timeout_ms = 600000 }
+    local connections <const>, large <const> = {}, ("x"):rep(1000000)
+    finally(function() for _, connection in ipairs(connections) do connection:__close() end end)
+    local put <const> = http.request("PUT /kv/k?raw", large, greedy)
+    for i = 1, 30 do
+      connections[i] = http.connect_from("127.0.0." .. 2 + i % 3, node.server:port())
+      connections[i]:start(put:sub(1, #put - #large)) -- the body never arrives
+    end
+    assert.equal(200, node:ask("PUT /kv/k?raw", large, other).status)
+  end)
+
   it("cannot occupy all slots of the result cache for asynchronous writes", function()
     local node <close>, greedy, other = start { async_ops_max = 90 }
     local count = 0

@@ -560,6 +560,10 @@ size_t http_connection_memory(const struct http_connection *connection) {
          connection->held_bytes;
 }
 
+size_t http_connection_client_memory(const struct http_connection *connection) {
+  return connection->memory != NULL ? connection->memory->clients[connection->memory_share.client] : 0;
+}
+
 /* Reports the current memory use of this connection to the shared budget, including the memory for a body. Memory that
  * was granted for the next response also counts until that response is produced. */
 static void count_memory(struct http_connection *connection) {
@@ -658,7 +662,13 @@ static void dispatch(struct http_connection *connection) {
 static void take_head(struct http_connection *connection, bool waits) {
   const struct http_handler *handler = connection->handler;
   const struct http_message *head = http_parser_message(connection->parser);
-  bool is_refused = handler->refuses_body != NULL && handler->refuses_body(handler->context, head, connection->member);
+  uint32_t client = connection->client;
+  bool is_refused =
+      handler->refuses_body != NULL && handler->refuses_body(handler->context, head, connection->member, &client);
+  if (client != connection->memory_share.client) {
+    leave_memory(connection); /* `leave` counts the memory again */
+    connection->memory_share.client = client;
+  }
   if (!waits && !is_refused) return;
   connection->owes_continue =
       !is_refused && (handler->needs_body == NULL || handler->needs_body(handler->context, head));

@@ -56,8 +56,9 @@ struct http_handler {
   bool (*needs_body)(void *context, const struct http_message *head);
   /* Optional. Runs before a large body is read. Returns true if the client is not allowed to send the body. In that
    * case, `handle` is called without the body, as described for `needs_body`. `member` is the id of the sender (see
-   * http_exchange_member). */
-  bool (*refuses_body)(void *context, const struct http_message *head, const char *member);
+   * http_exchange_member). If the request has a valid access token, sets *token to its hash (see
+   * http_exchange_set_token). The memory of the connection then counts for this token, instead of the address. */
+  bool (*refuses_body)(void *context, const struct http_message *head, const char *member, uint32_t *token);
   /* Appends the JSON body of an error response to `out`, for errors that the connection detects (400, 408, 413,
    * ...). */
   void (*error_body)(void *context, int status, const char *text, struct buffer *out);
@@ -157,6 +158,8 @@ bool http_connection_is_member(const struct http_connection *connection);
 bool http_connection_is_throttled(const struct http_connection *connection, uint64_t now_ms);
 /* Returns the number of bytes that the connection holds in memory, without the body of the current request. */
 size_t http_connection_memory(const struct http_connection *connection);
+/* Returns the counted memory of all connections of the same client (a token or an address). */
+size_t http_connection_client_memory(const struct http_connection *connection);
 size_t http_connection_inflight(const struct http_connection *connection);
 
 /* Sets the client's address (io_tcp_peer in io/tcp.h). `client` is the hash of the address, a number below

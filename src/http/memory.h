@@ -34,13 +34,13 @@ struct http_memory {
   struct list large;             /* struct http_claim: larger waiting claims, oldest first */
   struct list over_quota;        /* struct http_claim: large claims that wait until their client has freed memory */
   size_t clients[CLIENT_HASHES]; /* bytes that each client holds, plus its waiting claims in `small` and `large`;
-                                  * indexed by the hash of the client's address */
+                                  * indexed by http_share.client */
 };
 
 /* The counted memory of a connection. */
 struct http_share {
   size_t bytes;
-  uint32_t client; /* the hash of the client's address; must not change while `bytes` is not 0 */
+  uint32_t client; /* the hash of the client's token or address; must not change while `bytes` is not 0 */
 };
 
 struct http_claim {

@@ -181,6 +181,10 @@ bool access_is_identified(struct httpapi *api, enum access access, const struct 
   return access == ACCESS_JOIN && certified_id(request, member)[0] != '\0';
 }
 
+uint32_t access_token_hash(const struct token *token) {
+  return 1 + (uint32_t)(token->number % (CLIENT_HASHES - 1));
+}
+
 /* Counts the request and its connection against the token. If the token has too many requests or connections, responds
  * with an error and returns false. Any client can claim to forward a request, so only connections with a
  * certificate are exempt. */
@@ -188,7 +192,7 @@ static bool check_share(struct httpapi *api, const struct token *token, const st
                         struct http_exchange *exchange) {
   const char *refusal = NULL, *member = http_exchange_member(exchange);
   bool is_shared = access_is_forwarded(api, request, member), is_exempt = is_shared && member[0] != '\0';
-  if (!http_exchange_set_token(exchange, 1 + (uint32_t)(token->number % (CLIENT_HASHES - 1))))
+  if (!http_exchange_set_token(exchange, access_token_hash(token)))
     refusal = "token: this token has too many requests in flight; nothing was done, try again later";
   if (!is_exempt && !http_exchange_bind_token(exchange, is_shared))
     refusal = "token: this token has too many connections; close some, or try again later";

@@ -37,6 +37,8 @@ bool access_can_forward(const struct httpapi *api, const struct http_message *re
 bool access_is_forwarded(const struct httpapi *api, const struct http_message *request, const char *member);
 /* Forgets the identity that access_check_route has stored for the request. Call this after the request was handled. */
 void access_end_request(struct httpapi *api);
+/* Returns the number under which the HTTP layer counts what a token uses; see http_exchange_set_token. */
+uint32_t access_token_hash(const struct token *token);
 /* Returns whether the request has the identity that its route needs. A request without this identity is refused. */
 bool access_is_identified(struct httpapi *api, enum access access, const struct http_message *request,
                           const char *member);

@@ -369,11 +369,13 @@ static bool needs_body(void *context, const struct http_message *head) {
 
 /* Refusing a body closes the connection. Other clients share the connection of a forwarded request, so such a request
  * is refused only after its body was read. */
-static bool refuses_body(void *context, const struct http_message *head, const char *member) {
+static bool refuses_body(void *context, const struct http_message *head, const char *member, uint32_t *token) {
   struct httpapi *api = context;
   const struct route *route = find_route(head);
-  return !api->options.is_member_path(head->path) && route != NULL &&
-         !access_is_identified(api, route->access, head, member) && !access_is_forwarded(api, head, member);
+  if (api->options.is_member_path(head->path) || route == NULL) return false;
+  const struct token *identity = access_identify(api, head, member);
+  if (identity != NULL && identity->number != 0) *token = access_token_hash(identity);
+  return !access_is_identified(api, route->access, head, member) && !access_is_forwarded(api, head, member);
 }
 
 /* Runs the function of a route. If the request is a write and another node is the leader, forwards the request or

@@ -353,10 +353,10 @@ static struct connection *find_heaviest(struct http_server *server, size_t (*wei
 
 static size_t weigh_memory(const struct connection *connection) {
   size_t bytes = http_connection_memory(connection->http);
-  return bytes > HTTP_SMALL_BYTES ? bytes + connection->server->limits->memory->clients[connection->client] : 0;
+  return bytes > HTTP_SMALL_BYTES ? bytes + http_connection_client_memory(connection->http) : 0;
 }
 
-/* Disconnects the clients whose addresses use the most memory, until the total is within the memory limit. The
+/* Disconnects the clients that use the most memory, until the total is within the memory limit. The
  * disconnected clients pipeline many requests, or do not read their responses. */
 static void free_memory(struct http_server *server) {
   const struct http_memory *memory = server->limits->memory;
