@@ -368,25 +368,26 @@ describe("a leader that is stopped", function()
   it("answers all writes in progress before it exits", stalls.tolerate(function()
     local c <close> = nodes.cluster()
     local first = c:wait_leader()
-    local acknowledged, writers = 0, {}
+    local connected, writers, is_stopping = 0, {}, false
     for i = 1, 20 do
       writers[i] = task.spawn(function()
         local client = c:client(first)
-        while true do
+        assert.is_true(client:put("k" .. i, "v").ok)
+        connected = connected + 1
+        while not is_stopping do -- a later request could cross the FIN of the node, and would get no response
           local result, why, text = client:put("k" .. i, "v")
           if not (result and result.ok) then return result and result.err_code or why, text end
-          acknowledged = acknowledged + 1
         end
+        return "ok"
       end)
     end
-    wait_until(function() return acknowledged >= 20 end)
+    wait_until(function() return connected == #writers end)
+    is_stopping = true
     assert.is_true(c.servers[first]:stop(2000))
     for i, writer in ipairs(writers) do
-      -- The last write of each writer fails. Its error guarantees that the write had no effect, so no write has an
-      -- unknown outcome.
-      local why, text = writer:join()
-      local nothing_done = why == "connect" or why == "no_leader" or why == "not_leader" or why == "overloaded"
-      assert.is_true(nothing_done, ("writer %d: %s %s"):format(i, why, text))
+      local outcome, text = writer:join() -- each of these errors guarantees that the write had no effect
+      local is_known = outcome == "ok" or outcome == "no_leader" or outcome == "not_leader" or outcome == "overloaded"
+      assert.is_true(is_known, ("writer %d: %s %s"):format(i, outcome, text))
     end
   end))
 end)

@@ -165,6 +165,17 @@ describe("the HTTP server, while it refuses requests,", function()
 end)
 
 describe("the connections of the HTTP server", function()
+  for kind, first in pairs { waiting = "/known", throttled = "/?status=401" } do
+    it(("get responses to the requests that have arrived before a drain, even if they are %s"):format(kind), function()
+      local server <close> = native_server.open()
+      local many <const> = clients(server, 8, first)
+      for i = 1, 8 do many[i]:send(get("/" .. i .. "?us=5000")) end -- a turn has time for only one of them
+      server:drain()
+      turns(server, 20)
+      for i = 1, 8 do assert.matches("\r\n\r\n/" .. i .. "$", many[i]:receive()) end
+    end)
+  end
+
   local function is_served(server, client)
     client:receive()
     client:send(get "/a")

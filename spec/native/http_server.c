@@ -9,6 +9,7 @@
  *                                                   if the connection is closed
  *   client:send("GET /c?status=401 ...")            the response has this status
  *   server:turn()                                   runs one turn that does not block
+ *   server:drain()                                  see http_server_drain
  *   server:take() -> {path, ...}                    one path for each request that was handled and each piece that was
  *                                                   created since the last call, in order
  *   client:receive() -> bytes                       the received bytes
@@ -33,7 +34,7 @@ int luaopen_native_http_server(lua_State *L);
 static const char server_type[] = "native.http_server.server";
 static const char client_type[] = "native.http_server.client";
 
-enum { RECEIVE_BYTES = 65536, CONNECTIONS_MAX = 1000, PIECE_BYTES = 100 };
+enum { RECEIVE_BYTES = 65536, CONNECTIONS_MAX = 1000, PIECE_BYTES = 100, DRAIN_MS = 60000 };
 
 struct probe {
   struct io_loop *loop; /* NULL when closed */
@@ -173,6 +174,16 @@ static int server_turn(lua_State *L) {
   return 0;
 }
 
+static void on_drained(void *context) {
+  (void)context;
+}
+
+static int server_drain(lua_State *L) {
+  struct probe *probe = check_probe(L);
+  http_server_drain(probe->server, io_loop_now_ms(probe->loop) + DRAIN_MS, on_drained, NULL);
+  return 0;
+}
+
 static int server_connect(lua_State *L) {
   struct probe *probe = check_probe(L);
   uint32_t source_byte = (uint32_t)luaL_optinteger(L, 2, 1);
@@ -240,8 +251,8 @@ static int open_server(lua_State *L) {
 
 int luaopen_native_http_server(lua_State *L) {
   static const luaL_Reg server_methods[] = {
-      {"turn", server_turn},  {"connect", server_connect}, {"take", server_take}, {"close", server_close},
-      {"__gc", server_close}, {"__close", server_close},   {NULL, NULL}};
+      {"turn", server_turn},   {"connect", server_connect}, {"take", server_take},     {"drain", server_drain},
+      {"close", server_close}, {"__gc", server_close},      {"__close", server_close}, {NULL, NULL}};
   static const luaL_Reg client_methods[] = {{"send", client_send},     {"receive", client_receive},
                                             {"close", client_close},   {"__gc", client_close},
                                             {"__close", client_close}, {NULL, NULL}};

@@ -75,6 +75,7 @@ struct http_server {
   uint64_t scanned_at_ms;
   struct io_timer *drain_timer;   /* owned; timer that closes the remaining connections when a drain times out */
   int drain_turns;                /* turns left until a drain closes the idle connections; 0: no countdown */
+  bool is_closing;                /* the countdown has ended; each connection is drained after one more read */
   void (*drained)(void *context); /* callback for the end of the drain; NULL before a drain and after the callback */
   void *drained_context;
 };
@@ -158,7 +159,7 @@ static void read_arrived_later(struct http_server *server) {
 /* If the connection is throttled, makes its input wait for serve_throttled, and returns true. */
 static bool throttle(struct connection *connection) {
   struct http_server *server = connection->server;
-  if (!http_connection_is_throttled(connection->http, io_loop_now_ms(server->loop))) return false;
+  if (server->is_closing || !http_connection_is_throttled(connection->http, io_loop_now_ms(server->loop))) return false;
   if (list_empty(&server->throttled)) io_timer_arm(server->throttle_timer, THROTTLE_PAUSE_MS);
   if (connection->is_throttled) return true;
   connection->is_throttled = true;
@@ -205,6 +206,7 @@ static void read_arrived(struct io_hook *hook) {
   struct http_server *server = CONTAINER_OF(hook, struct http_server, read_arrived);
   while (!list_empty(&server->arrived) && has_time_to_read(server, 1)) {
     struct connection *connection = CONTAINER_OF(list_pop_front(&server->arrived), struct connection, arrived);
+    if (server->is_closing) mark_ready(connection);
     io_tcp_receive(connection->tcp, http_connection_read_bytes(connection->http));
   }
 }
@@ -390,6 +392,7 @@ static void send_output(struct connection *connection, uint64_t now) {
 /* Serves a connection: one step and one write. The step comes first, because it can produce output. */
 static void serve(struct connection *connection, uint64_t now) {
   struct http_server *server = connection->server;
+  if (server->is_closing && list_empty(&connection->arrived)) http_connection_drain(connection->http);
   bool may_be_long = http_connection_resume(connection->http, now);
   list_remove(&connection->ready);
   if (http_connection_failed(connection->http)) {
@@ -415,14 +418,18 @@ static void serve(struct connection *connection, uint64_t now) {
   scan_no_later_than(server, deadline_of(connection));
 }
 
+/* After DRAIN_TURNS, gives each connection one last read, because a request may have waited unread for all these turns.
+ * `serve` then drains the connection. */
 static void count_drain_turn(struct http_server *server) {
   if (server->drain_turns == 0) return;
   io_loop_wake(server->loop);
   if (--server->drain_turns > 0) return;
+  server->is_closing = true;
   for (struct list *item = server->connections.next; item != &server->connections; item = item->next) {
     struct connection *connection = (struct connection *)item;
-    http_connection_drain(connection->http);
-    mark_ready(connection);
+    connection->is_throttled = false;
+    list_remove(&connection->arrived);
+    list_push_back(&server->arrived, &connection->arrived);
   }
 }
 
