@@ -22,6 +22,20 @@ local function clients(server, count, path)
   return list
 end
 
+--- Connects `count` clients from 127.0.0.`from`. Each of them sends so many requests as a stranger that it is throttled.
+local function strangers(server, count, from)
+  local list = {}
+  for i = 1, count do
+    list[i] = server:connect(from)
+    list[i]:send(get("/?stranger=1"):rep(16))
+    server:turn()
+    server:turn()
+    list[i]:receive()
+  end
+  server:take()
+  return list
+end
+
 --- Runs `count` turns. Returns one list per turn, with the paths of the requests that the server worked on.
 local function turns(server, count)
   local list = {}
@@ -130,14 +144,33 @@ describe("the HTTP server, while it refuses requests,", function()
     assert.same({ { "/2" }, { "/3" } }, { list[#list - 1], list[#list] })
   end
 
-  for _, status in ipairs { 401, 403 } do
-    it(("serves other connections first, and only one connection per turn that got a %d"):format(status), function()
-      local server <close> = native_server.open()
-      local refused <const>, other <const> = clients(server, 3, "/?status=" .. status), clients(server, 1)[1]
-      assert_throttled(compete(server, refused, other))
-      assert.same({ { "/1", "/2", "/3", "/other" } }, compete(server, refused, other)) -- after a 200 on each
-    end)
-  end
+  it("serves other connections first, and only one stranger per turn", function()
+    local server <close> = native_server.open()
+    local many <const>, other <const> = strangers(server, 3), clients(server, 1)[1]
+    assert_throttled(compete(server, many, other))
+    assert.same({ { "/1", "/2", "/3", "/other" } }, compete(server, many, other)) -- they are no strangers any more
+  end)
+
+  it("does not throttle a stranger that has sent only a few requests", function()
+    local server <close> = native_server.open()
+    local few <const>, other <const> = clients(server, 3, "/?stranger=1"), clients(server, 1)[1]
+    assert.same({ { "/1", "/2", "/3", "/other" } }, compete(server, few, other))
+  end)
+
+  it("lets throttled addresses take turns", function()
+    local server <close> = native_server.open()
+    local many <const>, one <const> = strangers(server, 6), strangers(server, 1, 2)[1]
+    server:turn()
+    for i = 1, 6 do many[i]:send(get "/many?us=100&stranger=1") end
+    one:send(get "/one?us=100&stranger=1")
+    assert.same({ "/one" }, busy_turns(server, 7)[2])
+  end)
+
+  it("does not throttle a member because a request that it has forwarded got a 429", function()
+    local server <close> = native_server.open()
+    local links <const>, other <const> = clients(server, 3, "/?forwarded=1&status=429"), clients(server, 1)[1]
+    assert.same({ { "/1", "/2", "/3", "/other" } }, compete(server, links, other))
+  end)
 
   it("throttles all connections of an address that got a 429, but no other address", function()
     local server <close> = native_server.open()
@@ -150,25 +183,25 @@ describe("the HTTP server, while it refuses requests,", function()
 
   it("answers all pipelined requests of throttled connections, but only a few per turn", function()
     local server <close> = native_server.open()
-    local refused <const> = clients(server, 8, "/?status=401")
-    for _, each in ipairs(refused) do each:send(get("/a?status=401&us=2"):rep(500)) end
+    local refused <const> = strangers(server, 8)
+    for _, each in ipairs(refused) do each:send(get("/a?status=401&stranger=1&us=2"):rep(500)) end
     for _, paths in ipairs(busy_turns(server, 8 * 500)) do assert.is_true(#paths <= 128, #paths .. " in one turn") end
     for _, each in ipairs(refused) do assert.equal(500, select(2, each:receive():gsub("HTTP/1.1 401 ", ""))) end
   end)
 
   it("never throttles a cluster member", function()
     local server <close> = native_server.open()
-    local members <const> = clients(server, 3, "/raft/vote?status=403")
+    local members <const> = clients(server, 3, "/raft/vote?status=429")
     for i = 1, 3 do members[i]:send(get("/raft/" .. i .. "?us=100")) end
     assert.same({ { "/raft/1", "/raft/2", "/raft/3" } }, turns(server, 1))
   end)
 end)
 
 describe("the connections of the HTTP server", function()
-  for kind, first in pairs { waiting = "/known", throttled = "/?status=401" } do
+  for kind, connect in pairs { waiting = clients, throttled = strangers } do
     it(("get responses to the requests that have arrived before a drain, even if they are %s"):format(kind), function()
       local server <close> = native_server.open()
-      local many <const> = clients(server, 8, first)
+      local many <const> = connect(server, 8)
       for i = 1, 8 do many[i]:send(get("/" .. i .. "?us=5000")) end -- a turn has time for only one of them
       server:drain()
       turns(server, 20)

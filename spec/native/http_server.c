@@ -7,7 +7,8 @@
  *   client:send("GET /a?us=1000 HTTP/1.1\r\n...")   handling this request takes 1000 us of the server's clock
  *   client:send("GET /b?us=50&pieces=9 ...")        the response has 9 pieces, and each takes 50 us. send returns false
  *                                                   if the connection is closed
- *   client:send("GET /c?status=401 ...")            the response has this status
+ *   client:send("GET /c?status=429 ...")            the response has this status
+ *   client:send("GET /d?stranger=1 ...")            the sender is a stranger; with forwarded=1, it is a forwarder
  *   server:turn()                                   runs one turn that does not block
  *   server:drain()                                  see http_server_drain
  *   server:take() -> {path, ...}                    one path for each request that was handled and each piece that was
@@ -114,6 +115,9 @@ static enum http_next next_piece(void *context, struct buffer *out) {
 static void handle(void *context, const struct http_message *request, struct http_exchange *exchange) {
   static const struct http_source source = {next_piece, free};
   struct probe *probe = context;
+  http_exchange_set_sender(exchange, number_of(request, "stranger") != 0    ? HTTP_SENDER_STRANGER
+                                     : number_of(request, "forwarded") != 0 ? HTTP_SENDER_FORWARDER
+                                                                            : HTTP_SENDER_CLIENT);
   uint64_t us = number_of(request, "us");
   uint64_t pieces = number_of(request, "pieces");
   if (pieces == 0) {

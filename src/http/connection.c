@@ -85,8 +85,10 @@ struct http_connection {
   uint32_t token;
   const char *member; /* id of the cluster member at the other end; see http_exchange_member */
   bool encrypted;
-  int refusal;      /* HTTP status for refusing requests from non-members; 0: such requests are accepted */
-  bool must_refuse; /* `refusal` is set, and the current request does not come from a member */
+  enum http_sender sender;    /* the highest value of http_exchange_set_sender */
+  uint32_t stranger_requests; /* number of requests with HTTP_SENDER_STRANGER, up to HTTP_STRANGER_REQUESTS */
+  int refusal;                /* HTTP status for refusing requests from non-members; 0: such requests are accepted */
+  bool must_refuse;           /* `refusal` is set, and the current request does not come from a member */
   struct http_parser *parser;
 
   struct list exchanges; /* exchanges whose responses are not in `output` yet, oldest first */
@@ -112,12 +114,12 @@ struct http_connection {
   bool closing;                    /* no more requests are parsed; the pending ones are still answered */
   bool failed;                     /* the rest of a partly sent response cannot be produced */
   bool input_ended;                /* the client has sent its FIN */
-  bool was_denied;                 /* the last response was a 401 or 403 */
   bool entered;                    /* a call from the owner is in progress, so `ready` must not be called */
 
   enum awaited awaited;
   uint64_t awaited_since_ms;
   uint64_t received_ms;
+  uint64_t entered_ms; /* the time of the last call from the owner */
 
   void (*ready)(void *context);
   void *ready_context;
@@ -250,19 +252,19 @@ static void encode_response(const struct http_exchange *exchange, struct buffer 
   buffer_deinit(&lines);
 }
 
-/* Keeps what http_connection_is_throttled needs to know about a response. */
-static void note_refusal(const struct http_exchange *exchange, int status) {
-  struct http_connection *connection = exchange->connection;
-  connection->was_denied = status == 401 || status == 403;
+/* Throttles the token or address of a request that got a 429; see http_connection_is_throttled. */
+static void throttle_client(const struct http_exchange *exchange) {
+  const struct http_connection *connection = exchange->connection;
   /* If the 429 closes the connection, the client only has too many connections, and can go on using the others. */
-  if (status == 429 && !exchange->close && exchange->requests != NULL)
-    exchange->requests->throttled_until_ms[http_exchange_client(exchange)] = connection->received_ms + RETRY_AFTER_MS;
+  if (exchange->close || exchange->requests == NULL || connection->sender == HTTP_SENDER_FORWARDER) return;
+  uint64_t *until_ms = &exchange->requests->throttled_until_ms[http_exchange_client(exchange)];
+  if (*until_ms < connection->entered_ms + RETRY_AFTER_MS) *until_ms = connection->entered_ms + RETRY_AFTER_MS;
 }
 
 static void report_response(const struct http_exchange *exchange, int status) {
   if (exchange->notes != NULL) exchange->notes->end(exchange->note, status);
   if (exchange->connection == NULL) return;
-  note_refusal(exchange, status);
+  if (status == 429) throttle_client(exchange);
   const struct http_handler *handler = exchange->connection->handler;
   if (handler->answered == NULL) return;
   uint64_t duration_us = handler->clock_us(handler->context) - exchange->started_us;
@@ -308,6 +310,13 @@ bool http_exchange_bind_token(struct http_exchange *exchange, bool is_shared) {
   exchange->close = true;
   connection->closing = true;
   return false;
+}
+
+void http_exchange_set_sender(struct http_exchange *exchange, enum http_sender sender) {
+  struct http_connection *connection = exchange->connection;
+  if (sender > connection->sender) connection->sender = sender;
+  if (sender == HTTP_SENDER_STRANGER && connection->stranger_requests < HTTP_STRANGER_REQUESTS)
+    connection->stranger_requests++;
 }
 
 void *http_exchange_note(struct http_exchange *exchange) {
@@ -738,7 +747,8 @@ static void update_awaited(struct http_connection *connection, uint64_t now_ms) 
   connection->awaited = awaited;
 }
 
-static void enter(struct http_connection *connection) {
+static void enter(struct http_connection *connection, uint64_t now_ms) {
+  connection->entered_ms = now_ms;
   CHECK(!connection->entered);
   connection->entered = true;
 }
@@ -809,7 +819,7 @@ void http_connection_destroy(struct http_connection *connection) {
 }
 
 void http_connection_feed(struct http_connection *connection, struct bytes in, uint64_t now_ms) {
-  enter(connection);
+  enter(connection, now_ms);
   connection->received_ms = now_ms;
   if (connection->backlog.len == 0) {
     size_t used = parse(connection, in);
@@ -821,14 +831,14 @@ void http_connection_feed(struct http_connection *connection, struct bytes in, u
 
 void http_connection_end(struct http_connection *connection, uint64_t now_ms) {
   struct stream *paused = paused_stream(connection);
-  enter(connection);
+  enter(connection, now_ms);
   connection->input_ended = true;
   if (paused != NULL) paused->is_paused = false;
   leave(connection, now_ms);
 }
 
 bool http_connection_resume(struct http_connection *connection, uint64_t now_ms) {
-  enter(connection);
+  enter(connection, now_ms);
   bool has_work = http_connection_wants_resume(connection);
   if (has_work) {
     size_t enough = unsent_bytes(connection) + connection->held_bytes + HTTP_STEP_BYTES;
@@ -882,7 +892,7 @@ void http_connection_tick(struct http_connection *connection, uint64_t now_ms) {
   struct stream *paused = paused_stream(connection);
   if (paused != NULL && paused->wake_at_ms <= now_ms) paused->is_paused = false;
   if (input_deadline_ms(connection) > now_ms) return;
-  enter(connection);
+  enter(connection, now_ms);
   if (connection->awaited == AWAIT_REST) {
     char text[REFUSAL_TEXT_MAX];
     snprintf(text, sizeof text,
@@ -959,10 +969,15 @@ bool http_connection_is_member(const struct http_connection *connection) {
 
 bool http_connection_is_throttled(const struct http_connection *connection, uint64_t now_ms) {
   const struct http_requests *requests = connection->limits->requests;
-  if (connection->request_limits->is_member || connection->member[0] != '\0') return false;
-  if (connection->was_denied && connection->token == 0) return true;
+  if (connection->request_limits->is_member || connection->sender == HTTP_SENDER_FORWARDER) return false;
+  if (connection->sender == HTTP_SENDER_STRANGER && connection->stranger_requests == HTTP_STRANGER_REQUESTS)
+    return true;
   return requests != NULL && (now_ms < requests->throttled_until_ms[connection->client] ||
-                              (connection->token != 0 && now_ms < requests->throttled_until_ms[connection->token]));
+                              now_ms < requests->throttled_until_ms[http_connection_client(connection)]);
+}
+
+uint32_t http_connection_client(const struct http_connection *connection) {
+  return connection->token != 0 ? connection->token : connection->client;
 }
 
 void http_connection_set_encrypted(struct http_connection *connection, const char *member) {

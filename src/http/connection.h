@@ -30,6 +30,13 @@ struct http_exchange;
 #define HTTP_TOO_MANY_OF_CLIENT   "your address has too many connections; close some, or try again later"
 #define HTTP_RETRY_AFTER          "Retry-After: 1\r\n"
 
+enum http_sender {
+  HTTP_SENDER_STRANGER, /* the node requires tokens, and has not seen a valid one in this request */
+  HTTP_SENDER_CLIENT,
+  HTTP_SENDER_FORWARDER /* a member that forwards the requests of many clients */
+};
+enum { HTTP_STRANGER_REQUESTS = 16 }; /* enough for a client that sends its token only after a 401 */
+
 enum http_effect { HTTP_EFFECT_READ, HTTP_EFFECT_WRITE };
 enum { HTTP_EFFECTS_COUNT = HTTP_EFFECT_WRITE + 1 };
 
@@ -151,11 +158,13 @@ bool http_connection_failed(const struct http_connection *connection);
 bool http_connection_finished(const struct http_connection *connection);
 /* Returns whether the limits for cluster members (http_limits.is_member) applied to the last request. */
 bool http_connection_is_member(const struct http_connection *connection);
-/* Returns whether the owner should give the connection little time, because its requests are being refused. This is
- * never the case for a cluster member. For other clients, it is the case if one of these conditions holds:
+/* Returns whether the owner should give the connection little time. Cluster members are never throttled, even if they
+ * forward the requests of clients. Other connections are throttled in these cases:
  *   - The address or the token of the connection got a 429, and the time in Retry-After has not passed.
- *   - The last response was a 401 or 403, and no request on the connection had a valid token. */
+ *   - The connection has had HTTP_STRANGER_REQUESTS requests or more, and all were from a stranger. */
 bool http_connection_is_throttled(const struct http_connection *connection, uint64_t now_ms);
+/* Returns the hash of the connection's token (http_exchange_bind_token); without a token, the hash of the address. */
+uint32_t http_connection_client(const struct http_connection *connection);
 /* Returns the number of bytes that the connection holds in memory, without the body of the current request. */
 size_t http_connection_memory(const struct http_connection *connection);
 /* Returns the counted memory of all connections of the same client (a token or an address). */
@@ -195,6 +204,8 @@ bool http_exchange_set_token(struct http_exchange *exchange, uint32_t token);
  * the token has too many connections; then the connection closes after the response. If many clients use the connection
  * (`is_shared`), it keeps its first token, so that no later request closes it. Call this only in `handle`. */
 bool http_exchange_bind_token(struct http_exchange *exchange, bool is_shared);
+/* Says who has sent the request; see http_connection_is_throttled. Call this only in `handle`. */
+void http_exchange_set_sender(struct http_exchange *exchange, enum http_sender sender);
 /* Returns the note of a request; NULL if the handler has no `notes`. The note is valid until the reply. */
 void *http_exchange_note(struct http_exchange *exchange);
 /* Sets the `route` argument that http_handler.answered gets for this request. */

@@ -166,6 +166,16 @@ bool access_is_forwarded(const struct httpapi *api, const struct http_message *r
   return (member[0] != '\0' || !api->config->tls_required) && http_header_find(request, FORWARDED_HEADER, &value);
 }
 
+void access_begin_request(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange) {
+  const char *member = http_exchange_member(exchange);
+  const struct token *identity = access_identify(api, request, member);
+  enum http_sender sender = access_is_forwarded(api, request, member) ? HTTP_SENDER_FORWARDER : HTTP_SENDER_CLIENT;
+  http_exchange_set_sender(exchange, identity != NULL || member[0] != '\0' ? sender : HTTP_SENDER_STRANGER);
+  if (api->access == NULL) return;
+  api->access->identity = identity;
+  api->access->request = request;
+}
+
 void access_end_request(struct httpapi *api) {
   if (api->access != NULL) api->access->request = NULL;
 }
@@ -204,8 +214,6 @@ bool access_check_route(struct httpapi *api, enum access access, const struct ht
                         struct http_exchange *exchange) {
   const char *member = http_exchange_member(exchange);
   if (api->access == NULL || access == ACCESS_OPEN) return true;
-  api->access->identity = access_identify(api, request, member);
-  api->access->request = request;
   if (!access_is_identified(api, access, request, member)) {
     struct bytes secret;
     bool has_secret = access_find_secret(request, &secret);

@@ -35,7 +35,9 @@ bool access_can_forward(const struct httpapi *api, const struct http_message *re
 /* Returns whether another member has forwarded the request. Many clients share the connection of such a request.
  * Without --tls-required, members need not prove their identity, so FORWARDED_HEADER alone decides. */
 bool access_is_forwarded(const struct httpapi *api, const struct http_message *request, const char *member);
-/* Forgets the identity that access_check_route has stored for the request. Call this after the request was handled. */
+/* Finds out who has sent a request, stores this identity, and tells the connection (http_exchange_set_sender). */
+void access_begin_request(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange);
+/* Forgets the identity that access_begin_request has stored. Call this after the request was handled. */
 void access_end_request(struct httpapi *api);
 /* Returns the number under which the HTTP layer counts what a token uses; see http_exchange_set_token. */
 uint32_t access_token_hash(const struct token *token);

@@ -398,18 +398,7 @@ static void run_route(struct httpapi *api, const struct route *route, const stru
   call_fail(call, STATUS_NOT_LEADER, NULL);
 }
 
-static void handle(void *context, const struct http_message *request, struct http_exchange *exchange) {
-  struct httpapi *api = context;
-  struct error err;
-  if (site_check(api->config, request, &err) != STATUS_OK) {
-    api_write_error(api, exchange, ERR_FOREIGN_SITE, err.text);
-    return;
-  }
-  if (api->options.is_member_path(request->path)) {
-    http_exchange_set_route(exchange, METRICS_MEMBERS);
-    api->options.handle_member(api->options.context, request, exchange);
-    return;
-  }
+static void handle_client(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange) {
   const struct route *route = find_route(request);
   if (route == NULL) {
     refuse_route(api, request->path, exchange);
@@ -418,8 +407,22 @@ static void handle(void *context, const struct http_message *request, struct htt
   http_exchange_set_route(exchange, (uint32_t)(METRICS_FIRST_ROUTE + (route - routes)));
   api->route = route;
   if (access_check_route(api, route->access, request, exchange)) run_route(api, route, request, exchange);
-  access_end_request(api);
   shrink_scratch(api);
+}
+
+static void handle(void *context, const struct http_message *request, struct http_exchange *exchange) {
+  struct httpapi *api = context;
+  struct error err;
+  access_begin_request(api, request, exchange);
+  if (site_check(api->config, request, &err) != STATUS_OK) {
+    api_write_error(api, exchange, ERR_FOREIGN_SITE, err.text);
+  } else if (api->options.is_member_path(request->path)) {
+    http_exchange_set_route(exchange, METRICS_MEMBERS);
+    api->options.handle_member(api->options.context, request, exchange);
+  } else {
+    handle_client(api, request, exchange);
+  }
+  access_end_request(api);
 }
 
 /* Returns the limits for requests to this path; NULL: the limits for clients. With --tls-required, members must

@@ -7,7 +7,7 @@
  * for a while. The server alternates between this list and READY_SHORT.
  *
  * The input of a throttled connection waits in `throttled`, whether it is still in the socket or already in the
- * connection. A timer gives this list a small, fixed share of the time.
+ * connection. A timer gives this queue a small, fixed share of the time.
  *
  * One timer serves the deadlines of all connections. Most deadlines are postponed before they pass, so the timer is
  * not rearmed for each change. When the timer fires, scan_deadlines checks all connections and arms the timer for the
@@ -18,6 +18,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "base/log.h"
+#include "io/fair_queue.h"
 #include "io/handshakes.h"
 
 #include <stdlib.h>
@@ -55,7 +56,7 @@ struct http_server {
   uint32_t send_steps;             /* number of send-only steps since `served_us` */
   struct list arrived;             /* struct connection by `arrived`: readable connections that wait for a later turn */
   struct io_hook read_arrived;     /* hook that reads from `arrived`; deferred while that list is not empty */
-  struct list throttled;           /* struct connection by `arrived`: throttled connections with input that waits */
+  struct fair_queue throttled;     /* struct connection by `throttled`: throttled connections whose input waits */
   struct io_timer *throttle_timer; /* owned; armed while `throttled` is not empty */
   uint64_t reading_since_us;       /* when this turn began to read from clients; 0: not yet */
   size_t connections_count;
@@ -81,13 +82,13 @@ struct http_server {
 };
 
 struct connection {
-  struct list link;     /* link in server->connections; must be the first member */
-  struct list ready;    /* link in a ready list; self-linked when not on any of these lists */
-  struct list arrived;  /* link in server->arrived or server->throttled; otherwise self-linked */
-  struct list reserved; /* link in server->reserved if `refusal` is set; otherwise self-linked */
+  struct list link;           /* link in server->connections; must be the first member */
+  struct list ready;          /* link in a ready list; self-linked when not on any of these lists */
+  struct list arrived;        /* link in server->arrived; self-linked when not on this list */
+  struct fair_item throttled; /* item of server->throttled */
+  struct list reserved;       /* link in server->reserved if `refusal` is set; otherwise self-linked */
   uint64_t served_turn;
   uint64_t long_until_us;      /* time (clock_us) until which the connection is on READY_LONG */
-  bool is_throttled;           /* `arrived` is in server->throttled */
   bool was_read;               /* bytes of a request were read */
   int refusal;                 /* HTTP status from find_refusal; unless 0, only a member can use the connection */
   uint64_t handshake_until_ms; /* the deadline of a TLS handshake; UINT64_MAX: already checked, or no data yet */
@@ -123,6 +124,7 @@ static void connection_free(struct connection *connection) {
   list_remove(&connection->ready);
   list_remove(&connection->arrived);
   list_remove(&connection->reserved);
+  fair_queue_remove(&connection->server->throttled, &connection->throttled);
   connection->server->connections_count--;
   connection->server->reserved_count -= connection->refusal != 0;
   connection->server->clients[connection->client]--;
@@ -159,29 +161,39 @@ static void read_arrived_later(struct http_server *server) {
 /* If the connection is throttled, makes its input wait for serve_throttled, and returns true. */
 static bool throttle(struct connection *connection) {
   struct http_server *server = connection->server;
+  if (fair_item_waits(&connection->throttled)) return true;
   if (server->is_closing || !http_connection_is_throttled(connection->http, io_loop_now_ms(server->loop))) return false;
-  if (list_empty(&server->throttled)) io_timer_arm(server->throttle_timer, THROTTLE_PAUSE_MS);
-  if (connection->is_throttled) return true;
-  connection->is_throttled = true;
+  if (fair_queue_is_empty(&server->throttled)) io_timer_arm(server->throttle_timer, THROTTLE_PAUSE_MS);
   list_remove(&connection->arrived);
-  list_push_back(&server->throttled, &connection->arrived);
+  fair_queue_add(&server->throttled, &connection->throttled, http_connection_client(connection->http), false);
   return true;
 }
 
-/* Continues throttled connections for HTTP_THROTTLED_US. A step of http_connection_resume runs only at the end of the
- * turn, so its time is unknown here, and it counts as all of this time. */
+/* Gives a connection a read, even if no bytes have arrived. The read ends a pause of reading. */
+static void read_later(struct connection *connection) {
+  fair_queue_remove(&connection->server->throttled, &connection->throttled);
+  list_remove(&connection->arrived);
+  list_push_back(&connection->server->arrived, &connection->arrived);
+  read_arrived_later(connection->server);
+}
+
+/* Continues throttled connections for HTTP_THROTTLED_US. Stops early at a connection that needs a step of
+ * http_connection_resume: this step runs at the end of the turn, so its duration is not known here. */
 static void serve_throttled(void *context) {
   struct http_server *server = context;
   uint64_t until_us = clock_us(server) + HTTP_THROTTLED_US;
-  for (bool has_time = true; has_time && !list_empty(&server->throttled);) {
-    struct connection *connection = CONTAINER_OF(list_pop_front(&server->throttled), struct connection, arrived);
-    connection->is_throttled = false;
+  for (bool has_time = true; has_time && !fair_queue_is_empty(&server->throttled);) {
+    struct connection *connection = CONTAINER_OF(fair_queue_pop(&server->throttled), struct connection, throttled);
     bool resumes = http_connection_wants_resume(connection->http);
     if (resumes) mark_ready(connection);
-    io_tcp_receive(connection->tcp, http_connection_read_bytes(connection->http));
-    has_time = !resumes && clock_us(server) < until_us;
+    if (http_connection_is_throttled(connection->http, io_loop_now_ms(server->loop))) {
+      io_tcp_receive(connection->tcp, http_connection_read_bytes(connection->http));
+      has_time = !resumes && clock_us(server) < until_us;
+    } else {
+      read_later(connection);
+    }
   }
-  if (!list_empty(&server->throttled)) io_timer_arm(server->throttle_timer, THROTTLE_PAUSE_MS);
+  if (!fair_queue_is_empty(&server->throttled)) io_timer_arm(server->throttle_timer, THROTTLE_PAUSE_MS);
 }
 
 /* Decides whether to read from a connection now or in a later turn. Connections of members are always read at once. A
@@ -425,12 +437,8 @@ static void count_drain_turn(struct http_server *server) {
   io_loop_wake(server->loop);
   if (--server->drain_turns > 0) return;
   server->is_closing = true;
-  for (struct list *item = server->connections.next; item != &server->connections; item = item->next) {
-    struct connection *connection = (struct connection *)item;
-    connection->is_throttled = false;
-    list_remove(&connection->arrived);
-    list_push_back(&server->arrived, &connection->arrived);
-  }
+  for (struct list *item = server->connections.next; item != &server->connections; item = item->next)
+    read_later((struct connection *)item);
 }
 
 /* Returns the first connection of a ready list; NULL if all connections of the list were served in this turn. A
@@ -605,7 +613,7 @@ enum status http_server_open(struct io_loop *loop, const char *host, uint16_t po
   for (enum ready list = 0; list < READY_LISTS; list++)
     list_init(&server->ready[list]);
   list_init(&server->arrived);
-  list_init(&server->throttled);
+  fair_queue_init(&server->throttled);
   list_init(&server->read_arrived.link);
   server->read_arrived.run = read_arrived;
   server->throttle_timer = io_timer_create(loop, serve_throttled, server);

@@ -49,15 +49,18 @@ static void *run_jobs(void *context) {
   return NULL;
 }
 
-/* Calls `done` for all finished jobs. It is safe for `done` to destroy the io_thread, because its memory is only freed
- * later, in a libuv callback. */
+/* Calls `done` for the jobs that have finished by now. Jobs that finish during this call wait for the next turn, so a
+ * `done` that starts another job cannot keep the loop here. It is safe for `done` to destroy the io_thread, because its
+ * memory is only freed later, in a libuv callback. */
 static void on_finished(uv_async_t *uv) {
   struct io_thread *thread = (struct io_thread *)uv;
-  for (;;) {
-    mutex_lock(&thread->mutex);
-    struct io_job *job = thread->ending ? NULL : (struct io_job *)list_pop_front(&thread->over);
-    mutex_unlock(&thread->mutex);
-    if (job == NULL) return;
+  struct list over;
+  list_init(&over);
+  mutex_lock(&thread->mutex);
+  list_move_all(&thread->over, &over);
+  mutex_unlock(&thread->mutex);
+  while (!thread->ending && !list_empty(&over)) { /* only this thread writes `ending` */
+    struct io_job *job = (struct io_job *)list_pop_front(&over);
     job->done(job);
   }
 }

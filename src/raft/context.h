@@ -25,7 +25,8 @@ enum {
   NODE_APPLY_BYTES_MAX = 1 << 20, /* maximum size of the entries that the applier copies from the log at once */
   /* Time limit per turn for applying entries, and separately for completing reads. */
   NODE_SLICE_US = 2000,
-  NODE_TIMEOUTS_PER_TURN = 64, /* maximum number of requests that end with a timeout in one turn */
+  NODE_TIMEOUTS_PER_TURN = 64, /* number of requests that end with a timeout in one turn, unless they are overdue */
+  NODE_OVERDUE_MS = 200,       /* time after its deadline at which a request is overdue */
   NODE_RETRY_MS_MIN = 1000,    /* the shortest wait before a failed snapshot is taken or received again */
   NODE_RETRY_MS_MAX = 600000,  /* the longest wait before a failed snapshot is taken or received again */
   /* Limits the average rate at which retries of a failed snapshot write to the disk. */

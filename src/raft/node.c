@@ -430,18 +430,22 @@ static void begin_sync(struct raft_node *node) {
 }
 
 /* Ends the requests whose deadline has passed. Thousands of deadlines can pass at the same time. Their errors are not
- * urgent, so only a few of these requests end per turn. */
+ * urgent, so only a few of these requests end per turn. If this makes them too late, they get a whole time slice. */
 static void check_deadlines(struct raft_node *node) {
   struct raft_context *context = &node->context;
-  for (int i = 0; i < NODE_TIMEOUTS_PER_TURN; i++) {
-    struct raft_wait *wait = deadlines_first_late(&context->deadlines, context->now_ms);
-    if (wait == NULL) return;
+  struct raft_wait *wait;
+  for (int ended = 0; (wait = deadlines_first_late(&context->deadlines, context->now_ms)) != NULL; ended++) {
+    if (ended == NODE_TIMEOUTS_PER_TURN) raft_context_begin_slice(context);
+    bool is_overdue = context->now_ms - wait->deadline_ms >= NODE_OVERDUE_MS;
+    if (ended >= NODE_TIMEOUTS_PER_TURN && (!is_overdue || raft_context_slice_is_over(context))) {
+      context->has_work = true;
+      return;
+    }
     if (wait->is_write)
       proposals_end_late(&node->proposals, wait);
     else
       reads_end(&node->reads, wait, STATUS_TIMEOUT);
   }
-  context->has_work = true;
 }
 
 void raft_node_turn(struct raft_node *node, uint64_t now_ms) {

@@ -77,6 +77,13 @@ describe("a node", function()
     assert.equal("timeout", (n[1]:outcome(wait)))
   end)
 
+  it("ends more than 64 expired waits in a turn if they are overdue", function()
+    local waits, deadline <const> = {}, n.clock[1] + 40
+    for i = 1, 150 do waits[i] = n[1]:wait_applied(99, deadline) end
+    n[1]:turn(deadline + 200)
+    assert.equal("timeout", (n[1]:outcome(waits[150])))
+  end)
+
   it("ends at most 64 expired waits per turn", function()
     local waits, deadline <const> = {}, n.clock[1] + 40
     for i = 1, 150 do waits[i] = n[1]:wait_applied(99, deadline) end
