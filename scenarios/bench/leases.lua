@@ -1,5 +1,5 @@
 --- Lets 100,000 keys expire in the same second. Measures how late they are deleted, and how much their expiry slows
--- down writes.
+-- down writes. Then deletes 1,000,000 keys by prefix, which must not cause an election.
 local cluster = require "kvserver.cluster"
 local fill = require "scenarios.bench.fill"
 local goals = require "scenarios.bench.goals"
@@ -10,6 +10,7 @@ local ROUNDS <const> = 5
 local EXPIRING <const> = 100000
 -- Time until the keys expire. It must be long enough to write the keys and then to measure PUTs.
 local EXPIRE_IN_MS <const> = 20000
+local PREFIXED <const> = 1000000
 local LATE_MS <const> = 5000
 local READY_MS <const> = 30000
 
@@ -43,6 +44,21 @@ local function expire_together()
   return before, during, gone_ms, late_ms
 end
 
+local function delete_by_prefix()
+  local nodes <close> = cluster.start { options = { "--memory", "--log-level", "error" } }
+  local leader <const>, term <const> = nodes:wait_leader()
+  local client <close> = nodes:client(leader)
+  fill.run(nodes.addresses[leader], PREFIXED)
+  local start_ms <const>, deleted = task.now_ms(), 0
+  repeat
+    local result <const> = assert(client:delete_prefix "key-")
+    deleted = deleted + result.deleted
+  until not result.more
+  assert(deleted == PREFIXED, "some keys were not deleted")
+  goals.note(("time to delete %d keys by prefix"):format(PREFIXED), ("%.0f ms"):format(task.now_ms() - start_ms))
+  goals.at_most("new terms", select(2, nodes:wait_leader()) - term, 0, "%d")
+end
+
 local without <const>, with <const>, last_ms, latest_ms = {}, {}, 0, 0
 for round = 1, ROUNDS do
   local gone_ms, late_ms
@@ -54,4 +70,5 @@ wrk.show(("PUT, while %d keys expire in one second"):format(EXPIRING), with)
 goals.at_most("p99 of PUT, ratio with/without expiry", wrk.ratio(with, without, "p99_us"), 2, "%.2fx")
 goals.at_most("time from the deadline to the last deletion", last_ms, LATE_MS, "%.0f ms")
 goals.note("longest delay of an expiry, from /status", ("%.0f ms"):format(latest_ms))
+delete_by_prefix()
 os.exit(goals.all_met())

@@ -4,6 +4,7 @@ local cluster = require "kvserver.cluster"
 local fill = require "scenarios.bench.fill"
 local goals = require "scenarios.bench.goals"
 local httpclient = require "kvserver.httpclient"
+local peers = require "scenarios.bench.peers"
 local task = require "kvserver.task"
 local uv = require "luv"
 local wrk = require "scenarios.bench.wrk"
@@ -15,6 +16,8 @@ local KEYS <const> = 100 * WATCHED
 local AT_ONCE <const> = 200        -- number of connections that are opened at the same time
 local SAMPLES <const> = 20         -- number of keys whose change count is checked against the leader's watch history
 local FOLLOWER_WRITES <const> = 50
+local LATE_ROUNDS <const> = 3
+local LATE_CHANGES <const> = 500000 -- number of changes that a late watcher has to catch up on
 local HEARTBEAT_MS <const> = 50
 local MEMORY_MB <const> = 256
 local TIMEOUT_MS <const> = 30000
@@ -164,4 +167,17 @@ goals.at_most("watchers with lost, duplicate or reordered changes", wrong, 0, "%
 goals.at_most("additional memory of the leader", added_mb, MEMORY_MB, "%.0f MB")
 goals.at_most("delay of a change at a follower, median", goals.median(times), HEARTBEAT_MS, "%.1f ms")
 goals.at_most("delay of a change at a follower, maximum", times[#times], 2 * HEARTBEAT_MS, "%.1f ms")
+
+local alone <const>, beside <const> = {}, {}
+for round = 1, LATE_ROUNDS do
+  alone[round] = load(url)
+  local after <const> = client:status().last_applied - LATE_CHANGES
+  local late <close> = peers.spawn {
+    "curl", "-sf", "-o", "/dev/null", "-H", "Accept: text/event-stream", url .. "/watch?prefix=&after=" .. after,
+  }
+  beside[round] = load(url)
+  assert(not late:wait(1), "the watcher that began far behind has ended")
+end
+goals.at_most(("p99 of PUT, with/without a watcher %d behind"):format(LATE_CHANGES),
+  wrk.ratio(beside, alone, "p99_us"), 2, "%.2fx")
 os.exit(goals.all_met())

@@ -47,8 +47,8 @@ function M.median(rounds, name)
   return goals.median(numbers)
 end
 
---- Compares two setups that were measured in turn. Each round is compared with its neighbour, because the speed of a
--- shared machine changes from minute to minute.
+--- Compares two setups that were measured in turn. Each round is compared with the baseline round of the same
+-- number, because the speed of a shared machine changes from minute to minute.
 -- @param rounds a list of the results of `run`
 -- @param baseline a list of the same length, for the setup to compare with
 -- @param name the name of a result field, such as "rate"

@@ -68,7 +68,7 @@ local function outcome(kind, pieces, setup)
   for _, piece in ipairs(pieces) do
     local events = parser:feed(piece)
     for _, event in ipairs(events) do
-      actual[#actual + 1] = describe_event(event)
+      if event.type ~= "head" then actual[#actual + 1] = describe_event(event) end
     end
     if #events > 0 and events[#events].type == "failure" then break end
   end

@@ -357,6 +357,12 @@ describe("an access token", function()
     assert.equal(401, connection:receive().status)
   end)
 
+  it("is checked before a chunked body is read", function()
+    local connection <close> = node:connect()
+    connection:send("PUT /kv/a HTTP/1.1\r\nHost: kv\r\nTransfer-Encoding: chunked\r\n\r\n700000\r\n" .. ("x"):rep(5000))
+    assert.equal(401, connection:receive().status)
+  end)
+
   it("can read only the results of its own asynchronous writes, unless it is an admin token", function()
     local headers <const> = {}
     for _, id in ipairs { "writer", "other", "admin" } do

@@ -22,7 +22,7 @@ local function clients(server, count, path)
   return list
 end
 
---- Connects `count` clients from 127.0.0.`from`. Each of them sends so many requests as a stranger that it is throttled.
+--- Connects `count` clients from 127.0.0.`from`. Each of them sends enough requests as a stranger to be throttled.
 local function strangers(server, count, from)
   local list = {}
   for i = 1, count do

@@ -8,7 +8,8 @@
  *
  * An event is a table with one of these values in its field `type`:
  *   "message"    the event has the fields that lua_http_push_message sets
- *   "continue"   a large body follows, or the client waits for a 100 Continue
+ *   "continue"   the client waits for a 100 Continue
+ *   "head"       a large or chunked body follows
  *   "failure"    the event has the fields `status` and `text`; it is always the last event */
 #include "http.h"
 
@@ -102,7 +103,7 @@ static bool push_event(lua_State *L, const struct http_parser *parser, enum http
     lua_pushliteral(L, "failure");
   } else {
     lua_createtable(L, 0, 1);
-    lua_pushliteral(L, "continue");
+    lua_pushstring(L, http_parser_expects_continue(parser) ? "continue" : "head");
   }
   lua_setfield(L, -2, "type");
   return true;

@@ -90,7 +90,7 @@ describe("a node that one address floods with handshakes", function()
     assert.is_true(flood.answered < FLOOD * 3 // 4, flood.answered .. " handshakes of the flood came first")
   end)
 
-  it("closes connections whose handshake has waited for longer than the request timeout, and goes on", function()
+  it("closes connections whose handshake has waited for longer than the request timeout", function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0", request_timeout_ms = 20 })))
     local flood <close> = flood_with_handshakes(node, pki)

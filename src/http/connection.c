@@ -255,7 +255,7 @@ static void encode_response(const struct http_exchange *exchange, struct buffer 
 /* Throttles the token or address of a request that got a 429; see http_connection_is_throttled. */
 static void throttle_client(const struct http_exchange *exchange) {
   const struct http_connection *connection = exchange->connection;
-  /* If the 429 closes the connection, the client only has too many connections, and can go on using the others. */
+  /* A 429 that closes the connection means "too many connections". It does not throttle the other connections. */
   if (exchange->close || exchange->requests == NULL || connection->sender == HTTP_SENDER_FORWARDER) return;
   uint64_t *until_ms = &exchange->requests->throttled_until_ms[http_exchange_client(exchange)];
   if (*until_ms < connection->entered_ms + RETRY_AFTER_MS) *until_ms = connection->entered_ms + RETRY_AFTER_MS;
@@ -663,9 +663,9 @@ static void dispatch(struct http_connection *connection) {
   call_handler(connection, connection->pending_effect);
 }
 
-/* Handles a complete head before its body is read, if the body is large or the client expects a 100 Continue. `waits`
- * is true if the client sends the body only after the 100 Continue. The handler is called now, without the body, in two
- * cases:
+/* Handles a complete head before its body is read, if the body is large or chunked, or if the client expects a 100
+ * Continue. `waits` is true if the client sends the body only after the 100 Continue. The handler is called now,
+ * without the body, in two cases:
  * - The client is not allowed to send the body.
  * - The client waits for a 100 Continue, and the response does not depend on the body. */
 static void take_head(struct http_connection *connection, bool waits) {
@@ -675,7 +675,7 @@ static void take_head(struct http_connection *connection, bool waits) {
   bool is_refused =
       handler->refuses_body != NULL && handler->refuses_body(handler->context, head, connection->member, &client);
   if (client != connection->memory_share.client) {
-    leave_memory(connection); /* `leave` counts the memory again */
+    leave_memory(connection); /* leave() later counts the memory for the new client */
     connection->memory_share.client = client;
   }
   if (!waits && !is_refused) return;

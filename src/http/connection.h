@@ -61,7 +61,7 @@ struct http_handler {
    * does not depend on the body. In that case, `handle` is called at once without the body and must reply during the
    * call. The connection closes after the response (RFC 9110, section 10.1.1). */
   bool (*needs_body)(void *context, const struct http_message *head);
-  /* Optional. Runs before a large body is read. Returns true if the client is not allowed to send the body. In that
+  /* Optional. Runs before a large or chunked body is read. Returns true if the client is not allowed to send the body. In that
    * case, `handle` is called without the body, as described for `needs_body`. `member` is the id of the sender (see
    * http_exchange_member). If the request has a valid access token, sets *token to its hash (see
    * http_exchange_set_token). The memory of the connection then counts for this token, instead of the address. */
@@ -158,7 +158,7 @@ bool http_connection_failed(const struct http_connection *connection);
 bool http_connection_finished(const struct http_connection *connection);
 /* Returns whether the limits for cluster members (http_limits.is_member) applied to the last request. */
 bool http_connection_is_member(const struct http_connection *connection);
-/* Returns whether the owner should give the connection little time. Cluster members are never throttled, even if they
+/* Returns whether the owner should throttle the connection. Cluster members are never throttled, even if they
  * forward the requests of clients. Other connections are throttled in these cases:
  *   - The address or the token of the connection got a 429, and the time in Retry-After has not passed.
  *   - The connection has had HTTP_STRANGER_REQUESTS requests or more, and all were from a stranger. */

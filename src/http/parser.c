@@ -470,7 +470,8 @@ static enum http_progress end_message(struct http_parser *parser) {
 static bool reports_head(struct http_parser *parser) {
   if (parser->head_reported || parser->state == IN_HEAD || parser->kind != HTTP_REQUESTS) return false;
   parser->head_reported = true;
-  return parser->expects_continue || (parser->has_length && parser->body_left > HTTP_SMALL_BYTES);
+  bool may_be_large = parser->has_length ? parser->body_left > HTTP_SMALL_BYTES : http_parser_in_body(parser);
+  return parser->expects_continue || may_be_large;
 }
 
 enum http_progress http_parser_feed(struct http_parser *parser, struct bytes in, size_t *consumed) {

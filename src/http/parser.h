@@ -28,7 +28,7 @@ enum http_kind { HTTP_REQUESTS, HTTP_RESPONSES };
 enum http_progress {
   HTTP_NEED_MORE,     /* all bytes were consumed, but the message is not complete */
   HTTP_MESSAGE,       /* a message is complete; the bytes after it were not consumed */
-  HTTP_HEAD_COMPLETE, /* requests only: a large body follows, or the client waits for a 100 Continue */
+  HTTP_HEAD_COMPLETE, /* requests only: a large or chunked body follows, or the client expects 100 Continue */
   HTTP_FAILED         /* the input is invalid, and the parser cannot continue; see http_parser_fail_text */
 };
 

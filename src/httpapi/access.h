@@ -39,7 +39,7 @@ bool access_is_forwarded(const struct httpapi *api, const struct http_message *r
 void access_begin_request(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange);
 /* Forgets the identity that access_begin_request has stored. Call this after the request was handled. */
 void access_end_request(struct httpapi *api);
-/* Returns the number under which the HTTP layer counts what a token uses; see http_exchange_set_token. */
+/* Returns the token's index in the usage tables of the HTTP layer; see http_exchange_set_token. */
 uint32_t access_token_hash(const struct token *token);
 /* Returns whether the request has the identity that its route needs. A request without this identity is refused. */
 bool access_is_identified(struct httpapi *api, enum access access, const struct http_message *request,

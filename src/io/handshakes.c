@@ -7,8 +7,8 @@
 
 #include <stdlib.h>
 
-/* The thread gets enough steps in advance to stay busy during a turn of the loop. It gets no more, because the step of
- * another address cannot overtake them. */
+/* The number of steps that the thread has at a time. It is large enough to keep the thread busy during a turn of the
+ * loop. It is small, because the thread runs steps in order, so the step of a new address waits for all of them. */
 enum { SUBMITTED_MAX = 4 };
 
 struct io_handshakes {

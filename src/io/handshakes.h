@@ -1,8 +1,8 @@
 /* Computes the TLS handshakes of accepted connections on a separate thread.
  *
- * A handshake takes as long as hundreds of requests, and anybody who reaches the port can start one. On the loop, a few
- * clients could delay all requests and heartbeats in this way. The thread has a low priority, and uses at most one
- * processor.
+ * One handshake needs as much processor time as hundreds of requests, and anybody who reaches the port can start one.
+ * If handshakes ran on the loop, a few clients could delay all requests and heartbeats. The thread has a low priority,
+ * and uses at most one processor.
  *
  * A step processes the bytes of one read from the socket; a handshake usually has two steps. Client addresses take
  * turns, so an address with many waiting steps delays a member or another client by only a few steps. Only the loop

@@ -6,8 +6,8 @@
  * Short requests should not wait for many long ones. So a connection that had a long step is on the list READY_LONG
  * for a while. The server alternates between this list and READY_SHORT.
  *
- * The input of a throttled connection waits in `throttled`, whether it is still in the socket or already in the
- * connection. A timer gives this queue a small, fixed share of the time.
+ * A throttled connection with unprocessed input waits in the queue `throttled`. The input can be in the socket or in
+ * the connection's buffer. A timer gives this queue a small, fixed share of the time.
  *
  * One timer serves the deadlines of all connections. Most deadlines are postponed before they pass, so the timer is
  * not rearmed for each change. When the timer fires, scan_deadlines checks all connections and arms the timer for the
@@ -169,7 +169,7 @@ static bool throttle(struct connection *connection) {
   return true;
 }
 
-/* Gives a connection a read, even if no bytes have arrived. The read ends a pause of reading. */
+/* Makes read_arrived read from a connection, even if the connection is throttled, or no bytes have arrived. */
 static void read_later(struct connection *connection) {
   fair_queue_remove(&connection->server->throttled, &connection->throttled);
   list_remove(&connection->arrived);

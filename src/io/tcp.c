@@ -30,7 +30,7 @@ enum {
   RESERVE_DIVISOR = 3,         /* at most 1/RESERVE_DIVISOR of all descriptors are reserved */
   CONNECT_TIMEOUT_MS = 1000,   /* time limit for connecting to one address; then the next address is tried */
   FINAL_READS_MAX = 16,        /* maximum number of reads after a failed write; each reads up to IO_READ_BYTES */
-  HANDSHAKE_READ_BYTES = 4096, /* maximum size of a read that may have to wait for the handshake thread */
+  HANDSHAKE_READ_BYTES = 4096, /* maximum size of a read during a handshake; the bytes wait in a queue */
   TLS_BATCH_BYTES = 65536,     /* number of bytes that are encrypted before they are sent together */
   UNREAD_BYTES_MAX = 1 << 18   /* maximum number of encrypted bytes queued for a peer that does not read */
 };
@@ -56,8 +56,9 @@ struct io_tcp {
    * or the handshake has ended. */
   struct io_handshakes *handshakes;
   uint32_t client; /* the hash of `peer`, for `handshakes` */
-  struct io_handshake_step
-      *step;               /* the step that has the session; NULL: none. Until it is done, nothing is read or sent. */
+  struct io_handshake_step *
+      step; /* The pending handshake step, which owns the session; NULL: none. While a step is pending, nothing is read or
+   * sent. */
   struct tls_session *tls; /* the TLS session, owned; NULL: not encrypted, or `step` has the session */
   bool handshaking;        /* this side has started a TLS handshake, and on_writable runs when it is complete */
   size_t encrypted_bytes;  /* number of bytes of the next write that are already encrypted, but not reported as taken */

@@ -13,7 +13,7 @@ enum { NICENESS = 10 };
 
 void io_lower_priority(void) {
   static _Thread_local bool is_nice;
-  if (!is_nice) (void)setpriority(PRIO_PROCESS, (id_t)gettid(), NICENESS); /* on Linux, each thread has its own */
+  if (!is_nice) (void)setpriority(PRIO_PROCESS, (id_t)gettid(), NICENESS); /* on Linux, each thread has a nice value */
   is_nice = true;
 }
 

@@ -10,8 +10,8 @@
 #include "base/list.h"
 #include "io/loop.h"
 
-/* Lowers the priority of the calling thread, so that its work does not delay the loop if there are few processors. This
- * is the only function here that a job calls. */
+/* Lowers the priority of the calling thread, so that its work does not delay the loop if there are few processors. Call
+ * this from a job, unlike the other functions in this header. */
 void io_lower_priority(void);
 
 struct io_thread;

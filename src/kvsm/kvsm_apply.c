@@ -11,7 +11,7 @@ enum {
 
 static const struct bytes no_bytes;
 
-/* ---- results, and their short form in the record of a client ---- */
+/* ---- results, and how they are stored for retries ---- */
 
 static enum client_reply client_reply_of(const struct apply_result *result) {
   if (result->is_txn && result->ok) return result->succeeded ? CLIENT_REPLY_TXN_THEN : CLIENT_REPLY_TXN_ELSE;
@@ -669,7 +669,7 @@ void kvsm_apply_noop(struct kvsm *sm, uint64_t index) {
   mutex_unlock(&sm->mutex);
 }
 
-/* ---- questions about clients ---- */
+/* ---- lookups in the table of clients ---- */
 
 bool kvsm_replay(struct kvsm *sm, const struct command *command, struct apply_result *out) {
   struct kvmap_cursor cursor;

@@ -69,7 +69,7 @@ enum status member_request_begin(struct member_request *request, const struct me
   request->round = 0;
   wait->is_write = true;
   wait->index = 0;
-  list_init(&wait->due); /* until the change is in the log, request->deadline_ms ends the request */
+  list_init(&wait->due); /* request->deadline_ms applies until the change is in the log */
   list_push_back(&request->waits, &wait->link);
   set_deadline(request);
   request->proposals->waiting++;

@@ -66,8 +66,8 @@ bool tls_server_is_plain(const struct tls_session *session);
 /* Returns the member id in the peer's verified certificate; "" if the peer has no member certificate. Borrowed. */
 const char *tls_peer(const struct tls_session *session);
 
-/* Continues the handshake with received bytes, and returns the number of bytes consumed. Pass the other bytes to
- * tls_read, and call it even if there are none: the session can hold data that followed the handshake. tls_read also
+/* Continues the handshake with received bytes, and returns the number of bytes consumed. Then always call tls_read
+ * with the remaining bytes, even if none remain, because the session may have buffered application data. tls_read also
  * continues a handshake, so this function is only needed to do that work on another thread. */
 size_t tls_handshake(struct tls_session *session, struct bytes in);
 /* Decrypts received bytes: moves *in forward, and writes up to `size` bytes to `out`. Returns the number of bytes

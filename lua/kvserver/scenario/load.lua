@@ -160,7 +160,8 @@ function act.lease(self)
   if choice == 1 or result.err_code == "lease_not_found" then self.lease = nil end
 end
 
--- Acquires a lock whose name is one of the keys, and holds it for a moment. The other operations ignore the lock.
+-- Acquires a lock whose name is one of the keys, and holds it for a moment.
+-- Other operations can still overwrite or delete the lock's key.
 function act.lock(self)
   local lock <const> = self.client:lock(self:key(), LOCK)
   if not lock then return end
