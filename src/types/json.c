@@ -116,6 +116,7 @@ static bool callback_ok(struct json_reader *reader, const char *message) {
 /* ---- names of fields ---- */
 
 static struct bytes name_text(const struct json_reader *reader, const struct name *name) {
+  if (name->len == 0) return bytes_of(""); /* `unescaped` may have no memory yet */
   const uint8_t *data = name->at < reader->text.len ? reader->text.data + name->at
                                                     : reader->unescaped.data + (name->at - reader->text.len);
   return bytes_make(data, name->len);
