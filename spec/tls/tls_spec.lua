@@ -53,15 +53,15 @@ end
 local FLOOD <const> = 200
 local TIMEOUT_MS <const> = 60000
 
--- Opens FLOOD connections from 127.0.0.2, and then begins a handshake on each of them. Returns a `<close>` value whose
--- field `answered` counts the connections on which the node has answered.
-local function flood_with_handshakes(node, pki)
+-- Opens FLOOD connections from `addresses` addresses, and then begins a handshake on each of them. Returns a `<close>`
+-- value whose field `answered` counts the connections on which the node has answered.
+local function flood_with_handshakes(node, pki, addresses)
   local hello <const> = tls_client.start(tls.trust { ca = pki:path "ca.pem" }, "127.0.0.1"):output()
   local flood <const>, connected = { answered = 0 }, 0
   for i = 1, FLOOD do
     local socket <const> = uv.new_tcp()
     flood[i] = socket
-    assert(socket:bind("127.0.0.2", 0))
+    assert(socket:bind("127.0.0." .. 2 + i % (addresses or 1), 0))
     socket:connect("127.0.0.1", node:port(), function()
       connected = connected + 1
       socket:read_start(function()
@@ -80,13 +80,24 @@ end
 
 -- The node runs in this process, and completes at most four steps of handshakes per turn of the loop. So the counts do
 -- not depend on the speed of the machine.
-describe("a node that one address floods with handshakes", function()
+describe("a node that strangers flood with handshakes", function()
   it("completes the handshake of another address before most of the flood", function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0" })))
     local flood <close> = flood_with_handshakes(node, pki)
     local c <close> = connect(node, pki)
     assert.equal(200, assert(c:http("GET", "/livez", { timeout_ms = TIMEOUT_MS })).status)
+    assert.is_true(flood.answered < FLOOD * 3 // 4, flood.answered .. " handshakes of the flood came first")
+  end)
+
+  it("completes the handshake of a member that connects again, even if the flood has many addresses", function()
+    local pki <close> = certificates.new { "n1", "n2" }
+    local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0" })))
+    local first <close>, again <const> = connect_as(node, pki, "n2"), connect_as(node, pki, "n2")
+    finally(function() again:close() end)
+    assert.equal(200, assert(first:http("GET", "/livez")).status)
+    local flood <close> = flood_with_handshakes(node, pki, FLOOD)
+    assert.equal(200, assert(again:http("GET", "/livez", { timeout_ms = TIMEOUT_MS })).status)
     assert.is_true(flood.answered < FLOOD * 3 // 4, flood.answered .. " handshakes of the flood came first")
   end)
 

@@ -15,12 +15,17 @@ struct io_handshakes {
   struct tls *tls;
   struct io_thread *thread;                           /* owned */
   struct io_handshake_step *submitted[SUBMITTED_MAX]; /* the steps that the thread has; NULL: a free slot */
-  struct fair_queue waiting;                          /* struct io_handshake_step by `waiting` */
+  struct fair_queue of_members;   /* struct io_handshake_step by `waiting`: the steps from addresses in `has_member` */
+  struct fair_queue of_others;    /* the steps from all other addresses */
+  bool member_was_last;           /* the last submitted step came from `of_members` */
+  bool has_member[CLIENT_HASHES]; /* by the hash of an address: a member has completed a handshake from there */
 };
 
 struct io_handshake_step {
   struct io_job job;
   struct io_handshakes *owner;
+  uint32_t client;
+  struct fair_queue *queue;
   struct fair_item waiting;
   struct io_handshake_step **slot; /* the slot in owner->submitted; NULL: the step still waits */
   io_handshake_done *done;         /* NULL: the step was cancelled after it was submitted */
@@ -36,11 +41,21 @@ static void step_destroy(struct io_handshake_step *step) {
   free(step);
 }
 
+/* Removes the next step from its queue; NULL if no step waits. The two queues alternate, because a stranger can have
+ * the same address as a member. */
+static struct io_handshake_step *next_step(struct io_handshakes *handshakes) {
+  bool takes_member = !fair_queue_is_empty(&handshakes->of_members) &&
+                      (!handshakes->member_was_last || fair_queue_is_empty(&handshakes->of_others));
+  struct fair_item *item = fair_queue_pop(takes_member ? &handshakes->of_members : &handshakes->of_others);
+  handshakes->member_was_last = takes_member;
+  return item != NULL ? CONTAINER_OF(item, struct io_handshake_step, waiting) : NULL;
+}
+
 static void submit_steps(struct io_handshakes *handshakes) {
-  for (size_t i = 0; i < SUBMITTED_MAX && !fair_queue_is_empty(&handshakes->waiting); i++) {
+  for (size_t i = 0; i < SUBMITTED_MAX; i++) {
     if (handshakes->submitted[i] != NULL) continue;
-    struct io_handshake_step *step =
-        CONTAINER_OF(fair_queue_pop(&handshakes->waiting), struct io_handshake_step, waiting);
+    struct io_handshake_step *step = next_step(handshakes);
+    if (step == NULL) return;
     if (step->session == NULL) step->session = tls_accept(handshakes->tls);
     handshakes->submitted[i] = step;
     step->slot = &handshakes->submitted[i];
@@ -58,6 +73,7 @@ static void compute_step(struct io_job *job) {
 static void on_step_computed(struct io_job *job) {
   struct io_handshake_step *step = CONTAINER_OF(job, struct io_handshake_step, job);
   *step->slot = NULL;
+  if (tls_peer(step->session)[0] != '\0') step->owner->has_member[step->client] = true;
   submit_steps(step->owner);
   if (step->done != NULL) {
     step->done(step->context, step->session, buffer_view(&step->received));
@@ -70,12 +86,13 @@ struct io_handshakes *io_handshakes_create(struct io_loop *loop, struct tls *tls
   struct io_handshakes *handshakes = xcalloc(1, sizeof *handshakes);
   handshakes->tls = tls;
   handshakes->thread = io_thread_create(loop);
-  fair_queue_init(&handshakes->waiting);
+  fair_queue_init(&handshakes->of_members);
+  fair_queue_init(&handshakes->of_others);
   return handshakes;
 }
 
 void io_handshakes_destroy(struct io_handshakes *handshakes) {
-  CHECK(fair_queue_is_empty(&handshakes->waiting));
+  CHECK(fair_queue_is_empty(&handshakes->of_members) && fair_queue_is_empty(&handshakes->of_others));
   io_thread_destroy(handshakes->thread);
   for (size_t i = 0; i < SUBMITTED_MAX; i++) {
     if (handshakes->submitted[i] != NULL) step_destroy(handshakes->submitted[i]);
@@ -86,9 +103,13 @@ void io_handshakes_destroy(struct io_handshakes *handshakes) {
 struct io_handshake_step *io_handshake_step(struct io_handshakes *handshakes, uint32_t client,
                                             struct tls_session *session, struct bytes received, io_handshake_done *done,
                                             void *context) {
+  CHECK(client < CLIENT_HASHES);
   struct io_handshake_step *step = xmalloc(sizeof *step);
   *step = (struct io_handshake_step){.job = {.work = compute_step, .done = on_step_computed},
                                      .owner = handshakes,
+                                     .client = client,
+                                     .queue = handshakes->has_member[client] ? &handshakes->of_members
+                                                                             : &handshakes->of_others,
 
                                      .done = done,
                                      .context = context,
@@ -96,13 +117,13 @@ struct io_handshake_step *io_handshake_step(struct io_handshakes *handshakes, ui
   buffer_append_bytes(&step->received, received);
   /* A handshake that has begun is urgent. If each of its steps waited for the whole queue, an overloaded node would
    * begin many handshakes, and complete none of them in time. */
-  fair_queue_add(&handshakes->waiting, &step->waiting, client, session != NULL);
+  fair_queue_add(step->queue, &step->waiting, client, session != NULL);
   submit_steps(handshakes);
   return step;
 }
 
 void io_handshake_cancel(struct io_handshake_step *step) {
-  fair_queue_remove(&step->owner->waiting, &step->waiting);
+  fair_queue_remove(step->queue, &step->waiting);
   step->done = NULL;
   if (step->slot == NULL) step_destroy(step);
 }

@@ -5,7 +5,8 @@
  * and uses at most one processor.
  *
  * A step processes the bytes of one read from the socket; a handshake usually has two steps. Client addresses take
- * turns, so an address with many waiting steps delays a member or another client by only a few steps. Only the loop
+ * turns, so an address with many waiting steps delays other addresses by only a few steps. Addresses from which a
+ * member has connected before get every second turn, so even many other addresses cannot delay a member. Only the loop
  * thread may call these functions. */
 #ifndef KV_IO_HANDSHAKES_H
 #define KV_IO_HANDSHAKES_H
