@@ -81,9 +81,13 @@ end
 -- The node runs in this process, and completes at most four steps of handshakes per turn of the loop. So the counts do
 -- not depend on the speed of the machine.
 describe("a node that strangers flood with handshakes", function()
+  local function start(pki, timeout_ms)
+    return assert(server.start(pki:options("n1", { listen = "127.0.0.1:0", request_timeout_ms = timeout_ms })))
+  end
+
   it("completes the handshake of another address before most of the flood", function()
     local pki <close> = certificates.new { "n1" }
-    local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0" })))
+    local node <close> = start(pki, TIMEOUT_MS)
     local flood <close> = flood_with_handshakes(node, pki)
     local c <close> = connect(node, pki)
     assert.equal(200, assert(c:http("GET", "/livez", { timeout_ms = TIMEOUT_MS })).status)
@@ -92,10 +96,10 @@ describe("a node that strangers flood with handshakes", function()
 
   it("completes the handshake of a member that connects again, even if the flood has many addresses", function()
     local pki <close> = certificates.new { "n1", "n2" }
-    local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0" })))
+    local node <close> = start(pki, TIMEOUT_MS)
     local first <close>, again <const> = connect_as(node, pki, "n2"), connect_as(node, pki, "n2")
     finally(function() again:close() end)
-    assert.equal(200, assert(first:http("GET", "/livez")).status)
+    assert.equal(200, assert(first:http("GET", "/livez", { timeout_ms = TIMEOUT_MS })).status)
     local flood <close> = flood_with_handshakes(node, pki, FLOOD)
     assert.equal(200, assert(again:http("GET", "/livez", { timeout_ms = TIMEOUT_MS })).status)
     assert.is_true(flood.answered < FLOOD * 3 // 4, flood.answered .. " handshakes of the flood came first")
@@ -103,7 +107,7 @@ describe("a node that strangers flood with handshakes", function()
 
   it("closes connections whose handshake has waited for longer than the request timeout", function()
     local pki <close> = certificates.new { "n1" }
-    local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0", request_timeout_ms = 20 })))
+    local node <close> = start(pki, 20)
     local flood <close> = flood_with_handshakes(node, pki)
     assert.is_truthy(task.wait_until(function() return flood.answered == FLOOD end, TIMEOUT_MS))
   end)

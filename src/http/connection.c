@@ -674,9 +674,9 @@ static void take_head(struct http_connection *connection, bool waits) {
   uint32_t client = connection->client;
   bool is_refused =
       handler->refuses_body != NULL && handler->refuses_body(handler->context, head, connection->member, &client);
-  if (client != connection->memory_share.client) {
-    leave_memory(connection); /* leave() later counts the memory for the new client */
-    connection->memory_share.client = client;
+  if (client != connection->memory_share.client && connection->memory != NULL) {
+    http_memory_withdraw(connection->memory, &connection->response_claim); /* make_response claims it again */
+    http_memory_move(connection->memory, &connection->memory_share, client);
   }
   if (!waits && !is_refused) return;
   connection->owes_continue =

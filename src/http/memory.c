@@ -66,6 +66,12 @@ static void continue_client(struct http_memory *memory, uint32_t client) {
   }
 }
 
+static void grant_after_release(struct http_memory *memory, uint32_t client) {
+  continue_client(memory, client);
+  grant_waiting(memory, &memory->small);
+  if (list_empty(&memory->small)) grant_waiting(memory, &memory->large);
+}
+
 void http_memory_init(struct http_memory *memory, size_t bytes_max) {
   *memory = (struct http_memory){.bytes_max = bytes_max};
   list_init(&memory->small);
@@ -80,10 +86,15 @@ void http_memory_hold(struct http_memory *memory, struct http_share *share, size
   memory->used += bytes - share->bytes;
   *of_client += bytes - share->bytes;
   share->bytes = bytes;
-  if (grew) return;
-  continue_client(memory, share->client);
-  grant_waiting(memory, &memory->small);
-  if (list_empty(&memory->small)) grant_waiting(memory, &memory->large);
+  if (!grew) grant_after_release(memory, share->client);
+}
+
+void http_memory_move(struct http_memory *memory, struct http_share *share, uint32_t client) {
+  uint32_t previous = share->client;
+  memory->clients[previous] -= share->bytes;
+  memory->clients[client] += share->bytes;
+  share->client = client;
+  grant_after_release(memory, previous);
 }
 
 bool http_memory_has(const struct http_memory *memory, size_t bytes) {

@@ -40,7 +40,7 @@ struct http_memory {
 /* The counted memory of a connection. */
 struct http_share {
   size_t bytes;
-  uint32_t client; /* the hash of the client's token or address; must not change while `bytes` is not 0 */
+  uint32_t client; /* the hash of the client's token or address; see http_memory_move */
 };
 
 struct http_claim {
@@ -55,6 +55,8 @@ void http_memory_init(struct http_memory *memory, size_t bytes_max); /* requires
 /* Changes the counted bytes of a connection to `bytes`. If the number shrinks, grants waiting claims that fit into the
  * memory. */
 void http_memory_hold(struct http_memory *memory, struct http_share *share, size_t bytes);
+/* Counts the bytes of a connection for another client. The connection must have no waiting claim. */
+void http_memory_move(struct http_memory *memory, struct http_share *share, uint32_t client);
 /* Claims `bytes`, or less if the limit for one claim is lower. Returns true if the claim was granted; then claim->share
  * has grown. Returns false if the claim must wait; then `granted` runs later, unless http_memory_withdraw is called
  * first. */

@@ -373,9 +373,11 @@ static bool refuses_body(void *context, const struct http_message *head, const c
   struct httpapi *api = context;
   const struct route *route = find_route(head);
   if (api->options.is_member_path(head->path) || route == NULL) return false;
+  /* The requests of many tokens share a member's connection, so it must not wait for the memory of one token. */
+  if (access_is_forwarded(api, head, member)) return false;
   const struct token *identity = access_identify(api, head, member);
   if (identity != NULL && identity->number != 0) *token = access_token_hash(identity);
-  return !access_is_identified(api, route->access, head, member) && !access_is_forwarded(api, head, member);
+  return !access_is_identified(api, route->access, head, member);
 }
 
 /* Runs the function of a route. If the request is a write and another node is the leader, forwards the request or

@@ -548,7 +548,10 @@ static bool free_reserved_for(struct http_server *server, uint32_t client) {
 
 static void on_accept(void *context, struct io_tcp *tcp) {
   struct http_server *server = context;
-  uint32_t client = (uint32_t)(hash64_of(io_tcp_peer(tcp), server->seed) % CLIENT_HASHES);
+  /* The last byte is added after hashing, so that two addresses of one small network never get the same number. */
+  struct bytes peer = io_tcp_peer(tcp);
+  uint64_t network = hash64_of(bytes_make(peer.data, peer.len - 1), server->seed);
+  uint32_t client = (uint32_t)((network + peer.data[peer.len - 1]) % CLIENT_HASHES);
   int refusal = find_refusal(server, client);
   if (refusal != 0 && !server->overload_logged)
     LOG_WARN("http", "too_many_connections", LOG_U64("limit", server->connections_max),
@@ -571,7 +574,7 @@ static void on_accept(void *context, struct io_tcp *tcp) {
   connection->handshake_until_ms = UINT64_MAX;
   connection->client = client;
   server->clients[client]++;
-  http_connection_set_client(connection->http, io_tcp_peer(tcp), client);
+  http_connection_set_client(connection->http, peer, client);
   list_init(&connection->ready);
   list_init(&connection->arrived);
   list_push_back(&server->connections, &connection->link);
