@@ -1,5 +1,5 @@
 --- Measures the cost of TLS and access tokens, and how well a cluster that uses both withstands hostile clients. The
--- arguments select parts of the benchmark: throughput, handshakes, forgery, overload.
+-- arguments select parts of the benchmark: tokens, encryption, handshakes, forgery, overload.
 local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
 local fill = require "scenarios.bench.fill"
@@ -12,8 +12,6 @@ local tls = require "kvserver.tls"
 local uv = require "luv"
 local wrk = require "scenarios.bench.wrk"
 
-local ROUNDS <const> = 5
-local THROUGHPUT_SECONDS <const> = 8 -- duration of a round; long enough to make the initial handshakes negligible
 local KEYS <const> = 100000
 local TIMEOUT_MS <const> = 30000
 
@@ -44,33 +42,43 @@ end
 
 -- ---- throughput ----
 
-local function compare(method, open, protected, token)
-  local options <const> = { method = method, connections = 64, seconds = THROUGHPUT_SECONDS, keys = KEYS }
-  local with_token <const> = { token = token }
-  for name, value in pairs(options) do with_token[name] = value end
-  local plain <const>, authorised <const>, encrypted <const> = {}, {}, {}
-  for round = 1, ROUNDS do
-    plain[round] = wrk.run(open.url, options)
-    authorised[round] = wrk.run(protected.url, with_token)
-    encrypted[round] = wrk.run("https://" .. protected.address, with_token)
-  end
-  wrk.show(method .. ", without tokens", plain)
-  wrk.show(method .. ", with a token", authorised)
-  wrk.show(method .. ", with a token, over TLS", encrypted)
-  goals.at_least(method .. " with a token", wrk.ratio(authorised, plain, "rate"), 0.95, "%.2fx")
-  goals.at_least(method .. " with a token, over TLS", wrk.ratio(encrypted, plain, "rate"), 0.7, "%.2fx")
-end
-
-local function throughput()
-  print(("throughput of one node: 64 connections, %d keys"):format(KEYS))
+-- Compares a node with tokens and a node without tokens. `setup` has these fields:
+--
+--   * `name`: the label
+--   * `scheme`: "http" or "https", for the node with tokens
+--   * `rounds`, `seconds`: the number and the duration of the rounds
+--   * `goal`: the lowest acceptable ratio of the rates
+local function compare(setup)
+  print(("throughput of one node %s: 64 connections, %d keys"):format(setup.name, KEYS))
   local certificates <close> = make_certificates "127.0.0.1"
   local open <close> = peers.node()
   local protected <close> = peers.node("--tokens", certificates.options "n1")
   local token <const> = create_token("https://" .. protected.address, certificates.access)
   fill.run(open.address, KEYS)
   fill.run(protected.address, KEYS, nil, token)
-  compare("GET", open, protected, token)
-  compare("PUT", open, protected, token)
+  for _, method in ipairs { "GET", "PUT" } do
+    local function run(url, secret)
+      return wrk.run(url, { method = method, connections = 64, seconds = setup.seconds, keys = KEYS, token = secret })
+    end
+    local without <const>, with <const> = {}, {}
+    for round = 1, setup.rounds do
+      without[round] = run(open.url)
+      with[round] = run(setup.scheme .. "://" .. protected.address, token)
+    end
+    wrk.show(method .. ", without tokens", without)
+    wrk.show(method .. ", " .. setup.name, with)
+    goals.at_least(method .. " " .. setup.name, wrk.ratio(with, without, "rate"), setup.goal, "%.2fx")
+  end
+end
+
+-- The cost of a token is smaller than the noise of one round, so there are many short rounds.
+local function tokens()
+  compare { name = "with a token", scheme = "http", rounds = 31, seconds = 1, goal = 0.95 }
+end
+
+-- The rounds are long, so that the handshakes at their start have little effect.
+local function encryption()
+  compare { name = "with a token, over TLS", scheme = "https", rounds = 5, seconds = 8, goal = 0.7 }
 end
 
 -- ---- a cluster under attack ----
@@ -187,5 +195,6 @@ local function overload()
 end
 
 goals.run_parts {
-  { "throughput", throughput }, { "handshakes", handshakes }, { "forgery", forgery }, { "overload", overload },
+  { "tokens", tokens }, { "encryption", encryption }, { "handshakes", handshakes }, { "forgery", forgery },
+  { "overload", overload },
 }
