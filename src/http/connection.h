@@ -61,10 +61,10 @@ struct http_handler {
    * does not depend on the body. In that case, `handle` is called at once without the body and must reply during the
    * call. The connection closes after the response (RFC 9110, section 10.1.1). */
   bool (*needs_body)(void *context, const struct http_message *head);
-  /* Optional. Runs before a large or chunked body is read. Returns true if the client is not allowed to send the body. In that
-   * case, `handle` is called without the body, as described for `needs_body`. `member` is the id of the sender (see
-   * http_exchange_member). If the request has a valid access token, sets *token to its hash (see
-   * http_exchange_set_token). The memory of the connection then counts for this token, instead of the address. */
+  /* Optional. Runs before a large or chunked body is read. Returns true if the client is not allowed to send the body.
+   * In that case, `handle` is called without the body, as described for `needs_body`. `member` is the id of the sender
+   * (see http_exchange_member). The function can set *token to the hash of an access token (http_exchange_set_token).
+   * The memory of the connection then counts for this token, instead of the address. */
   bool (*refuses_body)(void *context, const struct http_message *head, const char *member, uint32_t *token);
   /* Appends the JSON body of an error response to `out`, for errors that the connection detects (400, 408, 413,
    * ...). */

@@ -6,7 +6,7 @@
  *
  * A step processes the bytes of one read from the socket; a handshake usually has two steps. Client addresses take
  * turns, so an address with many waiting steps delays other addresses by only a few steps. Addresses from which a
- * member has connected before get every second turn, so even many other addresses cannot delay a member. Only the loop
+ * member has connected before get every second turn, so even many other addresses hardly delay a member. Only the loop
  * thread may call these functions. */
 #ifndef KV_IO_HANDSHAKES_H
 #define KV_IO_HANDSHAKES_H
