@@ -52,13 +52,12 @@ struct io_tcp {
   bool short_write;      /* the kernel's buffer is full; on_writable runs when there is space */
   struct io_hook failed; /* hook that calls on_closed; deferred after a failure */
   const char *why;       /* TCP_FAILED: the error message */
-  /* Computes the handshake of an accepted connection. NULL: TLS is not offered, the peer's first byte did not start TLS,
-   * or the handshake has ended. */
+  /* Computes the handshake of an accepted connection. NULL: TLS is not offered, the peer's first byte did not start
+   * TLS, or the handshake has ended. */
   struct io_handshakes *handshakes;
   uint32_t client; /* the hash of `peer`, for `handshakes` */
-  struct io_handshake_step *
-      step; /* The pending handshake step, which owns the session; NULL: none. While a step is pending, nothing is read or
-   * sent. */
+  /* The pending handshake step, which owns the session; NULL: none. Nothing is read or sent until it is done. */
+  struct io_handshake_step *step;
   struct tls_session *tls; /* the TLS session, owned; NULL: not encrypted, or `step` has the session */
   bool handshaking;        /* this side has started a TLS handshake, and on_writable runs when it is complete */
   size_t encrypted_bytes;  /* number of bytes of the next write that are already encrypted, but not reported as taken */
