@@ -1,7 +1,6 @@
 /* Finds the waiting writes and reads whose deadline has passed. Tens of thousands of reads can wait at the same time,
- * so the search must not examine all of them. This is a hashed timing wheel (Varghese and
- * Lauck, "Hashed and Hierarchical Timing Wheels", 1987). A request is found at most DEADLINE_TICK_MS after its
- * deadline. */
+ * so the search must not examine all of them. This is a hashed timing wheel (Varghese and Lauck, "Hashed and
+ * Hierarchical Timing Wheels", 1987). A request is found at most DEADLINE_TICK_MS after its deadline. */
 #ifndef KV_RAFT_DEADLINES_H
 #define KV_RAFT_DEADLINES_H
 
