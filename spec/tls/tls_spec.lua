@@ -54,18 +54,22 @@ local FLOOD <const> = 200
 local TIMEOUT_MS <const> = 60000
 
 -- Opens FLOOD connections from `addresses` addresses, and then begins a handshake on each of them. Returns a `<close>`
--- value whose field `answered` counts the connections on which the node has answered.
+-- value with two counts of connections: `answered` (the node has answered or closed them) and `closed`.
 local function flood_with_handshakes(node, pki, addresses)
   local hello <const> = tls_client.start(tls.trust { ca = pki:path "ca.pem" }, "127.0.0.1"):output()
-  local flood <const>, connected = { answered = 0 }, 0
+  local flood <const>, connected = { answered = 0, closed = 0 }, 0
   for i = 1, FLOOD do
     local socket <const> = uv.new_tcp()
     flood[i] = socket
     assert(socket:bind("127.0.0." .. 2 + i % (addresses or 1), 0))
     socket:connect("127.0.0.1", node:port(), function()
       connected = connected + 1
-      socket:read_start(function()
-        flood.answered = flood.answered + 1
+      local is_answered = false
+      socket:read_start(function(_, bytes)
+        if not is_answered then flood.answered = flood.answered + 1 end
+        is_answered = true
+        if bytes then return end
+        flood.closed = flood.closed + 1
         socket:read_stop()
       end)
     end)
@@ -105,11 +109,11 @@ describe("a node that strangers flood with handshakes", function()
     assert.is_true(flood.answered < FLOOD * 3 // 4, flood.answered .. " handshakes of the flood came first")
   end)
 
-  it("closes connections whose handshake has waited for longer than the request timeout", function()
+  it("closes all connections of the flood after the request timeout", function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = start(pki, 20)
     local flood <close> = flood_with_handshakes(node, pki)
-    assert.is_truthy(task.wait_until(function() return flood.answered == FLOOD end, TIMEOUT_MS))
+    assert.is_truthy(task.wait_until(function() return flood.closed == FLOOD end, TIMEOUT_MS))
   end)
 end)
 
