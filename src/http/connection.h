@@ -64,7 +64,7 @@ struct http_handler {
   /* Optional. Runs before a large or chunked body is read. Returns true if the client is not allowed to send the body.
    * In that case, `handle` is called without the body, as described for `needs_body`. `member` is the id of the sender
    * (see http_exchange_member). The function can set *token to the hash of an access token (http_exchange_set_token).
-   * The memory of the connection then counts for this token, instead of the address. */
+   * The memory of the connection is then charged to this token, instead of to the client's address. */
   bool (*refuses_body)(void *context, const struct http_message *head, const char *member, uint32_t *token);
   /* Appends the JSON body of an error response to `out`, for errors that the connection detects (400, 408, 413,
    * ...). */

@@ -37,7 +37,7 @@ bool access_can_forward(const struct httpapi *api, const struct http_message *re
 bool access_is_forwarded(const struct httpapi *api, const struct http_message *request, const char *member);
 /* Finds out who has sent a request, stores this identity, and tells the connection (http_exchange_set_sender). */
 void access_begin_request(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange);
-/* Forgets the identity that access_begin_request has stored. Call this after the request was handled. */
+/* Clears the identity that access_begin_request has stored. Call this after the request was handled. */
 void access_end_request(struct httpapi *api);
 /* Returns the token's index in the usage tables of the HTTP layer; see http_exchange_set_token. */
 uint32_t access_token_hash(const struct token *token);

@@ -21,8 +21,8 @@ struct fair_item {
 };
 
 void fair_queue_init(struct fair_queue *queue);
-/* Adds an item, which must be in no queue. It goes behind all other items of its client. If `is_urgent` is true, it
- * goes behind only the first of them. */
+/* Adds an item as the last item of its client. If `is_urgent` is true, inserts it right after the client's first item
+ * instead. The item must not be in a queue already. */
 void fair_queue_add(struct fair_queue *queue, struct fair_item *item, uint32_t client, bool is_urgent);
 /* Removes an item. Does nothing if the item is in no queue. */
 void fair_queue_remove(struct fair_queue *queue, struct fair_item *item);

@@ -115,8 +115,8 @@ struct io_handshake_step *io_handshake_step(struct io_handshakes *handshakes, ui
                                      .context = context,
                                      .session = session};
   buffer_append_bytes(&step->received, received);
-  /* A handshake that has begun is urgent. If each of its steps waited for the whole queue, an overloaded node would
-   * begin many handshakes, and complete none of them in time. */
+  /* A step that continues a handshake overtakes the steps that begin one. Otherwise an overloaded node would begin many
+   * handshakes, and complete none of them in time. */
   fair_queue_add(step->queue, &step->waiting, client, session != NULL);
   submit_steps(handshakes);
   return step;

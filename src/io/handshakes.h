@@ -4,10 +4,12 @@
  * If handshakes ran on the loop, a few clients could delay all requests and heartbeats. The thread has a low priority,
  * and uses at most one processor.
  *
- * A step processes the bytes of one read from the socket; a handshake usually has two steps. Client addresses take
- * turns, so an address with many waiting steps delays other addresses by only a few steps. Addresses from which a
- * member has connected before get every second turn, so even many other addresses hardly delay a member. Only the loop
- * thread may call these functions. */
+ * A handshake is computed in steps, usually two. Each step processes the bytes of one read from the socket. Waiting
+ * steps run in this order:
+ *   - Client addresses take turns, so an address with many waiting steps hardly delays other addresses.
+ *   - Addresses from which a member has connected before get every second turn.
+ *
+ * Only the loop thread may call these functions. */
 #ifndef KV_IO_HANDSHAKES_H
 #define KV_IO_HANDSHAKES_H
 

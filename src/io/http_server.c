@@ -169,7 +169,7 @@ static bool throttle(struct connection *connection) {
   return true;
 }
 
-/* Makes read_arrived read from a connection, even if the connection is throttled, or no bytes have arrived. */
+/* Moves a connection to the end of `arrived`, so that read_arrived reads from it once without throttling. */
 static void read_later(struct connection *connection) {
   fair_queue_remove(&connection->server->throttled, &connection->throttled);
   list_remove(&connection->arrived);
@@ -370,8 +370,8 @@ static size_t weigh_memory(const struct connection *connection) {
   return bytes > HTTP_SMALL_BYTES ? bytes + http_connection_client_memory(connection->http) : 0;
 }
 
-/* Disconnects the clients that use the most memory, until the total is within the memory limit. The
- * disconnected clients pipeline many requests, or do not read their responses. */
+/* Disconnects the clients that use the most memory, until the total is within the memory limit. Such clients usually
+ * pipeline many requests, or do not read their responses. */
 static void free_memory(struct http_server *server) {
   const struct http_memory *memory = server->limits->memory;
   if (memory == NULL || !http_memory_exceeded(memory)) {

@@ -1,5 +1,5 @@
-/* Applies commands to the state. A large command is applied in parts, so that it does not block the loop; readers see
- * the state before the command until its last part is done. */
+/* Applies commands to the state. A large command is applied in parts, so that it does not block the loop. Until the
+ * last part is done, readers see none of the command's changes. */
 #include "base/check.h"
 #include "base/mutex.h"
 #include "kvsm/kvsm_internal.h"

@@ -85,7 +85,7 @@ bool tokens_find_secret(struct bytes list, const uint8_t hash[SECRET_HASH_BYTES]
   while (tokens_next(&list, out)) {
     for (uint8_t i = 0; i < out->secrets_count; i++) {
       const struct token_secret *secret = &out->secrets[i];
-      /* The time of this comparison can reveal a part of a hash, which does not help to guess the secret. */
+      /* memcmp need not run in constant time here: knowing a part of the hash does not reveal the secret. */
       if (memcmp(secret->hash, hash, SECRET_HASH_BYTES) != 0) continue;
       return secret->expires_ms == 0 || secret->expires_ms > now_ms;
     }
