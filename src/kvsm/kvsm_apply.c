@@ -163,8 +163,8 @@ static struct apply_result lease_failure(const char *fault) {
                                .err_msg = fault};
 }
 
-/* Finds a lease that the access token of this command may use. The node that received the request also checks the
- * owner, but it cannot do so for a lease that does not exist yet. */
+/* Finds the lease `id`. Returns false if the lease does not exist, or if the command's access token may not use it.
+ * The node that received the request has also checked the owner, but the lease may not have existed at that time. */
 static bool find_lease(const struct kvsm_state *state, const struct command *command, uint64_t id, struct lease *out) {
   uint64_t owner = command_lease_owner(command);
   return leases_find(&state->leases, id, out) && (owner == 0 || out->owner == owner);
@@ -259,7 +259,7 @@ static bool is_true(struct kvsm_state *state, struct condition condition, struct
   return false;
 }
 
-/* Executes a command that never needs more than one part. */
+/* Executes a small command, such as a put, at once. Commands that can be large use execute_part. */
 static struct apply_result execute(struct kvsm_state *state, uint64_t index, const struct command *command) {
   struct members members;
   struct lease lease;
@@ -386,7 +386,8 @@ static void add_lease_time(struct apply_result *result, const struct command *co
     result->expires_in_ms = lease_rest_ms(leases->time_ms, lease.deadline_ms);
 }
 
-/* Returns the result that is stored in `record`. `command` may differ from the command that produced this result. */
+/* Returns the result for a repeated request, from the client's `record`. The client may have reused its seq for a
+ * different command, so `command` is not always the command that produced the stored result. */
 static struct apply_result replay(const struct kvsm_state *state, const struct client_record *record,
                                   const struct command *command) {
   struct apply_result result = client_record_result(record);
