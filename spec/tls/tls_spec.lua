@@ -109,6 +109,18 @@ describe("a node that strangers flood with handshakes", function()
     assert.is_true(flood.answered < FLOOD * 3 // 4, flood.answered .. " handshakes of the flood came first")
   end)
 
+  -- The thread of the handshakes uses the old certificates while the loop replaces them. ThreadSanitizer checks this.
+  it("replaces its certificates during the flood", function()
+    local pki <close> = certificates.new { "n1" }
+    local node <close> = start(pki, TIMEOUT_MS)
+    local flood <close> = flood_with_handshakes(node, pki)
+    assert.is_truthy(task.wait_until(function()
+      assert.is_true(node:reload_tls())
+      return flood.answered == FLOOD
+    end, TIMEOUT_MS))
+    assert.equal(0, flood.closed)
+  end)
+
   it("closes all connections of the flood after the request timeout", function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = start(pki, 20)

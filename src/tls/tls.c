@@ -6,6 +6,7 @@
 #include <openssl/err.h>
 #include <openssl/ssl.h>
 #include <openssl/x509v3.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -127,7 +128,8 @@ static int check_security(const SSL *ssl, const SSL_CTX *context, int operation,
                           void *data) {
   bool is_group = ((unsigned)operation & SSL_SECOP_OTHER_TYPE) == SSL_SECOP_OTHER_CURVE;
   if (is_group && nid >= NID_ffdhe2048 && nid <= NID_ffdhe8192) return 0;
-  return default_check(ssl, context, operation, bits, nid, subject, data);
+  /* Without the explicit load, GCC 12 calls the function through a plain, non-atomic read. */
+  return atomic_load(&default_check)(ssl, context, operation, bits, nid, subject, data);
 }
 
 /* Session resumption is disabled: connections are long-lived, and a resumed session would keep an old certificate in
