@@ -27,13 +27,24 @@ local function fail(format, ...)
   error(format:format(...), 0)
 end
 
+-- Calls `f` like pcall, but cancels the call after the timeout. Commands have no timeout of their own, so they would
+-- wait forever for a node that hangs.
+local function pcall_within(timeout_ms, f)
+  local returned <const> = task.event()
+  local call <const> = task.spawn(function() returned:set(pcall(f)) end)
+  local _ <close> = setmetatable({}, { __close = function() call:cancel() end })
+  local results <const> = table.pack(returned:wait(timeout_ms))
+  if not results[1] then return false, "a node does not respond" end
+  return table.unpack(results, 2, results.n)
+end
+
 -- Waits until `condition` returns a true value. While the condition does not hold, the function `condition` returns nil
 -- or false, and a message. If its third result is true, the wait fails at once. An error raised by `condition` does not
 -- end the wait, because the admin socket is closed while a node restarts.
 local function wait(what, timeout_ms, condition)
   local why, hopeless = "timeout", false
   local function holds()
-    local ok <const>, result, problem, for_good = pcall(condition)
+    local ok <const>, result, problem, for_good = pcall_within(timeout_ms, condition)
     why = not ok and tostring(result) or problem or why
     hopeless = ok and not result and for_good
     return ok and result or hopeless
@@ -55,18 +66,12 @@ local function members_of(commands)
   return list, table.concat(names, ",")
 end
 
-local function cluster_at(path)
-  local there <close> = connect(path)
-  return (select(2, members_of(there)))
-end
-
 -- Returns the admin sockets of all members, which must run on this machine. Recognizes the cluster by its list of
 -- members with their addresses, because a different cluster may use the same ids.
 local function find_all(members, cluster)
   local found, targets, missing = {}, {}, {}
   for _, node in ipairs(nodes()) do
-    local ok <const>, names = pcall(cluster_at, node.path)
-    if ok and names == cluster then found[node.id] = node.path end
+    if node.peers == cluster then found[node.id] = node.path end
   end
   for _, member in ipairs(members) do
     targets[#targets + 1] = found[member.id]

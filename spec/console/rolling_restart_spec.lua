@@ -1,6 +1,7 @@
 local child = require "spec.support.child"
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
+local fake_node = require "spec.support.fake_node"
 local json = require "kvserver.json"
 local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
@@ -76,6 +77,19 @@ describe("a rolling restart", function()
     assert.equal(0, result.code, result.stderr)
     assert.equal(1, json.decode(result.stdout).restarted)
     assert.is_not_nil(c:status "n1")
+  end)
+
+  it("is not blocked by a node of another cluster that stops responding", function()
+    local home <close> = directory.new()
+    local _ <close> = cluster.start { size = 1, data = home.path }
+    local silent <close> = fake_node.listen(nil, { id = "n1" })
+    silent:die()
+    silent:listen(true)
+    local result <const> = console(home.path .. "/n1", "--rw", "-f", SCRIPT)
+    assert.equal(0, result.code, result.stderr)
+    assert.equal(1, json.decode(result.stdout).restarted)
+    assert.is_true(#silent.requests > 0)
+    for _, request in ipairs(silent.requests) do assert.not_equal("attach", request["do"]) end
   end)
 
   it("needs --rw if the console runs the script from a file instead of the built-in copy", function()

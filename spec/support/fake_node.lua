@@ -54,9 +54,14 @@ local function accept(node)
   end)
 end
 
-function Node:listen()
+--- Opens the admin socket. Consoles of other specs search the machine for nodes, and their requests must not reach this
+-- node. So the socket is renamed: the system then lists it under a path that does not exist.
+-- @tparam[opt=false] boolean is_listed true: consoles that search for nodes find this node
+function Node:listen(is_listed)
+  local bound <const> = is_listed and self.path or self.path .. ".new"
   self.listener = uv.new_pipe(false)
-  assert(self.listener:open(assert(unixsocket.bind(self.path))))
+  assert(self.listener:open(assert(unixsocket.bind(bound))))
+  assert(os.rename(bound, self.path))
   assert(self.listener:listen(BACKLOG, function() accept(self) end))
 end
 

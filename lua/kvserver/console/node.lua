@@ -130,8 +130,18 @@ local function inodes_of_program()
   return inodes
 end
 
---- Returns the nodes on this machine whose admin sockets this user can open.
--- @treturn {table,...} the `id`, `pid` and `path` of each node, sorted by path
+-- Returns the members that a node knows, as a text such as "n1=10.0.0.1:7000,n2=10.0.0.2:7000"; or nil if the node does
+-- not respond.
+local function peers_of(admin)
+  local rows <const>, peers = admin:call "raft.peers", {}
+  if type(rows) ~= "table" then return nil end
+  for i, row in ipairs(rows) do peers[i] = ("%s=%s"):format(row.id, row.address) end
+  return table.concat(peers, ",")
+end
+
+--- Returns the nodes on this machine whose admin sockets this user can open. Waits at most 1 s for each response.
+-- @treturn {table,...} the `id`, `pid`, `path` and `peers` of each node, sorted by path. `peers` lists the members of
+-- the node's cluster in the format of --peers
 function M.nodes()
   local file <close> = io.open "/proc/net/unix"
   local inodes <const>, paths, found = inodes_of_program(), {}, {}
@@ -145,7 +155,7 @@ function M.nodes()
     local admin <close> = admin_client.connect(path, PING_MS)
     local response <const> = admin and admin:call "ping"
     if type(response) == "table" and type(response.id) == "string" then
-      found[#found + 1] = { id = response.id, pid = response.pid, path = path }
+      found[#found + 1] = { id = response.id, pid = response.pid, path = path, peers = peers_of(admin) }
     end
   end
   table.sort(found, function(a, b) return a.path < b.path end)
