@@ -21,7 +21,7 @@ struct mem_log {
   struct buffer bytes;
   struct buffer slots;  /* struct mem_slot */
   uint64_t slots_index; /* index of the entry that slots[0] describes */
-  uint64_t base_index;  /* entries up to this index are removed; their memory can be freed later */
+  uint64_t base_index;  /* entries up to this index are removed; their memory is reused or freed later */
   uint64_t freed_bytes; /* number of bytes that were removed from the front of `bytes` */
 };
 
@@ -63,22 +63,30 @@ static enum status delete_from(struct mem_log *log, uint64_t index) {
   return STATUS_OK;
 }
 
-static void free_front(struct buffer *buffer, size_t bytes) {
+/* A buffer up to this capacity keeps its memory when entries are removed. The log grows to the same size again before
+ * the next snapshot, and new memory would cost a page fault for every few entries. */
+enum { KEPT_BYTES_MAX = 64 << 20 };
+
+static void remove_front(struct buffer *buffer, size_t bytes) {
+  if (buffer->capacity <= KEPT_BYTES_MAX) {
+    buffer_consume(buffer, bytes);
+    return;
+  }
   struct buffer rest = {0};
   buffer_append(&rest, buffer->data + bytes, buffer->len - bytes);
   buffer_deinit(buffer);
   *buffer = rest;
 }
 
-/* Frees memory only when more than half of the slots are unused. So the cost per entry is constant. */
+/* Moves the remaining entries only when more than half of the slots are unused. So the cost per entry is constant. */
 static enum status truncate_prefix(struct mem_log *log, uint64_t index) {
   if (index > last_of(log)) return STATUS_NOT_FOUND;
   if (index <= log->base_index) return STATUS_OK;
   log->base_index = index;
   uint64_t removed_end = slot_at(log, index)->end;
   if (index - log->slots_index <= last_of(log) - index) return STATUS_OK;
-  free_front(&log->bytes, (size_t)(removed_end - log->freed_bytes));
-  free_front(&log->slots, (size_t)(index - log->slots_index) * sizeof(struct mem_slot));
+  remove_front(&log->bytes, (size_t)(removed_end - log->freed_bytes));
+  remove_front(&log->slots, (size_t)(index - log->slots_index) * sizeof(struct mem_slot));
   log->freed_bytes = removed_end;
   log->slots_index = index;
   return STATUS_OK;
