@@ -68,7 +68,7 @@ struct lua_exchange {
 
 struct lua_shared {
   struct http_memory memory;
-  struct http_requests requests;
+  struct http_usage usage;
 };
 
 /* ---- exchanges ---- */
@@ -597,8 +597,8 @@ static int shared_used(lua_State *L) {
 
 static int shared_requests(lua_State *L) {
   struct lua_shared *shared = luaL_checkudata(L, 1, shared_type);
-  shared->requests.count = (size_t)luaL_checkinteger(L, 2);
-  shared->requests.clients[0] = (uint32_t)luaL_optinteger(L, 3, 0);
+  shared->usage.requests = (size_t)luaL_checkinteger(L, 2);
+  shared->usage.address_requests[0] = (uint32_t)luaL_optinteger(L, 3, 0);
   return 0;
 }
 
@@ -608,7 +608,7 @@ int lua_http_shared(lua_State *L) {
   luaL_argcheck(L, bytes_max > 0, 1, "expected 1 or more");
   struct lua_shared *shared = lua_newuserdatauv(L, sizeof *shared, 0);
   http_memory_init(&shared->memory, (size_t)bytes_max);
-  shared->requests = (struct http_requests){0};
+  shared->usage = (struct http_usage){0};
   lua_register_type(L, shared_type, methods);
   luaL_setmetatable(L, shared_type);
   return 1;
@@ -625,7 +625,7 @@ int lua_http_connection(lua_State *L) {
   if (push_option(L, 1, "shared")) {
     struct lua_shared *shared = luaL_checkudata(L, -1, shared_type);
     limits.memory = &shared->memory;
-    limits.requests = &shared->requests;
+    limits.usage = &shared->usage;
   }
   lua_settop(L, 1);
   struct http_limits member_limits = read_member_limits(L);

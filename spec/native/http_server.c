@@ -43,7 +43,7 @@ struct probe {
   struct http_handler handler;
   struct http_limits limits;
   struct http_limits member_limits;
-  struct http_requests requests;
+  struct http_usage usage;
   uint64_t now_us;
   struct buffer trace; /* the paths of the handled requests, each followed by a line feed */
 };
@@ -244,7 +244,7 @@ static int open_server(lua_State *L) {
                           .now_us = 1};
   probe->member_limits = probe->limits;
   probe->member_limits.is_member = true;
-  probe->limits.requests = &probe->requests;
+  probe->limits.usage = &probe->usage;
   probe->loop = io_loop_create();
   luaL_setmetatable(L, server_type);
   struct error err;

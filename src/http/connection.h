@@ -20,6 +20,7 @@
 
 #include "http/memory.h"
 #include "http/parser.h"
+#include "http/usage.h"
 #include "types/limits.h"
 
 struct http_connection;
@@ -29,13 +30,6 @@ struct http_exchange;
 #define HTTP_TOO_MANY_CONNECTIONS "the node has too many connections; try again later"
 #define HTTP_TOO_MANY_OF_CLIENT   "your address has too many connections; close some, or try again later"
 #define HTTP_RETRY_AFTER          "Retry-After: 1\r\n"
-
-enum http_sender {
-  HTTP_SENDER_STRANGER, /* the node requires tokens, and has not seen a valid one in this request */
-  HTTP_SENDER_CLIENT,
-  HTTP_SENDER_FORWARDER /* a member that forwards the requests of many clients */
-};
-enum { HTTP_STRANGER_REQUESTS = 16 }; /* enough for a client that sends its token only after a 401 */
 
 enum http_effect { HTTP_EFFECT_READ, HTTP_EFFECT_WRITE };
 enum { HTTP_EFFECTS_COUNT = HTTP_EFFECT_WRITE + 1 };
@@ -82,18 +76,6 @@ struct http_handler {
   const struct http_notes *notes;
 };
 
-/* The requests in flight on all connections with the same limits. A request counts until it is answered. This holds
- * even if its connection closes first, because the request still waits in the queues of the node. */
-struct http_requests {
-  size_t count;
-  uint32_t clients[CLIENT_HASHES]; /* number of requests of each client, by the hash of its address */
-  uint32_t tokens[CLIENT_HASHES];  /* number of requests with each access token; see http_exchange_set_token */
-  size_t connections;              /* number of open connections, not counting those reserved for members */
-  size_t connections_max;
-  uint32_t token_connections[CLIENT_HASHES];  /* number of connections of each token; see http_exchange_bind_token */
-  uint64_t throttled_until_ms[CLIENT_HASHES]; /* by http_exchange_client; see http_connection_is_throttled */
-};
-
 struct http_limits {
   uint64_t body_bytes_max;
   /* The time limit for a whole request to arrive. It grows by 1 ms for every HTTP_BYTES_PER_MS_MIN bytes of body. */
@@ -102,8 +84,8 @@ struct http_limits {
   bool is_member;           /* the limits are for cluster members, who can use reserved connections */
   /* If not NULL, each request is refused with 403 and this error message, before its body is read. */
   const char *refusal;
-  struct http_memory *memory;     /* memory budget of all connections with these limits; NULL: no limit */
-  struct http_requests *requests; /* request counters of all connections with these limits; NULL: no limit */
+  struct http_memory *memory; /* memory budget of all connections with these limits; NULL: no limit */
+  struct http_usage *usage;   /* the counters of all connections with these limits; NULL: no limit */
 };
 
 /* Creates a connection. Keeps `handler` and `limits`. The caller owns the result. `refusal` is one of:

@@ -68,7 +68,7 @@ struct server {
   struct forwarder *forwarder;
   struct http_limits limits; /* the limits for clients */
   struct http_memory memory; /* memory for the requests and responses of clients */
-  struct http_requests requests;
+  struct http_usage usage;
   struct http_limits member_limits;
   struct http_memory member_memory;
   struct http_server *http; /* the HTTP server; NULL: the address could not be bound */
@@ -418,12 +418,12 @@ static void create_api(struct server *server) {
   dkv_init(&server->dkv, raft_node_consensus(server->raft), server->sm, &dkv);
 
   http_memory_init(&server->memory, config->connections_bytes);
-  server->requests.connections_max = config->connections_max;
+  server->usage.connections_max = config->connections_max;
   server->limits = (struct http_limits){.body_bytes_max = config->body_bytes_max,
                                         .request_timeout_ms = config->request_timeout_ms,
                                         .idle_timeout_ms = config->idle_timeout_ms,
                                         .memory = &server->memory,
-                                        .requests = &server->requests};
+                                        .usage = &server->usage};
   /* Members have separate limits: this node must accept every entry from the leader, even if it would refuse a client
    * request of the same size. */
   http_memory_init(&server->member_memory, config->connections_bytes);
