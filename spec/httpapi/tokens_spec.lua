@@ -351,6 +351,58 @@ describe("an access token", function()
     assert.equal("k", goes_on:join().events[1].changes[1].key)
   end)
 
+  for _, read in ipairs {
+    { "GET /kv/k?" }, { "GET /kv?prefix=&" }, { "POST /kv/mget?", '{"keys":["k"]}' }, { "GET /tokens?" },
+    { "GET /backup?" },
+  } do
+    it("that is removed while its request waits gets no data from " .. read[1]:match "[^?]*", function()
+      local token <const> = console:create_token { id = "a", admin = true }
+      local connection <close> = node:connect()
+      connection:start(http.request(read[1] .. "min_index=" .. token.index + 2, read[2],
+        { "X-Token: " .. token.secret }))
+      -- Both writes are applied in one turn, right before the read continues.
+      local admin <const> = { "X-Token: " .. node.server:console_secret() }
+      local writer <close> = node:connect()
+      writer:send(http.request("DELETE /tokens/a", nil, admin) .. http.request("PUT /kv/k", '{"value":"1"}', admin))
+      local response <const> = connection:receive()
+      assert.same({ NO_TOKEN, "Bearer" }, { response.status, response.headers["www-authenticate"] })
+    end)
+  end
+
+  it("that is removed while its client does not read gets no values that were written later", function()
+    local COUNT <const> = 40
+    local header <const> = { "X-Token: " .. console:create_token({ id = "a", grants = { [""] = "r" } }).secret }
+    assert(console:put("padding", ("\1"):rep(60000)).ok)
+    local connection <close> = node:connect()
+    connection:start(http.request("GET /kv/padding", nil, header):rep(COUNT) .. http.request("GET /kv/k", nil, header))
+    assert(console:get("padding").ok) -- the reads of `connection` now wait only for space
+    assert(console:remove_token("a").ok and console:put("k", "new").ok)
+    for _ = 1, COUNT do connection:receive() end
+    assert.equal(NO_TOKEN, connection:receive().status)
+  end)
+
+  it("that is removed while a large body is decoded cannot change the members", function()
+    local header <const> = { "X-Token: " .. console:create_token({ id = "a", admin = true }).secret }
+    local request <const> = http.request("DELETE /cluster/members/n9", ('{"x":[%s0]}'):format(("0,"):rep(3000000)),
+      header)
+    local connection <close> = node:connect()
+    connection:send(request:sub(1, -2))
+    for _ = 1, 200 do assert(console:status()) end -- gives the node enough turns to read the body
+    connection:send(request:sub(-1))
+    assert(console:remove_token("a").ok)
+    assert.equal(NO_TOKEN, connection:receive().status)
+  end)
+
+  it("gets the digests of /status only if it may read all keys", function()
+    for id, grants in pairs { all = { [""] = "r" }, some = { ["app/"] = "rw" }, writer = { [""] = "w" } } do
+      local c <close> = connect(console:create_token({ id = id, grants = grants }).secret)
+      local status <const> = c:status()
+      assert.is_number(status.last_applied)
+      assert.same({ id == "all", id == "all" }, { status.state_digest ~= nil, status.keys_digest ~= nil }, id)
+    end
+    assert.is_string(console:status().state_digest)
+  end)
+
   it("is checked before a large body is read", function()
     local connection <close> = node:connect()
     connection:send("PUT /kv/a HTTP/1.1\r\nHost: kv\r\nContent-Length: 8000000\r\n\r\n" .. ("x"):rep(5000))

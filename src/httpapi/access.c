@@ -48,14 +48,13 @@ void access_destroy(struct access_list *list) {
   free(list);
 }
 
-bool access_refresh(struct httpapi *api) {
+uint64_t access_refresh(struct httpapi *api) {
   struct access_list *list = api->access;
-  if (list == NULL) return false;
+  if (list == NULL) return 0;
   uint64_t index = kvsm_tokens(api->dkv->sm, list->index, &list->encoded);
-  if (index == list->index) return false;
+  if (index != list->index) memset(list->known, 0, sizeof list->known);
   list->index = index;
-  memset(list->known, 0, sizeof list->known);
-  return true;
+  return index;
 }
 
 const char *httpapi_console_secret(const struct httpapi *api) {
@@ -210,18 +209,25 @@ static bool check_share(struct httpapi *api, const struct token *token, const st
   return refusal == NULL;
 }
 
+static void unauthorized(struct httpapi *api, struct http_exchange *exchange, const char *why) {
+  api_write_error_with(api, exchange, ERR_UNAUTHORIZED, why, NULL, "WWW-Authenticate: ", bytes_of("Bearer"));
+}
+
+void access_refuse_token(struct httpapi *api, struct http_exchange *exchange) {
+  unauthorized(api, exchange, "token: unknown or expired; check the secret, or ask an admin for a new one");
+}
+
 bool access_check_route(struct httpapi *api, enum access access, const struct http_message *request,
                         struct http_exchange *exchange) {
   const char *member = http_exchange_member(exchange);
   if (api->access == NULL || access == ACCESS_OPEN) return true;
   if (!access_is_identified(api, access, request, member)) {
     struct bytes secret;
-    bool has_secret = access_find_secret(request, &secret);
-    api_write_error_with(api, exchange, ERR_UNAUTHORIZED,
-                         has_secret
-                             ? "token: unknown or expired; check the secret, or ask an admin for a new one"
-                             : "token: missing; send the header `Authorization: Bearer SECRET` or `X-Token: SECRET`",
-                         NULL, "WWW-Authenticate: ", bytes_of("Bearer"));
+    if (access_find_secret(request, &secret))
+      access_refuse_token(api, exchange);
+    else
+      unauthorized(api, exchange,
+                   "token: missing; send the header `Authorization: Bearer SECRET` or `X-Token: SECRET`");
     return false;
   }
   const struct token *token = access_identify(api, request, member);
@@ -359,6 +365,14 @@ void access_keep(struct call *call, const struct http_message *request) {
   struct access_pass *pass = &call->pass;
   pass->has_token = call->api->access != NULL && access_find_secret(request, &secret) && secret.len == SECRET_CHARS;
   if (pass->has_token) memcpy(pass->secret, secret.data, SECRET_CHARS);
+}
+
+bool access_is_valid(struct httpapi *api, const struct access_pass *pass) {
+  uint64_t expires_ms;
+  if (!pass->has_token) return true;
+  /* This turn may have applied the removal of the token. Nothing is applied while a request is being handled. */
+  if (api->access->request == NULL) access_refresh(api);
+  return find_token(api, bytes_make(pass->secret, SECRET_CHARS), &expires_ms) != NULL;
 }
 
 uint64_t access_allowed_until_ms(struct httpapi *api, const struct access_pass *pass, enum token_right right,

@@ -19,8 +19,8 @@ struct access_list;
 
 struct access_list *access_create(const struct httpapi *api);
 void access_destroy(struct access_list *list);
-/* Copies the tokens from the state machine if they have changed. Returns whether they have changed. */
-bool access_refresh(struct httpapi *api);
+/* Copies the tokens from the state machine if they have changed. Returns the log index of their last change. */
+uint64_t access_refresh(struct httpapi *api);
 
 #define SESSION_COOKIE "kvserver"
 
@@ -47,6 +47,8 @@ bool access_is_identified(struct httpapi *api, enum access access, const struct 
 /* Checks the right to use a route. If the client lacks this right, responds with an error and returns false. */
 bool access_check_route(struct httpapi *api, enum access access, const struct http_message *request,
                         struct http_exchange *exchange);
+/* Responds with 401, because the token of the request is unknown or has expired. */
+void access_refuse_token(struct httpapi *api, struct http_exchange *exchange);
 
 /* The following functions check the rights for parts of a request. If the client lacks a right, they set `fault` and
  * return false. */
@@ -74,6 +76,9 @@ bool access_allows_result(struct httpapi *api, const struct http_message *reques
 
 /* Sets call->pass, so that rights can be checked again after the request was freed. */
 void access_keep(struct call *call, const struct http_message *request);
+/* Returns whether the token still exists in the applied state, and has not expired. The rights of a token never change,
+ * so this is enough to confirm an earlier check. */
+bool access_is_valid(struct httpapi *api, const struct access_pass *pass);
 /* Returns the loop time until which a client has `right` for all keys that begin with `prefix`. Returns 0 if the client
  * lacks this right, and UINT64_MAX if the right never expires. */
 uint64_t access_allowed_until_ms(struct httpapi *api, const struct access_pass *pass, enum token_right right,

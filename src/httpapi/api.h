@@ -137,6 +137,7 @@ struct httpapi {
   struct list watchers;       /* struct watcher: all running watches; see routes_watch.c */
   struct filters *filters;    /* owned; the watched keys and prefixes */
   uint64_t watched_index;     /* log index up to which watchers were woken for changes */
+  uint64_t watched_tokens;    /* the result of access_refresh when watchers were last woken */
   enum status contact;        /* the last result of dkv_check_contact; watchers wait only while it is STATUS_OK */
   struct access_list *access; /* owned; the access tokens; NULL without --tokens */
 
@@ -194,7 +195,7 @@ struct call {
   bool forwards;      /* a write: the client does not want to be redirected; see params_forward */
   struct buffer body; /* a write: the body of a successful response; if empty, api_write_result builds it */
   struct watch_params watch;
-  struct access_pass pass; /* the client's token, for a watch or GET /leases/{lease} */
+  struct access_pass pass; /* the client's token, for a read or a watch */
 };
 
 /* ---- httpapi.c ---- */

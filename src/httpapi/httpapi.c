@@ -90,7 +90,12 @@ static void answer_read(void *context) {
     call_fail(call, STATUS_CLOSED, NULL);
     return;
   }
-  call->finish(call);
+  /* A client can delay a read for hours by not reading earlier responses. It must not see data that were written after
+   * its token was removed. */
+  if (access_is_valid(api, &call->pass))
+    call->finish(call);
+  else
+    access_refuse_token(api, call->exchange);
   call_end(call);
   shrink_scratch(api);
 }
@@ -141,6 +146,7 @@ void call_start_read(struct call *call, const struct http_message *request, void
   struct fault fault;
   enum read_policy policy;
   call->finish = finish;
+  access_keep(call, request);
   if (params_read(call->api, request, &policy, &call->request.min_index, &fault))
     call_read(call, policy);
   else
@@ -174,10 +180,12 @@ void call_write(struct call *call, const struct http_message *request, struct co
   const char *why = NULL;
   struct fault fault;
   const struct token *token = access_identify(api, request, http_exchange_member(call->exchange));
-  /* The token can expire or be removed while a large body is being read. */
-  if (token == NULL)
-    fault_set(&fault, ERR_UNAUTHORIZED, "token: unknown or expired; check the secret, or ask an admin for a new one");
-  if (token == NULL || !access_check_command(call, request, command, &fault)) {
+  if (token == NULL) { /* the token has expired or was removed while a large body was being read */
+    access_refuse_token(api, call->exchange);
+    call_end(call);
+    return;
+  }
+  if (!access_check_command(call, request, command, &fault)) {
     call_refuse(call, &fault);
     return;
   }

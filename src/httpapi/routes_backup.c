@@ -69,6 +69,7 @@ static void finish_backup(struct call *call) {
     struct kvsm_stats stats;
     kvsm_stats(sm, &stats);
     next->finish = finish_backup;
+    next->pass = call->pass;
     next->request.min_index = stats.last_applied + 1;
     call_read(next, READ_POLICY_STALE);
     return;

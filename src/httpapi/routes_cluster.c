@@ -71,12 +71,18 @@ static void begin(struct call *call, const struct http_message *request, struct 
                   struct member_change *change) {
   struct apply_result refused;
   struct fault fault;
+  const struct token *token = access_identify(call->api, request, http_exchange_member(call->exchange));
+  /* The token can end while a large body is being read. Only a joining node has no token; see access_check_join. */
+  if (token == NULL && change->kind != MEMBER_ADD) {
+    access_refuse_token(call->api, call->exchange);
+    call_end(call);
+    return;
+  }
   if (change->kind != MEMBER_LEAD) {
     if (!params_client(request, body, &fault)) {
       call_refuse(call, &fault);
       return;
     }
-    const struct token *token = access_identify(call->api, request, http_exchange_member(call->exchange));
     change->client_id = body->client_id;
     change->token = token != NULL ? token->number : 0;
     change->seq = body->seq;

@@ -141,7 +141,6 @@ void route_lease_get(struct httpapi *api, const struct http_message *request, st
   struct call *call = call_begin(api, exchange);
   struct fault fault;
   call->lease = lease;
-  access_keep(call, request);
   if (params_scan(call, request, &fault) && access_check_lease(call, request, lease, &fault))
     call_start_read(call, request, finish_get);
   else

@@ -1,6 +1,6 @@
 /* The routes that report the state of a node: /healthz, /livez, /readyz, /status and /metrics. They respond at
  * once. */
-#include "httpapi/api.h"
+#include "httpapi/access.h"
 #include "metrics/text.h"
 #include "types/json.h"
 
@@ -82,14 +82,20 @@ static void append_peers(struct buffer *out, const struct raft_status *raft) {
   buffer_append_byte(out, '}');
 }
 
-/* Appends the fields about the state machine. All these fields describe the same moment. */
-static void append_state(struct buffer *out, const struct kvsm_stats *stats) {
-  char digest[HASH128_HEX_CHARS + 1], keys_digest[HASH128_HEX_CHARS + 1];
-  hash128_hex(stats->digest, digest);
-  hash128_hex(stats->keys_digest, keys_digest);
+static void append_digest(struct buffer *out, const char *field, struct hash128 digest) {
+  char hex[HASH128_HEX_CHARS + 1];
+  hash128_hex(digest, hex);
+  append_text_field(out, field, hex);
+}
+
+/* Appends the fields about the state machine. All these fields describe the same moment. The difference between two
+ * digests is the hash of a write, so it would let a client guess short values of keys that it may not read. */
+static void append_state(struct buffer *out, const struct kvsm_stats *stats, const struct token *token) {
   append_number_field(out, ",\"last_applied\":", stats->last_applied);
-  append_text_field(out, ",\"state_digest\":", digest);
-  append_text_field(out, ",\"keys_digest\":", keys_digest);
+  if (token != NULL && token_allows(token, RIGHT_READ, bytes_of(""))) {
+    append_digest(out, ",\"state_digest\":", stats->digest);
+    append_digest(out, ",\"keys_digest\":", stats->keys_digest);
+  }
   append_number_field(out, ",\"digest_version\":", KVSM_DIGEST_VERSION);
   append_number_field(out, ",\"keys\":", stats->keys);
   append_number_field(out, ",\"clients\":", stats->clients);
@@ -111,13 +117,12 @@ void route_status(struct httpapi *api, const struct http_message *request, struc
   struct kvsm_stats stats;
   struct leader_hint hint;
   struct buffer *out = &api->reply;
-  (void)request;
   dkv_status(api->dkv, &raft, &stats);
   dkv_leader_hint(api->dkv, &hint);
   buffer_clear(out);
   append_text_field(out, "{\"id\":", api->config->id);
   append_raft(out, &raft, &hint);
-  append_state(out, &stats);
+  append_state(out, &stats, access_identify(api, request, http_exchange_member(exchange)));
   append_watches_and_leases(out, api);
   append_peers(out, &raft);
   append_text_field(out, ",\"read_policy\":", read_policy_name(api->dkv->options.read_policy));

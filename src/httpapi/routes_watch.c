@@ -181,7 +181,9 @@ static void wake_all(const struct httpapi *api) {
 }
 
 void httpapi_wake_watchers(struct httpapi *api) {
-  if (access_refresh(api)) wake_all(api); /* the tokens have changed, so clients may have lost rights */
+  uint64_t tokens = access_refresh(api);
+  if (tokens != api->watched_tokens) wake_all(api); /* clients may have lost rights */
+  api->watched_tokens = tokens;
   enum status contact = dkv_check_contact(api->dkv);
   if (contact != api->contact) wake_all(api);
   api->contact = contact;
