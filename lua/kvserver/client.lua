@@ -2,7 +2,7 @@
 -- run. A client has one connection per node, and separate connections for watches.
 --
 --     local client = require "kvserver.client"
---     local c <close> = client.connect("http://127.0.0.1:7000", { client_id = "c1" })
+--     local c <close> = client.connect("http://127.0.0.1:7000", { client_id = true })
 --     assert(c:put("greeting", "hello").ok)
 --     print(c:get("greeting").value)                  --> hello
 --     local result, why = c:cas("greeting", "hello", "bye")
@@ -19,6 +19,7 @@
 --   "timeout", "closed"  a write may have been applied
 --   "overloaded"         this client has too many requests in flight
 --   "bad_response"       the response is invalid
+--   "seq_used"           the write was not applied, because the cluster has already seen this client_id and seq
 --
 -- The last argument of every operation is a table of options:
 --
@@ -33,11 +34,12 @@
 --
 -- With several addresses and `retry_ms`, a client keeps working when nodes fail:
 --
---     local c <close> = client.connect("n1:7000,n2:7000,n3:7000", { client_id = "c1", retry_ms = 10000 })
+--     local c <close> = client.connect("n1:7000,n2:7000,n3:7000", { client_id = true, retry_ms = 10000 })
 --
 -- If a node cannot be reached or cannot serve at the moment, this client sends the request to the next node. After a
 -- timeout or a closed connection, the client retries a request only if it is a read or a write that has a client_id.
--- The cluster applies such a write only once.
+-- The cluster applies such a write only once. If the client gives up, and any attempt may have applied the write, it
+-- returns the error of that attempt.
 local httpclient = require "kvserver.httpclient"
 local json = require "kvserver.json"
 local locks = require "kvserver.lock"
@@ -62,6 +64,8 @@ local TEMPORARY <const> = {
 }
 -- Failures after which it is certain that the request had no effect.
 local NOT_SENT <const> = { connect = true, overloaded = true }
+-- Errors that are not retried, and that say nothing about an earlier attempt of the same write.
+local REFUSED <const> = { unauthorized = true, forbidden = true, too_many_requests = true }
 local CONDITIONS <const> = { if_match = "If-Match", if_none_match = "If-None-Match" }
 local READ_OPTIONS <const> = { "read", "min_index" }
 
@@ -89,6 +93,10 @@ local clock <const> = {
   spawn = function(_, f, ...) return task.spawn(f, ...) end,
 }
 
+local function random_id()
+  return ("lua-%016x"):format(string.unpack("I8", uv.random(8)))
+end
+
 local function read_targets(target)
   if type(target) == "table" then return { { host = target.host or "127.0.0.1", port = target.port } } end
   local targets <const> = {}
@@ -103,7 +111,8 @@ end
 --- Creates a client. The client connects when it sends its first request.
 -- @tparam string|table target "http://HOST:PORT", "HOST:PORT", a comma-separated list of these, or {host=, port=}
 -- @tparam[opt] table options
---   client_id   added to every write, with an increasing seq
+--   client_id   added to every write, with a seq that begins at 1. So an id must be new to the cluster, and the client
+--               must send one write at a time. true: a random id
 --   timeout_ms  the timeout of each attempt (default: 5000)
 --   retry_ms    for how long the client retries a failed request (default: 0)
 --   max_body    the maximum size of a response in bytes
@@ -129,7 +138,7 @@ function M.connect(target, options)
     port = targets[1].port,
     targets = targets,
     at = 1, -- index in `targets` of the node that gets the next request
-    client_id = options.client_id,
+    client_id = options.client_id == true and random_id() or options.client_id,
     seq = 0, -- the sequence number of the last write
     timeout_ms = options.timeout_ms or TIMEOUT_MS,
     retry_ms = options.retry_ms or 0,
@@ -236,15 +245,26 @@ end
 -- * a read
 -- * a write that has a client_id and a seq
 -- * a request for which `is_safe` is true
-local function call(self, method, path, body, options, is_safe)
+-- `has_new_seq` is true if this client has chosen the seq. Then a replayed response to the first attempt is an error.
+local function call(self, method, path, body, options, is_safe, has_new_seq)
   local deadline_ms <const> = clock.now() + (options and options.retry_ms or self.retry_ms)
-  is_safe = is_safe or method == "GET" or body and body.client_id and body.seq
+  local is_numbered <const> = body and body.client_id and body.seq
+  local unknown -- the results of the last attempt that may have applied the write
+  is_safe = is_safe or method == "GET" or is_numbered
   while true do
     local result <const>, kind, text = try(self, method, path, body, options)
+    if result and unknown and REFUSED[result.err_code] then return table.unpack(unknown, 1, 3) end
+    if result and result.replay and has_new_seq and not unknown then
+      return nil, "seq_used", ("the cluster has already seen seq %d or a higher one from the client_id %q; give each "
+        .. "client a new id, and send one write at a time"):format(body.seq, body.client_id)
+    end
     if result and not TEMPORARY[result.err_code] then return result end
     local had_no_effect <const> = result and result.err_code ~= "timeout" or NOT_SENT[kind]
+    if is_numbered and not had_no_effect then unknown = { result, kind, text } end
     use_next_target(self)
-    if clock.now() >= deadline_ms or not (is_safe or had_no_effect) then return result, kind, text end
+    if clock.now() >= deadline_ms or not (is_safe or had_no_effect) then
+      return table.unpack(unknown or { result, kind, text }, 1, 3)
+    end
     self.retries = self.retries + 1
     task.sleep(PAUSE_MS)
   end
@@ -278,7 +298,8 @@ local function write(self, method, path, body, options)
     self.seq = self.seq + 1
     body.seq = self.seq
   end
-  return call(self, method, path .. query(options, { "prefix", "limit", "mode" }), body, options)
+  return call(self, method, path .. query(options, { "prefix", "limit", "mode" }), body, options, false,
+    not options.seq)
 end
 
 --- Returns the outcome of an asynchronous write. `ready` is true when the outcome is known. Then `result` is the
@@ -415,14 +436,15 @@ end
 -- because a client_id can only have one request in flight.
 -- Returns nil, an error kind and a message if no node responds.
 local function create_session(self)
-  local id <const> = uv.random(8):gsub(".", function(byte) return ("%02x"):format(byte:byte()) end)
   local session <const> = M.connect({ host = self.host, port = self.port }, {
-    client_id = "session-" .. id, timeout_ms = self.timeout_ms, retry_ms = math.max(self.retry_ms, self.timeout_ms),
+    client_id = true, timeout_ms = self.timeout_ms, retry_ms = math.max(self.retry_ms, self.timeout_ms),
     token = self.token or false,
   })
   session.tls, session.members = self.tls, self.members
-  session.targets = table.move(self.targets, 1, #self.targets, 1, {})
-  local cluster <const>, kind, text = session:cluster()
+  session.targets, session.at = table.move(self.targets, 1, #self.targets, 1, {}), self.at
+  local cluster <const>, kind, text = session:cluster {
+    retry_ms = math.max(session.retry_ms, #self.targets * self.timeout_ms), -- enough to try each node, even if all hang
+  }
   if not cluster then return nil, kind, text end
   for _, member in ipairs(cluster.members or {}) do
     local host <const>, port <const> = split_url(member.address)

@@ -3,7 +3,7 @@
 --     local cluster = require "kvserver.cluster"
 --     local c <close> = cluster.start { size = 3 }
 --     local leader = c:wait_leader()              --> "n1", "n2" or "n3"
---     local client <close> = c:client(leader, { client_id = "me" })
+--     local client <close> = c:client(leader, { client_id = true })
 --     client:put("greeting", "hello")
 --     c:kill(leader)
 --     c:wait_leader()

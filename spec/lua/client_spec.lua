@@ -317,6 +317,42 @@ describe("the Lua client", function()
     assert.same({ true, 1, 1 }, { safe:put("b", "1").ok, safe.retries, safe.seq })
   end, 25))
 
+  it("reports an unknown outcome of a write, even if the later attempts had no effect", function()
+    for _, refusal in ipairs { "no_leader", "too_many_requests" } do
+      local attempts = 0
+      local fake <close> = fake_server.start(function(connection)
+        attempts = attempts + 1
+        if attempts == 1 then return connection:close() end
+        connection:write(reply("503 Service Unavailable", "", ('{"ok":false,"err_code":"%s"}'):format(refusal)))
+      end)
+      local c <close> = client.connect({ port = fake.port }, { client_id = true, retry_ms = 200 })
+      local result <const>, kind = c:put("k", "v")
+      assert.same({ nil, "closed" }, { result, kind })
+    end
+  end)
+
+  it("returns an error for a write that is not applied because an earlier client had the same id", function()
+    local node <close> = start()
+    local function put(client_id, value)
+      local c <close> = client.connect({ port = node:port() }, { client_id = client_id })
+      return c:put("k", value)
+    end
+    assert.is_true(put("same", "1").ok)
+    local result <const>, kind, text = put("same", "2")
+    assert.same({ nil, "seq_used" }, { result, kind })
+    assert.matches("give each client a new id", text, 1, true)
+    assert.is_true(put(true, "3").ok and put(true, "4").ok)
+  end)
+
+  it("acquires a lock at the third node if two nodes hang", stalls.tolerate(function()
+    local node <close> = start()
+    local silent <close> = fake_server.start(function() end)
+    local c <close> = client.connect(("127.0.0.1:%d,"):rep(3):format(silent.port, silent.port, node:port()),
+      { timeout_ms = 300 })
+    local lock <close> = assert(c:lock "l")
+    assert.is_true(lock:is_held())
+  end))
+
   it("returns an error for a response that is not JSON", function()
     local fake <close> = fake_server.start(function(connection) connection:write(reply("200 OK", "", "<html>")) end)
     local c <close> = client.connect({ port = fake.port })
