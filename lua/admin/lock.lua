@@ -9,8 +9,9 @@
 -- If the machine is paused for too long, another command can get the lock. So pass the token to the resource that the
 -- lock protects, and let the resource refuse any token below the highest one that it has seen.
 --
--- If the lock is lost, the command gets SIGTERM, and later SIGKILL. This process forwards the signals that it receives
--- to the command. If this process is killed by SIGKILL, the command gets SIGTERM.
+-- If the lock is lost, the command and its descendants get SIGTERM, and later SIGKILL. This process forwards the
+-- signals that it receives to the command. If the command then ends, its descendants are terminated in the same way,
+-- before the lock is released. If this process is killed by SIGKILL, only the command gets SIGTERM.
 --
 -- Exit code:
 -- * If the command exited: the exit code of the command.
@@ -18,6 +19,7 @@
 -- * If the command did not run: 1 (the lock was not free in time), 2 (wrong command line) or 3 (no connection).
 local arguments = require "kvserver.arguments"
 local client = require "kvserver.client"
+local files = require "kvserver.files"
 local options = require "kvserver.options"
 local task = require "kvserver.task"
 local texts = require "kvserver.texts"
@@ -26,6 +28,10 @@ local uv = require "luv"
 local EXIT_HELD <const>, EXIT_NO_CONNECTION <const>, SIGNAL_CODES <const> = 1, 3, 128
 local ENDPOINTS <const> = "127.0.0.1:7000"
 local KILL_AFTER <const> = "5s"
+local KILL_WAIT_MS <const> = 10000 -- a process can survive SIGKILL, for example if it belongs to another user
+local POLL_MS <const> = 50 -- pause between two checks whether the terminated processes have ended
+-- Finds the state, the parent and the start time in /proc/PID/stat; see proc(5).
+local PROCESS_STAT <const> = "^.*%) (%a) (%d+) " .. ("%S+ "):rep(17) .. "(%d+)"
 local SIGNALS <const> = { "sighup", "sigint", "sigquit", "sigterm", "sigusr1", "sigusr2" }
 local SENT_BY_TERMINAL <const> = { sigint = true, sigquit = true }
 
@@ -53,7 +59,7 @@ local ROWS <const> = {
   { flag = "--ca", key = "ca", argument = "FILE", environment = "KVSERVER_CA",
     help = "Use TLS, and trust the certificate authorities in this PEM file" },
   { flag = "--kill-after", key = "kill_after", argument = "DURATION", parse = duration,
-    help = "Time between SIGTERM and SIGKILL if the lock is lost (default: 5s)" },
+    help = "Time between SIGTERM and SIGKILL, for example if the lock is lost (default: 5s)" },
   { flag = "--help", key = "help", help = "Print this text and exit" },
 }
 
@@ -81,13 +87,53 @@ local function read(list)
   return given, list[words_at], table.move(list, command_at, #list, 1, {})
 end
 
--- Forwards signals to the command, whose process is `running.handle`. Before the command runs, a signal ends this
--- process. If stdin is a terminal, SIGINT and SIGQUIT are not forwarded: the terminal sends them to the command.
+-- Updates `running.family`: the command and its known descendants that still run, as a table pid -> start time. Call
+-- this before a signal is sent, because a process whose parent has ended can no longer be recognized as a descendant.
+-- A process group would be simpler, but it would take the command out of the job control of the user's shell.
+local function find_family(running)
+  local children, family = {}, {}
+  for _, name in ipairs(files.names "/proc") do
+    local file <close> = name:find "^%d+$" and io.open(("/proc/%s/stat"):format(name)) or nil
+    local state, parent, started = (file and file:read "a" or ""):match(PROCESS_STAT)
+    if state and state ~= "Z" then
+      local pid <const>, siblings <const> = math.tointeger(name), children[math.tointeger(parent)] or {}
+      children[math.tointeger(parent)], siblings[pid] = siblings, started
+      local is_command <const> = pid == running.pid and not running.ended:is_set()
+      if is_command or running.family[pid] == started then family[pid] = started end
+    end
+  end
+  running.family = {}
+  local function add(processes)
+    for pid, started in pairs(processes) do
+      if not running.family[pid] then
+        running.family[pid] = started
+        add(children[pid] or {})
+      end
+    end
+  end
+  add(family)
+  return running.family
+end
+
+-- Sends SIGTERM to the command and its known descendants, and SIGKILL to those that still run after `grace_ms`.
+-- Returns when all have ended, or KILL_WAIT_MS after SIGKILL.
+local function terminate(running, grace_ms)
+  for _, signal in ipairs { "sigterm", "sigkill" } do
+    local deadline_ms <const> = task.now_ms() + (signal == "sigterm" and grace_ms or KILL_WAIT_MS)
+    for pid in pairs(find_family(running)) do uv.kill(pid, signal) end
+    while next(find_family(running)) and task.now_ms() < deadline_ms do task.sleep(POLL_MS) end
+  end
+end
+
+-- Forwards signals to the command, whose process is `running.handle`. Without this handle, a signal ends this process.
+-- If stdin is a terminal, SIGINT and SIGQUIT are not forwarded: the terminal sends them to the command.
 local function forward_signals(running)
   for _, name in ipairs(SIGNALS) do
     local handle <const> = uv.new_signal()
     handle:start(name, function()
       if not running.handle then os.exit(SIGNAL_CODES + uv.constants[name:upper()], true) end
+      find_family(running)
+      if running.ended:is_set() then return end
       if not SENT_BY_TERMINAL[name] or uv.guess_handle(0) ~= "tty" then running.handle:kill(name) end
     end)
   end
@@ -103,11 +149,12 @@ local function start(running, command, name, token)
     args = { "--pdeathsig", "TERM", "--", table.unpack(command) }, stdio = { 0, 1, 2 }, env = env,
   }, function(code, signal) running.ended:set(signal > 0 and SIGNAL_CODES + signal or code) end)
   if not handle then error(("cannot start setpriv (from the package util-linux): %s"):format(why), 0) end
-  running.handle = handle
+  running.handle, running.pid = handle, handle:get_pid()
 end
 
 local given <const>, name, command = read(arg)
-local running <const> = { ended = task.event() }
+local running <const> = { ended = task.event(), family = {} }
+local grace_ms <const> = texts.ms(given.kill_after, KILL_AFTER)
 forward_signals(running)
 
 local c <close> = client.connect(given.endpoints or ENDPOINTS, { ca = given.ca })
@@ -115,9 +162,7 @@ local lock <const>, kind, text = c:lock(name, {
   ttl = given.ttl, wait = given.wait, value = ("%s, process %d"):format(uv.os_gethostname(), uv.os_getpid()),
   on_lost = function(why)
     say("%s: the lock is lost (%s), so the command must end", name, why)
-    running.handle:kill "sigterm"
-    task.sleep(texts.ms(given.kill_after, KILL_AFTER))
-    running.handle:kill "sigkill"
+    running.terminating = running.terminating or task.spawn(terminate, running, grace_ms)
   end,
 })
 if not lock then
@@ -126,5 +171,8 @@ if not lock then
 end
 start(running, command, name, lock.token)
 local _ <const>, code = running.ended:wait()
+if next(running.family) then running.terminating = running.terminating or task.spawn(terminate, running, grace_ms) end
+if running.terminating then running.terminating:join() end
+running.handle = nil
 lock:release()
 os.exit(code, true)

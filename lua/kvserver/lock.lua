@@ -21,6 +21,7 @@ local TTL <const> = "10s"
 local RENEWALS_PER_TTL <const> = 3
 local ATTEMPTS_PER_TTL <const> = 6 -- requests time out early enough to allow at least this many attempts
 local ATTEMPT_MS <const> = 1000 -- maximum timeout of a request; after a timeout, the client tries another node
+local RELEASE_MS <const> = 5000 -- maximum time for retrying a release; after that, the lease is left to expire
 
 local Lock = {}
 Lock.__index = Lock
@@ -108,7 +109,9 @@ function Lock:release()
     self.keeper:cancel()
     self.keeper = nil
     self.why = "released"
-    self.client:release_lease(self.lease, { mode = "sync", timeout_ms = self.attempt_ms, retry_ms = self.ttl_ms })
+    self.client:release_lease(self.lease, {
+      mode = "sync", timeout_ms = self.attempt_ms, retry_ms = math.min(self.ttl_ms, RELEASE_MS),
+    })
   end
   if self.client.close then self.client:close() end
 end

@@ -8,6 +8,7 @@ local process = require "kvserver.process"
 local server = require "kvserver.server"
 local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
+local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
 local SOON_MS <const> = 20000
@@ -93,6 +94,35 @@ describe("lock.lua", function()
     assert.same({ 128 + 9, "begun\nasked\n" }, { done.code, done.stdout })
     assert.matches("a: the lock is lost (lease_not_found), so the command must end", done.stderr, 1, true)
   end))
+
+  -- The outer shell dies from SIGTERM. The inner shell ignores this signal.
+  local NESTED <const> = [[sh -c 'trap "" TERM; echo $$; exec sleep 60'; true]]
+
+  it("ends the processes that the command has started, before it releases the lock after a signal", function()
+    local holder <close> = spawn(address, "--ttl", "1m", "--kill-after", "300ms", "c", "--", "sh", "-c", NESTED)
+    local inner <const> = holder:wait_line "^(%d+)\n"
+    holder:kill "sigterm"
+    wait_until(function() return c:get("c").err_code == "not_found" end)
+    assert.is_false(is_alive(inner))
+    assert.equal(128 + 15, assert(holder:wait(SOON_MS)).code)
+  end)
+
+  it("ends the processes that the command has started if the lock is lost", function()
+    local holder <close> = spawn(address, "--ttl", "3s", "--kill-after", "300ms", "d", "--", "sh", "-c", NESTED)
+    local inner <const> = holder:wait_line "^(%d+)\n"
+    c:release_lease(c:get("d").lease or 1)
+    assert.equal(128 + 15, assert(holder:wait(SOON_MS)).code)
+    wait_until(function() return not is_alive(inner) end)
+  end)
+
+  it("exits soon after the command if the cluster is gone, even with a long TTL", function()
+    local other <close> = cluster.start { size = 1 }
+    local holder <close> = spawn(other.addresses.n1, "--ttl", "1h", "a", "--", "sh", "-c", "echo $$; exec sleep 60")
+    local command <const> = holder:wait_line "^(%d+)\n"
+    other:kill "n1"
+    assert(uv.kill(math.tointeger(command), "sigterm"))
+    assert.equal(128 + 15, assert(holder:wait(SOON_MS)).code)
+  end)
 
   it("terminates the command if lock.lua was suspended for longer than the TTL", function()
     local holder <const> = spawn(address, "--ttl", "900ms", "a", "--", "sh", "-c", "echo begun; exec sleep 60")
