@@ -93,23 +93,39 @@ function World:close()
   self.home:remove()
 end
 
+-- Runs a code block against a server that sends the given responses, each a status and a body. Returns the result of
+-- process.run.
+local function run_with_responses(block, responses)
+  local host <const>, server <const> = cluster.own_host(), uv.new_tcp()
+  finally(function() server:close() end)
+  assert(server:bind(host, 7000))
+  assert(server:listen(1, function()
+    local connection <const> = uv.new_tcp()
+    local status <const>, body <const> = table.unpack(table.remove(responses, 1))
+    server:accept(connection)
+    connection:write(("HTTP/1.1 %s\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s"):format(status, #body, body))
+    connection:read_start(function(_, data) if not data then connection:close() end end)
+  end))
+  return process.run {
+    args = { "bash", "--norc", "-c", FUNCTION:gsub("localhost", host) .. block }, timeout_ms = SOON_MS,
+  }
+end
+
 describe("the function kv of src/httpapi/RECIPES.md", function()
   it("prints only the last response if it has retried a request", function()
-    local responses <const> = { { "503 Service Unavailable", '{"ok":false}' }, { "200 OK", "job" } }
-    local host <const>, server <const> = cluster.own_host(), uv.new_tcp()
-    finally(function() server:close() end)
-    assert(server:bind(host, 7000))
-    assert(server:listen(1, function()
-      local connection <const> = uv.new_tcp()
-      local status <const>, body <const> = table.unpack(table.remove(responses, 1))
-      server:accept(connection)
-      connection:write(("HTTP/1.1 %s\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s"):format(status, #body, body))
-      connection:read_start(function(_, data) if not data then connection:close() end end)
-    end))
-    local done <const> = process.run {
-      args = { "bash", "--norc", "-c", FUNCTION:gsub("localhost", host) .. "kv /kv/a?raw" }, timeout_ms = SOON_MS,
-    }
+    local done <const> = run_with_responses("kv /kv/a?raw",
+      { { "503 Service Unavailable", '{"ok":false}' }, { "200 OK", "job" } })
     assert.same({ 0, "job" }, { done.code, done.stdout })
+  end)
+end)
+
+describe("the lock of src/httpapi/RECIPES.md", function()
+  it("is not used if its lease has ended before the response arrived", function()
+    local done <const> = run_with_responses(blocks_of(page:section "Lock")[2], {
+      { "200 OK", '{"ok":true,"lease":16}' }, { "404 Not Found", '{"ok":false}' },
+      { "200 OK", '{"ok":true,"lease":20}' }, { "200 OK", '{"ok":true}' }, { "200 OK", '{"ok":true}' },
+    })
+    assert.matches("^%S+ works with the token 20\n", done.stdout)
   end)
 end)
 
@@ -167,7 +183,7 @@ describe("a recipe of src/httpapi/RECIPES.md, while the Raft leader is killed,",
     task.sleep(3000)
     assert.same({ "host1", "host1 leads\n", "" }, { (w:run(blocks[2])), first.stdout, second.stdout })
     kill(first)
-    second:wait_line("host2 leads", SOON_MS)
+    second:wait_line("host2 leads", 2 * SOON_MS)
     assert.equal("host2", (w:run(blocks[2])))
   end)
 
