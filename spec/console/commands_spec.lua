@@ -257,10 +257,11 @@ describe("commands of the console", function()
   it("inject faults, and can remove them after a given time", function()
     w:lead()
     local before <const> = #w.log.written
-    assert.is_true(c:run "fault.link('n2', { cut = true, for_ = '50ms' }) return fault.get().links.n2.cut")
+    assert.is_true(c:run "fault.link('n2', { cut = true, for_ = '5m' }) return fault.get().links.n2.cut")
     local logged <const> = w.log.written[before + 1]
-    assert.same({ "command", "fault.link", '["n2",{"cut":true,"for_":"50ms"}]' },
+    assert.same({ "command", "fault.link", '["n2",{"cut":true,"for_":"5m"}]' },
       { logged.event, logged.fields["do"], logged.fields.args })
+    c:run "fault.link('n2', { cut = true, for_ = '50ms' })"
     wait_until(function() return not c:run "fault.get().links.n2.cut" end)
     c:run "fault.link('n2', { cut = true, for_ = '1ms' }) fault.link('n2', { cut = true })"
     c:run "fault.hold('n3', { for_ = '20ms' })"

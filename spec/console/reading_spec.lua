@@ -7,6 +7,7 @@ local options = require "kvserver.console.options"
 local console_node = require "kvserver.console.node"
 local stalls = require "spec.support.stalls"
 local uv = require "luv"
+local wait_until = require "spec.support.wait_until"
 
 local function read(list, environment)
   return options.read(list, function(name) return (environment or {})[name] end)
@@ -139,9 +140,12 @@ describe("the target of a console", function()
     assert.equal(dir.path .. "/admin.sock", console_node.resolve(dir.path .. "/"))
     assert.equal(dir.path .. "/admin.sock", console_node.resolve(dir.path .. "/admin.sock"))
     local found <const> = {}
-    for _, other in ipairs(console_node.nodes()) do
-      if other.path:sub(1, #dir.path) == dir.path then found[other.id] = other.pid end
-    end
+    wait_until(function() -- one search omits a node that does not respond within a second
+      for _, other in ipairs(console_node.nodes()) do
+        if other.path:sub(1, #dir.path) == dir.path then found[other.id] = other.pid end
+      end
+      return found.n1 and found.n7
+    end)
     assert.same({ n1 = node.pid, n7 = named.pid }, found)
   end)
 

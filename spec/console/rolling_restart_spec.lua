@@ -79,7 +79,7 @@ describe("a rolling restart", function()
     assert.is_not_nil(c:status "n1")
   end)
 
-  it("is not blocked by a node of another cluster that stops responding", function()
+  it("is not blocked by a node of another cluster that stops responding", stalls.tolerate(function()
     local home <close> = directory.new()
     local _ <close> = cluster.start { size = 1, data = home.path }
     local silent <close> = fake_node.listen(nil, { id = "n1" })
@@ -90,7 +90,7 @@ describe("a rolling restart", function()
     assert.equal(1, json.decode(result.stdout).restarted)
     assert.is_true(#silent.requests > 0)
     for _, request in ipairs(silent.requests) do assert.not_equal("attach", request["do"]) end
-  end)
+  end))
 
   it("needs --rw if the console runs the script from a file instead of the built-in copy", function()
     local home <close> = directory.new()

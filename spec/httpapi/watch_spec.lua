@@ -85,7 +85,7 @@ describe("GET /watch", function()
     assert.is_true(task.now_ms() - start_ms < 1000)
   end))
 
-  it("waits for the next change of the watched keys, and ignores other keys", function()
+  it("waits for the next change of the watched keys, and ignores other keys", stalls.tolerate(function()
     local node <close> = http.node()
     local at <const> = node:put("dir/a", "1")
     local watchers <const> = {}
@@ -101,7 +101,7 @@ describe("GET /watch", function()
     assert.equal(400, watchers[6]:receive().status)
     assert.equal(at + 2, watch(node, "key=none&after=0&wait=1ms").index)
     for i = 1, 6 do watchers[i].socket:close() end
-  end)
+  end))
 
   it("reports the deletion of the newest key", function()
     local node <close> = http.node()

@@ -55,7 +55,7 @@ describe("a healthy cluster", function()
   local c, leader, followers
 
   setup(function()
-    c = nodes.cluster()
+    c = nodes.cluster { fixed_leader = "n2" } -- a stall of the machine cannot change this leader
     leader, followers = c:wait_leader()
   end)
   teardown(function() c:__close() end)
@@ -304,7 +304,7 @@ describe("clients that take all connections of all nodes", function()
 end)
 
 describe("the nodes of two clusters", function()
-  it("do not form one cluster, even if they use the same addresses", function()
+  it("do not form one cluster, even if they use the same addresses", stalls.tolerate(function()
     local c <close> = nodes.cluster()
     c:wait_leader()
     c:crash("n3")
@@ -320,7 +320,7 @@ describe("the nodes of two clusters", function()
     end)
     assert.equal(leader, (c:wait_leader()))
     assert.equal(term, c.servers[leader]:status().term)
-  end)
+  end))
 end)
 
 describe("a leader that is stopped", function()

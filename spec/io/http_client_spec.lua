@@ -204,7 +204,7 @@ describe("HTTP client", function()
     assert.equal("ok", c:request({ target = "/3" }).body)
   end))
 
-  it("accepts a response that arrived in time but is read after the deadline", function()
+  it("accepts a response that arrived in time but is read after the deadline", stalls.tolerate(function()
     local fake <close> = fake_server.start(function(connection)
       connection:write(RESPONSE)
       local busy_until = os.clock() + 0.08
@@ -212,7 +212,7 @@ describe("HTTP client", function()
     end)
     local c <close> = httpclient.open { port = fake.port }
     assert.equal("ok", assert(c:request { target = "/", timeout_ms = 40 }).body)
-  end)
+  end, 20))
 
   it("fails with the error `connect` when the port is closed or the name does not exist", function()
     local fake = fake_server.start(function() end)

@@ -37,10 +37,11 @@ describe("loop", function()
     local loop <close> = native_loop.create()
     local fired = 0
     local timer <close> = loop:timer(function() fired = fired + 1 end)
-    timer:arm(20)
+    timer:arm(60000)
     loop:wake()
     assert.is_true(loop:turn(true))
     assert.equal(0, fired) -- the turn did not wait for the timer
+    timer:arm(20)
     loop:turn(true)
     assert.equal(1, fired)
   end)

@@ -164,12 +164,16 @@ describe("the admin socket", function()
 
     it("refuses connections above the limit until other connections are closed", function()
       local connections = {}
-      for i = 1, CONNECTIONS_MAX - 1 do connections[i] = connect(w.path) end -- w.client has a connection, too
+      local path <const> = w.path .. ".hidden" -- consoles of other specs do not find this path, so they take no place
+      assert(os.rename(w.path, path))
+      finally(function() os.rename(path, w.path) end)
+      wait_until(function() return w.socket.count == 1 end) -- the connection of w.client
+      for i = 1, CONNECTIONS_MAX - 1 do connections[i] = connect(path) end
       wait_until(function() return w.socket.count == CONNECTIONS_MAX end)
-      assert.equal('{"err_msg":"too many connections: the limit is 64","ok":false}\n', talk(w.path, ""))
+      assert.equal('{"err_msg":"too many connections: the limit is 64","ok":false}\n', talk(path, ""))
       for _, connection in ipairs(connections) do connection.pipe:close() end
       wait_until(function() return w.socket.count == 1 end)
-      assert.matches('^{"ok":true', talk(w.path, '{"do":"ping"}\n'))
+      assert.matches('^{"ok":true', talk(path, '{"do":"ping"}\n'))
     end)
   end)
 

@@ -14,6 +14,8 @@ describe("a follower that forwards writes", function()
 
   setup(function()
     c = nodes.cluster { forward_writes = true, request_timeout_ms = 60000 }
+  end)
+  before_each(function()
     local others
     leader, others = c:wait_leader()
     follower = others[1]

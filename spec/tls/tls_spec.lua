@@ -323,7 +323,7 @@ describe("members with certificates", function()
   it("refuse a member whose certificate does not contain the member's id", function()
     local pki <close> = certificates.new { "n1", "n2", "n3" }
     local own <const> = members_with_tls(pki, { tls_required = true })
-    local c <close> = nodes.cluster(nil, own)
+    local c <close> = nodes.cluster({ fixed_leader = "n1" }, own) -- a stall of the machine cannot change this leader
     c:wait_leader()
     c:crash "n3"
     c:wait_leader()
