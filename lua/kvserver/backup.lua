@@ -78,7 +78,15 @@ function M.restore(complete, source)
   if complete.listen:find ":0$" then fail("--restore: expected a fixed port in --listen", EXIT_USAGE) end
   local report <const>, status, message = datadir.restore(config.of_node(complete), source)
   if not report then fail(message, REFUSED[status] and EXIT_REFUSED or EXIT_FAILED) end
-  local own <const> = complete.advertise and " --advertise " .. complete.advertise or ""
+  -- The printed commands repeat the options for security. Without them, the nodes would serve the data to everybody.
+  local own, others = complete.advertise and " --advertise " .. complete.advertise or "", ""
+  for _, key in ipairs { "tokens", "insecure", "tls_required", "tls_cert", "tls_key", "tls_ca" } do
+    local flag <const>, value <const> = " --" .. key:gsub("_", "-"), complete[key]
+    if value then
+      own = own .. flag .. (value == true and "" or " " .. value)
+      others = others .. flag .. (value == true and "" or " FILE")
+    end
+  end
   io.stdout:write(([[
 restored %s to %s
 index %d, %d keys, %d clients; the new cluster continues at index %d
@@ -87,9 +95,9 @@ digest of the keys %s
 Start the node:
   kvserver --id %s --listen %s%s --data %s
 Then start the others, each with an empty data directory:
-  kvserver --id ID --listen HOST:PORT --data DIR --join %s
+  kvserver --id ID --listen HOST:PORT%s --data DIR --join %s
 ]]):format(source, complete.data, report.source_index, report.keys, report.clients, report.index, report.keys_digest,
-    complete.id, complete.listen, own, complete.data, complete.advertise or complete.listen))
+    complete.id, complete.listen, own, complete.data, others, complete.advertise or complete.listen))
 end
 
 return M

@@ -122,12 +122,13 @@ function M.is_wildcard(address)
   return WILDCARDS[address:match("^(.+):%d+$")] == true
 end
 
---- Returns whether only this machine can connect to a HOST:PORT.
+--- Returns whether only this machine can connect to a HOST:PORT. Names such as kv.localhost do not count, because
+-- /etc/hosts can give them any address, as it does in a container.
 -- @tparam string address
 -- @treturn boolean
 function M.is_loopback(address)
   local host <const> = address:match("^(.+):%d+$"):lower()
-  return host:match "^127%.[%d.]+$" ~= nil or host == "[::1]" or host == "localhost" or host:match "%.localhost$" ~= nil
+  return host:match "^127%.[%d.]+$" ~= nil or host == "[::1]" or host == "localhost"
 end
 
 -- Parses the HOST:PORT to which other nodes connect.

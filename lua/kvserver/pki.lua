@@ -45,18 +45,36 @@ local function make_directory(path)
   if not made then fail(("cannot create %s: %s"):format(path, why)) end
 end
 
--- Returns the certificate and the key of the CA in the directory. Creates them if they do not exist.
+-- Returns the certificate and the key of the CA in the directory. Creates them if they do not exist; the
+-- second result is then true.
 local function authority_in(directory)
   local cert_path <const>, key_path <const> = directory .. "/ca.pem", directory .. "/ca.key"
   local authority = { cert = read_file(cert_path), key = read_file(key_path) }
-  if authority.cert and authority.key then return authority end
+  for _, path in ipairs { cert_path, key_path } do
+    local owner <const> = (uv.fs_stat(path) or {}).uid
+    if owner and owner ~= uv.getuid() and owner ~= 0 then
+      fail(("%s belongs to another user (uid %d), who could then make member certificates; run the command as that "
+        .. "user, or choose another directory"):format(path, owner))
+    end
+  end
+  if authority.cert and authority.key then return authority, false end
   if authority.cert or authority.key then
     fail(("expected both %s and %s to exist, or neither"):format(cert_path, key_path))
   end
   authority = tls.authority()
   write_file(key_path, authority.key, SECRET)
   write_file(cert_path, authority.cert, PUBLIC)
-  return authority
+  return authority, true
+end
+
+-- Ends the program if the files of a member must not be written to this directory.
+local function check_target(own, authority, is_new)
+  if (uv.fs_lstat(own) or {}).type == "link" then fail(own .. ": expected a directory, found a symbolic link") end
+  local trusted <const> = read_file(own .. "/ca.pem")
+  if trusted and not is_new and not trusted:find(authority.cert, 1, true) then
+    fail(("%s/ca.pem has a different CA than %s/ca.pem. If you have replaced the CA, copy the new ca.pem and ca.key "
+      .. "there; otherwise remove %s"):format(own, own:match "^(.*)/", own))
+  end
 end
 
 --- Writes the certificates, and prints how to use them.
@@ -73,7 +91,7 @@ function M.run(directory, members)
     end
   end
   make_directory(directory)
-  local authority <const> = authority_in(directory)
+  local authority <const>, is_new = authority_in(directory)
   for _, member in ipairs(members) do
     local id <const>, host <const> = member:match "^([^=]+)=(.+)$"
     local made <const>, status, why = tls.certificate(authority, id, host:match "^%[(.*:.*)%]$" or host)
@@ -83,6 +101,7 @@ function M.run(directory, members)
     end
     if not made then fail(("%s: %s"):format(member, why), EXIT_USAGE) end
     local own <const> = directory .. "/" .. id
+    check_target(own, authority, is_new)
     make_directory(own)
     write_file(own .. "/key.pem", made.key, SECRET)
     write_file(own .. "/cert.pem", made.cert, PUBLIC)

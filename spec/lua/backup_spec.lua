@@ -85,6 +85,14 @@ Then start the others, each with an empty data directory:
 ]]):format(dir.path, new, new), (result.stdout:gsub("keys %x+\n", "keys N\n")))
   end)
 
+  it("repeats the options for security in the commands to run next", function()
+    local dir <close> = with_backup()
+    local result <const> = child.run { "--restore", dir.path .. "/kv.backup", "--data", dir.path .. "/new", "--listen",
+      "127.0.0.1:7009", "--tokens", "--tls-cert", "c.pem", "--tls-key", "k.pem", "--tls-ca", "ca.pem" }
+    assert.matches(":7009 --tokens --tls-cert c.pem --tls-key k.pem --tls-ca ca.pem --data", result.stdout, 1, true)
+    assert.matches(":PORT --tokens --tls-cert FILE --tls-key FILE --tls-ca FILE --data", result.stdout, 1, true)
+  end)
+
   it("exits on the first SIGINT, and no node can start from the incomplete directory", function()
     local dir <close> = with_backup()
     local around <close> = surroundings.new {}

@@ -69,7 +69,7 @@ describe("config.check_protection", function()
     for _, case in ipairs {
       { true, "127.0.0.1:7000" }, { true, "127.3.2.1:0" }, { true, "[::1]:7000" }, { true, "localhost:7000" },
       { false, "10.0.0.1:7000" }, { false, "0.0.0.0:7000" }, { false, "[::]:7000" }, { false, "kv1:7000" },
-      { false, "127.0.0.1.example.com:7000" },
+      { false, "127.0.0.1.example.com:7000" }, { false, "kv.localhost:7000" },
       { false, "kv1:7000", { tls_required = true } }, { false, "kv1:7000", { tokens = true } },
       { true, "kv1:7000", { tls_required = true, tokens = true } }, { true, "kv1:7000", { insecure = true } },
     } do

@@ -32,6 +32,34 @@ describe("kvserver --pki", function()
     end
   end)
 
+  it("does not bring back a CA that the members no longer trust", function()
+    local old <close>, new <const> = directory.new(), directory.new()
+    finally(function() new:remove() end)
+    for _, dir in ipairs { old, new } do assert.equal(0, run(dir.path, "n1=127.0.0.1").code) end
+    old:write("n1/ca.pem", new:read "ca.pem")
+    local result <const> = run(old.path, "n1=127.0.0.1")
+    assert.equal(1, result.code)
+    assert.matches("n1/ca.pem has a different CA", result.stderr, 1, true)
+    assert.equal(new:read "ca.pem", old:read "n1/ca.pem")
+  end)
+
+  it("does not write through a link in place of the directory of a member", function()
+    local dir <close>, elsewhere <const> = directory.new(), directory.new()
+    finally(function() elsewhere:remove() end)
+    assert(uv.fs_symlink(elsewhere.path, dir.path .. "/n1"))
+    assert.matches("found a symbolic link", run(dir.path, "n1=127.0.0.1").stderr, 1, true)
+    assert.is_nil(uv.fs_stat(elsewhere.path .. "/key.pem"))
+  end)
+
+  it("does not use the CA of another user", function()
+    if uv.getuid() ~= 0 then return end -- only root can give a file to another user
+    local dir <close> = directory.new()
+    assert.equal(0, run(dir.path, "n1=127.0.0.1").code)
+    assert(uv.fs_chown(dir.path .. "/ca.key", 65534, 65534))
+    assert.matches("ca.key belongs to another user", run(dir.path, "n2=127.0.0.1").stderr, 1, true)
+    assert.is_nil(uv.fs_stat(dir.path .. "/n2"))
+  end)
+
   it("lets only the owner read the private keys", function()
     local dir <close> = directory.new()
     assert.equal(0, run(dir.path, "n1=127.0.0.1").code)

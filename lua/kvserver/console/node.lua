@@ -169,7 +169,12 @@ end
 local function find_node()
   if kind_of "./kvdata/admin.sock" == "socket" then return "./kvdata/admin.sock" end
   local found <const> = M.nodes()
-  if #found == 1 then return found[1].path end
+  if #found == 1 then
+    local path <const> = found[1].path
+    if not os.getenv "KVSERVER_TOKEN" or (uv.fs_stat(path) or {}).uid == uv.getuid() then return path end
+    return nil, ("the only running node belongs to another user, who would get your KVSERVER_TOKEN; if you trust this "
+      .. "node, run: kvserver --console %s"):format(texts.terminal(path)), EXIT_USAGE
+  end
   if #found == 0 then
     return nil, "found no running node that this user can access; start a node, or give its data directory or URL as "
       .. "TARGET", EXIT_NO_NODE
