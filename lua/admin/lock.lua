@@ -10,8 +10,8 @@
 -- lock protects, and let the resource refuse any token below the highest one that it has seen.
 --
 -- If the lock is lost, the command and its descendants get SIGTERM, and later SIGKILL. This process forwards the
--- signals that it receives to the command. If the command then ends, its descendants are terminated in the same way,
--- before the lock is released. If this process is killed by SIGKILL, only the command gets SIGTERM.
+-- signals that it receives to the command. If the command ends after a signal, its descendants are terminated in the
+-- same way, before the lock is released. If this process is killed by SIGKILL, only the command gets SIGTERM.
 --
 -- Exit code:
 -- * If the command exited: the exit code of the command.
@@ -21,6 +21,7 @@ local arguments = require "kvserver.arguments"
 local client = require "kvserver.client"
 local files = require "kvserver.files"
 local options = require "kvserver.options"
+local program = require "kvserver.program"
 local task = require "kvserver.task"
 local texts = require "kvserver.texts"
 local uv = require "luv"
@@ -30,8 +31,6 @@ local ENDPOINTS <const> = "127.0.0.1:7000"
 local KILL_AFTER <const> = "5s"
 local KILL_WAIT_MS <const> = 10000 -- a process can survive SIGKILL, for example if it belongs to another user
 local POLL_MS <const> = 50 -- pause between two checks whether the terminated processes have ended
--- Finds the state, the parent and the start time in /proc/PID/stat; see proc(5).
-local PROCESS_STAT <const> = "^.*%) (%a) (%d+) " .. ("%S+ "):rep(17) .. "(%d+)"
 local SIGNALS <const> = { "sighup", "sigint", "sigquit", "sigterm", "sigusr1", "sigusr2" }
 local SENT_BY_TERMINAL <const> = { sigint = true, sigquit = true }
 
@@ -87,42 +86,43 @@ local function read(list)
   return given, list[words_at], table.move(list, command_at, #list, 1, {})
 end
 
--- Updates `running.family`: the command and its known descendants that still run, as a table pid -> start time. Call
--- this before a signal is sent, because a process whose parent has ended can no longer be recognized as a descendant.
--- A process group would be simpler, but it would take the command out of the job control of the user's shell.
-local function find_family(running)
-  local children, family = {}, {}
+-- Returns the set of the pids of all running descendants of this process. Orphans are included, because this process
+-- adopts them. A process group would be simpler, but it would take the command out of the job control of the shell.
+local function find_descendants()
+  local own <const>, children, found = math.tointeger(uv.os_getpid()), {}, {}
+  if uv.fs_readlink "/proc/self" ~= tostring(own) then return found end -- /proc is missing, or has other pids
   for _, name in ipairs(files.names "/proc") do
     local file <close> = name:find "^%d+$" and io.open(("/proc/%s/stat"):format(name)) or nil
-    local state, parent, started = (file and file:read "a" or ""):match(PROCESS_STAT)
+    local state, parent = (file and file:read "a" or ""):match "^.*%) (%a) (%d+) "
     if state and state ~= "Z" then
-      local pid <const>, siblings <const> = math.tointeger(name), children[math.tointeger(parent)] or {}
-      children[math.tointeger(parent)], siblings[pid] = siblings, started
-      local is_command <const> = pid == running.pid and not running.ended:is_set()
-      if is_command or running.family[pid] == started then family[pid] = started end
+      parent = math.tointeger(parent)
+      children[parent] = children[parent] or {}
+      table.insert(children[parent], math.tointeger(name))
     end
   end
-  running.family = {}
-  local function add(processes)
-    for pid, started in pairs(processes) do
-      if not running.family[pid] then
-        running.family[pid] = started
-        add(children[pid] or {})
-      end
+  local function add_children(parent)
+    for _, pid in ipairs(children[parent] or {}) do
+      found[pid] = true
+      add_children(pid)
     end
   end
-  add(family)
-  return running.family
+  add_children(own)
+  return found
 end
 
--- Sends SIGTERM to the command and its known descendants, and SIGKILL to those that still run after `grace_ms`.
--- Returns when all have ended, or KILL_WAIT_MS after SIGKILL.
+-- Sends SIGTERM to the command and its descendants, and SIGKILL to those that still run after `grace_ms`. Returns when
+-- all have ended, or KILL_WAIT_MS after the first SIGKILL.
 local function terminate(running, grace_ms)
-  for _, signal in ipairs { "sigterm", "sigkill" } do
-    local deadline_ms <const> = task.now_ms() + (signal == "sigterm" and grace_ms or KILL_WAIT_MS)
-    for pid in pairs(find_family(running)) do uv.kill(pid, signal) end
-    while next(find_family(running)) and task.now_ms() < deadline_ms do task.sleep(POLL_MS) end
-  end
+  local kill_ms <const>, signal = task.now_ms() + grace_ms, "sigterm"
+  repeat
+    local processes <const> = find_descendants()
+    if not running.ended:is_set() then processes[running.pid] = true end
+    if not next(processes) then return end
+    for pid in pairs(signal and processes or {}) do uv.kill(pid, signal) end
+    local was_killed <const> = signal == "sigkill"
+    task.sleep(POLL_MS)
+    signal = task.now_ms() >= kill_ms and "sigkill" or nil
+  until was_killed and task.now_ms() >= kill_ms + KILL_WAIT_MS
 end
 
 -- Forwards signals to the command, whose process is `running.handle`. Without this handle, a signal ends this process.
@@ -132,7 +132,7 @@ local function forward_signals(running)
     local handle <const> = uv.new_signal()
     handle:start(name, function()
       if not running.handle then os.exit(SIGNAL_CODES + uv.constants[name:upper()], true) end
-      find_family(running)
+      running.was_signalled = true
       if running.ended:is_set() then return end
       if not SENT_BY_TERMINAL[name] or uv.guess_handle(0) ~= "tty" then running.handle:kill(name) end
     end)
@@ -145,15 +145,17 @@ local function start(running, command, name, token)
   for key, value in pairs(uv.os_environ()) do
     if not key:find "^KVSERVER_LOCK_" then env[#env + 1] = key .. "=" .. value end
   end
+  program.adopt_orphans()
   local handle <const>, why = uv.spawn("setpriv", {
     args = { "--pdeathsig", "TERM", "--", table.unpack(command) }, stdio = { 0, 1, 2 }, env = env,
   }, function(code, signal) running.ended:set(signal > 0 and SIGNAL_CODES + signal or code) end)
   if not handle then error(("cannot start setpriv (from the package util-linux): %s"):format(why), 0) end
   running.handle, running.pid = handle, handle:get_pid()
+  uv.new_signal():start("sigchld", function() program.reap_orphans(running.pid) end)
 end
 
 local given <const>, name, command = read(arg)
-local running <const> = { ended = task.event(), family = {} }
+local running <const> = { ended = task.event() }
 local grace_ms <const> = texts.ms(given.kill_after, KILL_AFTER)
 forward_signals(running)
 
@@ -162,7 +164,7 @@ local lock <const>, kind, text = c:lock(name, {
   ttl = given.ttl, wait = given.wait, value = ("%s, process %d"):format(uv.os_gethostname(), uv.os_getpid()),
   on_lost = function(why)
     say("%s: the lock is lost (%s), so the command must end", name, why)
-    running.terminating = running.terminating or task.spawn(terminate, running, grace_ms)
+    running.terminating = task.spawn(terminate, running, grace_ms)
   end,
 })
 if not lock then
@@ -171,8 +173,11 @@ if not lock then
 end
 start(running, command, name, lock.token)
 local _ <const>, code = running.ended:wait()
-if next(running.family) then running.terminating = running.terminating or task.spawn(terminate, running, grace_ms) end
-if running.terminating then running.terminating:join() end
+if running.terminating then
+  running.terminating:join()
+elseif running.was_signalled or code > SIGNAL_CODES then
+  terminate(running, grace_ms)
+end
 running.handle = nil
 lock:release()
 os.exit(code, true)

@@ -112,7 +112,23 @@ describe("lock.lua", function()
     local inner <const> = holder:wait_line "^(%d+)\n"
     c:release_lease(c:get("d").lease or 1)
     assert.equal(128 + 15, assert(holder:wait(SOON_MS)).code)
-    wait_until(function() return not is_alive(inner) end)
+    assert.is_false(is_alive(inner))
+  end)
+
+  it("ends the background processes of a command that is killed, but not of one that exits", function()
+    for ending, survives in pairs { ["kill -9 $$"] = false, ["exit 0"] = true } do
+      local done <const> = run(address, "e", "--", "sh", "-c", "sleep 60 >/dev/null 2>&1 & echo $!; " .. ending)
+      local background <const> = math.tointeger(tonumber(done.stdout))
+      local is_running <const> = is_alive(background)
+      if is_running then uv.kill(background, "sigkill") end
+      assert.equal(survives, is_running, ending)
+    end
+  end)
+
+  it("leaves no zombies while the command runs", function()
+    local holder <close> = spawn(address, "f", "--", "sh", "-c", "(true & echo $!); exec sleep 600")
+    local orphan <const> = holder:wait_line "^(%d+)\n"
+    wait_until(function() return not uv.fs_stat("/proc/" .. orphan) end)
   end)
 
   it("exits soon after the command if the cluster is gone, even with a long TTL", function()

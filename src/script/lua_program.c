@@ -7,6 +7,8 @@
  *   end_within(ms)                 ends the process with exit code 0 if it is still running after this time
  *   limit_memory(bytes, f, ...)    calls f(...), and returns its results. If f needs more than `bytes` additional bytes
  *                                  for Lua values, it fails with the error "not enough memory"
+ *   adopt_orphans()                makes this process the parent of all descendants whose own parent ends
+ *   reap_orphans(pid)              frees the children that have ended. Leaves the child `pid`, which libuv waits for
  *   replace(path, {name, argument...})   runs another program in this process (execve). Returns only if this fails:
  *                                        nil and a message
  *
@@ -20,7 +22,9 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/auxv.h>
+#include <sys/prctl.h>
 #include <sys/syscall.h>
+#include <sys/wait.h>
 #include <unistd.h>
 #include <uv.h>
 
@@ -57,6 +61,21 @@ static int end_within(lua_State *L) {
   luaL_argcheck(L, ms > 0 && ms <= UINT32_MAX, 1, "expected a positive number of milliseconds");
   signals_end_within((uint32_t)ms);
   return 0;
+}
+
+static int adopt_orphans(lua_State *L) {
+  if (prctl(PR_SET_CHILD_SUBREAPER, 1) != 0) return luaL_error(L, "cannot adopt orphans: %s", strerror(errno));
+  return 0;
+}
+
+static int reap_orphans(lua_State *L) {
+  lua_Integer kept = luaL_checkinteger(L, 1);
+  for (;;) {
+    siginfo_t ended = {0};
+    if (waitid(P_ALL, 0, &ended, WEXITED | WNOHANG | WNOWAIT) != 0 || ended.si_pid == 0 || ended.si_pid == kept)
+      return 0;
+    waitpid(ended.si_pid, NULL, WNOHANG);
+  }
 }
 
 struct memory_limit {
@@ -124,6 +143,8 @@ int luaopen_kvserver_program(lua_State *L) {
                                        {"lua_text", preload_text},
                                        {"end_within", end_within},
                                        {"limit_memory", limit_memory},
+                                       {"adopt_orphans", adopt_orphans},
+                                       {"reap_orphans", reap_orphans},
                                        {"replace", replace},
                                        {NULL, NULL}};
   luaL_newlib(L, functions);
