@@ -38,6 +38,13 @@ local function pcall_within(timeout_ms, f)
   return table.unpack(results, 2, results.n)
 end
 
+-- Calls a function that sends commands, and returns its first result. Fails if the node does not respond in time.
+local function ask(what, f)
+  local ok <const>, result = pcall_within(HEALTHY_MS, f)
+  if not ok then fail("%s: %s", what, result) end
+  return result
+end
+
 -- Waits until `condition` returns a true value. While the condition does not hold, the function `condition` returns nil
 -- or false, and a message. If its third result is true, the wait fails at once. An error raised by `condition` does not
 -- end the wait, because the admin socket is closed while a node restarts.
@@ -59,7 +66,7 @@ end
 -- Asks a node for the members. Returns a list of {id =, address =}, and a text that identifies the cluster.
 local function members_of(commands)
   local list, names = {}, {}
-  for i, row in ipairs(commands.raft.peers()) do
+  for i, row in ipairs(ask("cannot list the members", commands.raft.peers)) do
     list[i] = { id = row.id, address = row.address }
     names[i] = row.id .. "=" .. row.address
   end
@@ -140,7 +147,7 @@ end
 
 local function restart(node)
   local start_ms <const>, pid = task.now_ms(), node.commands.about.pid
-  node.commands.node.restart()
+  ask("cannot restart " .. node.id, node.commands.node.restart)
   node.commands.close()
   node.commands = reconnect(node, pid, start_ms)
   local there <const> = node.commands

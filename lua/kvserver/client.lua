@@ -19,7 +19,8 @@
 --   "timeout", "closed"  a write may have been applied
 --   "overloaded"         this client has too many requests in flight
 --   "bad_response"       the response is invalid
---   "seq_used"           the write was not applied, because the cluster has already seen this client_id and seq
+--   "seq_used"           the write was not applied, because the cluster has already seen this client_id and seq.
+--                        For an asynchronous write, check `replay` in the result of `operation` instead
 --
 -- The last argument of every operation is a table of options:
 --
@@ -39,7 +40,7 @@
 -- If a node cannot be reached or cannot serve at the moment, this client sends the request to the next node. After a
 -- timeout or a closed connection, the client retries a request only if it is a read or a write that has a client_id.
 -- The cluster applies such a write only once. If the client gives up, and any attempt may have applied the write, it
--- returns the error of that attempt.
+-- returns the error of the last such attempt.
 local httpclient = require "kvserver.httpclient"
 local json = require "kvserver.json"
 local locks = require "kvserver.lock"
@@ -65,7 +66,9 @@ local TEMPORARY <const> = {
 -- Failures after which it is certain that the request had no effect.
 local NOT_SENT <const> = { connect = true, overloaded = true }
 -- Errors that are not retried, and that say nothing about an earlier attempt of the same write.
-local REFUSED <const> = { unauthorized = true, forbidden = true, too_many_requests = true }
+local REFUSED <const> = {
+  unauthorized = true, forbidden = true, too_many_requests = true, foreign_site = true, too_large = true,
+}
 local CONDITIONS <const> = { if_match = "If-Match", if_none_match = "If-None-Match" }
 local READ_OPTIONS <const> = { "read", "min_index" }
 
@@ -245,7 +248,8 @@ end
 -- * a read
 -- * a write that has a client_id and a seq
 -- * a request for which `is_safe` is true
--- `has_new_seq` is true if this client has chosen the seq. Then a replayed response to the first attempt is an error.
+-- `has_new_seq` is true if this client has chosen the seq. Then a replayed response is an error, unless an earlier
+-- attempt may have applied the write.
 local function call(self, method, path, body, options, is_safe, has_new_seq)
   local deadline_ms <const> = clock.now() + (options and options.retry_ms or self.retry_ms)
   local is_numbered <const> = body and body.client_id and body.seq
@@ -253,7 +257,8 @@ local function call(self, method, path, body, options, is_safe, has_new_seq)
   is_safe = is_safe or method == "GET" or is_numbered
   while true do
     local result <const>, kind, text = try(self, method, path, body, options)
-    if result and unknown and REFUSED[result.err_code] then return table.unpack(unknown, 1, 3) end
+    local is_overtaken <const> = result and result.replay == "older" and has_new_seq -- a later write has the response
+    if result and unknown and (REFUSED[result.err_code] or is_overtaken) then return table.unpack(unknown, 1, 3) end
     if result and result.replay and has_new_seq and not unknown then
       return nil, "seq_used", ("the cluster has already seen seq %d or a higher one from the client_id %q; give each "
         .. "client a new id, and send one write at a time"):format(body.seq, body.client_id)

@@ -554,6 +554,20 @@ describe("http.parser", function()
     assert.are.equal("400 the connection ended inside a message", describe_event(failure))
   end)
 
+  it("reports the head of a large or chunked body once, before the body is read", function()
+    local function count_heads(bytes)
+      local count = 0
+      for _, event in ipairs(http.parser { kind = "request" }:feed(bytes)) do
+        if event.type == "head" then count = count + 1 end
+      end
+      return count
+    end
+    assert.are.equal(0, count_heads(put("Content-Length: 8192\r\n")))
+    assert.are.equal(1, count_heads(put("Content-Length: 8193\r\n")))
+    assert.are.equal(1, count_heads(chunked ""))
+    assert.are.equal(1, count_heads(chunked "1\r\na\r\n1\r\nb\r\n0\r\n\r\n"))
+  end)
+
   it("still parses messages after trim has released its memory", function()
     local parser = http.parser { kind = "request" }
     parser:feed(many_headers(HEADERS_MAX) .. put("Content-Length: 20000\r\n", ("x"):rep(20000)))

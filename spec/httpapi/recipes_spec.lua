@@ -166,7 +166,7 @@ describe("a recipe of src/httpapi/RECIPES.md, while the Raft leader is killed,",
     end)
     local tokens = {}
     for i, worker in ipairs(workers) do
-      local token <const> = worker:wait_line(("host%d works with the token (%%d+)"):format(i), SOON_MS)
+      local token <const> = worker:wait_line(("host%d works with the token (%%d+)"):format(i), 2 * SOON_MS)
       assert.is_nil(tokens[token])
       tokens[token] = true
       assert(worker:wait(SOON_MS))

@@ -387,7 +387,7 @@ describe("an access token", function()
       header)
     local connection <close> = node:connect()
     connection:send(request:sub(1, -2))
-    for _ = 1, 200 do assert(console:status()) end -- gives the node enough turns to read the body
+    for _ = 1, 1000 do task.yield() end -- gives the node enough turns to read the body
     connection:send(request:sub(-1))
     assert(console:remove_token("a").ok)
     assert.equal(NO_TOKEN, connection:receive().status)
@@ -510,6 +510,22 @@ describe("an access token that many addresses use", function()
       connections[i]:start(put:sub(1, #put - #large)) -- the body never arrives
     end
     assert.equal(200, node:ask("PUT /kv/k?raw", large, other).status)
+  end)
+
+  it("does not block the connection of a forwarding member when it has used up its memory", function()
+    local node <close>, greedy, other = start { connections_bytes = 16 << 20, request_timeout_ms = 600000 }
+    local connections <const>, large <const> = {}, ("x"):rep(1000000)
+    finally(function() for _, connection in ipairs(connections) do connection:__close() end end)
+    local put <const> = http.request("PUT /kv/k?raw", large, greedy)
+    for i = 1, 30 do
+      connections[i] = http.connect_from("127.0.0.2", node.server:port())
+      connections[i]:start(put:sub(1, #put - #large)) -- the body never arrives
+    end
+    local shared <close> = node:connect()
+    for _, token in ipairs { greedy, other } do
+      shared:send(http.request("PUT /kv/k?raw", large, { token[1], "X-Forwarded-By-Member: 1" }))
+      assert.equal(200, shared:receive().status)
+    end
   end)
 
   it("cannot occupy all slots of the result cache for asynchronous writes", function()

@@ -17,6 +17,22 @@ describe("a thread for jobs", function()
     assert.equal(5, thread:ran())
   end)
 
+  it("lets the turn end, even if each callback starts a job that finishes at once", function()
+    local loop <close> = native_loop.create()
+    local thread <close> = loop:thread()
+    local done = 0
+    local function start_next()
+      done = done + 1
+      if done == 100 then return end
+      thread:run(0, start_next)
+      while thread:ran() <= done do native_loop.create():close() end
+    end
+    thread:run(0, start_next)
+    while done == 0 do loop:turn(true) end
+    assert.is_true(done < 10)
+    while done < 100 do loop:turn(true) end
+  end)
+
   it("can be closed by the callback of a job; the callbacks of other finished jobs are then not called", function()
     local loop <close> = native_loop.create()
     local thread = loop:thread()

@@ -164,7 +164,7 @@ describe("the admin socket", function()
 
     it("refuses connections above the limit until other connections are closed", function()
       local connections = {}
-      local path <const> = w.path .. ".hidden" -- consoles of other specs do not find this path, so they take no place
+      local path <const> = w.path .. ".hidden" -- keeps the consoles of other specs from using up connections
       assert(os.rename(w.path, path))
       finally(function() os.rename(path, w.path) end)
       wait_until(function() return w.socket.count == 1 end) -- the connection of w.client

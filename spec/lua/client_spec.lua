@@ -317,7 +317,7 @@ describe("the Lua client", function()
     assert.same({ true, 1, 1 }, { safe:put("b", "1").ok, safe.retries, safe.seq })
   end, 25))
 
-  it("reports an unknown outcome of a write, even if the later attempts had no effect", function()
+  it("reports an unknown outcome of a write, even if the later attempts had no effect", stalls.tolerate(function()
     for _, refusal in ipairs { "no_leader", "too_many_requests" } do
       local attempts = 0
       local fake <close> = fake_server.start(function(connection)
@@ -328,8 +328,9 @@ describe("the Lua client", function()
       local c <close> = client.connect({ port = fake.port }, { client_id = true, retry_ms = 200 })
       local result <const>, kind = c:put("k", "v")
       assert.same({ nil, "closed" }, { result, kind })
+      assert.is_true(attempts > 1)
     end
-  end)
+  end))
 
   it("returns an error for a write that is not applied because an earlier client had the same id", function()
     local node <close> = start()

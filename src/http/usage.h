@@ -29,7 +29,7 @@ struct http_usage {
   uint64_t throttled_until_ms[CLIENT_HASHES]; /* loop time, by client */
 };
 
-/* Says for which client a request or a connection is counted. */
+/* The client that a request or a connection is counted against. */
 struct http_account {
   struct http_usage *totals; /* NULL: nothing is counted, and there are no limits */
   uint32_t address;

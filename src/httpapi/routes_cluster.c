@@ -72,7 +72,7 @@ static void begin(struct call *call, const struct http_message *request, struct 
   struct apply_result refused;
   struct fault fault;
   const struct token *token = access_identify(call->api, request, http_exchange_member(call->exchange));
-  /* The token can end while a large body is being read. Only a joining node has no token; see access_check_join. */
+  /* The token can expire or be removed while a large body is being read. Only a joining node needs no token. */
   if (token == NULL && change->kind != MEMBER_ADD) {
     access_refuse_token(call->api, call->exchange);
     call_end(call);
