@@ -3,6 +3,7 @@ local certificates = require "spec.support.certificates"
 local child = require "spec.support.child"
 local client = require "kvserver.client"
 local http = require "spec.support.http"
+local metrics = require "spec.support.metrics"
 local nodes = require "spec.support.nodes"
 local own_host = require("kvserver.cluster").own_host
 local process = require "kvserver.process"
@@ -380,6 +381,7 @@ describe("members with certificates", function()
     local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0", tokens = true })))
     local thief <close>, plain <const> = connect_as(node, pki, "n1"), connect(node, pki)
     finally(function() plain:close() end)
+    thief.timeout_ms, plain.timeout_ms = TIMEOUT_MS, TIMEOUT_MS
     local watch <const> = task.spawn(thief.changes, thief, { prefix = "", wait_ms = TIMEOUT_MS })
     assert(task.wait_until(function() return node:stats().watchers == 1 end, TIMEOUT_MS))
     assert.is_true(thief:tokens().ok and plain:healthz().ok) -- opens both connections
@@ -396,6 +398,24 @@ describe("members with certificates", function()
     assert.is_nil((watch:join()))
   end)
 
+  it("reconnect after a reload only if a certificate has changed", stalls.tolerate(function()
+    local host <const> = own_host()
+    local pki <close> = certificates.new({ "n1", "n2", "n3" }, host)
+    local c <close> = nodes.cluster({ fixed_leader = "n1" }, members_with_tls(pki), host)
+    c:wait_leader()
+    local leader <const>, follower <const> = c:client "n1", c:client "n2"
+    local function count_connections()
+      c:wait_applied("n2", assert(leader:put("k", "v")).index)
+      return metrics.read(follower:http("GET", "/metrics").body):value "kvserver_http_connections_accepted_total"
+    end
+    local before <const> = count_connections()
+    assert(c.servers.n1:reload_tls())
+    assert.equal(before, count_connections())
+    pki:issue "n1"
+    assert(c.servers.n1:reload_tls())
+    assert.is_true(count_connections() > before)
+  end, 50))
+
   it("forward a stream of writes without a failure while their certificate authority is replaced", function()
     local host <const> = own_host()
     local pki <close> = certificates.new({ "n1", "n2", "n3" }, host)
@@ -404,6 +424,7 @@ describe("members with certificates", function()
     c:wait_leader()
     local writers <const>, writes, failures <const>, stops = {}, 0, {}, false
     local options <const> = { ca = pki:path "ca.pem", timeout_ms = TIMEOUT_MS }
+    finally(function() stops = true end)
     for i = 1, 8 do
       writers[i] = task.spawn(function()
         local writer <close> = client.connect("https://" .. c.peers.n2, options)

@@ -113,8 +113,8 @@ static bool is_all_unsent(const struct http_client *client) {
   return client->requests_count > 0 && client->out_sent == 0 && client->out.len == client->requests_bytes;
 }
 
-/* Replaces a connection with old certificates, once its requests are answered. So no request fails when the server
- * stops trusting these certificates. Returns whether it has replaced the connection. */
+/* Replaces a connection with old certificates, once its requests are answered. Otherwise requests would fail when
+ * the server stops trusting these certificates. Returns whether it has replaced the connection. */
 static bool replace_connection(struct http_client *client) {
   if (!client->is_retiring || !is_all_unsent(client)) return false;
   disconnect(client);

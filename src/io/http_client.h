@@ -25,8 +25,10 @@ void http_client_destroy(struct http_client *client);
 
 /* Makes the client use TLS. The server must prove that it is the member `id`. If `id` is "", the server's certificate
  * must be valid for the host that the client connects to. If the server does not use TLS, the client reconnects without
- * TLS, unless `required` is set. After tls_reload, new requests use a new connection. Keeps `tls`. Call this
- * before the first request. */
+ * TLS, unless `required` is set. Keeps `tls`. Call this before the first request.
+ *
+ * If tls_reload changes the certificates, the client replaces its connection. It begins with the first new request that
+ * finds no unsent bytes. */
 void http_client_use_tls(struct http_client *client, struct tls *tls, const char *id, bool required);
 
 /* Sets the maximum number of requests in flight. The default is HTTP_PIPELINE_MAX. */

@@ -19,8 +19,8 @@ enum { OUTPUT_KEEP_BYTES = 4096 }; /* an idle session shrinks its output buffer 
 #define TLS_1_3_CIPHERS "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256"
 
 struct tls {
-  SSL_CTX *context; /* used for new sessions; can be replaced, because each session keeps its own reference */
-  uint64_t reloads; /* number of times that `context` was replaced */
+  SSL_CTX *context;     /* used for new sessions; can be replaced, because each session keeps its own reference */
+  uint64_t fingerprint; /* identifies the certificates in `context`; see fingerprint_of */
   BIO_METHOD *bio;
   int64_t expires_at;
   struct error defect; /* why other members will refuse the certificate of this node; "": no defect */
@@ -29,8 +29,8 @@ struct tls {
 struct tls_session {
   SSL *ssl;
   const struct tls *tls;
-  uint64_t reloads;   /* tls->reloads when the session began, or when check_peer_again last ran */
-  struct bytes input; /* the received bytes; borrowed while tls_read or tls_handshake runs */
+  uint64_t fingerprint; /* tls->fingerprint when the session began, or when check_peer_again last ran */
+  struct bytes input;   /* the received bytes; borrowed while tls_read or tls_handshake runs */
   struct buffer output;
   size_t output_sent;
   enum tls_state state;
@@ -171,6 +171,22 @@ static int64_t expiry_of(const SSL_CTX *context) {
   return (int64_t)days * 86400 + seconds;
 }
 
+/* Returns the first bytes of the SHA-256 hash of a certificate; 0 for NULL. */
+static uint64_t hash_of(const X509 *certificate) {
+  uint8_t hash[EVP_MAX_MD_SIZE] = {0};
+  CHECK(certificate == NULL || X509_digest(certificate, EVP_sha256(), hash, NULL) == 1);
+  return le_load(hash, 8);
+}
+
+/* Returns a number that changes if the certificate of this node or the set of CAs changes. */
+static uint64_t fingerprint_of(const SSL_CTX *context) {
+  STACK_OF(X509_OBJECT) *authorities = X509_STORE_get0_objects(SSL_CTX_get_cert_store(context));
+  uint64_t sum = hash_of(SSL_CTX_get0_certificate(context));
+  for (int i = 0; i < sk_X509_OBJECT_num(authorities); i++)
+    sum += hash_of(X509_OBJECT_get0_X509(sk_X509_OBJECT_value(authorities, i)));
+  return sum;
+}
+
 /* Copies the member id from a certificate to `out`. Writes "" if the certificate does not belong to a member
  * (tls.h). */
 static void read_member_id(X509 *certificate, char out[NODE_ID_BYTES_MAX + 1]) {
@@ -226,7 +242,7 @@ enum status tls_reload(struct tls *tls, const struct tls_files *files, struct er
   }
   SSL_CTX_free(tls->context);
   tls->context = context;
-  tls->reloads++;
+  tls->fingerprint = fingerprint_of(context);
   tls->defect = defect;
   tls->expires_at = expiry_of(context);
   return STATUS_OK;
@@ -312,11 +328,11 @@ static void update_state(struct tls_session *session, int result) {
   fail(session, verified);
 }
 
-/* Fails an accepted session if a reload has removed the CA of the member's certificate. Otherwise the thief of a key
- * could keep a connection open, and so keep the rights of a member. */
+/* Fails an accepted session if a reload has removed the CA of the member's certificate. Otherwise an attacker with
+ * a stolen key could keep a connection open, and so keep the rights of a member. */
 static void check_peer_again(struct tls_session *session) {
-  if (session->connects || session->peer[0] == '\0' || session->reloads == session->tls->reloads) return;
-  session->reloads = session->tls->reloads;
+  if (session->connects || session->peer[0] == '\0' || !tls_is_outdated(session)) return;
+  session->fingerprint = session->tls->fingerprint;
   int verified = verify(session->tls->context, SSL_get0_peer_certificate(session->ssl),
                         SSL_get_peer_cert_chain(session->ssl), X509_V_FLAG_NO_CHECK_TIME);
   if (verified != X509_V_OK) fail(session, verified);
@@ -325,7 +341,7 @@ static void check_peer_again(struct tls_session *session) {
 static struct tls_session *session_create(struct tls *tls) {
   struct tls_session *session = xcalloc(1, sizeof *session);
   session->tls = tls;
-  session->reloads = tls->reloads;
+  session->fingerprint = tls->fingerprint;
   session->ssl = SSL_new(tls->context);
   BIO *bio = BIO_new(tls->bio);
   CHECK(session->ssl != NULL && bio != NULL);
@@ -376,7 +392,7 @@ const char *tls_peer(const struct tls_session *session) {
 }
 
 bool tls_is_outdated(const struct tls_session *session) {
-  return SSL_get_SSL_CTX(session->ssl) != session->tls->context;
+  return session->fingerprint != session->tls->fingerprint;
 }
 
 size_t tls_handshake(struct tls_session *session, struct bytes in) {

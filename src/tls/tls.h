@@ -67,7 +67,7 @@ const char *tls_failure(const struct tls_session *session);
 bool tls_server_is_plain(const struct tls_session *session);
 /* Returns the member id in the peer's verified certificate; "" if the peer has no member certificate. Borrowed. */
 const char *tls_peer(const struct tls_session *session);
-/* Returns whether the session began before the last tls_reload. */
+/* Returns whether tls_reload has changed the certificate of this node or the CAs since tls_connect. */
 bool tls_is_outdated(const struct tls_session *session);
 
 /* Continues the handshake with received bytes, and returns the number of bytes consumed. Then always call tls_read
