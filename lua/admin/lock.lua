@@ -10,8 +10,9 @@
 -- lock protects, and let the resource refuse any token below the highest one that it has seen.
 --
 -- If the lock is lost, the command and its descendants get SIGTERM, and later SIGKILL. This process forwards the
--- signals that it receives to the command. If the command ends after a signal, its descendants are terminated in the
--- same way, before the lock is released. If this process is killed by SIGKILL, only the command gets SIGTERM.
+-- signals that it receives to the command. If this process has received a signal, or if a signal has killed the
+-- command, the descendants are terminated in the same way when the command has ended. Then the lock is released. If
+-- this process is killed by SIGKILL, only the command gets SIGTERM.
 --
 -- Exit code:
 -- * If the command exited: the exit code of the command.
@@ -88,7 +89,8 @@ end
 
 -- Returns the set of the pids of all running descendants of this process. Orphans are included, because this process
 -- adopts them. A process group would be simpler, but it would take the command out of the job control of the shell.
-local function find_descendants()
+-- The processes in the set `excluded` and their descendants are left out.
+local function find_descendants(excluded)
   local own <const>, children, found = math.tointeger(uv.os_getpid()), {}, {}
   if uv.fs_readlink "/proc/self" ~= tostring(own) then return found end -- /proc is missing, or has other pids
   for _, name in ipairs(files.names "/proc") do
@@ -102,8 +104,10 @@ local function find_descendants()
   end
   local function add_children(parent)
     for _, pid in ipairs(children[parent] or {}) do
-      found[pid] = true
-      add_children(pid)
+      if not excluded[pid] then
+        found[pid] = true
+        add_children(pid)
+      end
     end
   end
   add_children(own)
@@ -115,7 +119,9 @@ end
 local function terminate(running, grace_ms)
   local kill_ms <const>, signal = task.now_ms() + grace_ms, "sigterm"
   repeat
-    local processes <const> = find_descendants()
+    local processes = find_descendants(running.inherited)
+    -- One search misses a process whose parent starts it and ends during the search.
+    if not next(processes) then processes = find_descendants(running.inherited) end
     if not running.ended:is_set() then processes[running.pid] = true end
     if not next(processes) then return end
     for pid in pairs(signal and processes or {}) do uv.kill(pid, signal) end
@@ -145,18 +151,24 @@ local function start(running, command, name, token)
   for key, value in pairs(uv.os_environ()) do
     if not key:find "^KVSERVER_LOCK_" then env[#env + 1] = key .. "=" .. value end
   end
+  running.inherited = find_descendants {} -- for example the `tee` in: lock.lua ... > >(tee log)
   program.adopt_orphans()
+  uv.new_signal():start("sigchld", function() program.reap_orphans(running.pid) end)
   local handle <const>, why = uv.spawn("setpriv", {
     args = { "--pdeathsig", "TERM", "--", table.unpack(command) }, stdio = { 0, 1, 2 }, env = env,
-  }, function(code, signal) running.ended:set(signal > 0 and SIGNAL_CODES + signal or code) end)
+  }, function(code, signal)
+    running.was_signalled = running.was_signalled or signal > 0
+    running.ended:set(signal > 0 and SIGNAL_CODES + signal or code)
+  end)
   if not handle then error(("cannot start setpriv (from the package util-linux): %s"):format(why), 0) end
   running.handle, running.pid = handle, handle:get_pid()
-  uv.new_signal():start("sigchld", function() program.reap_orphans(running.pid) end)
 end
 
 local given <const>, name, command = read(arg)
 local running <const> = { ended = task.event() }
-local grace_ms <const> = texts.ms(given.kill_after, KILL_AFTER)
+local function start_terminating()
+  running.terminating = running.terminating or task.spawn(terminate, running, texts.ms(given.kill_after, KILL_AFTER))
+end
 forward_signals(running)
 
 local c <close> = client.connect(given.endpoints or ENDPOINTS, { ca = given.ca })
@@ -164,7 +176,7 @@ local lock <const>, kind, text = c:lock(name, {
   ttl = given.ttl, wait = given.wait, value = ("%s, process %d"):format(uv.os_gethostname(), uv.os_getpid()),
   on_lost = function(why)
     say("%s: the lock is lost (%s), so the command must end", name, why)
-    running.terminating = task.spawn(terminate, running, grace_ms)
+    start_terminating()
   end,
 })
 if not lock then
@@ -173,11 +185,8 @@ if not lock then
 end
 start(running, command, name, lock.token)
 local _ <const>, code = running.ended:wait()
-if running.terminating then
-  running.terminating:join()
-elseif running.was_signalled or code > SIGNAL_CODES then
-  terminate(running, grace_ms)
-end
+if running.was_signalled then start_terminating() end
+if running.terminating then running.terminating:join() end
 running.handle = nil
 lock:release()
 os.exit(code, true)

@@ -20,7 +20,7 @@
 --   "overloaded"         this client has too many requests in flight
 --   "bad_response"       the response is invalid
 --   "seq_used"           the write was not applied, because the cluster has already seen this client_id and seq.
---                        For an asynchronous write, check `replay` in the result of `operation` instead
+--                        An asynchronous write never returns this kind; check `replay` in the result of `operation`
 --
 -- The last argument of every operation is a table of options:
 --
@@ -257,7 +257,8 @@ local function call(self, method, path, body, options, is_safe, has_new_seq)
   is_safe = is_safe or method == "GET" or is_numbered
   while true do
     local result <const>, kind, text = try(self, method, path, body, options)
-    local is_overtaken <const> = result and result.replay == "older" and has_new_seq -- a later write has the response
+    -- With "older", the cluster keeps only the response to a later write.
+    local is_overtaken <const> = result and result.replay == "older" and has_new_seq
     if result and unknown and (REFUSED[result.err_code] or is_overtaken) then return table.unpack(unknown, 1, 3) end
     if result and result.replay and has_new_seq and not unknown then
       return nil, "seq_used", ("the cluster has already seen seq %d or a higher one from the client_id %q; give each "

@@ -45,8 +45,7 @@ local function make_directory(path)
   if not made then fail(("cannot create %s: %s"):format(path, why)) end
 end
 
--- Returns the certificate and the key of the CA in the directory. Creates them if they do not exist; the
--- second result is then true.
+-- Returns the CA in the directory, and whether it was just created. The CA is a table with `cert` and `key`.
 local function authority_in(directory)
   local cert_path <const>, key_path <const> = directory .. "/ca.pem", directory .. "/ca.key"
   local authority = { cert = read_file(cert_path), key = read_file(key_path) }
@@ -67,14 +66,11 @@ local function authority_in(directory)
   return authority, true
 end
 
--- Ends the program if the files of a member must not be written to this directory.
-local function check_target(own, authority, is_new)
-  if (uv.fs_lstat(own) or {}).type == "link" then fail(own .. ": expected a directory, found a symbolic link") end
+-- Returns whether the ca.pem in a member's directory contains this CA; nil if there is no such file. While a CA is
+-- being replaced, the file contains two CAs.
+local function trusts(own, authority)
   local trusted <const> = read_file(own .. "/ca.pem")
-  if trusted and not is_new and not trusted:find(authority.cert, 1, true) then
-    fail(("%s/ca.pem has a different CA than %s/ca.pem. If you have replaced the CA, copy the new ca.pem and ca.key "
-      .. "there; otherwise remove %s"):format(own, own:match "^(.*)/", own))
-  end
+  return trusted and trusted:find(authority.cert, 1, true) ~= nil
 end
 
 --- Writes the certificates, and prints how to use them.
@@ -93,6 +89,14 @@ function M.run(directory, members)
   make_directory(directory)
   local authority <const>, is_new = authority_in(directory)
   for _, member in ipairs(members) do
+    local own <const> = directory .. "/" .. member:match "^[^=]+"
+    if (uv.fs_lstat(own) or {}).type == "link" then fail(own .. ": expected a directory, found a symbolic link") end
+    if not is_new and trusts(own, authority) == false then
+      fail(("%s/ca.pem has a different CA than %s/ca.pem. If you have replaced the CA, copy the new ca.pem and ca.key "
+        .. "to %s; otherwise remove %s"):format(own, directory, directory, own))
+    end
+  end
+  for _, member in ipairs(members) do
     local id <const>, host <const> = member:match "^([^=]+)=(.+)$"
     local made <const>, status, why = tls.certificate(authority, id, host:match "^%[(.*:.*)%]$" or host)
     if status == "corrupt" then
@@ -101,11 +105,10 @@ function M.run(directory, members)
     end
     if not made then fail(("%s: %s"):format(member, why), EXIT_USAGE) end
     local own <const> = directory .. "/" .. id
-    check_target(own, authority, is_new)
     make_directory(own)
     write_file(own .. "/key.pem", made.key, SECRET)
     write_file(own .. "/cert.pem", made.cert, PUBLIC)
-    write_file(own .. "/ca.pem", authority.cert, PUBLIC)
+    if not trusts(own, authority) then write_file(own .. "/ca.pem", authority.cert, PUBLIC) end
     print(("%s: --tls-cert %s/cert.pem --tls-key %s/key.pem --tls-ca %s/ca.pem"):format(id, own, own, own))
   end
 end

@@ -116,13 +116,23 @@ describe("lock.lua", function()
   end)
 
   it("ends the background processes of a command that is killed, but not of one that exits", function()
-    for ending, survives in pairs { ["kill -9 $$"] = false, ["exit 0"] = true } do
+    for ending, survives in pairs { ["kill -9 $$"] = false, ["exit 255"] = true } do
       local done <const> = run(address, "e", "--", "sh", "-c", "sleep 60 >/dev/null 2>&1 & echo $!; " .. ending)
       local background <const> = math.tointeger(tonumber(done.stdout))
       local is_running <const> = is_alive(background)
       if is_running then uv.kill(background, "sigkill") end
       assert.equal(survives, is_running, ending)
     end
+  end)
+
+  it("does not end the children that it had before the command started", function()
+    local done <const> = process.run { timeout_ms = SOON_MS, args = {
+      "sh", "-c", 'sleep 60 >/dev/null 2>&1 & echo $!; exec "$@"', "sh",
+      table.unpack(arguments(address, "g", "--", "sh", "-c", "kill -9 $$")),
+    } }
+    local inherited <const> = math.tointeger(tonumber(done.stdout))
+    assert.is_true(is_alive(inherited))
+    uv.kill(inherited, "sigkill")
   end)
 
   it("leaves no zombies while the command runs", function()

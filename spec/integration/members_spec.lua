@@ -60,8 +60,8 @@ describe("the members of a cluster", function()
     local http <const> = c:client(followers[1], { retry_ms = TIMEOUT_MS })
     local function change(send, first, second) -- a stall of the machine can make a member look unreachable
       local response <const> = wait_until(function()
-        local tried <const> = assert(send(http, first, second))
-        return tried.status ~= 409 and tried
+        local tried <const> = send(http, first, second)
+        return tried and tried.status ~= 409 and tried.status ~= 504 and tried
       end)
       assert.is_true(response.ok, response.err_msg)
     end

@@ -41,6 +41,10 @@ describe("kvserver --pki", function()
     assert.equal(1, result.code)
     assert.matches("n1/ca.pem has a different CA", result.stderr, 1, true)
     assert.equal(new:read "ca.pem", old:read "n1/ca.pem")
+    local both <const> = old:read "ca.pem" .. new:read "ca.pem" -- the first step of replacing the CA
+    old:write("n1/ca.pem", both)
+    assert.equal(0, run(old.path, "n1=127.0.0.1").code)
+    assert.equal(both, old:read "n1/ca.pem")
   end)
 
   it("does not write through a link in place of the directory of a member", function()

@@ -8,7 +8,7 @@
  *   limit_memory(bytes, f, ...)    calls f(...), and returns its results. If f needs more than `bytes` additional bytes
  *                                  for Lua values, it fails with the error "not enough memory"
  *   adopt_orphans()                makes this process the parent of all descendants whose own parent ends
- *   reap_orphans(pid)              frees the children that have ended. Leaves the child `pid`, which libuv waits for
+ *   reap_orphans(pid)              reaps the children that have ended. Leaves the child `pid`, which libuv waits for
  *   replace(path, {name, argument...})   runs another program in this process (execve). Returns only if this fails:
  *                                        nil and a message
  *
