@@ -174,6 +174,16 @@ describe("an access token", function()
     assert.equal(200, node:ask("PUT /kv/k", '{"value":"1"}', { cookie, "X-Requested-With: page" }).status)
   end)
 
+  it("is refused if any one character of the secret is wrong", function()
+    for _, secret in ipairs { node.server:console_secret(), console:create_token({ id = "a", admin = true }).secret } do
+      assert.equal(200, node:ask("GET /status", nil, { "X-Token: " .. secret }).status)
+      for i = 1, #secret do
+        local wrong <const> = secret:sub(1, i - 1) .. (secret:sub(i, i) == "A" and "B" or "A") .. secret:sub(i + 1)
+        assert.equal(NO_TOKEN, node:ask("GET /status", nil, { "X-Token: " .. wrong }).status, i)
+      end
+    end
+  end)
+
   it("is listed without its secret", function()
     local secret <const> = console:create_token({ id = "a", grants = { ["a/"] = "rw", b = "r" } }).secret
     assert.matches("^[%w_-]+$", secret)

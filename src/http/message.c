@@ -59,7 +59,9 @@ bool http_media_type_is(struct bytes value, const char *type) {
 
 bool http_header_find(const struct http_message *message, const char *name, struct bytes *value) {
   for (size_t i = 0; i < message->headers_count; i++) {
-    if (!http_text_equal(message->headers[i].name, name)) continue;
+    struct bytes found = message->headers[i].name;
+    /* The first byte rules out most names. Bit 5 is the case of a letter. */
+    if (found.len == 0 || ((found.data[0] ^ (uint8_t)name[0]) & ~0x20) != 0 || !http_text_equal(found, name)) continue;
     *value = message->headers[i].value;
     return true;
   }

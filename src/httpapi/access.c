@@ -63,11 +63,16 @@ const char *httpapi_console_secret(const struct httpapi *api) {
 
 /* ---- who sent a request ---- */
 
-/* Compares secrets in constant time. */
+/* Compares secrets in constant time, eight bytes at once. */
 static bool secrets_equal(const char *a, const uint8_t *b) {
-  unsigned difference = 0;
-  for (size_t i = 0; i < SECRET_CHARS; i++)
-    difference |= (unsigned)(uint8_t)a[i] ^ b[i];
+  uint64_t difference = 0;
+  for (size_t i = 0; i < SECRET_CHARS; i += sizeof difference) {
+    uint64_t of_a, of_b;
+    size_t at = i + sizeof of_a <= SECRET_CHARS ? i : SECRET_CHARS - sizeof of_a; /* the last word overlaps */
+    memcpy(&of_a, a + at, sizeof of_a);
+    memcpy(&of_b, b + at, sizeof of_b);
+    difference |= of_a ^ of_b;
+  }
   return difference == 0;
 }
 
