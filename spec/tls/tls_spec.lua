@@ -3,7 +3,6 @@ local certificates = require "spec.support.certificates"
 local child = require "spec.support.child"
 local client = require "kvserver.client"
 local http = require "spec.support.http"
-local metrics = require "spec.support.metrics"
 local nodes = require "spec.support.nodes"
 local own_host = require("kvserver.cluster").own_host
 local process = require "kvserver.process"
@@ -374,84 +373,6 @@ describe("members with certificates", function()
     c:crash "n3"
     c:start "n3"
     c:wait_leader()
-  end)
-
-  it("end the open connections of a member certificate when its certificate authority is removed", function()
-    local pki <close> = certificates.new { "n1" }
-    local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0", tokens = true })))
-    local thief <close>, plain <const> = connect_as(node, pki, "n1"), connect(node, pki)
-    finally(function() plain:close() end)
-    thief.timeout_ms, plain.timeout_ms = TIMEOUT_MS, TIMEOUT_MS
-    local watch <const> = task.spawn(thief.changes, thief, { prefix = "", wait_ms = TIMEOUT_MS })
-    assert(task.wait_until(function() return node:stats().watchers == 1 end, TIMEOUT_MS))
-    assert.is_true(thief:tokens().ok and plain:healthz().ok) -- opens both connections
-    local successor <const> = tls.authority()
-    pki:trust(pki.authority, successor)
-    pki:issue("n1", successor)
-    assert(node:reload_tls())
-    assert.is_true(thief:tokens().ok)
-    pki:trust(successor)
-    assert(node:reload_tls())
-    assert.same({ nil, "closed" }, { table.unpack({ thief:tokens() }, 1, 2) })
-    plain.token = node:console_secret()
-    assert.is_true(plain:put("k", "secret").ok)
-    assert.is_nil((watch:join()))
-  end)
-
-  it("reconnect after a reload only if a certificate has changed", stalls.tolerate(function()
-    local host <const> = own_host()
-    local pki <close> = certificates.new({ "n1", "n2", "n3" }, host)
-    local c <close> = nodes.cluster({ fixed_leader = "n1" }, members_with_tls(pki), host)
-    c:wait_leader()
-    local leader <const>, follower <const> = c:client "n1", c:client "n2"
-    local function count_connections()
-      c:wait_applied("n2", assert(leader:put("k", "v")).index)
-      return metrics.read(follower:http("GET", "/metrics").body):value "kvserver_http_connections_accepted_total"
-    end
-    local before <const> = count_connections()
-    assert(c.servers.n1:reload_tls())
-    assert.equal(before, count_connections())
-    pki:issue "n1"
-    assert(c.servers.n1:reload_tls())
-    assert.is_true(count_connections() > before)
-  end, 50))
-
-  it("forward a stream of writes without a failure while their certificate authority is replaced", function()
-    local host <const> = own_host()
-    local pki <close> = certificates.new({ "n1", "n2", "n3" }, host)
-    local c <close> = nodes.cluster({ fixed_leader = "n1", forward_writes = true, request_timeout_ms = TIMEOUT_MS },
-      members_with_tls(pki, { tls_required = true }), host)
-    c:wait_leader()
-    local writers <const>, writes, failures <const>, stops = {}, 0, {}, false
-    local options <const> = { ca = pki:path "ca.pem", timeout_ms = TIMEOUT_MS }
-    finally(function() stops = true end)
-    for i = 1, 8 do
-      writers[i] = task.spawn(function()
-        local writer <close> = client.connect("https://" .. c.peers.n2, options)
-        while not stops do
-          local response <const>, _, why = writer:put("k", "v")
-          if not response or not response.ok then failures[#failures + 1] = why or response.err_msg end
-          writes = writes + 1
-        end
-      end)
-    end
-    local function reload(...)
-      for _, id in ipairs { ... } do
-        local before <const> = writes
-        assert(task.wait_until(function() return writes > before + 50 end, TIMEOUT_MS))
-        assert(c.servers[id]:reload_tls())
-      end
-    end
-    local successor <const> = tls.authority()
-    pki:trust(pki.authority, successor)
-    reload("n1", "n2", "n3")
-    for _, id in ipairs { "n1", "n2", "n3" } do pki:issue(id, successor) end
-    reload("n2", "n3", "n1")
-    pki:trust(successor)
-    reload("n1", "n2", "n3")
-    stops = true
-    for _, writer in ipairs(writers) do writer:join() end
-    assert.same({}, failures)
   end)
 
   it("refuse a Raft message from a client without reading its body", function()

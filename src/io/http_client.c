@@ -24,9 +24,8 @@ struct http_client {
   char member[NODE_ID_BYTES_MAX + 1];
   bool tls_required;
   struct io_tcp *tcp;
-  bool connected;   /* `tcp` is open; false while it is still connecting */
-  bool answered;    /* `tcp` has received a response */
-  bool is_retiring; /* `tcp` has old certificates, so `out` waits for a new connection; see replace_connection */
+  bool connected;             /* `tcp` is open; false while it is still connecting */
+  bool answered;              /* `tcp` has received a response */
   struct http_parser *parser; /* owned; the parser of the current or last connection; NULL before the first one */
   struct buffer out;          /* encoded requests that are not completely sent yet */
   size_t out_sent;
@@ -80,7 +79,6 @@ static void disconnect(struct http_client *client) {
   client->tcp = NULL;
   client->connected = false;
   client->answered = false;
-  client->is_retiring = false;
 }
 
 /* Closes the connection and ends all requests. Requests whose deadline has passed end with STATUS_TIMEOUT, the others
@@ -108,26 +106,13 @@ static void fail_all(struct http_client *client, enum status status, const char 
 
 static void connect_now(struct http_client *client, bool encrypted);
 
-/* Returns whether no byte of the pending requests was sent yet. */
-static bool is_all_unsent(const struct http_client *client) {
-  return client->requests_count > 0 && client->out_sent == 0 && client->out.len == client->requests_bytes;
-}
-
-/* Replaces a connection with old certificates, once its requests are answered. Otherwise requests would fail when
- * the server stops trusting these certificates. Returns whether it has replaced the connection. */
-static bool replace_connection(struct http_client *client) {
-  if (!client->is_retiring || !is_all_unsent(client)) return false;
-  disconnect(client);
-  connect_now(client, true);
-  return true;
-}
-
 /* Handles the end of the connection. The pending requests fail unless both of these conditions hold:
  *   - The server has sent a response on this connection.
  *   - No byte of the pending requests was sent yet.
  * If both hold, the requests are sent on a new connection. */
 static void connection_lost(struct http_client *client, enum status status, const char *why) {
-  bool untouched = client->answered && is_all_unsent(client);
+  bool untouched = client->answered && client->requests_count > 0 && client->out_sent == 0 &&
+                   client->out.len == client->requests_bytes;
   disconnect(client);
   if (untouched)
     connect_now(client, true);
@@ -148,7 +133,7 @@ static bool take_response(struct http_client *client) {
   client->destroyed = NULL;
   arm_timer(client);
   if (client->tcp == NULL) return false;
-  if (keep_alive) return !replace_connection(client);
+  if (keep_alive) return true;
   /* The server handles no requests after this one (RFC 9112, section 9.6). */
   connection_lost(client, STATUS_IO, "the server closed the connection after an earlier request");
   return false;
@@ -197,7 +182,6 @@ static void on_closed(void *context, const char *why) {
 }
 
 static void send_out(struct http_client *client) {
-  if (client->is_retiring) return;
   struct bytes unsent = bytes_make(client->out.data + client->out_sent, client->out.len - client->out_sent);
   client->out_sent += io_tcp_write(client->tcp, unsent);
   if (client->out_sent * 2 < client->out.len) return; /* compacts `out` only after half of it was sent */
@@ -227,7 +211,7 @@ static void on_flush(struct io_hook *hook) {
   if (client->out.len == 0) return;
   if (client->tcp == NULL)
     connect_now(client, true);
-  else if (!replace_connection(client))
+  else
     send_out(client);
 }
 
@@ -292,7 +276,6 @@ enum status http_client_send(struct http_client *client, const char *method, str
   if (client->requests_count >= client->requests_max) return STATUS_OVERLOADED;
   struct request *request = xcalloc(1, sizeof *request);
   size_t before = client->out.len;
-  if (before == 0 && client->tcp != NULL) client->is_retiring = io_tcp_has_old_certificates(client->tcp);
   http_encode_request(&client->out, method, target, bytes_of(client->host_header), extra, body);
   request->bytes = client->out.len - before;
   request->done = done;

@@ -25,10 +25,7 @@ void http_client_destroy(struct http_client *client);
 
 /* Makes the client use TLS. The server must prove that it is the member `id`. If `id` is "", the server's certificate
  * must be valid for the host that the client connects to. If the server does not use TLS, the client reconnects without
- * TLS, unless `required` is set. Keeps `tls`. Call this before the first request.
- *
- * If tls_reload changes the certificates, the client replaces its connection. It begins with the first new request that
- * finds no unsent bytes. */
+ * TLS, unless `required` is set. Keeps `tls`. Call this before the first request. */
 void http_client_use_tls(struct http_client *client, struct tls *tls, const char *id, bool required);
 
 /* Sets the maximum number of requests in flight. The default is HTTP_PIPELINE_MAX. */

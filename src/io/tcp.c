@@ -265,10 +265,6 @@ const char *io_tcp_member(const struct io_tcp *tcp) {
   return tcp->tls != NULL ? tls_peer(tcp->tls) : "";
 }
 
-bool io_tcp_has_old_certificates(const struct io_tcp *tcp) {
-  return tcp->tls != NULL && tls_is_outdated(tcp->tls);
-}
-
 bool io_tcp_lacks_tls(const struct io_tcp *tcp) {
   return tcp->tls != NULL && tls_server_is_plain(tcp->tls);
 }

@@ -70,8 +70,6 @@ bool io_tcp_in_handshake(const struct io_tcp *tcp);
 const char *io_tcp_member(const struct io_tcp *tcp);
 /* Returns whether the connection failed because the server does not use TLS. Call this only in on_closed. */
 bool io_tcp_lacks_tls(const struct io_tcp *tcp);
-/* Returns whether the certificates have changed since io_tcp_start_tls. */
-bool io_tcp_has_old_certificates(const struct io_tcp *tcp);
 
 void io_tcp_read(struct io_tcp *tcp, bool on);
 /* Reads once, at most `bytes_max` bytes. Call this after on_readable has returned 0. */

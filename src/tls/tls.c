@@ -19,8 +19,7 @@ enum { OUTPUT_KEEP_BYTES = 4096 }; /* an idle session shrinks its output buffer 
 #define TLS_1_3_CIPHERS "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256"
 
 struct tls {
-  SSL_CTX *context;     /* used for new sessions; can be replaced, because each session keeps its own reference */
-  uint64_t fingerprint; /* identifies the certificates in `context`; see fingerprint_of */
+  SSL_CTX *context; /* used for new sessions; can be replaced, because each session keeps its own reference */
   BIO_METHOD *bio;
   int64_t expires_at;
   struct error defect; /* why other members will refuse the certificate of this node; "": no defect */
@@ -28,9 +27,7 @@ struct tls {
 
 struct tls_session {
   SSL *ssl;
-  const struct tls *tls;
-  uint64_t fingerprint; /* tls->fingerprint when the session began, or when check_peer_again last ran */
-  struct bytes input;   /* the received bytes; borrowed while tls_read or tls_handshake runs */
+  struct bytes input; /* the received bytes; borrowed while tls_read or tls_handshake runs */
   struct buffer output;
   size_t output_sent;
   enum tls_state state;
@@ -171,22 +168,6 @@ static int64_t expiry_of(const SSL_CTX *context) {
   return (int64_t)days * 86400 + seconds;
 }
 
-/* Returns the first bytes of the SHA-256 hash of a certificate; 0 for NULL. */
-static uint64_t hash_of(const X509 *certificate) {
-  uint8_t hash[EVP_MAX_MD_SIZE] = {0};
-  CHECK(certificate == NULL || X509_digest(certificate, EVP_sha256(), hash, NULL) == 1);
-  return le_load(hash, 8);
-}
-
-/* Returns a number that changes if the certificate of this node or the set of CAs changes. */
-static uint64_t fingerprint_of(const SSL_CTX *context) {
-  STACK_OF(X509_OBJECT) *authorities = X509_STORE_get0_objects(SSL_CTX_get_cert_store(context));
-  uint64_t sum = hash_of(SSL_CTX_get0_certificate(context));
-  for (int i = 0; i < sk_X509_OBJECT_num(authorities); i++)
-    sum += hash_of(X509_OBJECT_get0_X509(sk_X509_OBJECT_value(authorities, i)));
-  return sum;
-}
-
 /* Copies the member id from a certificate to `out`. Writes "" if the certificate does not belong to a member
  * (tls.h). */
 static void read_member_id(X509 *certificate, char out[NODE_ID_BYTES_MAX + 1]) {
@@ -199,20 +180,6 @@ static void read_member_id(X509 *certificate, char out[NODE_ID_BYTES_MAX + 1]) {
   if (!is_for_server || len < 0 || strlen(out) != (size_t)len) out[0] = '\0';
 }
 
-/* Verifies a member's client certificate with the CAs of `context`. `flags` are X509_V_FLAG_*. Returns X509_V_OK, or
- * the reason for the failure. */
-static int verify(const SSL_CTX *context, X509 *certificate, STACK_OF(X509) * intermediates, unsigned long flags) {
-  X509_STORE_CTX *check = X509_STORE_CTX_new();
-  CHECK(check != NULL && X509_STORE_CTX_init(check, SSL_CTX_get_cert_store(context), certificate, intermediates) == 1);
-  CHECK(X509_STORE_CTX_set_purpose(check, X509_PURPOSE_SSL_CLIENT) == 1);
-  X509_STORE_CTX_set_flags(check, flags);
-  bool is_valid = X509_verify_cert(check) == 1;
-  int reason = X509_STORE_CTX_get_error(check);
-  X509_STORE_CTX_free(check);
-  if (is_valid) return X509_V_OK;
-  return reason != X509_V_OK ? reason : X509_V_ERR_UNSPECIFIED;
-}
-
 /* Checks the certificate of this node as another member with the same --tls-ca would. */
 static enum status check_own(SSL_CTX *context, const struct tls_files *files, struct error *err) {
   X509 *certificate = SSL_CTX_get0_certificate(context);
@@ -223,11 +190,16 @@ static enum status check_own(SSL_CTX *context, const struct tls_files *files, st
     return error_set(err, STATUS_INVALID,
                      "--tls-cert: %s: expected a server certificate with the common name %s and a subjectAltName",
                      files->cert, files->id);
-  CHECK(SSL_CTX_get0_chain_certs(context, &intermediates) == 1);
-  int verified = verify(context, certificate, intermediates, 0);
-  if (verified == X509_V_OK) return STATUS_OK;
-  return error_set(err, STATUS_INVALID, "--tls-cert: %s: cannot be verified with --tls-ca: %s", files->cert,
-                   X509_verify_cert_error_string(verified));
+  X509_STORE_CTX *check = X509_STORE_CTX_new();
+  CHECK(check != NULL && SSL_CTX_get0_chain_certs(context, &intermediates) == 1);
+  CHECK(X509_STORE_CTX_init(check, SSL_CTX_get_cert_store(context), certificate, intermediates) == 1);
+  CHECK(X509_STORE_CTX_set_purpose(check, X509_PURPOSE_SSL_CLIENT) == 1);
+  enum status status = STATUS_OK;
+  if (X509_verify_cert(check) != 1)
+    status = error_set(err, STATUS_INVALID, "--tls-cert: %s: cannot be verified with --tls-ca: %s", files->cert,
+                       X509_verify_cert_error_string(X509_STORE_CTX_get_error(check)));
+  X509_STORE_CTX_free(check);
+  return status;
 }
 
 enum status tls_reload(struct tls *tls, const struct tls_files *files, struct error *err) {
@@ -242,7 +214,6 @@ enum status tls_reload(struct tls *tls, const struct tls_files *files, struct er
   }
   SSL_CTX_free(tls->context);
   tls->context = context;
-  tls->fingerprint = fingerprint_of(context);
   tls->defect = defect;
   tls->expires_at = expiry_of(context);
   return STATUS_OK;
@@ -328,20 +299,8 @@ static void update_state(struct tls_session *session, int result) {
   fail(session, verified);
 }
 
-/* Fails an accepted session if a reload has removed the CA of the member's certificate. Otherwise an attacker with
- * a stolen key could keep a connection open, and so keep the rights of a member. */
-static void check_peer_again(struct tls_session *session) {
-  if (session->connects || session->peer[0] == '\0' || !tls_is_outdated(session)) return;
-  session->fingerprint = session->tls->fingerprint;
-  int verified = verify(session->tls->context, SSL_get0_peer_certificate(session->ssl),
-                        SSL_get_peer_cert_chain(session->ssl), X509_V_FLAG_NO_CHECK_TIME);
-  if (verified != X509_V_OK) fail(session, verified);
-}
-
 static struct tls_session *session_create(struct tls *tls) {
   struct tls_session *session = xcalloc(1, sizeof *session);
-  session->tls = tls;
-  session->fingerprint = tls->fingerprint;
   session->ssl = SSL_new(tls->context);
   BIO *bio = BIO_new(tls->bio);
   CHECK(session->ssl != NULL && bio != NULL);
@@ -391,10 +350,6 @@ const char *tls_peer(const struct tls_session *session) {
   return session->peer;
 }
 
-bool tls_is_outdated(const struct tls_session *session) {
-  return session->fingerprint != session->tls->fingerprint;
-}
-
 size_t tls_handshake(struct tls_session *session, struct bytes in) {
   CHECK(session->state == TLS_HANDSHAKE);
   session->input = in;
@@ -406,7 +361,6 @@ size_t tls_handshake(struct tls_session *session, struct bytes in) {
 }
 
 size_t tls_read(struct tls_session *session, struct bytes *in, uint8_t *out, size_t size) {
-  check_peer_again(session);
   if (session->state == TLS_ENDED || session->state == TLS_FAILED) return 0;
   if (in->len == 0 && SSL_has_pending(session->ssl) == 0) return 0;
   session->input = *in;
@@ -419,7 +373,6 @@ size_t tls_read(struct tls_session *session, struct bytes *in, uint8_t *out, siz
 }
 
 size_t tls_write(struct tls_session *session, struct bytes plain) {
-  check_peer_again(session);
   if (session->state == TLS_HANDSHAKE || session->state == TLS_FAILED || plain.len == 0) return 0;
   clear_errors();
   int result = SSL_write(session->ssl, plain.data, plain.len < TLS_RECORD_BYTES ? (int)plain.len : TLS_RECORD_BYTES);

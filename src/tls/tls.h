@@ -1,6 +1,6 @@
 /* TLS 1.2 and 1.3 with OpenSSL. This module uses no sockets: io/tcp.c passes in the received bytes, and sends the
  * output. A node uses the same certificate for clients and for members. Only one thread may use a `struct tls`. A
- * session can move to another thread for tls_handshake, but only one thread may use it at a time.
+ * session can move to another thread, but only one thread may use it at a time.
  *
  * A member proves its id with a server certificate whose common name is this id. A certificate counts as a server
  * certificate if both of these conditions hold:
@@ -34,11 +34,9 @@ enum {
 
 /* Reads the files. STATUS_INVALID: `err` names the file and the reason. The caller owns *out. */
 enum status tls_create(const struct tls_files *files, struct tls **out, struct error *err);
-/* Reads the files again. New sessions use the new certificates. Existing sessions continue, with one exception: an
- * accepted session fails at its next read or write if the CA of the member's certificate was removed.
- *
- * STATUS_INVALID: `err` names the file and the reason, and the old certificates stay in use. A new certificate with a
- * defect (tls_defect) also gives STATUS_INVALID, unless the old certificate also has a defect. */
+/* Reads the files again. New sessions use the new certificates; existing sessions continue. STATUS_INVALID: `err` names
+ * the file and the reason, and the old certificates stay in use. A new certificate with a defect (tls_defect) also
+ * gives STATUS_INVALID, unless the old certificate also has a defect. */
 enum status tls_reload(struct tls *tls, const struct tls_files *files, struct error *err);
 void tls_destroy(struct tls *tls); /* call it after all sessions are closed */
 /* Returns the time at which the certificate of this node expires, in seconds since 1970; 0 if there is no
@@ -67,8 +65,6 @@ const char *tls_failure(const struct tls_session *session);
 bool tls_server_is_plain(const struct tls_session *session);
 /* Returns the member id in the peer's verified certificate; "" if the peer has no member certificate. Borrowed. */
 const char *tls_peer(const struct tls_session *session);
-/* Returns whether tls_reload has changed the certificate of this node or the CAs since tls_connect. */
-bool tls_is_outdated(const struct tls_session *session);
 
 /* Continues the handshake with received bytes, and returns the number of bytes consumed. Then always call tls_read
  * with the remaining bytes, even if none remain, because the session may have buffered application data. tls_read also
