@@ -510,30 +510,30 @@ describe("an access token that many addresses use", function()
     assert.same({ 404, 404 }, { ask(shared, greedy), ask(shared, other) })
   end)
 
-  it("cannot occupy all memory for large bodies", function()
-    local node <close>, greedy, other = start { connections_bytes = 16 << 20, request_timeout_ms = 600000 }
-    local connections <const>, large <const> = {}, ("x"):rep(1000000)
+  local LARGE <const> = ("x"):rep(1000000)
+
+  -- Starts a node, and uses up the memory that one token can have for bodies. Returns the same values as `start`.
+  local function start_without_memory()
+    local node <const>, greedy, other = start { connections_bytes = 16 << 20, request_timeout_ms = 600000 }
+    local connections <const>, put <const> = {}, http.request("PUT /kv/k?raw", LARGE, greedy)
     finally(function() for _, connection in ipairs(connections) do connection:__close() end end)
-    local put <const> = http.request("PUT /kv/k?raw", large, greedy)
     for i = 1, 30 do
       connections[i] = http.connect_from("127.0.0." .. 2 + i % 3, node.server:port())
-      connections[i]:start(put:sub(1, #put - #large)) -- the body never arrives
+      connections[i]:start(put:sub(1, #put - #LARGE)) -- the body never arrives
     end
-    assert.equal(200, node:ask("PUT /kv/k?raw", large, other).status)
+    return node, greedy, other
+  end
+
+  it("cannot occupy all memory for large bodies", function()
+    local node <close>, _, other = start_without_memory()
+    assert.equal(200, node:ask("PUT /kv/k?raw", LARGE, other).status)
   end)
 
   it("does not block the connection of a forwarding member when it has used up its memory", function()
-    local node <close>, greedy, other = start { connections_bytes = 16 << 20, request_timeout_ms = 600000 }
-    local connections <const>, large <const> = {}, ("x"):rep(1000000)
-    finally(function() for _, connection in ipairs(connections) do connection:__close() end end)
-    local put <const> = http.request("PUT /kv/k?raw", large, greedy)
-    for i = 1, 30 do
-      connections[i] = http.connect_from("127.0.0.2", node.server:port())
-      connections[i]:start(put:sub(1, #put - #large)) -- the body never arrives
-    end
+    local node <close>, greedy, other = start_without_memory()
     local shared <close> = node:connect()
     for _, token in ipairs { greedy, other } do
-      shared:send(http.request("PUT /kv/k?raw", large, { token[1], "X-Forwarded-By-Member: 1" }))
+      shared:send(http.request("PUT /kv/k?raw", LARGE, { token[1], "X-Forwarded-By-Member: 1" }))
       assert.equal(200, shared:receive().status)
     end
   end)
