@@ -257,7 +257,7 @@ local function call(self, method, path, body, options, is_safe, has_new_seq)
   is_safe = is_safe or method == "GET" or is_numbered
   while true do
     local result <const>, kind, text = try(self, method, path, body, options)
-    -- With "older", the cluster keeps only the response to a later write.
+    -- "older" means that the cluster has applied a higher seq since then, so the response is not about this write.
     local is_overtaken <const> = result and result.replay == "older" and has_new_seq
     if result and unknown and (REFUSED[result.err_code] or is_overtaken) then return table.unpack(unknown, 1, 3) end
     if result and result.replay and has_new_seq and not unknown then

@@ -110,7 +110,7 @@ describe("a node that strangers flood with handshakes", function()
     assert.is_true(flood.answered < FLOOD * 3 // 4, flood.answered .. " handshakes of the flood came first")
   end)
 
-  -- The thread of the handshakes uses the old certificates while the loop replaces them. ThreadSanitizer checks this.
+  -- Lets ThreadSanitizer find data races between the handshake thread and a reload of the certificates.
   it("replaces its certificates during the flood", function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = start(pki, TIMEOUT_MS)

@@ -1,7 +1,8 @@
 /* The responses of a connection: the functions http_exchange_* of connection.h.
  *
- * Each request has an exchange in connection->exchanges. Only the oldest exchange writes to `output`. A later exchange
- * keeps its response in `held`, until `retire` moves it to `output`. */
+ * An exchange is a request together with its response. Responses must be sent in the order of the requests, so only the
+ * oldest exchange writes to connection->output. A later exchange keeps its response in exchange->held until all earlier
+ * responses are complete. */
 #include "http/connection_internal.h"
 
 #include <stdlib.h>
@@ -35,8 +36,8 @@ static struct http_exchange *exchange_of_space_link(struct list *link) {
   return CONTAINER_OF(link, struct http_exchange, space_link);
 }
 
-/* Returns whether the response can be written now. For the oldest exchange, held responses do not count towards the
- * output limit, because they are sent later. */
+/* Returns whether the response can be written now. The responses in `held` count towards the output limit, but
+ * not for the oldest exchange: they can only be sent after its response, so it must not wait for them. */
 static bool may_respond(const struct http_exchange *exchange) {
   const struct http_connection *connection = exchange->connection;
   size_t held = is_first(exchange) ? 0 : connection->held_bytes;
@@ -363,7 +364,7 @@ static bool make_piece(struct http_exchange *exchange) {
   return true;
 }
 
-/* Makes the next response, or a piece of it. Returns true if the caller can make another one at once. */
+/* Makes the next response, or a piece of it. Returns true if the caller can go on with the next response. */
 static bool make_response(struct http_connection *connection) {
   struct http_exchange *waiting = next_with_space(connection);
   struct http_exchange *streaming = next_to_stream(connection);

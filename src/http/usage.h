@@ -43,7 +43,7 @@ struct http_connection_usage {
   uint32_t stranger_requests; /* number of requests with HTTP_SENDER_STRANGER, up to HTTP_STRANGER_REQUESTS */
 };
 
-/* Returns the hash of the token; without a token, the hash of the address. */
+/* Returns the hash that identifies the client: that of its token, or that of its address if it has no token. */
 static inline uint32_t http_account_client(const struct http_account *account) {
   return account->token != 0 ? account->token : account->address;
 }
@@ -73,7 +73,7 @@ bool http_usage_set_token(struct http_account *request, uint32_t token);
 
 /* ---- throttling ---- */
 
-/* Records who has sent a request on this connection. */
+/* Records which kind of sender has sent a request. http_usage_is_throttled depends on the senders of a connection. */
 void http_usage_set_sender(struct http_connection_usage *connection, enum http_sender sender);
 /* Throttles the client of a request until this loop time. Has no effect on a forwarded request. */
 void http_usage_throttle(const struct http_connection_usage *connection, const struct http_account *request,

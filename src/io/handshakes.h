@@ -7,7 +7,7 @@
  * A handshake is computed in steps, usually two. Each step processes the bytes of one read from the socket. Waiting
  * steps run in this order:
  *   - Client addresses take turns, so an address with many waiting steps hardly delays other addresses.
- *   - Addresses from which a member has connected before get every second turn.
+ *   - Every second step is reserved for the addresses from which a member has connected before.
  *
  * Only the loop thread may call these functions. */
 #ifndef KV_IO_HANDSHAKES_H

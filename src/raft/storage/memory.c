@@ -63,8 +63,8 @@ static enum status delete_from(struct mem_log *log, uint64_t index) {
   return STATUS_OK;
 }
 
-/* A buffer up to this capacity keeps its memory when entries are removed. The log grows to the same size again before
- * the next snapshot, and new memory would cost a page fault for every few entries. */
+/* When entries are removed, a buffer of at most this capacity is reused instead of freed. The log soon grows to the
+ * same size again, and each page of a new buffer would cost a page fault. */
 enum { KEPT_BYTES_MAX = 64 << 20 };
 
 static void remove_front(struct buffer *buffer, size_t bytes) {
@@ -78,7 +78,8 @@ static void remove_front(struct buffer *buffer, size_t bytes) {
   *buffer = rest;
 }
 
-/* Moves the remaining entries only when more than half of the slots are unused. So the cost per entry is constant. */
+/* Removes the entries up to `index`. The other entries are moved to the front of the buffers only when more than half
+ * of the slots are unused. So the average cost of removing an entry is constant. */
 static enum status truncate_prefix(struct mem_log *log, uint64_t index) {
   if (index > last_of(log)) return STATUS_NOT_FOUND;
   if (index <= log->base_index) return STATUS_OK;
