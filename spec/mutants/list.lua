@@ -16,6 +16,8 @@
 -- this title.
 --
 -- Each edit is a list: { file, old text, new text }. The old text must occur in the file exactly once.
+--
+-- The bugs of the node around the Raft core are in the folder node/, with one file per subject.
 
 local CORE <const> = "src/raft/core/"
 local NODE <const> = "src/raft/"
@@ -25,7 +27,7 @@ local SEGMENT_NAME <const> = "  if (status == STATUS_OK) status = disk->ops->ren
 local MEMBERS <const> = "scenarios/members.lua"
 local ASYNC <const> = "src/distributedkv/distributedkv.c"
 
-return {
+local mutants = {
   -- ---- votes, terms, elections ----
   {
     name = "vote-not-stored", seen = "willemt/raft@854a06d",
@@ -1339,3 +1341,10 @@ return {
     edits = { { "src/base/log.c", "O_WRONLY | O_NONBLOCK | O_NOCTTY", "O_WRONLY | O_NOCTTY" } },
   },
 }
+
+for _, subject in ipairs { "one_cluster", "progress", "old_state", "answers", "leases", "resources", "formats" } do
+  local more = require("spec.mutants.node." .. subject)
+  table.move(more, 1, #more, #mutants + 1, mutants)
+end
+
+return mutants

@@ -1,0 +1,4 @@
+--- Bugs that end a lease early, late or never. ../list.lua describes the fields.
+
+return {
+}

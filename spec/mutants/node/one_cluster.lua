@@ -1,0 +1,4 @@
+--- Bugs that let two clusters serve in place of one. ../list.lua describes the fields.
+
+return {
+}
