@@ -1,0 +1,62 @@
+--- The classes of errors of the HTTP API. A class tells a client whether its request had an effect, and whether a retry
+-- can succeed. All Lua clients use this table.
+--
+--     local response <const>, kind = c:put("k", "v")
+--     if errors.class(response, kind) == "temporary" then print "nothing was done; try again" end
+--
+-- The classes are:
+--
+--   "done"       the cluster has executed the request, and the response is its result, such as a false condition
+--   "temporary"  the request had no effect. It can succeed later, or at another node
+--   "refused"    the request had no effect, and a retry gets the same error
+--   "unknown"    a write may have been applied. A retry can succeed, and is safe for a read or with client_id and seq
+local M = {}
+
+--- Maps each `err_code` to its class.
+M.CODES = {
+  cas_failed = "done", compacted = "done", condition_failed = "done", not_found = "done",
+
+  change_in_progress = "temporary", disk_full = "temporary", no_leader = "temporary", no_quorum = "temporary",
+  not_leader = "temporary", not_ready = "temporary", overloaded = "temporary", removed = "temporary",
+  request_timeout = "temporary", too_many_requests = "temporary", unreachable = "temporary",
+  would_lose_quorum = "temporary",
+
+  bad_request = "refused", forbidden = "refused", foreign = "refused", foreign_site = "refused", id_used = "refused",
+  lease_not_found = "refused", method_not_allowed = "refused", not_owner = "refused", other_cluster = "refused",
+  too_large = "refused", unauthorized = "refused", unsupported = "refused",
+
+  internal = "unknown", timeout = "unknown",
+}
+
+-- The classes of failures without a valid response. All other kinds, such as "timeout" and "closed", are "unknown".
+local KINDS <const> = { connect = "temporary", overloaded = "temporary", seq_used = "refused" }
+
+-- Returns the class of an error that is not in CODES, for example from a newer node or from a proxy. A status from 500
+-- on does not prove that nothing was done.
+local function class_of_status(status)
+  if math.type(status) ~= "integer" then return "unknown" end
+  if status == 307 or status == 408 or status == 429 then return "temporary" end
+  return status >= 400 and status < 500 and "refused" or "unknown"
+end
+
+--- Returns the class of the results of a request.
+-- @tparam ?table response the response, as kvserver.client returns it; nil if there is none
+-- @tparam[opt] string kind the kind of the failure, if there is no response
+-- @treturn string "done", "temporary", "refused" or "unknown"
+function M.class(response, kind)
+  if not response then return KINDS[kind] or "unknown" end
+  local is_error <const> = response.err_code or math.type(response.status) == "integer" and response.status > 304
+  if not is_error then return "done" end
+  return M.CODES[response.err_code] or class_of_status(response.status)
+end
+
+--- Returns whether the same request can succeed later, or at another node. The caller must know that a retry is safe.
+-- @tparam ?table response the response; nil if there is none
+-- @tparam[opt] string kind the kind of the failure, if there is no response
+-- @treturn boolean true for the classes "temporary" and "unknown"
+function M.can_retry(response, kind)
+  local class <const> = M.class(response, kind)
+  return class == "temporary" or class == "unknown"
+end
+
+return M
