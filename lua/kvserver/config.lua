@@ -121,6 +121,10 @@ local function check_peers(config)
     if next(peers, next(peers)) and port_of(address) == "0" then
       return nil, ("--peers: expected a fixed port, got %s=%s"):format(peer, address)
     end
+    if next(peers, next(peers)) and options.is_wildcard(address) then
+      return nil, ("--peers: expected an address that other nodes can connect to, got %s=%s; to listen on all "
+        .. "interfaces, use --listen"):format(peer, address)
+    end
     if taken[address] then
       return nil, ("--peers: expected a different address for each member, got %s for both %s and %s"):format(address,
         taken[address], peer)

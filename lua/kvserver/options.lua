@@ -113,13 +113,12 @@ function M.address(value)
   return value
 end
 
-local WILDCARDS <const> = { ["0.0.0.0"] = true, ["[::]"] = true, ["[::0]"] = true }
-
 --- Returns whether a HOST:PORT is a wildcard address (all interfaces). Other nodes cannot connect to such an address.
 -- @tparam string address
 -- @treturn boolean
 function M.is_wildcard(address)
-  return WILDCARDS[address:match("^(.+):%d+$")] == true
+  local host <const> = address:match("^(.+):%d+$"):lower():gsub("^%[(.*)%]$", "%1"):gsub("^::ffff:", "")
+  return host:match "^[0.:]+$" ~= nil
 end
 
 --- Returns whether only this machine can connect to a HOST:PORT. Names such as kv.localhost do not count, because

@@ -17,8 +17,6 @@ local GRACE_MS <const> = 1500 -- time limit for a stopping node to transfer the 
 local EXIT_TIMEOUT_MS <const> = 1900 -- maximum time between a signal and the exit of the process, even if a disk hangs
 -- Practically unlimited, because reading and applying a large log can take a long time on a slow disk.
 local RECOVERY_TIMEOUT_MS <const> = 1000000000
--- A single node needs this long to become leader only if its disk is very slow.
-local LEADER_TIMEOUT_MS <const> = 60000
 local SEND_RETRY_MS <const> = 100
 local EXIT_FAILED <const> = 1
 local EXIT_REFUSED <const> = 4
@@ -62,11 +60,12 @@ local function start(config, over)
 end
 
 -- In a single-node cluster, waits until the node is leader and has applied its log. In a larger one, returns at once.
-local function wait_until_serving(node, config, over)
+local function wait_until_serving(node, over)
+  if node:standing().will_lead then
+    task.wait_until(function() return not node:standing().will_lead or over:is_set() end, RECOVERY_TIMEOUT_MS)
+  end
   local known <const> = node:members()
-  if known and #known.members > 1 then return end
-  if not known and (config.join or config.peers and next(config.peers, next(config.peers))) then return end
-  assert(task.wait_until(function() return node:status().role == "leader" or over:is_set() end, LEADER_TIMEOUT_MS))
+  if node:status().role ~= "leader" or #known.members > 1 then return end
   local index <const> = node:status().last_index
   task.wait_until(function() return node:status().last_applied >= index or over:is_set() end, RECOVERY_TIMEOUT_MS)
 end
@@ -159,7 +158,7 @@ function M.run(config, executable)
   compare_peers(node, config)
   certificates.watch(node, config)
   if config.join then task.spawn(join_cluster, node, config, over) end
-  wait_until_serving(node, config, over)
+  wait_until_serving(node, over)
   if not over:is_set() then
     task.spawn(retry_until_sent, log.print, ("kvserver %s ready on %s\n"):format(config.id, url(config, node:port())))
     task.spawn(retry_until_sent, notify, "READY=1")

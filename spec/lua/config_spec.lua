@@ -41,6 +41,9 @@ describe("config.complete", function()
       "--join: cannot be used with --peers, which is only for a new cluster" },
     { { join = "a:1", fixed_leader = "n1" },
       "--join: cannot be used with --fixed-leader, because the members of such a cluster cannot change" },
+    { { id = "n1", peers = { n1 = "a:1", n2 = "[0:0:0:0:0:0:0:0]:2" } },
+      "--peers: expected an address that other nodes can connect to, got n2=[0:0:0:0:0:0:0:0]:2; to listen on all "
+      .. "interfaces, use --listen" },
     { { join = "a:1", listen = "0.0.0.0:1" },
       "--advertise: required with --join, because other nodes cannot connect to 0.0.0.0:1" },
     { { peers = { n2 = "a:1" } }, "--peers: expected this node (n1) among the peers (n2)" },

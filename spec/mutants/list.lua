@@ -1082,8 +1082,8 @@ local mutants = {
     expect = { "is taken back if the new voter loses its disk before the change is committed" },
     edits = {
       { CORE .. "leader.c",
-        "if (!is_settled && !(can_take_back(raft) && have_same_voters(members, &raft->settled))) return;",
-        "if (!is_settled) return;" },
+        "if (!is_settled && !takes_back && !drops) return;",
+        "(void)takes_back;\n  if (!is_settled && !drops) return;" },
     },
   },
   {
@@ -1091,7 +1091,7 @@ local mutants = {
     bug = "the new disk of a node votes before it has the entries of the lost disk",
     expect = { "members" },
     edits = {
-      { NODE .. "membership.c", "    if (member->role == MEMBER_VOTER) member->role = MEMBER_LEARNER;\n", "" },
+      { NODE .. "membership.c", "  if (member->role == MEMBER_VOTER) member->role = MEMBER_LEARNER;\n", "" },
       { CORE .. "leader.c", "if (is_settled && !change_is_allowed(raft, members)) return;",
         "if (is_settled && members->count == 0 && !change_is_allowed(raft, members)) return;" },
     },

@@ -45,6 +45,7 @@ static void push_append(lua_State *L, const struct raft_append *append) {
   lua_set_integer(L, "round", append->round);
   lua_set_boolean(L, "after_entries", append->after_entries);
   lua_set_boolean(L, "differs", append->differs);
+  if (append->is_blocked) lua_set_boolean(L, "blocked", true);
 }
 
 static void push_append_reply(lua_State *L, const struct raft_append_reply *reply) {
@@ -184,7 +185,8 @@ static void check_body(lua_State *L, int table, struct raft_message *out) {
                                           .commit_index = lua_raft_integer(L, table, "commit_index"),
                                           .round = lua_raft_integer(L, table, "round"),
                                           .after_entries = lua_raft_boolean(L, table, "after_entries"),
-                                          .differs = lua_raft_boolean(L, table, "differs")};
+                                          .differs = lua_raft_boolean(L, table, "differs"),
+                                          .is_blocked = lua_raft_boolean(L, table, "blocked")};
     break;
   case RAFT_APPEND_REPLY:
     check_append_reply(L, table, &out->as.append_reply);

@@ -4,11 +4,13 @@
  *   local node <close> = raft.node{self = 1, nodes = 3, storage = nil, now = 0, seed = 1, start = 1,
  *                                  heartbeat_ms = 50, election_min_ms = 300, election_max_ms = 600, inflight_max = 8,
  *                                  message_bytes_max = 65536, fixed_leader = nil, work_us = 0, look_us = 0}
- *     The founders are n1, n2, and so on. With joins = true, this node founds no cluster, but waits to be added.
+ *     The founders are n1, n2, and so on; with nodes = 1, the node itself is the founder.
+ *     With joins = true, this node founds no cluster, but waits to be added.
  *     disk: the number of this node's disk (default: self)
  *     new_cluster: the number of a cluster that this node founds (default: self)
  *     address: a number that stands for the address of the node (default: self). In the result of node:sent(), the
  *       field `node` of a message is the address of its receiver
+ *     listen_ms = 0, advertised = false: see struct raft_node_options. With wildcard = true, the node's host is 0.0.0.0
  *     work_us: how far the clock of the node advances when the node applies an entry or answers a request
  *     look_us: how far the clock of the node advances each time it is read
  *     snapshot_threshold = 0, snapshot_threshold_bytes, snapshot_tail = 0, snapshot_tail_bytes, install_bytes: see
@@ -299,6 +301,8 @@ static struct raft_node_options check_options(lua_State *L, struct node_address 
       .new_cluster = lua_raft_integer_or(L, 1, "new_cluster", self),
       .founders = founders,
       .founders_count = lua_raft_boolean(L, 1, "joins") ? 0 : (uint8_t)nodes,
+      .listen_ms = (uint32_t)lua_raft_integer(L, 1, "listen_ms"),
+      .is_advertised = lua_raft_boolean(L, 1, "advertised"),
       .fixed_leader = fixed_leader->id,
       .heartbeat_ms = (uint32_t)lua_raft_integer_or(L, 1, "heartbeat_ms", 50),
       .election_min_ms = (uint32_t)lua_raft_integer_or(L, 1, "election_min_ms", 300),
@@ -312,6 +316,8 @@ static struct raft_node_options check_options(lua_State *L, struct node_address 
                     .install_bytes = 65536,
                     .install_window = 1 << 20},
   };
+  if (lua_raft_boolean(L, 1, "wildcard")) strcpy(options.self.host, "0.0.0.0");
+  if (nodes == 1) founders[0] = options.self;
   lua_raft_read_snapshots(L, 1, &options.snapshots);
   bool times = options.heartbeat_ms > 0 && options.election_min_ms > options.heartbeat_ms &&
                options.election_max_ms > options.election_min_ms;
@@ -610,6 +616,7 @@ static int node_members(lua_State *L) {
     lua_set_integer(L, "start", member->start >> 32);
     lua_set_string(L, "role", member_role_name(member->role));
     lua_set_integer(L, "address", member->at.port - FIRST_PORT + 1u);
+    if (node_address_is_wildcard(&member->at)) lua_set_boolean(L, "wildcard", true);
     lua_setfield(L, -2, member->at.id);
   }
   return 1;

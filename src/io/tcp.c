@@ -688,17 +688,33 @@ static int listen_at(const struct sockaddr_storage *address) {
   return -1;
 }
 
+/* Returns whether another socket listens on this address. */
+static bool is_taken(const struct sockaddr_storage *address) {
+  int fd = socket(address->ss_family, SOCK_STREAM | SOCK_CLOEXEC, 0), on = 1;
+  if (fd < 0) return false;
+  setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
+  bool taken = bind(fd, (const struct sockaddr *)address, io_address_bytes(address)) != 0 && errno == EADDRINUSE;
+  close(fd);
+  return taken;
+}
+
 /* Listens on the first usable address. Returns -1 and sets errno if no address is usable. Names such as localhost often
- * have an IPv4 and an IPv6 address. IPv4 comes first, because some clients try only IPv4. */
+ * have an IPv4 and an IPv6 address. IPv4 comes first, because some clients try only IPv4. If the port is taken on one
+ * address, it is taken on all, because clients of the name would reach two servers. */
 static int listen_at_any(struct io_addresses *addresses, uint16_t port) {
   static const int families[] = {AF_INET, AF_INET6};
+  for (size_t i = 0; i < addresses->count; i++) {
+    io_address_set_port(&addresses->list[i], port);
+    if (port == 0 || !is_taken(&addresses->list[i])) continue;
+    errno = EADDRINUSE;
+    return -1;
+  }
   errno = EADDRNOTAVAIL;
   for (size_t family = 0; family < 2; family++) {
     for (size_t i = 0; i < addresses->count; i++) {
       if (addresses->list[i].ss_family != families[family]) continue;
-      io_address_set_port(&addresses->list[i], port);
       int fd = listen_at(&addresses->list[i]);
-      if (fd >= 0) return fd;
+      if (fd >= 0 || errno == EADDRINUSE) return fd;
     }
   }
   return -1;

@@ -1,5 +1,5 @@
-/* The state and the functions that the parts of a Raft node share: membership, member_request, lease_clock, proposals,
- * reads, outbox, digests, applier, status, snapshot_taker, snapshot_receiver and snapshot_sender. node.c owns these
+/* The state and the functions that the parts of a Raft node share: membership, rivals, member_request, lease_clock,
+ * proposals, stalls, reads, outbox, digests, applier, status, snapshot_taker, snapshot_receiver and snapshot_sender. node.c owns these
  * parts, and calls them in a fixed order in each turn. Only code in src/raft/ may include their headers. Threads other
  * than the loop thread use only `options`, `storage` and `stopping`. */
 #ifndef KV_RAFT_CONTEXT_H
@@ -59,7 +59,7 @@ struct raft_context {
   bool failed;                   /* the node has failed: it no longer writes or acknowledges anything */
   bool is_removed;               /* a member has reported that this node was removed from the cluster */
   struct error refused;          /* error message if the node must not use its data directory; otherwise "" */
-  bool is_outdated;              /* `refused` is set because the data directory is an older copy */
+  bool is_outdated;              /* `refused` is set, and the data directory must forget its starts */
   bool has_work;                 /* there is work left, so the next turn must begin at once */
   atomic_bool stopping;          /* the node is stopping; worker threads read this flag, too */
   uint64_t slice_end_us;
@@ -102,6 +102,13 @@ void raft_context_add_duration(const struct raft_context *context, struct histog
 /* Begins a time slice, which limits how long one kind of work takes per turn. Without a clock, there is no limit. */
 void raft_context_begin_slice(struct raft_context *context);
 bool raft_context_slice_is_over(const struct raft_context *context);
+
+/* Returns the address at which to reach `member`, an element of context->members. If the member has moved, its address
+ * in the configuration is out of date until a leader has stored the new one. */
+static inline const struct node_address *raft_context_address(const struct raft_context *context,
+                                                              const struct member *member) {
+  return &context->addresses[member - context->members.list];
+}
 
 static inline struct raft_wait *raft_wait_of(struct list *link) {
   return (struct raft_wait *)(void *)link;

@@ -41,6 +41,9 @@ static struct apply_result check(const struct member_request *request, const str
   if (fault != NULL) return refusal(ERR_BAD_REQUEST, fault);
   if (context->core.config.has_fixed_leader && !keeps_leader)
     return refusal(ERR_BAD_REQUEST, "the members of a cluster with a fixed leader cannot change");
+  if (change->at.port != 0 && node_address_is_wildcard(&change->at))
+    return refusal(ERR_BAD_REQUEST, "address: other members cannot connect to a wildcard address; use an IP address "
+                                    "or a name of the machine");
   if (!list_empty(&request->waits))
     return refusal(ERR_CHANGE_IN_PROGRESS, "another membership change is in progress; try again when it is done");
   return refusal(ERR_NONE, "");
@@ -101,10 +104,6 @@ static bool check_seq(struct member_request *request) {
 
 /* ---- asking other nodes ---- */
 
-static bool is_same_address(const struct node_address *a, const struct node_address *b) {
-  return a->port == b->port && strcmp(a->host, b->host) == 0;
-}
-
 /* Returns whether the node at the requested address has replied. Until that node replies, sends RAFT_HELLO to the
  * address repeatedly, because messages can be lost. */
 static bool has_found_node(struct member_request *request) {
@@ -121,7 +120,7 @@ void member_request_meet(struct member_request *request, const struct raft_messa
   struct node_address at = identity->as.identity.at;
   if (list_empty(&request->waits) || request->hello_ms == 0 || request->found.number != 0) return;
   if (address.len > 0 && !node_address_parse(address, &at)) return;
-  if (strcmp(at.id, request->change.at.id) != 0 || !is_same_address(&at, &request->change.at)) return;
+  if (strcmp(at.id, request->change.at.id) != 0 || !node_address_equal(&at, &request->change.at)) return;
   if (request->change.kind == MEMBER_UPDATE) {
     const struct member *member = members_find(&context->members, at.id);
     if (member != NULL && member->number == identity->from && !start_is_older(identity->start, member->start))
@@ -165,6 +164,12 @@ static bool is_running(struct member_request *request, const struct member *memb
 
 /* ---- adding ---- */
 
+static bool has_wildcard(const struct members *members) {
+  for (uint8_t i = 0; i < members->count; i++)
+    if (node_address_is_wildcard(&members->list[i].at)) return true;
+  return false;
+}
+
 /* Adds the node to `next` after the node has reported the number of its disk. If a member with the same id has lost its
  * disk, the request waits until the leader has replaced the old disk in the configuration (membership.c). */
 static bool add(struct member_request *request, struct members *next) {
@@ -174,9 +179,15 @@ static bool add(struct member_request *request, struct members *next) {
     refuse(request, ERR_TOO_LARGE, "the cluster has 16 members, which is the limit; remove a member first");
     return false;
   }
+  if (member == NULL && has_wildcard(next)) {
+    refuse(request, ERR_BAD_REQUEST,
+           "a member has a wildcard address, such as 0.0.0.0, to which the new node could not connect; restart that "
+           "member with --advertise HOST:PORT (GET /cluster lists the addresses)");
+    return false;
+  }
   bool is_found = has_found_node(request);
   if (member == NULL) return is_found && members_put(next, &request->found);
-  if (!is_same_address(&change->at, &member->at) || (is_found && request->found.number != member->number)) {
+  if (!node_address_equal(&change->at, &member->at) || (is_found && request->found.number != member->number)) {
     if (is_running(request, member))
       refuse(request, ERR_ID_USED, "id: a running member has this id; choose another id");
     return false;
@@ -247,7 +258,7 @@ static bool is_moving(const struct member_request *request) {
   const struct member_change *change = &request->change;
   const struct member *member = members_find(&request->context->members, change->at.id);
   return change->kind == MEMBER_UPDATE && change->at.port != 0 && member != NULL &&
-         !is_same_address(&change->at, &member->at);
+         !node_address_equal(&change->at, &member->at);
 }
 
 /* Makes the requested change in `next`. Returns false if this is not possible yet, or if the request has ended. */

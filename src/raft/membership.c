@@ -27,6 +27,7 @@ void membership_appended(struct membership *membership, uint64_t index, struct b
   if (index == 2) membership->changed = true; /* the second entry completes the founding of the cluster */
   if (!command_is_members(encoded)) return;
   CHECK(command_decode(encoded, &command) == STATUS_OK); /* the command was checked before it entered the log */
+  membership->before = membership->in_force;
   CHECK(members_decode(command.value, &membership->in_force) == STATUS_OK);
   membership->request = client_request_make(command.client_id, command.seq, command.token);
   membership->index = index;
@@ -37,16 +38,18 @@ static void note_entry(void *context, const struct log_entry *entry) {
   membership_appended(context, entry->index, entry->command);
 }
 
-/* If the entry with the configuration is applied, the state machine has the configuration; otherwise the log has it. */
+/* Reads the last two configurations. The state machine has the last applied one, and the log has the later ones. */
 void membership_reset(struct membership *membership) {
   struct raft_context *context = membership->context;
   struct log_store *log = context->storage->log;
-  uint64_t index = log->ops->last_members(log, context->last_applied + 1, log->ops->last_index(log));
+  uint64_t first = context->last_applied + 1, last = log->ops->last_members(log, first, log->ops->last_index(log));
+  uint64_t indices[] = {last > first ? log->ops->last_members(log, first, last - 1) : 0, last};
   membership->changed = true;
-  if (index == 0)
-    membership->index = kvsm_members(context->sm, &membership->in_force);
-  else if (log->ops->read_range(log, index, index, note_entry, membership) != STATUS_OK)
-    raft_context_fail(context);
+  membership->before.count = 0;
+  membership->index = kvsm_members(context->sm, &membership->in_force);
+  for (size_t i = 0; i < 2; i++)
+    if (indices[i] != 0 && log->ops->read_range(log, indices[i], indices[i], note_entry, membership) != STATUS_OK)
+      raft_context_fail(context);
 }
 
 void membership_cut(struct membership *membership, uint64_t index) {
@@ -69,7 +72,7 @@ static const struct node_address *find_founder(const struct membership *membersh
   return NULL;
 }
 
-static bool is_founder(const struct membership *membership, const char *id) {
+bool membership_is_founder(const struct membership *membership, const char *id) {
   return find_founder(membership, id) != NULL;
 }
 
@@ -86,12 +89,21 @@ static void find_addresses(struct membership *membership) {
   }
 }
 
+/* A node that listens on all interfaces may not know its own host. It keeps the host in the configuration, unless it is
+ * the only member. */
+static void replace_wildcard(const struct membership *membership, struct node_address *at) {
+  const struct member *member = members_find(&membership->in_force, at->id);
+  if (member != NULL && membership->in_force.count > 1 && node_address_is_wildcard(at))
+    memcpy(at->host, member->at.host, sizeof at->host);
+}
+
 /* Stores what a node has reported about itself. Ignores nodes that are neither founders nor members. */
 static void note(struct membership *membership, const struct seen_node *node) {
   const struct raft_context *context = membership->context;
   struct seen_node *seen = find_seen(membership, node->at.id);
   if (seen == NULL) {
-    if (!is_founder(membership, node->at.id) && members_find(&membership->in_force, node->at.id) == NULL) return;
+    if (!membership_is_founder(membership, node->at.id) && members_find(&membership->in_force, node->at.id) == NULL)
+      return;
     /* A full table contains nodes that are no longer members. Clear the table; the current members will report their
      * details again. */
     if (membership->seen_count == 2 * MEMBERS_MAX) membership->seen_count = 0;
@@ -100,6 +112,7 @@ static void note(struct membership *membership, const struct seen_node *node) {
   bool is_new = seen->number != node->number || seen->cluster != node->cluster || seen->start != node->start;
   struct seen_node before = *seen;
   *seen = *node;
+  replace_wildcard(membership, &seen->at);
   if (seen->replied_ms == 0 && seen->number == before.number) seen->replied_ms = before.replied_ms;
   if (seen->program.level == 0 && seen->start == before.start) seen->program = before.program;
   if (is_new && !is_founded(context)) membership->changed = true;
@@ -125,6 +138,18 @@ static uint64_t removed_index(const struct raft_context *context, uint64_t numbe
   return is_committed && members_find_number(&context->members, number) == NULL ? core->commit_index : 0;
 }
 
+/* If a member and the leader have both moved, neither can reach the other. So a follower answers the RAFT_HELLO of a
+ * member that has moved with the identity of the leader. Returns the leader in this case; otherwise NULL. */
+static const struct member *leader_to_introduce(const struct raft_context *context,
+                                                const struct raft_message *request) {
+  const struct raft *core = &context->core;
+  const struct member *sender = members_find_number(&context->members, request->from);
+  if (request->type != RAFT_HELLO || sender == NULL || sender->start == request->start) return NULL;
+  if (!core->members.is_founded || core->role != RAFT_FOLLOWER || core->leader == request->from) return NULL;
+  if (request->to != RAFT_NONE || node_address_equal(&sender->at, &request->as.identity.at)) return NULL;
+  return members_find_number(&context->members, core->leader);
+}
+
 static void reply_identity(const struct raft_context *context, const struct raft_message *request, void *token,
                            uint64_t outdated_start) {
   struct raft_message reply = raft_context_message(context, RAFT_IDENTITY, request->from);
@@ -132,16 +157,27 @@ static void reply_identity(const struct raft_context *context, const struct raft
                                              .program = context->options.program,
                                              .outdated_start = outdated_start,
                                              .removed_index = removed_index(context, request->from)};
+  const struct member *leader = outdated_start == 0 ? leader_to_introduce(context, request) : NULL;
+  if (leader != NULL) {
+    reply.from = leader->number;
+    reply.start = leader->start;
+    reply.as.identity = (struct raft_identity){.at = leader->at, .program = leader->program};
+  }
   if (request->type == RAFT_HELLO && token != NULL)
     context->transport->ops->reply(context->transport, &request->as.identity.at, token, &reply);
   else
     raft_context_reply(context, token, &reply);
 }
 
+struct raft_message membership_hello(const struct raft_context *context, uint64_t to) {
+  struct raft_message hello = raft_context_message(context, RAFT_HELLO, to);
+  hello.as.identity = (struct raft_identity){.at = context->options.self, .program = context->options.program};
+  return hello;
+}
+
 static void say_hello(const struct raft_context *context, const struct node_address *to, uint64_t outdated_start) {
-  struct raft_message hello = raft_context_message(context, RAFT_HELLO, RAFT_NONE);
-  hello.as.identity = (struct raft_identity){
-      .at = context->options.self, .program = context->options.program, .outdated_start = outdated_start};
+  struct raft_message hello = membership_hello(context, RAFT_NONE);
+  hello.as.identity.outdated_start = outdated_start;
   context->transport->ops->send(context->transport, to, &hello, bytes_make(NULL, 0));
 }
 
@@ -184,7 +220,7 @@ bool membership_accepts(struct membership *membership, const struct raft_message
   if (!is_outdated && message->start == member->start) return true;
   if (is_outdated) {
     if (raft_is_reply(message))
-      say_hello(context, &context->addresses[member - context->members.list], message->start);
+      say_hello(context, raft_context_address(context, member), message->start);
     else
       reply_identity(context, message, token, message->start);
     return false;
@@ -192,7 +228,7 @@ bool membership_accepts(struct membership *membership, const struct raft_message
   /* A reply proves that the member is at the address to which the request was sent. A request does not contain the
    * address of its sender, so nothing is stored for a request. */
   if (raft_is_reply(message))
-    note(membership, &(struct seen_node){.at = context->addresses[member - context->members.list],
+    note(membership, &(struct seen_node){.at = *raft_context_address(context, member),
                                          .number = message->from,
                                          .cluster = message->cluster,
                                          .start = message->start,
@@ -220,7 +256,7 @@ static uint64_t other_cluster(const struct membership *membership) {
     uint8_t count = 0;
     for (uint32_t j = 0; j < membership->seen_count; j++) {
       const struct seen_node *seen = &membership->seen[j];
-      if (seen->cluster == other && seen->replied_ms != 0 && is_founder(membership, seen->at.id)) count++;
+      if (seen->cluster == other && seen->replied_ms != 0 && membership_is_founder(membership, seen->at.id)) count++;
     }
     if (other != 0 && other != own && count > options->founders_count / 2) return other;
   }
@@ -245,6 +281,7 @@ void membership_meet(struct membership *membership, const struct raft_message *m
   const struct raft_identity *from = &message->as.identity;
   const struct member *member = members_find_number(&context->members, message->from);
   bool outdated = member != NULL && start_is_older(message->start, member->start);
+  if (message->from == context->options.number) outdated = message->start != context->options.start; /* a copy */
   if (from->outdated_start != 0 && from->outdated_start == context->options.start) {
     context->is_outdated = true;
     raft_context_refuse(
@@ -273,13 +310,15 @@ void membership_meet(struct membership *membership, const struct raft_message *m
 }
 
 uint64_t membership_deadline_ms(const struct membership *membership) {
-  bool has_leader = membership->context->core.leader != RAFT_NONE;
-  return has_leader && is_trusted(membership) ? UINT64_MAX : membership->hello_ms;
+  const struct raft_context *context = membership->context;
+  bool has_leader = context->core.leader != RAFT_NONE;
+  bool lacks_peers = context->members.count == 1 && context->options.founders_count > 1; /* see raft/rivals.c */
+  return has_leader && is_trusted(membership) && !lacks_peers ? UINT64_MAX : membership->hello_ms;
 }
 
 /* Sends RAFT_HELLO to all other nodes, so that the nodes learn each other's disk numbers and addresses. Does so after
  * this node has started, and whenever there is no leader. Takes the addresses from both --peers and the configuration,
- * because either can be outdated. */
+ * or what a member has reported since, because either can be outdated. */
 static void say_hellos(struct membership *membership) {
   const struct raft_context *context = membership->context;
   const struct raft_node_options *options = &context->options;
@@ -288,9 +327,9 @@ static void say_hellos(struct membership *membership) {
   for (uint8_t i = 0; i < options->founders_count; i++)
     if (strcmp(options->founders[i].id, options->self.id) != 0) say_hello(context, &options->founders[i], 0);
   for (uint8_t i = 0; i < membership->in_force.count; i++) {
-    const struct node_address *at = &membership->in_force.list[i].at;
+    const struct node_address *at = is_founded(context) ? &context->addresses[i] : &membership->in_force.list[i].at;
     const struct node_address *founder = find_founder(membership, at->id);
-    bool is_in_peers = founder != NULL && founder->port == at->port && strcmp(founder->host, at->host) == 0;
+    bool is_in_peers = founder != NULL && node_address_equal(founder, at);
     if (strcmp(at->id, options->self.id) != 0 && !is_in_peers) say_hello(context, at, 0);
   }
 }
@@ -303,6 +342,7 @@ static struct members founding_members(struct membership *membership) {
   const struct raft_node_options *options = &membership->context->options;
   const struct members none = {.cluster = membership->in_force.cluster};
   struct members members = none;
+  if (!membership_may_found(membership)) return none;
   for (uint8_t i = 0; i < options->founders_count; i++) {
     const struct seen_node *seen = find_seen(membership, options->founders[i].id);
     if (seen == NULL || seen->cluster != 0) return none;
@@ -315,18 +355,45 @@ static struct members founding_members(struct membership *membership) {
   return members;
 }
 
-void membership_found(struct membership *membership, struct buffer *out) {
-  const struct raft_context *context = membership->context;
+void membership_forbid_founding(struct membership *membership) {
+  membership->founders_hash = 0;
+  membership->changed = true;
+}
+
+static void encode_command(const struct members *members, struct buffer *out) {
   struct buffer encoded = {0};
-  struct members members = context->members;
-  members.cluster =
-      hash64_mix(context->options.new_cluster, context->core.hard_state.term) | 1; /* each attempt gets a new number */
-  members_encode(&members, &encoded);
+  members_encode(members, &encoded);
   command_encode(&(struct command){.op = OP_MEMBERS, .value = buffer_view(&encoded)}, out);
   buffer_deinit(&encoded);
 }
 
+void membership_found(struct membership *membership, struct buffer *out) {
+  const struct raft_context *context = membership->context;
+  struct members members = context->members;
+  members.cluster =
+      hash64_mix(context->options.new_cluster, context->core.hard_state.term) | 1; /* each attempt gets a new number */
+  encode_command(&members, out);
+}
+
 /* ---- the configuration for the core ---- */
+
+/* Returns the number of voters, and sets *last to the disk of the last one. */
+static uint32_t count_voters(const struct members *members, uint64_t *last) {
+  uint32_t count = 0;
+  for (uint8_t i = 0; i < members->count; i++) {
+    if (members->list[i].role != MEMBER_VOTER) continue;
+    *last = members->list[i].number;
+    count++;
+  }
+  return count;
+}
+
+/* Returns the value of raft_members.grown_from. */
+static uint64_t grown_from(const struct membership *membership) {
+  uint64_t voter = RAFT_NONE;
+  return count_voters(&membership->in_force, &voter) == 2 && count_voters(&membership->before, &voter) == 1 ? voter
+                                                                                                            : RAFT_NONE;
+}
 
 bool membership_take_change(struct membership *membership, struct raft_members *out) {
   struct raft_context *context = membership->context;
@@ -340,6 +407,7 @@ bool membership_take_change(struct membership *membership, struct raft_members *
                                .is_founded = founded,
                                .index = membership->index,
                                .founders = founded ? 0 : membership->founders_hash,
+                               .grown_from = founded && membership->index > 1 ? grown_from(membership) : RAFT_NONE,
                                .count = context->members.count};
   for (uint8_t i = 0; i < out->count; i++) {
     const struct member *member = &context->members.list[i];
@@ -393,6 +461,20 @@ static bool has_lost_disk(const struct raft_context *context, uint8_t position, 
          members_find_number(members, seen->number) == NULL;
 }
 
+/* Gives *member its new disk if it has lost the listed one. Returns whether it has. */
+static bool replace_lost_disk(struct membership *membership, uint8_t position, struct member *member) {
+  const struct seen_node *seen = find_seen(membership, member->at.id);
+  if (seen == NULL || !has_lost_disk(membership->context, position, seen)) return false;
+  LOG_INFO("raft", "disk_replaced", LOG_STR("member", member->at.id),
+           LOG_STR("effect", "the new disk receives all data; a former voter votes again once it has caught up"));
+  member->at = seen->at;
+  member->number = seen->number;
+  member->start = seen->start;
+  member->program = seen->program;
+  if (member->role == MEMBER_VOTER) member->role = MEMBER_LEARNER;
+  return true;
+}
+
 /* Measures how long the learner takes to reply and to store the entry `target` on its disk. Returns true if this took
  * less than an election timeout. If it took longer, begins the next measurement. */
 static bool has_caught_up(struct membership *membership, uint8_t position) {
@@ -414,26 +496,20 @@ static bool has_caught_up(struct membership *membership, uint8_t position) {
  * - The node is a learner that has caught up. */
 static bool make_due_change(struct membership *membership, uint8_t position, struct member *member) {
   const struct raft_context *context = membership->context;
-  const struct seen_node own = self(context);
+  struct seen_node own = self(context);
+  replace_wildcard(membership, &own.at);
   bool is_self = member->number == context->options.number;
+  /* The count of a lone node's starts may have been reset (raft/rivals.c). */
+  bool was_reset = is_self && context->members.count == 1 && member->start != own.start;
   const struct seen_node *seen = is_self ? &own : find_seen(membership, member->at.id);
-  if (seen != NULL && has_news(member, seen)) {
+  if (was_reset || (seen != NULL && has_news(member, seen))) {
     member->at = seen->at;
     member->start = seen->start;
     member->program = seen->program;
     return true;
   }
   if (is_self) return false;
-  if (seen != NULL && has_lost_disk(context, position, seen)) {
-    LOG_INFO("raft", "disk_replaced", LOG_STR("member", member->at.id),
-             LOG_STR("effect", "the new disk receives all data; a former voter votes again once it has caught up"));
-    member->at = seen->at;
-    member->number = seen->number;
-    member->start = seen->start;
-    member->program = seen->program;
-    if (member->role == MEMBER_VOTER) member->role = MEMBER_LEARNER;
-    return true;
-  }
+  if (replace_lost_disk(membership, position, member)) return true;
   if (member->role != MEMBER_LEARNER || !has_caught_up(membership, position)) return false;
   LOG_INFO("raft", "learner_votes", LOG_STR("member", member->at.id));
   member->role = MEMBER_VOTER;
@@ -447,11 +523,22 @@ static uint64_t common_level(const struct membership *membership) {
   return level < own ? level : own;
 }
 
-void membership_begin_term(struct membership *membership, struct buffer *out) {
-  struct raft_context *context = membership->context;
+static void load_level(struct raft_context *context) {
   struct kvsm_stats stats;
   kvsm_stats(context->sm, &stats);
   context->level = stats.level;
+}
+
+void membership_take_back_growth(struct membership *membership, struct buffer *out) {
+  LOG_WARN("raft", "change_taken_back", LOG_U64("index", membership->index),
+           LOG_STR("why", "the second voter does not reply, and was not confirmed"));
+  load_level(membership->context);
+  encode_command(&membership->before, out);
+}
+
+void membership_begin_term(struct membership *membership, struct buffer *out) {
+  struct raft_context *context = membership->context;
+  load_level(context);
   uint64_t level = common_level(membership);
   if (level <= context->level) return;
   command_encode(&(struct command){.op = OP_LEVEL, .level = level}, out);
@@ -483,9 +570,18 @@ static uint64_t take_back(struct membership *membership) {
 
 static void change(struct membership *membership) {
   struct raft_context *context = membership->context;
-  for (uint8_t i = 0; membership_is_settled(context) && i < context->members.count; i++) {
+  bool is_settled = membership_is_settled(context);
+  if (is_settled && raft_must_confirm_growth(&context->core)) {
+    membership_propose(context, &context->members, NULL);
+    return;
+  }
+  if (!is_settled && (!raft_may_drop_other_voter(&context->core) || context->core.transfer_to != RAFT_NONE)) return;
+  for (uint8_t i = 0; i < context->members.count; i++) {
     struct member member = context->members.list[i];
-    if (!make_due_change(membership, i, &member)) continue;
+    bool is_other_voter = member.role == MEMBER_VOTER && member.number != context->options.number;
+    bool is_due = is_settled ? make_due_change(membership, i, &member)
+                             : is_other_voter && replace_lost_disk(membership, i, &member);
+    if (!is_due) continue;
     struct members next = context->members;
     members_put(&next, &member);
     membership_propose(context, &next, NULL);

@@ -20,6 +20,7 @@
  * - AN OLDER COPY of a disk is detected if the configuration contains a later start of this disk, or if the copy lacks
  *   entries that were durable before the node restarted. A RAFT_HELLO or a RAFT_IDENTITY informs the node that uses the
  *   copy, and that node stops.
+ * - A SECOND VOTER is confirmed by an entry that changes nothing. Until then, the first voter can go on alone.
  *
  * The leader makes one change at a time. Each change adds or removes at most one voter (thesis 4.1). If too few
  * voters reply to commit a change, the leader takes the change back. */
@@ -58,6 +59,7 @@ struct client_request client_request_make(struct bytes client_id, uint64_t seq, 
 struct membership {
   struct raft_context *context;
   struct members in_force;       /* the configuration in force; cluster 0: there is none yet */
+  struct members before;         /* the configuration before it, unless `index` was applied at the start */
   uint64_t index;                /* index of the entry with this configuration, even if the log no longer has it */
   struct client_request request; /* the client request that caused the last appended configuration */
   bool changed;                  /* the core does not have the newest configuration yet */
@@ -88,9 +90,21 @@ void membership_reset(struct membership *membership);
 void membership_found(struct membership *membership, struct buffer *out);
 /* If the first entry of a leader's term needs a command, appends this command to `out`. */
 void membership_begin_term(struct membership *membership, struct buffer *out);
+/* Appends the first entry of a term to `out`, for a node that goes on as the only voter (RAFT_APPEND_TAKE_BACK). */
+void membership_take_back_growth(struct membership *membership, struct buffer *out);
 /* Returns true if the configuration has changed since the last call. In that case, updates context->members, and sets
  * *out to the configuration for the core. */
 bool membership_take_change(struct membership *membership, struct raft_members *out);
+
+/* ---- founding ---- */
+
+/* Returns whether --peers names this id. */
+bool membership_is_founder(const struct membership *membership, const char *id);
+static inline bool membership_may_found(const struct membership *membership) {
+  return membership->founders_hash != 0;
+}
+/* Makes the node wait for a cluster until it stops, like a node with --join. */
+void membership_forbid_founding(struct membership *membership);
 
 /* ---- changes at a leader ---- */
 
@@ -104,6 +118,8 @@ uint64_t membership_propose(struct raft_context *context, const struct members *
 
 /* ---- messages and time ---- */
 
+/* Returns a RAFT_HELLO of this node. `to` is the disk that the sender expects; RAFT_NONE: any disk. */
+struct raft_message membership_hello(const struct raft_context *context, uint64_t to);
 /* Sends a RAFT_HELLO to this address, to learn the number of the disk there. */
 void membership_say_hello(const struct raft_context *context, const struct node_address *to);
 

@@ -16,6 +16,7 @@
 #include "raft/outbox.h"
 #include "raft/proposals.h"
 #include "raft/reads.h"
+#include "raft/rivals.h"
 #include "raft/snapshot_receiver.h"
 #include "raft/snapshot_sender.h"
 #include "raft/snapshot_taker.h"
@@ -26,6 +27,7 @@ struct raft_node {
   struct raft_context context;
 
   struct membership membership;
+  struct rivals rivals;
   struct member_request member_request;
   struct lease_clock lease_clock;
   struct proposals proposals;
@@ -80,7 +82,8 @@ struct raft_message raft_context_message(const struct raft_context *context, enu
 void raft_context_reply(const struct raft_context *context, void *token, const struct raft_message *message) {
   const struct member *to = message != NULL ? members_find_number(&context->members, message->to) : NULL;
   if (token == NULL) return;
-  context->transport->ops->reply(context->transport, to != NULL ? &to->at : NULL, token, message);
+  context->transport->ops->reply(context->transport, to != NULL ? raft_context_address(context, to) : NULL, token,
+                                 message);
 }
 
 void raft_context_refuse(struct raft_context *context, const char *format, ...) {
@@ -146,6 +149,7 @@ static void append_entries(struct raft_node *node, struct bytes entries) {
   if (out->append == RAFT_APPEND_NONE) return;
   buffer_clear(&node->batch);
   if (out->append == RAFT_APPEND_FOUNDING) membership_found(&node->membership, &own);
+  if (out->append == RAFT_APPEND_TAKE_BACK) membership_take_back_growth(&node->membership, &own);
   if (out->append == RAFT_APPEND_NOOP) membership_begin_term(&node->membership, &own);
   struct log_entry entry = {.index = out->append_index, .term = out->append_term, .command = buffer_view(&own)};
   for (uint32_t i = 0; i < out->append_skip + out->append_count; i++) {
@@ -238,6 +242,7 @@ static void step(struct raft_node *node, struct raft_event *event, struct bytes 
   for (uint32_t i = 0; i < out->messages_count; i++) {
     bool is_reply = raft_is_reply(&out->messages[i]);
     digests_fill(&node->digests, &out->messages[i]);
+    readiness_fill(&node->readiness, context, &out->messages[i]);
     outbox_send(&node->outbox, &out->messages[i], is_reply ? token : NULL);
     if (is_reply) token = NULL;
   }
@@ -289,6 +294,16 @@ static void check_space(struct raft_node *node) {
   bool full = raft_context_disk_is_full(&node->context);
   if (!full) node->space_wanted = NODE_SPACE_MIN;
   set_disk_full(node, full && storage->ops->space(storage) < node->space_wanted);
+}
+
+/* Tells the core whether to hand over the leadership because the disk hangs. */
+static void check_stalls(struct raft_node *node) {
+  struct raft_context *context = &node->context;
+  stalls_update(&node->readiness.stalls, context, node->proposals.queued_count > 0);
+  bool hangs = stalls_should_hand_over(&node->readiness.stalls, context);
+  if (hangs == context->core.disk_hangs || context->failed) return;
+  if (hangs) LOG_WARN("raft", "disk_hangs", LOG_STR("effect", "this node transfers its leadership, if it can"));
+  raft_context_step(context, (struct raft_event){.type = RAFT_EVENT_HANG, .disk_hangs = hangs});
 }
 
 /* Returns true if received entries must be dropped, because the disk has no space for them. Informs the core if the
@@ -357,7 +372,7 @@ static void receive_append(struct raft_node *node, const struct raft_message *me
 void raft_node_receive(struct raft_node *node, const struct raft_message *message, struct bytes entries, void *token,
                        uint64_t now_ms) {
   begin_event(node, now_ms);
-  if (node->context.failed) {
+  if (node->context.failed || !rivals_receive(&node->rivals, message, entries)) {
     raft_context_reply(&node->context, token, NULL);
   } else if (message->type == RAFT_HELLO || message->type == RAFT_IDENTITY) {
     membership_meet(&node->membership, message, token);
@@ -382,6 +397,10 @@ void raft_node_receive(struct raft_node *node, const struct raft_message *messag
 void raft_node_peer_down(struct raft_node *node, uint64_t peer, uint64_t now_ms) {
   if (node->context.failed) return;
   begin_event(node, now_ms);
+  if (peer == node->context.options.number) {
+    rivals_found_no_original(&node->rivals);
+    return;
+  }
   raft_context_step(&node->context, (struct raft_event){.type = RAFT_EVENT_PEER_DOWN, .peer = peer});
   snapshot_sender_link_down(&node->sender, peer);
 }
@@ -455,10 +474,13 @@ void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
   if (context->storage->ops->failed(context->storage)) raft_context_fail(context);
   finish_works(node);
   check_space(node);
-  if (now_ms >= node->core_deadline_ms) raft_context_step(context, (struct raft_event){.type = RAFT_EVENT_TIMEOUT});
+  check_stalls(node);
+  rivals_run(&node->rivals);
+  if (now_ms >= node->core_deadline_ms && rivals_allow_election(&node->rivals))
+    raft_context_step(context, (struct raft_event){.type = RAFT_EVENT_TIMEOUT});
   uint64_t leader_seen_ms = raft_leads(&context->core) ? now_ms : context->core.leader_contact_ms;
   if (context->core.leader != RAFT_NONE && leader_seen_ms > node->leader_seen_ms) node->leader_seen_ms = leader_seen_ms;
-  uint64_t taken_back = membership_run(&node->membership);
+  uint64_t taken_back = rivals_allow_messages(&node->rivals) ? membership_run(&node->membership) : 0;
   if (taken_back != 0) proposals_give_up(&node->proposals, taken_back);
   member_request_run(&node->member_request);
   lease_clock_run(&node->lease_clock);
@@ -490,12 +512,14 @@ uint64_t raft_node_deadline_ms(const struct raft_node *node) {
   if (context->has_work) return context->now_ms;
   if (!context->failed) {
     if (context->last_applied < context->core.commit_index) return context->now_ms;
-    deadline_ms = node->core_deadline_ms;
+    deadline_ms = rivals_allow_election(&node->rivals) ? node->core_deadline_ms : rivals_deadline_ms(&node->rivals);
+    uint64_t ready_ms = readiness_deadline_ms(context);
+    if (ready_ms < deadline_ms) deadline_ms = ready_ms;
     if (node->reads.retry_ms < deadline_ms) deadline_ms = node->reads.retry_ms;
     uint64_t sender_ms = snapshot_sender_deadline_ms(&node->sender);
     if (sender_ms < deadline_ms) deadline_ms = sender_ms;
     uint64_t hello_ms = membership_deadline_ms(&node->membership);
-    if (hello_ms < deadline_ms) deadline_ms = hello_ms;
+    if (hello_ms < deadline_ms && rivals_allow_messages(&node->rivals)) deadline_ms = hello_ms;
     uint64_t request_ms = member_request_deadline_ms(&node->member_request);
     if (request_ms < deadline_ms) deadline_ms = request_ms;
     uint64_t lease_ms = lease_clock_deadline_ms(&node->lease_clock);
@@ -544,7 +568,7 @@ static void node_leader_hint(struct consensus *base, struct leader_hint *out) {
   memset(out, 0, sizeof *out);
   if (leader == NULL || !context->core.members.is_founded || context->is_removed) return;
   memcpy(out->leader_id, leader->at.id, sizeof out->leader_id);
-  node_address_format(&leader->at, out->leader_addr);
+  node_address_format(raft_context_address(context, leader), out->leader_addr);
 }
 
 static void node_status(struct consensus *base, struct raft_status *out) {
@@ -667,6 +691,7 @@ struct raft_node *raft_node_create(const struct raft_node_options *options, stru
   node->leader_seen_ms = now_ms;
   list_init(&node->works_done);
   start_core(node, now_ms);
+  rivals_init(&node->rivals, context, &node->membership);
   return node;
 }
 
@@ -678,6 +703,7 @@ void raft_node_set_port(struct raft_node *node, uint16_t port) {
     if (strcmp(options->founders[i].id, options->self.id) == 0) node->founders[i].port = port;
   node->membership.changed = true; /* the address of a founder has changed */
   update_members(node);
+  rivals_init(&node->rivals, &node->context, &node->membership);
 }
 
 void raft_node_stop_work(struct raft_node *node) {
@@ -723,6 +749,17 @@ const char *raft_node_refused(const struct raft_node *node) {
 
 const struct members *raft_node_members(const struct raft_node *node) {
   return &node->membership.in_force;
+}
+
+const struct node_address *raft_node_address(const struct raft_node *node, const char *id) {
+  const struct member *member = members_find(&node->context.members, id);
+  return member != NULL ? raft_context_address(&node->context, member) : NULL;
+}
+
+bool raft_node_will_lead(const struct raft_node *node) {
+  const struct raft_context *context = &node->context;
+  bool is_alone = context->members.count == 1 && context->members.list[0].number == context->options.number;
+  return is_alone && !context->failed && !raft_leads(&context->core);
 }
 
 const struct raft *raft_node_core(const struct raft_node *node) {

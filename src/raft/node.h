@@ -72,7 +72,10 @@ struct raft_node_options {
   uint64_t new_cluster; /* a random number from which the cluster number is derived if this node founds a cluster */
   const struct node_address *founders; /* the founders of a new cluster, including this node; copied */
   uint8_t founders_count;              /* number of `founders`; 0: this node founds no cluster */
-  const char *fixed_leader;            /* the id of the fixed leader (not copied); "": the leader is elected */
+  /* How long a node that would lead alone first listens for a cluster that lists it (raft/rivals.h); 0: not at all. */
+  uint32_t listen_ms;
+  bool is_advertised; /* `self` is not the address on which the node listens, so another process may answer there */
+  const char *fixed_leader; /* the id of the fixed leader (not copied); "": the leader is elected */
   uint32_t heartbeat_ms;
   uint32_t election_min_ms;
   uint32_t election_max_ms;
@@ -142,10 +145,15 @@ size_t raft_node_reads_waiting(const struct raft_node *node);
 bool raft_node_failed(const struct raft_node *node);
 /* Returns an error message if the node must not use its data directory; otherwise NULL. */
 const char *raft_node_refused(const struct raft_node *node);
-/* Returns whether the node must not use its data directory because the directory is an older copy. */
+/* Returns whether the node has refused its data directory, and the count of its starts must be reset. This is the case
+ * for a copy, and for a lone node that has a rival (raft/rivals.h). */
 bool raft_node_is_outdated(const struct raft_node *node);
 /* Returns the configuration in force at this node, borrowed. Its cluster is 0 if there is no configuration yet. */
 const struct members *raft_node_members(const struct raft_node *node);
+/* Returns the current address of the member `id`, borrowed; NULL if there is no such member. */
+const struct node_address *raft_node_address(const struct raft_node *node, const char *id);
+/* Returns whether the node will lead alone unless it finds a rival. This lasts for a short time after its start. */
+bool raft_node_will_lead(const struct raft_node *node);
 const struct raft *raft_node_core(const struct raft_node *node);
 uint64_t raft_node_last_applied(const struct raft_node *node);
 uint64_t raft_node_snapshot_bytes(const struct raft_node *node); /* size of the newest snapshot; 0: none */

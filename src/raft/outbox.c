@@ -35,8 +35,7 @@ static void deliver(struct outbox *outbox, const struct raft_message *message, v
       return;
     }
   }
-  const struct node_address *address = &context->addresses[to - context->members.list];
-  transport->ops->send(transport, address, message, buffer_view(&outbox->entries));
+  transport->ops->send(transport, raft_context_address(context, to), message, buffer_view(&outbox->entries));
 }
 
 void outbox_send(struct outbox *outbox, const struct raft_message *message, void *token) {

@@ -182,7 +182,8 @@ static void ask_leader(struct reads *reads) {
     if (raft_wait_of(link)->request_id == 0) raft_wait_of(link)->request_id = reads->request_id;
   list_move_all(&reads->unsent, &reads->sent);
   if (reads->retry_ms == UINT64_MAX) reads->retry_ms = context->now_ms + context->options.election_min_ms / 2;
-  context->transport->ops->send(context->transport, &leader->at, &message, bytes_make(NULL, 0));
+  context->transport->ops->send(context->transport, raft_context_address(context, leader), &message,
+                                bytes_make(NULL, 0));
 }
 
 /* A reply is valid for all reads that arrived before the matching request was sent, even if this node has sent more

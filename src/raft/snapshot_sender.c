@@ -145,7 +145,7 @@ static void send_piece(struct raft_context *context, struct transfer *transfer) 
   if (transfer->retry_ms == UINT64_MAX) transfer->retry_ms = context->now_ms + context->options.election_max_ms;
   context->metrics.snapshot_sent_bytes += transfer->piece_bytes;
   const struct member *to = members_find_number(&context->members, transfer->to);
-  context->transport->ops->send(context->transport, &to->at, &message,
+  context->transport->ops->send(context->transport, raft_context_address(context, to), &message,
                                 bytes_make(transfer->piece, transfer->piece_bytes));
 }
 

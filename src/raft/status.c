@@ -2,12 +2,28 @@
 
 #include <string.h>
 
+enum {
+  BLOCKED_LEVEL = 4, /* the first command level at which all members can decode raft_append.is_blocked */
+  /* After this many election timeouts, a silent leader counts as lost. This matters for nodes that start no election. */
+  SILENT_TIMEOUTS = 2
+};
+
 static const struct raft_unready storage_failed = {
     "storage_failed", "the storage of the node has failed",
     "see the server log; repair the disk and restart the node, or replace it with a new member"};
 static const struct raft_unready disk_full = {
     "disk_full", "the disk of the node is full",
     "free some space; the node then accepts writes again, and reads still work"};
+static const struct raft_unready disk_hangs = {"disk_hangs", "the disk of the node completes no writes",
+                                               "check the disk; the node continues when the disk does"};
+static const struct raft_unready no_quorum = {"no_quorum", "the leader cannot reach a majority of the voters",
+                                              "start the other members, and check that they can reach each other"};
+static const struct raft_unready voters_full = {"disk_full", "too many voters have a full disk",
+                                                "free some space on the other members; reads still work"};
+static const struct raft_unready voters_hang = {"writes_blocked", "too few voters store the entries of the leader",
+                                                "check the disks of the other members, and the links to them"};
+static const struct raft_unready leader_blocked = {"writes_blocked", "the leader cannot complete writes",
+                                                   "/readyz of the leader names the cause"};
 static const struct raft_unready no_leader = {
     "no_leader", "no leader is known",
     "if this persists, check that a majority of the members is running, and that they can reach each other"};
@@ -31,6 +47,7 @@ void readiness_receive(struct readiness *readiness, const struct raft_context *c
   if (message->type != RAFT_APPEND || !follows || message->term != core->hard_state.term) return;
   uint64_t commit_index = message->as.append.commit_index;
   readiness->leader_term = message->term;
+  readiness->is_blocked = message->as.append.is_blocked;
   if (commit_index > readiness->leader_commit) readiness->leader_commit = commit_index;
 }
 
@@ -38,6 +55,29 @@ static uint64_t missing_entries(const struct readiness *readiness, const struct 
   uint64_t commit = context->core.commit_index;
   if (commit < readiness->leader_commit) commit = readiness->leader_commit;
   return commit > context->last_applied ? commit - context->last_applied : 0;
+}
+
+/* Returns why this leader cannot complete writes; NULL if it can. */
+static const struct raft_unready *why_blocked(const struct readiness *readiness, const struct raft_context *context) {
+  if (!raft_has_contact(&context->core)) return &no_quorum;
+  if (!raft_has_space(&context->core)) return &voters_full;
+  return stalls_block_writes(&readiness->stalls, context) ? &voters_hang : NULL;
+}
+
+void readiness_fill(const struct readiness *readiness, const struct raft_context *context,
+                    struct raft_message *message) {
+  if (message->type == RAFT_APPEND)
+    message->as.append.is_blocked = readiness->is_blocked && context->level >= BLOCKED_LEVEL;
+}
+
+static uint64_t leader_lost_ms(const struct raft_context *context) {
+  const struct raft *core = &context->core;
+  if (core->role != RAFT_FOLLOWER || core->leader == RAFT_NONE) return UINT64_MAX;
+  return core->leader_contact_ms + (uint64_t)SILENT_TIMEOUTS * context->options.election_max_ms;
+}
+
+uint64_t readiness_deadline_ms(const struct raft_context *context) {
+  return leader_lost_ms(context) > context->now_ms ? leader_lost_ms(context) : UINT64_MAX;
 }
 
 void readiness_update(struct readiness *readiness, const struct raft_context *context) {
@@ -48,20 +88,25 @@ void readiness_update(struct readiness *readiness, const struct raft_context *co
                                                 : readiness->leader_term == core->hard_state.term;
   if (lag == 0 && knows_commit) readiness->caught_up = true;
   if (lag > NODE_READY_LAG_MAX) readiness->caught_up = false;
+  if (core->leader == RAFT_NONE) readiness->is_blocked = false;
+  if (raft_leads(core)) readiness->is_blocked = why_blocked(readiness, context) != NULL;
 }
 
 static const struct raft_unready *why_unready(const struct readiness *readiness, const struct raft_context *context) {
   const struct raft *core = &context->core;
   if (context->failed) return &storage_failed;
   if (core->disk_full) return &disk_full;
+  if (stalls_disk_hangs(&readiness->stalls, context)) return &disk_hangs;
   int position = raft_position_of(&core->members, core->config.self);
   if (!core->members.is_founded) return &founding;
   if (context->is_removed) return &removed;
-  if (core->leader == RAFT_NONE) return &no_leader;
+  if (core->leader == RAFT_NONE || context->now_ms >= leader_lost_ms(context)) return &no_leader;
   if (core->role == RAFT_LEADER && core->commit_index < core->term_first_index) return &not_committed;
   /* A new member is missing from its own configuration until it has received the entry that adds it. */
   if (position < 0 || core->members.list[position].role == MEMBER_LEARNER) return &learner;
-  return readiness->caught_up ? NULL : &catching_up;
+  if (!readiness->caught_up) return &catching_up;
+  if (core->role == RAFT_LEADER) return why_blocked(readiness, context);
+  return readiness->is_blocked ? &leader_blocked : NULL;
 }
 
 static void fill_leader(const struct raft_context *context, struct raft_status *out) {

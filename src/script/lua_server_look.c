@@ -8,6 +8,9 @@
  *   node:members() -> {cluster =, members = {{id =, address =, role =, number =}, ...}}
  *                                       the configuration in force at this node; nil if the node has no cluster yet.
  *                                       `role` is "voter", "learner" or "reader"; `number` identifies the disk
+ *   node:standing() -> {number =, will_lead =}
+ *                                       `number` identifies this node's disk. `will_lead` is true while the node is
+ *                                       about to lead alone
  *   node:clients([prefix [, limit]]) -> {{client_id =, last_seq =, last_index =, reply =, deleted =}, ...}, more
  *                                       the clients in the deduplication table whose id begins with `prefix`, sorted by
  *                                       id. Returns at most `limit` clients (default and maximum: CLIENTS_MAX). `reply`
@@ -66,6 +69,14 @@ static int look_at_members(lua_State *L) {
   return 1;
 }
 
+static int look_at_standing(lua_State *L) {
+  const struct server *server = lua_server_check(L, 1);
+  lua_createtable(L, 0, 2);
+  lua_set_hex(L, "number", server_number(server));
+  lua_set_boolean(L, "will_lead", server_will_lead(server));
+  return 1;
+}
+
 /* ---- clients: copied while the state machine is locked, pushed to Lua after it is unlocked ---- */
 
 static void copy_client(void *context, const struct kvsm_client *client) {
@@ -113,7 +124,10 @@ static int look_at_clients(lua_State *L) {
 }
 
 void lua_server_add_looks(lua_State *L) {
-  static const luaL_Reg methods[] = {
-      {"raft", look_at_raft}, {"members", look_at_members}, {"clients", look_at_clients}, {NULL, NULL}};
+  static const luaL_Reg methods[] = {{"raft", look_at_raft},
+                                     {"members", look_at_members},
+                                     {"standing", look_at_standing},
+                                     {"clients", look_at_clients},
+                                     {NULL, NULL}};
   luaL_setfuncs(L, methods, 0);
 }

@@ -37,7 +37,11 @@ enum {
   SNAPSHOT_LOG_BYTES = 1 << 26,            /* log size that triggers a snapshot, whatever the number of entries */
   LOG_TAIL_DIVISOR = 10,                   /* log kept after a snapshot = snapshot threshold / this divisor */
   CATCH_UP_BYTES = 2 * SNAPSHOT_LOG_BYTES, /* bytes of log that a leader keeps for members that catch up */
-  LINK_TIMEOUT_ELECTIONS = 5               /* the timeout of a message to another member, in election timeouts */
+  /* How long a lone node listens for a cluster: the longest delay before a member reconnects, plus a margin, plus the
+   * time between the member's messages. */
+  LISTEN_MS_MIN = 450,
+  LISTEN_MS_MAX = 900,
+  LINK_TIMEOUT_ELECTIONS = 5 /* the timeout of a message to another member, in election timeouts */
 };
 
 /* A lookup of another member's host name. The node warns if the result is a loopback address. */
@@ -253,6 +257,14 @@ static uint64_t clock_us(void *context) {
   return io_clock_us();
 }
 
+/* No cluster can list a port that the system picks, so such a node need not listen for one. */
+static uint32_t listen_ms(const struct config *config) {
+  uint32_t gap_ms =
+      config->election_min_ms / 2 > config->heartbeat_ms ? config->election_min_ms / 2 : config->heartbeat_ms;
+  if (config->self.port == 0) return 0;
+  return gap_ms < LISTEN_MS_MAX - LISTEN_MS_MIN ? LISTEN_MS_MIN + gap_ms : LISTEN_MS_MAX;
+}
+
 static void create_raft(struct server *server) {
   const struct config *config = &server->config;
   const struct datadir_identity identity = storage_identity(server->storage);
@@ -281,6 +293,9 @@ static void create_raft(struct server *server) {
                                       .new_cluster = datadir_random(),
                                       .founders = config->peers,
                                       .founders_count = config->joins ? 0 : config->peers_count,
+                                      .listen_ms = listen_ms(config),
+                                      .is_advertised = strcmp(config->self.host, config->listen_host) != 0 ||
+                                                       config->self.port != config->listen_port,
                                       .fixed_leader = config->fixed_leader,
                                       .heartbeat_ms = config->heartbeat_ms,
                                       .election_min_ms = config->election_min_ms,
@@ -381,7 +396,9 @@ static bool forward(void *context, const char *to, const struct http_message *re
   struct bytes forwarded;
   if (member == NULL || member->number == core->config.self) return false;
   if (http_header_find(request, FORWARDED_HEADER, &forwarded)) return false;
-  forwarder_send(server->forwarder, &member->at, request, exchange);
+  const struct node_address *address = raft_node_address(server->raft, member->at.id);
+  if (address == NULL) return false;
+  forwarder_send(server->forwarder, address, request, exchange);
   return true;
 }
 
@@ -551,6 +568,14 @@ enum status server_transfer(struct server *server, const char *id) {
 
 const struct members *server_members(const struct server *server) {
   return raft_node_members(server->raft);
+}
+
+uint64_t server_number(const struct server *server) {
+  return storage_identity(server->storage).number;
+}
+
+bool server_will_lead(const struct server *server) {
+  return raft_node_will_lead(server->raft);
 }
 
 enum status server_read_log(struct server *server, uint64_t from, uint64_t to, uint64_t bytes_max, log_visit *visit,

@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 
 #include "base/check.h"
 
@@ -13,6 +14,17 @@ const char *member_role_name(enum member_role role) {
 }
 
 /* ---- ids and addresses ---- */
+
+bool node_address_equal(const struct node_address *a, const struct node_address *b) {
+  return a->port == b->port && strcmp(a->host, b->host) == 0;
+}
+
+bool node_address_is_wildcard(const struct node_address *address) {
+  static const char mapped[] = "::ffff:"; /* an IPv4 address in the form of IPv6 */
+  const char *host = address->host;
+  if (strncasecmp(host, mapped, sizeof mapped - 1) == 0) host += sizeof mapped - 1;
+  return host[0] != '\0' && host[strspn(host, "0.:")] == '\0';
+}
 
 bool node_id_valid(struct bytes id) {
   static const char alphabet[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-";

@@ -11,6 +11,9 @@
 
 enum { HOST_BYTES_MAX = 255, ADDRESS_CHARS_MAX = HOST_BYTES_MAX + 9 /* size of "[HOST]:PORT" with its NUL */ };
 
+/* The log of a cluster that was made by a restore begins at this index or later (server/restore.h). */
+#define RESTORED_INDEX_MIN UINT64_C(1000000000000)
+
 /* The id of a node, and the address at which other nodes reach it. */
 struct node_address {
   char id[NODE_ID_BYTES_MAX + 1];
@@ -52,6 +55,10 @@ uint64_t members_level(const struct members *members);
 void node_address_format(const struct node_address *address, char out[ADDRESS_CHARS_MAX]);
 /* Parses HOST:PORT. Does not change out->id. Returns false if the text has another form. */
 bool node_address_parse(struct bytes text, struct node_address *out);
+/* Returns whether the hosts and the ports are the same. Does not compare the ids. */
+bool node_address_equal(const struct node_address *a, const struct node_address *b);
+/* Returns whether the host stands for all interfaces, like 0.0.0.0. Other machines cannot connect to such a host. */
+bool node_address_is_wildcard(const struct node_address *address);
 /* Returns whether `id` has 1 to NODE_ID_BYTES_MAX characters of a-z A-Z 0-9 . _ - */
 bool node_id_valid(struct bytes id);
 

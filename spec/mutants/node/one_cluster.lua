@@ -1,4 +1,73 @@
 --- Bugs that let two clusters serve in place of one. ../list.lua describes the fields.
 
+local RIVALS <const> = "src/raft/rivals.c"
+local MEMBERSHIP <const> = "src/raft/membership.c"
+local SPEC <const> = "spec/raft/node/rivals_spec.lua"
+
 return {
+  {
+    name = "founder-does-not-listen", seen = "this project",
+    bug = "a wiped first node founds a second cluster at once",
+    spec = SPEC, expect = { "comes back as a wiped member if a cluster lists it" },
+    edits = { { RIVALS, "(founds_alone || (is_alone(context) && is_doubtful))",
+      "!founds_alone && is_alone(context) && is_doubtful" } },
+  },
+  {
+    name = "claim-is-forgotten", seen = "this project",
+    bug = "a wiped first node founds a cluster although a cluster without a leader lists it",
+    spec = SPEC, expect = { "founds no cluster if the cluster that lists it has no leader" },
+    edits = { { RIVALS, "    membership_forbid_founding(rivals->membership);\n", "" } },
+  },
+  {
+    name = "late-claim-ignored", seen = "this project",
+    bug = "a second cluster keeps serving when the first one is back",
+    spec = SPEC, expect = { "stops if it hears later of a cluster" },
+    edits = { { RIVALS, "    if (stops)\n", "    if (stops && false)\n" } },
+  },
+  {
+    name = "listening-is-not-extended", seen = "this project",
+    bug = "a wiped first node founds a cluster before a leader of the previous version has replaced its disk",
+    spec = SPEC, expect = { "waits for the leader of a version that sends no claims" },
+    edits = { { RIVALS, "until_ms < rivals->listen_limit_ms ? until_ms : rivals->listen_limit_ms",
+      "until_ms > 0 ? rivals->listen_until_ms : 0" } },
+  },
+  {
+    name = "lone-node-ignores-peers", seen = "this project",
+    bug = "nodes that were restored one by one serve as separate clusters, although --peers names them all",
+    spec = SPEC, expect = { "stops before it serves if one of them belongs to another cluster" },
+    edits = { { RIVALS, "  if (rivals->listen_until_ms != 0 || lasts)", "  if (lasts)" } },
+  },
+  {
+    name = "copy-displaces-original", seen = "this project",
+    bug = "a copy of a running member's directory takes the member's place",
+    spec = SPEC, expect = { "is refused as a copy if the original answers there" },
+    edits = { { RIVALS, "(options->is_advertised || !node_address_equal(&listed->at, &options->self))",
+      "options->is_advertised" } },
+  },
+  {
+    name = "reset-start-not-recorded", seen = "this project",
+    bug = "a lone node whose starts were reset looks like an older copy to its future members",
+    spec = SPEC, expect = { "records its start even if its count of starts was reset" },
+    edits = { { MEMBERSHIP, "context->members.count == 1 && member->start != own.start", "false" } },
+  },
+  {
+    name = "wildcard-given-to-new-member", seen = "this project",
+    bug = "a new member gets 0.0.0.0 as the address of the first node",
+    spec = SPEC, expect = { "of the only member prevents that a node is added" },
+    edits = { { "src/raft/member_request.c", "member == NULL && has_wildcard(next)", "false && has_wildcard(next)" } },
+  },
+  {
+    name = "wildcard-replaces-host", seen = "this project",
+    bug = "a member that restarts on all interfaces is listed as 0.0.0.0",
+    spec = SPEC, expect = { "of a restarted follower does not replace its listed host" },
+    edits = { { MEMBERSHIP, "  replace_wildcard(membership, &seen->at);\n", "" } },
+  },
+  {
+    name = "port-taken-on-other-address", seen = "this project",
+    bug = "two nodes listen on one name and port, each on another address of the name",
+    spec = "spec/integration/one_cluster_spec.lua",
+    expect = { "does not listen on a name if its port is taken on one address of the name" },
+    edits = { { "src/io/tcp.c", "port == 0 || !is_taken(&addresses->list[i])",
+      "true || !is_taken(&addresses->list[i])" } },
+  },
 }

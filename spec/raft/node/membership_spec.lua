@@ -20,15 +20,6 @@ end
 
 local function founded(node) return node:status().core.founded end
 
--- Runs the nodes until `check` returns true, for up to 10 seconds.
-local function wait(n, check)
-  for _ = 1, 200 do
-    if check() then return end
-    n:run(50)
-  end
-  error("the condition is still false after 10 s", 2)
-end
-
 describe("nodes with empty disks", function()
   it("create one cluster in which all of them are voters", function()
     local n <close> = nodes.new(3)
@@ -102,7 +93,7 @@ describe("a cluster", function()
     n:wipe(3)
     n:run(500)
     assert.same({ 1, 2, 3 }, disks(n[1]))
-    wait(n, function()
+    n:wait(function()
       local member <const> = n[1]:members().n3
       return member.disk == 103 and member.role == "voter"
     end)
@@ -140,7 +131,7 @@ describe("a cluster", function()
   it("replaces the disks of all members, one after the other", function()
     for number = 1, 3 do
       n:wipe(number)
-      wait(n, function()
+      n:wait(function()
         local leader <const> = n:leader()
         local member <const> = leader and leader ~= number and n[leader]:members()["n" .. number]
         return member and member.disk == 100 + number and member.role == "voter"
@@ -196,7 +187,7 @@ describe("a cluster", function()
     -- Node 2 gets neither the new address nor vote requests from node 3, so only node 2 can become leader.
     local function only_2_leads(message)
       local kind <const> = message.type
-      return message.from == 3 and (kind == "hello" or kind == "identity" or kind == "vote") and message.node ~= 1
+      return message.from == 3 and (kind == "hello" or kind == "identity" or kind == "vote") and message.node == 2
     end
     n:run(500, only_2_leads)
     n.down[1] = true
@@ -352,7 +343,7 @@ describe("a leader that cannot commit a change because a voter is lost", functio
   -- Runs the nodes, but drops all messages to `lost` once the leader has written the change. Then node `lost` gets an
   -- empty disk.
   local function lose_during_change(n, lost, is_changed)
-    wait(n, function()
+    n:wait(function()
       n:run(50, function(message) return is_changed() and message.node == lost end)
       return is_changed()
     end)
@@ -364,7 +355,7 @@ describe("a leader that cannot commit a change because a voter is lost", functio
     n:elect(1)
     n[1]:change("add", 2, "voter")
     lose_during_change(n, 2, function() return roles(n[1])[2] == "voter" end)
-    wait(n, function() return disks(n[1])[2] == 102 and roles(n[1])[2] == "voter" end)
+    n:wait(function() return disks(n[1])[2] == 102 and roles(n[1])[2] == "voter" end)
     n[1]:propose(PUT)
     n:run(100)
     assert.equal("v", n[2]:get("k"))
@@ -375,7 +366,7 @@ describe("a leader that cannot commit a change because a voter is lost", functio
     n:elect(1)
     local remove <const> = n[1]:change("remove", 3)
     lose_during_change(n, 2, function() return roles(n[1])[3] == nil end)
-    wait(n, function() return disks(n[1])[2] == 102 and roles(n[1])[2] == "voter" end)
+    n:wait(function() return disks(n[1])[2] == 102 and roles(n[1])[2] == "voter" end)
     assert.equal("timeout", (n[1]:outcome(remove)))
     assert.same({ "voter", "voter", "voter" }, roles(n[1]))
   end)
@@ -386,7 +377,7 @@ describe("a leader that cannot commit a change because a voter is lost", functio
       n:elect(1)
       n[1]:change("remove", 3, "", nil, seq)
       lose_during_change(n, 2, function() return roles(n[1])[3] == nil end)
-      wait(n, function() return disks(n[1])[2] == 102 and roles(n[1])[2] == "voter" end)
+      n:wait(function() return disks(n[1])[2] == 102 and roles(n[1])[2] == "voter" end)
       local again <const> = n[1]:change("remove", 3, "", nil, seq)
       n:run(500)
       assert.equal("ok", (n[1]:outcome(again)))

@@ -6,6 +6,7 @@
 --   n:elect(1)                 -- makes node 1 the leader
 --   n[1]:propose(command); n:settle()
 --   n.down[3] = true           -- node 3 is stopped, and messages to it are lost
+--   n.hung[3] = true           -- the disk of node 3 completes no sync
 --   n:restart(2)               -- node 2 loses power and starts again with its durable state
 --   n:wipe(2)                  -- node 2 starts again with an empty disk
 --   n:run(2000)                -- lets time pass for all nodes
@@ -34,7 +35,7 @@ end
 function M.new(count, options, own)
   local self = setmetatable({
     count = count, options = options or {}, own = own or {}, starts = 0, clock = {}, disks = {}, storage = {},
-    down = {}, address = {},
+    down = {}, hung = {}, address = {},
   }, Nodes)
   for number = 1, count do
     self.clock[number] = 0
@@ -56,9 +57,9 @@ end
 --- Completes a node's disk writes, ends its turn, and returns the messages that the node sent.
 function Nodes:turn(number)
   local node = self[number]
-  repeat until not node:synced()
+  repeat until self.hung[number] or not node:synced()
   node:turn(self.clock[number])
-  repeat until not node:synced()
+  repeat until self.hung[number] or not node:synced()
   node:turn(self.clock[number])
   return node:sent()
 end
@@ -75,11 +76,13 @@ function Nodes:node_at(address)
   end
 end
 
---- Delivers messages to the nodes that are up.
+--- Delivers messages to the nodes that are up. A node that looks for its original at an unused address learns that
+-- nothing listens there.
 function Nodes:deliver(messages)
   for _, message in ipairs(messages) do
     local from, to = self:node_of(message.from), self:node_of(message.to)
     if message.node then to = self:node_at(message.node) end
+    if not to and message.from and message.from == message.to then self[from]:peer_down(message.to) end
     if message.type ~= "nothing" and to and not self.down[to] and not self.down[from] then self[to]:receive(message) end
   end
 end
@@ -116,6 +119,15 @@ function Nodes:run(ms, drops)
     for number = 1, self.count do self:advance(number, 50) end
     self:settle(drops)
   end
+end
+
+--- Runs the nodes until `check` returns true, for up to 10 seconds. `drops` is the same as for `settle`.
+function Nodes:wait(check, drops)
+  for _ = 1, 200 do
+    if check() then return end
+    self:run(50, drops)
+  end
+  error("the condition is still false after 10 s", 2)
 end
 
 --- Returns the number of the leader; nil if there is none.

@@ -205,6 +205,16 @@ describe("the binary format of Raft messages", function()
     for _ = 1, 1000 do refuses("binary", "append", random.bytes(random.int(0, 200))) end
   end))
 
+  it("keeps `blocked` in the byte of `differs`, so that older versions can decode a message without it", function()
+    for flags = 0, 3 do
+      local message <const> = { type = "append", from = 1, to = 2, term = 1, differs = flags & 1 > 0, blocked = flags > 1 }
+      local body <const> = raftrpc.encode("binary", cluster, message)
+      assert.same({ 87, flags }, { #body, body:byte(-5) })
+      local decoded <const> = raftrpc.decode("binary", cluster, "append", body)
+      assert.same({ message.differs, message.blocked }, { decoded.differs, decoded.blocked or false })
+    end
+  end)
+
   it("contains a snapshot piece unchanged", function()
     local body = raftrpc.encode("binary", cluster, rpc.messages.install, rpc.piece)
     assert.equal(("<s4"):pack(rpc.piece), body:sub(-#rpc.piece - 4))

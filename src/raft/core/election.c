@@ -92,7 +92,26 @@ static void campaign(struct raft *raft, struct raft_output *out, bool transfer) 
   ask_for_votes(raft, out, raft->hard_state.term, false, transfer);
 }
 
+/* Returns whether this node was the only voter, and may lead alone again although its log has added a second voter.
+ * Without this rule, a cluster would stop for good if the second voter is lost before it stores this change, and the
+ * leader restarts.
+ *
+ * The rule is safe as long as this node belongs to every majority. For that to end, a leader must change the voters
+ * again. Before it does so, it commits an entry, which needs this node's disk: a later leader commits the first entry
+ * of its term, and the same leader commits a confirmation (raft_must_confirm_growth). This log has neither entry. */
+static bool can_take_back_growth(const struct raft *raft) {
+  const struct raft_members *members = &raft->members;
+  return members->grown_from == raft->config.self && members->index > raft->commit_index &&
+         raft_term_of(raft, members->index) == raft->last_term;
+}
+
 void raft_election_timeout(struct raft *raft, struct raft_output *out) {
+  if (raft->role == RAFT_PRE_CANDIDATE && can_take_back_growth(raft)) { /* the second voter has not replied */
+    raft_set_hard_state(raft, out, raft->hard_state.term + 1, raft->config.self);
+    raft_become_leader(raft, out);
+    out->append = RAFT_APPEND_TAKE_BACK;
+    return;
+  }
   if (raft->config.has_fixed_leader && !raft_is_founding(raft)) {
     raft_set_hard_state(raft, out, raft->hard_state.term + 1, raft->config.self);
     raft_become_leader(raft, out);

@@ -142,6 +142,7 @@ void raft_become_leader(struct raft *raft, struct raft_output *out) {
   raft->role = RAFT_LEADER;
   raft->leader = raft->config.self;
   raft->round = 0;
+  raft->voters_index = 0;
   raft->confirmed_round = 0;
   raft->transfer_to = RAFT_NONE;
   raft->heartbeat_deadline_ms = raft->now_ms + raft->config.heartbeat_ms;
@@ -220,6 +221,27 @@ bool raft_must_take_back(const struct raft *raft) {
          !majority_may_be_running(raft, &raft->members) && majority_may_be_running(raft, &raft->settled);
 }
 
+static uint32_t voters_count(const struct raft_members *members) {
+  uint32_t count = 0;
+  for (uint8_t i = 0; i < members->count; i++)
+    count += members->list[i].role == MEMBER_VOTER;
+  return count;
+}
+
+static bool is_voter(const struct raft *raft) {
+  int position = raft_position_of(&raft->members, raft->config.self);
+  return position >= 0 && raft->members.list[position].role == MEMBER_VOTER;
+}
+
+bool raft_may_drop_other_voter(const struct raft *raft) {
+  return raft_leads(raft) && raft->commit_index >= raft->term_first_index && raft->voters_index <= raft->commit_index &&
+         is_voter(raft) && voters_count(&raft->members) == 2;
+}
+
+bool raft_must_confirm_growth(const struct raft *raft) {
+  return raft->members.grown_from != RAFT_NONE && raft->members.index >= raft->term_first_index;
+}
+
 /* Appends a change of the configuration, if it is allowed. The leader makes one change at a time. It makes the first
  * change only after it has committed an entry of its own term. Otherwise two leaders could commit entries with
  * majorities that have no common member.
@@ -228,12 +250,18 @@ bool raft_must_take_back(const struct raft *raft) {
  * voters. If this were not allowed, a cluster that grows from one voter to two would stop working if the new voter lost
  * its disk before storing the change. Taking a change back is safe because any two configurations that can be in force
  * still differ by at most one voter. Only a leader that has committed an entry of its own term knows which
- * configuration was committed last. */
+ * configuration was committed last.
+ *
+ * An entry that changes no voter, for example an address, is no danger for the next change. With two voters, such an
+ * entry cannot be committed once the other voter has lost its disk. So the leader may replace that disk nevertheless. */
 void raft_change(struct raft *raft, const struct raft_members *members, struct raft_output *out) {
   if (!raft_leads(raft) || raft->transfer_to != RAFT_NONE || raft->commit_index < raft->term_first_index) return;
   bool is_settled = raft->members.index <= raft->commit_index;
   if (is_settled && !change_is_allowed(raft, members)) return;
-  if (!is_settled && !(can_take_back(raft) && have_same_voters(members, &raft->settled))) return;
+  if (is_settled && raft_must_confirm_growth(raft) && !have_same_voters(members, &raft->members)) return;
+  bool takes_back = can_take_back(raft) && have_same_voters(members, &raft->settled);
+  bool drops = raft_may_drop_other_voter(raft) && voters_count(members) == 1 && change_is_allowed(raft, members);
+  if (!is_settled && !takes_back && !drops) return;
   out->accepted = true;
   append(raft, RAFT_APPEND_PROPOSED, 1, out);
 }
@@ -253,6 +281,7 @@ void raft_set_members(struct raft *raft, const struct raft_members *members, str
   }
   bool same = known == members->count && known == raft->members.count;
   if (raft->members.index <= raft->commit_index) raft->settled = raft->members;
+  if (!have_same_voters(&raft->members, members)) raft->voters_index = members->index;
   memcpy(raft->peers, peers, members->count * sizeof peers[0]);
   raft->members = *members;
   raft->votes = votes;
@@ -268,11 +297,9 @@ void raft_set_members(struct raft *raft, const struct raft_members *members, str
 
 /* Transfers the leadership if this node should not lead, for one of these reasons:
  * - It is not a voter.
- * - Its disk is full, and a majority of the voters has free space. */
+ * - Its disk is full or hangs, and a majority of the voters has free space. */
 static void give_up_leadership(struct raft *raft, struct raft_output *out) {
-  int own_position = raft_position_of(&raft->members, raft->config.self);
-  bool is_voter = own_position >= 0 && raft->members.list[own_position].role == MEMBER_VOTER;
-  if (is_voter && !raft->disk_full) return;
+  if (is_voter(raft) && !raft->disk_full && !raft->disk_hangs) return;
   uint64_t with_space = 0;
   int best = -1;
   for (uint8_t i = 0; i < raft->members.count; i++) {
@@ -282,7 +309,7 @@ static void give_up_leadership(struct raft *raft, struct raft_output *out) {
     with_space |= bit(i);
     if (best < 0 || peer->match_index > raft->peers[best].match_index) best = i;
   }
-  if (best >= 0 && (!is_voter || raft_can_decide(raft, with_space)))
+  if (best >= 0 && (!is_voter(raft) || raft_can_decide(raft, with_space)))
     raft_transfer(raft, raft->members.list[best].number, out);
 }
 

@@ -36,6 +36,7 @@ struct raft_append {
   /* Only for outgoing messages without entries: the message must arrive after the entries that were sent before it. */
   bool after_entries;
   bool differs;          /* the receiver's state differs from the majority's state (raft/digests.h) */
+  bool is_blocked;       /* the leader cannot complete writes (raft/status.h) */
   const uint64_t *terms; /* incoming: the terms of the entries; borrowed */
 };
 
@@ -105,10 +106,12 @@ struct raft_identity {
 struct raft_message {
   enum raft_message_type type;
   uint64_t from;
-  uint64_t to;         /* disk number of the receiver; RAFT_NONE in a RAFT_HELLO */
-  uint64_t cluster;    /* the cluster that the sender belongs to or is founding; 0: none */
-  uint64_t start;      /* number of the sender's current start (types/members.h) */
-  uint64_t term;       /* the term of the sender; in a pre-vote: the term of the election */
+  uint64_t to;      /* disk number of the receiver; a RAFT_HELLO has one only for raft/rivals.h */
+  uint64_t cluster; /* the cluster that the sender belongs to or is founding; 0: none */
+  uint64_t start;   /* number of the sender's current start (types/members.h) */
+  /* The term of the sender. In a pre-vote: the term of the election. In a claim (raft/rivals.h): 0, unless the sender
+   * is a leader with a majority. */
+  uint64_t term;
   uint64_t after_sync; /* outgoing: number of the sync that must complete before the message is sent; 0: none */
   union {
     struct raft_append append;

@@ -275,6 +275,9 @@ static void dispatch(struct raft *raft, const struct raft_event *event, struct r
   case RAFT_EVENT_SNAPSHOT:
     raft_snapshot(raft, event->index, event->term, out);
     break;
+  case RAFT_EVENT_HANG:
+    raft->disk_hangs = event->disk_hangs;
+    break;
   case RAFT_EVENT_DISK:
     raft->disk_full = event->disk_full;
     break;

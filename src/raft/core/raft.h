@@ -71,6 +71,9 @@ struct raft_members {
   uint64_t index;
   uint64_t founders;     /* if is_founded is false: a hash of the ids of all founders; 0: there are none */
   uint64_t fixed_leader; /* disk number of the fixed leader; RAFT_NONE: unknown, or no fixed leader (raft_config) */
+  /* If this configuration has two voters, and the previous one had one: that voter. Otherwise, and if the entry is known
+   * to be committed at the start: RAFT_NONE. See can_take_back_growth in election.c. */
+  uint64_t grown_from;
   uint8_t count;
   struct raft_member list[MEMBERS_MAX];
 };
@@ -132,6 +135,7 @@ enum raft_event_type {
   RAFT_EVENT_TRANSFER,  /* transfer the leadership to `peer` (3.10) */
   RAFT_EVENT_LEARN,     /* a read reply has shown that the leader of `term` has committed `index` */
   RAFT_EVENT_SNAPSHOT,  /* a snapshot up to the entry (`index`, `term`) is durable on this node */
+  RAFT_EVENT_HANG,      /* this leader's disk hangs, or no longer does; see `disk_hangs` */
   RAFT_EVENT_DISK       /* the disk has become full, or has space for entries again; see `disk_full` */
 };
 
@@ -147,6 +151,7 @@ struct raft_event {
   uint64_t index;
   uint64_t term;
   bool disk_full;
+  bool disk_hangs;
 };
 
 /* ---- outputs ---- */
@@ -154,8 +159,9 @@ struct raft_event {
 enum raft_append_source {
   RAFT_APPEND_NONE,
   RAFT_APPEND_NOOP,
-  RAFT_APPEND_FOUNDING, /* the first entry of a log: a new cluster, with the founders as its voters */
-  RAFT_APPEND_PROPOSED, /* the entries of PROPOSE or CHANGE */
+  RAFT_APPEND_FOUNDING,  /* the first entry of a log: a new cluster, with the founders as its voters */
+  RAFT_APPEND_TAKE_BACK, /* the first entry of a term: the configuration in which members.grown_from votes alone */
+  RAFT_APPEND_PROPOSED,  /* the entries of PROPOSE or CHANGE */
   RAFT_APPEND_RECEIVED
 };
 
@@ -255,11 +261,13 @@ struct raft {
   uint64_t votes; /* candidate, pre-candidate: the members that granted their vote, one bit per index in members.list */
 
   uint64_t term_first_index; /* leader: index of the no-op entry of its term */
+  uint64_t voters_index;     /* leader: index of its last entry that has changed the voters; 0: none */
   uint64_t round;            /* leader: newest read round */
   uint64_t confirmed_round;
   uint64_t transfer_to; /* the target of the leadership transfer; RAFT_NONE: no transfer */
   bool transfer_sent;
-  bool disk_full; /* this node has no space for entries */
+  bool disk_full;  /* this node has no space for entries */
+  bool disk_hangs; /* this node's disk makes no progress, so another voter should lead */
   uint64_t transfer_deadline_ms;
   uint64_t now_ms;
   uint64_t random;
@@ -286,6 +294,11 @@ uint64_t raft_successor(const struct raft *raft, uint64_t round);
 /* Returns whether this leader should return to the configuration `settled`, because the last change cannot be
  * committed: too few voters reply. See raft_change in leader.c. */
 bool raft_must_take_back(const struct raft *raft);
+/* Returns whether this leader, one of two voters, may take the vote from the other voter although the last
+ * configuration is not committed. See raft_change in leader.c. */
+bool raft_may_drop_other_voter(const struct raft *raft);
+/* Returns whether this leader has made two voters of one, and must confirm this before any other change. */
+bool raft_must_confirm_growth(const struct raft *raft);
 /* Returns whether this leader and a majority of the voters have disk space for more entries. */
 bool raft_has_space(const struct raft *raft);
 /* Returns the index of a disk in members.list; -1 if the list does not contain the disk. */

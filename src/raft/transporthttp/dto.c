@@ -23,6 +23,7 @@ static const struct dto_field append_fields[] = {
     {"leader_commit", DTO_NUMBER, true, AT(as.append.commit_index)},
     {"round", DTO_WORD, false, AT(as.append.round)},
     {"differs", DTO_FLAG, false, AT(as.append.differs)},
+    {"blocked", DTO_SECOND_FLAG, false, AT(as.append.is_blocked)},
 };
 static const struct dto_field append_reply_fields[] = {
     COMMON_FIELDS,
@@ -131,7 +132,7 @@ bool dto_type_of_path(struct bytes path, enum raft_message_type *type) {
 
 uint64_t dto_get(const struct raft_message *message, const struct dto_field *field) {
   const char *at = (const char *)message + field->offset;
-  if (field->kind == DTO_FLAG) return *(const bool *)at;
+  if (dto_is_flag(field)) return *(const bool *)at;
   uint64_t value;
   memcpy(&value, at, sizeof value);
   return value;
@@ -139,7 +140,7 @@ uint64_t dto_get(const struct raft_message *message, const struct dto_field *fie
 
 static bool dto_set(struct raft_message *message, const struct dto_field *field, uint64_t value) {
   char *at = (char *)message + field->offset;
-  if (field->kind == DTO_FLAG) {
+  if (dto_is_flag(field)) {
     if (value > 1) return false;
     *(bool *)at = value == 1;
     return true;
@@ -255,8 +256,13 @@ void dto_binary_encode(const struct dto *dto, struct buffer *out) {
   buffer_append_le(out, VERSION, 1);
   buffer_append_le(out, (uint64_t)message->type, 1);
   buffer_append_le(out, message->cluster, 8);
-  for (size_t i = 0; i < shape->fields_count; i++)
-    buffer_append_le(out, dto_get(message, &shape->fields[i]), field_bytes(&shape->fields[i]));
+  for (size_t i = 0; i < shape->fields_count; i++) {
+    const struct dto_field *field = &shape->fields[i];
+    if (field->kind == DTO_SECOND_FLAG)
+      out->data[out->len - 1] |= (uint8_t)(dto_get(message, field) << 1);
+    else
+      buffer_append_le(out, dto_get(message, field), field_bytes(field));
+  }
   if (message->type == RAFT_HELLO || message->type == RAFT_IDENTITY) node_address_encode(&message->as.identity.at, out);
   if (message->type == RAFT_APPEND) buffer_append_le(out, message->as.append.entries_count, 4);
   if (message->type == RAFT_INSTALL) buffer_append_le(out, dto->entries.len, 4);
@@ -289,7 +295,12 @@ static enum status take_fields(struct bytes *rest, struct raft_message *message,
   for (size_t i = 0; i < shape->fields_count; i++) {
     const struct dto_field *field = &shape->fields[i];
     uint64_t value;
-    if (!bytes_take_le(rest, field_bytes(field), &value) || !dto_set(message, field, value))
+    bool is_valid = bytes_take_le(rest, field_bytes(field), &value);
+    if (is_valid && i + 1 < shape->fields_count && field[1].kind == DTO_SECOND_FLAG) {
+      is_valid = dto_set(message, &shape->fields[++i], value >> 1);
+      value &= 1;
+    }
+    if (!is_valid || !dto_set(message, field, value))
       return error_set(err, STATUS_INVALID, "%s: the field is incomplete or out of range", field->name);
   }
   return STATUS_OK;

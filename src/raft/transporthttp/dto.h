@@ -20,7 +20,10 @@ struct dto {
 enum dto_kind {
   DTO_NUMBER, /* uint64_t up to DTO_NUMBER_MAX */
   DTO_WORD,   /* any uint64_t */
-  DTO_FLAG    /* bool */
+  DTO_FLAG,   /* bool */
+  /* A bool that follows a DTO_FLAG, and is bit 1 of its byte in the binary encoding. So a version that does not know
+   * the field can decode the message as long as the field is false. */
+  DTO_SECOND_FLAG
 };
 
 struct dto_field {
@@ -42,6 +45,9 @@ struct dto_shape {
 const struct dto_shape *dto_shape_of(enum raft_message_type type);
 bool dto_type_of_path(struct bytes path, enum raft_message_type *type);
 
+static inline bool dto_is_flag(const struct dto_field *field) {
+  return field->kind == DTO_FLAG || field->kind == DTO_SECOND_FLAG;
+}
 uint64_t dto_get(const struct raft_message *message, const struct dto_field *field);
 
 /* Copies `text` to `id`. Returns false if it is not a valid node id. */

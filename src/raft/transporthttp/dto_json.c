@@ -248,7 +248,7 @@ static void begin_reading(struct reader *reader, struct bytes json, enum raft_me
     const struct dto_field *field = &shape->fields[i];
     add_field(reader,
               (struct json_field){.name = field->name,
-                                  .kind = field->kind == DTO_FLAG ? JSON_BOOLEAN : JSON_NUMBER,
+                                  .kind = dto_is_flag(field) ? JSON_BOOLEAN : JSON_NUMBER,
                                   AT(dto.message) + field->offset,
                                   .max = field->kind == DTO_WORD ? UINT64_MAX : DTO_NUMBER_MAX},
               field->required);
@@ -462,7 +462,7 @@ static void write_fields(struct buffer *out, const struct dto_shape *shape, cons
   for (size_t i = 0; i < shape->fields_count; i++) {
     const struct dto_field *field = &shape->fields[i];
     uint64_t value = dto_get(message, field);
-    if (field->kind == DTO_FLAG)
+    if (dto_is_flag(field))
       write_flag(out, field->name, value == 1);
     else
       write_number(out, field->name, value);

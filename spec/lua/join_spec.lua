@@ -1,0 +1,55 @@
+-- Tests when a node with --join asks to be added. The node and the member are fakes.
+local httpserver = require "kvserver.httpserver"
+local join = require "kvserver.join"
+local task = require "kvserver.task"
+
+local LEADER <const> = { number = "01", role = "voter" }
+local OK <const> = { 200, '{"ok":true}' }
+
+local function failure(status, code)
+  return { status, ('{"ok":false,"err_code":"%s","err_msg":"%s"}'):format(code, code) }
+end
+
+-- Runs the join of a node whose configuration has `members`. Returns the number of requests, and the results.
+local function run(members, responses)
+  local member <close>, asked = assert(httpserver.open { port = 0 }), 0
+  local serving <const> = task.spawn(function()
+    while true do
+      local request <const> = member:accept()
+      asked = asked + 1
+      request.exchange:reply(responses[asked][1], "application/json", responses[asked][2])
+    end
+  end)
+  local node <const> = {
+    members = function() return members and { members = members } end,
+    standing = function() return { number = "02" } end,
+    port = function() return 1 end,
+  }
+  local joined <const>, why = join.run(node, {
+    id = "n2", listen = "127.0.0.1:1", election_ms = "30000-60000", join = "127.0.0.1:" .. member:port(),
+  })
+  serving:cancel()
+  return asked, joined, why
+end
+
+describe("a node with --join", function()
+  it("asks until a member confirms, although it has entries of the cluster", function()
+    assert.same({ 1, true }, { run({ LEADER }, { OK }) })
+    assert.same({ 2, true }, { run({ LEADER, { number = "02", role = "learner" } }, { failure(504, "timeout"), OK }) })
+  end)
+
+  it("does not ask if it is a voter or a reader, so that it does not undo its removal", function()
+    for _, role in ipairs { "voter", "reader" } do
+      assert.same({ 0, true }, { run({ LEADER, { number = "02", role = role } }, {}) })
+    end
+  end)
+
+  it("retries a temporary error", function()
+    assert.same({ 2, true }, { run(nil, { failure(429, "too_many_requests"), OK }) })
+  end)
+
+  it("stops after a refusal only if it has no data, which could make it a member", function()
+    assert.matches("refuses this node: unauthorized", select(3, run(nil, { failure(401, "unauthorized") })))
+    assert.same({ 2, true }, { run({ LEADER }, { failure(401, "unauthorized"), OK }) })
+  end)
+end)

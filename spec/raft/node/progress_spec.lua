@@ -1,0 +1,227 @@
+-- Tests that a cluster accepts writes while a majority of it works, and that no node is ready while it does not.
+local nodes = require "spec.raft.node.nodes"
+
+local PUT <const> = { op = "put", key = "k", value = "v" }
+local STALL_MS <const> = 3000
+
+local function writes(n)
+  local leader <const> = n:leader()
+  local write <const> = leader and n[leader]:propose(PUT)
+  n:run(100)
+  return write and n[leader]:outcome(write) == "ok"
+end
+
+local function second(n) return n[1]:members().n2 or {} end
+
+describe("a member at a new address", function()
+  it("gets a snapshot there before the leader can store the address", function()
+    local n <close> = nodes.new(3)
+    n:elect(1)
+    n.down[3] = true
+    n[1]:propose(PUT)
+    n:run(1000)
+    assert(n[1]:create_snapshot())
+    n:wait(function() return not n[1]:work() and n[1]:status().first_index > 3 end)
+    n.down[2] = true
+    n:run(1000)
+    n.own[3] = { address = 9 }
+    n:restart(3)
+    n:wait(function()
+      repeat until not n[1]:work() and not n[3]:work()
+      return writes(n)
+    end)
+    assert.equal(1, n[3]:counts().installed)
+  end)
+
+  it("finds a leader that has moved, too", function()
+    local n <close> = nodes.new(3)
+    n:elect(1)
+    n.own = { [2] = { address = 8 }, [3] = { address = 9 } }
+    n.down[2] = true
+    n:restart(3)
+    n:run(500)
+    assert(n[1]:transfer(3))
+    n:run(500)
+    n:restart(2)
+    n:wait(function() return n[3]:members().n2.address == 8 end)
+    assert.equal(3, n:leader())
+  end)
+
+  it("gets the reads and the clients of a follower that has not stored the address", function()
+    local n <close> = nodes.new(3)
+    n:elect(1)
+    n.own[1] = { address = 9 }
+    n:restart(1)
+    n:wait(function() return n:leader() == 1 end, function(message)
+      return message.type == "vote" and message.from ~= 1 or message.to == 3 and (message.entries_count or 0) > 0
+    end)
+    assert.equal(1, n[3]:members().n1.address)
+    assert.equal("127.0.0.1:7009", n[3]:status().leader_addr)
+    n[3]:read()
+    local asked
+    for _, message in ipairs(n:turn(3)) do asked = message.type == "read" and message.node or asked end
+    assert.equal(9, asked)
+  end)
+end)
+
+describe("a leader whose disk hangs", function()
+  local n
+
+  before_each(function()
+    n = nodes.new(3)
+    n:elect(1)
+    n.hung[1] = true
+  end)
+  after_each(function() n:__close() end)
+
+  it("hands over, and is not ready until its disk continues", function()
+    n[1]:propose(PUT)
+    n:run(STALL_MS - 100)
+    assert.equal(1, n:leader())
+    n:run(400)
+    assert.not_equal(1, n:leader())
+    assert.is_true(writes(n))
+    assert.matches("disk of the node completes no writes", n[1]:status().not_ready)
+    n.hung[1] = nil
+    n:run(200)
+    assert.is_nil(n[1]:status().not_ready)
+  end)
+
+  it("stays if the other disks hang, too, because they could not complete an election", function()
+    n.hung[2], n.hung[3] = true, true
+    n[1]:propose(PUT)
+    n:run(STALL_MS + 500)
+    n.hung[2], n.hung[3] = nil, nil
+    n:run(500)
+    assert.equal(1, n:leader())
+  end)
+
+  it("does not count the time for which its process was paused", function()
+    n[1]:propose(PUT)
+    n:run(100)
+    n:advance(1, 2 * STALL_MS)
+    n:run(200)
+    assert.equal(1, n:leader())
+  end)
+end)
+
+describe("two voters", function()
+  it("replace the follower's lost disk although the entry for its last start cannot be committed", function()
+    local n <close> = nodes.new(2)
+    n:elect(1)
+    n:restart(2)
+    local start <const> = n.starts
+    n:wait(function() return second(n).start == start end, function(message) return (message.entries_count or 0) > 0 end)
+    assert.is_true(n[1]:status().commit_index < n[1]:status().last_index)
+    n:wipe(2)
+    n:wait(function() return second(n).disk == 102 and second(n).role == "voter" end)
+    assert.is_true(writes(n))
+  end)
+end)
+
+describe("a cluster that grows from one voter to two", function()
+  local n
+
+  before_each(function()
+    n = nodes.new(2, { nodes = 1 }, { [2] = { joins = true } })
+    n:elect(1)
+    n[1]:change("add", 2, "voter")
+  end)
+  after_each(function() n:__close() end)
+
+  -- Lets the leader store the promotion of n2, which n2 never receives.
+  local function promote_unheard()
+    local function is_promoted() return second(n).role == "voter" end
+    n:wait(is_promoted, function(message) return is_promoted() and message.node == 2 end)
+  end
+
+  it("goes on if the leader restarts, and the second voter has lost its disk", function()
+    promote_unheard()
+    n:wipe(2)
+    n:restart(1)
+    n:wait(function() return second(n).disk == 102 and second(n).role == "voter" end)
+    assert.is_true(writes(n))
+  end)
+
+  it("goes on if the leader restarts, and the second voter is down", function()
+    promote_unheard()
+    n.down[2] = true
+    n:restart(1)
+    n:wait(function() return writes(n) end)
+    assert.equal("learner", second(n).role)
+  end)
+
+  it("keeps the second voter if it replies after the restart", function()
+    promote_unheard()
+    n:restart(1)
+    n:wait(function()
+      assert.equal("voter", second(n).role)
+      return writes(n)
+    end)
+  end)
+
+  it("needs both voters once the change is confirmed", function()
+    n:run(1000)
+    n.down[2] = true
+    n:restart(1)
+    n:run(5000)
+    assert.is_nil(n:leader())
+  end)
+
+  it("needs both voters once the log has an entry of a later term", function()
+    promote_unheard()
+    n:restart(1)
+    n:wait(function() return n:leader() end, function(message) return message.type == "append" end)
+    n.down[2] = true
+    n:restart(1)
+    n:run(5000)
+    assert.is_nil(n:leader())
+  end)
+end)
+
+describe("no node is ready", function()
+  it("while the leader has no majority", function()
+    local n <close> = nodes.new(5, { fixed_leader = 1 })
+    n:run(2000)
+    assert.is_nil(n[2]:status().not_ready)
+    n.down = { [3] = true, [4] = true, [5] = true }
+    n:run(500)
+    assert.matches("cannot reach a majority", n[1]:status().not_ready)
+    assert.matches("leader cannot complete writes", n[2]:status().not_ready)
+    n.down[3] = nil
+    n:run(200)
+    assert.is_nil(n[1]:status().not_ready or n[2]:status().not_ready)
+  end)
+
+  it("while the disks of too many voters hang", function()
+    local n <close> = nodes.new(5)
+    n:elect(1)
+    n.hung = { [3] = true, [4] = true, [5] = true }
+    n[1]:propose(PUT)
+    n:run(STALL_MS + 200)
+    assert.matches("too few voters store", n[1]:status().not_ready)
+    assert.matches("leader cannot complete writes", n[2]:status().not_ready)
+  end)
+
+  it("while its fixed leader is silent", function()
+    local n <close> = nodes.new(3, { fixed_leader = 1 })
+    n:run(2000)
+    n.down[1] = true
+    assert.equal(n.clock[2] + 1200, n[2]:deadline())
+    n:run(1200)
+    assert.equal("no leader is known", n[2]:status().not_ready)
+  end)
+end)
+
+describe("a leader that cannot complete writes", function()
+  it("does not tell members whose version could not decode this", function()
+    local n <close> = nodes.new(2, { level = 3 })
+    n:elect(1)
+    n.down[2] = true
+    n:run(1000)
+    n:advance(1, 50)
+    local heartbeat <const> = n:turn(1)[1]
+    assert.equal("append", heartbeat.type)
+    assert.is_nil(heartbeat.blocked)
+  end)
+end)

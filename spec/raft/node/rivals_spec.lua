@@ -1,0 +1,231 @@
+-- Tests that a node never serves in the place of a cluster or of another node (src/raft/rivals.h).
+local nodes = require "spec.raft.node.nodes"
+local raft = require "native.raft"
+
+local PUT <const> = { op = "put", key = "k", value = "v" }
+local LISTEN_MS <const> = 600
+
+local function role_of(n, number)
+  local member <const> = n[n:leader() or 1]:members()["n" .. number]
+  return member and member.role
+end
+
+-- Starts n1 alone, lets the other nodes join it, and writes a key.
+local function grown(count)
+  local own <const> = {}
+  for number = 2, count do own[number] = { joins = true } end
+  local n <const> = nodes.new(count, { nodes = 1, listen_ms = LISTEN_MS }, own)
+  n:wait(function() return n:leader() end)
+  for number = 2, count do
+    n[1]:change("add", number, "voter")
+    n:wait(function() return role_of(n, number) == "voter" end)
+    n:run(100)
+  end
+  n[1]:propose(PUT)
+  n:run(100)
+  return n
+end
+
+local function wipe_first(n)
+  n.own[1] = { new_cluster = 77 }
+  n:wipe(1)
+end
+
+local function is_claim(message) return message.type == "hello" and message.to ~= nil end
+
+local function claim(term)
+  return { type = "hello", from = 202, to = 201, cluster = 12345, term = term, start = 1 << 32, id = "n2",
+    host = "127.0.0.1", port = 7002 }
+end
+
+describe("a node that would found a cluster alone", function()
+  it("listens first, and then leads", function()
+    local n <close> = nodes.new(1, { listen_ms = LISTEN_MS })
+    n:run(LISTEN_MS - 50)
+    assert.is_nil(n:leader())
+    assert.equal(LISTEN_MS, n[1]:deadline())
+    n:run(50)
+    assert.equal(1, n:leader())
+  end)
+
+  it("does not listen again after a restart", function()
+    local n <close> = nodes.new(1, { listen_ms = LISTEN_MS })
+    n:run(LISTEN_MS + 100)
+    n:restart(1)
+    n:settle()
+    assert.equal(1, n:leader())
+  end)
+
+  it("comes back as a wiped member if a cluster lists it", function()
+    local n <close> = grown(3)
+    local cluster <const> = n[2]:members().cluster
+    wipe_first(n)
+    n:wait(function() return n[1]:get("k") and not n[1]:status().not_ready end)
+    assert.equal(cluster, n[1]:members().cluster)
+  end)
+
+  it("founds no cluster if the cluster that lists it has no leader", function()
+    local n <close> = grown(2)
+    wipe_first(n)
+    n:run(10000)
+    assert.is_false(n[1]:status().core.founded)
+    assert.is_false(n[1]:failed())
+  end)
+
+  it("waits for the leader of a version that sends no claims", function()
+    local n <close> = grown(3)
+    wipe_first(n)
+    n:wait(function() return n[1]:get("k") end, is_claim)
+    assert.equal(n[2]:members().cluster, n[1]:members().cluster)
+  end)
+
+  it("founds its cluster if a cluster lists its address with another id", function()
+    local n <close> = grown(3)
+    n.own[1] = { new_cluster = 77, self = 4, address = 1, disk = 101 }
+    n:wipe(1)
+    n:wait(function() return n[1]:status().role == "leader" end)
+    n:run(2000)
+    assert.is_false(n[1]:failed())
+  end)
+
+  for _, count in ipairs { 2, 3 } do
+    it(("stops if it hears later of a cluster of %d that lists it"):format(count), function()
+      local n <close> = grown(count)
+      for number = 2, count do n.down[number] = true end
+      wipe_first(n)
+      n:wait(function() return n:leader() == 1 end)
+      n.down = {}
+      n:wait(function() return n[1]:failed() end)
+      assert.matches("lists the id and the address of this node; .* an empty directory and %-%-join 127.0.0.1:700[23]",
+        n[1]:refused())
+      assert.is_false(n[2]:failed())
+    end)
+  end
+
+  it("stops after it has grown only if the other cluster has a leader", function()
+    local n <close> = grown(2)
+    n[1]:receive(claim(0))
+    assert.is_false(n[1]:failed())
+    n[1]:receive(claim(5))
+    assert.matches("has a cluster of its own", n[1]:refused())
+  end)
+
+  it("records its start even if its count of starts was reset", function()
+    local n <close> = nodes.new(1, {}, { { start = 9 } })
+    n:run(100)
+    n.own[1].start = 1
+    n:restart(1)
+    n:run(100)
+    assert.equal(1, n[1]:members().n1.start)
+  end)
+end)
+
+describe("one of several founders", function()
+  it("ignores claims once it belongs to a cluster", function()
+    local n <close> = nodes.new(3)
+    n:elect(1)
+    n[1]:receive(claim(5))
+    assert.is_false(n[1]:failed())
+  end)
+
+  it("founds no cluster if a leader outside of --peers lists it", function()
+    for term, founds in pairs { [0] = true, [5] = false } do
+      local n <close> = nodes.new(2)
+      local message <const> = claim(term)
+      message.id, message.port = "n5", 7005
+      n[1]:receive(message)
+      n:run(3000)
+      assert.equal(founds, n[2]:status().core.founded)
+    end
+  end)
+end)
+
+describe("a node that is alone in its cluster, but has other nodes in --peers,", function()
+  it("stops before it serves if one of them belongs to another cluster", function()
+    local n <close> = nodes.new(2, { nodes = 1, listen_ms = LISTEN_MS })
+    n:run(1000)
+    n.own = { { nodes = 2 }, { nodes = 2 } }
+    n.down[2] = true
+    n:restart(1)
+    n:run(2000)
+    n:restart(2)
+    n:run(50)
+    assert.matches("and is in %-%-peers", n[2]:refused())
+    n:run(5000)
+    assert.equal(1, n:leader())
+    assert.is_false(n[1]:failed())
+  end)
+end)
+
+describe("a member at another address than the listed one", function()
+  local n
+
+  before_each(function()
+    n = nodes.new(3)
+    n:elect(1)
+  end)
+  after_each(function() n:__close() end)
+
+  -- Restarts n3 with these options, and lets another process with the same disk answer its first messages.
+  local function start_beside_original(options)
+    local original <close> = raft.node { self = 3, nodes = 3, start = n[1]:members().n3.start }
+    n.own[3] = options
+    n:restart(3)
+    local sent <const> = n:turn(3)
+    assert.same({ 1, 3 }, { #sent, sent[1].node })
+    original:receive(sent[1])
+    n[3]:receive(original:sent()[1])
+    assert.is_false(original:failed())
+  end
+
+  it("is refused as a copy if the original answers there, and the members never hear of it", function()
+    local before <const> = n[1]:members().n3
+    start_beside_original { address = 9 }
+    assert.matches("is a copy, and the node n3 runs with the original at 127.0.0.1:7003", n[3]:refused())
+    n:run(2000)
+    assert.same(before, n[1]:members().n3)
+  end)
+
+  it("is refused as a copy if it advertises the address of the original", function()
+    start_beside_original { advertised = true }
+    assert.matches("is a copy", n[3]:refused())
+  end)
+
+  it("goes on at once if it answers at its advertised address itself", function()
+    n.own[3] = { advertised = true }
+    n:restart(3)
+    n:run(100)
+    assert.is_nil(n[3]:status().not_ready)
+  end)
+
+  it("goes on at once if nothing listens at the old address", function()
+    n.own[3] = { address = 9 }
+    n:restart(3)
+    n:run(200)
+    assert.equal(9, n[1]:members().n3.address)
+  end)
+end)
+
+describe("a wildcard address", function()
+  it("of the only member prevents that a node is added", function()
+    local n <close> = nodes.new(2, { nodes = 1 }, { { wildcard = true }, { joins = true } })
+    n:run(100)
+    local add <const> = n[1]:change("add", 2, "voter")
+    n:run(500)
+    assert.equal("bad_request", select(3, n[1]:outcome(add)).err_code)
+    assert.is_nil(n[1]:members().n2)
+  end)
+
+  for _, role in ipairs { "follower", "leader" } do
+    it(("of a restarted %s does not replace its listed host"):format(role), function()
+      local n <close> = nodes.new(3)
+      n:elect(1)
+      n.own[3] = { wildcard = true }
+      n:restart(3)
+      if role == "leader" then n:elect(3) end
+      n:run(1000)
+      assert.equal(n.starts, n[2]:members().n3.start)
+      assert.is_nil(n[2]:members().n3.wildcard)
+    end)
+  end
+end)

@@ -1,0 +1,175 @@
+#include "raft/rivals.h"
+
+#include <inttypes.h>
+#include <string.h>
+
+#include "base/log.h"
+
+enum {
+  /* Longest extension of the time for listening, in election timeouts. Members of the previous version send no claims,
+   * so the node waits until their leader has had the time to replace the listed disk. */
+  LISTEN_EXTENSION_TIMEOUTS = 4,
+  ASK_TIMEOUTS = 2,    /* how long the node waits for a reply of the original, in election timeouts */
+  FOREIGN_TIMEOUTS = 3 /* how long a restored node tolerates another cluster in --peers, in election timeouts */
+};
+
+static const struct member *own_member(const struct raft_context *context) {
+  return context->core.members.is_founded ? members_find_number(&context->members, context->options.number) : NULL;
+}
+
+/* Returns whether the node is the only member of its cluster. */
+static bool is_alone(const struct raft_context *context) {
+  return own_member(context) != NULL && context->members.count == 1;
+}
+
+static bool is_restored(const struct raft_context *context) {
+  return context->core.last_index >= RESTORED_INDEX_MIN;
+}
+
+void rivals_init(struct rivals *rivals, struct raft_context *context, struct membership *membership) {
+  const struct raft_node_options *options = &context->options;
+  *rivals = (struct rivals){.context = context, .membership = membership};
+  bool founds_alone = !context->core.members.is_founded && options->founders_count == 1;
+  /* A directory has its first start after a restore, and after it was refused. A node with --join or with other nodes
+   * in --peers was not meant to be alone. */
+  bool is_doubtful = options->start >> 32 <= 1 || options->founders_count != 1;
+  if (options->listen_ms > 0 && (founds_alone || (is_alone(context) && is_doubtful))) {
+    rivals->listen_until_ms = context->now_ms + options->listen_ms;
+    rivals->listen_limit_ms = rivals->listen_until_ms + (uint64_t)LISTEN_EXTENSION_TIMEOUTS * options->election_max_ms;
+  }
+  const struct member *listed = own_member(context);
+  if (listed != NULL && (options->is_advertised || !node_address_equal(&listed->at, &options->self)))
+    rivals->ask_until_ms = context->now_ms + (uint64_t)ASK_TIMEOUTS * options->election_max_ms;
+}
+
+/* ---- another cluster ---- */
+
+/* Sends a claim if `identity` shows that a node of another cluster, or of none, has a member's id and address. */
+static void claim(struct rivals *rivals, const struct raft_message *identity, struct bytes address) {
+  const struct raft_context *context = rivals->context;
+  struct node_address at = identity->as.identity.at;
+  const struct member *member = members_find(&context->members, at.id);
+  if (own_member(context) == NULL || context->is_removed || identity->cluster == context->members.cluster) return;
+  if (member == NULL || member->number == identity->from || member == own_member(context)) return;
+  if (address.len > 0 && !node_address_parse(address, &at)) return;
+  uint64_t *next_ms = &rivals->claim_ms[member - context->members.list];
+  if (!node_address_equal(&at, raft_context_address(context, member)) || context->now_ms < *next_ms) return;
+  *next_ms = context->now_ms + context->options.election_min_ms / 2; /* the reply to a claim is an identity, too */
+  struct raft_message hello = membership_hello(context, member->number);
+  if (!raft_leads(&context->core) || !raft_has_contact(&context->core)) hello.term = 0;
+  context->transport->ops->send(context->transport, &at, &hello, bytes_make(NULL, 0));
+}
+
+static bool is_claim(const struct raft_context *context, const struct raft_message *message) {
+  bool is_for_other_disk = message->to != RAFT_NONE && message->to != context->options.number;
+  bool is_own_cluster = context->core.members.is_founded && message->cluster == context->members.cluster;
+  return message->type == RAFT_HELLO && is_for_other_disk && message->to != message->from && message->cluster != 0 &&
+         !is_own_cluster;
+}
+
+/* Stops the node. If it is alone, the next start counts as the first one, so that the node listens before it serves. */
+static void give_way(struct raft_context *context, const struct raft_message *message, const char *relation,
+                     const char *otherwise) {
+  char address[ADDRESS_CHARS_MAX];
+  node_address_format(&message->as.identity.at, address);
+  context->is_outdated = is_alone(context);
+  raft_context_refuse(context,
+                      "this node has a cluster of its own (%016" PRIx64 "), but %s at %s belongs to the cluster "
+                      "%016" PRIx64 " %s; to be a member of that cluster, start this node with an empty directory and "
+                      "--join %s; to keep this cluster, %s",
+                      context->members.cluster, message->as.identity.at.id, address, message->cluster, relation,
+                      address, otherwise);
+}
+
+/* Handles a claim. The claim of a member without a working leader can come from the rest of a dead cluster. Such a
+ * claim must not stop the cluster that has replaced the dead one: a restored node, or several new founders. */
+static void heed_claim(struct rivals *rivals, const struct raft_message *message) {
+  struct raft_context *context = rivals->context;
+  bool is_from_leader = message->term != 0, is_only_founder = context->options.founders_count == 1;
+  if (context->core.members.is_founded) {
+    bool stops = is_alone(context) ? is_from_leader || !is_restored(context) : is_from_leader && is_only_founder;
+    if (stops)
+      give_way(context, message, "which lists the id and the address of this node",
+               "remove this node from that cluster, or stop that cluster");
+  } else if (membership_may_found(rivals->membership) && (is_only_founder || is_from_leader)) {
+    if (membership_is_founder(rivals->membership, message->as.identity.at.id)) return; /* it prevents a founding */
+    LOG_INFO("raft", "cluster_found", LOG_STR("by", message->as.identity.at.id),
+             LOG_STR("effect", "a cluster lists this node, so the node founds none, and waits for the data"));
+    membership_forbid_founding(rivals->membership);
+    rivals->listen_until_ms = 0;
+  }
+}
+
+/* Handles the reply of a node in --peers that belongs to another cluster, while this node is alone. This happens if a
+ * backup was restored on each node. The node that starts later stops while it listens. If the nodes could not reach
+ * each other at that time, both stop when they have heard each other for a while. */
+static void meet_foreign_peer(struct rivals *rivals, const struct raft_message *identity) {
+  struct raft_context *context = rivals->context;
+  uint64_t timeout_ms = context->options.election_max_ms;
+  if (rivals->foreign_ms == 0 || context->now_ms - rivals->foreign_ms > timeout_ms)
+    rivals->foreign_since_ms = context->now_ms;
+  rivals->foreign_ms = context->now_ms;
+  bool lasts = is_restored(context) && context->now_ms - rivals->foreign_since_ms >= FOREIGN_TIMEOUTS * timeout_ms;
+  if (rivals->listen_until_ms != 0 || lasts)
+    give_way(context, identity, "and is in --peers",
+             "start this node without --peers, and the others with empty directories and --join");
+}
+
+/* ---- the original ---- */
+
+static void hear_original(struct rivals *rivals, const struct raft_message *identity) {
+  struct raft_context *context = rivals->context;
+  char address[ADDRESS_CHARS_MAX];
+  if (identity->to != context->options.number) return;
+  rivals->ask_until_ms = 0;
+  if (identity->from != context->options.number || identity->as.identity.outdated_start != context->options.start)
+    return;
+  node_address_format(&own_member(context)->at, address);
+  context->is_outdated = true;
+  raft_context_refuse(context,
+                      "the data directory is a copy, and the node %s runs with the original at %s; to add a member, "
+                      "start a node with another id, an empty directory and --join; to get a separate cluster with "
+                      "this data, use --restore",
+                      context->options.self.id, address);
+}
+
+/* ---- events ---- */
+
+bool rivals_receive(struct rivals *rivals, const struct raft_message *message, struct bytes address) {
+  struct raft_context *context = rivals->context;
+  if (rivals->ask_until_ms != 0) {
+    if (message->type == RAFT_IDENTITY) hear_original(rivals, message);
+    return message->type == RAFT_HELLO && message->from == context->options.number;
+  }
+  if (message->type == RAFT_IDENTITY) {
+    claim(rivals, message, address);
+    bool is_foreign = message->cluster != 0 && message->cluster != context->members.cluster;
+    if (is_alone(context) && is_foreign && membership_is_founder(rivals->membership, message->as.identity.at.id))
+      meet_foreign_peer(rivals, message);
+  } else if (is_claim(context, message)) {
+    heed_claim(rivals, message);
+  } else if (rivals->listen_until_ms != 0 && message->cluster != 0 && !context->core.members.is_founded) {
+    uint64_t until_ms = context->now_ms + context->options.listen_ms;
+    rivals->listen_until_ms = until_ms < rivals->listen_limit_ms ? until_ms : rivals->listen_limit_ms;
+  }
+  return !context->failed;
+}
+
+void rivals_found_no_original(struct rivals *rivals) {
+  rivals->ask_until_ms = 0;
+}
+
+void rivals_run(struct rivals *rivals) {
+  const struct raft_context *context = rivals->context;
+  if (context->now_ms >= rivals->listen_until_ms) rivals->listen_until_ms = 0;
+  if (context->now_ms >= rivals->ask_until_ms) rivals->ask_until_ms = 0;
+  if (rivals->ask_until_ms == 0 || context->now_ms < rivals->ask_ms || context->failed) return;
+  rivals->ask_ms = context->now_ms + context->options.election_min_ms / 2;
+  struct raft_message hello = membership_hello(context, context->options.number);
+  context->transport->ops->send(context->transport, &own_member(context)->at, &hello, bytes_make(NULL, 0));
+}
+
+uint64_t rivals_deadline_ms(const struct rivals *rivals) {
+  if (rivals->ask_until_ms != 0) return rivals->ask_ms < rivals->ask_until_ms ? rivals->ask_ms : rivals->ask_until_ms;
+  return rivals->listen_until_ms != 0 ? rivals->listen_until_ms : UINT64_MAX;
+}

@@ -1,0 +1,49 @@
+/* Keeps a node from serving in the place of another one. Raft cannot see this danger, because it identifies members by
+ * their disks, while clients find them by their addresses. A node can have two kinds of rivals:
+ *
+ * - A CLUSTER that lists the id and the address of the node with another disk. If the node led a cluster of its own,
+ *   clients would reach two stores. So each member that finds a different disk at a listed address sends a CLAIM there:
+ *   a RAFT_HELLO that is addressed to the listed disk. A node that would lead alone listens for claims first. After a
+ *   claim, a new node founds no cluster, and waits until the leader replaces the listed disk. A node that already has a
+ *   cluster of its own stops.
+ * - The ORIGINAL of a copied data directory. The copy has the later start, so the members would stop the original. So
+ *   a node that may not be the one at its listed address sends a RAFT_HELLO there, before it talks to any member. If
+ *   the original replies, the copy stops. */
+#ifndef KV_RAFT_RIVALS_H
+#define KV_RAFT_RIVALS_H
+
+#include "raft/membership.h"
+
+struct rivals {
+  struct raft_context *context;
+  struct membership *membership;
+  uint64_t listen_until_ms;       /* when the node stops listening for claims; 0: it does not listen */
+  uint64_t listen_limit_ms;       /* the latest time to which messages of a cluster can postpone listen_until_ms */
+  uint64_t ask_until_ms;          /* when the node stops waiting for a reply of the original; 0: it does not wait */
+  uint64_t ask_ms;                /* when to ask for the original again */
+  uint64_t claim_ms[MEMBERS_MAX]; /* the earliest time of the next claim to each member */
+  /* The first and the last time of a run of replies in which a node in --peers has named another cluster. */
+  uint64_t foreign_since_ms;
+  uint64_t foreign_ms;
+};
+
+/* Decides which rivals the node must look for. Call this before the first turn, and again if the node's port changes. */
+void rivals_init(struct rivals *rivals, struct raft_context *context, struct membership *membership);
+/* Looks at each incoming message. `address` is the `entries` of a RAFT_IDENTITY (raft/transport.h). Returns false if
+ * the node must not handle the message. */
+bool rivals_receive(struct rivals *rivals, const struct raft_message *message, struct bytes address);
+/* Reports that the connection to the listed address has failed. */
+void rivals_found_no_original(struct rivals *rivals);
+void rivals_run(struct rivals *rivals);
+uint64_t rivals_deadline_ms(const struct rivals *rivals);
+
+/* Returns whether the node may send messages to other members. */
+static inline bool rivals_allow_messages(const struct rivals *rivals) {
+  return rivals->ask_until_ms == 0;
+}
+/* Returns whether the node may start an election. */
+static inline bool rivals_allow_election(const struct rivals *rivals) {
+  return rivals->listen_until_ms == 0 && rivals->ask_until_ms == 0;
+}
+
+#endif
