@@ -97,7 +97,8 @@ describe("a node", function()
     for _, addresses in ipairs { host .. " " .. other, other .. " " .. host } do
       local around <close> = surroundings.new { names = { kv = addresses } }
       local result <const> = process.run {
-        args = { process.self(), "--memory", "--insecure", "--listen", "kv:7001" }, env = around.env, timeout_ms = 10000,
+        args = { process.self(), "--memory", "--insecure", "--listen", "kv:7001" }, env = around.env,
+        timeout_ms = 10000,
       }
       assert.matches("listen kv:7001: address already in use", result.stderr, 1, true)
     end

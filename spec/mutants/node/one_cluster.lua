@@ -59,7 +59,7 @@ return {
   {
     name = "wildcard-replaces-host", seen = "this project",
     bug = "a member that restarts on all interfaces is listed as 0.0.0.0",
-    spec = SPEC, expect = { "of a restarted follower does not replace its listed host" },
+    spec = SPEC, expect = { "does not replace the listed host of a restarted" },
     edits = { { MEMBERSHIP, "  replace_wildcard(membership, &seen->at);\n", "" } },
   },
   {

@@ -111,7 +111,8 @@ describe("two voters", function()
     n:elect(1)
     n:restart(2)
     local start <const> = n.starts
-    n:wait(function() return second(n).start == start end, function(message) return (message.entries_count or 0) > 0 end)
+    local function has_entries(message) return (message.entries_count or 0) > 0 end
+    n:wait(function() return second(n).start == start end, has_entries)
     assert.is_true(n[1]:status().commit_index < n[1]:status().last_index)
     n:wipe(2)
     n:wait(function() return second(n).disk == 102 and second(n).role == "voter" end)

@@ -217,7 +217,7 @@ describe("a wildcard address", function()
   end)
 
   for _, role in ipairs { "follower", "leader" } do
-    it(("of a restarted %s does not replace its listed host"):format(role), function()
+    it(("does not replace the listed host of a restarted %s"):format(role), function()
       local n <close> = nodes.new(3)
       n:elect(1)
       n.own[3] = { wildcard = true }

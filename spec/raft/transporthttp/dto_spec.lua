@@ -207,7 +207,8 @@ describe("the binary format of Raft messages", function()
 
   it("keeps `blocked` in the byte of `differs`, so that older versions can decode a message without it", function()
     for flags = 0, 3 do
-      local message <const> = { type = "append", from = 1, to = 2, term = 1, differs = flags & 1 > 0, blocked = flags > 1 }
+      local message <const> = { type = "append", from = 1, to = 2, term = 1 }
+      message.differs, message.blocked = flags & 1 > 0, flags > 1
       local body <const> = raftrpc.encode("binary", cluster, message)
       assert.same({ 87, flags }, { #body, body:byte(-5) })
       local decoded <const> = raftrpc.decode("binary", cluster, "append", body)
