@@ -145,7 +145,12 @@ static const struct members *fake_members(struct consensus *base) {
   return &fake_of(base)->members;
 }
 
+static uint64_t fake_cluster(struct consensus *base) {
+  return fake_of(base)->members.cluster;
+}
+
 static const struct consensus_ops fake_ops = {.members = fake_members,
+                                              .cluster = fake_cluster,
                                               .propose = fake_propose,
                                               .read_index = fake_read_index,
                                               .wait_applied = fake_wait_applied,

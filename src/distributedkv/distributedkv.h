@@ -97,7 +97,10 @@ enum status dkv_change_members(struct distributedkv *dkv, struct dkv_request *re
 enum status dkv_check_contact(struct distributedkv *dkv); /* see consensus_ops.check_contact */
 /* Takes a snapshot now; see raft_node_create_snapshot (raft/node.h). */
 enum status dkv_create_snapshot(struct distributedkv *dkv);
-const struct members *dkv_members(struct distributedkv *dkv); /* see consensus_ops.members */
+const struct members *dkv_members(struct distributedkv *dkv);   /* see consensus_ops.members */
+static inline uint64_t dkv_cluster(struct distributedkv *dkv) { /* see consensus_ops.cluster */
+  return dkv->node->ops->cluster(dkv->node);
+}
 void dkv_leader_hint(struct distributedkv *dkv, struct leader_hint *out);
 void dkv_status(struct distributedkv *dkv, struct raft_status *raft, struct kvsm_stats *stats);
 

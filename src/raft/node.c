@@ -597,6 +597,11 @@ static const struct members *node_members(struct consensus *base) {
   return raft_node_members(node_of_base(base));
 }
 
+static uint64_t node_cluster(struct consensus *base) {
+  const struct raft_members *members = &node_of_base(base)->context.core.members;
+  return members->is_founded ? members->cluster : 0;
+}
+
 static const struct consensus_ops consensus_ops = {.propose = node_propose,
                                                    .read_index = node_read_index,
                                                    .wait_applied = node_wait_applied,
@@ -605,6 +610,7 @@ static const struct consensus_ops consensus_ops = {.propose = node_propose,
                                                    .leader_hint = node_leader_hint,
                                                    .status = node_status,
                                                    .members = node_members,
+                                                   .cluster = node_cluster,
                                                    .change_members = node_change_members,
                                                    .check_contact = node_check_contact,
                                                    .create_snapshot = node_create_snapshot};
