@@ -215,7 +215,7 @@ static int encode_response(lua_State *L) {
   bool head_only = lua_toboolean(L, 5);
   bool close = lua_toboolean(L, 6);
   struct buffer *out = lua_buffer_push(L);
-  http_encode_response(out, status, content_type, extra, body, head_only, close);
+  http_encode_response(out, status, content_type, bytes_make(NULL, 0), extra, body, head_only, close);
   lua_buffer_push_string(L, out);
   return 1;
 }

@@ -63,6 +63,9 @@ struct http_handler {
   /* Appends the JSON body of an error response to `out`, for errors that the connection detects (400, 408, 413,
    * ...). */
   void (*error_body)(void *context, int status, const char *text, struct buffer *out);
+  /* Optional. Returns the header lines that every final response has, including the errors that the connection
+   * detects. The result is valid until the next call. */
+  struct bytes (*common_headers)(void *context);
   /* Optional. Returns the limits for requests to this path (as sent, without the query), or NULL for the limits of
    * the connection. Without this function, the limits of the connection apply to all paths. The limits must stay
    * valid until the connection is destroyed. `member` is the id of the sender (see http_exchange_member). */
@@ -75,6 +78,10 @@ struct http_handler {
   /* Optional callbacks for notes. The struct must be static, because an exchange can outlive its handler. */
   const struct http_notes *notes;
 };
+
+static inline struct bytes http_common_headers(const struct http_handler *handler) {
+  return handler->common_headers != NULL ? handler->common_headers(handler->context) : bytes_make(NULL, 0);
+}
 
 struct http_limits {
   uint64_t body_bytes_max;

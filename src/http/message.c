@@ -150,14 +150,14 @@ static const char head_type[] = "Content-Type: ";
 static const char head_length[] = "Content-Length: ";
 static const char head_close[] = "Connection: close\r\n";
 
-void http_encode_response(struct buffer *out, int status, const char *content_type, struct bytes extra,
-                          struct bytes body, bool head_only, bool close) {
+void http_encode_response(struct buffer *out, int status, const char *content_type, struct bytes common,
+                          struct bytes extra, struct bytes body, bool head_only, bool close) {
   const char *reason = http_reason(status);
   bool bodyless = status < 200 || status == 204 || status == 304;
   size_t fixed = sizeof head_status + sizeof head_type + sizeof head_length + sizeof head_close;
   size_t lines = LENGTH_DIGITS_MAX + 4 * sizeof "\r\n";
   size_t texts = sizeof "200 " + strlen(reason) + (content_type == NULL ? 0 : strlen(content_type));
-  uint8_t *to = buffer_reserve(out, fixed + lines + texts + extra.len + body.len);
+  uint8_t *to = buffer_reserve(out, fixed + lines + texts + common.len + extra.len + body.len);
 
   to = put(to, head_status, sizeof head_status - 1);
   to = put_decimal(to, (uint64_t)status);
@@ -174,6 +174,7 @@ void http_encode_response(struct buffer *out, int status, const char *content_ty
     to = put_decimal(to, body.len);
     to = put(to, "\r\n", 2);
   }
+  to = put(to, common.data, common.len);
   to = put(to, extra.data, extra.len);
   if (close) to = put(to, head_close, sizeof head_close - 1);
   to = put(to, "\r\n", 2);
@@ -181,12 +182,13 @@ void http_encode_response(struct buffer *out, int status, const char *content_ty
   out->len = (size_t)(to - out->data);
 }
 
-void http_encode_stream_head(struct buffer *out, int status, const char *content_type, struct bytes extra,
-                             uint64_t length, bool chunked, bool close) {
+void http_encode_stream_head(struct buffer *out, int status, const char *content_type, struct bytes common,
+                             struct bytes extra, uint64_t length, bool chunked, bool close) {
   buffer_append_format(out, "%s%d %s\r\n", head_status, status, http_reason(status));
   if (content_type != NULL) buffer_append_format(out, "%s%s\r\n", head_type, content_type);
   if (length != UINT64_MAX) buffer_append_format(out, "%s%" PRIu64 "\r\n", head_length, length);
   if (chunked) buffer_append_text(out, "Transfer-Encoding: chunked\r\n");
+  buffer_append_bytes(out, common);
   buffer_append_bytes(out, extra);
   if (close) buffer_append_text(out, head_close);
   buffer_append_text(out, "\r\n");

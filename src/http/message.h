@@ -74,16 +74,16 @@ void http_address_format(struct bytes address, char out[HTTP_ADDRESS_CHARS]);
 /* Returns the reason phrase of a status, such as "Not Found"; "Unknown" for an unknown status. The text is static. */
 const char *http_reason(int status);
 
-/* Appends a response: status line, Content-Type (unless it is NULL), Content-Length, `extra`, "Connection: close" if
- * `close` is set, and the body. `extra` has complete "Name: value\r\n" lines. With `head_only`, the body is left out,
- * but Content-Length still gives the length of the body. Responses with status 1xx, 204 and 304 have neither a body nor
- * a Content-Length (RFC 9110, section 8.6). */
-void http_encode_response(struct buffer *out, int status, const char *content_type, struct bytes extra,
-                          struct bytes body, bool head_only, bool close);
+/* Appends a response: status line, Content-Type (unless it is NULL), Content-Length, `common`, `extra`,
+ * "Connection: close" if `close` is set, and the body. `common` and `extra` have complete "Name: value\r\n" lines. With
+ * `head_only`, the body is left out, but Content-Length still gives the length of the body. Responses with status 1xx,
+ * 204 and 304 have neither a body nor a Content-Length (RFC 9110, section 8.6). */
+void http_encode_response(struct buffer *out, int status, const char *content_type, struct bytes common,
+                          struct bytes extra, struct bytes body, bool head_only, bool close);
 /* Appends the head of a response whose body follows in pieces. `length` is the length of the body. If it is
  * UINT64_MAX, the body is chunked or ends with the connection. The status must allow a body. */
-void http_encode_stream_head(struct buffer *out, int status, const char *content_type, struct bytes extra,
-                             uint64_t length, bool chunked, bool close);
+void http_encode_stream_head(struct buffer *out, int status, const char *content_type, struct bytes common,
+                             struct bytes extra, uint64_t length, bool chunked, bool close);
 /* Appends a request. `target` is the raw target, such as "/kv/a?read=stale"; `host` is the value of the Host header;
  * `extra` is as in http_encode_response. Content-Length is sent if there is a body, and always with PUT and POST. */
 void http_encode_request(struct buffer *out, const char *method, struct bytes target, struct bytes host,

@@ -103,15 +103,16 @@ static void retire(struct http_connection *connection) {
 
 static void encode_response(const struct http_exchange *exchange, struct buffer *out, int status,
                             const char *content_type, struct bytes extra, struct bytes body) {
+  struct bytes common = http_common_headers(exchange->connection->handler);
   if (!exchange->http_1_0 || exchange->close) { /* HTTP/1.0 needs a header for keep-alive (RFC 9112, C.2.2) */
-    http_encode_response(out, status, content_type, extra, body, exchange->head_only, exchange->close);
+    http_encode_response(out, status, content_type, common, extra, body, exchange->head_only, exchange->close);
     return;
   }
   struct buffer lines;
   buffer_init(&lines);
   buffer_append_text(&lines, "Connection: keep-alive\r\n");
   buffer_append_bytes(&lines, extra);
-  http_encode_response(out, status, content_type, buffer_view(&lines), body, exchange->head_only, false);
+  http_encode_response(out, status, content_type, common, buffer_view(&lines), body, exchange->head_only, false);
   buffer_deinit(&lines);
 }
 
@@ -309,8 +310,9 @@ static void begin_stream(struct http_exchange *exchange) {
     exchange->close = true;
     connection->closing = true;
   }
-  http_encode_stream_head(&connection->output, stream->status, stream->content_type, buffer_view(&stream->extra),
-                          stream->length_left, stream->chunked, exchange->close);
+  http_encode_stream_head(&connection->output, stream->status, stream->content_type,
+                          http_common_headers(connection->handler), buffer_view(&stream->extra), stream->length_left,
+                          stream->chunked, exchange->close);
   report_response(exchange, stream->status);
 }
 

@@ -141,6 +141,10 @@ struct httpapi {
   enum status contact;        /* the last result of dkv_check_contact; watchers wait only while it is STATUS_OK */
   struct access_list *access; /* owned; the access tokens; NULL without --tokens */
 
+  /* The line with CLUSTER_HEADER is formatted only when the id of the cluster changes. */
+  uint64_t cluster; /* the id in `cluster_line` */
+  char cluster_line[sizeof CLUSTER_HEADER ": 0123456789abcdef\r\n"];
+
   /* Scratch buffers: */
   struct body body;
   struct buffer key;

@@ -8,6 +8,8 @@
 #include "httpapi/filters.h"
 #include "httpapi/site.h"
 
+#include <inttypes.h>
+#include <stdio.h>
 #include <stdlib.h>
 
 enum {
@@ -206,6 +208,40 @@ void call_proposed(struct call *call, enum status status, const char *why) {
   }
 }
 
+/* ---- the id of the cluster ---- */
+
+enum { CLUSTER_CHARS = 16 };
+
+static void set_cluster(struct httpapi *api, uint64_t cluster) {
+  api->cluster = cluster;
+  snprintf(api->cluster_line, sizeof api->cluster_line, CLUSTER_HEADER ": %016" PRIx64 "\r\n", cluster);
+}
+
+static struct bytes cluster_line(void *context) {
+  struct httpapi *api = context;
+  uint64_t cluster = dkv_cluster(api->dkv);
+  if (cluster != api->cluster) set_cluster(api, cluster);
+  return bytes_make(api->cluster_line, sizeof api->cluster_line - 1);
+}
+
+/* Checks that a request is meant for this cluster. The indices, leases and locks that a client knows mean nothing in a
+ * cluster that has replaced the client's cluster at the same address. */
+static bool check_cluster(struct httpapi *api, const struct http_message *request, struct fault *fault) {
+  for (size_t i = 0; i < request->headers_count; i++) {
+    if (!http_text_equal(request->headers[i].name, CLUSTER_HEADER)) continue;
+    struct bytes own = bytes_make(cluster_line(api).data + strlen(CLUSTER_HEADER ": "), CLUSTER_CHARS);
+    if (api->cluster == 0)
+      return fault_set(fault, ERR_NO_LEADER,
+                       CLUSTER_HEADER ": this node belongs to no cluster yet; nothing was done, try again");
+    if (!http_bytes_equal(request->headers[i].value, own))
+      return fault_set(fault, ERR_OTHER_CLUSTER,
+                       CLUSTER_HEADER ": expected %016" PRIx64 ", the cluster of this node; nothing was done; "
+                                      "check the address, or read the keys again if the cluster was replaced",
+                       api->cluster);
+  }
+  return true;
+}
+
 /* ---- routes ---- */
 
 #define CLIENT     "X-Client-Id X-Seq Idempotency-Key"
@@ -365,13 +401,14 @@ static bool is_for_leader(const struct httpapi *api, const struct route *route) 
 }
 
 static bool needs_body(void *context, const struct http_message *head) {
-  const struct httpapi *api = context;
+  struct httpapi *api = context;
   const struct route *route = find_route(head);
   struct error err;
   struct fault fault;
   bool forwards;
   if (api->options.is_member_path(head->path)) return true;
   if (site_check(api->config, head, &err) != STATUS_OK || route == NULL) return false;
+  if (!check_cluster(api, head, &fault)) return false;
   return !is_for_leader(api, route) || (params_forward(api, head, &forwards, &fault) && forwards);
 }
 
@@ -423,9 +460,12 @@ static void handle_client(struct httpapi *api, const struct http_message *reques
 static void handle(void *context, const struct http_message *request, struct http_exchange *exchange) {
   struct httpapi *api = context;
   struct error err;
+  struct fault fault;
   access_begin_request(api, request, exchange);
   if (site_check(api->config, request, &err) != STATUS_OK) {
     api_write_error(api, exchange, ERR_FOREIGN_SITE, err.text);
+  } else if (!check_cluster(api, request, &fault)) {
+    api_write_error(api, exchange, fault.code, fault.why.text);
   } else if (api->options.is_member_path(request->path)) {
     http_exchange_set_route(exchange, METRICS_MEMBERS);
     api->options.handle_member(api->options.context, request, exchange);
@@ -489,12 +529,14 @@ struct httpapi *httpapi_create(struct distributedkv *dkv, const struct config *c
   api->stranger_limits.refusal =
       "path: only members of this cluster can use it; they need a certificate signed by the CA in --tls-ca";
   name_routes(&api->metrics);
+  set_cluster(api, 0);
   api->handler = (struct http_handler){.context = api,
                                        .classify = classify,
                                        .handle = handle,
                                        .needs_body = needs_body,
                                        .refuses_body = refuses_body,
                                        .error_body = api_connection_error,
+                                       .common_headers = cluster_line,
                                        .limits_of = options->member_limits != NULL ? limits_of : NULL,
                                        .notes = config->tokens ? &audit_notes : NULL,
                                        .clock_us = clock_us,

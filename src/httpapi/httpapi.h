@@ -15,6 +15,8 @@ struct httpapi;
 /* The header with the client's address in a forwarded request. Only its first occurrence counts. The audit log and the
  * limits per client use this address. */
 #define CLIENT_ADDRESS_HEADER "X-Client-Address"
+/* The header with the id of the cluster. Every response has it. A request can use it to name the expected cluster. */
+#define CLUSTER_HEADER "X-Cluster"
 
 /* Functions and limits that the server provides. `context` is passed to all functions that have this argument. */
 struct httpapi_options {

@@ -87,10 +87,8 @@ static void finish_backup(struct call *call) {
   kvsm_writer_begin(&backup->writer, backup->snapshot);
   uint64_t index = kvsm_snapshot_index(backup->snapshot);
   buffer_clear(&api->value);
-  buffer_append_format(&api->value,
-                       "X-Cluster: %016" PRIx64 "\r\n"
-                       "Content-Disposition: attachment; filename=\"kvserver-%" PRIu64 ".backup\"\r\n",
-                       dkv_members(api->dkv)->cluster, index);
+  buffer_append_format(&api->value, "Content-Disposition: attachment; filename=\"kvserver-%" PRIu64 ".backup\"\r\n",
+                       index);
   buffer_append_byte(&api->value, '\0');
   http_exchange_stream(call->exchange, 200, API_LINES, api_headers(api, index, (const char *)api->value.data),
                        HTTP_LENGTH_UNKNOWN, &source, backup);

@@ -231,7 +231,8 @@ static void respond_and_close(struct http_server *server, struct io_tcp *tcp, in
   buffer_init(&body);
   buffer_init(&response);
   server->handler->error_body(server->handler->context, status, text, &body);
-  http_encode_response(&response, status, "application/json", bytes_of(extra), buffer_view(&body), false, true);
+  http_encode_response(&response, status, "application/json", http_common_headers(server->handler), bytes_of(extra),
+                       buffer_view(&body), false, true);
   io_tcp_write(tcp, buffer_view(&response)); /* the response fits into the buffer of a new socket */
   io_tcp_close_lingering(tcp);
   buffer_deinit(&response);

@@ -109,6 +109,8 @@ static size_t append_headers(const struct http_message *message, struct buffer *
   size_t count = 0;
   for (size_t i = 0; i < message->headers_count; i++) {
     if (is_local_header(message, message->headers[i].name)) continue;
+    /* This node adds its own CLUSTER_HEADER to every response. */
+    if (message->status != 0 && http_text_equal(message->headers[i].name, CLUSTER_HEADER)) continue;
     buffer_append_bytes(out, message->headers[i].name);
     buffer_append_text(out, ": ");
     buffer_append_bytes(out, message->headers[i].value);

@@ -30,6 +30,7 @@ static const char *const names[] = {
     [ERR_UNREACHABLE] = "unreachable",
     [ERR_ID_USED] = "id_used",
     [ERR_FOREIGN] = "foreign",
+    [ERR_OTHER_CLUSTER] = "other_cluster",
     [ERR_WOULD_LOSE_QUORUM] = "would_lose_quorum",
     [ERR_NO_QUORUM] = "no_quorum",
     [ERR_REMOVED] = "removed",
