@@ -53,6 +53,7 @@ struct fake {
   char role[32];
   char not_ready[128];
   struct raft_unready unready;
+  struct raft_freshness freshness;
 };
 
 static const enum status statuses[] = {STATUS_OK,        STATUS_INVALID,    STATUS_TOO_LARGE, STATUS_NOT_LEADER,
@@ -125,9 +126,12 @@ static bool fake_is_leader(struct consensus *node) {
   return strcmp(fake_of(node)->role, "leader") == 0;
 }
 
-static enum status fake_check_contact(struct consensus *node) {
+static struct raft_freshness fake_freshness(struct consensus *node) {
+  return fake_of(node)->freshness;
+}
+
+static void fake_fence(struct consensus *node) {
   (void)node;
-  return STATUS_OK;
 }
 
 static void fake_leader_hint(struct consensus *node, struct leader_hint *out) {
@@ -156,7 +160,8 @@ static const struct consensus_ops fake_ops = {.members = fake_members,
                                               .wait_applied = fake_wait_applied,
                                               .cancel = fake_cancel,
                                               .is_leader = fake_is_leader,
-                                              .check_contact = fake_check_contact,
+                                              .freshness = fake_freshness,
+                                              .fence = fake_fence,
                                               .leader_hint = fake_leader_hint,
                                               .status = fake_status};
 
@@ -186,6 +191,7 @@ static int create(lua_State *L) {
   list_init(&fake->writes);
   list_init(&fake->reads);
   memcpy(fake->role, "leader", sizeof "leader");
+  fake->freshness.is_whole = true;
   fake->hook.run = on_turn_end;
   io_hook_add(fake->loop, &fake->hook);
   luaL_setmetatable(L, type_name);
@@ -263,6 +269,15 @@ static int set_not_ready(lua_State *L) {
   copy_text(L, 2, fake->not_ready, sizeof fake->not_ready);
   fake->unready = (struct raft_unready){"of_the_spec", fake->not_ready, "wait"};
   fake->status.lag = (uint64_t)luaL_optinteger(L, 3, 0);
+  return 0;
+}
+
+/* set_freshness(contact, is_whole [, pending_index]): sets the fields of struct raft_freshness. */
+static int set_freshness(lua_State *L) {
+  struct fake *fake = check_fake(L);
+  fake->freshness =
+      (struct raft_freshness){check_status(L, 2), lua_toboolean(L, 3), (uint64_t)luaL_optinteger(L, 4, 0)};
+  io_loop_wake(fake->loop);
   return 0;
 }
 
@@ -415,6 +430,7 @@ int luaopen_native_fake_node(lua_State *L) {
                                      {"set_role", set_role},
                                      {"set_last_index", set_last_index},
                                      {"set_not_ready", set_not_ready},
+                                     {"set_freshness", set_freshness},
                                      {"add_peer", add_peer},
                                      {"held", get_held},
                                      {"held_reads", get_held_reads},

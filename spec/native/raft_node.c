@@ -45,6 +45,7 @@
  *
  * State:
  *   node:status() -> {role =, ..., core = {...}, leader_id =, leader_addr =}
+ *   node:freshness() -> {contact =, is_whole =, pending_index =}      node:fence()      see struct consensus_ops
  *   node:get(key) -> value | nil
  *   node:changes(after) -> see spec/native/history.h. The history holds at most 2000 bytes.
  *   node:applied() -> {{index =, term =}, ...}      the entries that were applied since the last call
@@ -546,6 +547,22 @@ static int node_outcome(lua_State *L) {
 
 /* ---- state ---- */
 
+static int node_freshness(lua_State *L) {
+  struct consensus *base = raft_node_consensus(check_node(L)->node);
+  struct raft_freshness freshness = base->ops->freshness(base);
+  lua_newtable(L);
+  lua_set_string(L, "contact", status_name(freshness.contact));
+  lua_set_boolean(L, "is_whole", freshness.is_whole);
+  lua_set_integer(L, "pending_index", freshness.pending_index);
+  return 1;
+}
+
+static int node_fence(lua_State *L) {
+  struct consensus *base = raft_node_consensus(check_node(L)->node);
+  base->ops->fence(base);
+  return 0;
+}
+
 static int node_status(lua_State *L) {
   struct node_handle *handle = check_node(L);
   struct consensus *base = raft_node_consensus(handle->node);
@@ -699,6 +716,8 @@ static const luaL_Reg node_methods[] = {{"jobs_count", node_jobs_count},
                                         {"applied", node_applied},
                                         {"failed", node_failed},
                                         {"members", node_members},
+                                        {"freshness", node_freshness},
+                                        {"fence", node_fence},
                                         {"change", node_change},
                                         {"refused", node_refused},
                                         {"close", node_close},

@@ -79,6 +79,18 @@ struct raft_status {
   char granted[RAFT_PEERS_MAX][NODE_ID_BYTES_MAX + 1];
 };
 
+/* What a node knows about the age of its state, without asking other members. */
+struct raft_freshness {
+  /* STATUS_OK: the node follows the log. STATUS_REMOVED: it is no longer a member. STATUS_NO_LEADER: for several
+   * election timeouts, it has had no leader, or has not received the entries that its leader has committed. */
+  enum status contact;
+  /* The node has caught up since its start, and has applied all entries that it knows to be committed. */
+  bool is_whole;
+  /* Leader: an index to wait for, if entries of earlier leaders or writes before the last fence are not applied yet.
+   * Otherwise, and at other nodes: 0. */
+  uint64_t pending_index;
+};
+
 enum member_change_kind { MEMBER_ADD, MEMBER_UPDATE, MEMBER_REMOVE, MEMBER_LEAD /* makes the member the leader */ };
 struct member_change {
   enum member_change_kind kind;
@@ -103,9 +115,9 @@ struct consensus_ops {
   enum status (*change_members)(struct consensus *node, const struct member_change *change, struct raft_wait *wait,
                                 struct apply_result *refused);
   enum status (*create_snapshot)(struct consensus *node); /* see raft_node_create_snapshot (raft/node.h) */
-  /* Returns STATUS_OK if this node still receives new writes. Returns STATUS_REMOVED if the node is no longer a member,
-   * and STATUS_NO_LEADER if the node has had no leader for several election timeouts. */
-  enum status (*check_contact)(struct consensus *node);
+  struct raft_freshness (*freshness)(struct consensus *node);
+  /* Makes raft_freshness.pending_index cover all writes that were proposed so far, even if their requests end early. */
+  void (*fence)(struct consensus *node);
   /* Cancels a request; its `done` will not run. A cancelled write may still be applied. */
   void (*cancel)(struct consensus *node, struct raft_wait *wait);
   bool (*is_leader)(struct consensus *node);

@@ -282,8 +282,16 @@ enum status dkv_change_members(struct distributedkv *dkv, struct dkv_request *re
   return dkv->node->ops->change_members(dkv->node, change, &request->wait, refused);
 }
 
-enum status dkv_check_contact(struct distributedkv *dkv) {
-  return dkv->node->ops->check_contact(dkv->node);
+struct raft_freshness dkv_freshness(struct distributedkv *dkv) {
+  return dkv->node->ops->freshness(dkv->node);
+}
+
+void dkv_fence(struct distributedkv *dkv) {
+  dkv->node->ops->fence(dkv->node);
+}
+
+uint64_t dkv_cluster(struct distributedkv *dkv) {
+  return dkv->node->ops->cluster(dkv->node);
 }
 
 enum status dkv_create_snapshot(struct distributedkv *dkv) {

@@ -94,13 +94,12 @@ bool dkv_is_leader(struct distributedkv *dkv);
 /* Changes the membership of the cluster; see consensus_ops.change_members. */
 enum status dkv_change_members(struct distributedkv *dkv, struct dkv_request *request,
                                const struct member_change *change, struct apply_result *refused);
-enum status dkv_check_contact(struct distributedkv *dkv); /* see consensus_ops.check_contact */
+struct raft_freshness dkv_freshness(struct distributedkv *dkv);
+void dkv_fence(struct distributedkv *dkv); /* see consensus_ops.fence */
 /* Takes a snapshot now; see raft_node_create_snapshot (raft/node.h). */
 enum status dkv_create_snapshot(struct distributedkv *dkv);
-const struct members *dkv_members(struct distributedkv *dkv);   /* see consensus_ops.members */
-static inline uint64_t dkv_cluster(struct distributedkv *dkv) { /* see consensus_ops.cluster */
-  return dkv->node->ops->cluster(dkv->node);
-}
+const struct members *dkv_members(struct distributedkv *dkv); /* see consensus_ops.members */
+uint64_t dkv_cluster(struct distributedkv *dkv);              /* see consensus_ops.cluster */
 void dkv_leader_hint(struct distributedkv *dkv, struct leader_hint *out);
 void dkv_status(struct distributedkv *dkv, struct raft_status *raft, struct kvsm_stats *stats);
 

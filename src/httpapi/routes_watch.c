@@ -184,7 +184,7 @@ void httpapi_wake_watchers(struct httpapi *api) {
   uint64_t tokens = access_refresh(api);
   if (tokens != api->watched_tokens) wake_all(api); /* clients may have lost rights */
   api->watched_tokens = tokens;
-  enum status contact = dkv_check_contact(api->dkv);
+  enum status contact = dkv_freshness(api->dkv).contact;
   if (contact != api->contact) wake_all(api);
   api->contact = contact;
   const struct history *history = kvsm_history(api->dkv->sm);

@@ -1,7 +1,7 @@
 /* The state and the functions that the parts of a Raft node share: membership, rivals, member_request, lease_clock,
- * proposals, stalls, reads, outbox, digests, applier, status, snapshot_taker, snapshot_receiver and snapshot_sender. node.c owns these
- * parts, and calls them in a fixed order in each turn. Only code in src/raft/ may include their headers. Threads other
- * than the loop thread use only `options`, `storage` and `stopping`. */
+ * proposals, stalls, reads, outbox, digests, applier, status, freshness, snapshot_taker, snapshot_receiver and
+ * snapshot_sender. node.c owns these parts, and calls them in a fixed order in each turn. Only code in src/raft/ may
+ * include their headers. Threads other than the loop thread use only `options`, `storage` and `stopping`. */
 #ifndef KV_RAFT_CONTEXT_H
 #define KV_RAFT_CONTEXT_H
 
@@ -35,7 +35,7 @@ enum {
   NODE_SPACE_MIN = 1 << 20,
   /* Maximum number of uncommitted batches whose commit latency is measured. */
   NODE_TIMED_BATCHES_MAX = 1024,
-  /* A node ends its watches after this many election timeouts without a leader. */
+  /* A node ends its watches after this many election timeouts without a leader, or without the entries it lacks. */
   NODE_LEADERLESS_TIMEOUTS = 4,
   NODE_READY_LAG_MAX = 4096 /* maximum number of entries by which a ready node may lag */
 };

@@ -10,6 +10,7 @@
 #include "base/prng.h"
 #include "raft/applier.h"
 #include "raft/digests.h"
+#include "raft/freshness.h"
 #include "raft/lease_clock.h"
 #include "raft/member_request.h"
 #include "raft/membership.h"
@@ -39,6 +40,7 @@ struct raft_node {
   struct snapshot_receiver receiver;
   struct snapshot_sender sender;
   struct readiness readiness;
+  struct freshness freshness;
 
   struct prng prng;
   struct raft_output out;         /* the output of the last step */
@@ -51,7 +53,6 @@ struct raft_node {
   struct list works_done;  /* struct raft_work */
   bool unsupported_logged; /* this node has logged that it does not understand a command from the leader */
   uint64_t last_leader;    /* the last known leader, for the metrics; RAFT_NONE: there was none yet */
-  uint64_t leader_seen_ms; /* when this node last led or heard from a leader; at first, the time of its start */
   struct node_address founders[MEMBERS_MAX];
 };
 
@@ -366,6 +367,7 @@ static void receive_append(struct raft_node *node, const struct raft_message *me
   struct raft_event event = {.type = RAFT_EVENT_MESSAGE, .message = &parsed};
   step(node, &event, entries, token);
   readiness_receive(&node->readiness, &node->context, message);
+  freshness_receive(&node->freshness, message);
   digests_receive(&node->digests, message);
 }
 
@@ -478,8 +480,6 @@ void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
   rivals_run(&node->rivals);
   if (now_ms >= node->core_deadline_ms && rivals_allow_election(&node->rivals))
     raft_context_step(context, (struct raft_event){.type = RAFT_EVENT_TIMEOUT});
-  uint64_t leader_seen_ms = raft_leads(&context->core) ? now_ms : context->core.leader_contact_ms;
-  if (context->core.leader != RAFT_NONE && leader_seen_ms > node->leader_seen_ms) node->leader_seen_ms = leader_seen_ms;
   uint64_t taken_back = rivals_allow_messages(&node->rivals) ? membership_run(&node->membership) : 0;
   if (taken_back != 0) proposals_give_up(&node->proposals, taken_back);
   member_request_run(&node->member_request);
@@ -498,6 +498,7 @@ void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
     proposals_measure_commits(&node->proposals);
     applier_run(&node->applier);
     readiness_update(&node->readiness, context);
+    freshness_update(&node->freshness, node->proposals.queued_count > 0);
     snapshot_taker_run(&node->taker);
     snapshot_receiver_run(&node->receiver);
     reads_confirm(&node->reads);
@@ -576,12 +577,12 @@ static void node_status(struct consensus *base, struct raft_status *out) {
   raft_status_fill(&node->context, &node->readiness, out);
 }
 
-static enum status node_check_contact(struct consensus *base) {
-  const struct raft_node *node = node_of_base(base);
-  const struct raft_context *context = &node->context;
-  if (context->is_removed) return STATUS_REMOVED;
-  uint64_t limit_ms = (uint64_t)NODE_LEADERLESS_TIMEOUTS * context->options.election_max_ms;
-  return context->now_ms - node->leader_seen_ms < limit_ms ? STATUS_OK : STATUS_NO_LEADER;
+static struct raft_freshness node_freshness(struct consensus *base) {
+  return freshness_get(&node_of_base(base)->freshness);
+}
+
+static void node_fence(struct consensus *base) {
+  freshness_fence(&node_of_base(base)->freshness);
 }
 
 static enum status node_create_snapshot(struct consensus *base) {
@@ -612,7 +613,8 @@ static const struct consensus_ops consensus_ops = {.propose = node_propose,
                                                    .members = node_members,
                                                    .cluster = node_cluster,
                                                    .change_members = node_change_members,
-                                                   .check_contact = node_check_contact,
+                                                   .freshness = node_freshness,
+                                                   .fence = node_fence,
                                                    .create_snapshot = node_create_snapshot};
 
 struct consensus *raft_node_consensus(struct raft_node *node) {
@@ -694,7 +696,7 @@ struct raft_node *raft_node_create(const struct raft_node_options *options, stru
   prng_init(&node->prng, options->seed);
   node->space_wanted = NODE_SPACE_MIN;
   deadlines_init(&context->deadlines, now_ms);
-  node->leader_seen_ms = now_ms;
+  freshness_init(&node->freshness, context);
   list_init(&node->works_done);
   start_core(node, now_ms);
   rivals_init(&node->rivals, context, &node->membership);

@@ -1,0 +1,38 @@
+/* Says how old the state of a Raft node may be (struct raft_freshness in distributedkv/consensus.h).
+ *
+ * The applied state is always a prefix of the committed log, but the prefix can be short:
+ *   - After a restart, the state is only the newest snapshot, until a leader says which entries are committed.
+ *   - A new leader has not applied the last entries of its predecessor.
+ *   - A node without a leader gets no entries.
+ *   - A follower with a full or hung disk gets heartbeats, but no entries. So does a follower that waits for a
+ *     snapshot.
+ *
+ * This module only reports what the node knows by itself. Only a linearizable read (reads.h) proves that the state is
+ * current. */
+#ifndef KV_RAFT_FRESHNESS_H
+#define KV_RAFT_FRESHNESS_H
+
+#include "raft/context.h"
+
+struct freshness {
+  struct raft_context *context;
+  uint64_t leader_seen_ms; /* when this node last led or heard from a leader; at first, the time of its start */
+  uint64_t leader_commit;  /* the highest commit index that a leader has sent */
+  uint64_t followed_ms;    /* when this node last applied entries, or lacked no committed entry */
+  uint64_t applied;        /* value of last_applied in the previous turn */
+  bool has_caught_up;      /* since its start, this node has applied all entries that its leader had committed */
+  bool is_fence_queued;    /* a write before the fence may not be in the log yet */
+  uint64_t fence_index;    /* the last log index before the fence */
+  uint64_t fence_term;     /* the term in which fence_index was set */
+};
+
+void freshness_init(struct freshness *freshness, struct raft_context *context);
+/* Notes the commit index of an AppendEntries. Call this after the core has handled the message. */
+void freshness_receive(struct freshness *freshness, const struct raft_message *message);
+/* Call this in each turn, after entries were applied. `has_queued` says whether writes wait to enter the log. */
+void freshness_update(struct freshness *freshness, bool has_queued);
+/* These functions implement consensus_ops.fence and consensus_ops.freshness. */
+void freshness_fence(struct freshness *freshness);
+struct raft_freshness freshness_get(const struct freshness *freshness);
+
+#endif
