@@ -8,7 +8,7 @@
  * Work that must wait is kept in these places:
  *   - `backlog`: bytes that cannot be parsed yet;
  *   - the parser: a complete request that must wait for earlier requests (`has_pending_request`), or that is read in
- *     steps (`yielded`);
+ *     steps or held by the handler (`yielded`);
  *   - `space_queue`: exchanges whose response needs space in `output`.
  *
  * http_connection_resume continues this work. Step 4 and `space_queue` are in responses.c. */
@@ -148,12 +148,27 @@ void http_exchange_yield(struct http_exchange *exchange, http_step *step, void *
   connection->yielded = exchange;
 }
 
-static void call_handler(struct http_connection *connection, enum http_effect effect) {
+void http_exchange_hold(struct http_exchange *exchange, http_step *step, void *context) {
+  http_exchange_yield(exchange, step, context);
+  exchange->is_held = true;
+}
+
+void http_exchange_continue(struct http_exchange *exchange) {
+  exchange->is_held = false;
+  wake_owner(exchange->connection);
+}
+
+static bool has_step(const struct http_connection *connection) {
+  return connection->yielded != NULL && !connection->yielded->is_held;
+}
+
+static void call_handler(struct http_connection *connection, enum http_effect effect, bool lacks_body) {
   const struct http_message *request = http_parser_message(connection->parser);
   if (!request->keep_alive) connection->closing = true;
   struct http_exchange *exchange = http_responses_add(connection, effect);
   exchange->head_only = request->method == HTTP_METHOD_HEAD;
   exchange->http_1_0 = request->http_1_0;
+  exchange->lacks_body = lacks_body;
   report_request(connection, exchange);
   if (!connection->request_limits->is_member && http_usage_address_exceeds(&exchange->account))
     reply_error(exchange, 429, "your address has too many requests in flight; nothing was done, try again later");
@@ -164,7 +179,7 @@ static void call_handler(struct http_connection *connection, enum http_effect ef
 static void dispatch(struct http_connection *connection) {
   if (!may_take_effect(connection)) return;
   connection->has_pending_request = false;
-  call_handler(connection, connection->pending_effect);
+  call_handler(connection, connection->pending_effect, false);
 }
 
 /* Handles a complete head before its body is read, if the body is large or chunked, or if the client expects a 100
@@ -187,7 +202,7 @@ static void take_head(struct http_connection *connection, bool waits) {
       !is_refused && (handler->needs_body == NULL || handler->needs_body(handler->context, head));
   if (connection->owes_continue) return;
   connection->closing = true;
-  call_handler(connection, HTTP_EFFECT_READ);
+  call_handler(connection, HTTP_EFFECT_READ, true);
 }
 
 static void take_message(struct http_connection *connection) {
@@ -328,8 +343,8 @@ bool http_connection_resume(struct http_connection *connection, uint64_t now_ms)
   bool has_work = http_connection_wants_resume(connection);
   if (has_work) {
     http_responses_make(connection);
-    struct http_exchange *yielded = connection->yielded;
-    if (yielded != NULL) {
+    if (has_step(connection)) {
+      struct http_exchange *yielded = connection->yielded;
       connection->yielded = NULL;
       yielded->step(yielded->step_context, http_parser_message(connection->parser));
     }
@@ -431,7 +446,7 @@ size_t http_connection_read_bytes(const struct http_connection *connection) {
 
 bool http_connection_wants_resume(const struct http_connection *connection) {
   if (connection->failed) return false;
-  return http_responses_can_make(connection) || connection->yielded != NULL ||
+  return http_responses_can_make(connection) || has_step(connection) ||
          (connection->has_pending_request && may_take_effect(connection)) ||
          (connection->backlog.len > 0 && can_take_requests(connection));
 }

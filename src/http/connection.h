@@ -52,8 +52,8 @@ struct http_handler {
   /* Handles a request. Must reply exactly once, during the call or later. Borrows `request`. */
   void (*handle)(void *context, const struct http_message *request, struct http_exchange *exchange);
   /* Optional. Runs when a client waits for "100 Continue" before it sends the body. Returns false if the response
-   * does not depend on the body. In that case, `handle` is called at once without the body and must reply during the
-   * call. The connection closes after the response (RFC 9110, section 10.1.1). */
+   * does not depend on the body. In that case, `handle` is called at once without the body. The connection closes
+   * after the response (RFC 9110, section 10.1.1). */
   bool (*needs_body)(void *context, const struct http_message *head);
   /* Optional. Runs before a large or chunked body is read. Returns true if the client is not allowed to send the body.
    * In that case, `handle` is called without the body, as described for `needs_body`. `member` is the id of the sender
@@ -184,6 +184,10 @@ struct bytes http_exchange_address(const struct http_exchange *exchange);
 /* Returns the id of the cluster member that sent the request, if the member has proven its identity on this connection;
  * otherwise "". */
 const char *http_exchange_member(const struct http_exchange *exchange);
+/* Returns the time (http_handler.clock_us) at which the handler got the request. */
+uint64_t http_exchange_started_us(const struct http_exchange *exchange);
+/* Returns whether the body of the request was not read; see http_handler.needs_body. */
+bool http_exchange_lacks_body(const struct http_exchange *exchange);
 /* Returns the scheme of the request's URL: "http" or "https". */
 const char *http_exchange_scheme(const struct http_exchange *exchange);
 /* Counts a request against its access token, which many addresses can share. `token` is a hash from 1 to
@@ -191,7 +195,8 @@ const char *http_exchange_scheme(const struct http_exchange *exchange);
 bool http_exchange_set_token(struct http_exchange *exchange, uint32_t token);
 /* Counts the connection against the token of this request, instead of the token of an earlier request. Returns false if
  * the token has too many connections; then the connection closes after the response. If many clients use the connection
- * (`is_shared`), it keeps its first token, so that no later request closes it. Call this only in `handle`. */
+ * (`is_shared`), it keeps its first token, so that no later request closes it. Call this only in `handle` or in a
+ * step. */
 bool http_exchange_bind_token(struct http_exchange *exchange, bool is_shared);
 /* Says who has sent the request; see http_connection_is_throttled. Call this only in `handle`. */
 void http_exchange_set_sender(struct http_exchange *exchange, enum http_sender sender);
@@ -211,7 +216,7 @@ bool http_exchange_wait_for_space(struct http_exchange *exchange, void (*answer)
 /* Returns whether the client is still connected. If not, stop the work for its request. */
 bool http_exchange_alive(const struct http_exchange *exchange);
 
-/* ---- requests that take long to read ---- */
+/* ---- requests that take long to read, or that must wait ---- */
 
 /* Reads the next part of a request. Must then reply, keep the exchange to reply later, or call http_exchange_yield
  * again. Borrows `request`, which is NULL if the connection is closed; then the step must not yield. */
@@ -220,6 +225,9 @@ typedef void http_step(void *context, const struct http_message *request);
  * `step` runs once, later. No further request is parsed until a step returns without yielding. Each step should read
  * about HTTP_STEP_BYTES of the body, and take well below a millisecond. */
 void http_exchange_yield(struct http_exchange *exchange, http_step *step, void *context);
+/* Like http_exchange_yield, but `step` runs only after http_exchange_continue, or when the connection is closed. */
+void http_exchange_hold(struct http_exchange *exchange, http_step *step, void *context);
+void http_exchange_continue(struct http_exchange *exchange);
 
 /* ---- responses in pieces ---- */
 

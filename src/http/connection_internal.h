@@ -24,6 +24,8 @@ struct http_exchange {
   struct stream *stream; /* state of a response in pieces, owned; NULL: the response is sent as a whole */
   http_step *step;       /* reads the next part of the request; see http_exchange_yield */
   void *step_context;
+  bool is_held;                   /* `step` waits for http_exchange_continue */
+  bool lacks_body;                /* the handler was called before the body was read */
   const struct http_notes *notes; /* callbacks and size of `note`; NULL: the request has no note */
   max_align_t note[];
 };

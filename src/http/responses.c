@@ -145,6 +145,14 @@ const char *http_exchange_member(const struct http_exchange *exchange) {
   return exchange->connection != NULL ? exchange->connection->member : "";
 }
 
+uint64_t http_exchange_started_us(const struct http_exchange *exchange) {
+  return exchange->started_us;
+}
+
+bool http_exchange_lacks_body(const struct http_exchange *exchange) {
+  return exchange->lacks_body;
+}
+
 const char *http_exchange_scheme(const struct http_exchange *exchange) {
   return exchange->connection != NULL && exchange->connection->encrypted ? "https" : "http";
 }

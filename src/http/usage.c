@@ -59,6 +59,7 @@ bool http_usage_address_exceeds(const struct http_account *request) {
 bool http_usage_set_token(struct http_account *request, uint32_t token) {
   struct http_usage *totals = request->totals;
   if (totals == NULL) return true;
+  if (request->token != 0) totals->token_requests[request->token]--; /* a held request is handled again */
   request->token = token;
   return !exceeds_share(++totals->token_requests[token], totals->requests, HTTP_REQUESTS_MAX);
 }

@@ -108,6 +108,11 @@ bool access_find_secret(const struct http_message *request, struct bytes *out) {
   return true;
 }
 
+bool access_has_credentials(const struct http_message *request, const char *member) {
+  struct bytes secret;
+  return access_find_secret(request, &secret) ? secret.len == SECRET_CHARS : member[0] != '\0';
+}
+
 /* Returns the id in the sender's certificate. Returns "" for a forwarded request, because the certificate then belongs
  * to the forwarding member, not to the client. */
 static const char *certified_id(const struct http_message *request, const char *member) {

@@ -26,6 +26,8 @@ uint64_t access_refresh(struct httpapi *api);
 
 /* Finds the secret that a client has sent. Returns false if there is none. */
 bool access_find_secret(const struct http_message *request, struct bytes *out);
+/* Returns whether the request has a well-formed secret or a certificate, so that a newer state could accept it. */
+bool access_has_credentials(const struct http_message *request, const char *member);
 /* Returns the identity of a request, which is valid until access_refresh; NULL if the request has no identity. `member`
  * is the result of http_exchange_member. */
 const struct token *access_identify(struct httpapi *api, const struct http_message *request, const char *member);

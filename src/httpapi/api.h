@@ -1,8 +1,8 @@
 /* Types and functions that the files of httpapi share. Only the loop thread may use them.
  *
- * httpapi.c finds the route of a request in the table `routes` and calls the route's function. This function either
- * responds at once with one of the api_write_* functions, or creates a struct call. A call keeps the exchange until the
- * response is known. There are three cases:
+ * httpapi.c finds the route of a request in the table `routes`. When the state is new enough (trust.h), it checks the
+ * token and calls the route's function. This function either responds at once with one of the api_write_* functions,
+ * or creates a struct call. A call keeps the exchange until the response is known. There are three cases:
  *   - A write: the route decodes the body (body_decode), calls prepare_write, and passes a command to call_write. The
  *     response follows when the write was applied.
  *   - A read: the route checks the right to read (access.h), and calls call_start_read. When the state is up to date,
@@ -117,6 +117,7 @@ struct route {
 struct filters;
 struct access_list;
 struct token;
+struct trust;
 
 struct httpapi {
   struct distributedkv *dkv;
@@ -138,8 +139,9 @@ struct httpapi {
   struct filters *filters;    /* owned; the watched keys and prefixes */
   uint64_t watched_index;     /* log index up to which watchers were woken for changes */
   uint64_t watched_tokens;    /* the result of access_refresh when watchers were last woken */
-  enum status contact;        /* the last result of dkv_check_contact; watchers wait only while it is STATUS_OK */
+  enum status contact;        /* raft_freshness.contact of the last turn; watchers wait only while it is STATUS_OK */
   struct access_list *access; /* owned; the access tokens; NULL without --tokens */
+  struct trust *trust;        /* owned */
 
   /* The line with CLUSTER_HEADER is formatted only when the id of the cluster changes. */
   uint64_t cluster; /* the id in `cluster_line` */
@@ -189,15 +191,21 @@ struct call {
    *   - mget: the keys
    *   - write: the raw path and query */
   struct buffer text;
-  size_t first_bytes; /* length of the first part of `text`: the key of a get, or the prefix of a scan */
-  size_t match_bytes; /* a get: length of the ETags of If-Match in `text` */
-  size_t limit;       /* a scan: the maximum number of entries */
-  uint64_t lease;     /* GET /leases/{lease} */
-  bool keys_only;     /* a scan: the response has no values */
-  bool raw;           /* a get: the body of the response is the value itself, without JSON */
-  bool deduped;       /* a write: the request has a client_id and a seq */
-  bool forwards;      /* a write: the client does not want to be redirected; see params_forward */
-  struct buffer body; /* a write: the body of a successful response; if empty, api_write_result builds it */
+  size_t first_bytes;  /* length of the first part of `text`: the key of a get, or the prefix of a scan */
+  size_t match_bytes;  /* a get: length of the ETags of If-Match in `text` */
+  size_t limit;        /* a scan: the maximum number of entries */
+  uint64_t lease;      /* GET /leases/{lease} */
+  bool keys_only;      /* a scan: the response has no values */
+  bool raw;            /* a get: the body of the response is the value itself, without JSON */
+  bool is_unconfirmed; /* a backup: the state may lack acknowledged writes */
+  bool deduped;        /* a write: the request has a client_id and a seq */
+  bool forwards;       /* a write: the client does not want to be redirected; see params_forward */
+  struct buffer body;  /* a write: the body of a successful response; if empty, api_write_result builds it */
+  struct {
+    bool is_set; /* the write ends a secret; see trust_respond_to_revocation */
+    uint64_t index;
+    enum replay replay;
+  } revocation;
   struct watch_params watch;
   struct access_pass pass; /* the client's token, for a read or a watch */
 };
@@ -209,6 +217,10 @@ struct call *call_begin(struct httpapi *api, struct http_exchange *exchange);
 void call_end(struct call *call);
 /* Responds with an error, and ends the call. Use this only for calls that were not passed to DistributedKV. */
 void call_refuse(struct call *call, const struct fault *fault);
+/* Responds with the result of a write, and ends the call. */
+void call_respond(struct call *call, const struct apply_result *result);
+/* Like call_respond, but delays the response if the write has ended a secret. */
+void call_written(struct call *call, const struct apply_result *result);
 void call_read(struct call *call, enum read_policy policy);
 /* Reads the query parameters of a read, and starts the read with call_read. `finish` runs when the state is up to date,
  * and must respond. If a parameter is invalid, refuses the call instead. */
@@ -222,6 +234,8 @@ void call_proposed(struct call *call, enum status status, const char *why);
 /* Checks the client's rights for the keys of a command, adds the client's token to the command, and passes the command
  * to DistributedKV. Call call_prepare_write first. */
 void call_write(struct call *call, const struct http_message *request, struct command *command);
+/* Returns whether the route is a write that only the leader can execute, and another node is the leader. */
+bool api_is_for_leader(const struct httpapi *api, const struct route *route);
 
 /* ---- request.c ---- */
 
@@ -276,6 +290,9 @@ bool etags_include(struct bytes etags, uint64_t modified, bool accepts_weak);
 
 /* ---- reply.c ---- */
 
+#define API_OLD_STATE                                                                                                  \
+  "the state of this node may be old, because it has no leader or is behind the leader; nothing was done, try again "  \
+  "or use another node"
 #define API_JSON "application/json"
 #define API_RAW  "application/octet-stream"
 
@@ -300,6 +317,8 @@ void api_write_error_with(struct httpapi *api, struct http_exchange *exchange, e
  * entries that are not applied yet, unless this number is 0. */
 void api_write_not_ready(struct httpapi *api, struct http_exchange *exchange, const struct raft_unready *unready,
                          uint64_t behind);
+/* Responds with 503, because this node cannot confirm that its state is new enough for the request. */
+void api_write_old_state(struct httpapi *api, struct http_exchange *exchange);
 /* Responds to a call that failed with this status. If `why` is not NULL, it replaces the default message. */
 void api_write_status(struct call *call, enum status status, const char *why);
 void api_append_result(struct httpapi *api, const struct apply_result *result, struct buffer *out);

@@ -7,6 +7,7 @@
 #include "httpapi/audit.h"
 #include "httpapi/filters.h"
 #include "httpapi/site.h"
+#include "httpapi/trust.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -38,6 +39,7 @@ struct call *call_begin(struct httpapi *api, struct http_exchange *exchange) {
   }
   call->exchange = exchange;
   call->finish = NULL;
+  call->revocation.is_set = false;
   call->request.mode = WRITE_MODE_SYNC;
   call->request.min_index = 0;
   call->request.index = 0;
@@ -115,18 +117,28 @@ static void on_readable(struct dkv_request *request, enum status status, const s
     answer_read(call);
 }
 
-static void on_written(struct dkv_request *request, enum status status, const struct apply_result *result) {
-  struct call *call = (struct call *)(void *)request;
-  if (status != STATUS_OK) {
-    call_fail(call, status, NULL);
-    return;
-  }
+void call_respond(struct call *call, const struct apply_result *result) {
   if (result->ok && result->replay == REPLAY_NONE && call->body.len > 0)
     api_write_json(call->api, call->exchange, 200, call->request.index, "Cache-Control: no-store\r\n",
                    buffer_view(&call->body));
   else
     api_write_result(call, result);
   call_end(call);
+}
+
+void call_written(struct call *call, const struct apply_result *result) {
+  if (call->revocation.is_set && result->ok)
+    trust_respond_to_revocation(call, result);
+  else
+    call_respond(call, result);
+}
+
+static void on_written(struct dkv_request *request, enum status status, const struct apply_result *result) {
+  struct call *call = (struct call *)(void *)request;
+  if (status == STATUS_OK)
+    call_written(call, result);
+  else
+    call_fail(call, status, NULL);
 }
 
 static void set_deadline(struct call *call) {
@@ -187,6 +199,10 @@ void call_write(struct call *call, const struct http_message *request, struct co
     call_end(call);
     return;
   }
+  if (token->number != 0 && !trust_admit_write(api, call->exchange)) {
+    call_end(call);
+    return;
+  }
   if (!access_check_command(call, request, command, &fault)) {
     call_refuse(call, &fault);
     return;
@@ -196,6 +212,7 @@ void call_write(struct call *call, const struct http_message *request, struct co
   command->is_admin = token->admin;
   if (call->request.mode == WRITE_MODE_ASYNC) call->request.client = async_client(call, request, token);
   enum status status = dkv_write(api->dkv, &call->request, command, &why);
+  if (status == STATUS_OK && command->op == OP_TOKENS) dkv_fence(api->dkv);
   call_proposed(call, status, why);
 }
 
@@ -392,8 +409,7 @@ static enum http_effect classify(void *context, const struct http_message *reque
   return route != NULL ? route->effect : HTTP_EFFECT_READ;
 }
 
-/* Returns whether the request is a write that only the leader can execute, and another node is the leader. */
-static bool is_for_leader(const struct httpapi *api, const struct route *route) {
+bool api_is_for_leader(const struct httpapi *api, const struct route *route) {
   struct leader_hint leader;
   if (route->effect != HTTP_EFFECT_WRITE || dkv_is_leader(api->dkv)) return false;
   dkv_leader_hint(api->dkv, &leader);
@@ -409,7 +425,7 @@ static bool needs_body(void *context, const struct http_message *head) {
   if (api->options.is_member_path(head->path)) return true;
   if (site_check(api->config, head, &err) != STATUS_OK || route == NULL) return false;
   if (!check_cluster(api, head, &fault)) return false;
-  return !is_for_leader(api, route) || (params_forward(api, head, &forwards, &fault) && forwards);
+  return !api_is_for_leader(api, route) || (params_forward(api, head, &forwards, &fault) && forwards);
 }
 
 /* Refusing a body closes the connection. Other clients share the connection of a forwarded request, so such a request
@@ -435,7 +451,7 @@ static void run_route(struct httpapi *api, const struct route *route, const stru
     api_write_error(api, exchange, fault.code, fault.why.text);
     return;
   }
-  if (!is_for_leader(api, route)) {
+  if (!api_is_for_leader(api, route)) {
     route->handle(api, request, exchange);
     return;
   }
@@ -453,8 +469,15 @@ static void handle_client(struct httpapi *api, const struct http_message *reques
   }
   http_exchange_set_route(exchange, (uint32_t)(METRICS_FIRST_ROUTE + (route - routes)));
   api->route = route;
-  if (access_check_route(api, route->access, request, exchange)) run_route(api, route, request, exchange);
+  if (trust_admit(api, route, request, exchange) && access_check_route(api, route->access, request, exchange))
+    run_route(api, route, request, exchange);
   shrink_scratch(api);
+}
+
+static void handle_held(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange) {
+  access_begin_request(api, request, exchange);
+  handle_client(api, request, exchange);
+  access_end_request(api);
 }
 
 static void handle(void *context, const struct http_message *request, struct http_exchange *exchange) {
@@ -549,6 +572,7 @@ struct httpapi *httpapi_create(struct distributedkv *dkv, const struct config *c
   api->filters = filters_create(options->clock_us());
   api->access = access_create(api);
   access_refresh(api);
+  api->trust = trust_create(api, handle_held);
   return api;
 }
 
@@ -563,6 +587,7 @@ void httpapi_destroy(struct httpapi *api) {
     call_free(call_of_link(link));
   filters_destroy(api->filters);
   access_destroy(api->access);
+  trust_destroy(api->trust);
   body_deinit(&api->body);
   buffer_deinit(&api->key);
   buffer_deinit(&api->value);

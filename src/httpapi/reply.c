@@ -171,6 +171,11 @@ void api_write_not_ready(struct httpapi *api, struct http_exchange *exchange, co
   api_write_json(api, exchange, api_http_status(ERR_NOT_READY), 0, "", buffer_view(&api->reply));
 }
 
+void api_write_old_state(struct httpapi *api, struct http_exchange *exchange) {
+  static const struct leader_hint none = {.leader_id = "", .leader_addr = ""};
+  api_write_error_with(api, exchange, ERR_NO_LEADER, API_OLD_STATE, &none, NULL, bytes_make(NULL, 0));
+}
+
 /* Responds to a request that needs a leader when this node is not the leader. With `redirect`, sends the client to
  * the leader if the leader is known. Reads are never redirected, because the client can retry them at any node. */
 static void write_leaderless(struct call *call, bool redirect) {

@@ -9,7 +9,7 @@
 
 #include "base/check.h"
 #include "base/log.h"
-#include "httpapi/api.h"
+#include "httpapi/trust.h"
 
 #define API_LINES "application/x-ndjson"
 
@@ -70,6 +70,7 @@ static void finish_backup(struct call *call) {
     kvsm_stats(sm, &stats);
     next->finish = finish_backup;
     next->pass = call->pass;
+    next->is_unconfirmed = call->is_unconfirmed;
     next->request.min_index = stats.last_applied + 1;
     call_read(next, READ_POLICY_STALE);
     return;
@@ -89,11 +90,14 @@ static void finish_backup(struct call *call) {
   buffer_clear(&api->value);
   buffer_append_format(&api->value, "Content-Disposition: attachment; filename=\"kvserver-%" PRIu64 ".backup\"\r\n",
                        index);
+  if (call->is_unconfirmed) buffer_append_text(&api->value, "X-Stale: true\r\n");
   buffer_append_byte(&api->value, '\0');
   http_exchange_stream(call->exchange, 200, API_LINES, api_headers(api, index, (const char *)api->value.data),
                        HTTP_LENGTH_UNKNOWN, &source, backup);
 }
 
 void route_backup(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange) {
-  call_start_read(call_begin(api, exchange), request, finish_backup);
+  struct call *call = call_begin(api, exchange);
+  call->is_unconfirmed = !trust_is_confirmed(api, exchange) && !trust_is_linearizable(api, request);
+  call_start_read(call, request, finish_backup);
 }

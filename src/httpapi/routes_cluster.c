@@ -3,6 +3,7 @@
 #include "base/encoding.h"
 #include "httpapi/access.h"
 #include "httpapi/audit.h"
+#include "httpapi/trust.h"
 #include "types/json.h"
 
 #include <inttypes.h>
@@ -75,6 +76,10 @@ static void begin(struct call *call, const struct http_message *request, struct 
   /* The token can expire or be removed while a large body is being read. Only a joining node needs no token. */
   if (token == NULL && change->kind != MEMBER_ADD) {
     access_refuse_token(call->api, call->exchange);
+    call_end(call);
+    return;
+  }
+  if (token != NULL && token->number != 0 && !trust_admit_write(call->api, call->exchange)) {
     call_end(call);
     return;
   }

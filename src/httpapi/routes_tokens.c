@@ -121,8 +121,7 @@ static bool replay(struct call *call, const struct http_message *request, struct
   if (!call->deduped || sender == NULL || command_validate_head(&command) != NULL) return false;
   command.token = sender->number;
   if (!kvsm_replay(call->api->dkv->sm, &command, &stored)) return false;
-  api_write_result(call, &stored);
-  call_end(call);
+  call_written(call, &stored);
   return true;
 }
 
@@ -185,6 +184,7 @@ static bool create(struct call *call, const struct body *body, bool found, struc
 
 static void create_decoded(struct call *call, const struct http_message *request, struct body *body) {
   audit_set_token_options(call->exchange, body->admin, body->remove_others);
+  call->revocation.is_set = body->remove_others;
   change(call, request, body, body->id, create);
 }
 
@@ -224,6 +224,7 @@ static struct bytes path_id(const struct http_message *request, const char *end)
 }
 
 static void rotate_decoded(struct call *call, const struct http_message *request, struct body *body) {
+  call->revocation.is_set = true; /* a second rotation ends the oldest secret */
   change(call, request, body, path_id(request, rotate_end), rotate);
 }
 
@@ -244,6 +245,7 @@ void route_token_rotate(struct httpapi *api, const struct http_message *request,
 }
 
 static void remove_decoded(struct call *call, const struct http_message *request, struct body *body) {
+  call->revocation.is_set = true;
   change(call, request, body, path_id(request, ""), remove_token);
 }
 

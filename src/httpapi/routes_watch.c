@@ -15,11 +15,12 @@
  *   - Its connection is reset if an event was sent only in part.
  *
  * A watch ends when its token expires, is removed, or loses the right to read the keys. It also ends when the node no
- * longer learns of new writes (dkv_check_contact), so that the client continues at another node. */
+ * longer learns of new writes (api->contact), so that the client continues at another node. */
 #include "base/check.h"
 #include "base/encoding.h"
 #include "httpapi/access.h"
 #include "httpapi/filters.h"
+#include "httpapi/trust.h"
 #include "types/json.h"
 
 #include <inttypes.h>
@@ -150,6 +151,7 @@ static enum http_next end_compacted(const struct watcher *watcher, struct buffer
 static enum http_next end_without_contact(const struct watcher *watcher, struct buffer *out) {
   if (!watcher->params.is_stream) return end_response(watcher, out);
   struct apply_result failure = dkv_write_failure(watcher->api->contact, false);
+  if (failure.err_code == ERR_NO_LEADER) failure.err_msg = API_OLD_STATE;
   buffer_append_format(out, "event: %s\ndata: ", err_code_name(failure.err_code));
   json_write_error(out, err_code_name(failure.err_code), failure.err_msg);
   buffer_append_text(out, "}\n\n");
@@ -187,6 +189,7 @@ void httpapi_wake_watchers(struct httpapi *api) {
   enum status contact = dkv_freshness(api->dkv).contact;
   if (contact != api->contact) wake_all(api);
   api->contact = contact;
+  if (contact != STATUS_OK) trust_give_up(api);
   const struct history *history = kvsm_history(api->dkv->sm);
   uint64_t seen = api->watched_index;
   if (seen == history_last(history)) return;
@@ -277,6 +280,13 @@ static void end(void *context) {
 
 static const struct http_source source = {next_piece, end};
 
+static void refuse_without_contact(struct call *call) {
+  if (call->api->contact == STATUS_NO_LEADER)
+    api_write_old_state(call->api, call->exchange);
+  else
+    api_write_status(call, call->api->contact, NULL);
+}
+
 static void finish_watch(struct call *call) {
   struct httpapi *api = call->api;
   const struct watch_params *params = &call->watch;
@@ -286,7 +296,7 @@ static void finish_watch(struct call *call) {
   }
   uint64_t last = history_last(kvsm_history(api->dkv->sm));
   if (api->contact != STATUS_OK && (!params->has_after || params->after >= last)) {
-    api_write_status(call, api->contact, NULL);
+    refuse_without_contact(call);
     return;
   }
   struct watcher *watcher = xcalloc(1, sizeof *watcher);
@@ -322,5 +332,10 @@ void route_watch(struct httpapi *api, const struct http_message *request, struct
   access_keep(call, request);
   bool is_reached = call->watch.after <= history_last(kvsm_history(api->dkv->sm));
   if (call->watch.has_after) policy = is_reached ? READ_POLICY_STALE : READ_POLICY_READINDEX;
+  if (policy == READ_POLICY_READINDEX && api->contact != STATUS_OK) { /* the read would only time out */
+    refuse_without_contact(call);
+    call_end(call);
+    return;
+  }
   call_read(call, policy);
 }

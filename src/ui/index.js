@@ -14,11 +14,22 @@ const find = id => document.getElementById(id);
 const state = { node: null, ready: null, cluster: null, silentSince: 0 };
 let timer;
 
+// A node that cannot check tokens answers /status with 503. /healthz needs no token.
+async function getNode() {
+  try {
+    return await get("/status", TIMEOUT_MS);
+  } catch (error) {
+    if (error.status !== 503) throw error;
+    const health = await get("/healthz", TIMEOUT_MS);
+    return { ...health, leader_hint: { leader_id: health.leader_id } };
+  }
+}
+
 async function poll() {
   clearTimeout(timer);
   if (document.hidden) return;
   const [node, ready, cluster] = await Promise.all([
-    get("/status", TIMEOUT_MS).catch(() => null),
+    getNode().catch(() => null),
     get("/readyz", TIMEOUT_MS).catch(error => error.body),
     get("/cluster", TIMEOUT_MS).catch(() => null),
   ]);
@@ -61,9 +72,12 @@ async function start() {
   try {
     await readSession();
   } catch (error) {
+    find("waiting").hidden = error.status !== 503;
+    setText(find("waiting"), `The token cannot be checked: ${error.message}.`);
     if (error.status !== 401) setTimeout(start, INTERVAL_MS);
     return;
   }
+  find("waiting").hidden = true;
   find("sign-in").hidden = true;
   find("places").hidden = false;
   if (session.id !== "") {

@@ -1,4 +1,85 @@
 --- Bugs that let a node act on a state that is out of date. ../list.lua describes the fields.
 
+local TRUST <const> = "src/httpapi/trust.c"
+local API <const> = "src/httpapi/httpapi.c"
+local FRESHNESS <const> = "src/raft/freshness.c"
+local API_SPEC <const> = "spec/httpapi/old_state_spec.lua"
+local NODE_SPEC <const> = "spec/raft/node/freshness_spec.lua"
+local CLUSTER_SPEC <const> = "spec/httpapi/cluster_id_spec.lua"
+local SEEN <const> = "this project"
+
 return {
+  {
+    name = "old-tokens-accepted", seen = SEEN, spec = API_SPEC,
+    bug = "a node without a leader accepts the tokens of its old state",
+    expect = { "answers no request that needs a token" },
+    edits = { { TRUST, "if (trust->confirmed_us == 0 || started_us >= trust->confirmed_us + TOKENS_US) return false;",
+      "" } },
+  },
+  {
+    name = "new-token-refused", seen = SEEN, spec = API_SPEC,
+    bug = "a node answers 401 to a token that it has not applied yet",
+    expect = { "accepts a token that it has not received yet" },
+    edits = { { TRUST, "|| !access_has_credentials(request, member)", "|| member != NULL" } },
+  },
+  {
+    name = "removal-reported-early", seen = SEEN, spec = API_SPEC,
+    bug = "the leader reports the removal of a token while followers still accept the token",
+    expect = { "refuses a token once the leader has reported its removal" },
+    edits = { { TRUST, "dkv_now_ms(dkv) + TRUST_TOKENS_MS + TRUST_MARGIN_MS", "dkv_now_ms(dkv)" } },
+  },
+  {
+    name = "write-after-token-removal", seen = SEEN, spec = API_SPEC,
+    bug = "a write enters the log after the removal of its token, because the removal is not applied yet",
+    expect = { "is refused, even if the removal was not applied" },
+    edits = { { API, "  if (status == STATUS_OK && command->op == OP_TOKENS) dkv_fence(api->dkv);\n", "" } },
+  },
+  {
+    name = "large-write-after-token-removal", seen = SEEN, spec = API_SPEC,
+    bug = "a removal of the token that enters the log while a large body is decoded does not stop the write",
+    expect = { "is not proposed if the removal enters the log" },
+    edits = { { API, "!= 0 && !trust_admit_write", "== UINT64_MAX && !trust_admit_write" } },
+  },
+  {
+    name = "admin-404-from-old-state", seen = SEEN, spec = API_SPEC,
+    bug = "a node answers 404 to the removal of a token that it has not applied yet",
+    expect = { "confirms its state before it answers 404" },
+    edits = { { TRUST, "(index == 0 && trust_is_confirmed(api, exchange))", "index == 0" } },
+  },
+  {
+    name = "short-backup", seen = SEEN, spec = API_SPEC,
+    bug = "a restarted node without a leader sends its last snapshot as a backup",
+    expect = { "sends a stale backup without a leader" },
+    edits = { { TRUST, "&policy) && dkv_freshness(api->dkv).is_whole)", "&policy))" } },
+  },
+  {
+    name = "lease-404-from-old-state", seen = SEEN, spec = API_SPEC,
+    bug = "a restarted node says that a lease does not exist before it has applied its log",
+    expect = { "sends a stale backup without a leader" },
+    edits = { { TRUST, "route->handle == route_lease_get;", "false;" } },
+  },
+  {
+    name = "heartbeats-count-as-following", seen = SEEN, spec = NODE_SPEC,
+    bug = "a follower that gets heartbeats but no entries keeps its watches open",
+    expect = { "reports no contact at a follower that gets heartbeats" },
+    edits = { { FRESHNESS, "is_applying || !lacks_committed(freshness)", "is_applying || core->leader != RAFT_NONE" } },
+  },
+  {
+    name = "old-commit-index-trusted", seen = "thesis 6.4", spec = NODE_SPEC,
+    bug = "a node trusts the commit index of a leader that has not committed an entry of its term",
+    expect = { "is not whole while the new leader" },
+    edits = { { FRESHNESS, "&& term == context->core.hard_state.term", "&& term <= context->core.hard_state.term" } },
+  },
+  {
+    name = "new-leader-checks-old-tokens", seen = SEEN, spec = NODE_SPEC,
+    bug = "a new leader checks the tokens of writes before it has applied the entries of its predecessor",
+    expect = { "has a pending index at a new leader" },
+    edits = { { FRESHNESS, ": core->term_first_index;", ": 0;" } },
+  },
+  {
+    name = "other-cluster-served", seen = SEEN, spec = CLUSTER_SPEC,
+    bug = "a node executes a request that is meant for another cluster",
+    expect = { "of another cluster gets 409" },
+    edits = { { API, "!http_bytes_equal(request->headers[i].value, own)", "own.len == 0" } },
+  },
 }

@@ -1,0 +1,243 @@
+#include "httpapi/trust.h"
+
+#include <stdlib.h>
+
+#include "base/check.h"
+#include "httpapi/access.h"
+
+enum { US_PER_MS = 1000, TOKENS_US = TRUST_TOKENS_MS * US_PER_MS };
+
+/* A linearizable read that only confirms the state. */
+struct confirmation {
+  struct dkv_request request; /* must be the first member */
+  struct trust *trust;
+  uint64_t begun_us;
+  bool is_running;
+};
+
+struct held {
+  struct confirmation confirmation; /* must be the first member */
+  struct list link;                 /* link in trust.waiting while the confirmation runs */
+  struct http_exchange *exchange;
+  enum status status; /* the result of the confirmation */
+};
+
+struct trust {
+  struct httpapi *api;
+  api_route *handle;
+  /* The state has all writes that were acknowledged before this time; 0: unknown. The time is from clock_us, because
+   * the time of the loop is old after the process was paused. */
+  uint64_t confirmed_us;
+  struct confirmation renewal; /* runs in the background, so that a stream of requests never waits */
+  struct list waiting;         /* struct held */
+  enum status failure;         /* why the confirmation for the current request has failed; STATUS_OK: it has not */
+};
+
+struct trust *trust_create(struct httpapi *api, api_route *handle) {
+  struct trust *trust = xcalloc(1, sizeof *trust);
+  trust->api = api;
+  trust->handle = handle;
+  list_init(&trust->waiting);
+  return trust;
+}
+
+void trust_destroy(struct trust *trust) {
+  CHECK(list_empty(&trust->waiting));
+  if (trust->renewal.is_running) dkv_cancel(&trust->renewal.request);
+  free(trust);
+}
+
+/* ---- confirmations ---- */
+
+static void on_confirmed(struct dkv_request *request, enum status status, const struct apply_result *result) {
+  struct confirmation *confirmation = (struct confirmation *)(void *)request;
+  struct trust *trust = confirmation->trust;
+  (void)result;
+  confirmation->is_running = false;
+  if (status == STATUS_OK && confirmation->begun_us > trust->confirmed_us) trust->confirmed_us = confirmation->begun_us;
+}
+
+/* Starts a confirmation that may take `timeout_ms`. The caller has set `done` and `min_index` of its request. */
+static enum status confirm(struct trust *trust, struct confirmation *confirmation, uint64_t timeout_ms) {
+  const struct httpapi *api = trust->api;
+  if (api->contact != STATUS_OK) return api->contact;
+  confirmation->trust = trust;
+  confirmation->begun_us = api->options.clock_us();
+  confirmation->request.wait.deadline_ms = dkv_now_ms(api->dkv) + timeout_ms;
+  enum status status = dkv_read(api->dkv, &confirmation->request, READ_POLICY_READINDEX);
+  confirmation->is_running = status == STATUS_OK;
+  return status;
+}
+
+bool trust_is_confirmed(const struct httpapi *api, const struct http_exchange *exchange) {
+  return api->trust->confirmed_us >= http_exchange_started_us(exchange);
+}
+
+/* Returns whether no token that this node knows can have been reported as removed when the request arrived. Renews the
+ * confirmation before it runs out. */
+static bool trusts_tokens(struct trust *trust, const struct http_exchange *exchange) {
+  uint64_t started_us = http_exchange_started_us(exchange);
+  if (trust->confirmed_us == 0 || started_us >= trust->confirmed_us + TOKENS_US) return false;
+  if (started_us >= trust->confirmed_us + TOKENS_US / 2 && !trust->renewal.is_running) {
+    trust->renewal.request.done = on_confirmed;
+    confirm(trust, &trust->renewal, TRUST_TOKENS_MS); /* after a failure, a later request confirms the state */
+  }
+  return true;
+}
+
+/* ---- holding requests ---- */
+
+static void on_held_confirmed(struct dkv_request *request, enum status status, const struct apply_result *result) {
+  struct held *held = (struct held *)(void *)request;
+  on_confirmed(request, status, result);
+  held->status = status;
+  list_remove(&held->link);
+  http_exchange_continue(held->exchange);
+}
+
+void trust_give_up(struct httpapi *api) {
+  while (!list_empty(&api->trust->waiting)) {
+    struct held *held = CONTAINER_OF(api->trust->waiting.next, struct held, link);
+    dkv_cancel(&held->confirmation.request);
+    on_held_confirmed(&held->confirmation.request, api->contact, NULL);
+  }
+}
+
+static void refuse(struct httpapi *api, struct http_exchange *exchange, enum status status) {
+  if (status == STATUS_REMOVED || status == STATUS_OVERLOADED) {
+    struct apply_result failure = dkv_write_failure(status, false);
+    api_write_error(api, exchange, failure.err_code, failure.err_msg);
+    return;
+  }
+  api_write_old_state(api, exchange);
+}
+
+static void handle_held(void *context, const struct http_message *request) {
+  struct held *held = context;
+  struct trust *trust = held->confirmation.trust;
+  if (held->confirmation.is_running) dkv_cancel(&held->confirmation.request);
+  list_remove(&held->link);
+  if (request == NULL) {
+    refuse(trust->api, held->exchange, STATUS_CLOSED);
+  } else {
+    trust->failure = held->status;
+    trust->handle(trust->api, request, held->exchange);
+    trust->failure = STATUS_OK;
+  }
+  free(held);
+}
+
+/* Holds a request until the state is confirmed and has the entry `min_index`. If the result is not STATUS_OK, the
+ * request is not held, and the caller must respond. */
+static enum status hold(struct trust *trust, struct http_exchange *exchange, uint64_t min_index) {
+  const struct httpapi *api = trust->api;
+  uint64_t waited_ms = (api->options.clock_us() - http_exchange_started_us(exchange)) / US_PER_MS;
+  if (trust->failure != STATUS_OK) return trust->failure;
+  if (waited_ms >= api->config->request_timeout_ms) return STATUS_TIMEOUT;
+  struct held *held = xcalloc(1, sizeof *held);
+  held->exchange = exchange;
+  held->confirmation.request.done = on_held_confirmed;
+  held->confirmation.request.min_index = min_index;
+  enum status status = confirm(trust, &held->confirmation, api->config->request_timeout_ms - waited_ms);
+  if (status != STATUS_OK) {
+    free(held);
+    return status;
+  }
+  list_push_back(&trust->waiting, &held->link);
+  http_exchange_hold(exchange, handle_held, held);
+  return STATUS_OK;
+}
+
+/* Returns false, so that callers can return the result. */
+static bool hold_or_refuse(struct trust *trust, struct http_exchange *exchange, uint64_t min_index) {
+  enum status status = hold(trust, exchange, min_index);
+  if (status != STATUS_OK) refuse(trust->api, exchange, status);
+  return false;
+}
+
+/* ---- what a request needs ---- */
+
+bool trust_is_linearizable(const struct httpapi *api, const struct http_message *request) {
+  enum read_policy policy;
+  uint64_t min_index;
+  struct fault fault;
+  return params_read(api, request, &policy, &min_index, &fault) && policy == READ_POLICY_READINDEX;
+}
+
+/* Admits a stale backup or list of tokens. A client takes such a response for complete, so the node confirms its state
+ * if it can. If it cannot, the client must have asked for a stale read, and the state must lack nothing that the node
+ * knows of. */
+static bool admit_stale_copy(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange) {
+  struct bytes policy;
+  enum status status = hold(api->trust, exchange, 0);
+  if (status == STATUS_OK) return false;
+  if (http_query_find(request->query, "read", &policy) && dkv_freshness(api->dkv).is_whole) return true;
+  refuse(api, exchange, status);
+  return false;
+}
+
+static bool admit_read(struct httpapi *api, const struct route *route, const struct http_message *request,
+                       struct http_exchange *exchange, bool has_token) {
+  bool is_copy = route->handle == route_backup || route->handle == route_tokens_get;
+  bool is_lease = route->handle == route_lease_get;
+  if (!has_token && !is_copy && !is_lease) return true;
+  if (trust_is_confirmed(api, exchange)) return true;
+  /* A linearizable read confirms the state itself, and then checks its token again. A watch may need no read. */
+  bool has_policy = is_copy || (route->access == ACCESS_KEYS && route->handle != route_watch);
+  if (has_policy && trust_is_linearizable(api, request)) return true;
+  if (has_token && !trusts_tokens(api->trust, exchange)) return hold_or_refuse(api->trust, exchange, 0);
+  if (is_copy) return admit_stale_copy(api, request, exchange);
+  /* A client that does not find its lease gives up its lock. */
+  return !is_lease || dkv_freshness(api->dkv).is_whole || hold_or_refuse(api->trust, exchange, 0);
+}
+
+bool trust_admit_write(struct httpapi *api, struct http_exchange *exchange) {
+  uint64_t index = dkv_freshness(api->dkv).pending_index;
+  return index == 0 || hold_or_refuse(api->trust, exchange, index);
+}
+
+bool trust_admit(struct httpapi *api, const struct route *route, const struct http_message *request,
+                 struct http_exchange *exchange) {
+  const char *member = http_exchange_member(exchange);
+  if (route->access == ACCESS_OPEN) return true;
+  if (!access_is_identified(api, route->access, request, member)) { /* the token or the member may be new */
+    return trust_is_confirmed(api, exchange) || !access_has_credentials(request, member) ||
+           hold_or_refuse(api->trust, exchange, 0);
+  }
+  const struct token *token = access_identify(api, request, member);
+  bool has_token = token != NULL && token->number != 0;
+  if (http_exchange_lacks_body(exchange) && trust_is_confirmed(api, exchange)) {
+    api_write_error(api, exchange, ERR_NO_LEADER,
+                    "token: this node has just learned of it, and has not read the body; nothing was done, try again");
+    return false;
+  }
+  if (route->effect == HTTP_EFFECT_READ) return admit_read(api, route, request, exchange, has_token);
+  /* A write of keys needs no confirmation: if it commits, the log before it is the log of this leader. */
+  if (route->access == ACCESS_KEYS) return !has_token || trust_admit_write(api, exchange);
+  if (api_is_for_leader(api, route)) return true;
+  /* The leader refuses many changes of tokens and members by looking at its state. */
+  uint64_t index = dkv_freshness(api->dkv).pending_index;
+  return (index == 0 && trust_is_confirmed(api, exchange)) || hold_or_refuse(api->trust, exchange, index);
+}
+
+/* ---- the removal of tokens ---- */
+
+static void respond_to_revocation(struct dkv_request *request, enum status status, const struct apply_result *result) {
+  struct call *call = (struct call *)(void *)request;
+  (void)status;
+  (void)result;
+  request->index = call->revocation.index;
+  call_respond(call, &(struct apply_result){.ok = true, .err_msg = "", .replay = call->revocation.replay});
+}
+
+void trust_respond_to_revocation(struct call *call, const struct apply_result *result) {
+  struct distributedkv *dkv = call->api->dkv;
+  call->revocation.index = call->request.index;
+  call->revocation.replay = result->replay;
+  /* The timer is a read that waits for an index that is never reached. */
+  call->request.min_index = UINT64_MAX;
+  call->request.wait.deadline_ms = dkv_now_ms(dkv) + TRUST_TOKENS_MS + TRUST_MARGIN_MS;
+  call->request.done = respond_to_revocation;
+  if (dkv_members(dkv)->count < 2 || dkv_read(dkv, &call->request, READ_POLICY_STALE) != STATUS_OK)
+    respond_to_revocation(&call->request, STATUS_OK, NULL);
+}

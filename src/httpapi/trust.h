@@ -1,0 +1,45 @@
+/* Keeps a node from answering with a state that is too old for the request. src/httpapi/README.md (Old state) says
+ * which state each route may trust. Only the loop thread may use this module.
+ *
+ * A request whose route cannot trust the state is held. The node confirms its state with a linearizable read, and then
+ * handles the request from the beginning. If the confirmation fails, the client gets a 503.
+ *
+ * Stale reads with a token would be as slow as linearizable reads if each of them needed a confirmation. So the node
+ * accepts the tokens that it knows for TRUST_TOKENS_MS after a confirmation has begun. In return, the leader delays its
+ * response to the removal of a token by this time. After that response, no node accepts the token. */
+#ifndef KV_HTTPAPI_TRUST_H
+#define KV_HTTPAPI_TRUST_H
+
+#include "httpapi/api.h"
+
+enum {
+  TRUST_TOKENS_MS = 250, /* must be the same at all members, so it is not an option */
+  TRUST_MARGIN_MS = 50   /* added to the leader's delay, for clocks that run at different rates */
+};
+
+struct trust;
+
+/* `handle` handles a request that was held. Keeps `api`. Destroy all connections before trust_destroy. */
+struct trust *trust_create(struct httpapi *api, api_route *handle);
+void trust_destroy(struct trust *trust);
+
+/* Returns whether the state is new enough to check the token of the request, and to run its route. If it is not, holds
+ * the request or responds with an error. */
+bool trust_admit(struct httpapi *api, const struct route *route, const struct http_message *request,
+                 struct http_exchange *exchange);
+/* Like trust_admit, for a write with a token. The write must not follow the removal of its token in the log, so it is
+ * held while the leader may have changes of the tokens that are not applied. Call this again right before the write is
+ * proposed, because decoding a large body takes several turns. */
+bool trust_admit_write(struct httpapi *api, struct http_exchange *exchange);
+/* Returns whether the state has all writes that were acknowledged before the request arrived. */
+bool trust_is_confirmed(const struct httpapi *api, const struct http_exchange *exchange);
+/* Returns whether a request to a route with the parameter `read` asks for a linearizable read. */
+bool trust_is_linearizable(const struct httpapi *api, const struct http_message *request);
+/* Ends the wait of all held requests. Call this when the node has stopped following the log (api->contact). */
+void trust_give_up(struct httpapi *api);
+
+/* Responds to a successful write that has ended a secret, and ends the call. Waits until no other node can accept the
+ * secret any more. */
+void trust_respond_to_revocation(struct call *call, const struct apply_result *result);
+
+#endif
