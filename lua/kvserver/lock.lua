@@ -4,7 +4,8 @@
 --     upload(report, lock.token)
 --
 -- A lock is a key with a lease. Only one client can create the key. A background task renews the lease. If the client
--- fails, the lease expires, and another client can get the lock.
+-- fails, the lease expires, and another client can get the lock. The task also reads the key every second, because a
+-- renewal can succeed although somebody has deleted or overwritten the key.
 --
 -- A client that was paused can wrongly assume that it still has the lock. So pass `lock.token` to the
 -- resource that the lock protects. The token increases with each new holder, so the resource can refuse lower tokens.
@@ -18,10 +19,14 @@ local watch = require "kvserver.watch"
 local M = {}
 
 local TTL <const> = "10s"
-local RENEWALS_PER_TTL <const> = 3
+local RENEWALS_PER_TTL <const> = 4
 local ATTEMPTS_PER_TTL <const> = 6 -- requests time out early enough to allow at least this many attempts
 local ATTEMPT_MS <const> = 1000 -- maximum timeout of a request; after a timeout, the client tries another node
 local RELEASE_MS <const> = 5000 -- maximum time for retrying a release; after that, the lease is left to expire
+local ACQUIRE_MS <const> = 10000 -- temporary errors are retried for this time or the TTL, even if `wait` is shorter
+local CHECK_MS <const> = 1000 -- the holder reads the key at this interval
+local WAITER_CHECK_MS <const> = 3000 -- a waiting client reads the key at this interval, in case its node lags behind
+local PAUSE_MS <const> = 200 -- pause after an error that the client does not retry by itself
 
 local Lock = {}
 Lock.__index = Lock
@@ -29,33 +34,86 @@ Lock.__index = Lock
 -- Waits until the key `name` is deleted at a log index above `after`, and returns true. Also returns true if the watch
 -- ends, so that the caller tries again. Returns false if the deadline passes.
 local function wait_until_free(client, name, after, deadline_ms)
-  local changes <const> = watch.open(client, { key = name, after = after })
-  while true do
-    local event <const>, why = changes:next_before(deadline_ms)
-    if not event then return why ~= "timeout" end
-    if event.changes[#event.changes].op == "delete" then return true end
+  local clock <const>, changes <const> = client.clock, watch.open(client, { key = name, after = after })
+  while clock:now() < deadline_ms do
+    local event <const>, why = changes:next_before(math.min(deadline_ms, clock:now() + WAITER_CHECK_MS))
+    if event then
+      if event.changes[#event.changes].op == "delete" then return true end
+    elseif why ~= "timeout" then
+      clock:sleep(PAUSE_MS)
+      return true
+    else
+      local key <const> = client:get(name, { read = "readindex", timeout_ms = ATTEMPT_MS, retry_ms = ATTEMPT_MS })
+      if key and key.err_code == "not_found" then return true end
+    end
   end
+  return false
 end
 
--- Renews the lease until the lock is released or lost. Retries a failed request until the lease may have expired.
+-- Sends a renewal, and retries it for up to `within_ms`. Returns true; or nil and an error.
+local function renew_once(self, within_ms)
+  local start_ms <const> = self.client.clock:now()
+  local renewed <const>, kind = self.client:renew_lease(self.lease, {
+    mode = "sync", timeout_ms = math.min(self.attempt_ms, within_ms), retry_ms = within_ms - self.attempt_ms,
+  })
+  if not renewed or not renewed.ok then return nil, renewed and renewed.err_code or kind end
+  self.renewed_ms = start_ms
+  return true
+end
+
+-- Renews the lease. Returns true; or nil and an error. The lease is valid until `give_up_ms`, whatever a node responds.
+-- So every error is retried until then, except those which show that the lease is gone.
+local function renew(self, give_up_ms)
+  local clock <const> = self.client.clock
+  local reason = "timeout"
+  while clock:now() < give_up_ms do
+    -- A lease counts from the first attempt of a request, so a request is not retried for long.
+    local ok <const>, why = renew_once(self, math.min(give_up_ms - clock:now(), self.interval_ms))
+    if ok or why == "lease_not_found" or why == "other_cluster" then return ok, why end
+    reason = why
+    clock:sleep(math.max(0, math.min(PAUSE_MS, self.attempt_ms / 4, give_up_ms - clock:now())))
+  end
+  return nil, reason
+end
+
+-- Reads the key of the lock. Returns the reason if the lock is lost. Returns nothing if the lock is held, or if the
+-- read fails.
+local function check_key(self)
+  if self.may_not_read then return end
+  local key <const> = self.client:get(self.name, {
+    read = "readindex", timeout_ms = self.attempt_ms, retry_ms = self.attempt_ms / 4,
+  })
+  if not key then return end
+  self.may_not_read = key.err_code == "forbidden" -- a token can have only the right to write
+  if key.err_code == "other_cluster" then return "other_cluster" end
+  if key.err_code == "not_found" then return "deleted" end
+  if not key.ok then return end
+  if key.created ~= self.token or key.lease ~= self.lease then return "overwritten" end
+  -- Nodes of older versions send no X-Cluster. Another value in the same version shows a new cluster, too.
+  if key.modified == self.token and key.value ~= self.value then return "other_cluster" end
+end
+
+-- Renews the lease and checks the key, until the lock is released or lost.
 local function keep(self)
   local clock <const> = self.client.clock
-  while true do
-    clock:sleep(math.max(0, self.renewed_ms + self.ttl_ms / RENEWALS_PER_TTL - clock:now()))
-    local start_ms <const> = clock:now()
-    local left_ms <const> = self.renewed_ms + self.ttl_ms - start_ms
-    local renewed, kind
-    if left_ms > 0 then
-      renewed, kind = self.client:renew_lease(self.lease, {
-        mode = "sync", timeout_ms = math.min(self.attempt_ms, left_ms), retry_ms = left_ms - self.attempt_ms,
-      })
+  local why
+  repeat
+    local due_ms <const> = self.renewed_ms + self.interval_ms
+    clock:sleep(math.max(0, math.min(CHECK_MS, due_ms - clock:now())))
+    if clock:now() >= due_ms then
+      why = select(2, renew(self, self.renewed_ms + self.usable_ms))
+      if not why and self.on_renewed then self.on_renewed(self) end
     end
-    if not renewed or not renewed.ok then
-      self.keeper, self.why = nil, renewed and renewed.err_code or kind or "timeout"
-      return self.on_lost and self.on_lost(self.why)
-    end
-    self.renewed_ms = start_ms
+    why = why or check_key(self)
+  until why
+  self.why = why
+  -- A key also disappears when its lease ends. A renewal tells the two causes apart.
+  if why == "deleted" or why == "overwritten" then
+    local reason <const> = select(2, renew_once(self, self.attempt_ms))
+    if reason == "lease_not_found" then self.why = reason end
   end
+  self.keeper = nil
+  if self.on_lost then self.on_lost(self.why) end
 end
 
 --- Waits until no other client has the lock, and acquires it.
@@ -65,26 +123,37 @@ end
 -- @tparam string options.ttl if the client fails, other clients can get the lock after this time (default: "10s")
 -- @tparam string options.wait the longest time to wait if another client has the lock (default: no limit)
 -- @tparam string options.value the value of the key, for example a description of the holder
--- @tparam function options.on_lost called with the reason if the lock is lost before it is released
+-- @tparam function options.on_lost called with the reason if the lock is lost before it is released: "lease_not_found",
+-- "deleted" or "overwritten" (the key), "other_cluster" (the cluster was replaced), or the error of the last renewal
+-- @tparam string options.notice if renewals fail, the lock is given up this long before its lease can end, so that the
+-- holder has time to stop (default: "0s")
+-- @tparam function options.on_renewed called with the lock after each renewal
+-- @tparam[opt] number since_ms the time on the client's clock from which `wait` counts (default: now)
 -- @return the lock: `name`, `token`, `lease`, `:is_held()`, `:release()`; or nil, an error kind and a message. The kind
 -- is "held" if another client has the lock
-function M.acquire(client, name, options)
+function M.acquire(client, name, options, since_ms)
   options = options or {}
   local clock <const>, ttl_ms <const> = client.clock, math.ceil(texts.ms(options.ttl, TTL))
-  local attempt_ms <const> = math.min(ttl_ms // ATTEMPTS_PER_TTL, ATTEMPT_MS)
-  local deadline_ms <const> = options.wait and clock:now() + texts.ms(options.wait) or math.huge
+  local notice_ms <const>, value <const> = texts.ms(options.notice, "0s"), options.value or ""
+  if options.notice and notice_ms >= ttl_ms then return nil, "bad_request", "notice: expected less than the ttl" end
+  local usable_ms <const> = ttl_ms - notice_ms
+  local interval_ms <const> = usable_ms / RENEWALS_PER_TTL
+  local attempt_ms <const> = math.min(ttl_ms // ATTEMPTS_PER_TTL, interval_ms, ATTEMPT_MS)
+  local deadline_ms <const> = options.wait and (since_ms or clock:now()) + texts.ms(options.wait) or math.huge
   while true do
     local start_ms <const> = clock:now()
-    local taken <const>, kind, text = client:put(name, options.value or "", {
+    local taken <const>, kind, text = client:put(name, value, {
       mode = "sync", if_none_match = "*", ttl_ms = ttl_ms, timeout_ms = attempt_ms,
-      retry_ms = math.max(ttl_ms, deadline_ms - start_ms),
+      retry_ms = math.max(math.min(ttl_ms, ACQUIRE_MS), deadline_ms - start_ms),
     })
     if taken and taken.ok then
       local self <const> = setmetatable({
-        client = client, name = name, token = taken.modified, lease = taken.lease, ttl_ms = ttl_ms,
-        attempt_ms = attempt_ms, renewed_ms = start_ms, on_lost = options.on_lost,
+        client = client, name = name, value = value, token = taken.modified, lease = taken.lease, ttl_ms = ttl_ms,
+        usable_ms = usable_ms, interval_ms = interval_ms, attempt_ms = attempt_ms, renewed_ms = start_ms,
+        on_lost = options.on_lost, on_renewed = options.on_renewed,
       }, Lock)
-      if self:is_held() then -- the lease may have expired before the response arrived
+      -- After a late response, little or nothing may be left of the lease.
+      if clock:now() < start_ms + interval_ms or renew(self, clock:now() + usable_ms) then
         self.keeper = clock:spawn(keep, self)
         return self
       end

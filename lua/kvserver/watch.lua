@@ -4,12 +4,18 @@
 --     for event in changes do print(event.index, event.changes[1].key) end
 --     print(changes.why)   --> "compacted": changes are missing from the cluster's history, so read the keys again
 --
+-- A watch retries temporary errors without a time limit, and leaves a silent node after about four seconds. It ends
+-- with "other_cluster" if the cluster was replaced, for example restored from a backup. Then read the keys again.
+--
 -- kvserver.client and the clients of scenarios use this module.
+local errors = require "kvserver.errors"
 local texts = require "kvserver.texts"
 
 local M = {}
 
-local LONG_POLL_MS <const> = 30000 -- a node waits at most this long for changes before it responds
+-- A node waits at most this long for changes before it responds. The time is short, because until then a node that
+-- waits cannot be distinguished from one that hangs.
+local LONG_POLL_MS <const> = 2000
 
 local Watch = {}
 Watch.__index = Watch
@@ -46,7 +52,7 @@ function Watch:next_before(deadline_ms)
     }
     if news and news.ok then
       self.events, self.at, self.after = news.events, 0, news.index
-    elseif clock:now() < deadline_ms then
+    elseif not errors.can_retry(news, kind) then
       self.why = news and news.err_code or kind
     end
   end

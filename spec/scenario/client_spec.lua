@@ -37,6 +37,30 @@ describe("a client in a scenario", function()
     end)
   end)
 
+  it("records a refused write as not applied, and an unknown server error as an unknown outcome", function()
+    in_cluster(function(c)
+      for _, row in ipairs {
+        { 429, "too_many_requests", "fail" }, { 401, "unauthorized", "fail" }, { 403, "forbidden", "fail" },
+        { 404, "not_found", "fail" }, { 422, "new_error", "fail" }, { 500, "internal", "unknown" },
+      } do
+        c.world.operate = function() return { ok = false, status = row[1], err_code = row[2] } end
+        c:client({ timeout = "100ms" }):put("k", "v")
+        assert.equal(row[3], c.history[#c.history].outcome, row[2])
+      end
+    end)
+  end)
+
+  it("retries a write after the error too_many_requests", function()
+    in_cluster(function(c, leader)
+      c.world.operate = function(world)
+        world.operate = nil
+        return { ok = false, status = 429, err_code = "too_many_requests" }
+      end
+      local written <const> = c:client({ via = leader }):put("k", "v")
+      assert.equal(("%s too_many_requests, %s ok"):format(leader.id, leader.id), attempts_of(written))
+    end)
+  end)
+
   it("sends each request to its `via` node first", function()
     in_cluster(function(c, leader)
       local follower = c:followers()[1]
@@ -405,6 +429,73 @@ describe("client:delete_prefix", function()
       check.linearizable(c.history)
       c.history[#c.history].saw = "v"
       assert.error(function() check.linearizable(c.history) end)
+    end)
+  end)
+end)
+
+describe("a lock in a scenario", function()
+  -- Acquires the lock "l". Returns the lock, and a table that gets the reason and the time of its loss.
+  local function take(c, options)
+    local lost <const> = {}
+    options.on_lost = function(why) lost.why, lost.at = why, c.world:now() end
+    return assert(c:client():lock("l", options)), lost
+  end
+
+  it("is lost within two seconds if its key is deleted or overwritten, even with a long TTL", function()
+    in_cluster(function(c)
+      local client <const> = c:client()
+      for _, change in ipairs { "delete", "put" } do
+        local lock <const>, lost = take(c, { ttl = "1h" })
+        client:put("progress", "1", { lease = lock.lease })
+        if change == "put" then client:put("l", "other") else client:delete "l" end
+        c.world:sleep(2000)
+        assert.is_string(lost.why, change)
+        assert.is_false(lock:is_held())
+      end
+    end)
+  end)
+
+  it("is kept if its holder writes the key with the same lease", function()
+    in_cluster(function(c)
+      local lock <const> = take(c, { ttl = "2s" })
+      c:client():put("l", "half done", { lease = lock.lease })
+      c.world:sleep(5000)
+      assert.is_true(lock:is_held())
+    end)
+  end)
+
+  it("is kept while the nodes refuse its token for a part of the TTL", function()
+    in_cluster(function(c)
+      local lock <const> = take(c, { ttl = "10s" })
+      c.world.operate = function() return { ok = false, status = 401, err_code = "unauthorized" } end
+      c.world:sleep(7000)
+      c.world.operate = nil
+      c.world:sleep(10000)
+      assert.is_true(lock:is_held())
+    end)
+  end)
+
+  it("is given up `notice` before its lease can end, if no node responds", function()
+    in_cluster(function(c)
+      local lock <const>, lost = take(c, { ttl = "10s", notice = "4s" })
+      for _, node in ipairs(c:nodes()) do node:pause() end
+      c.world:sleep(10000)
+      assert.near(6000, lost.at - lock.renewed_ms, 5)
+    end)
+  end)
+
+  it("goes to a waiting client whose watch reports nothing", function()
+    in_cluster(function(c)
+      local lock <const>, operate <const> = take(c, { ttl = "1h" }), c.world.operate
+      c.world.operate = function(world, id, op, timeout_ms)
+        if op.op ~= "watch" then return operate(world, id, op, timeout_ms) end
+        world:sleep(op.wait_ms)
+        return { ok = true, events = {}, index = op.after }
+      end
+      local waiter <const> = c.world:spawn(function() return c:client():lock("l", { wait = "10s" }) end)
+      c.world:sleep(1000)
+      lock:release()
+      assert.is_table((waiter:join()))
     end)
   end)
 end)

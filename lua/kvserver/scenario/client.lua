@@ -1,5 +1,6 @@
 --- The clients of a scenario. A client finds the leader, retries requests, and records its operations in the history of
 -- the cluster.
+local errors = require "kvserver.errors"
 local locks = require "kvserver.lock"
 local texts = require "kvserver.texts"
 local watches = require "kvserver.watch"
@@ -48,17 +49,6 @@ end
 
 -- ---- one operation ----
 
--- The errors that guarantee that the request had no effect.
-local NO_EFFECT <const> = {
-  not_leader = true, no_leader = true, overloaded = true, disk_full = true, bad_request = true, too_large = true,
-  not_ready = true, lease_not_found = true, unsupported = true, no_quorum = true, removed = true,
-}
--- The errors in NO_EFFECT after which a retry can succeed.
-local RETRYABLE <const> = {
-  not_leader = true, no_leader = true, overloaded = true, disk_full = true, not_ready = true, no_quorum = true,
-  removed = true,
-}
-
 local function choose_node(self)
   if self.target then return self.target end
   if self.via then return self.via.id end
@@ -96,9 +86,10 @@ local function attempt(self, request, deadline, attempts)
   local response, why = self.world:operate(node, request, math.max(1, limit))
   tried.response = response and (response.err_code or "ok") or why
   self.target = nil
-  if not response then return why == "connect" and "not_done" or "unknown", nil, why end
-  if response.err_code == "timeout" then return request.is_read and "not_done" or "unknown", response end
-  if NO_EFFECT[response.err_code] then
+  local class <const> = errors.class(response, why)
+  if class == "unknown" then return response and request.is_read and "not_done" or "unknown", response, why end
+  if not response then return "not_done", nil, why end
+  if class ~= "done" or response.err_code == "not_found" and not request.is_read then
     self.target = hint_of(response)
     return "not_done", response
   end
@@ -111,7 +102,7 @@ local function may_retry(self, state, response, redirected)
     return true
   end
   if self.retry == "none" then return false end
-  return state == "unknown" or not response or RETRYABLE[response.err_code] or response.err_code == "timeout"
+  return not response or errors.can_retry(response)
 end
 
 -- Sends a request until a node answers it, the operation times out, or `may_retry` returns false. Returns:
@@ -123,9 +114,11 @@ end
 --   * whether an earlier attempt may have taken effect
 local function ask(self, request)
   local deadline <const> = self.world:now() + (request.retry_ms or self.timeout_ms) + (request.wait_ms or 0)
+  -- As in kvserver.client, an attempt that begins within `retry_ms` gets its whole `timeout_ms`.
+  local attempt_deadline <const> = deadline + (request.retry_ms and request.timeout_ms or 0)
   local attempts, unsure, redirected = {}, false, 0
   while true do
-    local state, response, detail = attempt(self, request, deadline, attempts)
+    local state, response, detail = attempt(self, request, attempt_deadline, attempts)
     if state == "done" then return "ok", response, attempts, detail, nil, unsure end
     unsure = unsure or state == "unknown"
     redirected = redirected + 1
@@ -168,6 +161,12 @@ local function run(self, request, ops, see)
   if outcome == "ok" and response.op_id then return accepted(self, ops, see, response, node, attempts, unsure) end
   if outcome == "ok" then see(response) end
   finish(self, ops, outcome, node, attempts)
+  return result_of(outcome, response, node, attempts, detail)
+end
+
+local function ask_unrecorded(self, request, options)
+  request.retry_ms, request.timeout_ms = options and options.retry_ms, options and options.timeout_ms
+  local outcome <const>, response, attempts, node, detail = ask(self, request)
   return result_of(outcome, response, node, attempts, detail)
 end
 
@@ -215,6 +214,7 @@ end
 -- "closed" or "timeout"
 function Client:get(key, options)
   local request <const> = read_request(self, { op = "get", key = key }, options)
+  if self.is_session then return ask_unrecorded(self, request, options) end -- a lock checks its key
   local op = begin(self, "get", key, { stale = request.read == "stale" or nil })
   return run(self, request, { op }, function(response) op.saw, op.modified = response.value, response.modified end)
 end
@@ -399,12 +399,6 @@ function Client:txn(txn, options)
   end, options)
 end
 
-local function ask_unrecorded(self, request, options)
-  request.retry_ms, request.timeout_ms = options and options.retry_ms, options and options.timeout_ms
-  local outcome <const>, response, attempts, node, detail = ask(self, request)
-  return result_of(outcome, response, node, attempts, detail)
-end
-
 --- Creates a lease. The field `lease` of the result is a number that identifies the lease in other calls. When the
 -- lease ends, its keys are deleted.
 -- @verb client:grant_lease(ttl_ms)
@@ -435,7 +429,9 @@ function Client:changes(options)
 end
 
 local function create_session(self)
-  return M.new(self.cluster, { via = self.via })
+  local session <const> = M.new(self.cluster, { via = self.via })
+  session.is_session = true
+  return session
 end
 
 --- Reports the changes of keys, without gaps or duplicates, even when nodes fail.
@@ -482,9 +478,10 @@ end
 
 local function judge(entry, response)
   local final <const> = response and response.result
-  if not final or final.err_code == "timeout" or response.replay == "older" then return "unknown" end
-  if NO_EFFECT[final.err_code] then return entry.unsure and "unknown" or "fail" end
-  return "ok"
+  local class <const> = errors.class(final)
+  if class == "unknown" or response.replay == "older" then return "unknown" end
+  if class == "done" then return "ok" end
+  return entry.unsure and "unknown" or "fail"
 end
 
 --- Waits for the outcome of an asynchronous write of this client, and records it in the history.
