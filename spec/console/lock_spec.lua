@@ -161,9 +161,51 @@ describe("lock.lua", function()
     assert.matches("a: the lock is lost", done.stderr, 1, true)
   end)
 
+  it("ignores SIGHUP under nohup, and so does the command", function()
+    local done <const> = process.run { timeout_ms = SOON_MS, detached = true, args = {
+      "nohup", table.unpack(arguments(address, "h", "--", "sh", "-c", "kill -HUP 0; echo done")),
+    } }
+    assert.same({ 0, "done\n" }, { done.code, done.stdout })
+  end)
+
+  it("passes its other descriptors on to the command", function()
+    local done <const> = process.run { timeout_ms = SOON_MS, args = {
+      "sh", "-c", 'exec "$@" 3>&1', "sh", table.unpack(arguments(address, "h", "--", "sh", "-c", "echo three >&3")),
+    } }
+    assert.same({ 0, "three\n" }, { done.code, done.stdout })
+  end)
+
+  for _, signal in ipairs { "sigkill", "sigstop" } do
+    it(("kills the command before the next holder starts, if lock.lua gets %s"):format(signal:upper()), function()
+      local holder <close> = spawn(address, "--ttl", "3s", "--kill-after", "1h", signal, "--", "sh", "-c", NESTED)
+      local inner <const> = holder:wait_line "^(%d+)\n"
+      holder:kill(signal)
+      assert.equal(0, run(address, signal, "--", "test", "!", "-e", "/proc/" .. inner).code)
+    end)
+  end
+
+  it("kills the processes of the command if the supervisor is killed", function()
+    local holder <close> = spawn(address, "i", "--", "sh", "-c", "echo $PPID; " .. NESTED)
+    local supervisor <const>, inner = holder:wait_line "^(%d+)\n(%d+)\n"
+    assert(uv.kill(math.tointeger(supervisor), "sigkill"))
+    assert.equal(128 + 9, assert(holder:wait(SOON_MS)).code)
+    assert.same({ false, "not_found" }, { is_alive(inner), c:get("i").err_code })
+  end)
+
+  it("kills the command if the node hangs, even if --kill-after is longer than the TTL", function()
+    local other <close> = process.spawn { args = { process.self(), "--memory", "--listen", "127.0.0.1:0" } }
+    local at <const> = other:wait_line "ready on http://(127.0.0.1:%d+)"
+    local holder <close> = spawn(at, "--ttl", "3s", "--kill-after", "1h", "a", "--", "sh", "-c", NESTED)
+    local inner <const> = holder:wait_line "^(%d+)\n"
+    other:kill "sigstop"
+    assert.matches("a: the lock is lost", assert(holder:wait(SOON_MS)).stderr, 1, true)
+    assert.is_false(is_alive(inner))
+  end)
+
   it("prints an error if the arguments are wrong, or if the cluster does not respond", function()
     local mistakes <const> = {
       {}, { "a" }, { "a", "--" }, { "--ttl", "soon", "a", "true" }, { "--tll", "1s", "a", "true" },
+      { "--ttl", "499ms", "a", "true" },
     }
     for _, words in ipairs(mistakes) do
       local wrong <const> = run(address, table.unpack(words))

@@ -59,6 +59,11 @@ void signals_outlive_terminal(bool outlive) {
   block_hangup(SIG_UNBLOCK);
 }
 
+bool signals_ignore_hangup(void) {
+  struct sigaction action;
+  return sigaction(SIGHUP, NULL, &action) == 0 && action.sa_handler == SIG_IGN;
+}
+
 static void on_time_over(int number) {
   (void)number;
   _exit(EXIT_SUCCESS);

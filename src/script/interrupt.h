@@ -14,6 +14,8 @@ void signals_open(void);
  *   - true, for nodes: neither SIGHUP nor a stdout without a reader ends the process;
  *   - false, for scripts and consoles: both end the process, but nohup still protects it from SIGHUP. */
 void signals_outlive_terminal(bool outlive);
+/* Returns whether SIGHUP is ignored, as it is under nohup. */
+bool signals_ignore_hangup(void);
 /* Ends the process with exit code 0 if it is still running after `ms` milliseconds, so that a hanging disk cannot block
  * the shutdown of a node. No data is lost: acknowledged writes are durable, and the next start repairs a log that was
  * not closed. */

@@ -7,8 +7,11 @@
  *   end_within(ms)                 ends the process with exit code 0 if it is still running after this time
  *   limit_memory(bytes, f, ...)    calls f(...), and returns its results. If f needs more than `bytes` additional bytes
  *                                  for Lua values, it fails with the error "not enough memory"
- *   adopt_orphans()                makes this process the parent of all descendants whose own parent ends
- *   reap_orphans(pid)              reaps the children that have ended. Leaves the child `pid`, which libuv waits for
+ *   ignores_hangup()               -> whether SIGHUP is ignored, as it is under nohup
+ *   supervise({name, argument...}, term_at_ms, grace_ms, kill_at_ms)
+ *                                  runs a command under a supervisor (io/supervisor.h). Returns a handle; or nil and a
+ *                                  message. The handle has the methods set_limits(term_at_ms, grace_ms, kill_at_ms),
+ *                                  signal(number), descriptor(), state() and close(spares_descendants)
  *   replace(path, {name, argument...})   runs another program in this process (execve). Returns only if this fails:
  *                                        nil and a message
  *
@@ -22,14 +25,14 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/auxv.h>
-#include <sys/prctl.h>
 #include <sys/syscall.h>
-#include <sys/wait.h>
 #include <unistd.h>
 #include <uv.h>
 
+#include "io/supervisor.h"
 #include "script/bindings.h"
 #include "script/interrupt.h"
+#include "script/lua_values.h"
 #include "script/vm.h"
 
 enum { CLOSE_ON_EXEC = 1 << 2 }; /* CLOSE_RANGE_CLOEXEC; linux/close_range.h does not exist on older systems */
@@ -63,19 +66,9 @@ static int end_within(lua_State *L) {
   return 0;
 }
 
-static int adopt_orphans(lua_State *L) {
-  if (prctl(PR_SET_CHILD_SUBREAPER, 1) != 0) return luaL_error(L, "cannot adopt orphans: %s", strerror(errno));
-  return 0;
-}
-
-static int reap_orphans(lua_State *L) {
-  lua_Integer kept = luaL_checkinteger(L, 1);
-  for (;;) {
-    siginfo_t ended = {0};
-    if (waitid(P_ALL, 0, &ended, WEXITED | WNOHANG | WNOWAIT) != 0 || ended.si_pid == 0 || ended.si_pid == kept)
-      return 0;
-    waitpid(ended.si_pid, NULL, WNOHANG);
-  }
+static int ignores_hangup(lua_State *L) {
+  lua_pushboolean(L, signals_ignore_hangup());
+  return 1;
 }
 
 struct memory_limit {
@@ -136,6 +129,88 @@ static int replace(lua_State *L) {
   return 2;
 }
 
+/* ---- supervised commands ---- */
+
+static const char *const supervisor_type = "kvserver.program.supervisor";
+
+static struct supervisor *check_supervisor(lua_State *L) {
+  struct supervisor **handle = luaL_checkudata(L, 1, supervisor_type);
+  luaL_argcheck(L, *handle != NULL, 1, "the supervisor is closed");
+  return *handle;
+}
+
+static uint64_t check_ms(lua_State *L, int arg) {
+  lua_Number ms = luaL_checknumber(L, arg);
+  luaL_argcheck(L, ms >= 0, arg, "expected 0 or more milliseconds");
+  return ms < (lua_Number)INT64_MAX ? (uint64_t)ms : INT64_MAX;
+}
+
+static struct supervisor_limits check_limits(lua_State *L) {
+  return (struct supervisor_limits){
+      .term_at_ms = check_ms(L, 2), .grace_ms = check_ms(L, 3), .kill_at_ms = check_ms(L, 4)};
+}
+
+static int supervised_set_limits(lua_State *L) {
+  struct supervisor_limits limits = check_limits(L);
+  supervisor_set_limits(check_supervisor(L), &limits);
+  return 0;
+}
+
+static int supervised_signal(lua_State *L) {
+  supervisor_signal(check_supervisor(L), (int)luaL_checkinteger(L, 2));
+  return 0;
+}
+
+static int supervised_descriptor(lua_State *L) {
+  lua_pushinteger(L, supervisor_descriptor(check_supervisor(L)));
+  return 1;
+}
+
+static int supervised_state(lua_State *L) {
+  struct supervisor_state state = supervisor_state(check_supervisor(L));
+  lua_newtable(L);
+  lua_set_integer(L, "exit_code", (uint64_t)state.exit_code);
+  lua_set_boolean(L, "has_ended", state.has_ended);
+  lua_set_boolean(L, "was_signalled", state.was_signalled);
+  lua_set_boolean(L, "was_terminated", state.was_terminated);
+  lua_set_boolean(L, "is_gone", state.is_gone);
+  return 1;
+}
+
+static int supervised_close(lua_State *L) {
+  struct supervisor **handle = luaL_checkudata(L, 1, supervisor_type);
+  if (*handle != NULL) supervisor_close(*handle, lua_toboolean(L, 2));
+  *handle = NULL;
+  return 0;
+}
+
+static int supervise(lua_State *L) {
+  static const luaL_Reg methods[] = {{"set_limits", supervised_set_limits},
+                                     {"signal", supervised_signal},
+                                     {"descriptor", supervised_descriptor},
+                                     {"state", supervised_state},
+                                     {"close", supervised_close},
+                                     {"__gc", supervised_close},
+                                     {NULL, NULL}};
+  luaL_checktype(L, 1, LUA_TTABLE);
+  struct supervisor_limits limits = check_limits(L);
+  char **arguments = push_arguments(L, 1);
+  luaL_checkstack(L, LUA_MINSTACK, "too many arguments");
+  struct supervisor **handle = lua_newuserdatauv(L, sizeof *handle, 0);
+  *handle = NULL;
+  if (luaL_newmetatable(L, supervisor_type)) {
+    luaL_setfuncs(L, methods, 0);
+    lua_pushvalue(L, -1);
+    lua_setfield(L, -2, "__index");
+  }
+  lua_setmetatable(L, -2);
+  struct error err;
+  if (supervisor_open(arguments, &limits, handle, &err) == STATUS_OK) return 1;
+  luaL_pushfail(L);
+  lua_pushstring(L, err.text);
+  return 2;
+}
+
 int luaopen_kvserver_program(lua_State *L) {
   static const luaL_Reg functions[] = {{"path", path},
                                        {"outlive_terminal", outlive_terminal},
@@ -143,8 +218,8 @@ int luaopen_kvserver_program(lua_State *L) {
                                        {"lua_text", preload_text},
                                        {"end_within", end_within},
                                        {"limit_memory", limit_memory},
-                                       {"adopt_orphans", adopt_orphans},
-                                       {"reap_orphans", reap_orphans},
+                                       {"ignores_hangup", ignores_hangup},
+                                       {"supervise", supervise},
                                        {"replace", replace},
                                        {NULL, NULL}};
   luaL_newlib(L, functions);
