@@ -27,8 +27,11 @@ local calls <const> = {}
 
 function calls.health(self)
   local now <const>, kind, text = self:http():readyz()
-  if not now or now.err_code ~= "not_ready" then return check(now, kind, text) and { ready = true }, text end
-  return { ready = false, reason = now.reason, behind = now.behind, next_action = now.err_msg }
+  if now and now.err_code == "not_ready" then
+    return { ready = false, reason = now.reason, behind = now.behind, next_action = now.err_msg }
+  end
+  local ok <const>, why = check(now, kind, text)
+  return ok and { ready = true }, why
 end
 
 function calls.status(self)
