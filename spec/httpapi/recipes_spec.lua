@@ -129,6 +129,31 @@ describe("the lock of src/httpapi/RECIPES.md", function()
   end)
 end)
 
+describe("the lock of src/httpapi/RECIPES.md, after the cluster was replaced,", function()
+  it("does not release the lock that has the same lease number in the new cluster", function()
+    local address <const>, home <close> = cluster.own_host() .. ":7000", directory.new()
+    local function start_node()
+      local node <const> = process.spawn { args = { process.self(), "--memory", "--listen", address } }
+      node:wait_line("ready on", SOON_MS)
+      return node
+    end
+    local old <close> = start_node()
+    local block <const> = blocks_of(page:section "Lock")[2]
+      :gsub("echo [^\n]+", "%0; until [ -e go ]; do sleep 0.01; done")
+    local job <close> = process.spawn {
+      args = { "bash", "--norc", "-c", FUNCTION:gsub("localhost:7000", address) .. block }, cwd = home.path,
+    }
+    local lease <const> = tonumber((job:wait_line("with the token (%d+)\n", SOON_MS)))
+    old:destroy()
+    local _ <close> = start_node()
+    local c <close> = client.connect(address, { retry_ms = SOON_MS })
+    assert.equal(lease, c:put("locks/report", "new", { ttl_ms = 600000 }).lease)
+    home:write("go", "")
+    assert.matches("other_cluster", job:wait(SOON_MS).stdout)
+    assert.equal("new", c:get("locks/report").value)
+  end)
+end)
+
 describe("a recipe of src/httpapi/RECIPES.md, while the Raft leader is killed,", function()
   local w
   local checks <const> = {}
