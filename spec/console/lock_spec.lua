@@ -113,6 +113,7 @@ describe("lock.lua", function()
     c:release_lease(c:get("d").lease or 1)
     assert.equal(128 + 15, assert(holder:wait(SOON_MS)).code)
     assert.is_false(is_alive(inner))
+    assert.matches("^kvserver: d: the lock is lost[^\n]*\n$", holder.stderr)
   end)
 
   it("ends the background processes of a command that is killed, but not of one that exits", function()

@@ -242,6 +242,9 @@ static _Noreturn void supervise(int socket, char *const arguments[], const struc
     for (struct signalfd_siginfo info; read(signals, &info, sizeof info) == sizeof info;)
       if (info.ssi_signo != SIGCHLD && self.command != 0) kill(self.command, (int)info.ssi_signo);
   }
+  /* A socket that closes with unread messages causes an error at its other end. */
+  shutdown(socket, SHUT_RD);
+  receive_limits(&self);
   _exit(EXIT_SUCCESS);
 }
 
@@ -300,7 +303,7 @@ struct supervisor_state supervisor_state(struct supervisor *supervisor) {
     struct supervisor_state state;
     ssize_t len = recv(supervisor->socket, &state, sizeof state, 0);
     if (len < 0 && errno == EAGAIN) break;
-    if (len < 0 && errno == ECONNRESET) continue; /* the supervisor has left limits unread; its report may follow */
+    if (len < 0 && errno == ECONNRESET) continue; /* the supervisor was killed; its report may follow */
     if (len == sizeof state)
       supervisor->state = state;
     else

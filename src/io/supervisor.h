@@ -1,14 +1,15 @@
 /* Runs a command that must not outlive a deadline, such as the end of a lock's lease.
  *
  * The caller cannot guarantee this by itself, because it can be killed or stopped. So a second process, the supervisor,
- * starts the command, adopts its orphans, and keeps the deadlines. To terminate the command, the supervisor sends SIGTERM
- * to all its descendants, and later SIGKILL. Each of the two processes covers the death of the other:
+ * starts the command, adopts its orphans, and keeps the deadlines. To terminate the command, the supervisor sends
+ * SIGTERM to all its descendants, and later SIGKILL. Each of the two processes covers the death of the other:
  *   - If the caller dies, the supervisor terminates the command.
  *   - If the supervisor dies, the kernel kills the command, and supervisor_close kills the command's descendants.
  *
  * The command stays in the caller's process group, and so under the job control of the shell. The supervisor has a
- * session of its own, so that signals to this group do not reach it. Descendants are found in /proc. Without /proc, only
- * the command gets signals. Times are milliseconds of CLOCK_MONOTONIC. Only the loop thread may call these functions. */
+ * session of its own, so that signals to this group do not reach it. Descendants are found in /proc. Without /proc,
+ * only the command gets signals. Times are milliseconds of CLOCK_MONOTONIC. Only the loop thread may call these
+ * functions. */
 #ifndef KV_IO_SUPERVISOR_H
 #define KV_IO_SUPERVISOR_H
 
