@@ -74,15 +74,16 @@ uint64_t wal_segment_id(uint64_t random, uint64_t sequence, uint64_t previous_ch
   return (uint32_t)segment_id == 0 ? segment_id | 1 : segment_id;
 }
 
-enum { HARD_STATE_BYTES = 16 };
+enum { HARD_STATE_BYTES = 16, HARD_STATE_1_BYTES = 10 };
 
 static void store_hard_state(uint8_t *at, const struct raft_hard_state *state) {
   le_store(at, state->term, 8);
   le_store(at + 8, state->voted_for, 8);
 }
 
-static bool load_hard_state(const uint8_t *at, struct raft_hard_state *state) {
-  *state = (struct raft_hard_state){.term = le_load(at, 8), .voted_for = le_load(at + 8, 8)};
+static bool load_hard_state(const uint8_t *at, uint8_t version, struct raft_hard_state *state) {
+  state->term = le_load(at, 8);
+  state->voted_for = version == 1 ? (uint8_t)(at[8] + 1) : le_load(at + 8, 8);
   return state->term <= RAFT_TERM_MAX;
 }
 
@@ -102,12 +103,15 @@ void wal_head_encode(struct wal_head *head, uint8_t out[WAL_HEAD_BYTES]) {
 
 bool wal_head_decode(const uint8_t in[WAL_HEAD_BYTES], struct wal_head *head) {
   uint64_t check = hash64_of(bytes_make(in, HEAD_CHECK_AT), 0);
-  if (memcmp(in, magic, sizeof magic) != 0 || le_load(in + HEAD_CHECK_AT, 8) != check) return false;
+  uint8_t version = in[sizeof magic - 1];
+  if (memcmp(in, magic, sizeof magic - 1) != 0 || le_load(in + HEAD_CHECK_AT, 8) != check) return false;
+  if (version < 1 || version > WAL_VERSION) return false;
   uint64_t fields[7];
   const uint8_t *at = in + sizeof magic;
   for (size_t i = 0; i < sizeof fields / sizeof fields[0]; i++, at += 8)
     fields[i] = le_load(at, 8);
-  *head = (struct wal_head){.segment_id = fields[0],
+  *head = (struct wal_head){.version = version,
+                            .segment_id = fields[0],
                             .sequence = fields[1],
                             .previous_check = fields[2],
                             .start = {.last_index = fields[3],
@@ -115,8 +119,9 @@ bool wal_head_decode(const uint8_t in[WAL_HEAD_BYTES], struct wal_head *head) {
                                       .snapshot_index = fields[5],
                                       .snapshot_term = fields[6]},
                             .check = check};
-  return load_hard_state(at, &head->start.hard_state) && (uint32_t)head->segment_id != 0 && head->sequence != 0 &&
-         head->start.snapshot_index <= head->start.last_index && head->start.last_index < UINT64_MAX;
+  return load_hard_state(at, version, &head->start.hard_state) && (uint32_t)head->segment_id != 0 &&
+         head->sequence != 0 && head->start.snapshot_index <= head->start.last_index &&
+         head->start.last_index < UINT64_MAX;
 }
 
 void wal_batch_open(struct buffer *batch) {
@@ -203,11 +208,12 @@ static bool next_entries(struct bytes *rest, struct wal_record *record) {
   return true;
 }
 
-static bool next_fields(struct bytes *rest, struct wal_record *record) {
+static bool next_fields(struct bytes *rest, uint8_t version, struct wal_record *record) {
   struct bytes hard_state;
   switch (record->type) {
   case WAL_HARD_STATE:
-    return bytes_take(rest, HARD_STATE_BYTES, &hard_state) && load_hard_state(hard_state.data, &record->hard_state);
+    return bytes_take(rest, version == 1 ? HARD_STATE_1_BYTES : HARD_STATE_BYTES, &hard_state) &&
+           load_hard_state(hard_state.data, version, &record->hard_state);
   case WAL_ENTRIES:
     return next_entries(rest, record);
   case WAL_SNAPSHOT:
@@ -219,11 +225,11 @@ static bool next_fields(struct bytes *rest, struct wal_record *record) {
   return false;
 }
 
-bool wal_record_next(struct bytes *payload, struct wal_record *record) {
+bool wal_record_next(struct bytes *payload, uint8_t version, struct wal_record *record) {
   if (payload->len == 0 || payload->data[0] < WAL_HARD_STATE || payload->data[0] > WAL_SEAL) return false;
   struct bytes rest = bytes_make(payload->data + 1, payload->len - 1);
   *record = (struct wal_record){.type = (enum wal_record_type)payload->data[0]};
-  if (!next_fields(&rest, record)) return false;
+  if (!next_fields(&rest, version, record)) return false;
   *payload = rest;
   return true;
 }

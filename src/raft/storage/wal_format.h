@@ -76,7 +76,13 @@
  *   4. It starts a new segment with a copy of the last batch, unless that batch is a seal. The copy is needed because
  *      the last batch may exist only in the page cache. previous_check in the new head refers to the second-to-last
  *      batch, which is certainly durable. The original of the copied batch no longer belongs to the log.
- *   After a crash before the rename in step 4, recovery starts again. After a later crash, the log is complete. */
+ *   After a crash before the rename in step 4, recovery starts again. After a later crash, the log is complete.
+ *
+ * VERSION 1 can be read, but not continued. Its heads begin with "KVWAL" 0 0 1, and only its hard state is different:
+ *
+ *     u64 term | u8 position of the candidate among the sorted peers (255: nobody) | u8 unused here
+ *
+ *   The decoded `voted_for` is this position plus 1, or 0 for nobody. */
 #ifndef KV_RAFT_STORAGE_WAL_FORMAT_H
 #define KV_RAFT_STORAGE_WAL_FORMAT_H
 
@@ -105,6 +111,7 @@ struct wal_state {
 };
 
 struct wal_head {
+  uint8_t version; /* 1 to WAL_VERSION; decoding sets it, and encoding ignores it */
   uint64_t segment_id;
   uint64_t sequence;
   uint64_t previous_check;
@@ -170,8 +177,8 @@ void wal_put_mark(struct buffer *batch, enum wal_record_type type, uint64_t inde
 void wal_put_seal(struct buffer *batch);
 
 /* Decodes the first record of `payload`, and advances `payload` past it. Returns false, and leaves `payload` unchanged,
- * if there is no valid record. */
-bool wal_record_next(struct bytes *payload, struct wal_record *record);
+ * if there is no valid record. `version` is the version in the head of the segment. */
+bool wal_record_next(struct bytes *payload, uint8_t version, struct wal_record *record);
 /* Applies a record to `state`. Returns NULL on success. On an error, returns a static message, and `state` is
  * undefined. */
 const char *wal_state_apply(struct wal_state *state, const struct wal_record *record);

@@ -173,6 +173,8 @@ static enum status enter_segment(struct reader *reader, size_t at) {
   const struct wal_head *head = &reader->head;
   if (encoded.len < WAL_HEAD_BYTES || !wal_head_decode(encoded.data, &reader->head))
     return damaged(reader, sequence, 0, "the head of the segment is damaged");
+  if (head->version != WAL_VERSION && !reader->visitor->reads_version_1)
+    return damaged(reader, sequence, 0, "the segment belongs to a data directory of format 1");
   if (head->sequence != sequence) return damaged(reader, sequence, 0, "the head belongs to a different segment");
   if (at == 0)
     scan->start = head->start;
@@ -190,7 +192,7 @@ static enum status replay(struct reader *reader, uint64_t offset, struct bytes p
   struct wal_record record;
   while (payload.len > 0) {
     uint64_t at = offset + WAL_BATCH_HEAD_BYTES + (uint64_t)(payload.data - whole.data);
-    if (!wal_record_next(&payload, &record))
+    if (!wal_record_next(&payload, reader->head.version, &record))
       return damaged(reader, reader->head.sequence, at, "a valid batch contains a malformed record");
     const char *wrong = wal_state_apply(&reader->scan->end.state, &record);
     if (wrong != NULL) return damaged(reader, reader->head.sequence, at, wrong);

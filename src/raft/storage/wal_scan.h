@@ -50,6 +50,7 @@ struct wal_scan {
 /* Callbacks for the contents of the log, up to the first damage. Each may be NULL, and borrows its arguments. */
 struct wal_visitor {
   void *context;
+  bool reads_version_1; /* false: a segment of version 1 counts as damaged, because a node cannot continue it */
   void (*head)(void *context, const struct wal_name *file, uint64_t file_bytes, const struct wal_head *head);
   void (*batch)(void *context, uint64_t sequence, uint64_t offset, const struct wal_batch_head *batch);
   /* `offset` is the position of the record. `state` is the state of the log after the record. */
