@@ -35,7 +35,10 @@
  *   {"ok":false,"err_code":"timeout"}                                        for a membership change that was taken back
  *
  * Each state has exactly one encoding, and a restore accepts no other. The last line repeats the last_index of the
- * header, so that a change of any single byte is detected. */
+ * header, so that a change of any single byte is detected.
+ *
+ * Version 1 is only read. Its header ends after last_index, and its keys have no versions; they get last_index as both
+ * versions. Its digest covers only the keys with their values, and the clients. */
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -453,6 +456,10 @@ struct kvsm_restore {
   struct buffer partial; /* the beginning of a line that continues in the next chunk */
   struct buffer key;     /* scratch, for escapes */
   struct buffer value;   /* scratch buffer for a value with escapes or in base64 */
+
+  bool allows_version_1;
+  bool is_version_1;
+  struct hash128 digest_1; /* version 1: the digest of the snapshot is this number plus state->rest_digest */
 };
 
 /* The take_ functions read a part of a line, and return false if it is invalid. The read_ functions read a line or
@@ -530,9 +537,15 @@ static const char *read_header(struct kvsm_restore *restore, struct line *line) 
   if (!line_take_text(line, "{\"format\":\"kvserver-snapshot\",\"version\":"))
     return "this is not the header of a snapshot";
   if (!line_take_number(line, UINT32_MAX, &version)) return "version: expected a number";
-  if (version != SNAPSHOT_VERSION) return "version: expected 2";
+  restore->is_version_1 = version == 1 && restore->allows_version_1;
+  if (version != SNAPSHOT_VERSION && !restore->is_version_1) return "version: expected 2";
   if (!line_take_text(line, ",\"last_index\":") || !line_take_number(line, INT64_MAX, &restore->state->last_applied))
     return "last_index: expected a number";
+  if (restore->is_version_1) {
+    hash128_sub(&restore->digest_1, restore->state->rest_digest);
+    restore->phase = PHASE_ENTRIES;
+    return line_take_text(line, "}") && line_at_end(line) ? NULL : no_line_end;
+  }
   if (!line_take_text(line, ",\"level\":") || !line_take_number(line, UINT32_MAX, &level) || level == 0)
     return "level: expected a positive number";
   kvsm_state_set_level(restore->state, (uint32_t)level);
@@ -633,6 +646,20 @@ static const char *read_versions(struct line *line, uint64_t index_max, uint8_t 
   return NULL;
 }
 
+/* Adds an entry of version 1 to the digest, and sets its versions. */
+static const char *convert_entry(struct kvsm_restore *restore, struct bytes key, struct bytes value,
+                                 uint8_t out[KEY_VERSIONS_BYTES]) {
+  uint64_t index = restore->state->last_applied;
+  if (index == 0) return "key: expected no keys if the last_index of the header is 0";
+  struct buffer content = {0};
+  buffer_append_bytes(&content, key);
+  buffer_append_bytes(&content, value);
+  hash128_add(&restore->digest_1, hash128_of(buffer_view(&content), (uint64_t)STATE_ENTRIES << 32 | key.len));
+  buffer_deinit(&content);
+  key_versions_encode((struct key_versions){.created = index, .modified = index}, out);
+  return NULL;
+}
+
 static const char *read_entry(struct kvsm_restore *restore, struct line *line) {
   struct bytes key, value;
   uint64_t lease = 0;
@@ -645,7 +672,8 @@ static const char *read_entry(struct kvsm_restore *restore, struct line *line) {
   fault = read_value(restore, line, &value);
   if (fault != NULL) return fault;
   uint8_t versions[KEY_VERSIONS_BYTES];
-  fault = read_versions(line, restore->state->last_applied, versions);
+  fault = restore->is_version_1 ? convert_entry(restore, key, value, versions)
+                                : read_versions(line, restore->state->last_applied, versions);
   if (fault != NULL) return fault;
   if (line_take_text(line, ",\"lease\":") &&
       (!line_take_number(line, INT64_MAX, &lease) || key.len > LEASED_KEY_BYTES_MAX ||
@@ -758,7 +786,8 @@ static bool take_exactly(struct line *line, const char *text, uint64_t expected)
 static const char *read_trailer(struct kvsm_restore *restore, struct line *line) {
   const struct kvsm_state *state = restore->state;
   char digest[HASH128_HEX_CHARS + 1];
-  hash128_hex(kvsm_state_digest(state), digest);
+  hash128_add(&restore->digest_1, state->rest_digest);
+  hash128_hex(restore->is_version_1 ? restore->digest_1 : kvsm_state_digest(state), digest);
   if (!take_exactly(line, "{\"keys\":", kvmap_count(state->entries)))
     return "keys: expected the number of keys in the snapshot";
   if (!take_exactly(line, ",\"clients\":", kvmap_count(state->clients))) {
@@ -833,6 +862,10 @@ struct kvsm_restore *kvsm_restore_begin(void) {
   struct kvsm_restore *restore = xcalloc(1, sizeof(*restore));
   restore->state = kvsm_state_create();
   return restore;
+}
+
+void kvsm_restore_allow_version_1(struct kvsm_restore *restore) {
+  restore->allows_version_1 = true;
 }
 
 enum status kvsm_restore_feed(struct kvsm_restore *restore, struct bytes chunk, struct error *err) {
