@@ -8,7 +8,9 @@ int luaopen_cjson(lua_State *L); /* Debian's lua-cjson; its header does not decl
 int luaopen_cjson_safe(lua_State *L);
 int luaopen_kvserver_loop(lua_State *L);       /* tasks, timers and wakers, for lua/kvserver/task.lua */
 int luaopen_kvserver_log(lua_State *L);        /* the process log */
-int luaopen_kvserver_types(lua_State *L);      /* base64, UTF-8 */
+int luaopen_kvserver_types(lua_State *L);      /* base64, UTF-8, commands */
+int luaopen_kvserver_kvsm(lua_State *L);       /* the state machine */
+int luaopen_kvserver_http(lua_State *L);       /* the HTTP parser, and a connection without a socket */
 int luaopen_kvserver_httpclient(lua_State *L); /* HTTP client; a request blocks only the calling task */
 int luaopen_kvserver_httpserver(lua_State *L); /* HTTP server; a Lua program answers the requests */
 int luaopen_kvserver_server(lua_State *L);     /* a node in this process */
@@ -19,5 +21,8 @@ int luaopen_kvserver_ui(lua_State *L);         /* the files of the web pages */
 int luaopen_kvserver_program(lua_State *L);    /* path and signals of this program, execve */
 int luaopen_kvserver_unixsocket(lua_State *L); /* Unix sockets that only their owner can use; datagrams */
 int luaopen_kvserver_editline(lua_State *L);   /* line editing at the terminal, display width of texts */
+
+/* Adds the functions of lua_types_commands.c to the table at the top of the stack. */
+void lua_types_add_commands(lua_State *L);
 
 #endif

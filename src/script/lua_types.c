@@ -1,5 +1,5 @@
 /* kvserver.types: functions for base64 and UTF-8. The field `command_level` is the highest command level that this
- * program supports (types/command.h). */
+ * program supports (types/command.h). lua_types_commands.c adds the other functions. */
 #include <lauxlib.h>
 #include <lua.h>
 
@@ -41,5 +41,6 @@ int luaopen_kvserver_types(lua_State *L) {
       {"base64_encode", encode_base64}, {"base64_decode", decode_base64}, {"utf8_valid", is_utf8_valid}, {NULL, NULL}};
   luaL_newlib(L, functions);
   lua_set_integer(L, "command_level", COMMAND_LEVEL);
+  lua_types_add_commands(L);
   return 1;
 }

@@ -25,6 +25,21 @@ void lua_set_hex(lua_State *L, const char *field, uint64_t number) {
   lua_set_string(L, field, hex);
 }
 
+void lua_register_type(lua_State *L, const char *type, const luaL_Reg *methods) {
+  if (luaL_newmetatable(L, type)) {
+    luaL_setfuncs(L, methods, 0);
+    lua_pushvalue(L, -1);
+    lua_setfield(L, -2, "__index");
+  }
+  lua_pop(L, 1);
+}
+
+uint64_t lua_check_natural(lua_State *L, int arg) {
+  lua_Integer number = luaL_checkinteger(L, arg);
+  luaL_argcheck(L, number >= 0, arg, "expected 0 or more");
+  return (uint64_t)number;
+}
+
 struct bytes lua_check_bytes(lua_State *L, int arg) {
   size_t len;
   const char *text = luaL_checklstring(L, arg, &len);

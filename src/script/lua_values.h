@@ -2,6 +2,7 @@
 #ifndef KV_SCRIPT_LUA_VALUES_H
 #define KV_SCRIPT_LUA_VALUES_H
 
+#include <lauxlib.h>
 #include <lua.h>
 
 #include "base/bytes.h"
@@ -15,6 +16,11 @@ void lua_set_boolean(lua_State *L, const char *field, bool value);
 void lua_set_string(lua_State *L, const char *field, const char *value);
 void lua_set_hex(lua_State *L, const char *field, uint64_t number); /* stores `number` as 16 hex digits */
 
+/* Registers a userdata type with these methods and metamethods, unless it is registered already. */
+void lua_register_type(lua_State *L, const char *type, const luaL_Reg *methods);
+
+/* Returns the integer at `arg`. Raises an error if it is negative. */
+uint64_t lua_check_natural(lua_State *L, int arg);
 struct bytes lua_check_bytes(lua_State *L, int arg); /* returns the string argument `arg`, borrowed */
 void lua_push_bytes(lua_State *L, struct bytes view);
 

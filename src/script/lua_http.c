@@ -1,7 +1,7 @@
-/* native.http: the HTTP parser, the server side of a connection (http_connection.c), the encoding of messages, and
+/* kvserver.http: the HTTP parser, the server side of a connection (lua_http_connection.c), the encoding of messages, and
  * percent-encoding.
  *
- *   local http = require "native.http"
+ *   local http = require "kvserver.http"
  *   local parser = http.parser{kind = "request", max_body = 1024}
  *   local events = parser:feed("GET /kv/a%2Fb?read=stale HTTP/1.1\r\nHost: h\r\n\r\n")
  *   events[1].type, events[1].path  --> "message", "/kv/a%2Fb"
@@ -11,16 +11,14 @@
  *   "continue"   the client waits for a 100 Continue
  *   "head"       a large or chunked body follows
  *   "failure"    the event has the fields `status` and `text`; it is always the last event */
-#include "http.h"
+#include "script/lua_http.h"
 
 #include <lauxlib.h>
 
-#include "binding.h"
 #include "http/parser.h"
+#include "script/bindings.h"
 #include "script/lua_values.h"
 #include "types/limits.h"
-
-int luaopen_native_http(lua_State *L);
 
 static const char *const parser_type = "kvserver.http.parser";
 
@@ -236,7 +234,7 @@ static const luaL_Reg functions[] = {{"parser", new_parser},
                                      {"reason", reason},
                                      {NULL, NULL}};
 
-int luaopen_native_http(lua_State *L) {
+int luaopen_kvserver_http(lua_State *L) {
   lua_register_type(L, parser_type, parser_methods);
   luaL_newlib(L, functions);
   return 1;

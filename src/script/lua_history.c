@@ -1,4 +1,4 @@
-#include "history.h"
+#include "script/lua_history.h"
 
 #include "script/lua_values.h"
 

@@ -38,9 +38,9 @@
 #include <lauxlib.h>
 #include <lua.h>
 
-#include "binding.h"
-#include "http.h"
 #include "http/connection.h"
+#include "script/lua_http.h"
+#include "script/lua_values.h"
 #include "types/limits.h"
 
 static const char *const connection_type = "kvserver.http.connection";

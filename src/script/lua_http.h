@@ -1,6 +1,6 @@
-/* Declarations that the files of the native.http binding share. */
-#ifndef KV_SPEC_HTTP_H
-#define KV_SPEC_HTTP_H
+/* Declarations that the files of the kvserver.http binding share. */
+#ifndef KV_SCRIPT_LUA_HTTP_H
+#define KV_SCRIPT_LUA_HTTP_H
 
 #include <lua.h>
 
@@ -11,7 +11,7 @@
  * message. */
 void lua_http_push_message(lua_State *L, const struct http_message *message);
 
-/* connection(options) -> a connection; see http_connection.c. */
+/* connection(options) -> a connection; see lua_http_connection.c. */
 int lua_http_connection(lua_State *L);
 /* shared(memory_bytes_max) -> an object with limits that several connections share. */
 int lua_http_shared(lua_State *L);

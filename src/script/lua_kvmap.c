@@ -1,11 +1,11 @@
-#include "kvmap.h"
+#include "script/lua_kvmap.h"
 
 #include <lauxlib.h>
 #include <stdlib.h>
 
 #include "base/check.h"
-#include "binding.h"
 #include "kvsm/kvmap.h"
+#include "script/lua_values.h"
 #include "types/limits.h"
 
 #define MAP_TYPE      "kvserver.kvmap"

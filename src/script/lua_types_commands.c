@@ -1,18 +1,16 @@
-/* native.types: commands and their encoding, digests, names and limits.
+/* The part of kvserver.types for commands and their encoding, digests, names and limits.
  *
- *   local types = require "native.types"
+ *   local types = require "kvserver.types"
  *   local bytes = types.encode_command{op = "put", client_id = "c1", seq = 1, key = "k", value = "v"}
  *   types.decode_command(bytes).value  --> "v" */
 #include <lauxlib.h>
 #include <lua.h>
 
 #include "base/hash.h"
-#include "binding.h"
+#include "script/bindings.h"
 #include "script/lua_command.h"
 #include "script/lua_values.h"
 #include "types/config.h"
-
-int luaopen_native_types(lua_State *L);
 
 static int fail(lua_State *L, const char *message) {
   luaL_pushfail(L);
@@ -145,7 +143,7 @@ static void set_policies(lua_State *L) {
   lua_setfield(L, -2, "write_modes");
 }
 
-int luaopen_native_types(lua_State *L) {
+void lua_types_add_commands(lua_State *L) {
   static const luaL_Reg functions[] = {{"encode_command", encode_command},
                                        {"decode_command", decode_command},
                                        {"validate_command", validate_command},
@@ -154,9 +152,8 @@ int luaopen_native_types(lua_State *L) {
                                        {"hash_add", hash_add},
                                        {"hash_sub", hash_sub},
                                        {NULL, NULL}};
-  luaL_newlib(L, functions);
+  luaL_setfuncs(L, functions, 0);
   set_limits(L);
   set_err_codes(L);
   set_policies(L);
-  return 1;
 }

@@ -1,6 +1,6 @@
-/* native.kvsm: the state machine (kvsm/kvsm.h).
+/* kvserver.kvsm: the state machine (kvsm/kvsm.h).
  *
- *   local kvsm = require "native.kvsm"
+ *   local kvsm = require "kvserver.kvsm"
  *   local sm <close> = kvsm.new()                                   or kvsm.new{clients_max = 3, history_bytes = 4096}
  *   sm:apply(1, {op = "put", key = "k", value = "v"})               -> {ok = true}; also takes an encoded command
  *   sm:apply_noop(2)
@@ -11,27 +11,25 @@
  *   sm:scan{prefix = "a", after = "ab", limit = 10, bytes_max = n}
  *     -> {{key =, value =, created =, modified =}, ...}, more
  *   sm:stats() -> {last_applied =, keys =, clients =, bytes =, level =, digest =, keys_digest =}
- *   sm:changes(after) -> see spec/native/history.h
+ *   sm:changes(after) -> see lua_history.h
  *   sm:members() -> the index of the configuration, and the encoded configuration if there is one
  *   sm:snapshot() -> text       sm:restore(text [, piece_bytes]) -> true | nil, message
  *   sm:snapshot_view() -> view  view:index()  view:write() -> text  view:release()
  *   sm:reclaim(steps) -> more   frees memory in small steps; `more` is true if there is more to do
  *   sm:close()
- *   kvsm.map() -> map           see kvmap.h */
+ *   kvsm.map() -> map           see lua_kvmap.h */
 #include <lauxlib.h>
 #include <stdlib.h>
 
 #include "base/check.h"
-#include "binding.h"
-#include "history.h"
-#include "kvmap.h"
 #include "kvsm/kvsm.h"
+#include "script/bindings.h"
 #include "script/lua_command.h"
+#include "script/lua_history.h"
+#include "script/lua_kvmap.h"
 #include "script/lua_values.h"
 
-int luaopen_native_kvsm(lua_State *L);
-
-#define MACHINE_TYPE "native.kvsm"
+#define MACHINE_TYPE "kvserver.kvsm"
 #define VIEW_TYPE    "kvserver.kvsm.view"
 
 /* A reference-counted state machine. Lua can finalize the userdata that use the state machine in any order, so the last
@@ -479,7 +477,7 @@ static const luaL_Reg view_methods[] = {{"index", view_index},  {"write", view_w
 
 static const luaL_Reg functions[] = {{"new", machine_new}, {"map", lua_kvmap_new}, {NULL, NULL}};
 
-int luaopen_native_kvsm(lua_State *L) {
+int luaopen_kvserver_kvsm(lua_State *L) {
   lua_register_type(L, MACHINE_TYPE, machine_methods);
   lua_register_type(L, VIEW_TYPE, view_methods);
   lua_kvmap_register(L);
