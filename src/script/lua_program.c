@@ -12,6 +12,8 @@
  *                                  runs a command under a supervisor (io/supervisor.h). Returns a handle; or nil and a
  *                                  message. The handle has the methods set_limits(term_at_ms, grace_ms, kill_at_ms),
  *                                  signal(number), descriptor(), state() and close(spares_descendants)
+ *   set_memory_max(bytes)          limits the memory of all Lua values; 0: no limit. A task that needs more fails with
+ *                                  the error "not enough memory"
  *   replace(path, {name, argument...})   runs another program in this process (execve). Returns only if this fails:
  *                                        nil and a message
  *
@@ -96,6 +98,40 @@ static int limit_memory(lua_State *L) {
   int status = lua_pcall(L, lua_gettop(L) - 1, LUA_MULTRET, 0);
   lua_setallocf(L, limit.allocate, limit.context);
   return status == LUA_OK ? lua_gettop(L) : lua_error(L);
+}
+
+/* The allocator of --script-memory-bytes. A process has only one VM. */
+static struct memory_max {
+  lua_Alloc allocate; /* the original allocator; NULL: this one is not installed */
+  void *context;
+  const struct script_vm *vm;
+  size_t bytes;
+  size_t bytes_max;
+} memory_max;
+
+/* Refuses memory only to a task, and not while a task runs the loop itself. The callbacks of the loop and the scheduler
+ * also create Lua values, but they could not handle the error. */
+static void *allocate_below_max(void *context, void *block, size_t old_bytes, size_t bytes) {
+  struct memory_max *max = context;
+  if (block == NULL) old_bytes = 0;
+  bool can_fail = max->bytes_max > 0 && max->vm->current != NULL && max->vm->running == max->vm->L;
+  if (can_fail && bytes > old_bytes && max->bytes + (bytes - old_bytes) > max->bytes_max) return NULL;
+  void *result = max->allocate(max->context, block, old_bytes, bytes);
+  if (result != NULL || bytes == 0) max->bytes = max->bytes + bytes - old_bytes;
+  return result;
+}
+
+static int set_memory_max(lua_State *L) {
+  lua_Integer bytes_max = luaL_checkinteger(L, 1);
+  luaL_argcheck(L, bytes_max >= 0, 1, "expected 0 or more");
+  if (memory_max.allocate == NULL) {
+    memory_max.allocate = lua_getallocf(L, &memory_max.context);
+    memory_max.vm = script_vm_of(L);
+    memory_max.bytes = (size_t)lua_gc(L, LUA_GCCOUNT) * 1024 + (size_t)lua_gc(L, LUA_GCCOUNTB);
+    lua_setallocf(L, allocate_below_max, &memory_max);
+  }
+  memory_max.bytes_max = (size_t)bytes_max;
+  return 0;
 }
 
 /* Sets close-on-exec for descriptors that libraries opened without this flag. Errors are ignored, because older kernels
@@ -220,6 +256,7 @@ int luaopen_kvserver_program(lua_State *L) {
                                        {"limit_memory", limit_memory},
                                        {"ignores_hangup", ignores_hangup},
                                        {"supervise", supervise},
+                                       {"set_memory_max", set_memory_max},
                                        {"replace", replace},
                                        {NULL, NULL}};
   luaL_newlib(L, functions);
