@@ -120,11 +120,13 @@ function M.main(name, ...)
   if given.print_config then return io.stdout:write(config_file.text(complete)) end
   if given.restore then return require("kvserver.backup").restore(complete, given.restore) end
   log.configure(complete.log_level, complete.log_format)
+  if complete.script_memory_bytes > 0 then program.set_memory_max(complete.script_memory_bytes) end
   if complete.seed then math.randomseed(complete.seed) end
   if script_index then
     local script = given.script or list[script_index]
     return run_script(name, list, script_index, script)
   end
+  require("kvserver.backup").refuse_format_1(complete)
   local protected <const>, advice = config.check_protection(complete)
   if not protected then
     io.stderr:write("kvserver: ", advice, "\n")

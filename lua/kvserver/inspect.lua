@@ -64,7 +64,19 @@ end
 
 -- ---- FORMAT ----
 
-local function read_format(path)
+local function is_list_of_ids(peers)
+  if type(peers) ~= "table" or #peers == 0 then return false end
+  for _, id in ipairs(peers) do
+    if type(id) ~= "string" then return false end
+  end
+  return true
+end
+
+--- Reads the file FORMAT of a data directory.
+-- @tparam string path the directory
+-- @treturn ?table the fields of the file; or nil and an error message. Format 1 has `peers` instead of `number` and
+-- `starts`
+function M.read_format(path)
   local text, message = read_file(path, "FORMAT", FORMAT_BYTES_MAX)
   if not text then return nil, message end
   local format, why = json.decode(text)
@@ -72,6 +84,10 @@ local function read_format(path)
     return nil, ("FORMAT: %s; %s"):format(why or "expected a JSON object", ADVICE)
   end
   local version = format.format
+  if version == 1 then
+    if type(format.id) == "string" and is_list_of_ids(format.peers) then return format end
+    return nil, ("FORMAT: expected the fields format, id and peers; %s"):format(ADVICE)
+  end
   if math.type(version) == "integer" and version ~= FORMAT_VERSION then
     return nil, ("FORMAT: the directory has format %d, this version supports only %d; use the version that wrote it")
       :format(version, FORMAT_VERSION)
@@ -265,6 +281,10 @@ local function finish_log(report, seen)
   local newest <const> = report.snapshots[#report.snapshots]
   local current <const> = seen.configurations[#seen.configurations] or newest or {}
   report.cluster, report.members = current.cluster, list()
+  if report.format and report.format.format == 1 then -- a vote is a position among the peers
+    report.cluster = nil
+    for position, id in ipairs(report.format.peers) do seen.ids[("%016x"):format(position)] = id end
+  end
   table.move(current.members or {}, 1, #(current.members or {}), 1, report.members)
   for _, member in ipairs(newest and newest.members or {}) do
     seen.ids[member.number] = seen.ids[member.number] or member.id
@@ -296,7 +316,8 @@ function M.look(path, options)
   if not names then return nil, ("%s: the directory cannot be opened: %s"):format(path, why) end
   local problems = list()
   local report = { data = path, in_use_by = holder(path), problems = problems, others = others_of(names) }
-  local format, wrong = read_format(path)
+  local format, wrong = M.read_format(path)
+  report.format = format
   local how = { keep = options.records and math.maxinteger or RECORDS_SHOWN }
   how.show = options.show or function(record) return record end
   local log, seen, message = scan_with_retries(path, report.in_use_by, how)
@@ -307,7 +328,6 @@ function M.look(path, options)
   local records <const> = log and finish_log(report, seen) or {}
   table.move(more, 1, #more, #problems + 1, problems)
   if log and not log.error then problems[#problems + 1] = check_coverage(log, found) end
-  report.format = format
   report.empty = not format and #report.log.segments == 0 and #found == 0 and #report.others == 0
   if not format and not report.empty then table.insert(problems, 1, wrong) end
   report.ok = #problems == 0
@@ -400,8 +420,10 @@ end
 local function whose_text(report)
   local format = report.format
   if not format then return report.empty and "empty: no node has used it yet" or "not a data directory" end
-  local text = ("format %d, node %s, number %s, %s"):format(format.format, format.id, format.number,
-    count_of(format.starts, "start"))
+  local text <const> = format.format == 1
+    and ("format 1, node %s of %s"):format(format.id, table.concat(format.peers, ", "))
+    or ("format %d, node %s, number %s, %s"):format(format.format, format.id, format.number,
+      count_of(format.starts, "start"))
   return (format.fixed_leader or "") == "" and text or ("%s, led by %s"):format(text, format.fixed_leader)
 end
 
@@ -435,7 +457,11 @@ local function report_text(report, records)
   record_lines(report, records, lines)
   snapshot_lines(report, add)
   for _, problem in ipairs(report.problems) do add("problem: %s", problem) end
-  add("verdict: %s", report.ok and "a node can start from this directory" or "a node refuses this directory")
+  if report.ok and report.format and report.format.format == 1 then
+    add("verdict: the data is complete; convert it with kvserver --restore before a node starts from it")
+  else
+    add("verdict: %s", report.ok and "a node can start from this directory" or "a node refuses this directory")
+  end
   return table.concat(lines, "\n") .. "\n"
 end
 

@@ -308,6 +308,8 @@ M.rows = {
   { name = "command-level", argument = "N", parse = M.integer(1, types.command_level),
     help = "Behave like an older version, which only understands commands up to this level. Use this option only to "
       .. "test upgrades, and only with --enable-faults" },
+  { name = "script-memory-bytes", of_process = true, argument = "N", parse = M.integer(0, math.maxinteger),
+    default = 0, help = "Memory limit for Lua. A script that needs more fails with an error. 0: no limit" },
   { name = "console", argument = "[TARGET] ...", parse = text, completes = "directory", flag_only = true,
     help = "Open a console on a running node. TARGET is the data directory, the admin socket or the URL of the node. "
       .. "--console must be the first argument. `kvserver --console --help` lists the options of the console" },
@@ -316,8 +318,8 @@ M.rows = {
       .. "Changes nothing" },
   { name = "restore", argument = "FILE|DIR", parse = path, completes = "file", flag_only = true,
     help = "Write the data directory of a new cluster with this node as its only member, and exit. FILE is a backup. "
-      .. "DIR is the data directory of a node whose cluster has lost its quorum. The target directory (--data) must "
-      .. "be empty or new" },
+      .. "DIR is the data directory of a node whose cluster has lost its quorum, or a directory of format 1. The "
+      .. "target directory (--data) must be empty or new. Restore only one node; the others join it" },
   { name = "pki", argument = "DIR ID=HOST ...", parse = path, completes = "directory", flag_only = true,
     help = "Create certificates for the members of a cluster, and exit. The certificate authority is in DIR/ca.pem "
       .. "and DIR/ca.key. Each member gets DIR/ID/cert.pem and DIR/ID/key.pem" },

@@ -2,6 +2,7 @@
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 local http = require "spec.support.http"
+local inspect = require "kvserver.inspect"
 local json = require "kvserver.json"
 local process = require "kvserver.process"
 local surroundings = require "spec.support.surroundings"
@@ -75,14 +76,14 @@ describe("kvserver --restore", function()
     assert.same({ 0, "" }, { result.code, result.stderr })
     assert.equal(([[
 restored %s/kv.backup to %s
-index 4, 2 keys, 1 clients; the new cluster continues at index 1000000000004
+index 4, 2 keys, 1 clients; the new cluster continues at index N
 digest of the keys N
 
 Start the node:
   kvserver --id x1 --listen 127.0.0.1:7009 --data %s
 Then start the others, each with an empty data directory:
   kvserver --id ID --listen HOST:PORT --data DIR --join 127.0.0.1:7009
-]]):format(dir.path, new, new), (result.stdout:gsub("keys %x+\n", "keys N\n")))
+]]):format(dir.path, new, new), (result.stdout:gsub("keys %x+\n", "keys N\n"):gsub("at index %d+", "at index N")))
   end)
 
   it("repeats the options for security in the commands to run next", function()
@@ -91,6 +92,45 @@ Then start the others, each with an empty data directory:
       "127.0.0.1:7009", "--tokens", "--tls-cert", "c.pem", "--tls-key", "k.pem", "--tls-ca", "ca.pem" }
     assert.matches(":7009 --tokens --tls-cert c.pem --tls-key k.pem --tls-ca ca.pem --data", result.stdout, 1, true)
     assert.matches(":PORT --tokens --tls-cert FILE --tls-key FILE --tls-ca FILE --data", result.stdout, 1, true)
+  end)
+
+  it("warns about the other nodes in the configuration, and prints commands that make one cluster", function()
+    local dir <close> = with_backup()
+    dir:write("config.lua", [[return { max_key_bytes = 99, nodes = { n2 = { listen = "0.0.0.0:7002" } },
+      peers = { n1 = "127.0.0.1:7001", n2 = "127.0.0.1:7002", n3 = "127.0.0.1:7003" } }]])
+    local result = child.run { "--restore", dir.path .. "/kv.backup", "--data", dir.path .. "/new", "--id", "n2",
+      "--config", dir.path .. "/config.lua" }
+    assert.equal(0, result.code)
+    assert.matches("^kvserver: warning: the other nodes in %-%-peers %(n1, n3%) are not members", result.stderr)
+    assert.equal([[
+Start the node:
+  kvserver --id n2 --listen 0.0.0.0:7002 --advertise 127.0.0.1:7002 --max-key-bytes 99 --data D/new
+Then start the others, each with an empty data directory:
+  kvserver --id n1 --listen 127.0.0.1:7001 --max-key-bytes 99 --data D/new-n1 --join 127.0.0.1:7002
+  kvserver --id n3 --listen 127.0.0.1:7003 --max-key-bytes 99 --data D/new-n3 --join 127.0.0.1:7002
+]], (result.stdout:match("Start the node.*"):gsub(dir.path:gsub("%p", "%%%0"), "D")))
+    result = child.run { "--restore", dir.path .. "/kv.backup", "--data", dir.path .. "/b", "--join", "127.0.0.1:7002" }
+    assert.equal(0, result.code)
+    assert.matches("the other nodes in --join (127.0.0.1:7002) are not members", result.stderr, 1, true)
+  end)
+
+  it("never stores a wildcard address, and never tells other nodes to join one", function()
+    local dir <close> = with_backup()
+    for i, host in ipairs { "0.0.0.0", "0", "[::]", "[0:0:0:0:0:0:0:0]", "[::ffff:0.0.0.0]" } do
+      local new <const> = dir.path .. "/new" .. i
+      local result <const> = child.run { "--restore", dir.path .. "/kv.backup", "--data", new, "--insecure", "--listen",
+        host .. ":7009" }
+      assert.matches("add %-%-advertise HOST:7009.* %-%-join HOST:7009\n$", result.stdout)
+      assert.equal(host:find "^%[" and "[::1]:7009" or "127.0.0.1:7009", inspect.look(new).members[1].address)
+    end
+  end)
+
+  it("warns if the backup is newer than the clock", function()
+    local dir <close> = with_backup()
+    assert(uv.fs_utime(dir.path .. "/kv.backup", os.time(), os.time() + 86400))
+    local result <const> = child.run { "--restore", dir.path .. "/kv.backup", "--data", dir.path .. "/new" }
+    assert.equal(0, result.code)
+    assert.matches("kv.backup is newer than the clock of this machine", result.stderr, 1, true)
   end)
 
   it("exits on the first SIGINT, and no node can start from the incomplete directory", function()
@@ -118,6 +158,9 @@ Then start the others, each with an empty data directory:
       { 2, "--restore: expected --data, not --memory", dir.path .. "/kv.backup", "--memory" },
       { 2, "--restore: expected a fixed port in --listen", dir.path .. "/kv.backup", "--data", new, "--listen",
         "127.0.0.1:0" },
+      { 2, "--restore: the other nodes in --peers could never join a cluster with a fixed leader; remove "
+        .. "--fixed-leader", dir.path .. "/kv.backup", "--data", new, "--fixed-leader", "n1", "--peers",
+        "n1=127.0.0.1:7001,n2=127.0.0.1:7002" },
     } do
       local result = child.run { "--restore", table.unpack(row, 3) }
       assert.same({ row[1], "", ("kvserver: %s\n"):format(row[2]) }, { result.code, result.stdout, result.stderr })

@@ -396,7 +396,7 @@ describe("kvserver --inspect of a damaged directory", function()
       { '{"format":2}', "^FORMAT: expected the fields format, id, number and starts; move" },
       { '{"format":2,"id":"n1","number":"?","starts":1}', "^FORMAT: expected the fields format, id" },
       { '{"format":2,"id":"n1","number":"0a"}', "^FORMAT: expected the fields format, id, number and starts" },
-      { '{"format":1,"id":"n1","peers":["n1"]}', "^FORMAT: the directory has format 1, this version supports only 2" },
+      { '{"format":1,"id":"n1","peers":[1]}', "^FORMAT: expected the fields format, id and peers" },
       { '{"format":3}', "^FORMAT: the directory has format 3, this version supports only 2" },
     } do
       put("FORMAT", case[1])

@@ -155,11 +155,17 @@ describe("the start of a node", function()
 
   it("is refused if the data directory has a different format version, even if FORMAT has unknown fields", function()
     local dir <close> = used()
-    for _, version in ipairs { 1, 3 } do
+    for _, version in ipairs { 0, 3 } do
       dir:write("FORMAT", ('{"nodes":[{"format":7}],"format":%d,"id":{"name":"n1"}}'):format(version))
       assert_refused(dir, ("FORMAT: the directory has format %d, this version supports only 2; use the version that "
         .. "wrote it, or choose another directory with --data"):format(version))
     end
+  end)
+
+  it("is refused with the advice to convert the data directory if it has format 1", function()
+    local dir <close> = used()
+    dir:write("FORMAT", '{"format":1,"id":"n1","peers":["n1"],"fixed_leader":""}')
+    assert_refused(dir, "FORMAT: the directory has format 1; convert it with kvserver --restore DIR --data NEW")
   end)
 
   it("is refused if FORMAT is damaged", function()

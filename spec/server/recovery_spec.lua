@@ -6,6 +6,7 @@ local examples = require "spec.support.examples"
 local json = require "kvserver.json"
 local process = require "kvserver.process"
 local stalls = require "spec.support.stalls"
+local uv = require "luv"
 
 local TIMEOUT_MS <const> = 60000
 
@@ -53,6 +54,15 @@ local function recover(title, loss, voters)
   end
   assert.same(voters, found)
 end
+
+describe("src/server/UPGRADE.md", function()
+  it("has commands that make one cluster from a directory of format 1", function()
+    local lines <const> = { ("tar -xzf '%s/spec/server/formats/1.tar.gz'; mv killed kvdata-n1"):format(uv.cwd()) }
+    table.move(commands("src/server/UPGRADE.md", "From format 1"), 1, 9, 2, lines)
+    lines[#lines + 1] = "echo; curl -sf --retry 30 --retry-delay 1 http://127.0.0.1:7003/kv/b/x"
+    assert.equal("2", json.decode(run(lines):match "[^\n]*$").value)
+  end)
+end)
 
 describe("src/server/RECOVERY.md", function()
   it("has commands that work after the loss of one disk", function()

@@ -4,12 +4,16 @@ local datadir = require "kvserver.datadir"
 local directory = require "spec.support.directory"
 local disk = require "native.disk"
 local http = require "spec.support.http"
+local json = require "kvserver.json"
 local types = require "native.types"
 local wait_until = require "spec.support.wait_until"
 local wal = require "native.wal"
 local uv = require "luv"
 
 local INDEX_STEP <const> = 1000000000000
+local SECOND_US <const> = 1000000
+local YEAR_US <const> = 365 * 24 * 3600 * SECOND_US
+local NOW_US <const> = 1800000000 * SECOND_US -- January 2027
 local SEGMENT_BYTES <const> = 4096
 
 local function node_on(path, more)
@@ -48,8 +52,8 @@ describe("a restore from a backup", function()
     local dir <close>, keys, backup = with_backup()
     local report = assert(restore(dir.path .. "/backup", dir.path .. "/new", { id = "x1" }))
     local index <const> = math.tointeger(backup.headers["x-raft-index"])
-    assert.same({ index, index + INDEX_STEP, 31, 1 }, { report.source_index, report.index, report.keys,
-      report.clients })
+    assert.same({ index, 31, 1 }, { report.source_index, report.keys, report.clients })
+    assert.is_true(report.index > index + INDEX_STEP)
     assert.not_equal(backup.headers["x-cluster"], report.cluster)
     assert.equal(datadir.check_snapshot(dir.path, "backup").keys_digest, report.keys_digest)
     local node <close> = node_on(dir.path .. "/new", { id = "x1" })
@@ -132,6 +136,82 @@ describe("a restore from a backup", function()
       assert.equal(1, #dir:names(path .. "/snap"))
       assert.equal(keys, content(dir.path .. "/" .. path))
     end
+  end)
+end)
+
+describe("the index of a restored cluster", function()
+  -- Restores a backup at the given time, and uses the cluster. Saves a backup of this cluster in the file `name`.
+  -- Returns the first and the last index of the cluster, and the numbers of a new lease and a new token.
+  local function live(dir, source, name, now_us)
+    local data <const> = ("%s/%s.data"):format(dir.path, name)
+    local report <const> = assert(datadir.restore({ data = data }, dir.path .. "/" .. source, now_us))
+    local node <close> = node_on(data, { tokens = true })
+    local function ask(line, body)
+      local response <const> = node:ask(line, body, { "Authorization: Bearer " .. node.server:console_secret() })
+      assert(response.status < 300, response.body)
+      return response
+    end
+    local lease <const> = json.decode(ask("POST /leases", '{"ttl_ms":600000}').body).lease
+    local secret <const> = json.decode(ask("POST /tokens", json.encode { id = name, admin = true }).body).secret
+    node:ask("PUT /kv/k", json.encode { value = "", client_id = name, seq = 1 }, { "Authorization: Bearer " .. secret })
+    local backup <const> = ask "GET /backup"
+    dir:write(name, backup.body)
+    return {
+      first = report.index, last = math.tointeger(backup.headers["x-raft-index"]), is_ahead = report.is_ahead,
+      lease = lease, token = math.tointeger(backup.body:match('"client_id":"' .. name .. '","token":(%d+)')),
+    }
+  end
+
+  local function assert_ascending(clusters)
+    for i = 2, #clusters do assert.is_true(clusters[i].first > clusters[i - 1].last, "restore " .. i) end
+  end
+
+  it("is above all indices of earlier restores: of the same backup, of a newer one, or of an older one", function()
+    local dir <close> = with_backup()
+    local clusters <const> = {}
+    for i, source in ipairs { "backup", "backup", "b2", "b2", "backup", "b4" } do
+      clusters[i] = live(dir, source, "b" .. i, NOW_US + i * SECOND_US)
+      assert.is_false(clusters[i].is_ahead)
+    end
+    assert_ascending(clusters)
+  end)
+
+  it("gives new leases and tokens higher numbers than an earlier restore has given", function()
+    local dir <close> = with_backup()
+    local before = { lease = 0, token = 0 }
+    for i, source in ipairs { "backup", "backup", "b1", "b1" } do
+      local cluster <const> = live(dir, source, "b" .. i, NOW_US + i * SECOND_US)
+      assert.is_true(cluster.lease > before.lease and cluster.token > before.token, "restore " .. i)
+      before = cluster
+    end
+  end)
+
+  it("keeps growing after a restore with a clock that was years ahead", function()
+    local dir <close> = with_backup()
+    local clusters <const> = { live(dir, "backup", "b1", NOW_US + 20 * YEAR_US) }
+    for i, source in ipairs { "b1", "b1", "b3" } do
+      clusters[i + 1] = live(dir, source, "b" .. i + 1, NOW_US + i * SECOND_US)
+      assert.is_true(clusters[i + 1].is_ahead)
+    end
+    assert_ascending(clusters)
+  end)
+
+  it("is not derived from a clock that is obviously wrong", function()
+    local dir <close> = with_backup()
+    for _, now_us in ipairs { 0, 30 * YEAR_US, NOW_US + 200 * YEAR_US } do
+      local _, status, message = datadir.restore({ data = dir.path .. "/new" }, dir.path .. "/backup", now_us)
+      assert.equal("invalid", status)
+      assert.matches("^the clock of this machine is wrong; set the date and time", message)
+    end
+    assert.same({ "backup" }, dir:names())
+  end)
+
+  it("stays below 2^52", function()
+    local dir <close> = with_backup()
+    assert.is_true(live(dir, "backup", "late", NOW_US + 136 * YEAR_US).last < 1 << 52)
+    local _, status, message = datadir.restore({ data = dir.path .. "/new" }, dir.path .. "/late", NOW_US + YEAR_US)
+    assert.equal("invalid", status)
+    assert.matches("is too high for a restore", message, 1, true)
   end)
 end)
 

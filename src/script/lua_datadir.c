@@ -24,13 +24,15 @@
  *                                          members =}
  *     restores the snapshot or backup as a node does when it starts; returns {bytes =, what = message} if it is invalid
  *
- *   datadir.restore(options, source) -> {source_index =, log_entries =, cluster =, index =, keys =, clients =,
- *                                        digest =, keys_digest =}
- *     makes a new data directory (server/restore.h); the options are those of kvserver.server */
+ *   datadir.restore(options, source [, now_us]) -> {source_index =, log_entries =, is_ahead =, cluster =, index =,
+ *                                                   keys =, clients =, digest =, keys_digest =}
+ *     makes a new data directory (server/restore.h); the options are those of kvserver.server. `now_us` replaces the
+ *     wall clock, in microseconds since 1970 */
 #include "script/lua_datadir.h"
 
 #include <lauxlib.h>
 #include <stdlib.h>
+#include <time.h>
 
 #include "base/check.h"
 #include "io/disk.h"
@@ -193,7 +195,8 @@ static int push_report(lua_State *L) {
 
 int lua_datadir_scan_log(lua_State *L, struct disk *disk, int visitor) {
   struct visit visit = {.L = L, .visitor = visitor};
-  struct wal_visitor functions = {&visit, on_head, on_batch, on_record};
+  struct wal_visitor functions = {
+      .context = &visit, .reads_version_1 = true, .head = on_head, .batch = on_batch, .record = on_record};
   struct wal_scan scan;
   struct error err = {""};
   enum status status = wal_scan_run(disk, &functions, &scan, &err);
@@ -299,15 +302,19 @@ static int check_snapshot(lua_State *L) {
 
 static int restore(lua_State *L) {
   const char *source = luaL_checkstring(L, 2);
+  struct timespec now;
+  CHECK(clock_gettime(CLOCK_REALTIME, &now) == 0);
+  uint64_t now_us = (uint64_t)luaL_optinteger(L, 3, (lua_Integer)now.tv_sec * 1000000 + now.tv_nsec / 1000);
   struct config config = {0};
   struct restore_report report;
   struct error err = {""};
   lua_node_config_read(L, 1, &config);
-  enum status status = restore_run(&config, source, &report, &err);
+  enum status status = restore_run(&config, source, now_us, &report, &err);
   if (status != STATUS_OK) return lua_push_failure(L, status, &err);
   lua_createtable(L, 0, 9);
   lua_set_integer(L, "source_index", report.source_index);
   lua_set_integer(L, "log_entries", report.log_entries);
+  lua_set_boolean(L, "is_ahead", report.is_ahead);
   lua_set_hex(L, "cluster", report.cluster);
   set_stats(L, &report.stats);
   return 1;

@@ -151,6 +151,9 @@ static enum status decode(struct bytes text, struct format *out, struct error *e
                (decoding.fixed_leader.len == 0 || copy_id(out->fixed_leader, decoding.fixed_leader));
   buffer_deinit(&strings);
   if (status != STATUS_OK) return damaged(why.text, err);
+  if (out->version == 1)
+    return error_set(err, STATUS_INVALID,
+                     FORMAT_NAME ": the directory has format 1; convert it with kvserver --restore DIR --data NEW");
   if (out->version != DATADIR_FORMAT)
     return error_set(err, STATUS_INVALID,
                      FORMAT_NAME ": the directory has format %" PRIu64

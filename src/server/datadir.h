@@ -14,8 +14,8 @@
 #include "io/disk.h"
 #include "types/config.h"
 
-/* The format version of all files in the directory. A node refuses a directory of any other format, older ones
- * included. So increase this number only if this version cannot read the files of older versions. */
+/* The format version of all files in the directory. A node refuses a directory of any other format; a restore
+ * converts format 1 (restore.h). Increase this number only if a node cannot continue the files of older versions. */
 enum { DATADIR_FORMAT = 2 };
 
 /* Identifies the disk of a node, and one start of the node (types/members.h). */

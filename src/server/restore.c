@@ -13,6 +13,12 @@
 
 enum { READ_BYTES = 1 << 18, FIRST_TERM = 1 };
 
+/* The shortest jump for a source that is ahead of the clock. No cluster writes this many entries after a backup. */
+#define INDEX_STEP UINT64_C(1000000000000)
+/* The highest index at which a new cluster begins. An index is also the number of a lease, so it must stay below the
+ * other lease numbers. This also keeps it below 2^53, so that a double represents it exactly. */
+#define INDEX_MAX (LEASE_FURTHER - 100 * INDEX_STEP)
+
 /* ---- reading a backup ---- */
 
 enum status restore_read_backup(struct disk *disk, const char *name, struct kvsm *sm, uint64_t *bytes,
@@ -21,6 +27,7 @@ enum status restore_read_backup(struct disk *disk, const char *name, struct kvsm
   enum status status = disk->ops->open(disk, name, DISK_OPEN_READ, &file, err);
   if (status != STATUS_OK) return status;
   struct kvsm_restore *restore = kvsm_restore_begin();
+  kvsm_restore_allow_version_1(restore);
   uint8_t *piece = xmalloc(READ_BYTES);
   status = disk->ops->size(disk, file, bytes, err);
   size_t got = READ_BYTES;
@@ -47,6 +54,7 @@ struct survivor {
   struct snapshot_mark newest; /* the newest snapshot in the directory; index 0: none */
   char newest_name[DISK_NAME_BYTES_MAX + 1];
   bool is_ambiguous;  /* two snapshots have the highest index, but different terms */
+  bool is_format_1;   /* the log has version 1, which stores no members */
   bool follows;       /* the log continues the newest snapshot */
   struct buffer ends; /* one uint64_t index per record that changes the entries: see note_record and find_ends */
   size_t record;      /* position of the next record in `ends` */
@@ -66,6 +74,13 @@ static void find_newest(void *context, const char *name) {
 
 static uint64_t *end_of(struct survivor *survivor, size_t record) {
   return (uint64_t *)(void *)survivor->ends.data + record;
+}
+
+static void note_head(void *context, const struct wal_name *file, uint64_t file_bytes, const struct wal_head *head) {
+  struct survivor *survivor = context;
+  (void)file;
+  (void)file_bytes;
+  survivor->is_format_1 = head->version == 1;
 }
 
 /* Appends the first index that this record replaces to survivor->ends. */
@@ -145,8 +160,9 @@ static enum status scan(struct survivor *survivor, const struct wal_visitor *vis
  * function also applies entries that might be uncommitted. */
 static enum status read_survivor(struct survivor *survivor, uint64_t *bytes) {
   struct disk *disk = survivor->disk;
-  const struct wal_visitor noting = {.context = survivor, .record = note_record};
-  const struct wal_visitor applying = {.context = survivor, .record = apply_record};
+  const struct wal_visitor noting = {
+      .context = survivor, .reads_version_1 = true, .head = note_head, .record = note_record};
+  const struct wal_visitor applying = {.context = survivor, .reads_version_1 = true, .record = apply_record};
   const struct snapshot_mark *newest = &survivor->newest;
   struct snapshot_mark recorded;
   enum status status = disk->ops->list(disk, SNAPSHOT_DIRECTORY, find_newest, survivor, survivor->err);
@@ -169,6 +185,11 @@ static enum status read_survivor(struct survivor *survivor, uint64_t *bytes) {
   }
   find_ends(survivor);
   status = scan(survivor, &applying, &recorded);
+  if (status == STATUS_OK && survivor->status == STATUS_OK && newest->index + survivor->applied == 0 &&
+      !survivor->is_format_1)
+    return error_set(survivor->err, STATUS_INVALID,
+                     "there is no data to restore, because the node never belonged to a cluster; use the directory of "
+                     "another node, or a backup");
   return status == STATUS_OK ? survivor->status : status;
 }
 
@@ -207,6 +228,29 @@ static enum status read_source(const char *source, struct kvsm *sm, struct resto
 }
 
 /* ---- writing the new directory ---- */
+
+/* Sets *index to the index of the new cluster, as restore.h explains. `clock` counts from RESTORE_EPOCH_US. */
+static enum status choose_index(struct restore_report *report, uint64_t clock, uint64_t *index, struct error *err) {
+  report->is_ahead = report->source_index + 1 >= clock;
+  /* The rounding gives an older and a newer backup of one cluster the same base. */
+  *index = report->is_ahead ? report->source_index - report->source_index % INDEX_STEP + INDEX_STEP + clock : clock;
+  if (*index <= INDEX_MAX) return STATUS_OK;
+  return error_set(err, STATUS_INVALID,
+                   "the last index, %" PRIu64 ", is too high for a restore, because indices must stay below 2^52; copy "
+                   "the keys to a new cluster instead",
+                   report->source_index);
+}
+
+/* The number of a new token comes from the index of the list of tokens. So the list gets a new index; otherwise the
+ * next token would get the number of a token that was created after the backup. */
+static void renew_tokens(struct kvsm *sm, uint64_t index) {
+  struct buffer list = {0};
+  struct condition current = {CONDITION_MODIFIED, kvsm_tokens(sm, 0, &list)};
+  struct command command = {.op = OP_TOKENS, .condition = current, .value = buffer_view(&list)};
+  struct apply_result result = kvsm_apply(sm, index, &command);
+  CHECK(result.ok);
+  buffer_deinit(&list);
+}
 
 /* Makes this node the only member of a new cluster. */
 static void found_cluster(struct kvsm *sm, const struct config *config, uint64_t number, uint64_t index) {
@@ -278,11 +322,15 @@ static enum status prefix_error(enum status status, const char *path, struct err
   return error_set(err, status, "%s: %s", path, why.text);
 }
 
-enum status restore_run(const struct config *config, const char *source, struct restore_report *report,
+enum status restore_run(const struct config *config, const char *source, uint64_t now_us, struct restore_report *report,
                         struct error *err) {
   struct disk *disk;
   struct members members;
   *report = (struct restore_report){0};
+  if (now_us < RESTORE_EPOCH_US + INDEX_STEP || now_us > RESTORE_EPOCH_US + INDEX_MAX)
+    return error_set(err, STATUS_INVALID,
+                     "the clock of this machine is wrong; set the date and time, because a restore derives the index "
+                     "of the new cluster from them");
   enum status status = datadir_open(config, DATADIR_FOR_RESTORE, NULL, &disk, err);
   if (status != STATUS_OK) return prefix_error(status, config->data, err);
   uint64_t number = datadir_random();
@@ -295,21 +343,14 @@ enum status restore_run(const struct config *config, const char *source, struct 
   struct kvsm *sm = kvsm_create();
   status = read_source(source, sm, report, err);
   kvsm_stats(sm, &report->stats);
-  kvsm_members(sm, &members);
   report->source_index = report->stats.last_applied;
-  if (status == STATUS_OK && members.cluster == 0)
-    status =
-        error_set(err, STATUS_INVALID,
-                  "there is no data to restore, because the node never belonged to a cluster; use the directory of "
-                  "another node, or a backup");
-  if (status == STATUS_OK && report->source_index > INT64_MAX - RESTORE_INDEX_STEP)
-    status = error_set(err, STATUS_INVALID,
-                       "the last index is too close to the highest possible index, 2^63 - 1; a restore must be able to "
-                       "add 10^12 to it");
+  uint64_t index = 0;
+  if (status == STATUS_OK) status = choose_index(report, now_us - RESTORE_EPOCH_US, &index, err);
   if (status != STATUS_OK) {
     prefix_error(status, source, err);
   } else {
-    found_cluster(sm, config, number, report->source_index + RESTORE_INDEX_STEP);
+    renew_tokens(sm, index - 1);
+    found_cluster(sm, config, number, index);
     status = write_snapshot(disk, sm, report->source_bytes, err);
     if (status == STATUS_OK) status = datadir_end_restore(disk, err);
     if (status != STATUS_OK) prefix_error(status, config->data, err);

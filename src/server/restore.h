@@ -1,12 +1,17 @@
 /* Makes the data directory of a new cluster from a backup, or from the data directory of a node whose cluster has
- * lost its quorum (src/server/RECOVERY.md). Any thread may call these functions. They block.
+ * lost its quorum (src/server/RECOVERY.md). A restore also converts data of format 1 (src/server/UPGRADE.md). Any
+ * thread may call these functions. They block.
  *
  * The new cluster has one member: the node that will use the directory. The disk has a new number, and the cluster
  * has a new id. So members of the old cluster and of the new cluster ignore each other.
  *
- * The keys, their versions and the last requests of clients stay the same. The index increases by RESTORE_INDEX_STEP,
- * which exceeds the number of entries that the old cluster could have written after the backup. So an index never
- * refers to two different writes. A client can recognize the restore by this large jump.
+ * The keys, their versions and the last requests of clients stay the same. The index must jump above every index that
+ * clients have seen, so that an index never refers to two different writes. The source cannot tell how far the lost
+ * cluster, or an earlier restore of any backup, has come. So the new index is the wall clock: the microseconds since
+ * RESTORE_EPOCH_US. A cluster writes fewer than a million entries per second, so its index never overtakes the clock.
+ *
+ * If the index of the source is ahead of the clock, this clock or that of an earlier restore is wrong. Then the clock
+ * is added to the index of the source, so that a later restore of the same source still gets a higher index.
  *
  * A restore has three steps. Each step is durable before the next one begins:
  *   1. snap/ and FORMAT.tmp are created. From now on, no node starts from the data directory.
@@ -21,9 +26,9 @@
 #include "raft/storage/disk.h"
 #include "types/config.h"
 
-#define RESTORE_INDEX_STEP UINT64_C(1000000000000)
+#define RESTORE_EPOCH_US UINT64_C(1704067200000000) /* 2024-01-01 00:00 UTC, in microseconds since 1970 */
 
-/* Reads a backup into `sm`, and sets *bytes to the size of the backup. A backup has the format of a snapshot. After an
+/* Reads a backup into `sm`, and sets *bytes to the size of the backup. A backup is a snapshot of any version. After an
  * error, `sm` is unchanged. Errors:
  *   STATUS_CORRUPT       the backup is damaged or incomplete; `err` gives the line and the reason
  *   STATUS_UNSUPPORTED   a newer version wrote the backup */
@@ -34,17 +39,18 @@ struct restore_report {
   uint64_t source_index; /* the last index in the source */
   uint64_t source_bytes; /* size of the backup, or of the snapshot in the directory */
   uint64_t log_entries;  /* number of entries that came from the log of the directory */
+  bool is_ahead;         /* source_index is ahead of the clock */
   uint64_t cluster;
   struct kvsm_stats stats; /* statistics of the restored state */
 };
 
 /* Restores `source`, a backup or a data directory, into config->data. This directory must be empty or new, and its
  * parent must exist. The only member of the new cluster is config->self. Does not change the source. After an
- * error, `err` names the directory or the file. Errors:
- *   STATUS_INVALID       a directory cannot be used, or the source has no data
+ * error, `err` names the directory or the file. `now_us` is the wall clock, in microseconds since 1970. Errors:
+ *   STATUS_INVALID       a directory cannot be used, the source has no data, or the clock is obviously wrong
  *   STATUS_CORRUPT       the source is damaged
  *   STATUS_UNSUPPORTED   a newer version wrote the source */
-enum status restore_run(const struct config *config, const char *source, struct restore_report *report,
+enum status restore_run(const struct config *config, const char *source, uint64_t now_us, struct restore_report *report,
                         struct error *err);
 
 #endif

@@ -1,0 +1,170 @@
+-- Opens data directories and a backup that released versions have written. formats/write.sh describes their content.
+local child = require "spec.support.child"
+local datadir = require "kvserver.datadir"
+local directory = require "spec.support.directory"
+local http = require "spec.support.http"
+local inspect = require "kvserver.inspect"
+local json = require "kvserver.json"
+local process = require "kvserver.process"
+
+local TIMEOUT_MS <const> = 60000
+local PEERS <const> = "n1=127.0.0.1:7302,n2=127.0.0.1:7301,n3=127.0.0.1:7303"
+
+local function shell(dir, script)
+  return process.run { args = { "sh", "-c", script }, cwd = dir.path, timeout_ms = TIMEOUT_MS }
+end
+
+local function unpacked(format)
+  local dir <const> = directory.new()
+  local archive <const> = ("spec/server/formats/%d.tar.gz"):format(format)
+  assert.equal(0, process.run({ args = { "tar", "-C", dir.path, "-xzf", archive }, timeout_ms = TIMEOUT_MS }).code)
+  return dir
+end
+
+local function checksums(dir, name)
+  return shell(dir, ("find %s -type f | sort | xargs cksum"):format(name)).stdout
+end
+
+-- Returns the entries of a listing, with only the given fields.
+local function entries_of(listing, fields)
+  local entries <const> = {}
+  for i, entry in ipairs(json.decode(listing).entries) do
+    entries[i] = {}
+    for _, field in ipairs(fields) do entries[i][field] = entry[field] end
+  end
+  assert.is_true(#entries > 40)
+  return entries
+end
+
+-- Checks that the node has the keys of the stored listing, and answers retries with their stored results.
+local function assert_whole(node, listing, fields, headers)
+  assert.same(entries_of(listing, fields), entries_of(node:ask("GET /kv?limit=1000", nil, headers).body, fields))
+  if headers then return end -- with a token, the client ids are those of other clients
+  for _, part in ipairs { "a", "b" } do
+    local function retry(path, body)
+      local response <const> = node:ask("POST /kv/" .. path, (body:gsub("@", part)))
+      assert.equal("same", response.headers["x-replay"])
+      return json.decode(response.body)
+    end
+    assert.is_true(retry("cas", '{"key":"@/x","expected":"1","value":"2","client_id":"@-ok","seq":1}').ok)
+    assert.equal("cas_failed",
+      retry("cas", '{"key":"@/x","expected":"1","value":"3","client_id":"@-failed","seq":2}').err_code)
+    assert.equal(2, retry("mdelete", '{"keys":["@/1","@/2"],"client_id":"@-deleted","seq":3}').deleted)
+  end
+end
+
+local function restore(dir, source)
+  return datadir.restore({ data = dir.path .. "/new", listen = "127.0.0.1:7000" }, dir.path .. "/" .. source)
+end
+
+describe("a data directory of format 1", function()
+  local FIELDS <const> = { "key", "value", "value_base64" }
+
+  -- Starts a node, which must refuse the directory, and runs the command that the node prints.
+  local function convert(dir, arguments)
+    local refused <const> = child.run(arguments)
+    assert.equal(4, refused.code)
+    local command <const> = assert(refused.stderr:match "has format 1.*: kvserver (%-%-restore [^\n]*)\n$")
+    local result <const> = shell(dir, ("'%s' %s"):format(process.self(), command))
+    assert(result.code == 0, result.stderr)
+    return result.stdout
+  end
+
+  it("of a stopped node is converted by the command that the node prints, and stays unchanged", function()
+    local dir <close> = unpacked(1)
+    local before <const> = checksums(dir, "stopped")
+    convert(dir, { "--data", dir.path .. "/stopped/", "--listen", "127.0.0.1:0", "--enable-faults" })
+    assert.equal(before, checksums(dir, "stopped"))
+    local node <close> = http.node { data = dir.path .. "/stopped-new" }
+    assert_whole(node, dir:read "stopped.json", FIELDS)
+    assert.equal(200, node:ask("PUT /kv/new", '{"value":"1"}').status)
+  end)
+
+  it("of a killed member is converted by the printed command, which then tells the other members to join", function()
+    local dir <close> = unpacked(1)
+    assert(os.rename(dir.path .. "/killed", dir.path .. "/it's old"))
+    local printed <const> = convert(dir, { "--data", dir.path .. "/it's old", "--id", "n2", "--peers", PEERS,
+      "--fixed-leader", "n1" })
+    assert.matches("kvserver %-%-id n3 %-%-listen 127.0.0.1:7303 %-%-data [^\n]* %-%-join 127.0.0.1:7301\n", printed)
+    local node <close> = http.node { data = dir.path .. "/it's old-new", id = "n2" }
+    assert_whole(node, dir:read "killed.json", FIELDS)
+  end)
+
+  it("gets a command with an unused target if it was converted before", function()
+    local dir <close> = unpacked(1)
+    local arguments <const> = { "--data", dir.path .. "/stopped" }
+    convert(dir, arguments)
+    assert.matches("/stopped-new is its converted copy", child.run(arguments).stderr, 1, true)
+    assert.matches("/stopped-new2\n", convert(dir, arguments), 1, true)
+  end)
+
+  it("loses only the last batch if a power cut has torn this batch", function()
+    local dir <close> = unpacked(1)
+    local _, records <const> = inspect.look(dir.path .. "/killed")
+    local last <const>, segment = records[#records], dir:last_segment "killed/"
+    local bytes <const> = dir:read(segment)
+    dir:write(segment, bytes:sub(1, last.offset + 4) .. ("\0"):rep(#bytes - last.offset - 4))
+    assert.equal("torn", inspect.look(dir.path .. "/killed").log.verdict)
+    assert.equal(last.first_index - 1, assert(restore(dir, "killed")).source_index)
+  end)
+
+  it("is refused if a value in its snapshot has changed", function()
+    local dir <close> = unpacked(1)
+    local name <const> = "stopped/snap/" .. dir:names("stopped/snap")[1]
+    dir:write(name, (dir:read(name):gsub('"value":"2"', '"value":"3"')))
+    local _, status, message = restore(dir, "stopped")
+    assert.equal("corrupt", status)
+    assert.matches("digest: does not match", message, 1, true)
+  end)
+
+  it("is complete according to --inspect", function()
+    local dir <close> = unpacked(1)
+    for name, first_line in pairs { stopped = "format 1, node n1 of n1\n", killed = "node n2 of n1, n2, n3\n" } do
+      local result <const> = child.run { "--inspect", dir.path .. "/" .. name }
+      assert.equal(0, result.code)
+      assert.matches(first_line, result.stdout, 1, true)
+      assert.matches("entries 1 to %d+, last term %d+; term %d+, voted for n%d;", result.stdout)
+      assert.matches("verdict: the data is complete; convert it with kvserver --restore", result.stdout, 1, true)
+    end
+  end)
+
+  it("is not continued by a node even if its FORMAT was replaced", function()
+    local dir <close> = unpacked(1)
+    dir:write("killed/FORMAT", '{"format":2,"id":"n1","number":"00000000000000ff","starts":1}')
+    local node <close>, why = require("kvserver.server").start { data = dir.path .. "/killed", listen = "127.0.0.1:0" }
+    assert.is_nil(node)
+    assert.matches("the segment belongs to a data directory of format 1", why, 1, true)
+  end)
+end)
+
+describe("the data of format 2", function()
+  local FIELDS <const> = { "key", "value", "value_base64", "created", "modified", "lease" }
+
+  local function assert_opens(dir, data, name)
+    do
+      local node <close> = http.node { data = dir.path .. "/" .. data }
+      assert_whole(node, dir:read(name .. ".json"), FIELDS)
+      local lease <const> = json.decode(node:ask("GET /kv/a/leased").body).lease
+      assert.same({ "a/leased" }, json.decode(node:ask("GET /leases/" .. lease).body).keys)
+    end
+    local node <close> = http.node { data = dir.path .. "/" .. data, tokens = true }
+    for _, token in ipairs { "a", "b" } do
+      local secret <const> = dir:read(("%s.%s.secret"):format(name, token)):match "%S+"
+      assert_whole(node, dir:read(name .. ".json"), FIELDS, { "Authorization: Bearer " .. secret })
+    end
+  end
+
+  for _, name in ipairs { "stopped", "killed" } do
+    it(("of a %s node opens with its keys, leases, tokens and clients"):format(name), function()
+      local dir <close> = unpacked(2)
+      assert.is_true(inspect.look(dir.path .. "/" .. name).ok)
+      assert_opens(dir, name, name)
+    end)
+  end
+
+  it("in a backup is restored with its keys, leases, tokens and clients", function()
+    local dir <close> = unpacked(2)
+    assert(restore(dir, "backup"))
+    assert_opens(dir, "new", "stopped")
+  end)
+end)
