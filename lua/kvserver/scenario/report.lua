@@ -14,6 +14,7 @@
 local files = require "kvserver.files"
 local histories = require "kvserver.scenario.history"
 local json = require "kvserver.json"
+local released = require "kvserver.released"
 local types = require "kvserver.types"
 local ui = require "kvserver.ui"
 local uv = require "luv"
@@ -114,7 +115,7 @@ function M.write(folder, result)
   write_lines(folder.path .. "/verdict.json", { json.encode {
     name = result.name, world = result.world, seed = result.seed, verdict = result.verdict, why = result.why,
     ms = result.ms, operations = #result.history, happened = result.happened, counts = result.counts,
-    gap_ms = result.gap_ms, replay = result.replay,
+    gap_ms = result.gap_ms, replay = result.replay, figures = result.counts,
   } })
   local account = {}
   for i, line in ipairs(result.lines) do account[i] = M.line_text(line) end
@@ -123,7 +124,7 @@ function M.write(folder, result)
   local world <const> = result.cluster and result.cluster.world
   if not world then return end
   local recording <const> = world:recording()
-  write_file(folder.path .. "/trace.jsonl", recording)
+  write_file(folder.path .. "/trace.jsonl", released.trace(recording))
   write_file(folder.path .. "/report.html", page(recording))
 end
 

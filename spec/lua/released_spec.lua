@@ -1,0 +1,89 @@
+-- Tests the names that the documents of earlier releases have used ("Former names" in src/server/UPGRADE.md).
+local admin_client = require "kvserver.admin_client"
+local child = require "spec.support.child"
+local directory = require "spec.support.directory"
+local json = require "kvserver.json"
+
+describe("--script-memory-bytes", function()
+  local GREEDY <const> = [[
+    print(pcall(function()
+      local parts = {}
+      for i = 1, 40 do parts[i] = ("x"):rep(1 << 20) .. i end
+    end))
+    collectgarbage()
+    print(#("y"):rep(1 << 20))
+  ]]
+
+  it("makes a script fail that needs more memory, and lets it use the memory that it has freed", function()
+    assert.equal("false\tnot enough memory\n1048576\n",
+      child.run_script(GREEDY, "--script-memory-bytes", "16000000").stdout)
+  end)
+
+  it("is a key of the configuration file, and means no limit if it is 0", function()
+    local file <close> = child.file "return { script_memory_bytes = 0 }"
+    assert.equal("true\n1048576\n", child.run_script(GREEDY, "--config", file.path).stdout)
+  end)
+end)
+
+describe("the former Lua modules", function()
+  it("are part of the program", function()
+    local result <const> = child.run_script [[
+      package.cpath = ""
+      local sm <close> = require("kvserver.kvsm").new()
+      local types <const> = require "kvserver.types"
+      sm:apply(1, types.decode_command(types.encode_command { op = "put", key = "k", value = "v" }))
+      local parser <const> = require("kvserver.http").parser { kind = "request" }
+      print((sm:get "k"), types.limits.client_id_bytes_max, parser:feed("GET /a HTTP/1.1\r\nHost: h\r\n\r\n")[1].path)
+    ]]
+    assert.same({ "v\t256\t/a\n", "" }, { result.stdout, result.stderr })
+  end)
+end)
+
+describe("the former names in scenarios", function()
+  it("work in the scenario and in its report", function()
+    local dir <close> = directory.new()
+    local file <close> = child.file [[
+      local kv = require "kvserver.scenario"
+      local sight = require "kvserver.sight"
+      kv.scenario("former names", { nodes = 3 }, function(c)
+        local seen = sight.watch(c)
+        local client = c:client { via = c:wait_leader() }
+        assert.equal("ok", client:put("k", "1").attempts[1].answer)
+        client:outcome(client:put("k", "2", { mode = "async" }))
+        assert.is_true(sight.told(c.history).ok)
+        assert.is_false(sight.retried(c.history))
+        assert.is_false(seen.election_while_one_is_behind())
+      end)
+    ]]
+    local result <const> = child.run { "--script", file.path, "--seed", "1", "--report", dir.path }
+    assert(result.code == 0, result.stdout)
+    assert.equal(1, json.decode(dir:read "latest/verdict.json").figures.leader)
+    assert.equal("ok", json.decode(dir:read("latest/history.jsonl"):match "[^\n]+").attempts[1].answer)
+    for line in dir:read("latest/trace.jsonl"):gmatch "[^\n]+" do
+      local record <const> = json.decode(line)
+      assert.same({ record.at, "string" }, { record.at_ms, type(record.text) })
+      if record.kind == "send" then assert.same({ record.to, record.from }, { record.node, record.peer }) end
+    end
+  end)
+end)
+
+describe("the former admin commands", function()
+  it("have their former results, on the admin socket and in the console", function()
+    local dir <close> = directory.new()
+    local node <close> = child.node { "--data", dir.path .. "/n1" }
+    local function console(code)
+      local result <const> = child.run { "--console", dir.path .. "/n1", "--no-limit", "--rw", "-e", code }
+      return result.stdout .. result.stderr
+    end
+    assert.equal("", console "for i = 1, 30 do kv.put('k', 'v') end")
+    assert.equal("v!\n", console [[eval('kv.get(...) .. "!"', "k")]])
+    assert.equal("ok\n", console "status('all')[1].answer")
+    assert.equal("90000000\n", console "config.set('script_memory_bytes', 90000000).new")
+    local client <close> = assert(admin_client.connect(dir.path .. "/n1/admin.sock"))
+    local entries <const>, status <const> = client:call "raft_log", client:call "status"
+    assert.same({ 1, 0 }, { entries[1].index, entries[#entries].seq })
+    assert.same({ 1, #entries, #entries, #entries, 0, 32 }, { status.first_index, status.last_index,
+      status.commit_index, status.last_applied, status.snapshot_term, #status.state_digest })
+    node:kill "sigterm"
+  end)
+end)
