@@ -85,6 +85,7 @@ local function attempt(self, request, deadline, attempts)
   attempts[#attempts + 1] = tried
   local response, why = self.world:operate(node, request, math.max(1, limit))
   tried.response = response and (response.err_code or "ok") or why
+  tried.answer = tried.response -- the former name
   self.target = nil
   local class <const> = errors.class(response, why)
   if class == "unknown" then return response and request.is_read and "not_done" or "unknown", response, why end

@@ -63,7 +63,7 @@ function M.fields(op)
   local fields, attempts = {}, {}
   for _, name in ipairs(FIELDS) do fields[name] = op[name] end
   for i, attempt in ipairs(op.attempts or {}) do
-    attempts[i] = { node = attempt.node, at = attempt.at, response = attempt.response }
+    attempts[i] = { node = attempt.node, at = attempt.at, response = attempt.response, answer = attempt.response }
   end
   fields.attempts = json.array(attempts)
   return fields
