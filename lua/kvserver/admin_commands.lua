@@ -23,6 +23,8 @@ local files = require "kvserver.files"
 local json = require "kvserver.json"
 local log = require "kvserver.log"
 local options = require "kvserver.options"
+local program = require "kvserver.program"
+local released = require "kvserver.released"
 local task = require "kvserver.task"
 local texts = require "kvserver.texts"
 local uv = require "luv"
@@ -127,7 +129,7 @@ end
 local function status(context)
   local node <const>, data = context.node, context.config.data
   local now <const>, stats, fsync = node:status(), node:stats(), node:durations().fsync
-  return {
+  local result <const> = {
     id = context.config.id, role = now.role, term = now.term, leader_id = now.leader_id, ready = now.not_ready == nil,
     applied = now.last_applied, commit = now.commit_index, last = now.last_index,
     lag = now.commit_index - now.last_applied, snapshot_index = now.snapshot_index, keys = stats.keys,
@@ -137,6 +139,7 @@ local function status(context)
     fsync_p99_us = fsync.count > 0 and fsync.p99_us or nil, uptime_ms = task.now_ms() - context.start_ms,
     version = version,
   }
+  return context.connection.console and result or released.status(result, now, stats)
 end
 
 local function health(context)
@@ -261,10 +264,11 @@ end
 
 -- ---- options and the log ----
 
-local LIVE <const> = { log_format = true, log_level = true }
+local LIVE <const> = { log_format = true, log_level = true, script_memory_bytes = true }
 
 local function set_option(context, name, value)
   context.config[name] = value
+  if name == "script_memory_bytes" then return program.set_memory_max(value) end
   log.configure(context.config.log_level, context.config.log_format)
 end
 
@@ -291,7 +295,7 @@ local function config_set(context, name, value)
     local near <const> = config_check.nearest(tostring(name), live)
     error(("%s: unknown option%s"):format(tostring(name), near and (" (did you mean %s?)"):format(near) or ""), 0)
   elseif not LIVE[name] then
-    error(("%s: needs a restart; only %s can change while the node runs"):format(name, table.concat(live, " and ")), 0)
+    error(("%s: needs a restart; only %s can change while the node runs"):format(name, table.concat(live, ", ")), 0)
   end
   local checked <const>, why = config_check.check(row, value, name)
   if checked == nil then error(why, 0) end
@@ -626,12 +630,6 @@ for _, row in ipairs(M.rows) do M.by_name[row.name] = row end
 
 -- ---- running commands ----
 
--- Maps old command names, which scripts may still use, to the current names.
-local FORMER <const> = {
-  log_level = "log.level", raft_log = "raft.log", snapshot = "raft.snapshot", transfer = "raft.transfer",
-  ["faults.lose_and_die"] = "fault.lose_power",
-}
-
 --- Returns an error as text, without its position in the Lua files of kvserver.
 -- @param why an error value
 -- @treturn string
@@ -653,7 +651,9 @@ end
 function M.run(context, name, list)
   if name == "attach" then return attach(context, table.unpack(list or {})) end
   if type(name) ~= "string" then error("do: expected the name of a command", 0) end
-  local row <const> = M.by_name[FORMER[name] or name:gsub("^faults%.", "fault.")]
+  local former <const> = released.admin_commands[name]
+  if former then return former(function(...) return M.run(context, ...) end, list) end
+  local row <const> = M.by_name[released.command_name(name)]
   if not row then error(("do: unknown command %q"):format(name), 0) end
   if not row.run then error(row.name .. ": only the console has this command; use the HTTP API", 0) end
   if row.faults and not context.config.enable_faults then

@@ -209,7 +209,7 @@ describe("commands of the console", function()
       { c, "fault.hold('n1')", 'console:1: fault.hold: expected another member of the cluster, got "n1"' },
     }
     for _, case in ipairs(cases) do assert.equal(case[3], case[1]:fail(case[2])) end
-    assert.matches("needs a restart; only log_format and log_level", c:fail "config.set('listen', 'x')", 1, true)
+    assert.matches("needs a restart; only log_format, log_level", c:fail "config.set('listen', 'x')", 1, true)
   end)
 
   it("change options at runtime, and can restore the log level after a given time", function()

@@ -8,6 +8,7 @@
 -- the HTTP API, which reads and writes keys without using the Lua VM of the node.
 local client = require "kvserver.client"
 local config = require "kvserver.config"
+local released = require "kvserver.released"
 local task = require "kvserver.task"
 local texts = require "kvserver.texts"
 local uv = require "luv"
@@ -249,7 +250,7 @@ function own.status(node, which)
   local rows <const>, leader = {}, nil
   for i, member in ipairs(expect(node:call "raft.peers")) do rows[i] = task.spawn(ask_member, node, member) end
   for i, asked in ipairs(rows) do
-    rows[i] = asked:join()
+    rows[i] = released.with_answer(asked:join())
     if rows[i].role == "leader" and (not leader or rows[i].term > leader.term) then leader = rows[i] end
   end
   for _, row in ipairs(rows) do
@@ -455,6 +456,7 @@ function M.of(node, session)
       functions[row.name] = command
     end
   end
+  functions.eval = released.eval(functions)
   return functions
 end
 
