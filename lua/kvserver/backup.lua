@@ -139,10 +139,8 @@ end
 local function join_commands(complete, address)
   local flags <const>, lines = repeated_flags(complete, true), {}
   for i, id in ipairs(other_peers(complete)) do
-    local peer <const> = complete.peers[id]
     lines[i] = ("  kvserver --id %s --listen %s%s --data %s --join %s\n"):format(id,
-      options.is_wildcard(peer) and "HOST:" .. peer:match "%d+$" or shell_word(peer), flags,
-      shell_word(complete.data:gsub("/+$", "") .. "-" .. id), address)
+      shell_word(complete.peers[id]), flags, shell_word(complete.data:gsub("/+$", "") .. "-" .. id), address)
   end
   if #lines > 0 then return table.concat(lines) end
   return ("  kvserver --id ID --listen HOST:PORT%s --data DIR --join %s\n"):format(flags, address)
