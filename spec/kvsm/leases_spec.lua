@@ -390,6 +390,24 @@ describe("a lease", function()
     end
   end)
 
+  it("is unchanged for readers until a large command is complete", function()
+    local keys <const> = {}
+    for i, entry in ipairs(entries(2000, {})) do keys[i] = entry.key end
+    for _, command in ipairs {
+      { op = "mput_leased", entries = entries(4000, { lease = 1 }) }, { op = "mdelete", keys = keys },
+      { op = "mput_leased", entries = entries(2000, { ttl_ms = 500 }) }, { op = "release", lease = 1 },
+      { op = "delete_prefix", prefix = "k", limit = 5000 }, { op = "time", elapsed_ms = 1000 },
+    } do
+      local sm <close>, apply = machine()
+      apply { op = "lease", ttl_ms = 900 }
+      apply { op = "mput_leased", entries = entries(2000, { lease = 1 }) }
+      local function read() return { sm:lease(1), table.concat(sm:lease_keys(1)), sm:leases(), sm:lease(3) } end
+      local before <const> = read()
+      while not sm:apply_part(3, command) do assert.same(before, read()) end
+      assert.is_not_same(before, read())
+    end
+  end)
+
   it("accepts no further keys when it has 100000 keys", function()
     local sm <close>, apply = machine()
     apply { op = "lease", ttl_ms = 500 }
@@ -401,6 +419,54 @@ describe("a lease", function()
     apply { op = "delete", key = "k000001" }
     assert.is_true(apply(put("new", { lease = 1 })).ok)
     assert.equal(100000, sm:lease(1).keys)
+  end)
+end)
+
+describe("the lease of a key with a TTL", function()
+  -- Returns a state machine in which the key "lock" has the lease 2, and this lease has `count` guests.
+  local function with_guests(count)
+    local sm <const>, apply = machine { history_bytes = 1 << 20 }
+    apply { op = "level", level = 4 }
+    apply(put("lock", { ttl_ms = 900, token = 7 }))
+    apply { op = "mput_leased", entries = entries(count, { lease = 2 }) }
+    return sm, apply
+  end
+
+  it("ends with this key, and deletes its other keys at the same moment", function()
+    for _, command in ipairs {
+      { op = "delete", key = "lock" }, { op = "mdelete", keys = { "lock" } }, put "lock", put("lock", { ttl_ms = 900 }),
+      { op = "cas", key = "lock", expected = "v", value = "w" }, { op = "delete_prefix", prefix = "l", limit = 9 },
+      { op = "txn", ["then"] = { { delete = "lock" } } },
+    } do
+      local original <close> = with_guests(1200)
+      local sm <close> = kvsm.new()
+      assert(sm:restore(original:snapshot()))
+      assert.same(original:stats(), sm:stats())
+      local parts = 1
+      while not sm:apply_part(4, command) do
+        parts = parts + 1
+        assert.same({ "v", "v", 1201 }, { (sm:get "lock"), (sm:get "k000001"), sm:lease(2).keys })
+      end
+      assert.equal(3, parts)
+      assert.same(LEASE_NOT_FOUND, sm:apply(5, { op = "renew", lease = 2 }))
+      assert.same({}, (sm:scan { prefix = "k" }))
+      assert_restores(sm)
+    end
+  end)
+
+  it("reports the deletion of its other keys to watchers, but not in the result", function()
+    local sm <close>, apply = with_guests(1)
+    assert.same({ ok = true, deleted = 1 }, apply { op = "delete", key = "lock" })
+    assert.same({ { index = 4, { key = "lock" }, { key = "k000001" } } }, sm:changes(3))
+  end)
+
+  it("stays if another key leaves it, or if this key is written with the same lease", function()
+    local sm <close>, apply = with_guests(2)
+    apply { op = "delete", key = "k000001" }
+    apply(put("lock", { lease = 2 }))
+    assert.same({ "k000002", "lock" }, sm:lease_keys(2))
+    assert.same({ ok = true, deleted = 2 }, apply { op = "release", lease = 2 })
+    assert_restores(sm)
   end)
 end)
 

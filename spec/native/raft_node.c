@@ -19,6 +19,7 @@
  * Time:
  *   node:turn(now)   node:deadline()
  *   node:set_now(now)                   sets the time for calls before the next turn
+ *   node:set_clock(now)                 sets the clock that the node can read during a turn (see work_us)
  *
  * Network:
  *   node:receive(message [, token])     message.entries is a string from raft.encode_entries. `token` (1 to 255)
@@ -383,6 +384,11 @@ static int node_close(lua_State *L) {
 
 /* ---- turns ---- */
 
+static int node_set_clock(lua_State *L) {
+  check_node(L)->clock_us = (uint64_t)luaL_checkinteger(L, 2) * 1000;
+  return 0;
+}
+
 static int node_set_now(lua_State *L) {
   struct node_handle *handle = check_node(L);
   lua_Integer now = luaL_checkinteger(L, 2);
@@ -700,6 +706,7 @@ static const luaL_Reg node_methods[] = {{"jobs_count", node_jobs_count},
                                         {"turn", node_turn},
                                         {"deadline", node_deadline},
                                         {"set_now", node_set_now},
+                                        {"set_clock", node_set_clock},
                                         {"receive", node_receive},
                                         {"sent", node_sent},
                                         {"synced", node_synced},

@@ -8,7 +8,7 @@ local state_machine = require "spec.support.state_machine"
 local CLIENTS <const> = 6
 local STEPS <const> = 400
 local KEYS <const> = { "a", "b", "c" }
-local IGNORED <const> = { noop = true, members = true, level = true } -- kinds of entries that change no keys
+local IGNORED <const> = { noop = true, members = true } -- kinds of entries that change no keys
 
 -- Adds a TTL or a lease to some writes.
 local function with_lease(random, write, lease)

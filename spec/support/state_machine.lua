@@ -27,10 +27,10 @@ local TXN_FAILED <const> = "a condition is false; `condition` is its position in
 local Model = {}
 Model.__index = Model
 
---- Returns an empty model. Each entry is {value =, created =, modified =, lease =}. `leases` maps the number of a lease
--- to {deadline =, ttl_ms =, ends_with_keys =}, and `now` is the cluster time.
+--- Returns an empty model. Each entry is {value =, created =, modified =, lease =, is_guest =}. `leases` maps the
+-- number of a lease to {deadline =, ttl_ms =, ends_with_keys =}, and `now` is the cluster time.
 function M.new_model()
-  return setmetatable({ entries = {}, clients = {}, last_applied = 0, leases = {}, now = 0 }, Model)
+  return setmetatable({ entries = {}, clients = {}, last_applied = 0, leases = {}, now = 0, level = 1 }, Model)
 end
 
 local function delete(entries, key)
@@ -39,9 +39,21 @@ local function delete(entries, key)
   return was and 1 or 0
 end
 
-local function put(entries, index, key, value, lease)
-  local old <const> = entries[key]
-  entries[key] = { value = value, created = old and old.created or index, modified = index, lease = lease }
+-- Returns whether a lease has a key that is not a guest.
+local function has_own_key(model, id)
+  for _, entry in pairs(model.entries) do if entry.lease == id and not entry.is_guest then return true end end
+  return false
+end
+
+local function put(model, index, key, value, lease)
+  local old <const> = model.entries[key] or { created = index }
+  local entry <const> = { value = value, created = old.created, modified = index, lease = lease }
+  if old.lease == lease then
+    entry.is_guest = old.is_guest
+  elseif lease and model.level >= 4 then
+    entry.is_guest = model.leases[lease].ends_with_keys and has_own_key(model, lease)
+  end
+  model.entries[key] = entry
 end
 
 local LEASE_FURTHER <const>, LEASE_STEP <const> = 1 << 52, 1 << 17
@@ -87,12 +99,10 @@ local function end_lease(model, id)
   return count
 end
 
--- Ends the leases that have lost their last key.
+-- Ends the leases that have lost all keys except their guests.
 local function end_empty_leases(model)
-  local used <const> = {}
-  for _, entry in pairs(model.entries) do if entry.lease then used[entry.lease] = true end end
   for id, lease in pairs(model.leases) do
-    if lease.ends_with_keys and not used[id] then model.leases[id] = nil end
+    if lease.ends_with_keys and not has_own_key(model, id) then end_lease(model, id) end
   end
 end
 
@@ -109,7 +119,7 @@ end
 local function operate(model, operation, index, granted)
   local entries <const> = model.entries
   if operation.put then
-    put(entries, index, operation.put, operation.value, lease_of(model, index, operation, granted))
+    put(model, index, operation.put, operation.value, lease_of(model, index, operation, granted))
     return with_lease(model, { modified = index }, operation.put)
   end
   if operation.delete then return { deleted = delete(entries, operation.delete) } end
@@ -134,23 +144,23 @@ local execute <const> = {
     for at, operation in ipairs(branch or {}) do results[at] = operate(model, operation, index, granted) end
     return { ok = true, succeeded = branch ~= command["else"], modified = index, results = results }
   end,
-  put = function(entries, command, index, model)
-    put(entries, index, command.key, command.value, lease_of(model, index, command, { count = 0 }))
+  put = function(_, command, index, model)
+    put(model, index, command.key, command.value, lease_of(model, index, command, { count = 0 }))
     return with_lease(model, { ok = true, modified = index }, command.key)
   end,
   delete = function(entries, command)
     return { ok = true, deleted = delete(entries, command.key) }
   end,
-  cas = function(entries, command, index)
+  cas = function(entries, command, index, model)
     local current <const> = entries[command.key]
     if (current and current.value or "") ~= command.expected then
       return { ok = false, err_code = "cas_failed", err_msg = CAS_FAILED }
     end
-    put(entries, index, command.key, command.value)
+    put(model, index, command.key, command.value)
     return { ok = true, modified = index }
   end,
-  mput = function(entries, command, index)
-    for _, entry in ipairs(command.entries) do put(entries, index, entry.key, entry.value) end
+  mput = function(_, command, index, model)
+    for _, entry in ipairs(command.entries) do put(model, index, entry.key, entry.value) end
     return { ok = true }
   end,
   mdelete = function(entries, command)
@@ -175,11 +185,11 @@ function execute.delete_prefix(entries, command)
   return { ok = true, deleted = deleted, more = #keys > deleted }
 end
 
-function execute.mput_leased(entries, command, index, model)
+function execute.mput_leased(_, command, index, model)
   local granted <const> = { count = 0 }
   if not have_leases(model, command.entries) then return LEASE_NOT_FOUND end
   for _, entry in ipairs(command.entries) do
-    put(entries, index, entry.key, entry.value, lease_of(model, index, entry, granted))
+    put(model, index, entry.key, entry.value, lease_of(model, index, entry, granted))
   end
   return { ok = true }
 end
@@ -199,6 +209,11 @@ end
 function execute.release(_, command, _, model)
   if not model.leases[command.lease] then return LEASE_NOT_FOUND end
   return { ok = true, deleted = end_lease(model, command.lease) }
+end
+
+function execute.level(_, command, _, model)
+  model.level = math.max(model.level, command.level)
+  return { ok = true }
 end
 
 function execute.time(_, command, _, model)

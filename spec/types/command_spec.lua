@@ -143,6 +143,19 @@ describe("a command", function()
     end
   end)
 
+  it("has a head of version 3 if it has a fingerprint", function()
+    local function encoding(token, flags, hash)
+      return ("<BBI2i8 c1 i8Bi8 i8"):pack(3, 12, 1, 1, "c", token, flags, hash, 9)
+    end
+    local command <const> = { op = "renew", client_id = "c", seq = 1, lease = 9, fingerprint = 7 }
+    assert.equal(encoding(0, 0, 7), types.encode_command(command))
+    command.token, command.is_admin, command.is_idempotency_key = 5, true, true
+    assert.equal(encoding(5, 3, 7), types.encode_command(command))
+    for _, bytes in ipairs { encoding(0, 1, 7), encoding(5, 4, 7), encoding(5, 0, 0), encoding(5, 0, -1) } do
+      assert.is_nil((types.decode_command(bytes)))
+    end
+  end)
+
   it("needs no client id and no seq", function()
     local bytes = types.encode_command { op = "delete", key = "k" }
     assert.same({ op = "delete", client_id = "", seq = 0, key = "k" }, types.decode_command(bytes))

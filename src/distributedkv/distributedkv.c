@@ -59,6 +59,23 @@ struct apply_result dkv_write_failure(enum status status, bool deduped) {
   return failure(ERR_INTERNAL, status_name(status));
 }
 
+/* Encodes a command, and proposes it. While some members do not understand fingerprints, the command goes without its
+ * fingerprint, so that writes continue during an upgrade. */
+static enum status propose(struct distributedkv *dkv, const struct command *command, struct raft_wait *wait) {
+  buffer_clear(&dkv->encoded);
+  command_encode(command, &dkv->encoded);
+  enum status status = dkv->node->ops->propose(dkv->node, buffer_view(&dkv->encoded), wait);
+  if (status == STATUS_UNSUPPORTED && command->fingerprint.hash != 0) {
+    struct command plain = *command;
+    plain.fingerprint = (struct fingerprint){0};
+    buffer_clear(&dkv->encoded);
+    command_encode(&plain, &dkv->encoded);
+    status = dkv->node->ops->propose(dkv->node, buffer_view(&dkv->encoded), wait);
+  }
+  buffer_shrink(&dkv->encoded, ENCODED_KEEP_BYTES);
+  return status;
+}
+
 /* ---- asynchronous writes ---- */
 
 /* An asynchronous write first reserves a number in the cache of results. If the cache is full, the write is refused,
@@ -101,7 +118,7 @@ static enum status refuse_full(const struct distributedkv *dkv, enum status stat
 }
 
 static enum status propose_async(struct distributedkv *dkv, struct dkv_request *request, const struct command *command,
-                                 struct bytes encoded, const char **why) {
+                                 const char **why) {
   uint64_t number;
   enum status status = opcache_reserve(dkv->cache, request->client, dkv_now_ms(dkv), &number);
   if (status != STATUS_OK) return refuse_full(dkv, status, why);
@@ -112,7 +129,7 @@ static enum status propose_async(struct distributedkv *dkv, struct dkv_request *
   write->number = number;
   write->deduped = command->client_id.len > 0 && command->seq > 0;
   list_push_back(&dkv->async_pending, &write->link);
-  status = dkv->node->ops->propose(dkv->node, encoded, &write->wait);
+  status = propose(dkv, command, &write->wait);
   if (status == STATUS_OK) {
     opcache_set_owner(dkv->cache, number, request->owner);
     request->op_id = (struct op_id){.start = dkv->options.start, .number = number};
@@ -193,13 +210,8 @@ enum status dkv_write(struct distributedkv *dkv, struct dkv_request *request, co
   request->index = 0;
   request->wait.index = 0;
   request->wait.done = on_applied;
-  buffer_clear(&dkv->encoded);
-  command_encode(command, &dkv->encoded);
-  struct bytes encoded = buffer_view(&dkv->encoded);
-  enum status status = request->mode == WRITE_MODE_ASYNC ? propose_async(dkv, request, command, encoded, why)
-                                                         : dkv->node->ops->propose(dkv->node, encoded, &request->wait);
-  buffer_shrink(&dkv->encoded, ENCODED_KEEP_BYTES);
-  return status;
+  return request->mode == WRITE_MODE_ASYNC ? propose_async(dkv, request, command, why)
+                                           : propose(dkv, command, &request->wait);
 }
 
 /* Ends a read. If the read has succeeded, the response contains the last applied index. The client can send this index

@@ -604,6 +604,44 @@ bool params_client(const struct http_message *request, struct body *body, struct
   return true;
 }
 
+struct fingerprint params_fingerprint(const struct http_message *request, const struct body *body,
+                                      const struct command *command) {
+  struct bytes key;
+  if (body->client_id.len == 0 || body->seq == 0) return (struct fingerprint){0};
+  return (struct fingerprint){command_hash(command),
+                              body->seq == 1 && http_header_find(request, "Idempotency-Key", &key)};
+}
+
+static struct bytes text_field(const struct body *body, enum body_field field, struct bytes text) {
+  return (body->present & BODY_BIT(field)) != 0 ? text : bytes_make(NULL, 0);
+}
+
+struct fingerprint params_admin_fingerprint(const struct http_message *request, const struct body *body) {
+  const struct bytes texts[] = {request->path, text_field(body, BODY_ID, body->id),
+                                text_field(body, BODY_ADDRESS, body->address), text_field(body, BODY_ROLE, body->role),
+                                buffer_view(&body->grants)};
+  struct buffer encoded = {0};
+  buffer_append_byte(&encoded, request->method == HTTP_METHOD_DELETE);
+  buffer_append_byte(&encoded, body->admin);
+  buffer_append_byte(&encoded, body->remove_others);
+  buffer_append_le(&encoded, body->expires_in_ms, 8);
+  for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) {
+    buffer_append_le(&encoded, texts[i].len, 4);
+    buffer_append_bytes(&encoded, texts[i]);
+  }
+  struct fingerprint fingerprint = params_fingerprint(request, body, &(struct command){.value = buffer_view(&encoded)});
+  buffer_deinit(&encoded);
+  return fingerprint;
+}
+
+uint64_t params_unchecked_token(const struct httpapi *api, const struct http_message *request) {
+  struct bytes secret;
+  uint8_t hash[SECRET_HASH_BYTES];
+  if (!access_find_secret(request, &secret) || secret.len != SECRET_CHARS) return 0;
+  secret_hash(secret, hash);
+  return kvsm_token_for_retries(api->dkv->sm, hash);
+}
+
 bool params_key(const struct httpapi *api, const struct http_message *request, struct buffer *out,
                 struct fault *fault) {
   uint64_t max = api->config->key_bytes_max;

@@ -20,13 +20,8 @@ static bool read_path(const struct http_message *request, const char *end, uint6
 static void write_command(struct call *call, const struct http_message *request, struct body *body, enum op_type op,
                           uint64_t lease) {
   if (!prepare_write(call, request, body)) return;
-  struct command command = {.op = op,
-                            .condition = body->condition,
-                            .client_id = body->client_id,
-                            .seq = body->seq,
-                            .lease = lease,
-                            .ttl_ms = op == OP_LEASE ? body->ttl_ms : 0};
-  call_write(call, request, &command);
+  struct command command = {.op = op, .lease = lease, .ttl_ms = op == OP_LEASE ? body->ttl_ms : 0};
+  finish_write(call, request, body, &command);
 }
 
 static void grant(struct call *call, const struct http_message *request, struct body *body) {

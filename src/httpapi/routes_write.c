@@ -14,6 +14,15 @@ bool prepare_write(struct call *call, const struct http_message *request, struct
   return true;
 }
 
+void finish_write(struct call *call, const struct http_message *request, const struct body *body,
+                  struct command *command) {
+  command->condition = body->condition;
+  command->client_id = body->client_id;
+  command->seq = body->seq;
+  command->fingerprint = params_fingerprint(request, body, command);
+  call_write(call, request, command);
+}
+
 /* Like prepare_write, for a write to the key in the path. Copies the key to api->key. */
 static bool prepare_key_write(struct call *call, const struct http_message *request, struct body *body) {
   struct fault fault;
@@ -32,15 +41,9 @@ static void put(struct call *call, const struct http_message *request, struct bo
     return;
   }
   if (!prepare_key_write(call, request, body)) return;
-  struct command command = {.op = OP_PUT,
-                            .condition = body->condition,
-                            .client_id = body->client_id,
-                            .seq = body->seq,
-                            .key = buffer_view(&api->key),
-                            .value = body->value,
-                            .lease = body->lease,
-                            .ttl_ms = body->ttl_ms};
-  call_write(call, request, &command);
+  struct command command = {
+      .op = OP_PUT, .key = buffer_view(&api->key), .value = body->value, .lease = body->lease, .ttl_ms = body->ttl_ms};
+  finish_write(call, request, body, &command);
 }
 
 void route_kv_put(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange) {
@@ -66,12 +69,8 @@ void route_kv_put(struct httpapi *api, const struct http_message *request, struc
 static void delete (struct call *call, const struct http_message *request, struct body *body) {
   struct httpapi *api = call->api;
   if (!prepare_key_write(call, request, body)) return;
-  struct command command = {.op = OP_DELETE,
-                            .condition = body->condition,
-                            .client_id = body->client_id,
-                            .seq = body->seq,
-                            .key = buffer_view(&api->key)};
-  call_write(call, request, &command);
+  struct command command = {.op = OP_DELETE, .key = buffer_view(&api->key)};
+  finish_write(call, request, body, &command);
 }
 
 static void delete_prefix(struct call *call, const struct http_message *request, struct body *body) {
@@ -92,13 +91,8 @@ static void delete_prefix(struct call *call, const struct http_message *request,
   buffer_append(prefix, call->text.data, call->first_bytes);
   buffer_clear(&call->text);
   if (!prepare_write(call, request, body)) return;
-  struct command command = {.op = OP_DELETE_PREFIX,
-                            .condition = body->condition,
-                            .client_id = body->client_id,
-                            .seq = body->seq,
-                            .key = buffer_view(prefix),
-                            .limit = limit};
-  call_write(call, request, &command);
+  struct command command = {.op = OP_DELETE_PREFIX, .key = buffer_view(prefix), .limit = limit};
+  finish_write(call, request, body, &command);
 }
 
 void begin_delete(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange,
@@ -144,14 +138,8 @@ static bool refuse_expiry(struct call *call, const struct http_message *request,
 static void cas(struct call *call, const struct http_message *request, struct body *body) {
   if (refuse_expiry(call, request, body, "use PUT with If-Match, or POST /txn")) return;
   if (!prepare_write(call, request, body)) return;
-  struct command command = {.op = OP_CAS,
-                            .condition = body->condition,
-                            .client_id = body->client_id,
-                            .seq = body->seq,
-                            .key = body->key,
-                            .expected = body->expected,
-                            .value = body->value};
-  call_write(call, request, &command);
+  struct command command = {.op = OP_CAS, .key = body->key, .expected = body->expected, .value = body->value};
+  finish_write(call, request, body, &command);
 }
 
 void route_kv_cas(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange) {
@@ -160,13 +148,8 @@ void route_kv_cas(struct httpapi *api, const struct http_message *request, struc
 
 static void write_items(struct call *call, const struct http_message *request, struct body *body, enum op_type op) {
   if (!prepare_write(call, request, body)) return;
-  struct command command = {.op = op,
-                            .condition = body->condition,
-                            .client_id = body->client_id,
-                            .seq = body->seq,
-                            .items = buffer_view(&body->items),
-                            .items_count = body->items_count};
-  call_write(call, request, &command);
+  struct command command = {.op = op, .items = buffer_view(&body->items), .items_count = body->items_count};
+  finish_write(call, request, body, &command);
 }
 
 static void mput(struct call *call, const struct http_message *request, struct body *body) {
@@ -194,14 +177,11 @@ static void txn(struct call *call, const struct http_message *request, struct bo
     body->items_count += body->txn[part].count;
   }
   struct command command = {.op = OP_TXN,
-                            .condition = body->condition,
-                            .client_id = body->client_id,
-                            .seq = body->seq,
                             .items = buffer_view(&body->items),
                             .items_count = body->items_count,
                             .has_else = (body->present & BODY_BIT(BODY_ELSE)) != 0,
                             .has_leases = body->has_leases};
-  call_write(call, request, &command);
+  finish_write(call, request, body, &command);
 }
 
 void route_txn(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange) {

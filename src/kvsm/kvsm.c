@@ -64,7 +64,7 @@ struct kvsm_view {
   size_t users;
 };
 
-struct kvsm_view *kvsm_take_view(struct kvsm *sm) {
+static struct kvsm_view *take_view(struct kvsm *sm) {
   struct kvsm_state *state = sm->state;
   struct kvsm_view *view = sm->view;
   if (view == NULL || view->state != state || view->index != state->last_applied) {
@@ -81,7 +81,7 @@ struct kvsm_view *kvsm_take_view(struct kvsm *sm) {
   return view;
 }
 
-void kvsm_release_view(struct kvsm *sm, struct kvsm_view *view) {
+static void release_view(struct kvsm *sm, struct kvsm_view *view) {
   if (--view->users > 0) return;
   kvmap_snapshot_release(view->state->entries, view->entries);
   leases_snapshot_release(&view->state->leases, &view->leases);
@@ -92,14 +92,14 @@ void kvsm_release_view(struct kvsm *sm, struct kvsm_view *view) {
 
 struct kvsm_view *kvsm_view_take(struct kvsm *sm) {
   mutex_lock(&sm->mutex);
-  struct kvsm_view *view = kvsm_take_view(sm);
+  struct kvsm_view *view = take_view(sm);
   mutex_unlock(&sm->mutex);
   return view;
 }
 
 void kvsm_view_release(struct kvsm *sm, struct kvsm_view *view) {
   mutex_lock(&sm->mutex);
-  kvsm_release_view(sm, view);
+  release_view(sm, view);
   mutex_unlock(&sm->mutex);
 }
 
@@ -165,7 +165,36 @@ bool kvsm_scan_next(struct kvsm_scan *scan, struct bytes *key, struct bytes *val
   return true;
 }
 
-/* ---- reads of the current state ---- */
+/* ---- reads of the current state; between the parts of a command, they read the state before the command ---- */
+
+static struct kvsm_lease_stats current_lease_stats(const struct kvsm *sm) {
+  const struct leases *leases = &sm->state->leases;
+  struct kvsm_lease_stats stats = {
+      .time_ms = leases->time_ms, .leases = kvmap_count(leases->maps[LEASES_BY_ID]), .ended = sm->leases_ended};
+  uint64_t first;
+  if (stats.leases > 0) {
+    CHECK(leases_first(leases, &first, &stats.first_deadline_ms));
+    stats.late_ms = stats.time_ms > stats.first_deadline_ms ? stats.time_ms - stats.first_deadline_ms : 0;
+  }
+  return stats;
+}
+
+void kvsm_keep_before(struct kvsm *sm) {
+  struct parts *parts = &sm->parts;
+  if (parts->before != NULL) return;
+  parts->before = take_view(sm);
+  parts->lease_keys = kvmap_snapshot_take(sm->state->leases.maps[LEASES_KEYS]);
+  kvsm_state_stats(sm->state, &parts->stats);
+  parts->lease_stats = current_lease_stats(sm);
+}
+
+void kvsm_end_parts(struct kvsm *sm) {
+  if (sm->parts.before != NULL) {
+    kvmap_snapshot_release(sm->state->leases.maps[LEASES_KEYS], sm->parts.lease_keys);
+    release_view(sm, sm->parts.before);
+  }
+  sm->parts = (struct parts){0};
+}
 
 bool kvsm_get(struct kvsm *sm, struct bytes key, struct buffer *out, struct key_versions *versions) {
   struct bytes stored;
@@ -195,10 +224,12 @@ bool kvsm_last_seen(struct kvsm *sm, struct bytes client_id, uint64_t *seq) {
 bool kvsm_lease(struct kvsm *sm, uint64_t lease, struct kvsm_lease *out) {
   struct lease found;
   mutex_lock(&sm->mutex);
-  bool exists = leases_find(&sm->state->leases, lease, &found);
+  const struct kvsm_view *before = sm->parts.before;
+  bool exists = before != NULL ? leases_snapshot_find(&before->leases, lease, &found)
+                               : leases_find(&sm->state->leases, lease, &found);
+  uint64_t time_ms = before != NULL ? before->leases.time_ms : sm->state->leases.time_ms;
   if (exists)
-    *out = (struct kvsm_lease){found.ttl_ms, lease_rest_ms(sm->state->leases.time_ms, found.deadline_ms), found.keys,
-                               found.owner};
+    *out = (struct kvsm_lease){found.ttl_ms, lease_rest_ms(time_ms, found.deadline_ms), found.keys, found.owner};
   mutex_unlock(&sm->mutex);
   return exists;
 }
@@ -207,22 +238,15 @@ void kvsm_lease_keys(struct kvsm *sm, uint64_t lease, struct bytes after, kvsm_f
   struct kvmap_cursor cursor;
   struct bytes key;
   mutex_lock(&sm->mutex);
-  leases_seek_key(&sm->state->leases, lease, after, &cursor);
+  leases_seek_key(&sm->state->leases, sm->parts.lease_keys, lease, after, &cursor);
   while (leases_next_key(&cursor, lease, &key) && found(context, key))
     continue;
   mutex_unlock(&sm->mutex);
 }
 
 void kvsm_lease_stats(struct kvsm *sm, struct kvsm_lease_stats *out) {
-  uint64_t first;
   mutex_lock(&sm->mutex);
-  const struct leases *leases = &sm->state->leases;
-  *out = (struct kvsm_lease_stats){
-      .time_ms = leases->time_ms, .leases = kvmap_count(leases->maps[LEASES_BY_ID]), .ended = sm->leases_ended};
-  if (out->leases > 0) {
-    CHECK(leases_first(leases, &first, &out->first_deadline_ms));
-    out->late_ms = out->time_ms > out->first_deadline_ms ? out->time_ms - out->first_deadline_ms : 0;
-  }
+  *out = sm->parts.before != NULL ? sm->parts.lease_stats : current_lease_stats(sm);
   mutex_unlock(&sm->mutex);
 }
 
@@ -243,6 +267,15 @@ uint64_t kvsm_tokens(struct kvsm *sm, uint64_t known, struct buffer *out) {
   }
   mutex_unlock(&sm->mutex);
   return index;
+}
+
+uint64_t kvsm_token_for_retries(struct kvsm *sm, const uint8_t hash[SECRET_HASH_BYTES]) {
+  struct token token;
+  mutex_lock(&sm->mutex);
+  bool found =
+      sm->state->level >= FINGERPRINT_LEVEL && tokens_find_secret(buffer_view(&sm->state->tokens), hash, 0, &token);
+  mutex_unlock(&sm->mutex);
+  return found ? token.number : 0;
 }
 
 void kvsm_stats(struct kvsm *sm, struct kvsm_stats *out) {

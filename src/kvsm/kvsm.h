@@ -12,7 +12,11 @@
  *   - The results bad_request and lease_not_found are not stored, so the client can use that seq again.
  *   - The values that a transaction has read are not stored.
  *   - At most DEDUPE_CLIENTS_MAX clients are stored. Beyond that, the client with the oldest last request is evicted.
- *   - Commands with different tokens belong to different clients, even if they have the same client_id. */
+ *   - Commands with different tokens belong to different clients, even if they have the same client_id.
+ * The fingerprint of a command (types/command.h) is stored with its result, for two purposes:
+ *   - A different request with the same Idempotency-Key gets the error idempotency_key_reused.
+ *   - While only some members run with --tokens, one attempt of a request can have a token, and another attempt none.
+ *     If the two have the same client_id, seq and fingerprint, the second one is a retry. */
 #ifndef KV_KVSM_KVSM_H
 #define KV_KVSM_KVSM_H
 
@@ -44,7 +48,7 @@ const struct history *kvsm_history(struct kvsm *sm);
 struct apply_result kvsm_apply(struct kvsm *sm, uint64_t index, const struct command *command);
 /* Like kvsm_apply, but executes a command with many items or keys in parts. Returns false if there are more parts: then
  * call this function again with the same index and command, before anything else is applied. Until it returns true,
- * views, kvsm_get and kvsm_stats return the state before the command, and `result` is not valid. */
+ * views and all other reads return the state before the command, and `result` is not valid. */
 bool kvsm_apply_part(struct kvsm *sm, uint64_t index, const struct command *command, struct apply_result *result);
 /* If the client has already used the seq of `command`, sets *out to the stored result and returns true. The command
  * must have a client_id and a seq. */
@@ -141,6 +145,11 @@ struct kvsm_lease_stats {
 };
 void kvsm_lease_stats(struct kvsm *sm, struct kvsm_lease_stats *out);
 
+/* While enough leases are overdue, OP_TIME commands end on average at least this many leases or keys each. */
+enum { KVSM_ENDED_PER_COMMAND_MIN = 128 };
+/* Returns about how many OP_TIME commands are needed to end all overdue leases. Stops counting at `commands_max`. */
+uint64_t kvsm_count_endings(struct kvsm *sm, uint64_t commands_max);
+
 /* Copies the applied cluster configuration to *out, and returns the index of the command that set it. If there is no
  * configuration, out->cluster and the index are 0. */
 uint64_t kvsm_members(struct kvsm *sm, struct members *out);
@@ -148,6 +157,10 @@ uint64_t kvsm_members(struct kvsm *sm, struct members *out);
 /* Returns the index of the command that last set the access tokens; 0: none. If this index differs from `known`,
  * replaces the content of `out` with the encoded list of tokens (types/tokens.h). */
 uint64_t kvsm_tokens(struct kvsm *sm, uint64_t known, struct buffer *out);
+
+/* Returns the number of the token whose secret has this hash, even if it has expired; 0: none. Also returns 0 below
+ * FINGERPRINT_LEVEL, where an attempt with a token does not find an earlier attempt without one. */
+uint64_t kvsm_token_for_retries(struct kvsm *sm, const uint8_t hash[SECRET_HASH_BYTES]);
 
 /* The version of `digest` and `keys_digest` in struct kvsm_stats. Only digests of the same version can be compared. */
 enum { KVSM_DIGEST_VERSION = 2 };
@@ -189,6 +202,7 @@ struct kvsm_writer {
   struct bytes value;           /* the part of a long value that is not written yet */
   bool is_text;                 /* `value` is written as text; false: in Base64 */
   struct key_versions versions; /* the versions and the lease of the key with this value */
+  bool is_guest;                /* that key is a guest of its lease (kvsm/leases.h) */
 };
 void kvsm_writer_begin(struct kvsm_writer *writer, const struct kvsm_snapshot *snapshot);
 /* Appends about `bytes` more bytes of the snapshot to `out`. Returns false after the last step. */

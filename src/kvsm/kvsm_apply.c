@@ -77,6 +77,13 @@ static struct apply_result client_record_result(const struct client_record *reco
 
 /* ---- writing keys ---- */
 
+/* Returns whether the next key that is attached to this lease is a guest (kvsm/leases.h). */
+static bool becomes_guest(const struct kvsm_state *state, uint64_t id) {
+  struct lease lease;
+  return state->level >= LEASE_GUESTS_LEVEL && leases_find(&state->leases, id, &lease) && lease.ends_with_keys &&
+         lease.keys > lease.guests;
+}
+
 /* Writes a key, and updates its versions and its lease (0: none). `cursor` and `old` are results of kvmap_find. */
 static void write_key(struct kvsm_state *state, uint64_t index, struct kvmap_cursor *cursor, struct bytes old,
                       struct bytes key, struct bytes value, uint64_t lease) {
@@ -91,7 +98,7 @@ static void write_key(struct kvsm_state *state, uint64_t index, struct kvmap_cur
                 &(struct change){.kind = CHANGE_PUT, .created = versions.created, .key = key, .value = value});
   if (leases_of_key(&state->leases, key) == lease) return;
   leases_detach(&state->leases, key);
-  if (lease != 0) leases_attach(&state->leases, lease, key);
+  if (lease != 0) leases_attach(&state->leases, lease, key, becomes_guest(state, lease));
 }
 
 static void put_key(struct kvsm_state *state, uint64_t index, struct bytes key, struct bytes value, uint64_t lease) {
@@ -230,6 +237,31 @@ static uint64_t end_due_leases(struct kvsm *sm) {
   return 0;
 }
 
+uint64_t kvsm_count_endings(struct kvsm *sm, uint64_t commands_max) {
+  mutex_lock(&sm->mutex);
+  uint64_t commands = leases_count_endings(&sm->state->leases, PART_ITEMS, commands_max);
+  mutex_unlock(&sm->mutex);
+  return commands;
+}
+
+/* Returns whether a command can empty a lease that has guests. Deleting these guests can take several parts. */
+static bool can_delete_guests(const struct leases *leases, const struct command *command) {
+  struct lease lease;
+  if (leases->guests == 0) return false;
+  if (command->items_count > 0 || command->op == OP_DELETE_PREFIX) return true;
+  return command->key.len > 0 && leases_find(leases, leases_of_key(leases, command->key), &lease) && lease.guests > 0;
+}
+
+/* Ends the leases that the command has emptied, and deletes their guests. Returns false if there are more parts. */
+static bool end_emptied_part(struct kvsm *sm) {
+  uint64_t id, deleted_before = sm->parts.deleted;
+  while (leases_find_emptied(&sm->state->leases, &id)) {
+    if (sm->parts.deleted - deleted_before >= PART_ITEMS) return false;
+    end_lease_part(sm, id, CHANGE_DELETE);
+  }
+  return true;
+}
+
 /* Reads a key. The value is borrowed until the state changes. If the key does not exist, the versions are 0. */
 static struct bytes read_key(struct kvsm_state *state, struct bytes key, struct key_versions *versions) {
   struct bytes stored;
@@ -346,7 +378,8 @@ static void remember(struct kvsm *sm, struct kvmap_cursor *cursor, struct bytes 
                                  .last_index = index,
                                  .reply = client_reply_of(result),
                                  .number = result->ok ? result->deleted : result->modified,
-                                 .condition = result->condition};
+                                 .condition = result->condition,
+                                 .fingerprint = command->fingerprint.hash};
   if (result->lease != 0 && records_have_leases(state)) {
     record.reply = command->op == OP_PUT ? CLIENT_REPLY_LEASED_PUT : CLIENT_REPLY_LEASE;
     record.number = result->lease;
@@ -400,6 +433,58 @@ static struct apply_result replay(const struct kvsm_state *state, const struct c
   if (record->reply == CLIENT_REPLY_OK && (has_granted || !records_have_leases(state)))
     complete_result(&result, command, record->last_index);
   return result;
+}
+
+/* Returns whether `record` is about the request `command`. A record without a fingerprint is judged by its seq. */
+static bool is_same_request(const struct client_record *record, const struct command *command) {
+  return record->last_seq == command->seq &&
+         (record->fingerprint == 0 || record->fingerprint == command->fingerprint.hash);
+}
+
+/* Returns whether the record `other`, which belongs to another token, is about an earlier attempt of `command`. */
+static bool is_other_attempt(const struct client_record *other, const struct client_record *own,
+                             const struct command *command) {
+  return other->last_index > own->last_index && has_used_seq(other, command->seq) && is_same_request(other, command);
+}
+
+/* Finds the record of an attempt of this request that had a token if `command` has none, or the other way round. */
+static bool find_other_attempt(const struct kvsm_state *state, const struct client_record *own,
+                               const struct command *command, struct client_record *out) {
+  struct kvmap_cursor cursor;
+  struct bytes key, encoded;
+  if (command->fingerprint.hash == 0 || state->tokens_index == 0) return false;
+  if (command->token != 0) {
+    if (!kvmap_get(state->clients, command->client_id, &encoded)) return false;
+    *out = client_record_decode(encoded);
+    return is_other_attempt(out, own, command);
+  }
+  uint8_t with_token[CLIENT_KEY_BYTES_MAX];
+  struct bytes prefix = client_key_encode(command->client_id, 1, with_token);
+  prefix.len -= sizeof command->token;
+  kvmap_seek(state->clients, prefix, &cursor);
+  while (kvsm_next_with_prefix(&cursor, prefix, no_bytes, &key, &encoded)) {
+    *out = client_record_decode(encoded);
+    if (is_other_attempt(out, own, command)) return true;
+  }
+  return false;
+}
+
+/* If the seq of `command` is used up, sets *result and returns true. `own` is the record of the client; its last_seq is
+ * 0 for an unknown client. */
+static bool find_replay(const struct kvsm_state *state, const struct client_record *own, const struct command *command,
+                        struct apply_result *result) {
+  struct client_record other;
+  if (!has_used_seq(own, command->seq)) {
+    if (!find_other_attempt(state, own, command, &other)) return false;
+    *result = replay(state, &other, command);
+  } else if (command->fingerprint.is_idempotency_key && !is_same_request(own, command)) {
+    *result = (struct apply_result){.err_code = ERR_IDEMPOTENCY_KEY_REUSED,
+                                    .err_msg = "Idempotency-Key: was used for a different request; nothing was done, "
+                                               "send a new key with each write"};
+  } else {
+    *result = replay(state, own, command);
+  }
+  return true;
 }
 
 /* ---- large batches in parts ---- */
@@ -490,14 +575,6 @@ static struct apply_result txn_result(const struct kvsm *sm, const struct comman
   return result;
 }
 
-/* Takes a view of the state before a multi-part command changes it. Readers see this view until the command is
- * complete. */
-static void keep_before(struct kvsm *sm) {
-  if (sm->parts.before != NULL) return;
-  kvsm_state_stats(sm->state, &sm->parts.stats);
-  sm->parts.before = kvsm_take_view(sm);
-}
-
 /* Executes the next part of a command that ends leases. Returns false if there are more parts. */
 static bool execute_ending(struct kvsm *sm, const struct command *command, struct apply_result *result) {
   struct kvsm_state *state = sm->state;
@@ -506,7 +583,7 @@ static bool execute_ending(struct kvsm *sm, const struct command *command, struc
   uint64_t id = command->lease, deadline_ms;
   bool ends = command->op == OP_RELEASE || (leases_first(&state->leases, &id, &deadline_ms) &&
                                             deadline_ms < state->leases.time_ms + command->elapsed_ms);
-  if (ends && leases_find(&state->leases, id, &lease) && lease.keys > PART_ITEMS) keep_before(sm);
+  if (ends && leases_find(&state->leases, id, &lease) && lease.keys > PART_ITEMS) kvsm_keep_before(sm);
   if (parts->lease == 0 && command->op == OP_TIME) {
     leases_advance(&state->leases, command->elapsed_ms);
     parts->lease = end_due_leases(sm);
@@ -544,7 +621,7 @@ static bool delete_prefix_part(struct kvsm *sm, const struct command *command, s
   uint64_t rest = command->limit - parts->deleted;
   uint64_t count = count_prefix(state, command->key, rest < PART_ITEMS ? rest + 1 : PART_ITEMS + 1);
   bool is_last = rest <= PART_ITEMS || count <= PART_ITEMS, more = count > rest;
-  if (!is_last) keep_before(sm);
+  if (!is_last) kvsm_keep_before(sm);
   for (uint64_t i = 0; i < PART_ITEMS && i < rest && i < count; i++) {
     kvmap_seek(state->entries, command->key, &cursor);
     CHECK(kvmap_next(&cursor, &key, &value));
@@ -577,7 +654,7 @@ static bool execute_part(struct kvsm *sm, uint64_t index, const struct command *
     *result = lease_failure(lease_fault);
     return true;
   }
-  if (command->items_count > PART_ITEMS) keep_before(sm);
+  if (command->items_count > PART_ITEMS) kvsm_keep_before(sm);
   if (parts->executed_bytes == 0 && command->ttl_ms != 0) grant_item(sm, index, command, LEASE_NEW + command->ttl_ms);
   struct bytes rest = bytes_from(command->items, parts->executed_bytes);
   if (command->op == OP_TXN)
@@ -601,8 +678,9 @@ static bool apply_part(struct kvsm *sm, uint64_t index, const struct command *co
   }
   uint8_t client_key[CLIENT_KEY_BYTES_MAX];
   struct bytes client = client_key_encode(command->client_id, command->token, client_key);
-  if (is_deduped && kvmap_find(sm->state->clients, client, &cursor, &old)) {
-    struct client_record record = client_record_decode(old);
+  if (is_deduped) {
+    struct client_record record = {.last_seq = 0};
+    if (kvmap_find(sm->state->clients, client, &cursor, &old)) record = client_record_decode(old);
     if (has_used_seq(&record, command->seq) && command->op == OP_MEMBERS) { /* see types/command.h */
       bool takes_back = record.last_seq == command->seq && record.last_index == sm->state->members_index;
       *result = execute(sm->state, index, command);
@@ -610,24 +688,20 @@ static bool apply_part(struct kvsm *sm, uint64_t index, const struct command *co
         remember(sm, &cursor, old, client, index, command, &(struct apply_result){.err_code = ERR_TIMEOUT});
       return true;
     }
-    if (has_used_seq(&record, command->seq)) {
-      *result = replay(sm->state, &record, command);
-      return true;
-    }
+    if (command->op != OP_MEMBERS && find_replay(sm->state, &record, command, result)) return true;
   }
-  if (!execute_part(sm, index, command, result)) return false;
-  leases_settle(&sm->state->leases);
+  if (!sm->parts.is_executed) {
+    if (can_delete_guests(&sm->state->leases, command)) kvsm_keep_before(sm);
+    sm->parts.is_executed = execute_part(sm, index, command, &sm->parts.result);
+  }
+  if (!sm->parts.is_executed || !end_emptied_part(sm)) return false;
+  *result = sm->parts.result;
   complete_result(result, command, index);
   add_lease_time(result, command, &sm->state->leases);
   bool is_kept = result->err_code != ERR_BAD_REQUEST && result->err_code != ERR_LEASE_NOT_FOUND &&
                  result->err_code != ERR_CHANGE_IN_PROGRESS;
   if (is_deduped && is_kept) remember(sm, &cursor, old, client, index, command, result);
   return true;
-}
-
-void kvsm_end_parts(struct kvsm *sm) {
-  if (sm->parts.before != NULL) kvsm_release_view(sm, sm->parts.before);
-  sm->parts = (struct parts){0};
 }
 
 static void set_last_applied(struct kvsm_state *state, uint64_t index) {
@@ -680,8 +754,7 @@ bool kvsm_replay(struct kvsm *sm, const struct command *command, struct apply_re
   struct bytes client = client_key_encode(command->client_id, command->token, key);
   mutex_lock(&sm->mutex);
   if (kvmap_find(sm->state->clients, client, &cursor, &encoded)) record = client_record_decode(encoded);
-  bool is_replay = has_used_seq(&record, command->seq);
-  if (is_replay) *out = replay(sm->state, &record, command);
+  bool is_replay = find_replay(sm->state, &record, command, out);
   mutex_unlock(&sm->mutex);
   return is_replay;
 }

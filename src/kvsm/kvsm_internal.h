@@ -10,7 +10,8 @@
 /* The progress of a command that is applied in parts. A batch or a transaction goes through these phases:
  *   1. All items are validated.
  *   2. The conditions are checked (transactions only).
- *   3. The items are executed. */
+ *   3. The items are executed.
+ * Then every command ends the leases that it has emptied (leases_find_emptied). */
 struct parts {
   uint64_t index;         /* log index of the command; 0: no command is being applied */
   size_t validated_bytes; /* size of the items that were validated */
@@ -26,8 +27,14 @@ struct parts {
   /* For each branch of a transaction (TXN_THEN, TXN_ELSE): the error message if the key of an item cannot be attached
    * to its lease, or NULL. A batch uses TXN_THEN. */
   const char *lease_faults[TXN_PARTS];
-  struct kvsm_view *before; /* the state before the command, for readers while the command is executed */
-  struct kvsm_stats stats;  /* statistics of the state before the command */
+  bool is_executed;           /* only the emptied leases are left to do */
+  struct apply_result result; /* the result of the command, if `is_executed` is set */
+  /* The state before the command, for readers while the command is executed. The members after `before` are set only if
+   * `before` is not NULL. */
+  struct kvsm_view *before;
+  struct kvmap_snapshot *lease_keys; /* snapshot of LEASES_KEYS, which views do not contain */
+  struct kvsm_stats stats;
+  struct kvsm_lease_stats lease_stats;
 };
 
 struct kvsm {
@@ -41,8 +48,9 @@ struct kvsm {
   uint64_t leases_ended;
 };
 
-struct kvsm_view *kvsm_take_view(struct kvsm *sm);
-void kvsm_release_view(struct kvsm *sm, struct kvsm_view *view);
+/* Keeps the current state for readers, until the command is complete. A command that changes the state in several
+ * parts must call this before its first change. */
+void kvsm_keep_before(struct kvsm *sm);
 /* Ends the command that is being applied in parts, if there is one. */
 void kvsm_end_parts(struct kvsm *sm);
 /* Sets the fields of `versions` that describe the current lease of `key`. */

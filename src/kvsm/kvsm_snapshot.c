@@ -19,7 +19,8 @@
  *   - If a client has an access token, "token":N follows its client_id.
  *   - If a lease belongs to an access token, "token":N follows its ttl_ms.
  *   - If a lease ends with its last key, the last field of its line is "ends_with_keys":true.
- *   - If a key has a lease, the last field of the key's line is "lease":N.
+ *   - If a key has a lease, "lease":N follows `modified`. If the key is a guest of this lease, "guest":true follows.
+ *   - If the last request of a client has a fingerprint, "fingerprint":"X" follows the reply.
  *   - If a value is not UTF-8, "value_base64" replaces "value".
  *
  * R is one of:
@@ -93,10 +94,14 @@ static void append_header(struct buffer *out, const struct kvsm_snapshot *snapsh
   buffer_append_text(out, "]}\n");
 }
 
-static void append_end_of_entry(struct buffer *out, struct key_versions versions) {
+static const char guest[] = ",\"guest\":true";
+
+static void append_end_of_entry(const struct kvsm_writer *writer, struct buffer *out) {
+  struct key_versions versions = writer->versions;
   append_number(out, ",\"created\":", versions.created);
   append_number(out, ",\"modified\":", versions.modified);
   if (versions.lease != 0) append_number(out, ",\"lease\":", versions.lease);
+  if (writer->is_guest) buffer_append_text(out, guest);
   buffer_append_text(out, "}\n");
 }
 
@@ -114,12 +119,13 @@ static void append_lease(struct buffer *out, uint64_t id, const struct lease *le
 static void append_entry(struct kvsm_writer *writer, struct buffer *out, struct bytes key, struct bytes stored) {
   struct bytes value = key_versions_split(stored, &writer->versions);
   writer->versions.lease = leases_snapshot_of_key(&writer->snapshot->leases, key, &writer->versions.expires_in_ms);
+  writer->is_guest = writer->versions.lease != 0 && leases_snapshot_is_guest(&writer->snapshot->leases, key);
   buffer_append_text(out, "{\"key\":");
   json_write_string(out, key);
   buffer_append_byte(out, ',');
   if (value.len <= VALUE_STEP_BYTES) {
     json_write_bytes_field(out, "value", value);
-    append_end_of_entry(out, writer->versions);
+    append_end_of_entry(writer, out);
   } else {
     writer->is_text = utf8_valid(value);
     writer->value = value;
@@ -138,7 +144,7 @@ static void append_part(struct kvsm_writer *writer, struct buffer *out) {
     base64_encode(part, out);
   if (rest->len > 0) return;
   buffer_append_byte(out, '"');
-  append_end_of_entry(out, writer->versions);
+  append_end_of_entry(writer, out);
 }
 
 static const char condition_failed[] = "{\"ok\":false,\"err_code\":\"condition_failed\",\"modified\":";
@@ -204,6 +210,10 @@ static void append_client(struct buffer *out, struct bytes key, struct bytes enc
   append_number(out, ",\"last_index\":", record.last_index);
   buffer_append_text(out, ",\"reply\":");
   append_reply(out, &record);
+  if (record.fingerprint != 0) {
+    append_hex(out, ",\"fingerprint\":\"", record.fingerprint);
+    buffer_append_byte(out, '"');
+  }
   buffer_append_text(out, "}\n");
 }
 
@@ -663,6 +673,7 @@ static const char *convert_entry(struct kvsm_restore *restore, struct bytes key,
 static const char *read_entry(struct kvsm_restore *restore, struct line *line) {
   struct bytes key, value;
   uint64_t lease = 0;
+  struct lease found = {.ends_with_keys = false};
   if (restore->phase > PHASE_ENTRIES) return "key: expected all keys before the first client";
   restore->phase = PHASE_ENTRIES;
   if (!line_take_string(line, &restore->key, &key)) return "key: expected a string with only the necessary escapes";
@@ -677,10 +688,11 @@ static const char *read_entry(struct kvsm_restore *restore, struct line *line) {
   if (fault != NULL) return fault;
   if (line_take_text(line, ",\"lease\":") &&
       (!line_take_number(line, INT64_MAX, &lease) || key.len > LEASED_KEY_BYTES_MAX ||
-       !leases_find(&restore->state->leases, lease, NULL)))
+       !leases_find(&restore->state->leases, lease, &found)))
     return "lease: expected a lease that exists, and a key of at most 65527 bytes";
+  bool is_guest = found.ends_with_keys && line_take_text(line, guest);
   if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
-  if (lease != 0) leases_attach(&restore->state->leases, lease, key);
+  if (lease != 0) leases_attach(&restore->state->leases, lease, key, is_guest);
   kvsm_state_append(restore->state, STATE_ENTRIES, key, bytes_make(versions, sizeof versions), value);
   return NULL;
 }
@@ -742,6 +754,10 @@ static const char *read_record(struct line *line, uint64_t index_max, struct cli
   }
   if (!line_take_text(line, ",\"reply\":") || !take_reply(line, index_max, record))
     return "reply: expected the result of a write";
+  record->fingerprint = 0;
+  if (line_take_text(line, ",\"fingerprint\":\"") &&
+      (!take_hex(line, &record->fingerprint) || record->fingerprint == 0 || !line_take_text(line, "\"")))
+    return "fingerprint: expected 16 hex digits that are not all 0";
   return line_take_text(line, "}") && line_at_end(line) ? NULL : no_line_end;
 }
 

@@ -10,6 +10,7 @@ struct bytes client_record_encode(const struct client_record *record, uint8_t ou
   at = le_store(at, record->number, 8);
   if (record->reply == CLIENT_REPLY_TXN_FAILED) at = le_store(at, record->condition, 4);
   if (record->reply >= CLIENT_REPLY_LEASE) at = le_store(at, record->lease_ms, 8);
+  if (record->fingerprint != 0) at = le_store(at, record->fingerprint, 8);
   return bytes_make(out, (size_t)(at - out));
 }
 
@@ -21,9 +22,12 @@ struct client_record client_record_decode(struct bytes encoded) {
       .reply = (enum client_reply)encoded.data[16],
       .number = le_load(encoded.data + 17, 8),
   };
-  const uint8_t *rest = encoded.data + CLIENT_RECORD_BYTES;
-  if (record.reply == CLIENT_REPLY_TXN_FAILED) record.condition = (uint32_t)le_load(rest, 4);
-  if (record.reply >= CLIENT_REPLY_LEASE) record.lease_ms = le_load(rest, 8);
+  struct bytes rest = bytes_make(encoded.data + CLIENT_RECORD_BYTES, encoded.len - CLIENT_RECORD_BYTES);
+  uint64_t condition = 0;
+  if (record.reply == CLIENT_REPLY_TXN_FAILED) CHECK(bytes_take_le(&rest, 4, &condition));
+  if (record.reply >= CLIENT_REPLY_LEASE) CHECK(bytes_take_le(&rest, 8, &record.lease_ms));
+  if (rest.len > 0) CHECK(bytes_take_le(&rest, 8, &record.fingerprint));
+  record.condition = (uint32_t)condition;
   return record;
 }
 

@@ -43,17 +43,19 @@ struct client_record {
   uint64_t last_seq;   /* 1 to 2^63-1 */
   uint64_t last_index; /* log index at which last_seq was applied */
   enum client_reply reply;
-  uint64_t number;    /* the result's `deleted` or `lease`, or its `modified` if a condition was false; otherwise 0 */
-  uint32_t condition; /* TXN_FAILED: `condition` of the result; otherwise 0 */
-  uint64_t lease_ms;  /* LEASE: `ttl_ms` of the result; LEASED_PUT: `expires_in_ms`; otherwise 0 */
+  uint64_t number;      /* the result's `deleted` or `lease`, or its `modified` if a condition was false; otherwise 0 */
+  uint32_t condition;   /* TXN_FAILED: `condition` of the result; otherwise 0 */
+  uint64_t lease_ms;    /* LEASE: `ttl_ms` of the result; LEASED_PUT: `expires_in_ms`; otherwise 0 */
+  uint64_t fingerprint; /* the hash in the fingerprint of the request; 0: unknown */
 };
 
 /* The size of an encoded client_record. Its fields are little endian: u64 last_seq, u64 last_index, u8 reply, u64
  * number. Some replies have one more field:
  *   - TXN_FAILED: u32 condition
  *   - LEASE and LEASED_PUT: u64 lease_ms
- * The records of all other replies have the same size, so they are overwritten in place. */
-enum { CLIENT_RECORD_BYTES = 25, CLIENT_RECORD_BYTES_MAX = 33 };
+ * The u64 fingerprint comes last, unless it is 0. Most records of a client have the same size, so they are overwritten
+ * in place. */
+enum { CLIENT_RECORD_BYTES = 25, CLIENT_RECORD_BYTES_MAX = 41 };
 
 /* Encodes the record into `out`, and returns the used part of `out`. */
 struct bytes client_record_encode(const struct client_record *record, uint8_t out[CLIENT_RECORD_BYTES_MAX]);

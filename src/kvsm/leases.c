@@ -5,7 +5,8 @@
 enum {
   ID_BYTES = 8,
   RECORD_BYTES = 25, /* size of a record: u64 deadline_ms, u64 ttl_ms, u64 keys, u8 ends_with_keys; little endian */
-  OWNER_BYTES = 8,   /* size of the u64 owner, which follows the record unless the owner is 0 */
+  OWNER_BYTES = 8,   /* size of the u64 owner, which follows the record unless owner and guests are 0 */
+  GUESTS_BYTES = 8,  /* size of the u64 guests, which follows the owner unless it is 0 */
   SEED_TIME = 7,
   EMPTIED_KEEP_BYTES = 4096
 };
@@ -50,19 +51,22 @@ static void delete_found(struct leases *leases, enum lease_map map, struct kvmap
 /* ---- leases ---- */
 
 static struct lease decode(struct bytes record) {
-  CHECK(record.len == RECORD_BYTES || record.len == RECORD_BYTES + OWNER_BYTES);
+  bool has_guests = record.len == RECORD_BYTES + OWNER_BYTES + GUESTS_BYTES;
+  CHECK(record.len == RECORD_BYTES || record.len == RECORD_BYTES + OWNER_BYTES || has_guests);
   return (struct lease){.deadline_ms = le_load(record.data, 8),
                         .ttl_ms = le_load(record.data + 8, 8),
                         .owner = record.len == RECORD_BYTES ? 0 : le_load(record.data + RECORD_BYTES, OWNER_BYTES),
                         .keys = le_load(record.data + 16, 8),
+                        .guests = has_guests ? le_load(record.data + RECORD_BYTES + OWNER_BYTES, GUESTS_BYTES) : 0,
                         .ends_with_keys = record.data[24] != 0};
 }
 
 static void store(struct leases *leases, uint64_t id, const struct lease *lease) {
-  uint8_t key[ID_BYTES], record[RECORD_BYTES + OWNER_BYTES];
+  uint8_t key[ID_BYTES], record[RECORD_BYTES + OWNER_BYTES + GUESTS_BYTES];
   uint8_t *at = le_store(le_store(record, lease->deadline_ms, 8), lease->ttl_ms, 8);
   at = le_store(le_store(at, lease->keys, 8), lease->ends_with_keys, 1);
-  if (lease->owner != 0) at = le_store(at, lease->owner, OWNER_BYTES);
+  if (lease->owner != 0 || lease->guests != 0) at = le_store(at, lease->owner, OWNER_BYTES);
+  if (lease->guests != 0) at = le_store(at, lease->guests, GUESTS_BYTES);
   store_big(key, id);
   put(leases, LEASES_BY_ID, bytes_make(key, sizeof key), bytes_make(record, (size_t)(at - record)));
 }
@@ -163,6 +167,23 @@ bool leases_first(const struct leases *leases, uint64_t *id, uint64_t *deadline_
   return true;
 }
 
+uint64_t leases_count_endings(const struct leases *leases, uint64_t work_max, uint64_t commands_max) {
+  struct kvmap_cursor cursor;
+  struct bytes key, nothing;
+  struct lease lease;
+  uint64_t commands = 0, work = work_max;
+  kvmap_seek(leases->maps[LEASES_BY_DEADLINE], no_bytes, &cursor);
+  while (commands < commands_max && kvmap_next(&cursor, &key, &nothing) && load_big(key.data) < leases->time_ms) {
+    CHECK(leases_find(leases, load_big(key.data + ID_BYTES), &lease));
+    if (work >= work_max || work + lease.keys > work_max) {
+      commands++;
+      work = 0;
+    }
+    work += lease.keys + 1;
+  }
+  return commands;
+}
+
 /* ---- keys of leases ---- */
 
 uint64_t leases_of_key(const struct leases *leases, struct bytes key) {
@@ -170,14 +191,21 @@ uint64_t leases_of_key(const struct leases *leases, struct bytes key) {
   return kvmap_get(leases->maps[LEASES_OF_KEYS], key, &lease) ? le_load(lease.data, 8) : 0;
 }
 
-void leases_attach(struct leases *leases, uint64_t id, struct bytes key) {
+/* Returns whether a value of LEASES_OF_KEYS belongs to a guest. */
+static bool marks_guest(struct bytes value) {
+  return value.len > ID_BYTES;
+}
+
+void leases_attach(struct leases *leases, uint64_t id, struct bytes key, bool is_guest) {
   struct lease lease;
-  uint8_t encoded[8];
+  uint8_t encoded[ID_BYTES + 1] = {[ID_BYTES] = 1};
   CHECK(leases_find(leases, id, &lease));
   lease.keys++;
+  lease.guests += is_guest;
+  leases->guests += is_guest;
   store(leases, id, &lease);
-  le_store(encoded, id, sizeof encoded);
-  put(leases, LEASES_OF_KEYS, key, bytes_make(encoded, sizeof encoded));
+  le_store(encoded, id, ID_BYTES);
+  put(leases, LEASES_OF_KEYS, key, bytes_make(encoded, is_guest ? sizeof encoded : ID_BYTES));
   kvmap_put(leases->maps[LEASES_KEYS], member_key(leases, id, key), no_bytes);
 }
 
@@ -187,29 +215,37 @@ void leases_detach(struct leases *leases, struct bytes key) {
   struct lease lease;
   if (!kvmap_find(leases->maps[LEASES_OF_KEYS], key, &cursor, &found)) return;
   uint64_t id = le_load(found.data, 8);
+  bool is_guest = marks_guest(found);
   delete_found(leases, LEASES_OF_KEYS, &cursor, key.len, found);
   CHECK(kvmap_delete(leases->maps[LEASES_KEYS], member_key(leases, id, key)));
   CHECK(leases_find(leases, id, &lease) && lease.keys > 0);
   lease.keys--;
+  lease.guests -= is_guest;
+  leases->guests -= is_guest;
   store(leases, id, &lease);
-  if (lease.keys == 0 && lease.ends_with_keys) buffer_append_le(&leases->emptied, id, 8);
+  if (!is_guest && lease.keys == lease.guests && lease.ends_with_keys) buffer_append_le(&leases->emptied, id, 8);
 }
 
-void leases_settle(struct leases *leases) {
+bool leases_find_emptied(struct leases *leases, uint64_t *id) {
+  struct buffer *emptied = &leases->emptied;
   struct lease lease;
-  if (leases->emptied.len == 0) return;
-  for (size_t at = 0; at < leases->emptied.len; at += 8) {
-    uint64_t id = le_load(leases->emptied.data + at, 8);
-    if (leases_find(leases, id, &lease) && lease.keys == 0) leases_remove(leases, id);
+  if (emptied->len == 0) return false;
+  for (; emptied->len > 0; emptied->len -= ID_BYTES) {
+    *id = le_load(emptied->data + emptied->len - ID_BYTES, ID_BYTES);
+    if (leases_find(leases, *id, &lease) && lease.keys == lease.guests) return true;
   }
-  buffer_clear(&leases->emptied);
-  buffer_shrink(&leases->emptied, EMPTIED_KEEP_BYTES);
+  buffer_shrink(emptied, EMPTIED_KEEP_BYTES);
+  return false;
 }
 
-void leases_seek_key(struct leases *leases, uint64_t id, struct bytes after, struct kvmap_cursor *cursor) {
+void leases_seek_key(struct leases *leases, const struct kvmap_snapshot *keys, uint64_t id, struct bytes after,
+                     struct kvmap_cursor *cursor) {
   struct bytes found, nothing;
   struct bytes start = member_key(leases, id, after);
-  kvmap_seek(leases->maps[LEASES_KEYS], start, cursor);
+  if (keys != NULL)
+    kvmap_snapshot_seek(keys, start, cursor);
+  else
+    kvmap_seek(leases->maps[LEASES_KEYS], start, cursor);
   struct kvmap_cursor ahead = *cursor;
   if (after.len > 0 && kvmap_next(&ahead, &found, &nothing) && bytes_equal(found, start)) *cursor = ahead;
 }
@@ -223,7 +259,7 @@ bool leases_next_key(struct kvmap_cursor *cursor, uint64_t id, struct bytes *key
 
 bool leases_first_key(struct leases *leases, uint64_t id, struct bytes *key) {
   struct kvmap_cursor cursor;
-  leases_seek_key(leases, id, no_bytes, &cursor);
+  leases_seek_key(leases, NULL, id, no_bytes, &cursor);
   return leases_next_key(&cursor, id, key);
 }
 
@@ -244,15 +280,29 @@ void leases_snapshot_release(struct leases *leases, const struct leases_snapshot
   kvmap_snapshot_release(leases->maps[LEASES_OF_KEYS], snapshot->of_keys);
 }
 
+bool leases_snapshot_find(const struct leases_snapshot *snapshot, uint64_t id, struct lease *out) {
+  uint8_t key[ID_BYTES];
+  struct bytes record;
+  store_big(key, id);
+  if (snapshot->by_id == NULL || !kvmap_snapshot_get(snapshot->by_id, bytes_make(key, sizeof key), &record))
+    return false;
+  *out = decode(record);
+  return true;
+}
+
+bool leases_snapshot_is_guest(const struct leases_snapshot *snapshot, struct bytes key) {
+  struct bytes found;
+  return snapshot->by_id != NULL && kvmap_snapshot_get(snapshot->of_keys, key, &found) && marks_guest(found);
+}
+
 uint64_t leases_snapshot_of_key(const struct leases_snapshot *snapshot, struct bytes key, uint64_t *expires_in_ms) {
-  struct bytes found, record;
-  uint8_t id_key[ID_BYTES];
+  struct bytes found;
+  struct lease lease;
   *expires_in_ms = 0;
   if (snapshot->by_id == NULL || !kvmap_snapshot_get(snapshot->of_keys, key, &found)) return 0;
   uint64_t id = le_load(found.data, 8);
-  store_big(id_key, id);
-  CHECK(kvmap_snapshot_get(snapshot->by_id, bytes_make(id_key, sizeof id_key), &record));
-  *expires_in_ms = lease_rest_ms(snapshot->time_ms, decode(record).deadline_ms);
+  CHECK(leases_snapshot_find(snapshot, id, &lease));
+  *expires_in_ms = lease_rest_ms(snapshot->time_ms, lease.deadline_ms);
   return id;
 }
 

@@ -3,15 +3,19 @@
  * The CLUSTER TIME is a clock in milliseconds. Only log entries (OP_TIME) advance it, so all members have the same time
  * after the same entry. A LEASE has a deadline in cluster time, and a limited number of keys. A key has at most one
  * lease. When the deadline has passed, one of the next OP_TIME commands ends the lease and deletes its keys. Until that
- * command is applied, the lease can still be renewed. A lease that was granted by a write with `ttl_ms` also ends when
- * it loses its last key.
+ * command is applied, the lease can still be renewed.
+ *
+ * A lease that was granted by a write with `ttl_ms` also ends when it loses the key of that write. So the holder of a
+ * lock cannot renew a lock that it has lost. Other keys that are attached to such a lease are its GUESTS: they are
+ * deleted with the lease, but do not keep it alive. A key that was attached below LEASE_GUESTS_LEVEL is no guest.
  *
  * A lease can belong to an access token. Commands with a different token treat the lease as nonexistent
  * (command_lease_owner).
  *
  * The digest is the sum modulo 2^128 of XXH3-128 over
  *   each lease             u64 lease, big endian; its record     seed: 5 << 32 | 8
- *   each key with a lease  the bytes of the key; u64 lease       seed: 6 << 32 | length of the key
+ *   each key with a lease  the bytes of the key; u64 lease;      seed: 6 << 32 | length of the key
+ *                          for a guest, the byte 1
  *   the cluster time       u64; only if it is not 0              seed: 7 << 32
  * If a cluster has never used leases, the digest is 0, as in versions without leases. Only the files of kvsm use this
  * header. The state machine calls these functions with its mutex held. */
@@ -27,7 +31,7 @@ enum { LEASE_KEYS_MAX = 100000 };
 
 enum lease_map {
   LEASES_BY_ID,       /* maps a lease number (big endian) to its record */
-  LEASES_OF_KEYS,     /* maps a key to its lease number */
+  LEASES_OF_KEYS,     /* maps a key to its lease number, and says whether the key is a guest */
   LEASES_BY_DEADLINE, /* set of (deadline_ms, lease number), both big endian; derived from LEASES_BY_ID */
   LEASES_KEYS,        /* set of (lease number, key), with the number in big endian; derived from LEASES_OF_KEYS */
   LEASE_MAPS
@@ -37,8 +41,9 @@ struct leases {
   struct kvmap *maps[LEASE_MAPS];
   uint64_t time_ms; /* the cluster time */
   struct hash128 digest;
-  /* The numbers (u64) of leases that have lost their last key. Such a lease ends unless the current command attaches a
-   * key to it again. */
+  uint64_t guests; /* number of guests of all leases */
+  /* The numbers (u64) of leases with `ends_with_keys` that have lost all keys except their guests. Such a lease ends
+   * unless the current command attaches a key to it again. */
   struct buffer emptied;
   struct buffer scratch;
 };
@@ -48,7 +53,8 @@ struct lease {
   uint64_t ttl_ms;
   uint64_t owner;      /* number of the access token that the lease belongs to; 0: none */
   uint64_t keys;       /* number of keys that have this lease */
-  bool ends_with_keys; /* the lease ends with its last key; set if a write with `ttl_ms` granted it */
+  uint64_t guests;     /* how many of these keys are guests */
+  bool ends_with_keys; /* the lease ends when only guests are left; set if a write with `ttl_ms` granted it */
 };
 
 void leases_init(struct leases *leases);
@@ -67,21 +73,27 @@ bool leases_renew(struct leases *leases, uint64_t id);
 void leases_remove(struct leases *leases, uint64_t id);
 /* Finds the lease with the earliest deadline. Returns false if there are no leases. */
 bool leases_first(const struct leases *leases, uint64_t *id, uint64_t *deadline_ms);
+/* Returns about how many commands are needed to end the leases whose deadline has passed, if a command ends
+ * `work_max` leases and keys, or one larger lease. Stops counting at `commands_max`. */
+uint64_t leases_count_endings(const struct leases *leases, uint64_t work_max, uint64_t commands_max);
 
 /* Returns the lease of a key; 0: none. */
 uint64_t leases_of_key(const struct leases *leases, struct bytes key);
 /* Attaches a key to an existing lease. The key must not have a lease yet. */
-void leases_attach(struct leases *leases, uint64_t id, struct bytes key);
-/* Ends the leases with `ends_with_keys` that have lost their last key. Call this at the end of each command. */
-void leases_settle(struct leases *leases);
+void leases_attach(struct leases *leases, uint64_t id, struct bytes key, bool is_guest);
+/* Finds a lease that must end because the current command has left it only guests, or no keys. Returns false if there
+ * is none. At the end of each command, the caller must remove all such leases. */
+bool leases_find_emptied(struct leases *leases, uint64_t *id);
 /* Removes the key from its lease, if it has one. */
 void leases_detach(struct leases *leases, struct bytes key);
 /* Finds the first key of a lease, in byte order. Returns false if the lease has no keys. *key is borrowed until the
  * next change. */
 bool leases_first_key(struct leases *leases, uint64_t id, struct bytes *key);
-/* leases_seek_key moves the cursor to the lease's first key that is greater than `after`. leases_next_key returns the
- * key at the cursor, and moves to the next key in byte order. It returns false after the lease's last key. */
-void leases_seek_key(struct leases *leases, uint64_t id, struct bytes after, struct kvmap_cursor *cursor);
+/* leases_seek_key moves the cursor to the lease's first key that is greater than `after`. `keys` is a snapshot of
+ * LEASES_KEYS, or NULL for the current keys. leases_next_key returns the key at the cursor, and moves to the next key
+ * in byte order. It returns false after the lease's last key. */
+void leases_seek_key(struct leases *leases, const struct kvmap_snapshot *keys, uint64_t id, struct bytes after,
+                     struct kvmap_cursor *cursor);
 bool leases_next_key(struct kvmap_cursor *cursor, uint64_t id, struct bytes *key);
 
 struct leases_snapshot {
@@ -93,6 +105,9 @@ struct leases_snapshot leases_snapshot_take(struct leases *leases);
 void leases_snapshot_release(struct leases *leases, const struct leases_snapshot *snapshot);
 /* Returns the lease of a key; 0: none. Sets *expires_in_ms to the time until the deadline of this lease. */
 uint64_t leases_snapshot_of_key(const struct leases_snapshot *snapshot, struct bytes key, uint64_t *expires_in_ms);
+bool leases_snapshot_is_guest(const struct leases_snapshot *snapshot, struct bytes key);
+/* Like leases_find, for a snapshot. */
+bool leases_snapshot_find(const struct leases_snapshot *snapshot, uint64_t id, struct lease *out);
 /* Returns the lease at a cursor on `by_id`, and moves to the next one. Returns false at the end. */
 bool leases_snapshot_next(struct kvmap_cursor *cursor, uint64_t *id, struct lease *out);
 

@@ -73,6 +73,7 @@ static void count_refused(struct proposals *proposals, enum status status, uint6
 enum status proposals_queue(struct proposals *proposals, struct bytes command, struct raft_wait *wait) {
   CHECK(command.len > 0 && command.len <= UINT32_MAX);
   enum status status = proposals_admit(proposals);
+  if (status == STATUS_OK && command.len > COMMAND_BYTES_MAX) status = STATUS_TOO_LARGE;
   if (status == STATUS_OK && !is_understood(proposals->context, command)) status = STATUS_UNSUPPORTED;
   if (status == STATUS_OK && !has_space(proposals, command)) status = STATUS_OVERLOADED;
   if (status != STATUS_OK) {
@@ -80,7 +81,7 @@ enum status proposals_queue(struct proposals *proposals, struct bytes command, s
     return status;
   }
   log_entry_encode(&proposals->entries, 0, command);
-  if (command_needs_time(command)) proposals->needs_time = true;
+  proposals->leases_max += command_leases_max(command);
   wait->index = 0;
   wait->is_write = true;
   wait->queue_number = proposals->queued_first + proposals->queued_count++;
@@ -98,7 +99,29 @@ static void drop_queued(struct proposals *proposals, uint32_t count, size_t byte
   buffer_consume(&proposals->entries, bytes);
   if (proposals->queued_count > 0) return;
   buffer_shrink(&proposals->entries, 1 << 20);
-  proposals->needs_time = false;
+  proposals->leases_max = 0;
+}
+
+/* Removes the commands for which no write waits from the queue. */
+static void drop_ended(struct proposals *proposals) {
+  struct buffer *entries = &proposals->entries;
+  struct bytes rest = buffer_view(entries);
+  struct list *link = proposals->queued.next;
+  struct log_entry entry;
+  entries->len = 0;
+  proposals->queued_count = 0;
+  for (uint64_t number = proposals->queued_first; link != &proposals->queued; number++) {
+    const uint8_t *start = rest.data;
+    CHECK(log_entry_next(&rest, &entry));
+    if (raft_wait_of(link)->queue_number != number) continue;
+    size_t bytes = (size_t)(rest.data - start);
+    memmove(entries->data + entries->len, start, bytes);
+    entries->len += bytes;
+    raft_wait_of(link)->queue_number = proposals->queued_first + proposals->queued_count++;
+    link = link->next;
+  }
+  proposals->has_ended = false;
+  drop_queued(proposals, 0, 0);
 }
 
 /* Refuses all queued writes. Writes that a `done` callback adds during this call stay in the queue. */
@@ -144,6 +167,7 @@ void proposals_await(struct proposals *proposals, struct raft_wait *wait, uint64
 
 void proposals_append(struct proposals *proposals) {
   struct raft_context *context = proposals->context;
+  if (proposals->has_ended) drop_ended(proposals);
   if (proposals->queued_count == 0) return;
   if (context->failed) {
     refuse_queued(proposals, STATUS_NO_LEADER);
@@ -155,7 +179,7 @@ void proposals_append(struct proposals *proposals) {
     if (raft_context_disk_is_full(context)) refuse_queued(proposals, STATUS_DISK_FULL);
     return;
   }
-  if (proposals->needs_time) lease_clock_count(proposals->lease_clock);
+  if (proposals->leases_max > 0) lease_clock_count(proposals->lease_clock, proposals->leases_max, bytes);
   uint64_t first = raft_context_propose(context, count, buffer_view(&proposals->entries));
   if (first == 0) { /* this node lost its leadership after the commands were queued */
     refuse_queued(proposals, proposals_not_leading(context));
@@ -193,6 +217,7 @@ void proposals_measure_commits(struct proposals *proposals) {
 void proposals_end_late(struct proposals *proposals, struct raft_wait *wait) {
   struct raft_storage *storage = proposals->context->storage;
   bool waits_for_space = wait->index == 0 && storage->ops->full(storage);
+  if (wait->index == 0) proposals->has_ended = true;
   proposals_end(proposals, wait, waits_for_space ? STATUS_DISK_FULL : STATUS_TIMEOUT, NULL);
 }
 

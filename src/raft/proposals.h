@@ -1,7 +1,8 @@
 /* Tracks client writes on the leader. Writes are queued during a turn, and appended to the log together at the end of
  * the turn. raft/node.h explains how a write ends.
  *
- * If the disk has no space for a command, the command stays in the queue, where it can still be refused. */
+ * If the disk has no space for a command, the command stays in the queue, where it can still be refused. A write
+ * that ends while it is in the queue never enters the log. */
 #ifndef KV_RAFT_PROPOSALS_H
 #define KV_RAFT_PROPOSALS_H
 
@@ -23,7 +24,8 @@ struct proposals {
   struct buffer entries; /* the queued commands, including cancelled ones, encoded as log entries */
   uint32_t queued_count;
   uint64_t queued_first; /* queue_number of the first command */
-  bool needs_time;       /* one of the queued commands grants or renews a lease */
+  bool has_ended;        /* `entries` contains the command of a write that has ended */
+  uint64_t leases_max;   /* sum of command_leases_max for the commands since the queue was last empty */
   struct lease_clock *lease_clock;
 
   struct list appended; /* struct raft_wait, sorted by index: writes whose entries are in the log */

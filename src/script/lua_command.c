@@ -344,6 +344,11 @@ struct bytes lua_command_push(lua_State *L, int index, struct command *out) {
   if (command.token > INT64_MAX) luaL_error(L, "token: expected a non-negative integer");
   lua_getfield(L, table, "is_admin");
   command.is_admin = lua_toboolean(L, -1);
+  command.fingerprint.hash = opt_number(L, table, "fingerprint");
+  if (command.fingerprint.hash > INT64_MAX) luaL_error(L, "fingerprint: expected a non-negative integer");
+  lua_getfield(L, table, "is_idempotency_key");
+  command.fingerprint.is_idempotency_key = lua_toboolean(L, -1);
+  lua_pop(L, 1);
   push_operands(L, table, &command);
   command_encode(&command, encoded);
   lua_settop(L, result);

@@ -2,6 +2,7 @@
  *
  *   {op = "put", client_id = "c1", seq = 7, key = "k", value = "v"}
  *   {op = "delete", key = "k"}                       without client_id and seq, retries are not detected
+ *   {op = "delete", key = "k", fingerprint = 9, is_idempotency_key = true}     these fields are only read from Lua
  *   {op = "delete", key = "k", if_modified = 17}     a put or delete may have this condition, or if_exists = true
  *   {op = "cas", key = "k", expected = "", value = "v"}
  *   {op = "mput", entries = {{key = "a", value = "1"}, ...}}

@@ -6,6 +6,7 @@
  *   sm:apply_noop(2)
  *   sm:get("k") -> "v", created, modified, lease, expires_in_ms | nil       lease, expires_in_ms: only with a lease
  *   sm:lease(3) -> {ttl_ms =, expires_in_ms =, keys =} | nil
+ *   sm:lease_keys(3) -> {key, ...}
  *   sm:leases() -> {time_ms =, leases =, first_deadline_ms =, ended =}
  *   sm:mget{"k", "x"} -> {k = "v"}      sm:last_seen("c1") -> seq | nil
  *   sm:scan{prefix = "a", after = "ab", limit = 10, bytes_max = n}
@@ -306,6 +307,25 @@ static int machine_lease(lua_State *L) {
   return 1;
 }
 
+static bool add_lease_key(void *context, struct bytes key) {
+  buffer_append_bytes(context, key);
+  buffer_append_byte(context, '\0');
+  return true;
+}
+
+static int machine_lease_keys(lua_State *L) {
+  struct kvsm *sm = check_machine(L);
+  uint64_t lease = (uint64_t)luaL_checkinteger(L, 2);
+  struct buffer *keys = lua_buffer_push(L);
+  kvsm_lease_keys(sm, lease, bytes_make(NULL, 0), add_lease_key, keys);
+  lua_newtable(L);
+  for (size_t at = 0, count = 0; at < keys->len; at += strlen((const char *)keys->data + at) + 1) {
+    lua_pushstring(L, (const char *)keys->data + at);
+    lua_rawseti(L, -2, (lua_Integer)++count);
+  }
+  return 1;
+}
+
 static int machine_leases(lua_State *L) {
   struct kvsm_lease_stats stats;
   kvsm_lease_stats(check_machine(L), &stats);
@@ -453,6 +473,7 @@ static int machine_reclaim(lua_State *L) {
 
 static const luaL_Reg machine_methods[] = {{"apply", machine_apply},
                                            {"apply_part", machine_apply_part},
+                                           {"lease_keys", machine_lease_keys},
                                            {"apply_noop", machine_apply_noop},
                                            {"get", machine_get},
                                            {"mget", machine_mget},

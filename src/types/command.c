@@ -5,12 +5,16 @@
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/encoding.h"
+#include "base/hash.h"
 #include "types/members.h"
 #include "types/tokens.h"
 
 enum {
   COMMAND_VERSION = 1,
   VERSION_WITH_TOKEN = 2,
+  VERSION_WITH_FINGERPRINT = 3,
+  IS_ADMIN = 1, /* flags of the head */
+  IS_IDEMPOTENCY_KEY = 2,
   COMMAND_HEAD_BYTES = 12, /* total size of: version, op, length of client_id, seq */
   OP_CONDITIONAL = 8,      /* op code of a put or delete with a condition; the real op follows the condition */
   OP_PUT_LEASED = 15,      /* op code of a put with a lease */
@@ -59,16 +63,21 @@ static void append_head(struct buffer *out, const struct command *command) {
   if (has_entry_ttl(command)) op = OP_BATCH_PUT_TTLS;
   CHECK(command->client_id.len <= UINT16_MAX);
   uint8_t *to = buffer_reserve(out, COMMAND_HEAD_BYTES);
-  to = le_store(to, command->token != 0 ? VERSION_WITH_TOKEN : COMMAND_VERSION, 1);
+  uint64_t version = command->token != 0 ? VERSION_WITH_TOKEN : COMMAND_VERSION;
+  if (command->fingerprint.hash != 0) version = VERSION_WITH_FINGERPRINT;
+  to = le_store(to, version, 1);
   to = le_store(to, op, 1);
   to = le_store(to, command->client_id.len, 2);
   le_store(to, command->seq, 8);
   out->len += COMMAND_HEAD_BYTES;
   buffer_append_bytes(out, command->client_id);
-  if (command->token != 0) {
+  if (version != COMMAND_VERSION) {
+    bool is_key = version == VERSION_WITH_FINGERPRINT && command->fingerprint.is_idempotency_key;
     buffer_append_le(out, command->token, 8);
-    buffer_append_byte(out, command->is_admin);
+    buffer_append_byte(out,
+                       (command->token != 0 && command->is_admin ? IS_ADMIN : 0) | (is_key ? IS_IDEMPOTENCY_KEY : 0));
   }
+  if (version == VERSION_WITH_FINGERPRINT) buffer_append_le(out, command->fingerprint.hash, 8);
   if (is_leased_put(command)) {
     buffer_append_byte(out, (uint8_t)command->condition.type);
     buffer_append_le(out, command->condition.index, 8);
@@ -98,16 +107,21 @@ static bool take_counted(struct bytes *cursor, struct bytes *out) {
 static bool take_head(struct bytes *cursor, struct command *command) {
   struct bytes head;
   if (!bytes_take(cursor, COMMAND_HEAD_BYTES, &head)) return false;
-  bool has_token = head.data[0] == VERSION_WITH_TOKEN;
-  if ((head.data[0] != COMMAND_VERSION && !has_token) || head.data[1] < OP_PUT) return false;
+  uint8_t version = head.data[0];
+  if (version < COMMAND_VERSION || version > VERSION_WITH_FINGERPRINT || head.data[1] < OP_PUT) return false;
   command->op = (enum op_type)head.data[1];
   command->seq = le_load(head.data + 4, 8);
   if (!bytes_take(cursor, (size_t)le_load(head.data + 2, 2), &command->client_id)) return false;
-  if (!has_token) return true;
-  uint64_t is_admin;
-  if (!bytes_take_le(cursor, 8, &command->token) || !bytes_take_le(cursor, 1, &is_admin)) return false;
-  command->is_admin = is_admin == 1;
-  return command->token != 0 && command->token <= INT64_MAX && is_admin <= 1;
+  if (version == COMMAND_VERSION) return true;
+  uint64_t flags;
+  if (!bytes_take_le(cursor, 8, &command->token) || !bytes_take_le(cursor, 1, &flags)) return false;
+  command->is_admin = (flags & IS_ADMIN) != 0;
+  if (command->token > INT64_MAX || (command->token == 0 && command->is_admin)) return false;
+  if (version == VERSION_WITH_TOKEN) return command->token != 0 && flags <= IS_ADMIN;
+  struct fingerprint *fingerprint = &command->fingerprint;
+  fingerprint->is_idempotency_key = (flags & IS_IDEMPOTENCY_KEY) != 0;
+  return flags <= (IS_ADMIN | IS_IDEMPOTENCY_KEY) && bytes_take_le(cursor, 8, &fingerprint->hash) &&
+         fingerprint->hash != 0 && fingerprint->hash <= INT64_MAX;
 }
 
 static bool take_items(struct bytes *cursor, struct command *command) {
@@ -305,6 +319,20 @@ enum op_type op_type_parse(struct bytes name) {
   return (enum op_type)0;
 }
 
+uint64_t command_hash(const struct command *command) {
+  const uint64_t numbers[] = {command->op,       command->condition.type, command->condition.index,
+                              command->has_else, command->lease,          command->ttl_ms,
+                              command->limit};
+  const struct bytes texts[] = {command->key, command->value, command->expected, command->items};
+  uint8_t encoded[sizeof numbers];
+  for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++)
+    le_store(encoded + 8 * i, numbers[i], 8);
+  uint64_t hash = hash64_of(bytes_make(encoded, sizeof encoded), 0);
+  for (size_t i = 0; i < sizeof texts / sizeof *texts; i++)
+    hash = hash64_mix(hash, hash64_of(texts[i], 0));
+  return hash >> 1 | 1;
+}
+
 void command_encode(const struct command *command, struct buffer *out) {
   append_head(out, command);
   switch (command->op) {
@@ -392,18 +420,22 @@ static bool is_txn_with_leases(enum op_type op, struct bytes operands) {
   return op == OP_TXN && operands.len > 0 && (operands.data[0] & HAS_LEASES) != 0;
 }
 
-bool command_needs_time(struct bytes encoded) {
+uint64_t command_leases_max(struct bytes encoded) {
   struct command command;
-  if (!take_head(&encoded, &command)) return false;
-  return command.op == OP_LEASE || command.op == OP_RENEW || command.op == OP_BATCH_PUT_LEASED ||
-         (int)command.op == OP_BATCH_PUT_TTLS || (int)command.op == OP_PUT_LEASED ||
-         is_txn_with_leases(command.op, encoded);
+  if (!take_head(&encoded, &command)) return 0;
+  if (command.op == OP_LEASE || command.op == OP_RENEW || (int)command.op == OP_PUT_LEASED) return 1;
+  bool is_mput = command.op == OP_BATCH_PUT_LEASED || (int)command.op == OP_BATCH_PUT_TTLS;
+  if (!is_mput && !is_txn_with_leases(command.op, encoded)) return 0;
+  struct bytes skipped; /* the ttl_ms of an mput, or the flags of a transaction */
+  uint64_t items_count;
+  return bytes_take(&encoded, is_mput ? 8 : 1, &skipped) && bytes_take_le(&encoded, 4, &items_count) ? items_count : 0;
 }
 
 uint64_t command_level(struct bytes encoded) {
   struct command command = {0};
   if (!take_head(&encoded, &command)) return 1;
   if (command.op == OP_LEVEL && take_level(&encoded, &command.level)) return command.level;
+  if (command.fingerprint.hash != 0) return FINGERPRINT_LEVEL;
   if (command.op == OP_MEMBERS && command.client_id.len > 0) return MEMBERS_SEQ_LEVEL;
   if (command.op >= OP_DELETE_PREFIX || command.token != 0 || is_txn_with_leases(command.op, encoded)) return 3;
   return command.op > OP_LEVEL ? 2 : 1;

@@ -32,6 +32,8 @@
  *                      always applied. The leader checks the seq before it appends the command. If the next
  *                      configuration has the same client_id and seq, it takes the change back, and the client can use
  *                      this seq again.
+ * A command with a fingerprint needs level 4. It has version = 3, and these fields between client_id and the rest:
+ *   u64 token (0: none)   u8 flags (1: is_admin, 2: is_idempotency_key)   u64 fingerprint
  * Decoding checks every length and rejects trailing bytes. It never allocates: a decoded command is a view of the
  * encoded bytes. command_validate checks the values, such as the length of a key. Any thread may call these
  * functions. */
@@ -67,8 +69,12 @@ enum op_type {
  * this level, and uses the new commands only after that. A node that does not understand the level in an OP_LEVEL stops
  * with an error message. The encoding and the effect of a command never change after its level was released
  * (spec/kvsm/level_2_spec.lua). */
-enum { COMMAND_LEVEL = 3 };
-enum { MEMBERS_SEQ_LEVEL = 3 }; /* the command level that an OP_MEMBERS with a client_id needs */
+enum { COMMAND_LEVEL = 4 };
+enum {
+  MEMBERS_SEQ_LEVEL = 3, /* the command level that an OP_MEMBERS with a client_id needs */
+  FINGERPRINT_LEVEL = 4, /* the command level that a command with a fingerprint needs */
+  LEASE_GUESTS_LEVEL = 4 /* the command level from which a lease can have guests (kvsm/leases.h) */
+};
 
 const char *op_type_name(enum op_type op);     /* "put", "mdelete", ...; "unknown" for an invalid op */
 enum op_type op_type_parse(struct bytes name); /* 0: there is none */
@@ -106,11 +112,18 @@ enum { LEASE_TTL_MS_MIN = 500, ELAPSED_MS_MAX = 1000 };
 #define LEASE_TTL_MS_MAX     (UINT64_C(10) * 365 * 24 * 3600 * 1000)
 #define LEASED_KEY_BYTES_MAX (KEY_BYTES_CAP - 8) /* maximum size of a key with a lease; see kvsm/leases.h */
 
+/* Tells a retry from a different request that has the same client_id and seq. kvsm/kvsm.h says when this matters. */
+struct fingerprint {
+  uint64_t hash;           /* hash of what the client has asked for, 1 to 2^63-1; 0: there is no fingerprint */
+  bool is_idempotency_key; /* the client_id names this one request, so any other request with it is refused */
+};
+
 struct command {
-  struct bytes client_id; /* id of the client, at most CLIENT_ID_BYTES_MAX bytes; empty: no deduplication */
-  uint64_t seq;           /* the client's sequence number, at most 2^63-1; 0: no deduplication */
-  uint64_t token;         /* number of the client's access token; 0: none. Each token has its own client_ids. */
-  bool is_admin;          /* the token is an admin token; see command_lease_owner */
+  struct bytes client_id;         /* id of the client, at most CLIENT_ID_BYTES_MAX bytes; empty: no deduplication */
+  uint64_t seq;                   /* the client's sequence number, at most 2^63-1; 0: no deduplication */
+  uint64_t token;                 /* number of the client's access token; 0: none. Each token has its own client_ids. */
+  bool is_admin;                  /* the token is an admin token; see command_lease_owner */
+  struct fingerprint fingerprint; /* optional; only with a client_id and a seq */
   enum op_type op;
   struct condition condition; /* put, delete: optional; tokens: CONDITION_MODIFIED with the current list's index */
   struct bytes key;           /* put, delete, cas: the key; delete_prefix: the prefix, which can be empty */
@@ -133,6 +146,10 @@ static inline uint64_t command_lease_owner(const struct command *command) {
   return command->is_admin ? 0 : command->token;
 }
 
+/* Returns the hash of the operation and its operands, for struct fingerprint. The state stores such hashes, so all
+ * versions must compute the same hash. */
+uint64_t command_hash(const struct command *command);
+
 /* Appends the encoding of `command`. The items of a batch must already be encoded in command->items. */
 void command_encode(const struct command *command, struct buffer *out);
 /* Appends one encoded item of a batch to `items`, the buffer for command.items. Ignores `value` for OP_BATCH_DELETE. */
@@ -144,8 +161,9 @@ void command_append_leased_item(struct buffer *items, uint64_t lease, struct byt
 static inline bool command_is_members(struct bytes encoded) {
   return encoded.len > 1 && encoded.data[1] == OP_MEMBERS;
 }
-/* Returns whether the command can grant, renew or use a lease. Such a command needs an exact cluster time. */
-bool command_needs_time(struct bytes encoded);
+/* Returns an upper bound on the number of leases that the command grants, renews or uses. Unless this is 0, the command
+ * needs an exact cluster time. Takes constant time. */
+uint64_t command_leases_max(struct bytes encoded);
 /* Returns the lowest level that a node must understand to apply this command. Takes constant time. */
 uint64_t command_level(struct bytes encoded);
 /* Decodes a command. `out` borrows `encoded`. STATUS_INVALID: the bytes are not exactly one command.

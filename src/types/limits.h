@@ -21,9 +21,13 @@ enum {
   KEY_BYTES_CAP = 65535,      /* highest allowed value of --max-key-bytes */
   VALUE_BYTES_CAP = 16777215, /* highest allowed value of --max-value-bytes */
   BODY_BYTES_CAP = 67108864,  /* highest allowed value of --max-body-bytes */
-  /* The largest message between members. A command is never larger than the request body that contained it. The
-   * additional 1 MiB is for the other fields of the message. */
-  RAFT_BODY_BYTES_MAX = BODY_BYTES_CAP + 1048576,
+  /* The largest encoded command that a leader accepts. A command can be larger than the request body that contained it:
+   * by up to 7 bytes per item. Members with command level 3 refuse messages above BODY_BYTES_CAP + 1 MiB, and 4 KiB of
+   * that are for the other fields of the message. */
+  COMMAND_BYTES_MAX = BODY_BYTES_CAP + 1048576 - 4096,
+  /* The largest message that a member accepts. It fits the command of any request body, because leaders with command
+   * level 3 do not check COMMAND_BYTES_MAX. */
+  RAFT_BODY_BYTES_MAX = BODY_BYTES_CAP + 2097152,
   RAFT_PIECE_BYTES_MAX = 4194304, /* the largest piece of a snapshot in one message between members */
   /* Maximum number of entries in an mput, of keys in an mdelete or mget, and of items in each list of a txn (`if`,
    * `then`, `else`). */

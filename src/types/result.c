@@ -29,6 +29,7 @@ static const char *const names[] = {
     [ERR_CHANGE_IN_PROGRESS] = "change_in_progress",
     [ERR_UNREACHABLE] = "unreachable",
     [ERR_ID_USED] = "id_used",
+    [ERR_IDEMPOTENCY_KEY_REUSED] = "idempotency_key_reused",
     [ERR_FOREIGN] = "foreign",
     [ERR_OTHER_CLUSTER] = "other_cluster",
     [ERR_WOULD_LOSE_QUORUM] = "would_lose_quorum",

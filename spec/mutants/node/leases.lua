@@ -1,4 +1,70 @@
---- Bugs that end a lease early, late or never. ../list.lua describes the fields.
+--- Bugs that end a lease early, late or never, or show a part of a command. ../list.lua describes the fields.
+
+local APPLY <const> = "src/kvsm/kvsm_apply.c"
+local CLOCK <const> = "src/raft/lease_clock.c"
+local KVSM <const> = "src/kvsm/kvsm.c"
+local KVSM_LEASES <const> = "spec/kvsm/leases_spec.lua"
+local NODE_LEASES <const> = "spec/raft/node/lease_spec.lua"
+local UNCHANGED <const> = { "is unchanged for readers until a large command is complete" }
+local ENDS_WITH_KEY <const> = { "ends with this key, and deletes its other keys at the same moment" }
 
 return {
+  {
+    name = "lease-charged-for-pause", seen = "this project",
+    bug = "a lease begins at a time that the leader read before it was paused",
+    spec = NODE_LEASES,
+    expect = { "gets its whole TTL if the leader was paused" },
+    edits = { { CLOCK, "  if (now_ms < clock->context->now_ms) now_ms", "  now_ms" } },
+  },
+  {
+    name = "lease-endings-one-per-commit", seen = "this project",
+    bug = "the leader ends only 256 leases per commit",
+    spec = NODE_LEASES,
+    expect = { "ends after few commits if many leases end together" },
+    edits = { { CLOCK, "min_u64(BATCH_ENTRIES_MIN + stats.late_ms, BATCH_ENTRIES_MAX)", "1" } },
+  },
+  {
+    name = "lease-grants-outrun-endings", seen = "this project",
+    bug = "clients get leases faster than the leader ends them",
+    spec = NODE_LEASES,
+    expect = { "ends before later writes get as many new leases" },
+    edits = { { "src/raft/proposals.c", "lease_clock, proposals->leases_max, bytes)", "lease_clock, 0, bytes)" } },
+  },
+  {
+    name = "lease-outlives-its-key", seen = "this project",
+    bug = "another key keeps the lease of a deleted lock alive",
+    spec = KVSM_LEASES, expect = ENDS_WITH_KEY,
+    edits = { { APPLY, "state->level >= LEASE_GUESTS_LEVEL", "state->level > LEASE_GUESTS_LEVEL" } },
+  },
+  {
+    name = "lease-guests-half-deleted", seen = "this project",
+    bug = "readers see that a lock is deleted while other keys of its lease still exist",
+    spec = KVSM_LEASES, expect = ENDS_WITH_KEY,
+    edits = { { APPLY, "  if (leases->guests == 0) return false;", "  if (leases->guests != 0) return false;" } },
+  },
+  {
+    name = "lease-guests-at-level-3", seen = "this project",
+    bug = "a member ends a lease that members of an older version keep",
+    spec = "spec/kvsm/level_3_spec.lua",
+    expect = { "keeps the effect of its commands, and its digest" },
+    edits = { { APPLY, "state->level >= LEASE_GUESTS_LEVEL", "state->level >= 3" } },
+  },
+  {
+    name = "lease-half-counted", seen = "this project",
+    bug = "the number of keys of a lease includes a part of a command",
+    spec = KVSM_LEASES, expect = UNCHANGED,
+    edits = { { KVSM, "exists = before != NULL ?", "exists = false ?" } },
+  },
+  {
+    name = "lease-half-listed", seen = "this project",
+    bug = "the list of the keys of a lease includes a part of a command",
+    spec = KVSM_LEASES, expect = UNCHANGED,
+    edits = { { KVSM, "leases, sm->parts.lease_keys, lease,", "leases, NULL, lease," } },
+  },
+  {
+    name = "lease-half-in-status", seen = "this project",
+    bug = "the number of leases in /status includes a part of a command",
+    spec = KVSM_LEASES, expect = UNCHANGED,
+    edits = { { KVSM, "sm->parts.before != NULL ? sm->parts.lease_stats : ", "" } },
+  },
 }

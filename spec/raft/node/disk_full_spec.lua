@@ -124,6 +124,25 @@ describe("a node that is freeing space on its disk", function()
     assert.equal("disk_full", (n[1]:outcome(wait)))
   end)
 
+  it("never applies a write that has ended with `disk_full`, and applies the other queued writes", function()
+    n:__close()
+    n = nodes.new(1, { snapshot_threshold = 1000 })
+    n:elect(1)
+    n.storage[1]:set_space(0, true, true)
+    local waits <const> = {}
+    for i = 1, 5 do waits[i] = n[1]:propose(put("k" .. i, ("v"):rep(i)), n.clock[1] + (i % 2 == 1 and 100 or 9000)) end
+    n:advance(1, 200)
+    n[1]:turn(n.clock[1])
+    waits[6] = n[1]:propose(put("k6", "vvvvvv"))
+    n.storage[1]:set_space(1 << 30, false)
+    n:settle()
+    for i, wait in ipairs(waits) do
+      local status <const>, index <const> = n[1]:outcome(wait)
+      assert.same(i % 2 == 1 and { "disk_full", 0 } or { "ok", 2 + i // 2, ("v"):rep(i) },
+        { status, index, n[1]:get("k" .. i) })
+    end
+  end)
+
   it("ends a queued write with the status `timeout` at its deadline", function()
     n.storage[1]:set_space(SMALL_SPACE, false)
     local wait = n[1]:propose(put("large", ("v"):rep(5000)), n.clock[1] + 100)

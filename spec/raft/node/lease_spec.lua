@@ -170,6 +170,51 @@ describe("a lease", function()
     assert_between(12, 18, n[1]:status().last_index - last)
   end)
 
+  it("gets its whole TTL if the leader was paused between reading its clock and reading the request", function()
+    for _, renews in ipairs { false, true } do
+      local n <close> = nodes.new(1)
+      n:elect(1)
+      local lease <const> = write(n, 1, put("k", 2000))
+      n[1]:set_clock(n.clock[1] + 400)
+      assert(n[1]:propose(renews and { op = "renew", lease = lease } or put("k", 2000)))
+      n:settle() -- these turns have the time from before the pause
+      n:advance(1, 400)
+      assert_between(2000, 2000 + STEP_MS, time_to_end(n, 1, "k"))
+    end
+  end)
+
+  -- Returns an mput that grants `count` leases.
+  local function grants(prefix, count)
+    local entries <const> = {}
+    for i = 1, count do entries[i] = { key = prefix .. i, value = "", ttl_ms = 500 } end
+    return { op = "mput_leased", entries = entries }
+  end
+
+  it("ends after few commits if many leases end together", function()
+    local n <close> = nodes.new(1)
+    n:elect(1)
+    write(n, 1, grants("k", 20000))
+    n:advance(1, 600)
+    for _ = 1, 3 do n:turn(1) end
+    assert.equal(0, n[1]:status().leases)
+  end)
+
+  it("ends before later writes get as many new leases", function()
+    local n <close> = nodes.new(1)
+    n:elect(1)
+    write(n, 1, grants("old", 10000))
+    n:advance(1, 460)
+    n:turn(1) -- the leases are overdue, and few have ended
+    local waits <const> = {}
+    for i = 1, 2 do -- nothing is committed meanwhile
+      waits[i] = assert(n[1]:propose(grants("new" .. i, 5000)))
+      n[1]:turn(n.clock[1])
+    end
+    repeat until not n[1]:synced()
+    repeat n[1]:turn(n.clock[1]) until n[1]:outcome(waits[2])
+    assert.equal(10000, n[1]:status().leases)
+  end)
+
   it("ends soon after its TTL has passed on the leaders' clocks, and never earlier", seeded.run(function(random)
     local n <close> = nodes.new(3)
     n:elect(1)

@@ -71,6 +71,15 @@ describe("the level of commands", function()
     assert.equal("v", n[3]:get "k")
   end)
 
+  it("stays 3 while one member understands only level 3, and the leader refuses fingerprints", function()
+    local n <close> = nodes.new(3, {}, { [3] = { level = 3 } })
+    n:elect(1)
+    n:run(100)
+    local command <const> = { op = "delete", key = "k", client_id = "c", seq = 1, fingerprint = 1 }
+    assert.same({ nil, "unsupported" }, { n[1]:propose(command) })
+    assert.same({ 3, 3, 3 }, levels(n))
+  end)
+
   it("rises automatically after the last old member has been upgraded", function()
     for _, leader in ipairs { 1, 3 } do
       local n <close> = mixed(3)

@@ -181,6 +181,12 @@ describe("a proposal", function()
     assert.same({ "ok", #waits + 3 }, { status, index })
   end)
 
+  it("is refused if it does not fit into a message between members", function()
+    local value <const>, entries <const> = ("v"):rep(13 << 20), {}
+    for i = 1, 5 do entries[i] = { key = "k" .. i, value = value } end
+    assert.same({ nil, "too_large" }, { n[1]:propose { op = "mput", entries = entries } })
+  end)
+
   it("is refused while 128 MB of entries are uncommitted, even if the clients that sent them have timed out", function()
     local large = put("k", ("v"):rep(1 << 20))
     local function fill()

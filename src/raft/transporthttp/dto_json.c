@@ -98,6 +98,8 @@ enum {
   LIMIT,
   TOKEN,
   IS_ADMIN,
+  FINGERPRINT,
+  IS_IDEMPOTENCY_KEY,
   COMMAND_FIELDS
 };
 
@@ -121,6 +123,8 @@ static const struct json_field command_fields[COMMAND_FIELDS] = {
     [LIMIT] = {"limit", JSON_NUMBER, AT(command.limit), .max = UINT32_MAX},
     [TOKEN] = {"token", JSON_NUMBER, AT(command.token), .max = INT64_MAX},
     [IS_ADMIN] = {"is_admin", JSON_BOOLEAN, AT(command.is_admin)},
+    [FINGERPRINT] = {"fingerprint", JSON_NUMBER, AT(command.fingerprint.hash), .max = INT64_MAX},
+    [IS_IDEMPOTENCY_KEY] = {"is_idempotency_key", JSON_BOOLEAN, AT(command.fingerprint.is_idempotency_key)},
 };
 
 static const char *end_command(struct json_object *object, uint32_t present);
@@ -389,12 +393,18 @@ static void write_items(struct buffer *out, const struct command *command) {
   buffer_append_byte(out, ']');
 }
 
-static void write_command(struct buffer *out, const struct command *command) {
-  buffer_append_byte(out, '{');
+static void write_client(struct buffer *out, const struct command *command) {
   write_text(out, "client_id", command->client_id);
   write_number(out, "seq", command->seq);
   if (command->token != 0) write_number(out, "token", command->token);
   if (command->is_admin) write_flag(out, "is_admin", true);
+  if (command->fingerprint.hash != 0) write_number(out, "fingerprint", command->fingerprint.hash);
+  if (command->fingerprint.is_idempotency_key) write_flag(out, "is_idempotency_key", true);
+}
+
+static void write_command(struct buffer *out, const struct command *command) {
+  buffer_append_byte(out, '{');
+  write_client(out, command);
   write_text(out, "op", bytes_of(op_type_name(command->op)));
   if (command->lease != 0 || command->op == OP_RENEW || command->op == OP_RELEASE)
     write_number(out, "lease", command->lease);
