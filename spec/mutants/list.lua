@@ -1215,8 +1215,8 @@ local mutants = {
     bug = "a repeated write fails because its first attempt has changed the key",
     spec = "spec/kvsm/kvsm_spec.lua",
     expect = { "has the same result for a retry, even if the key has changed since" },
-    edits = { { "src/kvsm/kvsm_apply.c", "    if (has_used_seq(&record, command->seq)) {",
-      "    if (has_used_seq(&record, command->seq) && command->condition.type == CONDITION_NONE) {" } },
+    edits = { { "src/kvsm/kvsm_apply.c", "  if (!has_used_seq(own, command->seq)) {",
+      "  if (!has_used_seq(own, command->seq) || command->condition.type != CONDITION_NONE) {" } },
   },
   {
     name = "level-too-early", seen = "consul#2889",
@@ -1272,7 +1272,7 @@ local mutants = {
     name = "lease-time-too-fast", seen = "etcd#12528",
     bug = "a leader counts the same time more than once, so leases end too early",
     expect = { "leases" },
-    edits = { { "src/raft/lease_clock.c", "    clock->counted_ms = context->now_ms;\n  }\n", "  }\n" } },
+    edits = { { "src/raft/lease_clock.c", "    if (i == 0) clock->counted_ms += elapsed_ms;\n", "" } },
   },
   {
     name = "lease-time-goes-back", seen = "redis#416",

@@ -27,7 +27,7 @@ end
 
 local KVSM <const> = "src/kvsm/kvsm_apply.c"
 local NO_DEDUPE <const> = {
-  { KVSM, "if (has_used_seq(&record, command->seq))", "if (record.last_seq > command->seq)" },
+  { KVSM, "if (!has_used_seq(own, command->seq))", "if (own->last_seq <= command->seq)" },
 }
 local FORGETS_LAST <const> = {
   { KVSM, "    else\n      put_key(sm->state, index, key, value, grant_item(sm, index, command, lease));",

@@ -10,6 +10,7 @@
 #include "base/bytes.h"
 #include "base/list.h"
 #include "base/status.h"
+#include "types/command.h"
 #include "types/limits.h"
 #include "types/members.h"
 #include "types/result.h"
@@ -99,6 +100,7 @@ struct member_change {
   struct bytes client_id; /* borrowed; `client_id`, `seq` and `token` are described in struct command */
   uint64_t seq;
   uint64_t token;
+  struct fingerprint fingerprint;
 };
 
 struct consensus;

@@ -271,6 +271,15 @@ bool params_watch(struct call *call, const struct http_message *request, struct 
 /* Reads the headers X-Client-Id and X-Seq into `body`. Fails if the JSON body has a client_id or seq, too. The header
  * Idempotency-Key serves as a client_id for a single request. */
 bool params_client(const struct http_message *request, struct body *body, struct fault *fault);
+/* Returns the fingerprint of a write; it is empty unless `body` has a client_id and a seq. It covers the meaning of the
+ * request, so a retry can have other white space or another `mode`. Call this after params_client. */
+struct fingerprint params_fingerprint(const struct http_message *request, const struct body *body,
+                                      const struct command *command);
+/* Like params_fingerprint, for a change of the members or tokens, whose command differs between attempts. */
+struct fingerprint params_admin_fingerprint(const struct http_message *request, const struct body *body);
+/* Returns the number of the token that a request carries; 0: none. A node without --tokens stores a seq under this
+ * token, because a later leader with --tokens looks for the seq there. */
+uint64_t params_unchecked_token(const struct httpapi *api, const struct http_message *request);
 /* Decodes the key in the path, and appends it to `out`, which must be empty. Validates only the key's length. */
 bool params_key(const struct httpapi *api, const struct http_message *request, struct buffer *out, struct fault *fault);
 /* Reads the query parameter `ttl` into `body`. */
@@ -338,6 +347,9 @@ void openapi_write(const struct route *routes, size_t count, const char *version
 /* Reads the query parameters and headers of a write, and then calls call_prepare_write. If a parameter or a header
  * is invalid, refuses the call and returns false. */
 bool prepare_write(struct call *call, const struct http_message *request, struct body *body);
+/* Adds the condition and the client of a prepared write to `command`, and starts the write. */
+void finish_write(struct call *call, const struct http_message *request, const struct body *body,
+                  struct command *command);
 /* Begins a call for a DELETE, decodes the request body, and calls `then`. The body can be empty. */
 void begin_delete(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange,
                   body_decoded *then);

@@ -208,7 +208,7 @@ void call_write(struct call *call, const struct http_message *request, struct co
     return;
   }
   call->request.owner = token->number;
-  command->token = token->number;
+  command->token = api->access == NULL && call->deduped ? params_unchecked_token(api, request) : token->number;
   command->is_admin = token->admin;
   if (call->request.mode == WRITE_MODE_ASYNC) call->request.client = async_client(call, request, token);
   enum status status = dkv_write(api->dkv, &call->request, command, &why);

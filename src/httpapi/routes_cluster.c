@@ -91,6 +91,7 @@ static void begin(struct call *call, const struct http_message *request, struct 
     change->client_id = body->client_id;
     change->token = token != NULL ? token->number : 0;
     change->seq = body->seq;
+    change->fingerprint = params_admin_fingerprint(request, body);
   }
   call_prepare_write(call, request, change->client_id.len > 0 && change->seq > 0);
   enum status status = dkv_change_members(call->api->dkv, &call->request, change, &refused);

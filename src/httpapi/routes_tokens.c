@@ -136,6 +136,7 @@ static void change(struct call *call, const struct http_message *request, struct
     return;
   }
   struct command command = {.op = OP_TOKENS, .client_id = body->client_id, .seq = body->seq};
+  command.fingerprint = params_admin_fingerprint(request, body);
   call_prepare_write(call, request, body->client_id.len > 0 && body->seq > 0);
   if (replay(call, request, command)) return;
   uint64_t index = kvsm_tokens(call->api->dkv->sm, 0, &list);

@@ -66,6 +66,7 @@ enum status member_request_begin(struct member_request *request, const struct me
   if (refused->err_code != ERR_NONE) return STATUS_INVALID;
   request->change = *change;
   request->client = client_request_make(change->client_id, change->seq, change->token);
+  request->client.fingerprint = change->fingerprint;
   request->found = (struct member){0};
   request->hello_ms = 0;
   request->has_transferred = false;
@@ -92,7 +93,8 @@ static bool check_seq(struct member_request *request) {
   struct command command = {.op = OP_MEMBERS,
                             .client_id = bytes_make(client->client_id, client->client_id_bytes),
                             .seq = client->seq,
-                            .token = client->token};
+                            .token = client->token,
+                            .fingerprint = client->fingerprint};
   if (kvsm_replay(context->sm, &command, &stored))
     proposals_end(request->proposals, wait_of(request), STATUS_OK, &stored);
   else if (context->level < MEMBERS_SEQ_LEVEL)

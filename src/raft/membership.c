@@ -431,6 +431,7 @@ uint64_t membership_propose(struct raft_context *context, const struct members *
     command.client_id = bytes_make(request->client_id, request->client_id_bytes);
     command.seq = request->seq;
     command.token = request->token;
+    if (context->level >= FINGERPRINT_LEVEL) command.fingerprint = request->fingerprint;
   }
   uint64_t index = raft_context_write(context, &command, &core);
   buffer_deinit(&encoded);

@@ -52,6 +52,7 @@ struct client_request {
   size_t client_id_bytes; /* length of `client_id`; 0: the request is not deduplicated */
   uint64_t seq;
   uint64_t token;
+  struct fingerprint fingerprint; /* client_request_make leaves it empty */
 };
 /* Copies the client_id and the seq. The copy is empty unless the request has both a valid client_id and a seq. */
 struct client_request client_request_make(struct bytes client_id, uint64_t seq, uint64_t token);

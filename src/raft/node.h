@@ -85,8 +85,8 @@ struct raft_node_options {
   struct raft_node_snapshots snapshots;
   struct raft_worker worker;
   struct raft_observer observer;
-  /* A monotonic clock for metrics and for the time limits of a turn. If it is NULL, no durations are measured, and no
-   * time limits apply. */
+  /* The clock of `now_ms`, read anew at each call. It is for metrics, for the time limits of a turn, and for the start
+   * of a lease. If it is NULL, no durations are measured, and no time limits apply. */
   uint64_t (*clock_us)(void *context);
   void *clock_context;
 };
