@@ -38,6 +38,11 @@ local function standing_of(node)
   return "new"
 end
 
+-- Returns whether a member is ready in another cluster than the node's. This question needs no token.
+local function serves_other_cluster(http, node)
+  return (http:readyz() or {}).ok and http.last_cluster ~= nil and http.last_cluster ~= node:members().cluster
+end
+
 -- Asks one member to add the node. Returns true; or nil, an error message, and whether the node must stop. A node that
 -- has data may be a member already, so a refusal of its token, for example, does not stop it.
 local function ask(member, node, config)
@@ -53,7 +58,7 @@ local function ask(member, node, config)
     return nil, "that node does not belong to a cluster yet; the first nodes of a cluster start without --join", false
   end
   local why <const> = (reply.err_msg or ("HTTP status %d"):format(reply.status)) .. (ADVICE[reply.err_code] or "")
-  if standing_of(node) == "alone" and OTHER_CLUSTER[reply.err_code] then
+  if standing_of(node) == "alone" and (OTHER_CLUSTER[reply.err_code] or serves_other_cluster(http, node)) then
     return nil, "this node has run alone, so its data directory holds a cluster of its own; start the node with an "
       .. "empty directory, or without --join" .. (reply.err_code == "id_used" and "; " .. why or ""), true
   end

@@ -44,6 +44,9 @@ struct httpapi *httpapi_create(struct distributedkv *dkv, const struct config *c
 void httpapi_destroy(struct httpapi *api);
 const struct http_handler *httpapi_handler(struct httpapi *api);
 
+/* While `is_starting` is true, requests wait instead of getting 503, except for health checks and other open routes. So
+ * a client can use a single node as soon as its port is open. */
+void httpapi_set_starting(struct httpapi *api, bool is_starting);
 /* Makes /readyz report that the node is stopping, and ends the responses to clients that watch keys. */
 void httpapi_set_stopping(struct httpapi *api);
 

@@ -17,7 +17,7 @@ struct confirmation {
 
 struct held {
   struct confirmation confirmation; /* must be the first member */
-  struct list link;                 /* link in trust.waiting while the confirmation runs */
+  struct list link;                 /* link in trust.waiting while the confirmation runs, or in trust.early */
   struct http_exchange *exchange;
   enum status status; /* the result of the confirmation */
 };
@@ -30,7 +30,9 @@ struct trust {
   uint64_t confirmed_us;
   struct confirmation renewal; /* runs in the background, so that a stream of requests never waits */
   struct list waiting;         /* struct held */
-  enum status failure;         /* why the confirmation for the current request has failed; STATUS_OK: it has not */
+  bool is_starting;
+  struct list early;   /* struct held: requests that wait for the end of is_starting */
+  enum status failure; /* why the confirmation for the current request has failed; STATUS_OK: it has not */
 };
 
 struct trust *trust_create(struct httpapi *api, api_route *handle) {
@@ -38,11 +40,12 @@ struct trust *trust_create(struct httpapi *api, api_route *handle) {
   trust->api = api;
   trust->handle = handle;
   list_init(&trust->waiting);
+  list_init(&trust->early);
   return trust;
 }
 
 void trust_destroy(struct trust *trust) {
-  CHECK(list_empty(&trust->waiting));
+  CHECK(list_empty(&trust->waiting) && list_empty(&trust->early));
   if (trust->renewal.is_running) dkv_cancel(&trust->renewal.request);
   free(trust);
 }
@@ -155,6 +158,21 @@ static bool hold_or_refuse(struct trust *trust, struct http_exchange *exchange, 
   return false;
 }
 
+static bool hold_early(struct trust *trust, struct http_exchange *exchange) {
+  struct held *held = xcalloc(1, sizeof *held);
+  held->exchange = exchange;
+  held->confirmation.trust = trust;
+  list_push_back(&trust->early, &held->link);
+  http_exchange_hold(exchange, handle_held, held);
+  return false;
+}
+
+void httpapi_set_starting(struct httpapi *api, bool is_starting) {
+  api->trust->is_starting = is_starting;
+  for (struct list *link; !is_starting && (link = list_pop_front(&api->trust->early)) != NULL;)
+    http_exchange_continue((CONTAINER_OF(link, struct held, link))->exchange);
+}
+
 /* ---- what a request needs ---- */
 
 bool trust_is_linearizable(const struct httpapi *api, const struct http_message *request) {
@@ -200,6 +218,7 @@ bool trust_admit(struct httpapi *api, const struct route *route, const struct ht
                  struct http_exchange *exchange) {
   const char *member = http_exchange_member(exchange);
   if (route->access == ACCESS_OPEN) return true;
+  if (api->trust->is_starting) return hold_early(api->trust, exchange);
   if (!access_is_identified(api, route->access, request, member)) { /* the token or the member may be new */
     return trust_is_confirmed(api, exchange) || !access_has_credentials(request, member) ||
            hold_or_refuse(api->trust, exchange, 0);

@@ -14,7 +14,7 @@
 enum { READ_BYTES = 1 << 18, FIRST_TERM = 1 };
 
 /* The shortest jump for a source that is ahead of the clock. No cluster writes this many entries after a backup. */
-#define INDEX_STEP UINT64_C(1000000000000)
+#define INDEX_STEP RESTORED_INDEX_MIN
 /* The highest index at which a new cluster begins. An index is also the number of a lease, so it must stay below the
  * other lease numbers. This also keeps it below 2^53, so that a double represents it exactly. */
 #define INDEX_MAX (LEASE_FURTHER - 100 * INDEX_STEP)

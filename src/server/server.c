@@ -69,6 +69,7 @@ struct server {
 
   struct distributedkv dkv;
   struct httpapi *api;
+  uint64_t starting_until_ms; /* see end_starting; 0: requests do not wait */
   struct forwarder *forwarder;
   struct http_limits limits; /* the limits for clients */
   struct http_memory memory; /* memory for the requests and responses of clients */
@@ -208,6 +209,13 @@ static void on_raft_timer(void *context) {
   server->raft_timer_ms = UINT64_MAX;
 }
 
+/* A node that will lead alone lets requests wait until it does, but for no longer than a request may take. */
+static void end_starting(struct server *server, uint64_t now_ms) {
+  if (raft_node_will_lead(server->raft) && now_ms < server->starting_until_ms && server->stopped == NULL) return;
+  server->starting_until_ms = 0;
+  httpapi_set_starting(server->api, false);
+}
+
 /* Runs the Raft node's part of a turn. For an in-memory node, a sync is complete as soon as it is requested, and can
  * commit more entries. So the loop repeats until no sync completes. The messages are sent at the end, while the disk
  * is still writing. */
@@ -220,6 +228,7 @@ static void on_raft_turn(struct io_hook *hook) {
   while (complete_syncs(server, now_ms));
   transporthttp_flush(server->transport);
   if (raft_node_is_outdated(server->raft)) storage_reset_starts(server->storage);
+  if (server->starting_until_ms != 0) end_starting(server, now_ms);
   httpapi_wake_watchers(server->api);
   log_leader(server);
   if (server->is_transferring &&
@@ -508,6 +517,8 @@ enum status server_serve(struct server *server, struct error *err) {
   if (server->tls != NULL) http_server_use_tls(server->http, server->tls, config->tls_required);
   config->listen_port = http_server_port(server->http);
   raft_node_set_port(server->raft, config->listen_port);
+  server->starting_until_ms = io_loop_now_ms(server->loop) + config->request_timeout_ms;
+  httpapi_set_starting(server->api, raft_node_will_lead(server->raft));
   warn_of_loopback(server);
   io_loop_log_slow(server->loop, SLOW_TURN_MS);
   return STATUS_OK;

@@ -3,7 +3,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <strings.h>
 
 #include "base/check.h"
 
@@ -22,7 +21,8 @@ bool node_address_equal(const struct node_address *a, const struct node_address 
 bool node_address_is_wildcard(const struct node_address *address) {
   static const char mapped[] = "::ffff:"; /* an IPv4 address in the form of IPv6 */
   const char *host = address->host;
-  if (strncasecmp(host, mapped, sizeof mapped - 1) == 0) host += sizeof mapped - 1;
+  if (strncmp(host, mapped, sizeof mapped - 1) == 0 || strncmp(host, "::FFFF:", sizeof mapped - 1) == 0)
+    host += sizeof mapped - 1;
   return host[0] != '\0' && host[strspn(host, "0.:")] == '\0';
 }
 
