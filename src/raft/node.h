@@ -72,7 +72,7 @@ struct raft_node_options {
   uint64_t new_cluster; /* a random number from which the cluster number is derived if this node founds a cluster */
   const struct node_address *founders; /* the founders of a new cluster, including this node; copied */
   uint8_t founders_count;              /* number of `founders`; 0: this node founds no cluster */
-  /* How long a node that would lead alone first listens for a cluster that lists it (raft/rivals.h); 0: not at all. */
+  /* How long a node that would lead alone first listens for a cluster that lists it (raft/members/rivals.h); 0: not at all. */
   uint32_t listen_ms;
   bool is_advertised; /* `self` is not the address on which the node listens, so another process may answer there */
   const char *fixed_leader; /* the id of the fixed leader (not copied); "": the leader is elected */
@@ -146,7 +146,7 @@ bool raft_node_failed(const struct raft_node *node);
 /* Returns an error message if the node must not use its data directory; otherwise NULL. */
 const char *raft_node_refused(const struct raft_node *node);
 /* Returns whether the node has refused its data directory, and the count of its starts must be reset. This is the case
- * for a copy, and for a lone node that has a rival (raft/rivals.h). */
+ * for a copy, and for a lone node that has a rival (raft/members/rivals.h). */
 bool raft_node_is_outdated(const struct raft_node *node);
 /* Returns the configuration in force at this node, borrowed. Its cluster is 0 if there is no configuration yet. */
 const struct members *raft_node_members(const struct raft_node *node);

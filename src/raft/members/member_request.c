@@ -1,4 +1,4 @@
-#include "raft/member_request.h"
+#include "raft/members/member_request.h"
 
 #include "base/check.h"
 

@@ -1,4 +1,4 @@
-#include "raft/snapshot_receiver.h"
+#include "raft/snapshot/receiver.h"
 
 #include <inttypes.h>
 

@@ -10,7 +10,7 @@
 #ifndef KV_RAFT_SNAPSHOT_TAKER_H
 #define KV_RAFT_SNAPSHOT_TAKER_H
 
-#include "raft/snapshot_sender.h"
+#include "raft/snapshot/sender.h"
 
 struct snapshot_taker {
   struct raft_work work; /* must be the first member */

@@ -1,4 +1,4 @@
-#include "raft/rivals.h"
+#include "raft/members/rivals.h"
 
 #include <inttypes.h>
 #include <string.h>

@@ -18,7 +18,7 @@
 
 #include "raft/applier.h"
 #include "raft/outbox.h"
-#include "raft/snapshot_taker.h"
+#include "raft/snapshot/taker.h"
 
 enum {
   QUEUE_BYTES_MAX = 2 * RAFT_PIECE_BYTES_MAX, /* maximum size of the queue; a piece of any size fits into it */

@@ -13,10 +13,10 @@
  *
  * A change ends when the new configuration is applied, or with an error if it is refused. A configuration is in
  * force before it is applied, so the leader checks the client_id and the seq before it appends the entry. */
-#ifndef KV_RAFT_MEMBER_REQUEST_H
-#define KV_RAFT_MEMBER_REQUEST_H
+#ifndef KV_RAFT_MEMBERS_MEMBER_REQUEST_H
+#define KV_RAFT_MEMBERS_MEMBER_REQUEST_H
 
-#include "raft/membership.h"
+#include "raft/members/membership.h"
 #include "raft/proposals.h"
 
 struct member_request {

@@ -1,4 +1,4 @@
-#include "raft/snapshot_sender.h"
+#include "raft/snapshot/sender.h"
 
 #include <stdlib.h>
 

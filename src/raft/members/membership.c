@@ -1,4 +1,4 @@
-#include "raft/membership.h"
+#include "raft/members/membership.h"
 
 #include <inttypes.h>
 #include <string.h>
@@ -312,7 +312,7 @@ void membership_meet(struct membership *membership, const struct raft_message *m
 uint64_t membership_deadline_ms(const struct membership *membership) {
   const struct raft_context *context = membership->context;
   bool has_leader = context->core.leader != RAFT_NONE;
-  bool lacks_peers = context->members.count == 1 && context->options.founders_count > 1; /* see raft/rivals.c */
+  bool lacks_peers = context->members.count == 1 && context->options.founders_count > 1; /* see raft/members/rivals.c */
   return has_leader && is_trusted(membership) && !lacks_peers ? UINT64_MAX : membership->hello_ms;
 }
 
@@ -500,7 +500,7 @@ static bool make_due_change(struct membership *membership, uint8_t position, str
   struct seen_node own = self(context);
   replace_wildcard(membership, &own.at);
   bool is_self = member->number == context->options.number;
-  /* The count of a lone node's starts may have been reset (raft/rivals.c). */
+  /* The count of a lone node's starts may have been reset (raft/members/rivals.c). */
   bool was_reset = is_self && context->members.count == 1 && member->start != own.start;
   const struct seen_node *seen = is_self ? &own : find_seen(membership, member->at.id);
   if (was_reset || (seen != NULL && has_news(member, seen))) {

@@ -9,10 +9,10 @@
  * - The ORIGINAL of a copied data directory. The copy has the later start, so the members would stop the original. So
  *   a node that may not be the one at its listed address sends a RAFT_HELLO there, before it talks to any member. If
  *   the original replies, the copy stops. */
-#ifndef KV_RAFT_RIVALS_H
-#define KV_RAFT_RIVALS_H
+#ifndef KV_RAFT_MEMBERS_RIVALS_H
+#define KV_RAFT_MEMBERS_RIVALS_H
 
-#include "raft/membership.h"
+#include "raft/members/membership.h"
 
 struct rivals {
   struct raft_context *context;

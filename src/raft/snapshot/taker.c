@@ -1,4 +1,4 @@
-#include "raft/snapshot_taker.h"
+#include "raft/snapshot/taker.h"
 
 #include "base/check.h"
 #include "base/log.h"
