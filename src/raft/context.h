@@ -1,15 +1,13 @@
-/* The state and the functions that the parts of a Raft node share: membership, rivals, member_request, lease_clock,
- * proposals, stalls, reads, outbox, digests, applier, status, freshness, snapshot_taker, snapshot_receiver and
- * snapshot_sender. node.c owns these parts, and calls them in a fixed order in each turn. Only code in src/raft/ may
- * include their headers. Threads other than the loop thread use only `options`, `storage` and `stopping`. */
+/* The state and the functions that the parts of a Raft node share. The parts are the other modules in raft/, and those
+ * in raft/members/ and raft/snapshot/. raft/node/ owns them, and calls them in a fixed order in each turn. Threads
+ * other than the loop thread use only `options`, `storage` and `stopping`. */
 #ifndef KV_RAFT_CONTEXT_H
 #define KV_RAFT_CONTEXT_H
 
-#include "base/bytes.h"
+#include "raft/core/raft.h"
 #include "raft/deadlines.h"
-#include "raft/node.h"
-#include "types/command.h"
-#include "types/limits.h"
+#include "raft/transport.h"
+#include "raft/types.h"
 
 #include <stdatomic.h>
 
@@ -35,6 +33,8 @@ enum {
   NODE_SPACE_MIN = 1 << 20,
   /* Maximum number of uncommitted batches whose commit latency is measured. */
   NODE_TIMED_BATCHES_MAX = 1024,
+  /* After this many election timeouts, a silent leader counts as lost, even at a node that starts no election. */
+  NODE_SILENT_TIMEOUTS = 2,
   /* A node ends its watches after this many election timeouts without a leader, or without the entries it lacks. */
   NODE_LEADERLESS_TIMEOUTS = 4,
   NODE_READY_LAG_MAX = 4096 /* maximum number of entries by which a ready node may lag */
@@ -45,14 +45,17 @@ struct raft_context {
   struct raft_storage *storage;
   struct raft_transport *transport;
   struct kvsm *sm;
-  struct raft core; /* the Raft core; only functions of node.c change it */
+  struct raft core; /* the Raft core; only raft/node/step.c changes it */
+  /* Implements raft_context_step. The output of a step concerns most parts, so only their owner can carry it out. */
+  const struct raft_output *(*step)(struct raft_context *context, struct raft_event *event, struct bytes entries,
+                                    void *token);
   /* The configuration in force, in the order of core.members. Until the log belongs to a cluster, it lists the
    * founders. */
   struct members members;
-  struct node_address addresses[MEMBERS_MAX]; /* addresses of `members`, in the same order (membership.c) */
+  struct node_address addresses[MEMBERS_MAX]; /* addresses of `members`, in the same order (members/discovery.c) */
   uint64_t now_ms;
   uint64_t last_applied; /* index of the last applied entry; the applier sets it */
-  /* Leader: the highest command level that the log may contain (membership.c). */
+  /* Leader: the highest command level that the log may contain (members/changes.c). */
   uint64_t level;
   struct snapshot_mark snapshot; /* the newest snapshot that the storage has recorded; the snapshot taker sets it */
   uint64_t snapshot_bytes;       /* the size of the newest snapshot; 0: unknown */
@@ -77,8 +80,6 @@ uint64_t raft_context_propose(struct raft_context *context, uint32_t count, stru
  * NULL: none. Returns the index of the entry; 0 if this node cannot append the command now. */
 uint64_t raft_context_write(struct raft_context *context, const struct command *command,
                             const struct raft_members *members);
-/* Returns true if the disk has no space for the log, and no snapshot will free space soon. */
-bool raft_context_disk_is_full(struct raft_context *context);
 /* Returns a new message with this node as its sender. The caller must set the fields that are specific to `type`. */
 struct raft_message raft_context_message(const struct raft_context *context, enum raft_message_type type, uint64_t to);
 /* Replies to the request that `token` identifies; ignores a NULL token. If `message` is NULL, the reply is empty. */

@@ -5,16 +5,26 @@ void freshness_init(struct freshness *freshness, struct raft_context *context) {
       (struct freshness){.context = context, .leader_seen_ms = context->now_ms, .followed_ms = context->now_ms};
 }
 
-void freshness_receive(struct freshness *freshness, const struct raft_message *message) {
+bool freshness_receive(struct freshness *freshness, const struct raft_message *message) {
   const struct raft *core = &freshness->context->core;
-  if (core->leader != message->from || message->term != core->hard_state.term) return;
+  if (core->leader != message->from || message->term != core->hard_state.term) return false;
+  freshness->leader_term = message->term;
   if (message->as.append.commit_index > freshness->leader_commit)
     freshness->leader_commit = message->as.append.commit_index;
+  return true;
 }
 
-static bool lacks_committed(const struct freshness *freshness) {
+uint64_t freshness_lag(const struct freshness *freshness) {
   const struct raft_context *context = freshness->context;
-  return context->last_applied < freshness->leader_commit || context->last_applied < context->core.commit_index;
+  uint64_t commit = context->core.commit_index;
+  if (commit < freshness->leader_commit) commit = freshness->leader_commit;
+  return commit > context->last_applied ? commit - context->last_applied : 0;
+}
+
+uint64_t freshness_leader_lost_ms(const struct freshness *freshness) {
+  const struct raft *core = &freshness->context->core;
+  if (core->role != RAFT_FOLLOWER || core->leader == RAFT_NONE) return UINT64_MAX;
+  return core->leader_contact_ms + (uint64_t)NODE_SILENT_TIMEOUTS * freshness->context->options.election_max_ms;
 }
 
 /* Returns whether the last applied entry is from the current leader. Until a leader has committed an entry of its own
@@ -37,12 +47,12 @@ void freshness_update(struct freshness *freshness, bool has_queued) {
 
   /* One large command can take many turns. */
   bool is_applying = context->last_applied != freshness->applied || context->last_applied < core->commit_index;
-  if (is_applying || !lacks_committed(freshness)) freshness->followed_ms = context->now_ms;
+  if (is_applying || freshness_lag(freshness) == 0) freshness->followed_ms = context->now_ms;
   freshness->applied = context->last_applied;
 
   bool knows_commit = raft_leads(core) || freshness->leader_commit > 0;
   if (!freshness->has_caught_up)
-    freshness->has_caught_up = knows_commit && !lacks_committed(freshness) && has_applied_this_term(context);
+    freshness->has_caught_up = knows_commit && freshness_lag(freshness) == 0 && has_applied_this_term(context);
 
   if (freshness->is_fence_queued && !has_queued) {
     freshness->is_fence_queued = false;
@@ -74,6 +84,6 @@ static uint64_t pending_index(const struct freshness *freshness) {
 
 struct raft_freshness freshness_get(const struct freshness *freshness) {
   return (struct raft_freshness){.contact = check_contact(freshness),
-                                 .is_whole = freshness->has_caught_up && !lacks_committed(freshness),
+                                 .is_whole = freshness->has_caught_up && freshness_lag(freshness) == 0,
                                  .pending_index = pending_index(freshness)};
 }

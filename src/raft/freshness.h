@@ -18,6 +18,7 @@ struct freshness {
   struct raft_context *context;
   uint64_t leader_seen_ms; /* when this node last led or heard from a leader; at first, the time of its start */
   uint64_t leader_commit;  /* the highest commit index that a leader has sent */
+  uint64_t leader_term;    /* the term of the last leader that sent an AppendEntries; 0: none yet */
   uint64_t followed_ms;    /* when this node last applied entries, or lacked no committed entry */
   uint64_t applied;        /* value of last_applied in the previous turn */
   bool has_caught_up;      /* since its start, this node has applied all entries that its leader had committed */
@@ -27,8 +28,13 @@ struct freshness {
 };
 
 void freshness_init(struct freshness *freshness, struct raft_context *context);
-/* Notes the commit index of an AppendEntries. Call this after the core has handled the message. */
-void freshness_receive(struct freshness *freshness, const struct raft_message *message);
+/* Call this after the core has handled an AppendEntries. Returns whether the message is from the current leader. */
+bool freshness_receive(struct freshness *freshness, const struct raft_message *message);
+/* Returns the number of committed entries that are not applied. It uses the commit index in the leader's messages. The
+ * node's own commit index would hide the lag, because it never exceeds the end of the node's log. */
+uint64_t freshness_lag(const struct freshness *freshness);
+/* Returns the time from which the silent leader of this follower counts as lost; UINT64_MAX: it follows no leader. */
+uint64_t freshness_leader_lost_ms(const struct freshness *freshness);
 /* Call this in each turn, after entries were applied. `has_queued` says whether writes wait to enter the log. */
 void freshness_update(struct freshness *freshness, bool has_queued);
 /* These functions implement consensus_ops.fence and consensus_ops.freshness. */

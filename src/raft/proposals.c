@@ -124,8 +124,7 @@ static void drop_ended(struct proposals *proposals) {
   drop_queued(proposals, 0, 0);
 }
 
-/* Refuses all queued writes. Writes that a `done` callback adds during this call stay in the queue. */
-static void refuse_queued(struct proposals *proposals, enum status status) {
+void proposals_refuse_queued(struct proposals *proposals, enum status status) {
   struct list refused;
   list_init(&refused);
   list_move_all(&proposals->queued, &refused);
@@ -165,25 +164,22 @@ void proposals_await(struct proposals *proposals, struct raft_wait *wait, uint64
   deadlines_add(&proposals->context->deadlines, wait);
 }
 
-void proposals_append(struct proposals *proposals) {
+bool proposals_append(struct proposals *proposals) {
   struct raft_context *context = proposals->context;
   if (proposals->has_ended) drop_ended(proposals);
-  if (proposals->queued_count == 0) return;
+  if (proposals->queued_count == 0) return true;
   if (context->failed) {
-    refuse_queued(proposals, STATUS_NO_LEADER);
-    return;
+    proposals_refuse_queued(proposals, STATUS_NO_LEADER);
+    return true;
   }
   size_t bytes;
   uint32_t count = count_with_space(proposals, &bytes);
-  if (count == 0) {
-    if (raft_context_disk_is_full(context)) refuse_queued(proposals, STATUS_DISK_FULL);
-    return;
-  }
+  if (count == 0) return false;
   if (proposals->leases_max > 0) lease_clock_count(proposals->lease_clock, proposals->leases_max, bytes);
   uint64_t first = raft_context_propose(context, count, buffer_view(&proposals->entries));
   if (first == 0) { /* this node lost its leadership after the commands were queued */
-    refuse_queued(proposals, proposals_not_leading(context));
-    return;
+    proposals_refuse_queued(proposals, proposals_not_leading(context));
+    return true;
   }
   while (!list_empty(&proposals->queued)) {
     struct raft_wait *wait = raft_wait_of(proposals->queued.next);
@@ -196,6 +192,7 @@ void proposals_append(struct proposals *proposals) {
   }
   drop_queued(proposals, count, bytes);
   time_batch(proposals, first + count - 1, count);
+  return true;
 }
 
 /* Records the commit latency of each committed batch in the metrics. If this node is no longer the leader, the pending

@@ -46,8 +46,10 @@ enum status proposals_not_leading(const struct raft_context *context);
 void proposals_await(struct proposals *proposals, struct raft_wait *wait, uint64_t index);
 /* Implements consensus_ops.propose. */
 enum status proposals_queue(struct proposals *proposals, struct bytes command, struct raft_wait *wait);
-/* Appends queued commands to the log, as many as the disk has space for. */
-void proposals_append(struct proposals *proposals);
+/* Appends queued commands to the log, as many as the disk has space for. Returns false if none of them fits. */
+bool proposals_append(struct proposals *proposals);
+/* Refuses all queued writes. Writes that a `done` callback adds during this call stay in the queue. */
+void proposals_refuse_queued(struct proposals *proposals, enum status status);
 /* Moves writes from `appended` to `orphans`. Call this after the entries from `index` on were removed from the log. */
 void proposals_orphan_from(struct proposals *proposals, uint64_t index);
 /* Ends the request that waits for the entry `index` with STATUS_TIMEOUT. Call this after the leader has taken back the

@@ -2,11 +2,7 @@
 
 #include <string.h>
 
-enum {
-  BLOCKED_LEVEL = 4, /* the first command level at which all members can decode raft_append.is_blocked */
-  /* After this many election timeouts, a silent leader counts as lost. This matters for nodes that start no election. */
-  SILENT_TIMEOUTS = 2
-};
+enum { BLOCKED_LEVEL = 4 }; /* the first command level at which all members can decode raft_append.is_blocked */
 
 static const struct raft_unready storage_failed = {
     "storage_failed", "the storage of the node has failed",
@@ -40,21 +36,8 @@ static const struct raft_unready removed = {"removed", "the node is not a member
                                             "stop it, or add it again (POST /cluster/members)"};
 static const struct raft_unready catching_up = {"catching_up", "the node is catching up", "no action is necessary"};
 
-void readiness_receive(struct readiness *readiness, const struct raft_context *context,
-                       const struct raft_message *message) {
-  const struct raft *core = &context->core;
-  bool follows = core->role == RAFT_FOLLOWER && core->leader == message->from;
-  if (message->type != RAFT_APPEND || !follows || message->term != core->hard_state.term) return;
-  uint64_t commit_index = message->as.append.commit_index;
-  readiness->leader_term = message->term;
+void readiness_receive(struct readiness *readiness, const struct raft_message *message) {
   readiness->is_blocked = message->as.append.is_blocked;
-  if (commit_index > readiness->leader_commit) readiness->leader_commit = commit_index;
-}
-
-static uint64_t missing_entries(const struct readiness *readiness, const struct raft_context *context) {
-  uint64_t commit = context->core.commit_index;
-  if (commit < readiness->leader_commit) commit = readiness->leader_commit;
-  return commit > context->last_applied ? commit - context->last_applied : 0;
 }
 
 /* Returns why this leader cannot complete writes; NULL if it can. */
@@ -70,22 +53,12 @@ void readiness_fill(const struct readiness *readiness, const struct raft_context
     message->as.append.is_blocked = readiness->is_blocked && context->level >= BLOCKED_LEVEL;
 }
 
-static uint64_t leader_lost_ms(const struct raft_context *context) {
-  const struct raft *core = &context->core;
-  if (core->role != RAFT_FOLLOWER || core->leader == RAFT_NONE) return UINT64_MAX;
-  return core->leader_contact_ms + (uint64_t)SILENT_TIMEOUTS * context->options.election_max_ms;
-}
-
-uint64_t readiness_deadline_ms(const struct raft_context *context) {
-  return leader_lost_ms(context) > context->now_ms ? leader_lost_ms(context) : UINT64_MAX;
-}
-
 void readiness_update(struct readiness *readiness, const struct raft_context *context) {
   const struct raft *core = &context->core;
-  uint64_t lag = missing_entries(readiness, context);
+  uint64_t lag = freshness_lag(readiness->freshness);
   /* A new leader learns the commit index when it has committed an entry of its own term. */
   bool knows_commit = core->role == RAFT_LEADER ? core->commit_index >= core->term_first_index
-                                                : readiness->leader_term == core->hard_state.term;
+                                                : readiness->freshness->leader_term == core->hard_state.term;
   if (lag == 0 && knows_commit) readiness->caught_up = true;
   if (lag > NODE_READY_LAG_MAX) readiness->caught_up = false;
   if (core->leader == RAFT_NONE) readiness->is_blocked = false;
@@ -100,7 +73,7 @@ static const struct raft_unready *why_unready(const struct readiness *readiness,
   int position = raft_position_of(&core->members, core->config.self);
   if (!core->members.is_founded) return &founding;
   if (context->is_removed) return &removed;
-  if (core->leader == RAFT_NONE || context->now_ms >= leader_lost_ms(context)) return &no_leader;
+  if (core->leader == RAFT_NONE || context->now_ms >= freshness_leader_lost_ms(readiness->freshness)) return &no_leader;
   if (core->role == RAFT_LEADER && core->commit_index < core->term_first_index) return &not_committed;
   /* A new member is missing from its own configuration until it has received the entry that adds it. */
   if (position < 0 || core->members.list[position].role == MEMBER_LEARNER) return &learner;
@@ -123,14 +96,6 @@ static void fill_leader(const struct raft_context *context, struct raft_status *
   }
 }
 
-static void fill_timers(const struct raft_context *context, struct raft_status *out) {
-  const struct raft *core = &context->core;
-  uint64_t now_ms = context->now_ms;
-  if (core->leader != RAFT_NONE) out->leader_silent_ms = now_ms - core->leader_contact_ms;
-  if (core->config.has_fixed_leader) return; /* there are no elections */
-  if (core->election_deadline_ms > now_ms) out->campaign_in_ms = core->election_deadline_ms - now_ms;
-}
-
 void raft_status_fill(const struct raft_context *context, const struct readiness *readiness, struct raft_status *out) {
   const struct raft *core = &context->core;
   const struct members *members = &context->members;
@@ -147,13 +112,16 @@ void raft_status_fill(const struct raft_context *context, const struct readiness
                               .snapshot_index = context->snapshot.index,
                               .snapshot_term = context->snapshot.term,
                               .unready = why_unready(readiness, context)};
-  if (out->unready == &catching_up) out->lag = missing_entries(readiness, context);
+  if (out->unready == &catching_up) out->lag = freshness_lag(readiness->freshness);
   const struct member *voted_for = members_find_number(members, core->hard_state.voted_for);
   if (voted_for != NULL) memcpy(out->voted_for, voted_for->at.id, sizeof out->voted_for);
-  if (raft_leads(core))
+  if (raft_leads(core)) {
     fill_leader(context, out);
-  else
-    fill_timers(context, out);
+  } else {
+    if (core->leader != RAFT_NONE) out->leader_silent_ms = context->now_ms - core->leader_contact_ms;
+    if (!core->config.has_fixed_leader && core->election_deadline_ms > context->now_ms)
+      out->campaign_in_ms = core->election_deadline_ms - context->now_ms;
+  }
   if (core->role == RAFT_FOLLOWER) return;
   for (uint8_t i = 0; i < members->count; i++)
     if ((core->votes >> i & 1) != 0)

@@ -5,31 +5,26 @@
  * caught up, it stays ready while it lags by at most NODE_READY_LAG_MAX entries. Without this tolerance, a follower
  * under load would often not be ready.
  *
- * The lag is measured against the commit index in the leader's messages. The node's own commit index would hide the
- * lag, because it never exceeds the end of the node's log.
- *
  * No node is ready while writes cannot succeed. Only the leader knows this, so it tells the followers. */
 #ifndef KV_RAFT_STATUS_H
 #define KV_RAFT_STATUS_H
 
+#include "raft/freshness.h"
 #include "raft/stalls.h"
 
 struct readiness {
-  uint64_t leader_commit; /* the highest commit index that a leader has sent */
-  uint64_t leader_term;   /* the term of the last leader that sent a message; 0: none yet */
+  const struct freshness *freshness;
   bool caught_up;
   bool is_blocked; /* the leader cannot complete writes, as far as this node knows */
   struct stalls stalls;
 };
 
-void readiness_receive(struct readiness *readiness, const struct raft_context *context,
-                       const struct raft_message *message);
+/* Handles an AppendEntries of the current leader. */
+void readiness_receive(struct readiness *readiness, const struct raft_message *message);
 /* Adds to an outgoing message what the followers must know. */
 void readiness_fill(const struct readiness *readiness, const struct raft_context *context,
                     struct raft_message *message);
 void readiness_update(struct readiness *readiness, const struct raft_context *context);
-/* Returns when the node needs a turn to notice that its leader is silent. */
-uint64_t readiness_deadline_ms(const struct raft_context *context);
 
 void raft_status_fill(const struct raft_context *context, const struct readiness *readiness, struct raft_status *out);
 

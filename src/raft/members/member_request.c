@@ -1,7 +1,5 @@
 #include "raft/members/member_request.h"
 
-#include "base/check.h"
-
 static struct apply_result refusal(enum err_code code, const char *why) {
   return (struct apply_result){.err_code = code, .err_msg = why};
 }
@@ -113,7 +111,7 @@ static bool has_found_node(struct member_request *request) {
   if (request->found.number != 0) return true;
   if (context->now_ms < request->hello_ms) return false;
   request->hello_ms = context->now_ms + context->options.heartbeat_ms;
-  membership_say_hello(context, &request->change.at);
+  discovery_say_hello(context, &request->change.at, 0);
   return false;
 }
 
@@ -173,7 +171,7 @@ static bool has_wildcard(const struct members *members) {
 }
 
 /* Adds the node to `next` after the node has reported the number of its disk. If a member with the same id has lost its
- * disk, the request waits until the leader has replaced the old disk in the configuration (membership.c). */
+ * disk, the request waits until the leader has replaced the old disk in the configuration (changes.c). */
 static bool add(struct member_request *request, struct members *next) {
   const struct member_change *change = &request->change;
   const struct member *member = members_find(next, change->at.id);
@@ -299,8 +297,8 @@ static void give_up(struct member_request *request) {
   /* While the leader transfers its leadership for this request, the request does not wait for an earlier change. */
   bool hands_over =
       context->core.transfer_to != RAFT_NONE && strcmp(request->change.at.id, context->options.self.id) == 0;
-  bool is_settled = membership_is_settled(context) &&
-                    (request->client.seq == 0 || context->last_applied >= context->core.members.index);
+  bool is_settled =
+      changes_is_settled(context) && (request->client.seq == 0 || context->last_applied >= context->core.members.index);
   if (request->has_transferred)
     refuse(request, ERR_UNREACHABLE,
            "id: this member did not become the leader in time; try again when it has caught up");
@@ -335,8 +333,8 @@ void member_request_run(struct member_request *request) {
     return;
   }
   struct members next = context->members;
-  if (membership_is_settled(context) && check_seq(request) && make_change(request, &next)) {
-    uint64_t index = membership_propose(context, &next, &request->client);
+  if (changes_is_settled(context) && check_seq(request) && make_change(request, &next)) {
+    uint64_t index = changes_propose(context, &next, &request->client);
     if (index != 0) {
       list_remove(&wait->link);
       proposals_await(request->proposals, wait, index);

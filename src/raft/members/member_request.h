@@ -16,8 +16,7 @@
 #ifndef KV_RAFT_MEMBERS_MEMBER_REQUEST_H
 #define KV_RAFT_MEMBERS_MEMBER_REQUEST_H
 
-#include "raft/members/membership.h"
-#include "raft/proposals.h"
+#include "raft/members/changes.h"
 
 struct member_request {
   struct raft_context *context;

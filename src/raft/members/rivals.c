@@ -26,9 +26,9 @@ static bool is_restored(const struct raft_context *context) {
   return context->core.last_index >= RESTORED_INDEX_MIN;
 }
 
-void rivals_init(struct rivals *rivals, struct raft_context *context, struct membership *membership) {
+void rivals_init(struct rivals *rivals, struct raft_context *context, struct discovery *discovery) {
   const struct raft_node_options *options = &context->options;
-  *rivals = (struct rivals){.context = context, .membership = membership};
+  *rivals = (struct rivals){.context = context, .discovery = discovery};
   bool founds_alone = !context->core.members.is_founded && options->founders_count == 1;
   /* A directory has its first start after a restore, and after it was refused. A node with --join or with other nodes
    * in --peers was not meant to be alone. */
@@ -55,7 +55,7 @@ static void claim(struct rivals *rivals, const struct raft_message *identity, st
   uint64_t *next_ms = &rivals->claim_ms[member - context->members.list];
   if (!node_address_equal(&at, raft_context_address(context, member)) || context->now_ms < *next_ms) return;
   *next_ms = context->now_ms + context->options.election_min_ms / 2; /* the reply to a claim is an identity, too */
-  struct raft_message hello = membership_hello(context, member->number);
+  struct raft_message hello = discovery_hello(context, member->number);
   if (!raft_leads(&context->core) || !raft_has_contact(&context->core)) hello.term = 0;
   context->transport->ops->send(context->transport, &at, &hello, bytes_make(NULL, 0));
 }
@@ -91,11 +91,11 @@ static void heed_claim(struct rivals *rivals, const struct raft_message *message
     if (stops)
       give_way(context, message, "which lists the id and the address of this node",
                "remove this node from that cluster, or stop that cluster");
-  } else if (membership_may_found(rivals->membership) && (is_only_founder || is_from_leader)) {
-    if (membership_is_founder(rivals->membership, message->as.identity.at.id)) return; /* it prevents a founding */
+  } else if (discovery_may_found(rivals->discovery) && (is_only_founder || is_from_leader)) {
+    if (discovery_is_founder(rivals->discovery, message->as.identity.at.id)) return; /* it prevents a founding */
     LOG_INFO("raft", "cluster_found", LOG_STR("by", message->as.identity.at.id),
              LOG_STR("effect", "a cluster lists this node, so the node founds none, and waits for the data"));
-    membership_forbid_founding(rivals->membership);
+    discovery_forbid_founding(rivals->discovery);
     rivals->listen_until_ms = 0;
   }
 }
@@ -144,7 +144,7 @@ bool rivals_receive(struct rivals *rivals, const struct raft_message *message, s
   if (message->type == RAFT_IDENTITY) {
     claim(rivals, message, address);
     bool is_foreign = message->cluster != 0 && message->cluster != context->members.cluster;
-    if (is_alone(context) && is_foreign && membership_is_founder(rivals->membership, message->as.identity.at.id))
+    if (is_alone(context) && is_foreign && discovery_is_founder(rivals->discovery, message->as.identity.at.id))
       meet_foreign_peer(rivals, message);
   } else if (is_claim(context, message)) {
     heed_claim(rivals, message);
@@ -165,7 +165,7 @@ void rivals_run(struct rivals *rivals) {
   if (context->now_ms >= rivals->ask_until_ms) rivals->ask_until_ms = 0;
   if (rivals->ask_until_ms == 0 || context->now_ms < rivals->ask_ms || context->failed) return;
   rivals->ask_ms = context->now_ms + context->options.election_min_ms / 2;
-  struct raft_message hello = membership_hello(context, context->options.number);
+  struct raft_message hello = discovery_hello(context, context->options.number);
   context->transport->ops->send(context->transport, &own_member(context)->at, &hello, bytes_make(NULL, 0));
 }
 

@@ -12,11 +12,11 @@
 #ifndef KV_RAFT_MEMBERS_RIVALS_H
 #define KV_RAFT_MEMBERS_RIVALS_H
 
-#include "raft/members/membership.h"
+#include "raft/members/discovery.h"
 
 struct rivals {
   struct raft_context *context;
-  struct membership *membership;
+  struct discovery *discovery;
   uint64_t listen_until_ms;       /* when the node stops listening for claims; 0: it does not listen */
   uint64_t listen_limit_ms;       /* the latest time to which messages of a cluster can postpone listen_until_ms */
   uint64_t ask_until_ms;          /* when the node stops waiting for a reply of the original; 0: it does not wait */
@@ -28,7 +28,7 @@ struct rivals {
 };
 
 /* Decides which rivals the node must look for. Call this before the first turn, and again if the node's port changes. */
-void rivals_init(struct rivals *rivals, struct raft_context *context, struct membership *membership);
+void rivals_init(struct rivals *rivals, struct raft_context *context, struct discovery *discovery);
 /* Looks at each incoming message. `address` is the `entries` of a RAFT_IDENTITY (raft/transport.h). Returns false if
  * the node must not handle the message. */
 bool rivals_receive(struct rivals *rivals, const struct raft_message *message, struct bytes address);

@@ -1,0 +1,346 @@
+#include "raft/members/discovery.h"
+
+#include <inttypes.h>
+#include <string.h>
+
+#include "base/hash.h"
+#include "base/log.h"
+
+/* ---- what nodes have reported ---- */
+
+struct seen_node *discovery_find(struct discovery *discovery, const char *id) {
+  for (uint32_t i = 0; i < discovery->seen_count; i++)
+    if (strcmp(discovery->seen[i].at.id, id) == 0) return &discovery->seen[i];
+  return NULL;
+}
+
+static const struct node_address *find_founder(const struct discovery *discovery, const char *id) {
+  const struct raft_node_options *options = &discovery->context->options;
+  for (uint8_t i = 0; i < options->founders_count; i++)
+    if (strcmp(options->founders[i].id, id) == 0) return &options->founders[i];
+  return NULL;
+}
+
+bool discovery_is_founder(const struct discovery *discovery, const char *id) {
+  return find_founder(discovery, id) != NULL;
+}
+
+/* Determines the address to use for each member. A member whose address has changed reports the new address. Only a
+ * leader can store this address in the configuration, but the nodes may need the address to elect a leader. */
+static void find_addresses(struct discovery *discovery) {
+  struct raft_context *context = discovery->context;
+  for (uint8_t i = 0; i < context->members.count; i++) {
+    const struct member *member = &context->members.list[i];
+    const struct seen_node *seen = discovery_find(discovery, member->at.id);
+    bool is_newer = seen != NULL && seen->number == member->number && seen->start != member->start &&
+                    !start_is_older(seen->start, member->start);
+    context->addresses[i] = is_newer ? seen->at : member->at;
+  }
+}
+
+/* A node that listens on all interfaces may not know its own host. It keeps the host in the configuration, unless it is
+ * the only member. */
+static void replace_wildcard(const struct discovery *discovery, struct node_address *at) {
+  const struct member *member = members_find(&discovery->configuration->in_force, at->id);
+  if (member != NULL && discovery->configuration->in_force.count > 1 && node_address_is_wildcard(at))
+    memcpy(at->host, member->at.host, sizeof at->host);
+}
+
+/* Stores what a node has reported about itself. Ignores nodes that are neither founders nor members. */
+static void note(struct discovery *discovery, const struct seen_node *node) {
+  const struct raft_context *context = discovery->context;
+  struct configuration *configuration = discovery->configuration;
+  struct seen_node *seen = discovery_find(discovery, node->at.id);
+  if (seen == NULL) {
+    if (!discovery_is_founder(discovery, node->at.id) && members_find(&configuration->in_force, node->at.id) == NULL)
+      return;
+    /* A full table contains nodes that are no longer members. Clear the table; the current members will report their
+     * details again. */
+    if (discovery->seen_count == 2 * MEMBERS_MAX) discovery->seen_count = 0;
+    seen = &discovery->seen[discovery->seen_count++];
+  }
+  bool is_new = seen->number != node->number || seen->cluster != node->cluster || seen->start != node->start;
+  struct seen_node before = *seen;
+  *seen = *node;
+  replace_wildcard(discovery, &seen->at);
+  if (seen->replied_ms == 0 && seen->number == before.number) seen->replied_ms = before.replied_ms;
+  if (seen->program.level == 0 && seen->start == before.start) seen->program = before.program;
+  if (is_new && !configuration_is_founded(context)) configuration->changed = true;
+  find_addresses(discovery);
+  if (is_new && configuration_is_founded(context) && node->cluster != 0 &&
+      node->cluster != configuration->in_force.cluster)
+    LOG_WARN("raft", "other_cluster", LOG_STR("node", node->at.id), LOG_STR("host", node->at.host),
+             LOG_U64("port", node->at.port));
+}
+
+struct seen_node discovery_self(const struct discovery *discovery) {
+  const struct raft_node_options *options = &discovery->context->options;
+  const struct raft_members *members = &discovery->context->core.members;
+  struct seen_node own = {.at = options->self, .number = options->number, .start = options->start};
+  own.cluster = members->is_founded ? members->cluster : 0;
+  own.program = options->program;
+  replace_wildcard(discovery, &own.at);
+  return own;
+}
+
+void discovery_init(struct discovery *discovery, struct configuration *configuration) {
+  const struct raft_node_options *options = &configuration->context->options;
+  *discovery = (struct discovery){.context = configuration->context, .configuration = configuration};
+  const struct seen_node own = discovery_self(discovery);
+  /* The hashes are added, so the order of the founders does not matter. */
+  for (uint8_t i = 0; i < options->founders_count; i++)
+    discovery->founders_hash += hash128_of(bytes_of(options->founders[i].id), 0).low | 1;
+  note(discovery, &own);
+}
+
+/* ---- messages ---- */
+
+/* Returns the commit index if the committed configuration does not contain the disk `number`; otherwise 0. */
+static uint64_t removed_index(const struct raft_context *context, uint64_t number) {
+  const struct raft *core = &context->core;
+  bool is_committed = core->members.is_founded && core->members.index <= core->commit_index;
+  return is_committed && members_find_number(&context->members, number) == NULL ? core->commit_index : 0;
+}
+
+/* If a member and the leader have both moved, neither can reach the other. So a follower answers the RAFT_HELLO of a
+ * member that has moved with the identity of the leader. Returns the leader in this case; otherwise NULL. */
+static const struct member *leader_to_introduce(const struct raft_context *context,
+                                                const struct raft_message *request) {
+  const struct raft *core = &context->core;
+  const struct member *sender = members_find_number(&context->members, request->from);
+  if (request->type != RAFT_HELLO || sender == NULL || sender->start == request->start) return NULL;
+  if (!core->members.is_founded || core->role != RAFT_FOLLOWER || core->leader == request->from) return NULL;
+  if (request->to != RAFT_NONE || node_address_equal(&sender->at, &request->as.identity.at)) return NULL;
+  return members_find_number(&context->members, core->leader);
+}
+
+static void reply_identity(const struct raft_context *context, const struct raft_message *request, void *token,
+                           uint64_t outdated_start) {
+  struct raft_message reply = raft_context_message(context, RAFT_IDENTITY, request->from);
+  reply.as.identity = (struct raft_identity){.at = context->options.self,
+                                             .program = context->options.program,
+                                             .outdated_start = outdated_start,
+                                             .removed_index = removed_index(context, request->from)};
+  const struct member *leader = outdated_start == 0 ? leader_to_introduce(context, request) : NULL;
+  if (leader != NULL) {
+    reply.from = leader->number;
+    reply.start = leader->start;
+    reply.as.identity = (struct raft_identity){.at = leader->at, .program = leader->program};
+  }
+  if (request->type == RAFT_HELLO && token != NULL)
+    context->transport->ops->reply(context->transport, &request->as.identity.at, token, &reply);
+  else
+    raft_context_reply(context, token, &reply);
+}
+
+struct raft_message discovery_hello(const struct raft_context *context, uint64_t to) {
+  struct raft_message hello = raft_context_message(context, RAFT_HELLO, to);
+  hello.as.identity = (struct raft_identity){.at = context->options.self, .program = context->options.program};
+  return hello;
+}
+
+void discovery_say_hello(const struct raft_context *context, const struct node_address *to, uint64_t outdated_start) {
+  struct raft_message hello = discovery_hello(context, RAFT_NONE);
+  hello.as.identity.outdated_start = outdated_start;
+  context->transport->ops->send(context->transport, to, &hello, bytes_make(NULL, 0));
+}
+
+/* Returns whether a member's first reply after its restart shows that its disk lacks an entry that used to be durable
+ * on that disk. Such a disk is an older copy. start_is_older does not detect a copy that was made after the previous
+ * start of the member. */
+static bool lacks_durable_entry(const struct raft_context *context, const struct raft_message *message) {
+  const struct raft *core = &context->core;
+  const struct raft_append_reply *reply = &message->as.append_reply;
+  int position = raft_position_of(&core->members, message->from);
+  if (message->type != RAFT_APPEND_REPLY || reply->success || position < 0) return false;
+  if (!raft_leads(core) || message->term != core->hard_state.term) return false;
+  const struct raft_peer *peer = &core->peers[position];
+  uint64_t missing = reply->conflict_term == 0 ? reply->conflict_index : reply->prev_index;
+  bool is_restart = peer->start != 0 && message->start != peer->start && !start_is_older(message->start, peer->start);
+  return is_restart && missing != 0 && missing <= peer->match_index;
+}
+
+bool discovery_accepts(struct discovery *discovery, const struct raft_message *message, void *token) {
+  struct raft_context *context = discovery->context;
+  if (message->to != context->options.number) {
+    if (!raft_is_reply(message)) reply_identity(context, message, token, 0);
+    return false;
+  }
+  if (message->type == RAFT_APPEND && message->as.append.commit_index > discovery->member_index) {
+    discovery->member_index = message->as.append.commit_index;
+    if (discovery->member_index >= discovery->removed_index) context->is_removed = false;
+  }
+  const struct member *member = members_find_number(&context->members, message->from);
+  if (member == NULL && message->type == RAFT_READ && removed_index(context, message->from) > 0) {
+    reply_identity(context, message, token, 0); /* a removed member would otherwise wait for entries forever */
+    return false;
+  }
+  if (member == NULL) return true;
+  bool is_outdated = start_is_older(message->start, member->start) || lacks_durable_entry(context, message);
+  if (!is_outdated && message->start == member->start) return true;
+  if (is_outdated) {
+    if (raft_is_reply(message))
+      discovery_say_hello(context, raft_context_address(context, member), message->start);
+    else
+      reply_identity(context, message, token, message->start);
+    return false;
+  }
+  /* A reply proves that the member is at the address to which the request was sent. A request does not contain the
+   * address of its sender, so nothing is stored for a request. */
+  if (raft_is_reply(message))
+    note(discovery, &(struct seen_node){.at = *raft_context_address(context, member),
+                                        .number = message->from,
+                                        .cluster = message->cluster,
+                                        .start = message->start,
+                                        .replied_ms = context->now_ms});
+  return true;
+}
+
+/* Returns whether the node trusts its data directory. It does once an election timeout has passed since it found a
+ * leader. From then on, it keeps running even if the nodes in --peers report a different cluster. */
+static bool is_trusted(const struct discovery *discovery) {
+  return discovery->trusted_ms != 0 && discovery->context->now_ms >= discovery->trusted_ms;
+}
+
+/* Returns the cluster to which most nodes in --peers belong. Returns 0 in these cases:
+ * - There is no such cluster.
+ * - This node belongs to that cluster, or to no cluster.
+ * - This node already trusts its data directory. */
+static uint64_t other_cluster(const struct discovery *discovery) {
+  const struct raft_context *context = discovery->context;
+  const struct raft_node_options *options = &context->options;
+  uint64_t own = context->core.members.cluster;
+  if (!context->core.members.is_founded || is_trusted(discovery)) return 0;
+  for (uint32_t i = 0; i < discovery->seen_count; i++) {
+    uint64_t other = discovery->seen[i].cluster;
+    uint8_t count = 0;
+    for (uint32_t j = 0; j < discovery->seen_count; j++) {
+      const struct seen_node *seen = &discovery->seen[j];
+      if (seen->cluster == other && seen->replied_ms != 0 && discovery_is_founder(discovery, seen->at.id)) count++;
+    }
+    if (other != 0 && other != own && count > options->founders_count / 2) return other;
+  }
+  return 0;
+}
+
+/* Handles a report from the member `by`: at the committed index `index`, the configuration does not contain this node's
+ * disk. Ignores the report if this node has newer information. For example, a member that lags does not know a disk
+ * that has just been added. */
+static void note_removal(struct discovery *discovery, uint64_t index, const char *by) {
+  struct raft_context *context = discovery->context;
+  const struct raft_members *members = &context->core.members;
+  if (!members->is_founded || index <= members->index || context->is_removed) return;
+  if (index <= discovery->member_index) return;
+  context->is_removed = true;
+  discovery->removed_index = index;
+  LOG_WARN("raft", "removed", LOG_STR("by", by), LOG_U64("index", index));
+}
+
+void discovery_meet(struct discovery *discovery, const struct raft_message *message, void *token) {
+  struct raft_context *context = discovery->context;
+  const struct raft_identity *from = &message->as.identity;
+  const struct member *member = members_find_number(&context->members, message->from);
+  bool outdated = member != NULL && start_is_older(message->start, member->start);
+  if (message->from == context->options.number) outdated = message->start != context->options.start; /* a copy */
+  if (from->outdated_start != 0 && from->outdated_start == context->options.start) {
+    context->is_outdated = true;
+    raft_context_refuse(
+        context,
+        "the data directory is an older copy, or has lost data: the members have seen a later state of this node; "
+        "start the node with an empty directory, and it will get all data from the other members");
+  }
+  if (!outdated && strcmp(from->at.id, context->options.self.id) != 0)
+    note(discovery, &(struct seen_node){.at = from->at,
+                                        .number = message->from,
+                                        .cluster = message->cluster,
+                                        .start = message->start,
+                                        .program = from->program,
+                                        .replied_ms = message->type == RAFT_IDENTITY ? context->now_ms : 0});
+  if (message->type == RAFT_HELLO) reply_identity(context, message, token, outdated ? message->start : 0);
+  /* The message can be a late reply that is addressed to a previous disk of this node. */
+  if (message->cluster == discovery->configuration->in_force.cluster && message->to == context->options.number)
+    note_removal(discovery, from->removed_index, from->at.id);
+  uint64_t other = other_cluster(discovery);
+  if (other != 0)
+    raft_context_refuse(context,
+                        "the data directory belongs to the cluster %016" PRIx64 ", but most of the other nodes in "
+                        "--peers belong to the cluster %016" PRIx64 "; choose the right directory with --data, or "
+                        "correct --peers",
+                        context->core.members.cluster, other);
+}
+
+uint64_t discovery_deadline_ms(const struct discovery *discovery) {
+  const struct raft_context *context = discovery->context;
+  bool has_leader = context->core.leader != RAFT_NONE;
+  bool lacks_peers = context->members.count == 1 && context->options.founders_count > 1; /* see raft/members/rivals.c */
+  return has_leader && is_trusted(discovery) && !lacks_peers ? UINT64_MAX : discovery->hello_ms;
+}
+
+/* Sends RAFT_HELLO to all other nodes, so that the nodes learn each other's disk numbers and addresses. Does so after
+ * this node has started, and whenever there is no leader. Takes the addresses from both --peers and the configuration,
+ * or what a member has reported since, because either can be outdated. */
+void discovery_run(struct discovery *discovery) {
+  const struct raft_context *context = discovery->context;
+  const struct raft_node_options *options = &context->options;
+  const struct members *in_force = &discovery->configuration->in_force;
+  if (context->core.leader != RAFT_NONE && discovery->trusted_ms == 0)
+    discovery->trusted_ms = context->now_ms + options->election_max_ms;
+  if (context->now_ms < discovery_deadline_ms(discovery)) return;
+  discovery->hello_ms = context->now_ms + options->election_min_ms / 2;
+  for (uint8_t i = 0; i < options->founders_count; i++)
+    if (strcmp(options->founders[i].id, options->self.id) != 0) discovery_say_hello(context, &options->founders[i], 0);
+  for (uint8_t i = 0; i < in_force->count; i++) {
+    const struct node_address *at = configuration_is_founded(context) ? &context->addresses[i] : &in_force->list[i].at;
+    const struct node_address *founder = find_founder(discovery, at->id);
+    bool is_in_peers = founder != NULL && node_address_equal(founder, at);
+    if (strcmp(at->id, options->self.id) != 0 && !is_in_peers) discovery_say_hello(context, at, 0);
+  }
+}
+
+/* ---- the members for the core ---- */
+
+/* Returns the founders as the voters of a new cluster. Returns an empty list if the disk of a founder is still unknown,
+ * or already belongs to a cluster. */
+static struct members founding_members(struct discovery *discovery) {
+  const struct raft_node_options *options = &discovery->context->options;
+  const struct members none = {.cluster = discovery->configuration->in_force.cluster};
+  struct members members = none;
+  if (!discovery_may_found(discovery)) return none;
+  for (uint8_t i = 0; i < options->founders_count; i++) {
+    const struct seen_node *seen = discovery_find(discovery, options->founders[i].id);
+    if (seen == NULL || seen->cluster != 0) return none;
+    members_put(&members, &(struct member){.at = options->founders[i],
+                                           .number = seen->number,
+                                           .start = seen->start,
+                                           .program = seen->program,
+                                           .role = MEMBER_VOTER});
+  }
+  return members;
+}
+
+void discovery_forbid_founding(struct discovery *discovery) {
+  discovery->founders_hash = 0;
+  discovery->configuration->changed = true;
+}
+
+bool discovery_take_change(struct discovery *discovery, struct raft_members *out) {
+  struct raft_context *context = discovery->context;
+  if (!discovery->configuration->changed) return false;
+  discovery->configuration->changed = false;
+  context->is_removed = false;
+  bool founded = configuration_is_founded(context);
+  context->members = founded ? discovery->configuration->in_force : founding_members(discovery);
+  find_addresses(discovery);
+  *out = (struct raft_members){.cluster = context->members.cluster,
+                               .is_founded = founded,
+                               .index = discovery->configuration->index,
+                               .founders = founded ? 0 : discovery->founders_hash,
+                               .grown_from = founded ? configuration_grown_from(discovery->configuration) : RAFT_NONE,
+                               .count = context->members.count};
+  for (uint8_t i = 0; i < out->count; i++) {
+    const struct member *member = &context->members.list[i];
+    out->list[i] = (struct raft_member){member->number, member->role};
+    if (strcmp(member->at.id, context->options.fixed_leader) == 0) out->fixed_leader = member->number;
+  }
+  return true;
+}

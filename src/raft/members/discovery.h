@@ -1,0 +1,72 @@
+/* Learns from other nodes which disk is at which address. A member is a disk with a number (types/members.h). Nodes
+ * report their disks in RAFT_HELLO and RAFT_IDENTITY. A RAFT_IDENTITY is also the reply to a request that is addressed
+ * to a different disk. This module handles these cases, and leaves the others to the leader (changes.h):
+ *
+ * - FOUNDING. A node whose log belongs to no cluster sends RAFT_HELLO to the other nodes in --peers. When it knows the
+ *   disks of all these nodes, and none of the disks belongs to a cluster, the core can elect the first leader
+ *   (raft/core/election.c).
+ * - AN OLDER COPY of a disk is detected if the configuration contains a later start of this disk, or if the copy lacks
+ *   entries that were durable before the node restarted. A RAFT_HELLO or a RAFT_IDENTITY informs the node that uses the
+ *   copy, and that node stops. */
+#ifndef KV_RAFT_MEMBERS_DISCOVERY_H
+#define KV_RAFT_MEMBERS_DISCOVERY_H
+
+#include "raft/members/configuration.h"
+
+/* What a node has reported about itself. */
+struct seen_node {
+  struct node_address at;
+  uint64_t number; /* the number of its disk; 0: unknown */
+  uint64_t cluster;
+  uint64_t start;
+  struct program program; /* the version that the node runs; level 0: not reported since this start */
+  uint64_t replied_ms;    /* time of the last reply from this disk; 0: it has never replied */
+};
+
+struct discovery {
+  struct raft_context *context;
+  struct configuration *configuration;
+  struct seen_node seen[2 * MEMBERS_MAX]; /* the founders and members that have sent a message */
+  uint32_t seen_count;
+  uint64_t founders_hash; /* hash of the ids of the founders; 0: this node founds no cluster */
+  uint64_t hello_ms;      /* when to send the next RAFT_HELLO */
+  /* The time from which the node trusts its data directory (is_trusted); 0: unknown. */
+  uint64_t trusted_ms;
+  /* The highest commit index that this node has received from a leader. Leaders send only to members. So if this node's
+   * disk was removed at or before this index, it has been added again. */
+  uint64_t member_index;
+  uint64_t removed_index; /* the committed index in the report that set context->is_removed */
+};
+
+void discovery_init(struct discovery *discovery, struct configuration *configuration);
+/* Returns what the node `id` has reported, borrowed; NULL: nothing. */
+struct seen_node *discovery_find(struct discovery *discovery, const char *id);
+struct seen_node discovery_self(const struct discovery *discovery);
+/* Returns true if the members have changed since the last call. In that case, updates context->members, and sets *out
+ * to the configuration for the core. Until the log belongs to a cluster, the members are the founders. */
+bool discovery_take_change(struct discovery *discovery, struct raft_members *out);
+
+/* Returns whether --peers names this id. */
+bool discovery_is_founder(const struct discovery *discovery, const char *id);
+static inline bool discovery_may_found(const struct discovery *discovery) {
+  return discovery->founders_hash != 0;
+}
+/* Makes the node wait for a cluster until it stops, like a node with --join. */
+void discovery_forbid_founding(struct discovery *discovery);
+
+/* Returns a RAFT_HELLO of this node. `to` is the disk that the sender expects; RAFT_NONE: any disk. */
+struct raft_message discovery_hello(const struct raft_context *context, uint64_t to);
+/* Sends a RAFT_HELLO, to learn the number of the disk at `to`. `outdated_start` is that of struct raft_identity. */
+void discovery_say_hello(const struct raft_context *context, const struct node_address *to, uint64_t outdated_start);
+/* Returns whether this node can handle the message. Returns false in these cases:
+ * - The message is addressed to a different disk.
+ * - The message comes from an older copy of a member's disk.
+ * - The message is a RAFT_READ from a removed member.
+ * If it returns false for a request, this function sends the reply. */
+bool discovery_accepts(struct discovery *discovery, const struct raft_message *message, void *token);
+/* Handles a RAFT_HELLO or a RAFT_IDENTITY. */
+void discovery_meet(struct discovery *discovery, const struct raft_message *message, void *token);
+void discovery_run(struct discovery *discovery); /* sends each RAFT_HELLO that is due */
+uint64_t discovery_deadline_ms(const struct discovery *discovery);
+
+#endif

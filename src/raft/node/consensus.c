@@ -1,0 +1,86 @@
+#include "raft/node/internal.h"
+
+#include <string.h>
+
+static struct raft_node *node_of(struct consensus *base) {
+  return (struct raft_node *)(void *)base;
+}
+
+static enum status node_propose(struct consensus *base, struct bytes command, struct raft_wait *wait) {
+  return proposals_queue(&node_of(base)->proposals, command, wait);
+}
+
+static enum status node_read_index(struct consensus *base, struct raft_wait *wait) {
+  return reads_queue(&node_of(base)->reads, wait);
+}
+
+static enum status node_wait_applied(struct consensus *base, struct raft_wait *wait) {
+  return reads_queue_applied(&node_of(base)->reads, wait);
+}
+
+static void node_cancel(struct consensus *base, struct raft_wait *wait) {
+  struct raft_node *node = node_of(base);
+  list_remove(&wait->link);
+  list_remove(&wait->due);
+  if (wait->is_write)
+    node->proposals.waiting--;
+  else
+    node->reads.waiting--;
+}
+
+static bool node_is_leader(struct consensus *base) {
+  return raft_leads(&node_of(base)->context.core);
+}
+
+static void node_leader_hint(struct consensus *base, struct leader_hint *out) {
+  const struct raft_context *context = &node_of(base)->context;
+  const struct member *leader = members_find_number(&context->members, context->core.leader);
+  memset(out, 0, sizeof *out);
+  if (leader == NULL || !context->core.members.is_founded || context->is_removed) return;
+  memcpy(out->leader_id, leader->at.id, sizeof out->leader_id);
+  node_address_format(raft_context_address(context, leader), out->leader_addr);
+}
+
+static void node_status(struct consensus *base, struct raft_status *out) {
+  raft_status_fill(&node_of(base)->context, &node_of(base)->readiness, out);
+}
+
+static struct raft_freshness node_freshness(struct consensus *base) {
+  return freshness_get(&node_of(base)->freshness);
+}
+
+static void node_fence(struct consensus *base) {
+  freshness_fence(&node_of(base)->freshness);
+}
+
+static enum status node_create_snapshot(struct consensus *base) {
+  return snapshot_taker_begin(&node_of(base)->taker);
+}
+
+static enum status node_change_members(struct consensus *base, const struct member_change *change,
+                                       struct raft_wait *wait, struct apply_result *refused) {
+  return member_request_begin(&node_of(base)->member_request, change, wait, refused);
+}
+
+static const struct members *node_members(struct consensus *base) {
+  return &node_of(base)->configuration.in_force;
+}
+
+static uint64_t node_cluster(struct consensus *base) {
+  const struct raft_members *members = &node_of(base)->context.core.members;
+  return members->is_founded ? members->cluster : 0;
+}
+
+const struct consensus_ops raft_node_consensus_ops = {.propose = node_propose,
+                                                      .read_index = node_read_index,
+                                                      .wait_applied = node_wait_applied,
+                                                      .cancel = node_cancel,
+                                                      .is_leader = node_is_leader,
+                                                      .leader_hint = node_leader_hint,
+                                                      .status = node_status,
+                                                      .members = node_members,
+                                                      .cluster = node_cluster,
+                                                      .change_members = node_change_members,
+                                                      .freshness = node_freshness,
+                                                      .fence = node_fence,
+                                                      .create_snapshot = node_create_snapshot};

@@ -1,0 +1,67 @@
+/* The Raft node and its parts. node.c has the events, the turn and the life cycle. step.c steps the core and carries
+ * out its output. consensus.c is the interface for DistributedKV. */
+#ifndef KV_RAFT_NODE_INTERNAL_H
+#define KV_RAFT_NODE_INTERNAL_H
+
+#include "base/prng.h"
+#include "raft/members/member_request.h"
+#include "raft/members/rivals.h"
+#include "raft/node.h"
+#include "raft/reads.h"
+#include "raft/snapshot/receiver.h"
+#include "raft/status.h"
+
+struct raft_node {
+  struct consensus base; /* must be the first member */
+  struct raft_context context;
+
+  struct configuration configuration;
+  struct discovery discovery;
+  struct changes changes;
+  struct rivals rivals;
+  struct member_request member_request;
+  struct lease_clock lease_clock;
+  struct proposals proposals;
+  struct reads reads;
+  struct outbox outbox;
+  struct digests digests;
+  struct applier applier;
+  struct snapshot_taker taker;
+  struct snapshot_receiver receiver;
+  struct snapshot_sender sender;
+  struct readiness readiness;
+  struct freshness freshness;
+
+  struct prng prng;
+  struct raft_output out;         /* the output of the last step */
+  struct raft_output members_out; /* the output of the last RAFT_EVENT_MEMBERS */
+  uint64_t core_deadline_ms;
+  uint64_t sync_wanted;    /* number of the newest sync that the core needs, if not requested yet; otherwise 0 */
+  uint64_t space_wanted;   /* free space that the node needs to accept entries again after the disk was full */
+  struct buffer terms;     /* uint64_t: terms of the entries in an incoming message */
+  struct buffer batch;     /* struct log_entry: the entries that are being appended */
+  struct list works_done;  /* struct raft_work */
+  bool unsupported_logged; /* this node has logged that it does not understand a command from the leader */
+  uint64_t last_leader;    /* the last known leader, for the metrics; RAFT_NONE: there was none yet */
+  struct node_address founders[MEMBERS_MAX];
+};
+
+/* ---- step.c ---- */
+
+void step_start_core(struct raft_node *node);
+/* Steps the core and carries out its output. `entries` contains one of the following:
+ * - proposed entries;
+ * - the entries of an incoming message;
+ * - the snapshot piece of an incoming message.
+ * `token` identifies the request to which the core replies. After a storage failure, the core is no longer stepped,
+ * because the log can lack entries that the core has accepted. */
+const struct raft_output *step_core(struct raft_context *context, struct raft_event *event, struct bytes entries,
+                                    void *token);
+/* Passes the members to the core if they have changed. */
+void step_update_members(struct raft_node *node);
+/* Requests one sync for all steps since the last call. */
+void step_begin_sync(struct raft_node *node);
+
+extern const struct consensus_ops raft_node_consensus_ops; /* consensus.c */
+
+#endif

@@ -1,0 +1,160 @@
+#include "raft/node/internal.h"
+
+#include "base/check.h"
+
+static void must_store(struct raft_context *context, enum status status) {
+  if (status != STATUS_OK) raft_context_fail(context);
+}
+
+/* Appends the entries that the core has accepted or created to the log. `entries` contains encoded entries, either
+ * received or proposed. Proposed entries get their term here. */
+static void append_entries(struct raft_node *node, struct bytes entries) {
+  const struct raft_output *out = &node->out;
+  struct log_store *log = node->context.storage->log;
+  struct buffer own = {0}; /* buffer for a command that this node creates itself */
+  if (out->append == RAFT_APPEND_NONE) return;
+  buffer_clear(&node->batch);
+  bool given = out->append == RAFT_APPEND_PROPOSED || out->append == RAFT_APPEND_RECEIVED;
+  if (!given) changes_begin_term(&node->changes, out->append, &own);
+  struct log_entry entry = {.index = out->append_index, .term = out->append_term, .command = buffer_view(&own)};
+  for (uint32_t i = 0; i < out->append_skip + out->append_count; i++) {
+    if (given) CHECK(log_entry_next(&entries, &entry)); /* the entries were checked before the step */
+    if (out->append == RAFT_APPEND_PROPOSED) entry.term = out->append_term;
+    if (i < out->append_skip) continue;
+    buffer_append(&node->batch, &entry, sizeof entry);
+    configuration_appended(&node->configuration, entry.index, entry.command);
+    entry.index++;
+  }
+  const struct log_entry *batch = (const struct log_entry *)(void *)node->batch.data;
+  must_store(&node->context, log->ops->append(log, batch, out->append_count));
+  buffer_deinit(&own);
+}
+
+static void carry_out_disk(struct raft_node *node, struct bytes entries) {
+  const struct raft_output *out = &node->out;
+  struct raft_storage *storage = node->context.storage;
+  if (out->sync == 0) return;
+  if (out->truncate_from != 0) {
+    must_store(&node->context, storage->log->ops->delete_from(storage->log, out->truncate_from));
+    configuration_cut(&node->configuration, out->truncate_from);
+    proposals_orphan_from(&node->proposals, out->truncate_from);
+  }
+  if (out->install == RAFT_INSTALL_RESET) proposals_orphan_from(&node->proposals, node->context.core.last_index + 1);
+  if (out->install == RAFT_INSTALL_KEEP || out->install == RAFT_INSTALL_RESET) {
+    snapshot_receiver_install(&node->receiver, out->install);
+    if (!node->context.failed) configuration_reset(&node->configuration);
+  }
+  append_entries(node, entries);
+  if (out->hard_state_changed)
+    must_store(&node->context, storage->stable->ops->save(storage->stable, &out->hard_state));
+  node->sync_wanted = out->sync;
+}
+
+static void count_elections(struct raft_node *node, enum raft_role role_before, uint64_t term_before) {
+  const struct raft *core = &node->context.core;
+  struct raft_node_metrics *metrics = &node->context.metrics;
+  bool elects = !core->config.has_fixed_leader;
+  bool stands = core->role == RAFT_CANDIDATE || core->role == RAFT_LEADER;
+  if (elects && stands && core->hard_state.term > term_before) metrics->elections_started++;
+  if (elects && core->role == RAFT_LEADER && role_before != RAFT_LEADER) metrics->elections_won++;
+  if (core->leader == RAFT_NONE || core->leader == node->last_leader) return;
+  node->last_leader = core->leader;
+  metrics->leader_changes++;
+}
+
+void step_update_members(struct raft_node *node) {
+  struct raft_context *context = &node->context;
+  struct raft_members members;
+  if (context->failed || !discovery_take_change(&node->discovery, &members)) return;
+  struct raft_event event = {.type = RAFT_EVENT_MEMBERS, .members = &members, .now_ms = context->now_ms};
+  event.random = prng_next(&node->prng);
+  raft_step(&context->core, &event, &node->members_out);
+  CHECK(node->members_out.sync == 0 && node->members_out.messages_count == 0);
+  node->core_deadline_ms = node->members_out.deadline_ms;
+  if (node->members_out.leader_changed) reads_restart(&node->reads);
+}
+
+const struct raft_output *step_core(struct raft_context *context, struct raft_event *event, struct bytes entries,
+                                    void *token) {
+  struct raft_node *node = CONTAINER_OF(context, struct raft_node, context);
+  struct raft_output *out = &node->out;
+  if (context->failed) {
+    out->accepted = false;
+    raft_context_reply(context, token, NULL);
+    return out;
+  }
+  event->now_ms = context->now_ms;
+  event->random = prng_next(&node->prng);
+  enum raft_role role_before = context->core.role;
+  uint64_t term_before = context->core.hard_state.term;
+  raft_step(&context->core, event, out);
+  count_elections(node, role_before, term_before);
+  node->core_deadline_ms = out->deadline_ms;
+  carry_out_disk(node, entries);
+  step_update_members(node);
+  if (out->install == RAFT_INSTALL_TAKE && !context->failed) {
+    snapshot_receiver_take(&node->receiver, event->message, entries, token);
+    token = NULL;
+  }
+  for (uint32_t i = 0; i < out->messages_count; i++) {
+    bool is_reply = raft_is_reply(&out->messages[i]);
+    digests_fill(&node->digests, &out->messages[i]);
+    readiness_fill(&node->readiness, context, &out->messages[i]);
+    outbox_send(&node->outbox, &out->messages[i], is_reply ? token : NULL);
+    if (is_reply) token = NULL;
+  }
+  raft_context_reply(context, token, NULL);
+  if (out->leader_changed) reads_restart(&node->reads);
+  return out;
+}
+
+void step_begin_sync(struct raft_node *node) {
+  struct raft_storage *storage = node->context.storage;
+  if (node->sync_wanted == 0 || node->context.failed) return;
+  must_store(&node->context, storage->ops->sync(storage, node->sync_wanted));
+  node->sync_wanted = 0;
+}
+
+/* ---- start ---- */
+
+static uint64_t log_first_index(void *log) {
+  struct log_store *store = log;
+  return store->ops->first_index(store);
+}
+
+static uint64_t log_term_at(void *log, uint64_t index) {
+  struct log_store *store = log;
+  uint64_t term = 0;
+  CHECK(store->ops->term_at(store, index, &term) == STATUS_OK);
+  return term;
+}
+
+static uint64_t log_batch_end(void *log, uint64_t lo, uint64_t last, uint64_t bytes_max) {
+  struct log_store *store = log;
+  return store->ops->batch_end(store, lo, last, bytes_max);
+}
+
+void step_start_core(struct raft_node *node) {
+  struct raft_context *context = &node->context;
+  const struct raft_node_options *options = &context->options;
+  struct stable_store *stable = context->storage->stable;
+  struct log_store *log = context->storage->log;
+  struct raft_config config = {.self = options->number,
+                               .has_fixed_leader = options->fixed_leader[0] != '\0',
+                               .heartbeat_ms = options->heartbeat_ms,
+                               .election_min_ms = options->election_min_ms,
+                               .election_max_ms = options->election_max_ms,
+                               .inflight_max = options->inflight_max,
+                               .message_bytes_max = options->message_bytes_max,
+                               .log = {log, log_first_index, log_term_at, log_batch_end}};
+  struct raft_start start = {.last_index = log->ops->last_index(log),
+                             .snapshot_index = context->snapshot.index,
+                             .unsynced = context->snapshot.index > 0, /* raft_restart may have written a record */
+                             .start = options->start};
+  discovery_take_change(&node->discovery, &start.members);
+  stable->ops->load(stable, &start.hard_state);
+  if (start.last_index > 0) start.last_term = log_term_at(log, start.last_index);
+  node->sync_wanted = start.unsynced ? 1 : 0;
+  context->has_work = start.unsynced;
+  raft_init(&context->core, &config, &start, context->now_ms, prng_next(&node->prng));
+}
