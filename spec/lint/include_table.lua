@@ -23,6 +23,9 @@ local folders <const> = {
   ["raft"] = {
     "base", "types", "metrics/histogram.h", "kvsm", "raft/core", "raft/storage", "distributedkv/consensus.h",
   },
+  ["raft/members"] = { "base", "raft" },
+  ["raft/snapshot"] = { "base", "raft" },
+  ["raft/node"] = { "base", "raft", "raft/members", "raft/snapshot" },
   ["raft/transporthttp"] = { "base", "types", "http", "io", "raft/core", "raft/storage", "raft" },
   ["sim"] = { "base", "types", "kvsm", "distributedkv", "raft/core", "raft/storage", "raft" },
   ["faults"] = { "base", "io", "raft/core", "raft/storage", "raft" },

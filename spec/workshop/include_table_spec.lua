@@ -28,6 +28,8 @@ describe("the include table", function()
     { "reports an #include of sockets in the Raft node", "raft/node.c", '#include "io/tcp.h"\n',
       'raft/node.c:1: "io/tcp.h": raft may include only itself, base, types, metrics/histogram.h, kvsm, raft/core, '
         .. "raft/storage, distributedkv/consensus.h\n" },
+    { "keeps the parts of the Raft node below the node", "raft/members/a.c", '#include "raft/node/internal.h"\n',
+      'raft/members/a.c:1: "raft/node/internal.h": raft/members may include only itself, base, raft\n' },
     { "reports an #include of libuv in the simulator", "sim/a.c", "#include <uv.h>\n",
       "sim/a.c:1: <uv.h> is allowed only in io/, server/, script/\n" },
     { "reports an #include of libuv in folders that do no I/O", "httpapi/a.c", "#include <uv.h>\n",
