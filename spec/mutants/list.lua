@@ -33,7 +33,7 @@ local mutants = {
     name = "vote-not-stored", seen = "willemt/raft@854a06d",
     bug = "a node stores its new term on disk, but not its vote",
     expect = { "votes" },
-    edits = { { NODE .. "node.c",
+    edits = { { NODE .. "node/step.c",
       [[
   if (out->hard_state_changed)
     must_store(&node->context, storage->stable->ops->save(storage->stable, &out->hard_state));
@@ -64,9 +64,10 @@ local mutants = {
     bug = "a node continues although its new term could not be stored",
     expect = { "log end", "terms", "votes", "acknowledgement", "assertion", "progress" },
     edits = {
-      { NODE .. "node.c", "  if (status != STATUS_OK) raft_context_fail(context);",
+      { NODE .. "node/step.c", "  if (status != STATUS_OK) raft_context_fail(context);",
         "  (void)context;\n  (void)status;" },
-      { NODE .. "node.c", "  if (context->storage->ops->failed(context->storage)) raft_context_fail(context);\n", "" },
+      { NODE .. "node/node.c",
+        "  if (context->storage->ops->failed(context->storage)) raft_context_fail(context);\n", "" },
     },
   },
   {
@@ -327,7 +328,7 @@ local mutants = {
     name = "entry-changes-in-flight", seen = "redisraft@baa72db",
     bug = "the bytes of an entry change while the entry is sent",
     expect = { "log matching", "storage failed" },
-    edits = { { NODE .. "node.c", "static void encode_visited(void *context, const struct log_entry *entry) {\n",
+    edits = { { NODE .. "context.c", "static void encode_visited(void *context, const struct log_entry *entry) {\n",
       "static void encode_visited(void *context, const struct log_entry *entry) {\n"
         .. "  if (entry->command.len > 250) ((uint8_t"
           .. " *)(uintptr_t)entry->command.data)[entry->command.len - 1] ^= 1;\n" } },
@@ -403,7 +404,7 @@ local mutants = {
     bug = "a follower with a full disk reports space at once, although the large entries that it dropped do not fit",
     spec = "spec/raft/node/disk_full_spec.lua",
     expect = { "does not resend an entry that is too large for a follower's disk until there is space for it" },
-    edits = { { NODE .. "node.c", "node->space_wanted = entries.len;", "node->space_wanted = NODE_SPACE_MIN;" } },
+    edits = { { NODE .. "node/node.c", "node->space_wanted = entries.len;", "node->space_wanted = NODE_SPACE_MIN;" } },
   },
   {
     name = "pause-ends-leadership", seen = "hashicorp/raft#107",
@@ -715,7 +716,7 @@ local mutants = {
     bug = "a follower accepts entries that do not fit on its full disk, and they block all later writes",
     spec = "spec/raft/node/disk_full_spec.lua",
     expect = { "commits a write that is too large for a follower's disk" },
-    edits = { { NODE .. "node.c", "  return !storage->ops->want_space(storage, entries.len);",
+    edits = { { NODE .. "node/node.c", "  return !storage->ops->want_space(storage, entries.len);",
       "  return !storage->ops->want_space(storage, entries.len) && storage->ops->full(storage);" } },
   },
   {
@@ -744,13 +745,13 @@ local mutants = {
     bug = "the log records a snapshot before the snapshot is complete",
     expect = { "disk" },
     edits = {
-      { NODE .. "snapshot_taker.c", "  taker->view = kvsm_snapshot_take(context->sm);\n",
+      { NODE .. "snapshot/taker.c", "  taker->view = kvsm_snapshot_take(context->sm);\n",
         "  taker->view = kvsm_snapshot_take(context->sm);\n"
           .. "  (void)context->storage->ops->record_snapshot(context->storage, taker->mark);\n"
           .. "  context->snapshot = taker->mark;\n" },
-      { NODE .. "snapshot_taker.c", "  } else if (taker->mark.index > context->snapshot.index) {",
+      { NODE .. "snapshot/taker.c", "  } else if (taker->mark.index > context->snapshot.index) {",
         "  } else if (taker->mark.index >= context->snapshot.index) {" },
-      { NODE .. "snapshot_taker.c", "    snapshot_taker_record(taker, taker->mark, taker->bytes);",
+      { NODE .. "snapshot/taker.c", "    snapshot_taker_record(taker, taker->mark, taker->bytes);",
         "    set_newest(taker, taker->mark, taker->bytes);" },
     },
   },
@@ -773,7 +774,7 @@ local mutants = {
     bug = "a snapshot that did not fit on the disk is retried every second forever",
     spec = "spec/raft/node/snapshot_spec.lua",
     expect = { "is retried less and less often while there is no space for it" },
-    edits = { { NODE .. "snapshot_taker.c", "    wait_ms *= 2;\n", "    wait_ms += 0;\n" } },
+    edits = { { NODE .. "snapshot/taker.c", "    wait_ms *= 2;\n", "    wait_ms += 0;\n" } },
   },
   {
     name = "snapshot-name-not-durable", seen = "etcd#6368",
@@ -786,21 +787,21 @@ local mutants = {
     name = "prefix-removed-early", seen = "redisraft#43",
     bug = "the prefix of the log is removed before a snapshot covers it",
     expect = { "snapshots", "assertion" },
-    edits = { { NODE .. "snapshot_taker.c", "  uint64_t covered = context->snapshot.index;",
+    edits = { { NODE .. "snapshot/taker.c", "  uint64_t covered = context->snapshot.index;",
       "  uint64_t covered = context->last_applied;" } },
   },
   {
     name = "compaction-counts-entries", seen = "this project",
     bug = "a log of few, large entries is never compacted",
     expect = { "bounds" },
-    edits = { { NODE .. "snapshot_taker.c", " || bytes >= options->threshold_bytes;", ";" } },
+    edits = { { NODE .. "snapshot/taker.c", " || bytes >= options->threshold_bytes;", ";" } },
   },
   {
     name = "tail-counts-entries", seen = "this project",
     bug = "after a snapshot, the log keeps a limited number of entries, but they can have any size",
     spec = "spec/raft/node/snapshot_spec.lua",
     expect = { "is taken once the log has many bytes, even if it has few entries" },
-    edits = { { NODE .. "snapshot_taker.c", "  if (index < start) index = start;\n", "  (void)start;\n" } },
+    edits = { { NODE .. "snapshot/taker.c", "  if (index < start) index = start;\n", "  (void)start;\n" } },
   },
   {
     name = "durable-beyond-snapshot", seen = "canonical/raft@2a38d3d",
@@ -813,7 +814,7 @@ local mutants = {
     name = "older-snapshot-installed", seen = "hashicorp/raft#395",
     bug = "a node replaces its state with an older snapshot",
     expect = { "applied", "storage failed", "assertion" },
-    edits = { { NODE .. "snapshot_receiver.c",
+    edits = { { NODE .. "snapshot/receiver.c",
       "  if (mark.index <= context->last_applied && mark.index > context->snapshot.index)",
       "  if (mark.index < context->last_applied) {\n"
         .. "    (void)kvsm_restore_finish(receiver->restore, context->sm, NULL);\n"
@@ -847,7 +848,7 @@ local mutants = {
     bug = "a piece of a snapshot is accepted although the piece before it is missing",
     spec = "spec/raft/node/snapshot_spec.lua",
     expect = { "continues the transfer with a new leader that has the same snapshot" },
-    edits = { { NODE .. "snapshot_receiver.c", "  return install->offset == end && space",
+    edits = { { NODE .. "snapshot/receiver.c", "  return install->offset == end && space",
       "  return install->offset <= end + RAFT_PIECE_BYTES_MAX && space" } },
   },
   {
@@ -855,21 +856,21 @@ local mutants = {
     bug = "a snapshot transfer continues in the middle, although the member has deleted the first part",
     spec = "spec/raft/node/snapshot_spec.lua",
     expect = { "installs the snapshot even if the member restarts during the transfer" },
-    edits = { { NODE .. "snapshot_sender.c", "    transfer->held = transfer->next = transfer->replied;",
+    edits = { { NODE .. "snapshot/sender.c", "    transfer->held = transfer->next = transfer->replied;",
       "    transfer->next = transfer->held;" } },
   },
   {
     name = "log-not-kept-for-transfer", seen = "this project",
     bug = "a leader removes entries that a member will need once it has received its snapshot",
     spec = "spec/sim/catch_up_spec.lua", expect = { "catches up under load with a single snapshot" },
-    edits = { { NODE .. "snapshot_taker.c", "  } else if (needed < index) {",
+    edits = { { NODE .. "snapshot/taker.c", "  } else if (needed < index) {",
       "  } else if (needed < index && index == 0) {" } },
   },
   {
     name = "log-kept-without-limit", seen = "this project",
     bug = "a member that never receives its snapshot prevents the compaction of the leader's log",
     spec = "spec/sim/catch_up_spec.lua", expect = { "does not make the leader's log grow without a limit" },
-    edits = { { NODE .. "snapshot_sender.c",
+    edits = { { NODE .. "snapshot/sender.c",
       "held >= needed || log->ops->bytes(log, held + 1, last) > bytes_max) continue;",
       "held >= needed || log->ops->bytes(log, held + 1, last) + bytes_max == 0) continue;" } },
   },
@@ -877,7 +878,7 @@ local mutants = {
     name = "old-piece-restarts-snapshot", seen = "logcabin#174",
     bug = "a delayed piece of an older snapshot makes a follower discard the received part of a newer snapshot",
     spec = "spec/raft/node/snapshot_spec.lua", expect = { "ignores delayed pieces of an older snapshot" },
-    edits = { { NODE .. "snapshot_receiver.c",
+    edits = { { NODE .. "snapshot/receiver.c",
       "    bool late = message->term == receiver->term && install->index < receiver->mark.index;",
       "    bool late = false;" } },
   },
@@ -885,7 +886,7 @@ local mutants = {
     name = "restart-ignores-newer-snapshot", seen = "etcd PR 11888",
     bug = "a restarted node does not record a saved snapshot that is newer than the snapshot recorded in its log",
     expect = { "disk", "assertion", "snapshots" },
-    edits = { { NODE .. "restart.c", "newest.index == recorded.index) return status;",
+    edits = { { NODE .. "snapshot/restart.c", "newest.index == recorded.index) return status;",
       "newest.index >= recorded.index) return status;" } },
   },
   {
@@ -995,7 +996,7 @@ local mutants = {
         "  CHECK(message->to == raft->config.self && message->from != raft->config.self && "
           .. "message->from != RAFT_NONE);",
         "  if (message->from == raft->config.self) return;" },
-      { NODE .. "membership.c", "  if (message->to != context->options.number) {",
+      { NODE .. "members/discovery.c", "  if (message->to != context->options.number) {",
         "  if ((uint8_t)message->to != (uint8_t)context->options.number) {" },
     },
   },
@@ -1091,7 +1092,7 @@ local mutants = {
     bug = "the new disk of a node votes before it has the entries of the lost disk",
     expect = { "members" },
     edits = {
-      { NODE .. "membership.c", "  if (member->role == MEMBER_VOTER) member->role = MEMBER_LEARNER;\n", "" },
+      { NODE .. "members/changes.c", "  if (member->role == MEMBER_VOTER) member->role = MEMBER_LEARNER;\n", "" },
       { CORE .. "leader.c", "if (is_settled && !change_is_allowed(raft, members)) return;",
         "if (is_settled && members->count == 0 && !change_is_allowed(raft, members)) return;" },
     },
@@ -1131,7 +1132,7 @@ local mutants = {
     name = "removes-needed-member", seen = "this project", campaign = MEMBERS,
     bug = "a member is removed although the remaining voters have no running majority",
     expect = { "liveness" },
-    edits = { { NODE .. "member_request.c", "  return answered > voters / 2;",
+    edits = { { NODE .. "members/member_request.c", "  return answered > voters / 2;",
       "  return answered <= voters;" } },
   },
   {
@@ -1223,7 +1224,7 @@ local mutants = {
     bug = "a new leader uses commands that older members do not understand",
     spec = "spec/raft/node/level_spec.lua",
     expect = { "stays 1 while one member understands only level 1, and the leader refuses conditional writes" },
-    edits = { { NODE .. "membership.c", "  return level < own ? level : own;",
+    edits = { { NODE .. "members/changes.c", "  return level < own ? level : own;",
       "  return level > own ? level : own;" } },
   },
   {
@@ -1231,7 +1232,8 @@ local mutants = {
     bug = "a leader uses commands that it does not understand itself, because its version was newer before a restart",
     spec = "spec/raft/node/level_spec.lua",
     expect = { "is at most the leader's own level, even if the other members believe that the leader is newer" },
-    edits = { { NODE .. "membership.c", "  return level < own ? level : own;", "  return own > 0 ? level : own;" } },
+    edits = { { NODE .. "members/changes.c", "  return level < own ? level : own;",
+      "  return own > 0 ? level : own;" } },
   },
 
   -- ---- backups and restores ----
@@ -1330,8 +1332,8 @@ local mutants = {
     bug = "a member reports that it is ready when it has applied its own commit index instead of the leader's",
     spec = "spec/raft/node/ready_spec.lua",
     expect = { "is not ready after a restart until it has applied the entries that were committed while it was down" },
-    edits = { { NODE .. "status.c",
-      "  if (commit < readiness->leader_commit) commit = readiness->leader_commit;", "  (void)readiness;" } },
+    edits = { { NODE .. "freshness.c", "  if (commit < freshness->leader_commit) commit = freshness->leader_commit;\n",
+      "" } },
   },
   {
     name = "log-blocks-on-pipe", seen = "clice#514",

@@ -63,7 +63,7 @@ end
 describe("the list of removed syncs", function()
   it("covers every sync that a node performs, except for two that only improve speed", function()
     local left = {}
-    local list <close> = assert(io.popen("ls src/raft/*.c src/raft/storage/*.c src/server/*.c"))
+    local list <close> = assert(io.popen("ls src/raft/*.c src/raft/*/*.c src/server/*.c"))
     for path in list:lines() do
       for _, line in ipairs(sync_lines(path)) do
         if not is_removed(path, line) then left[#left + 1] = path .. line end

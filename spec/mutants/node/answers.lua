@@ -33,7 +33,7 @@ return {
     bug = "a change of the members is stored without its fingerprint",
     spec = HTTP_RETRIES,
     expect = { "is refused with a different change of the members" },
-    edits = { { "src/raft/member_request.c", "  request->client.fingerprint = change->fingerprint;\n", "" } },
+    edits = { { "src/raft/members/member_request.c", "  request->client.fingerprint = change->fingerprint;\n", "" } },
   },
   {
     name = "fingerprint-blocks-upgrade", seen = "this project",

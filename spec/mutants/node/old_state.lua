@@ -62,7 +62,7 @@ return {
     name = "heartbeats-count-as-following", seen = SEEN, spec = NODE_SPEC,
     bug = "a follower that gets heartbeats but no entries keeps its watches open",
     expect = { "reports no contact at a follower that gets heartbeats" },
-    edits = { { FRESHNESS, "is_applying || !lacks_committed(freshness)", "is_applying || core->leader != RAFT_NONE" } },
+    edits = { { FRESHNESS, "|| freshness_lag(freshness) == 0", "|| core->leader != RAFT_NONE" } },
   },
   {
     name = "old-commit-index-trusted", seen = "thesis 6.4", spec = NODE_SPEC,

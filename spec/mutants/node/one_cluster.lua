@@ -1,7 +1,7 @@
 --- Bugs that let two clusters serve in place of one. ../list.lua describes the fields.
 
-local RIVALS <const> = "src/raft/rivals.c"
-local MEMBERSHIP <const> = "src/raft/membership.c"
+local RIVALS <const> = "src/raft/members/rivals.c"
+local MEMBERS <const> = "src/raft/members/"
 local SPEC <const> = "spec/raft/node/rivals_spec.lua"
 
 return {
@@ -16,7 +16,7 @@ return {
     name = "claim-is-forgotten", seen = "this project",
     bug = "a wiped first node founds a cluster although a cluster without a leader lists it",
     spec = SPEC, expect = { "founds no cluster if the cluster that lists it has no leader" },
-    edits = { { RIVALS, "    membership_forbid_founding(rivals->membership);\n", "" } },
+    edits = { { RIVALS, "    discovery_forbid_founding(rivals->discovery);\n", "" } },
   },
   {
     name = "late-claim-ignored", seen = "this project",
@@ -48,19 +48,20 @@ return {
     name = "reset-start-not-recorded", seen = "this project",
     bug = "a lone node whose starts were reset looks like an older copy to its future members",
     spec = SPEC, expect = { "records its start even if its count of starts was reset" },
-    edits = { { MEMBERSHIP, "context->members.count == 1 && member->start != own.start", "false" } },
+    edits = { { MEMBERS .. "changes.c", "context->members.count == 1 && member->start != own.start", "false" } },
   },
   {
     name = "wildcard-given-to-new-member", seen = "this project",
     bug = "a new member gets 0.0.0.0 as the address of the first node",
     spec = SPEC, expect = { "of the only member prevents that a node is added" },
-    edits = { { "src/raft/member_request.c", "member == NULL && has_wildcard(next)", "false && has_wildcard(next)" } },
+    edits = { { MEMBERS .. "member_request.c", "member == NULL && has_wildcard(next)",
+      "false && has_wildcard(next)" } },
   },
   {
     name = "wildcard-replaces-host", seen = "this project",
     bug = "a member that restarts on all interfaces is listed as 0.0.0.0",
     spec = SPEC, expect = { "does not replace the listed host of a restarted" },
-    edits = { { MEMBERSHIP, "  replace_wildcard(membership, &seen->at);\n", "" } },
+    edits = { { MEMBERS .. "discovery.c", "  replace_wildcard(discovery, &seen->at);\n", "" } },
   },
   {
     name = "listening-node-refuses-requests", seen = "this project",

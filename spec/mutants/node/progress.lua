@@ -9,7 +9,7 @@ return {
     name = "snapshot-to-old-address", seen = "this project",
     bug = "the leader sends a snapshot to the address that a member has left",
     spec = SPEC, expect = { "gets a snapshot there before the leader can store the address" },
-    edits = { { NODE .. "snapshot_sender.c", "raft_context_address(context, to)", "&to->at" } },
+    edits = { { NODE .. "snapshot/sender.c", "raft_context_address(context, to)", "&to->at" } },
   },
   {
     name = "read-to-old-address", seen = "this project",
@@ -21,7 +21,8 @@ return {
     name = "moved-leader-not-introduced", seen = "this project",
     bug = "a member and a leader that have both moved never find each other",
     spec = SPEC, expect = { "finds a leader that has moved, too" },
-    edits = { { NODE .. "membership.c", "outdated_start == 0 ? leader_to_introduce", "false ? leader_to_introduce" } },
+    edits = { { NODE .. "members/discovery.c", "outdated_start == 0 ? leader_to_introduce",
+      "false ? leader_to_introduce" } },
   },
   {
     name = "hung-leader-stays", seen = "this project",
@@ -69,13 +70,13 @@ return {
     name = "follower-of-blocked-leader-ready", seen = "this project",
     bug = "a follower reports that it is ready although its leader cannot complete writes",
     spec = SPEC, expect = { "while the disks of too many voters hang" },
-    edits = { { NODE .. "status.c", "  readiness->is_blocked = message->as.append.is_blocked;\n", "" } },
+    edits = { { NODE .. "status.c", "= message->as.append.is_blocked;", "= message == NULL;" } },
   },
   {
     name = "ready-with-silent-fixed-leader", seen = "this project",
     bug = "a follower reports that it is ready although its fixed leader is down",
     spec = SPEC, expect = { "while its fixed leader is silent" },
-    edits = { { NODE .. "status.c", " || context->now_ms >= leader_lost_ms(context)", "" } },
+    edits = { { NODE .. "status.c", " || context->now_ms >= freshness_leader_lost_ms(readiness->freshness)", "" } },
   },
   {
     name = "blocked-flag-to-old-members", seen = "this project",
