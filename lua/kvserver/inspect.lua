@@ -380,8 +380,8 @@ local function verdict_text(report)
 end
 
 -- Describes the last log entry in the directory. If the newest snapshot has a higher index or term than the end of the
--- log, the node discards all log entries at its next start (raft/restart.c). In that case, the function describes the
--- last entry that the snapshot covers.
+-- log, the node discards all log entries at its next start (raft/snapshot/restart.c). In that case, the function
+-- describes the last entry that the snapshot covers.
 local function last_entry_text(log, newest)
   local index <const>, term <const> = log.last_index or 0, log.last_term or 0
   if newest and (newest.index > index or newest.term > term) then

@@ -1,4 +1,4 @@
-/* The interface of the Raft node for DistributedKV. raft/node.c implements it, and the specs have a fake
+/* The interface of the Raft node for DistributedKV. raft/node/consensus.c implements it, and the specs have a fake
  * implementation.
  *
  * Only the loop thread calls these functions. If a function that starts a request returns STATUS_OK, `done` runs

@@ -156,8 +156,8 @@ static enum status scan(struct survivor *survivor, const struct wal_visitor *vis
   return status;
 }
 
-/* Loads the newest snapshot and applies the log after it, by the rules of raft/restart.c. Unlike a starting node, this
- * function also applies entries that might be uncommitted. */
+/* Loads the newest snapshot and applies the log after it, by the rules of raft/snapshot/restart.c. Unlike a starting
+ * node, this function also applies entries that might be uncommitted. */
 static enum status read_survivor(struct survivor *survivor, uint64_t *bytes) {
   struct disk *disk = survivor->disk;
   const struct wal_visitor noting = {

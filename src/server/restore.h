@@ -17,7 +17,7 @@
  *   1. snap/ and FORMAT.tmp are created. From now on, no node starts from the data directory.
  *   2. The source is read, and the snapshot is written.
  *   3. FORMAT.tmp is renamed to FORMAT. Now a node can start from the directory. It treats the snapshot like one that
- *      was completed just before a crash (raft/restart.c), and creates its log.
+ *      was completed just before a crash (raft/snapshot/restart.c), and creates its log.
  * After a crash or an error, another restore can use the same directory. */
 #ifndef KV_SERVER_RESTORE_H
 #define KV_SERVER_RESTORE_H

@@ -1,4 +1,4 @@
--- Tests that a node never serves in the place of a cluster or of another node (src/raft/rivals.h).
+-- Tests that a node never serves in the place of a cluster or of another node (src/raft/members/rivals.h).
 local nodes = require "spec.raft.node.nodes"
 local raft = require "native.raft"
 

@@ -24,7 +24,7 @@ enum raft_message_type {
   RAFT_INSTALL, /* a piece of a snapshot (thesis 5); its bytes are sent with the message */
   RAFT_INSTALL_REPLY,
   RAFT_HELLO,   /* asks for the number of the disk at an address; the node handles it, not the core */
-  RAFT_IDENTITY /* the reply to RAFT_HELLO, and to requests that membership_accepts refuses */
+  RAFT_IDENTITY /* the reply to RAFT_HELLO, and to requests that discovery_accepts refuses */
 };
 
 struct raft_append {
@@ -106,11 +106,11 @@ struct raft_identity {
 struct raft_message {
   enum raft_message_type type;
   uint64_t from;
-  uint64_t to;      /* disk number of the receiver; a RAFT_HELLO has one only for raft/rivals.h */
+  uint64_t to;      /* disk number of the receiver; a RAFT_HELLO has one only for raft/members/rivals.h */
   uint64_t cluster; /* the cluster that the sender belongs to or is founding; 0: none */
   uint64_t start;   /* number of the sender's current start (types/members.h) */
-  /* The term of the sender. In a pre-vote: the term of the election. In a claim (raft/rivals.h): 0, unless the sender
-   * is a leader with a majority. */
+  /* The term of the sender. In a pre-vote: the term of the election. In a claim (raft/members/rivals.h): 0, unless the
+   * sender is a leader with a majority. */
   uint64_t term;
   uint64_t after_sync; /* outgoing: number of the sync that must complete before the message is sent; 0: none */
   union {
