@@ -59,21 +59,18 @@ local function ask(member, node, config)
   end
   local why <const> = (reply.err_msg or ("HTTP status %d"):format(reply.status)) .. (ADVICE[reply.err_code] or "")
   if standing_of(node) == "alone" and (OTHER_CLUSTER[reply.err_code] or serves_other_cluster(http, node)) then
-    return nil, "this node has run alone, so its data directory holds a cluster of its own; start the node with an "
-      .. "empty directory, or without --join" .. (reply.err_code == "id_used" and "; " .. why or ""), true
+    return nil, "this node has run alone, so its data directory holds a cluster of its own; to keep its data, start "
+      .. "the node without --join; to be a member, start it with an empty directory"
+      .. (reply.err_code == "id_used" and "; " .. why or ""), true
   end
   if node:members() then return nil, why, reply.err_code == "foreign" end
   return nil, why, errors.class(reply) == "refused"
 end
 
---- Joins the cluster. Returns at once if the node is a member already.
--- @param node the new node (see kvserver.server)
--- @tparam table config the result of kvserver.config.complete
--- @treturn ?boolean true; or nil and a message if the cluster does not accept the node
-function M.run(node, config)
+local function ask_in_turn(members, node, config)
   local logged <const> = {} -- member -> the last logged error; a repeated error is not logged again
   while standing_of(node) ~= "member" do
-    for member in config.join:gmatch "[^,]+" do
+    for _, member in ipairs(members) do
       local added <const>, why, final = ask(member, node, config)
       if final then return nil, ("--join: %s refuses this node: %s"):format(member, why) end
       if added then
@@ -86,6 +83,24 @@ function M.run(node, config)
     task.sleep(RETRY_MS)
   end
   return true
+end
+
+--- Joins the cluster. Returns at once if the node is a member already.
+-- @param node the new node (see kvserver.server)
+-- @tparam table config the result of kvserver.config.complete
+-- @treturn ?boolean true; or nil and a message if the cluster does not accept the node
+function M.run(node, config)
+  local members <const> = {}
+  for member in config.join:gmatch "[^,]+" do members[#members + 1] = member end
+  if standing_of(node) ~= "alone" then return ask_in_turn(members, node, config) end
+  -- This node serves as soon as it has listened for a cluster, so a silent member must not delay the others.
+  local over <const>, askers = task.event(), {}
+  for i, member in ipairs(members) do
+    askers[i] = task.spawn(function() over:set(ask_in_turn({ member }, node, config)) end)
+  end
+  local _, joined, why = over:wait()
+  for _, asker in ipairs(askers) do asker:cancel() end
+  return joined, why
 end
 
 return M

@@ -11,7 +11,7 @@ local function failure(status, code)
 end
 
 -- Runs the join of a node whose configuration has `members`. Returns the number of requests, and the results.
-local function run(members, responses)
+local function run(members, responses, before)
   local member <close>, asked = assert(httpserver.open { port = 0 }), 0
   local serving <const> = task.spawn(function()
     while true do
@@ -26,7 +26,8 @@ local function run(members, responses)
     port = function() return 1 end,
   }
   local joined <const>, why = join.run(node, {
-    id = "n2", listen = "127.0.0.1:1", election_ms = "30000-60000", join = "127.0.0.1:" .. member:port(),
+    id = "n2", listen = "127.0.0.1:1", election_ms = "30000-60000",
+    join = (before and before .. "," or "") .. "127.0.0.1:" .. member:port(),
   })
   serving:cancel()
   return asked, joined, why
@@ -42,6 +43,14 @@ describe("a node with --join", function()
     for _, role in ipairs { "voter", "reader" } do
       assert.same({ 0, true }, { run({ LEADER, { number = "02", role = role } }, {}) })
     end
+  end)
+
+  it("does not wait for a silent member if it is alone, because it will serve soon", function()
+    local silent <close> = assert(httpserver.open { port = 0 })
+    local _, joined, why = run({ { number = "02", role = "voter" } }, { failure(409, "foreign") },
+      "127.0.0.1:" .. silent:port())
+    assert.is_nil(joined)
+    assert.matches("this node has run alone", why)
   end)
 
   it("retries a temporary error", function()

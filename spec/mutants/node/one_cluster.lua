@@ -35,7 +35,20 @@ return {
     name = "lone-node-ignores-peers", seen = "this project",
     bug = "nodes that were restored one by one serve as separate clusters, although --peers names them all",
     spec = SPEC, expect = { "stops before it serves if one of them belongs to another cluster" },
-    edits = { { RIVALS, "  if (rivals->listen_until_ms != 0 || lasts)", "  if (lasts)" } },
+    edits = { { RIVALS, "    rivals->listen_until_ms = 0;\n    give_way_to_peer(rivals);",
+      "    rivals->listen_until_ms = 0;" } },
+  },
+  {
+    name = "silent-leader-not-probed", seen = "this project",
+    bug = "a wiped leader founds a second cluster before its followers notice that it is gone",
+    spec = SPEC, expect = { "hears from the followers that it has led" },
+    edits = { { RIVALS, "if (core->role != RAFT_FOLLOWER ||", "if (true ||" } },
+  },
+  {
+    name = "dead-cluster-stops-restored", seen = "this project",
+    bug = "one node of a cluster without a quorum stops the restored node that replaces this cluster",
+    spec = SPEC, expect = { "keeps serving after a restore if an old node" },
+    edits = { { RIVALS, "    rivals->dead_cluster = message->cluster;\n", "" } },
   },
   {
     name = "copy-displaces-original", seen = "this project",

@@ -11,9 +11,13 @@
 --   n:wipe(2)                  -- node 2 starts again with an empty disk
 --   n:run(2000)                -- lets time pass for all nodes
 
+local kvsm = require "native.kvsm"
+local members = require "native.members"
 local raft = require "native.raft"
 
 local M = {}
+
+local RESTORED_INDEX <const> = 1000000000000
 
 local Nodes = {}
 
@@ -164,13 +168,29 @@ function Nodes:heartbeat(number)
   self:settle()
 end
 
---- Starts a node again with an empty disk.
-function Nodes:wipe(number)
+local function replace_disk(self, number)
   self[number]:close()
   self.storage[number]:close()
   self.storage[number] = raft.storage()
   self.disks[number] = (self.disks[number] or number) + 100
   self.down[number] = nil
+end
+
+--- Starts a node again with an empty disk.
+function Nodes:wipe(number)
+  replace_disk(self, number)
+  create(self, number)
+end
+
+--- Starts a node again with a disk like that of --restore: it is the only member of a new cluster.
+function Nodes:restore(number)
+  replace_disk(self, number)
+  local sm <close> = kvsm.new()
+  sm:apply(RESTORED_INDEX, { op = "members", value = members.encode { cluster = 1000 + self.starts, {
+    id = "n" .. number, host = "127.0.0.1", port = 7000 + number, number = self.disks[number], start = 0, version = 0,
+    level = 1, role = "voter",
+  } } })
+  assert(self.storage[number]:save_snapshot(RESTORED_INDEX, 1, sm:snapshot()))
   create(self, number)
 end
 

@@ -208,8 +208,13 @@ describe("no node is ready", function()
     local n <close> = nodes.new(3, { fixed_leader = 1 })
     n:run(2000)
     n.down[1] = true
-    assert.equal(n.clock[2] + 1200, n[2]:deadline())
-    n:run(1200)
+    local lost_ms <const> = n.clock[2] + 1200
+    while n.clock[2] < lost_ms do
+      assert.is_nil(n[2]:status().not_ready)
+      n:advance(2, n[2]:deadline() - n.clock[2])
+      n:turn(2)
+    end
+    assert.equal(lost_ms, n.clock[2])
     assert.equal("no leader is known", n[2]:status().not_ready)
   end)
 end)

@@ -4,6 +4,7 @@ local raft = require "native.raft"
 
 local PUT <const> = { op = "put", key = "k", value = "v" }
 local LISTEN_MS <const> = 600
+local CLAIMS_LEVEL <const> = 4 -- the first command level whose programs send claims
 
 local function role_of(n, number)
   local member <const> = n[n:leader() or 1]:members()["n" .. number]
@@ -11,10 +12,12 @@ local function role_of(n, number)
 end
 
 -- Starts n1 alone, lets the other nodes join it, and writes a key.
-local function grown(count)
+local function grown(count, options)
   local own <const> = {}
   for number = 2, count do own[number] = { joins = true } end
-  local n <const> = nodes.new(count, { nodes = 1, listen_ms = LISTEN_MS }, own)
+  options = options or {}
+  options.nodes, options.listen_ms = 1, LISTEN_MS
+  local n <const> = nodes.new(count, options, own)
   n:wait(function() return n:leader() end)
   for number = 2, count do
     n[1]:change("add", number, "voter")
@@ -70,6 +73,24 @@ describe("a node that would found a cluster alone", function()
     n:run(10000)
     assert.is_false(n[1]:status().core.founded)
     assert.is_false(n[1]:failed())
+  end)
+
+  it("hears from the followers that it has led, long before their election timeout", function()
+    local n <close> = grown(3, { election_min_ms = 4000, election_max_ms = 8000 })
+    wipe_first(n)
+    n:run(2000)
+    assert.is_false(n[1]:status().core.founded)
+    assert.is_false(n[1]:failed())
+  end)
+
+  it("hears from a reader that it has led", function()
+    local n <close> = grown(2)
+    n[1]:change("update", 2, "reader")
+    n:run(2000)
+    assert.equal("reader", role_of(n, 2))
+    wipe_first(n)
+    n:run(5000)
+    assert.is_false(n[1]:status().core.founded)
   end)
 
   it("waits for the leader of a version that sends no claims", function()
@@ -149,11 +170,55 @@ describe("a node that is alone in its cluster, but has other nodes in --peers,",
     n:restart(1)
     n:run(2000)
     n:restart(2)
-    n:run(50)
+    n:run(LISTEN_MS)
     assert.matches("and is in %-%-peers", n[2]:refused())
+    assert.not_equal("leader", n[2]:status().role)
     n:run(5000)
     assert.equal(1, n:leader())
     assert.is_false(n[1]:failed())
+  end)
+
+  -- Returns three founders that have lost their quorum. n1 is restored and runs; the others are down.
+  local function restored_first(level)
+    local n <const> = nodes.new(3, { listen_ms = LISTEN_MS, level = level })
+    n:elect(1)
+    n.down, n.own[1] = { [2] = true, [3] = true }, { level = CLAIMS_LEVEL }
+    n:restore(1)
+    return n
+  end
+
+  for name, level in pairs { this = CLAIMS_LEVEL, ["the previous"] = CLAIMS_LEVEL - 1 } do
+    for when, after_ms in pairs { ["while it listens"] = 0, later = 3000 } do
+      it(("keeps serving after a restore if an old node of %s version starts %s"):format(name, when), function()
+        local n <close> = restored_first(level)
+        n:run(after_ms)
+        n:restart(3)
+        n:run(10000, level < CLAIMS_LEVEL and is_claim or nil)
+        assert.is_false(n[1]:failed())
+        assert.equal(1, n:leader())
+      end)
+    end
+  end
+
+  it("keeps serving while another restored node is refused and restarted again and again", function()
+    local n <close> = restored_first()
+    n:run(2000)
+    for _ = 1, 8 do
+      n:restore(2)
+      n:wait(function() return n[2]:failed() end)
+    end
+    assert.is_false(n[1]:failed())
+  end)
+
+  it("stops if it has heard another restored node for a while", function()
+    local n <close> = restored_first()
+    n:run(2000)
+    n.down[1] = true
+    n:restore(2)
+    n:run(2000)
+    n.down = {}
+    n:wait(function() return n[1]:failed() or n[2]:failed() end)
+    assert.matches("and is in %-%-peers", n[1]:refused() or n[2]:refused())
   end)
 end)
 
@@ -167,14 +232,16 @@ describe("a member at another address than the listed one", function()
   after_each(function() n:__close() end)
 
   -- Restarts n3 with these options, and lets another process with the same disk answer its first messages.
-  local function start_beside_original(options)
+  local function start_beside_original(options, change_reply)
     local original <close> = raft.node { self = 3, nodes = 3, start = n[1]:members().n3.start }
     n.own[3] = options
     n:restart(3)
     local sent <const> = n:turn(3)
     assert.same({ 1, 3 }, { #sent, sent[1].node })
     original:receive(sent[1])
-    n[3]:receive(original:sent()[1])
+    local reply <const> = original:sent()[1]
+    if change_reply then change_reply(reply) end
+    n[3]:receive(reply)
     assert.is_false(original:failed())
   end
 
@@ -184,6 +251,14 @@ describe("a member at another address than the listed one", function()
     assert.matches("is a copy, and the node n3 runs with the original at 127.0.0.1:7003", n[3]:refused())
     n:run(2000)
     assert.same(before, n[1]:members().n3)
+  end)
+
+  it("is refused as a copy if the original runs the previous version, which does not call it outdated", function()
+    start_beside_original({ address = 9 }, function(reply)
+      assert.is_true(reply.outdated_start ~= 0)
+      reply.outdated_start = 0
+    end)
+    assert.matches("is a copy", n[3]:refused())
   end)
 
   it("is refused as a copy if it advertises the address of the original", function()

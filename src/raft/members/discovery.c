@@ -286,7 +286,7 @@ void discovery_run(struct discovery *discovery) {
   if (context->core.leader != RAFT_NONE && discovery->trusted_ms == 0)
     discovery->trusted_ms = context->now_ms + options->election_max_ms;
   if (context->now_ms < discovery_deadline_ms(discovery)) return;
-  discovery->hello_ms = context->now_ms + options->election_min_ms / 2;
+  discovery->hello_ms = context->now_ms + discovery_gap_ms(context);
   for (uint8_t i = 0; i < options->founders_count; i++)
     if (strcmp(options->founders[i].id, options->self.id) != 0) discovery_say_hello(context, &options->founders[i], 0);
   for (uint8_t i = 0; i < in_force->count; i++) {

@@ -13,6 +13,8 @@
 
 #include "raft/members/configuration.h"
 
+enum { DISCOVERY_GAP_MS_MAX = 300 };
+
 /* What a node has reported about itself. */
 struct seen_node {
   struct node_address at;
@@ -54,6 +56,11 @@ static inline bool discovery_may_found(const struct discovery *discovery) {
 /* Makes the node wait for a cluster until it stops, like a node with --join. */
 void discovery_forbid_founding(struct discovery *discovery);
 
+/* Returns the time between two RAFT_HELLOs to a node. It is well below the time for which a new node listens. */
+static inline uint32_t discovery_gap_ms(const struct raft_context *context) {
+  uint32_t gap_ms = context->options.election_min_ms / 2;
+  return gap_ms < DISCOVERY_GAP_MS_MAX ? gap_ms : DISCOVERY_GAP_MS_MAX;
+}
 /* Returns a RAFT_HELLO of this node. `to` is the disk that the sender expects; RAFT_NONE: any disk. */
 struct raft_message discovery_hello(const struct raft_context *context, uint64_t to);
 /* Sends a RAFT_HELLO, to learn the number of the disk at `to`. `outdated_start` is that of struct raft_identity. */

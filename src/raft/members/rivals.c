@@ -9,6 +9,7 @@ enum {
   /* Longest extension of the time for listening, in election timeouts. Members of the previous version send no claims,
    * so the node waits until their leader has had the time to replace the listed disk. */
   LISTEN_EXTENSION_TIMEOUTS = 4,
+  CLAIMS_LEVEL = 4,    /* the first command level whose programs send claims */
   ASK_TIMEOUTS = 2,    /* how long the node waits for a reply of the original, in election timeouts */
   FOREIGN_TIMEOUTS = 3 /* how long a restored node tolerates another cluster in --peers, in election timeouts */
 };
@@ -54,10 +55,20 @@ static void claim(struct rivals *rivals, const struct raft_message *identity, st
   if (address.len > 0 && !node_address_parse(address, &at)) return;
   uint64_t *next_ms = &rivals->claim_ms[member - context->members.list];
   if (!node_address_equal(&at, raft_context_address(context, member)) || context->now_ms < *next_ms) return;
-  *next_ms = context->now_ms + context->options.election_min_ms / 2; /* the reply to a claim is an identity, too */
+  *next_ms = context->now_ms + discovery_gap_ms(context); /* the reply to a claim is an identity, too */
   struct raft_message hello = discovery_hello(context, member->number);
   if (!raft_leads(&context->core) || !raft_has_contact(&context->core)) hello.term = 0;
   context->transport->ops->send(context->transport, &at, &hello, bytes_make(NULL, 0));
+}
+
+/* Returns when a follower asks who is at the address of its silent leader; UINT64_MAX: never. The election timeout can
+ * come too late for a wiped leader that listens, and a reader has none. */
+static uint64_t leader_probe_ms(const struct rivals *rivals) {
+  const struct raft_context *context = rivals->context;
+  const struct raft *core = &context->core;
+  if (core->role != RAFT_FOLLOWER || members_find_number(&context->members, core->leader) == NULL) return UINT64_MAX;
+  uint64_t silent_ms = core->leader_contact_ms + discovery_gap_ms(context);
+  return silent_ms > rivals->ask_ms ? silent_ms : rivals->ask_ms;
 }
 
 static bool is_claim(const struct raft_context *context, const struct raft_message *message) {
@@ -91,6 +102,7 @@ static void heed_claim(struct rivals *rivals, const struct raft_message *message
     if (stops)
       give_way(context, message, "which lists the id and the address of this node",
                "remove this node from that cluster, or stop that cluster");
+    rivals->dead_cluster = message->cluster;
   } else if (discovery_may_found(rivals->discovery) && (is_only_founder || is_from_leader)) {
     if (discovery_is_founder(rivals->discovery, message->as.identity.at.id)) return; /* it prevents a founding */
     LOG_INFO("raft", "cluster_found", LOG_STR("by", message->as.identity.at.id),
@@ -100,19 +112,32 @@ static void heed_claim(struct rivals *rivals, const struct raft_message *message
   }
 }
 
+static void give_way_to_peer(struct rivals *rivals) {
+  if (rivals->foreign.cluster != 0 && rivals->foreign.cluster != rivals->dead_cluster)
+    give_way(rivals->context, &rivals->foreign, "and is in --peers",
+             "start this node without --peers, and the others with empty directories and --join");
+}
+
 /* Handles the reply of a node in --peers that belongs to another cluster, while this node is alone. This happens if a
- * backup was restored on each node. The node that starts later stops while it listens. If the nodes could not reach
- * each other at that time, both stop when they have heard each other for a while. */
+ * backup was restored on each node. The node that starts later stops at the end of its listening. If the nodes could
+ * not reach each other at that time, both stop when they have heard each other for a while.
+ *
+ * The rest of the cluster that a restore has replaced is no reason to stop. It reveals itself by a claim, which comes
+ * after its reply. The previous version sends no claims, so its replies prove nothing. */
 static void meet_foreign_peer(struct rivals *rivals, const struct raft_message *identity) {
   struct raft_context *context = rivals->context;
   uint64_t timeout_ms = context->options.election_max_ms;
-  if (rivals->foreign_ms == 0 || context->now_ms - rivals->foreign_ms > timeout_ms)
+  if (identity->cluster == rivals->dead_cluster) return;
+  if (is_restored(context) && identity->as.identity.program.level < CLAIMS_LEVEL) return;
+  const struct raft_message *last = &rivals->foreign;
+  if (last->cluster == 0 || last->cluster == rivals->dead_cluster || context->now_ms - rivals->foreign_ms > timeout_ms)
     rivals->foreign_since_ms = context->now_ms;
+  else if (identity->from != last->from || identity->start != last->start)
+    return; /* a node that is refused at each start never serves, however often it is restarted */
   rivals->foreign_ms = context->now_ms;
-  bool lasts = is_restored(context) && context->now_ms - rivals->foreign_since_ms >= FOREIGN_TIMEOUTS * timeout_ms;
-  if (rivals->listen_until_ms != 0 || lasts)
-    give_way(context, identity, "and is in --peers",
-             "start this node without --peers, and the others with empty directories and --join");
+  rivals->foreign = *identity;
+  if (is_restored(context) && context->now_ms - rivals->foreign_since_ms >= FOREIGN_TIMEOUTS * timeout_ms)
+    give_way_to_peer(rivals);
 }
 
 /* ---- the original ---- */
@@ -122,8 +147,7 @@ static void hear_original(struct rivals *rivals, const struct raft_message *iden
   char address[ADDRESS_CHARS_MAX];
   if (identity->to != context->options.number) return;
   rivals->ask_until_ms = 0;
-  if (identity->from != context->options.number || identity->as.identity.outdated_start != context->options.start)
-    return;
+  if (identity->from != context->options.number || identity->start == context->options.start) return;
   node_address_format(&own_member(context)->at, address);
   context->is_outdated = true;
   raft_context_refuse(context,
@@ -161,15 +185,24 @@ void rivals_found_no_original(struct rivals *rivals) {
 
 void rivals_run(struct rivals *rivals) {
   const struct raft_context *context = rivals->context;
-  if (context->now_ms >= rivals->listen_until_ms) rivals->listen_until_ms = 0;
+  if (rivals->listen_until_ms != 0 && context->now_ms >= rivals->listen_until_ms) {
+    rivals->listen_until_ms = 0;
+    give_way_to_peer(rivals);
+  }
   if (context->now_ms >= rivals->ask_until_ms) rivals->ask_until_ms = 0;
-  if (rivals->ask_until_ms == 0 || context->now_ms < rivals->ask_ms || context->failed) return;
-  rivals->ask_ms = context->now_ms + context->options.election_min_ms / 2;
-  struct raft_message hello = discovery_hello(context, context->options.number);
-  context->transport->ops->send(context->transport, &own_member(context)->at, &hello, bytes_make(NULL, 0));
+  bool asks_original = rivals->ask_until_ms != 0;
+  if (context->now_ms < (asks_original ? rivals->ask_ms : leader_probe_ms(rivals)) || context->failed) return;
+  rivals->ask_ms = context->now_ms + discovery_gap_ms(context);
+  if (asks_original) {
+    struct raft_message hello = discovery_hello(context, context->options.number);
+    context->transport->ops->send(context->transport, &own_member(context)->at, &hello, bytes_make(NULL, 0));
+  } else {
+    const struct member *leader = members_find_number(&context->members, context->core.leader);
+    discovery_say_hello(context, raft_context_address(context, leader), 0);
+  }
 }
 
 uint64_t rivals_deadline_ms(const struct rivals *rivals) {
   if (rivals->ask_until_ms != 0) return rivals->ask_ms < rivals->ask_until_ms ? rivals->ask_ms : rivals->ask_until_ms;
-  return rivals->listen_until_ms != 0 ? rivals->listen_until_ms : UINT64_MAX;
+  return rivals->listen_until_ms != 0 ? rivals->listen_until_ms : leader_probe_ms(rivals);
 }

@@ -237,9 +237,10 @@ uint64_t raft_node_deadline_ms(const struct raft_node *node) {
   if (context->has_work) return context->now_ms;
   if (!context->failed) {
     if (context->last_applied < context->core.commit_index) return context->now_ms;
-    deadline_ms = rivals_allow_election(&node->rivals) ? node->core_deadline_ms : rivals_deadline_ms(&node->rivals);
+    if (rivals_allow_election(&node->rivals)) deadline_ms = node->core_deadline_ms;
     uint64_t lost_ms = freshness_leader_lost_ms(&node->freshness);
     uint64_t parts_ms[] = {lost_ms > context->now_ms ? lost_ms : UINT64_MAX,
+                           rivals_deadline_ms(&node->rivals),
                            node->reads.retry_ms,
                            snapshot_sender_deadline_ms(&node->sender),
                            rivals_allow_messages(&node->rivals) ? discovery_deadline_ms(&node->discovery) : UINT64_MAX,
