@@ -220,10 +220,15 @@ struct world {
   struct buffer sent; /* all output that the client received */
 };
 
-static enum http_effect classify(void *context, const struct http_message *request) {
-  (void)context;
+static enum http_effect effect_of(const struct http_message *request) {
   bool reads = request->method == HTTP_METHOD_GET || request->method == HTTP_METHOD_HEAD;
   return reads ? HTTP_EFFECT_READ : HTTP_EFFECT_WRITE;
+}
+
+static void resolve(void *context, const struct http_message *head, const char *member, struct http_plan *plan) {
+  (void)context;
+  (void)member;
+  plan->effect = effect_of(head);
 }
 
 static void answer(struct world *world, struct http_exchange *exchange) {
@@ -304,7 +309,7 @@ static void read_step(void *context, const struct http_message *request) {
 
 static void handle(void *context, const struct http_message *request, struct http_exchange *exchange) {
   struct world *world = context;
-  enum http_effect effect = classify(context, request);
+  enum http_effect effect = effect_of(request);
   size_t inflight = world->waiting_count + world->streams_count;
   CHECK(world->steps_left == 0);
   CHECK(inflight == 0 || world->effect == effect);
@@ -385,7 +390,7 @@ static void run_connection(struct bytes in, uint32_t random) {
   static const struct http_limits limits = {
       .body_bytes_max = BODY_BYTES_MAX, .request_timeout_ms = REQUEST_TIMEOUT_MS, .idle_timeout_ms = IDLE_TIMEOUT_MS};
   struct world world = {.random = random};
-  struct http_handler handler = {.context = &world, .classify = classify, .handle = handle, .error_body = error_body};
+  struct http_handler handler = {.context = &world, .resolve = resolve, .handle = handle, .error_body = error_body};
   uint64_t now_ms = 0;
   bool vanishes = draw(&world.random, 8) == 0;
   world.connection = http_connection_create(&handler, &limits, 0, now_ms);

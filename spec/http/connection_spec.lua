@@ -810,6 +810,21 @@ describe("Expect: 100-continue", function()
     assert.are.same({ "200 /a" }, (parse(connection:output())))
   end)
 
+  it("is resolved once, although its head and its body arrive separately", function()
+    local resolved <const> = {}
+    local connection, world = open { classify = function(head)
+      resolved[#resolved + 1] = head.path
+      return "write"
+    end }
+    connection:feed(expecting "/a", 0)
+    assert.are.same({ "/a" }, resolved)
+    connection:feed("hello" .. put "/b", 0)
+    assert.are.same({ "/a", "/b" }, resolved)
+    assert.are.same({ "/a", "/b" }, world.order)
+    world.reply "/a"
+    world.reply "/b"
+  end)
+
   it("is answered with the final status if the handler does not need the body, and the connection closes", function()
     local connection, world = open { needs_body = function(head) return head.path ~= "/b" end }
     connection:feed(put "/1" .. expecting "/a", 0)

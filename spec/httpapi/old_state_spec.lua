@@ -1,4 +1,4 @@
--- Tests what a node answers while its state may be old (httpapi/trust.h).
+-- Tests what a node answers while its state may be old (httpapi/access/trust.h).
 local fake_node = require "native.fake_node"
 local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"

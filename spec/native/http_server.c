@@ -1,5 +1,5 @@
-/* native.http_server: an HTTP server (src/io/http_server.h) on its own loop. The spec runs the turns of the loop. The
- * server has its own clock, which advances only while the server handles requests. Clients use plain sockets.
+/* native.http_server: an HTTP server (src/http/server/server.h) on its own loop. The spec runs the turns of the loop.
+ * The server has its own clock, which advances only while the server handles requests. Clients use plain sockets.
  *
  *   local server = require("native.http_server").open([connections_max])
  *   local client = server:connect([n])              connects from 127.0.0.n, and waits until the server has accepted or
@@ -28,7 +28,7 @@
 
 #include "base/check.h"
 #include "binding.h"
-#include "io/http_server.h"
+#include "http/server/server.h"
 
 int luaopen_native_http_server(lua_State *L);
 
@@ -68,12 +68,6 @@ static void answered(void *context, uint32_t route, int status, uint64_t duratio
   (void)route;
   (void)status;
   (void)duration_us;
-}
-
-static enum http_effect classify(void *context, const struct http_message *request) {
-  (void)context;
-  (void)request;
-  return HTTP_EFFECT_READ;
 }
 
 static void error_body(void *context, int status, const char *text, struct buffer *out) {
@@ -234,7 +228,6 @@ static int open_server(lua_State *L) {
   uint32_t connections_max = (uint32_t)luaL_optinteger(L, 1, CONNECTIONS_MAX);
   struct probe *probe = lua_newuserdatauv(L, sizeof *probe, 0);
   *probe = (struct probe){.handler = {.context = probe,
-                                      .classify = classify,
                                       .handle = handle,
                                       .error_body = error_body,
                                       .limits_of = limits_of,

@@ -20,7 +20,7 @@
 
 #include "base/check.h"
 #include "binding.h"
-#include "io/http_server.h"
+#include "http/server/server.h"
 #include "raft.h"
 #include "raft/storage/storage.h"
 #include "raft/transporthttp/dto.h"
@@ -235,10 +235,11 @@ static void on_peer_down(void *context, uint64_t peer, uint64_t now_ms) {
   list_push_back(&transport->events, &event->link);
 }
 
-static enum http_effect classify(void *context, const struct http_message *request) {
+static void resolve(void *context, const struct http_message *head, const char *member, struct http_plan *plan) {
   (void)context;
-  (void)request;
-  return HTTP_EFFECT_WRITE;
+  (void)head;
+  (void)member;
+  plan->effect = HTTP_EFFECT_WRITE;
 }
 
 static void handle(void *context, const struct http_message *request, struct http_exchange *exchange) {
@@ -342,7 +343,7 @@ static int new_transport(lua_State *L) {
   luaL_setmetatable(L, transport_type);
   transport->cluster = *cluster;
   transport->handler =
-      (struct http_handler){.context = transport, .classify = classify, .handle = handle, .error_body = error_body};
+      (struct http_handler){.context = transport, .resolve = resolve, .handle = handle, .error_body = error_body};
   transport->limits = (struct http_limits){
       .body_bytes_max = BODY_BYTES_CAP, .request_timeout_ms = REQUEST_TIMEOUT_MS, .idle_timeout_ms = IDLE_TIMEOUT_MS};
   list_init(&transport->events);

@@ -81,7 +81,7 @@ size_t http_connection_memory(const struct http_connection *connection) {
 }
 
 size_t http_connection_client_memory(const struct http_connection *connection) {
-  return connection->memory != NULL ? connection->memory->clients[connection->memory_share.client] : 0;
+  return connection->memory != NULL ? connection->memory->clients[connection->memory_share.client].memory_bytes : 0;
 }
 
 /* Reports the current memory use of this connection to the shared budget, including the memory for a body. Memory that
@@ -136,7 +136,7 @@ static uint64_t on_path(void *context, struct bytes path) {
 /* Returns whether the request in the parser can run now. A write waits for all earlier reads, and a read waits for
  * all earlier writes. */
 static bool may_take_effect(const struct http_connection *connection) {
-  return http_connection_inflight(connection) == connection->inflight[connection->pending_effect];
+  return http_connection_inflight(connection) == connection->inflight[connection->plan.effect];
 }
 
 void http_exchange_yield(struct http_exchange *exchange, http_step *step, void *context) {
@@ -170,46 +170,48 @@ static void call_handler(struct http_connection *connection, enum http_effect ef
   exchange->http_1_0 = request->http_1_0;
   exchange->lacks_body = lacks_body;
   report_request(connection, exchange);
-  if (!connection->request_limits->is_member && http_usage_address_exceeds(&exchange->account))
+  if (!connection->request_limits->is_member && http_usage_address_exceeds(&exchange->account)) {
     reply_error(exchange, 429, "your address has too many requests in flight; nothing was done, try again later");
-  else
-    connection->handler->handle(connection->handler->context, request, exchange);
+    return;
+  }
+  exchange->route = connection->plan.route;
+  connection->handler->handle(connection->handler->context, request, exchange);
 }
 
 static void dispatch(struct http_connection *connection) {
   if (!may_take_effect(connection)) return;
   connection->has_pending_request = false;
-  call_handler(connection, connection->pending_effect, false);
+  call_handler(connection, connection->plan.effect, false);
 }
 
-/* Handles a complete head before its body is read, if the body is large or chunked, or if the client expects a 100
- * Continue. `waits` is true if the client sends the body only after the 100 Continue. The handler is called now,
- * without the body, in two cases:
- * - The client is not allowed to send the body.
- * - The client waits for a 100 Continue, and the response does not depend on the body. */
-static void take_head(struct http_connection *connection, bool waits) {
+static void resolve(struct http_connection *connection, enum http_body body) {
   const struct http_handler *handler = connection->handler;
-  const struct http_message *head = http_parser_message(connection->parser);
-  uint32_t client = connection->usage.account.address;
-  bool is_refused =
-      handler->refuses_body != NULL && handler->refuses_body(handler->context, head, connection->member, &client);
+  connection->plan = (struct http_plan){.body = body, .client = connection->usage.account.address};
+  if (handler->resolve != NULL)
+    handler->resolve(handler->context, http_parser_message(connection->parser), connection->member, &connection->plan);
+}
+
+/* Handles a complete head before its body is read. `waits` is true if the client sends the body only after a 100
+ * Continue. */
+static void take_head(struct http_connection *connection, bool waits) {
+  resolve(connection, waits ? HTTP_BODY_AWAITS_CONTINUE : HTTP_BODY_FOLLOWS);
+  connection->has_early_plan = true;
+  uint32_t client = connection->plan.client;
   if (client != connection->memory_share.client && connection->memory != NULL) {
     http_memory_withdraw(connection->memory, &connection->response_claim); /* make_response claims it again */
     http_memory_move(connection->memory, &connection->memory_share, client);
   }
-  if (!waits && !is_refused) return;
-  connection->owes_continue =
-      !is_refused && (handler->needs_body == NULL || handler->needs_body(handler->context, head));
-  if (connection->owes_continue) return;
+  connection->owes_continue = waits && !connection->plan.skips_body;
+  if (!connection->plan.skips_body) return;
   connection->closing = true;
   call_handler(connection, HTTP_EFFECT_READ, true);
 }
 
 static void take_message(struct http_connection *connection) {
-  const struct http_handler *handler = connection->handler;
   connection->owes_continue = false;
   connection->awaited = AWAIT_NOTHING;
-  connection->pending_effect = handler->classify(handler->context, http_parser_message(connection->parser));
+  if (!connection->has_early_plan) resolve(connection, HTTP_BODY_ARRIVED);
+  connection->has_early_plan = false;
   connection->has_pending_request = true;
   dispatch(connection);
 }

@@ -1,8 +1,8 @@
-/* The server side of one HTTP connection, without sockets. The owner (io/http_server.c, or a spec) passes in the
+/* The server side of one HTTP connection, without sockets. The owner (http/server/server.c, or a spec) passes in the
  * received bytes and the time, and sends the output. This module handles pipelining, the order of responses,
  * 100-continue, limits and deadlines. Only the loop thread may use it.
  *
- * The handler's `classify` says whether a request reads or writes, and `handle` gets the request and an exchange. The
+ * The handler's `resolve` makes a plan for a request from its head, and `handle` gets the request and an exchange. The
  * handler responds at once or later, in one of these ways:
  *   - http_exchange_reply sends the whole response.
  *   - http_exchange_wait_for_space delays a large response until the output buffer has space for it.
@@ -18,9 +18,9 @@
 #ifndef KV_HTTP_CONNECTION_H
 #define KV_HTTP_CONNECTION_H
 
-#include "http/memory.h"
 #include "http/parser.h"
-#include "http/usage.h"
+#include "http/quota/memory.h"
+#include "http/quota/usage.h"
 #include "types/limits.h"
 
 struct http_connection;
@@ -46,20 +46,31 @@ struct http_notes {
   void (*end)(const void *note, int status);
 };
 
+enum http_body {
+  HTTP_BODY_ARRIVED,        /* the request is complete */
+  HTTP_BODY_FOLLOWS,        /* a large or chunked body follows */
+  HTTP_BODY_AWAITS_CONTINUE /* the client sends the body only after "100 Continue" */
+};
+
+/* What happens with a request. The connection sets `body`, and http_handler.resolve can change the other fields. */
+struct http_plan {
+  enum http_body body;
+  uint32_t route;          /* see http_exchange_route; default: 0 */
+  enum http_effect effect; /* default: HTTP_EFFECT_READ */
+  /* The last two fields count only if the body has not arrived. */
+  uint32_t client; /* the client whose quota pays for the body; default: the address; see http_exchange_set_token */
+  /* `handle` is called at once without the body. The connection closes after the response (RFC 9110, section
+   * 10.1.1). */
+  bool skips_body;
+};
+
 struct http_handler {
   void *context;
-  enum http_effect (*classify)(void *context, const struct http_message *request);
+  /* Optional. Runs once per request: before its body is read if the body is large or the client waits, otherwise when
+   * the request is complete. `member` is the id of the sender (see http_exchange_member). */
+  void (*resolve)(void *context, const struct http_message *head, const char *member, struct http_plan *plan);
   /* Handles a request. Must reply exactly once, during the call or later. Borrows `request`. */
   void (*handle)(void *context, const struct http_message *request, struct http_exchange *exchange);
-  /* Optional. Runs when a client waits for "100 Continue" before it sends the body. Returns false if the response
-   * does not depend on the body. In that case, `handle` is called at once without the body. The connection closes
-   * after the response (RFC 9110, section 10.1.1). */
-  bool (*needs_body)(void *context, const struct http_message *head);
-  /* Optional. Runs before a large or chunked body is read. Returns true if the client is not allowed to send the body.
-   * In that case, `handle` is called without the body, as described for `needs_body`. `member` is the id of the sender
-   * (see http_exchange_member). The function can set *token to the hash of an access token (http_exchange_set_token).
-   * The memory of the connection is then charged to this token, instead of to the client's address. */
-  bool (*refuses_body)(void *context, const struct http_message *head, const char *member, uint32_t *token);
   /* Appends the JSON body of an error response to `out`, for errors that the connection detects (400, 408, 413,
    * ...). */
   void (*error_body)(void *context, int status, const char *text, struct buffer *out);
@@ -71,8 +82,8 @@ struct http_handler {
    * valid until the connection is destroyed. `member` is the id of the sender (see http_exchange_member). */
   const struct http_limits *(*limits_of)(void *context, struct bytes path, const char *member);
   /* `clock_us` and `answered` measure the requests; set both or neither. `answered` runs when a response, or its
-   * first piece, is ready, but not if the connection is closed. `route` is the value from http_exchange_set_route; 0 if
-   * no route was set. */
+   * first piece, is ready, but not if the connection is closed. `route` is the result of http_exchange_route; 0 if
+   * the connection itself has refused the request. */
   uint64_t (*clock_us)(void *context);
   void (*answered)(void *context, uint32_t route, int status, uint64_t duration_us);
   /* Optional callbacks for notes. The struct must be static, because an exchange can outlive its handler. */
@@ -176,6 +187,8 @@ void http_connection_on_ready(struct http_connection *connection, void (*ready)(
 /* Returns the hash of the client's access token (http_exchange_set_token). If the client has no token, returns the hash
  * of the client's address. */
 uint32_t http_exchange_client(const struct http_exchange *exchange);
+/* Returns the record of this client, which outlives the exchange. Requires http_limits.usage. */
+struct http_client_usage *http_exchange_usage(const struct http_exchange *exchange);
 /* Returns the connection of the request; NULL if the connection is closed. Use the result only to compare it with the
  * connections of other requests. */
 const struct http_connection *http_exchange_connection(const struct http_exchange *exchange);
@@ -186,7 +199,7 @@ struct bytes http_exchange_address(const struct http_exchange *exchange);
 const char *http_exchange_member(const struct http_exchange *exchange);
 /* Returns the time (http_handler.clock_us) at which the handler got the request. */
 uint64_t http_exchange_started_us(const struct http_exchange *exchange);
-/* Returns whether the body of the request was not read; see http_handler.needs_body. */
+/* Returns whether the body of the request was not read; see http_plan.skips_body. */
 bool http_exchange_lacks_body(const struct http_exchange *exchange);
 /* Returns the scheme of the request's URL: "http" or "https". */
 const char *http_exchange_scheme(const struct http_exchange *exchange);
@@ -202,7 +215,8 @@ bool http_exchange_bind_token(struct http_exchange *exchange, bool is_shared);
 void http_exchange_set_sender(struct http_exchange *exchange, enum http_sender sender);
 /* Returns the note of a request; NULL if the handler has no `notes`. The note is valid until the reply. */
 void *http_exchange_note(struct http_exchange *exchange);
-/* Sets the `route` argument that http_handler.answered gets for this request. */
+/* Returns http_plan.route, unless http_exchange_set_route has changed it. */
+uint32_t http_exchange_route(const struct http_exchange *exchange);
 void http_exchange_set_route(struct http_exchange *exchange, uint32_t route);
 
 /* Sends the response and frees the exchange. Borrows all views. `extra` has complete header lines, or is empty. The

@@ -65,14 +65,15 @@ struct http_connection {
   size_t output_sent;
   struct buffer backlog; /* input that cannot be parsed yet */
 
-  struct http_exchange *yielded;   /* the exchange whose request is read in steps; NULL: none */
-  bool has_pending_request;        /* the parser holds a complete request that the handler has not received yet */
-  enum http_effect pending_effect; /* whether the pending request reads or writes (from `classify`) */
-  bool owes_continue;              /* a 100 Continue must be sent after all earlier responses */
-  bool closing;                    /* no more requests are parsed; the pending ones are still answered */
-  bool failed;                     /* the rest of a partly sent response cannot be produced */
-  bool input_ended;                /* the client has sent its FIN */
-  bool entered;                    /* a call from the owner is in progress, so `ready` must not be called */
+  struct http_exchange *yielded; /* the exchange whose request is read in steps; NULL: none */
+  bool has_pending_request;      /* the parser holds a complete request that the handler has not received yet */
+  struct http_plan plan;         /* the plan for the request in the parser */
+  bool has_early_plan;           /* `plan` was made before the body of this request was read */
+  bool owes_continue;            /* a 100 Continue must be sent after all earlier responses */
+  bool closing;                  /* no more requests are parsed; the pending ones are still answered */
+  bool failed;                   /* the rest of a partly sent response cannot be produced */
+  bool input_ended;              /* the client has sent its FIN */
+  bool entered;                  /* a call from the owner is in progress, so `ready` must not be called */
 
   enum awaited awaited;
   uint64_t awaited_since_ms;

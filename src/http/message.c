@@ -57,11 +57,15 @@ bool http_media_type_is(struct bytes value, const char *type) {
   return http_text_equal(value, type);
 }
 
+/* The first byte rules out most names. Bit 5 is the case of a letter. */
+static inline bool has_name(const struct http_header *header, const char *name) {
+  struct bytes found = header->name;
+  return found.len > 0 && ((found.data[0] ^ (uint8_t)name[0]) & ~0x20) == 0 && http_text_equal(found, name);
+}
+
 bool http_header_find(const struct http_message *message, const char *name, struct bytes *value) {
   for (size_t i = 0; i < message->headers_count; i++) {
-    struct bytes found = message->headers[i].name;
-    /* The first byte rules out most names. Bit 5 is the case of a letter. */
-    if (found.len == 0 || ((found.data[0] ^ (uint8_t)name[0]) & ~0x20) != 0 || !http_text_equal(found, name)) continue;
+    if (!has_name(&message->headers[i], name)) continue;
     *value = message->headers[i].value;
     return true;
   }
@@ -70,11 +74,8 @@ bool http_header_find(const struct http_message *message, const char *name, stru
 
 size_t http_header_count(const struct http_message *message, const char *name, struct bytes *first) {
   size_t count = 0;
-  size_t name_bytes = strlen(name);
-  for (size_t i = 0; i < message->headers_count; i++) {
-    if (message->headers[i].name.len != name_bytes || !http_text_equal(message->headers[i].name, name)) continue;
-    if (count++ == 0) *first = message->headers[i].value;
-  }
+  for (size_t i = 0; i < message->headers_count; i++)
+    if (has_name(&message->headers[i], name) && count++ == 0) *first = message->headers[i].value;
   return count;
 }
 

@@ -11,7 +11,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
-#include "http/memory.h"
+#include "http/quota/memory.h"
 #include "types/limits.h"
 
 enum {

@@ -129,6 +129,10 @@ static void report_response(const struct http_exchange *exchange, int status) {
   handler->answered(handler->context, exchange->route, status, duration_us);
 }
 
+struct http_client_usage *http_exchange_usage(const struct http_exchange *exchange) {
+  return &exchange->account.totals->clients[http_exchange_client(exchange)];
+}
+
 uint32_t http_exchange_client(const struct http_exchange *exchange) {
   return http_account_client(&exchange->account);
 }
@@ -176,6 +180,10 @@ void http_exchange_set_sender(struct http_exchange *exchange, enum http_sender s
 
 void *http_exchange_note(struct http_exchange *exchange) {
   return exchange->notes != NULL ? exchange->note : NULL;
+}
+
+uint32_t http_exchange_route(const struct http_exchange *exchange) {
+  return exchange->route;
 }
 
 void http_exchange_set_route(struct http_exchange *exchange, uint32_t route) {

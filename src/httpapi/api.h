@@ -1,13 +1,9 @@
 /* Types and functions that the files of httpapi share. Only the loop thread may use them.
  *
- * httpapi.c finds the route of a request in the table `routes`. When the state is new enough (trust.h), it checks the
- * token and calls the route's function. This function either responds at once with one of the api_write_* functions,
- * or creates a struct call. A call keeps the exchange until the response is known. There are three cases:
- *   - A write: the route decodes the body (body_decode), calls prepare_write, and passes a command to call_write. The
- *     response follows when the write was applied.
- *   - A read: the route checks the right to read (access.h), and calls call_start_read. When the state is up to date,
- *     the callback `finish` runs and responds.
- *   - An invalid request: the route calls call_refuse.
+ * httpapi.c makes a struct request from a message, and does everything that the row of its route declares
+ * (routes/table.c): it waits for a state that is new enough, checks the token, decodes the body and the parameters, and
+ * checks the right to read. Then the route's function responds at once with one of the api_write_* functions, or begins
+ * a struct call, which keeps the exchange until the response is known.
  *
  * Every callback can use the scratch buffers of struct httpapi. Their content is lost when the callback returns. */
 #ifndef KV_HTTPAPI_API_H
@@ -17,6 +13,7 @@
 #include "kvsm/kvmap.h"
 #include "tls/secret.h"
 #include "types/command.h"
+#include "types/tokens.h"
 
 enum body_field {
   BODY_CLIENT_ID,
@@ -55,8 +52,7 @@ struct body {
   struct bytes id;
   struct bytes address;
   struct bytes role;
-  struct condition condition; /* the condition from If-Match or If-None-Match */
-  struct buffer items;        /* the encoded `keys` or `entries`; see command_append_item */
+  struct buffer items; /* the encoded `keys` or `entries`; see command_append_item */
   uint32_t items_count;
   struct body_txn {
     struct buffer items; /* the encoded items; see txn_append_item */
@@ -81,42 +77,135 @@ struct body {
   struct buffer text;
 };
 
-/* The authorization that a route requires; see access.h. */
+/* The authorization that a route requires; see access/access.h. */
 enum access {
   ACCESS_OPEN = 1, /* no token */
   ACCESS_TOKEN,    /* any token */
-  /* A token with rights for the keys. call_write checks a write; the route checks a read. */
+  /* A token with rights for the keys: those of the command (call_write), or of a read (access_check_read). */
   ACCESS_KEYS,
   /* An admin, or a node that proves its id with a certificate; the route checks which member is added. */
   ACCESS_JOIN,
   ACCESS_ADMIN
 };
 
-typedef void api_route(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange);
+/* The state that a route may trust; see access/trust.h. */
+enum trusted {
+  TRUSTS_ANY = 1, /* any state: the response is about this node, or the route waits for the log itself */
+  TRUSTS_POLICY,  /* the state that the parameter `read` asks for */
+  TRUSTS_WHOLE,   /* like TRUSTS_POLICY, but a stale read needs a whole state */
+  TRUSTS_COPY,    /* like TRUSTS_POLICY, but a stale read confirms the state if it can */
+  TRUSTS_LOG,     /* the log: the result is computed when the write is applied */
+  TRUSTS_LEADER   /* the leader's confirmed state */
+};
 
-/* A row of the table of routes (httpapi.c). `summary`, `parameters` and `answer` are only for GET /openapi.json.
- * Each name in `parameters` needs a row in the table `parameters` in openapi.c.
- * `required` and `optional` are used both for GET /openapi.json and for decoding: they list the fields of a JSON body
- * that are read. */
+/* The inputs outside of the body, in the order in which they are checked. params.c has a row for each. */
+enum param {
+  PARAM_PATH_LEASE,
+  PARAM_TTL,
+  PARAM_PATH_KEY,
+  PARAM_WATCHED_KEY,
+  PARAM_WATCHED_PREFIX,
+  PARAM_DELETED_PREFIX,
+  PARAM_PREFIX,
+  PARAM_AFTER,
+  PARAM_LIMIT,
+  PARAM_KEYS_ONLY,
+  PARAM_AFTER_INDEX,
+  PARAM_LAST_EVENT_ID,
+  PARAM_WAIT,
+  PARAM_MODE,
+  PARAM_CLIENT_ID,
+  PARAM_SEQ,
+  PARAM_IDEMPOTENCY_KEY,
+  PARAM_IF_MATCH,
+  PARAM_IF_NONE_MATCH,
+  PARAM_READ,
+  PARAM_MIN_INDEX,
+  PARAM_RAW,
+  PARAM_FORWARD,
+  PARAMS
+};
+#define PARAM(name) (1u << PARAM_##name)
+enum { PARAMS_READ = PARAM(READ) | PARAM(MIN_INDEX) };
+enum { PARAMS_CLIENT = PARAM(CLIENT_ID) | PARAM(SEQ) | PARAM(IDEMPOTENCY_KEY) };
+
+/* The values of the parameters. */
+struct params {
+  uint32_t present;  /* PARAM of each query parameter that was found */
+  struct bytes path; /* the parameter in the path, still percent-encoded */
+  struct bytes key;  /* the key or prefix that the request selects; a view of httpapi.key */
+  struct bytes after;
+  uint64_t after_index;
+  uint64_t lease;
+  uint64_t limit;
+  uint64_t wait_ms;
+  uint64_t min_index;
+  struct condition condition; /* from If-Match or If-None-Match of a write */
+  enum read_policy policy;
+  enum write_mode mode;
+  bool keys_only;
+  bool raw;       /* the body of the response is the value itself, without JSON */
+  bool is_stream; /* the client wants server-sent events */
+  bool forwards;  /* the node forwards the request instead of redirecting the client (--forward-writes) */
+};
+
+enum body_form {
+  FORM_NONE, /* the body is not read */
+  FORM_JSON,
+  FORM_JSON_OR_EMPTY,
+  FORM_JSON_OR_RAW, /* a raw body is the field `value` */
+  FORM_DELETION     /* like FORM_JSON_OR_EMPTY, but a raw body is refused */
+};
+
+/* A request with its route, its sender and its decoded input. It is valid until the route's function returns. */
+struct request {
+  struct httpapi *api;
+  const struct http_message *http;
+  struct http_exchange *exchange; /* NULL: the request is only examined, and request_refuse does not respond */
+  const struct route *route;
+  const char *member; /* see http_exchange_member */
+  bool is_forwarded;  /* see access_is_forwarded */
+  bool has_secret;    /* always false without --tokens */
+  struct bytes secret;
+  const struct token *token; /* the identity (access/access.h); NULL: none */
+  struct params params;
+  struct body *body; /* NULL with FORM_NONE */
+};
+
+typedef void api_route(struct request *request);
+
+/* A row of the table of routes (routes/table.c). Decoding, refusals, rights and GET /openapi.json come from it. */
 struct route {
-  enum http_effect effect;
   enum http_method method;
   const char *method_name;
   const char *path;  /* the path, including its parameter, such as "/kv/{key}" */
   size_t path_bytes; /* length of `path` up to the parameter */
   bool has_parameter;
   enum access access;
+  enum trusted trusts;
   api_route *handle;
   const char *summary;
-  const char *parameters; /* names of query parameters and headers, separated by spaces */
-  uint32_t required;      /* bit mask (BODY_BIT) of the fields that the JSON body must contain */
+  uint32_t params;   /* PARAM of each parameter */
+  uint32_t unlisted; /* further parameters that are checked, but that GET /openapi.json does not offer */
+  enum body_form body;
+  uint32_t required; /* BODY_BIT of the fields that a JSON body must contain */
   uint32_t optional;
+  /* If set, a TTL or a lease for the whole request is refused with this advice. Otherwise the keys would be
+   * permanent. */
+  const char *instead_of_ttl;
   const char *answer; /* the media type of the response, or the fields of its JSON object (see openapi.c) */
 };
 
+/* Returns whether only the leader can execute a route. Other nodes forward the request or redirect the client. */
+static inline bool route_writes(const struct route *route) {
+  return route->trusts == TRUSTS_LOG || route->trusts == TRUSTS_LEADER;
+}
+
+extern const struct route api_routes[];
+extern const size_t api_routes_count;
+
 struct filters;
 struct access_list;
-struct token;
 struct trust;
 
 struct httpapi {
@@ -126,16 +215,15 @@ struct httpapi {
   struct http_limits stranger_limits; /* limits for requests from non-members to the cluster-internal paths */
   uint64_t started_ms;
   struct http_handler handler;
-  const struct route *route; /* the route whose function is running */
   bool stopping;
   struct httpapi_metrics metrics;
   struct list inflight; /* struct call, by `link`: calls that DistributedKV has not completed yet */
   struct list idle;     /* struct call, by `link`: unused calls that are kept for reuse */
   size_t idle_count;
-  struct list pieces;  /* struct pieces: responses that are sent in pieces, oldest first; see routes_read.c */
-  struct list backups; /* struct backup: backups that are being sent, oldest first; see routes_backup.c */
+  struct list pieces;  /* struct pieces: responses that are sent in pieces, oldest first; see routes/read.c */
+  struct list backups; /* struct backup: backups that are being sent, oldest first; see routes/backup.c */
   uint32_t backups_count;
-  struct list watchers;       /* struct watcher: all running watches; see routes_watch.c */
+  struct list watchers;       /* struct watcher: all running watches; see routes/watch.c */
   struct filters *filters;    /* owned; the watched keys and prefixes */
   uint64_t watched_index;     /* log index up to which watchers were woken for changes */
   uint64_t watched_tokens;    /* the result of access_refresh when watchers were last woken */
@@ -150,32 +238,16 @@ struct httpapi {
   /* Scratch buffers: */
   struct body body;
   struct buffer key;
+  struct buffer after;
   struct buffer value;
   struct buffer reply; /* the body of a response */
   struct buffer extra; /* header lines of a response */
 };
 
-/* The error of a request that is refused before it has any effect. */
-struct fault {
-  enum err_code code;
-  struct error why;
-};
-/* Sets the code and the message of `fault`. Returns false, so that callers can `return fault_set(...)`. */
-bool fault_set(struct fault *fault, enum err_code code, const char *format, ...) __attribute__((format(printf, 3, 4)));
-
-/* Identifies the token of a client whose rights are checked again later; see access.h. */
+/* Identifies the token of a client whose rights are checked again later; see access/access.h. */
 struct access_pass {
   bool has_token; /* true: the client uses a token; false: the client has all rights */
   char secret[SECRET_CHARS];
-};
-
-/* The parameters of GET /watch, without the key or prefix. */
-struct watch_params {
-  bool is_prefix;
-  bool is_stream; /* the client wants server-sent events */
-  bool has_after;
-  uint64_t after;
-  uint64_t wait_ms; /* the longest time without an event */
 };
 
 /* A request whose response is sent later. */
@@ -184,118 +256,94 @@ struct call {
   struct list link; /* link in httpapi.inflight or .idle; unlinked while the response waits for space */
   struct httpapi *api;
   struct http_exchange *exchange;
-  void (*finish)(struct call *call); /* callback that reads the state and responds; NULL for a write */
-  /* Parts of the request, depending on its kind:
-   *   - get: the key, the ETags of If-Match, and the ETags of If-None-Match
-   *   - scan: `prefix` and `after`
-   *   - mget: the keys
-   *   - write: the raw path and query */
-  struct buffer text;
-  size_t first_bytes;  /* length of the first part of `text`: the key of a get, or the prefix of a scan */
-  size_t match_bytes;  /* a get: length of the ETags of If-Match in `text` */
-  size_t limit;        /* a scan: the maximum number of entries */
-  uint64_t lease;      /* GET /leases/{lease} */
-  bool keys_only;      /* a scan: the response has no values */
-  bool raw;            /* a get: the body of the response is the value itself, without JSON */
-  bool is_unconfirmed; /* a backup: the state may lack acknowledged writes */
-  bool deduped;        /* a write: the request has a client_id and a seq */
-  bool forwards;       /* a write: the client does not want to be redirected; see params_forward */
-  struct buffer body;  /* a write: the body of a successful response; if empty, api_write_result builds it */
+  struct buffer kept; /* owns the bytes of the request that the call needs later */
   struct {
-    bool is_set; /* the write ends a secret; see trust_respond_to_revocation */
-    uint64_t index;
-    enum replay replay;
-  } revocation;
-  struct watch_params watch;
-  struct access_pass pass; /* the client's token, for a read or a watch */
+    void (*finish)(struct call *call); /* reads the state and responds; NULL for a write */
+    struct access_pass pass;
+  } read;
+  struct {
+    void (*finish)(struct call *call, const struct apply_result *result); /* responds, and ends the call */
+    struct bytes target;                                                  /* the raw path and query, for a redirect */
+    bool deduped;                                                         /* the request has a client_id and a seq */
+    bool forwards; /* the client does not want to be redirected */
+  } write;
+  max_align_t data[]; /* the route's own struct; see CALL_DATA */
 };
 
+enum { CALL_DATA_BYTES = 160 };
+/* Returns the route's own struct in a call. The struct is not initialized. Fails to compile if it is too large. */
+#define CALL_DATA(call, type)                                                                                          \
+  ((void)sizeof(char[sizeof(type) <= CALL_DATA_BYTES ? 1 : -1]), (type *)(void *)(call)->data)
+
 /* ---- httpapi.c ---- */
+
+/* Handles a request that was held from the beginning, because the tokens and the leader may have changed. */
+void api_handle_held(struct httpapi *api, const struct http_message *message, struct http_exchange *exchange);
+/* Returns whether the route is a write that only the leader can execute, and another node is the leader. */
+bool api_is_for_leader(const struct httpapi *api, const struct route *route);
+void api_shrink_scratch(struct httpapi *api);
+
+/* ---- call.c ---- */
 
 struct call *call_begin(struct httpapi *api, struct http_exchange *exchange);
 /* Ends a call whose response was sent. */
 void call_end(struct call *call);
-/* Responds with an error, and ends the call. Use this only for calls that were not passed to DistributedKV. */
-void call_refuse(struct call *call, const struct fault *fault);
-/* Responds with the result of a write, and ends the call. */
-void call_respond(struct call *call, const struct apply_result *result);
-/* Like call_respond, but delays the response if the write has ended a secret. */
-void call_written(struct call *call, const struct apply_result *result);
+/* Cancels the calls in flight, and frees all calls. */
+void calls_destroy(struct httpapi *api);
+/* Begins a call for a read. After call_read, `finish` runs when the state is up to date, and must respond. */
+struct call *call_begin_read(const struct request *request, void (*finish)(struct call *call));
 void call_read(struct call *call, enum read_policy policy);
-/* Reads the query parameters of a read, and starts the read with call_read. `finish` runs when the state is up to date,
- * and must respond. If a parameter is invalid, refuses the call instead. */
-void call_start_read(struct call *call, const struct http_message *request, void (*finish)(struct call *call));
-/* Sets the deadline of a write, and keeps its path and query for a redirect. Call this before the write is passed to
- * DistributedKV. */
-void call_prepare_write(struct call *call, const struct http_message *request, bool deduped);
+/* Begins a call for a write, whose write.finish is call_respond. */
+struct call *call_begin_write(const struct request *request);
+/* Checks the client's rights for the keys of a command, adds the client's token to the command, and passes the command
+ * to DistributedKV. */
+void call_write(struct call *call, const struct request *request, struct command *command);
+/* Adds the condition and the client of a request to a command, and writes the command in a new call. */
+void call_write_command(const struct request *request, struct command *command);
 /* Handles the status that DistributedKV returned for a write. If the write was refused or is asynchronous, responds and
  * ends the call. */
 void call_proposed(struct call *call, enum status status, const char *why);
-/* Checks the client's rights for the keys of a command, adds the client's token to the command, and passes the command
- * to DistributedKV. Call call_prepare_write first. */
-void call_write(struct call *call, const struct http_message *request, struct command *command);
-/* Returns whether the route is a write that only the leader can execute, and another node is the leader. */
-bool api_is_for_leader(const struct httpapi *api, const struct route *route);
+/* Responds with the result of a write, and ends the call. */
+void call_respond(struct call *call, const struct apply_result *result);
 
-/* ---- request.c ---- */
+/* ---- body.c ---- */
 
 void body_deinit(struct body *body);
-void body_clear(struct body *body);
-
-/* A callback that runs after a body was decoded. Borrows `request` and `body`. */
-typedef void body_decoded(struct call *call, const struct http_message *request, struct body *body);
-/* Decodes the JSON body of a request, then calls `then`. If the body is invalid, refuses the call instead. Ignores
- * fields that the table of routes does not list for this route. A large body is decoded in several steps, so that other
- * connections are served in between. Call this only in the function of a route. */
-void body_decode(struct call *call, const struct http_message *request, body_decoded *then);
+/* Decodes the body as the route declares it, then calls `then`. If the body is invalid, refuses the request instead. A
+ * large body is decoded in steps, so that other connections are served in between; `then` gets the sender's identity
+ * after the last step. */
+void body_decode(struct request *request, void (*then)(struct request *request));
+/* Checks the fields `ttl_ms` and `lease`. If one is invalid, refuses the request and returns false. */
+bool body_check_expiry(const struct request *request);
 /* Appends the JSON schema of a body with these fields (BODY_BIT). */
 void body_write_schema(uint32_t required, uint32_t optional, struct buffer *out);
 
-/* If a request is invalid, the functions below that take `fault` set `fault` and return false. */
+/* ---- params.c ---- */
 
-/* Reads the query parameters `read` and `min_index`. */
-bool params_read(const struct httpapi *api, const struct http_message *request, enum read_policy *policy,
-                 uint64_t *min_index, struct fault *fault);
-/* Reads the query parameter `forward`: whether the node forwards the request to the member that can answer it, instead
- * of redirecting the client (--forward-writes). */
-bool params_forward(const struct httpapi *api, const struct http_message *request, bool *forwards, struct fault *fault);
-/* Reads the query parameter `mode`. */
-bool params_write(struct call *call, const struct http_message *request, struct fault *fault);
-/* Reads the query parameters `prefix`, `after`, `limit` and `keys_only`. Appends `prefix` and `after` to call->text. */
-bool params_scan(struct call *call, const struct http_message *request, struct fault *fault);
-/* Reads the condition of a write from If-Match or If-None-Match (RFC 9110, section 13.1) into `body`. */
-bool params_condition(const struct http_message *request, struct body *body, struct fault *fault);
-/* Reads the query parameters `key` or `prefix` (appended to call->text), `after` and `wait`, and the headers of
- * server-sent events. */
-bool params_watch(struct call *call, const struct http_message *request, struct fault *fault);
-/* Reads the headers X-Client-Id and X-Seq into `body`. Fails if the JSON body has a client_id or seq, too. The header
- * Idempotency-Key serves as a client_id for a single request. */
-bool params_client(const struct http_message *request, struct body *body, struct fault *fault);
-/* Returns the fingerprint of a write; it is empty unless `body` has a client_id and a seq. It covers the meaning of the
- * request, so a retry can have other white space or another `mode`. Call this after params_client. */
-struct fingerprint params_fingerprint(const struct http_message *request, const struct body *body,
-                                      const struct command *command);
-/* Like params_fingerprint, for a change of the members or tokens, whose command differs between attempts. */
-struct fingerprint params_admin_fingerprint(const struct http_message *request, const struct body *body);
-/* Returns the number of the token that a request carries; 0: none. A node without --tokens stores a seq under this
- * token, because a later leader with --tokens looks for the seq there. */
-uint64_t params_unchecked_token(const struct httpapi *api, const struct http_message *request);
-/* Decodes the key in the path, and appends it to `out`, which must be empty. Validates only the key's length. */
-bool params_key(const struct httpapi *api, const struct http_message *request, struct buffer *out, struct fault *fault);
-/* Reads the query parameter `ttl` into `body`. */
-bool params_ttl(const struct http_message *request, struct body *body, struct fault *fault);
-/* Checks the fields `ttl_ms` and `lease` of a body. */
-bool params_lease(const struct body *body, struct fault *fault);
-/* A raw body is the value itself, without JSON. The query parameter `raw` or the media type API_RAW selects this form.
- *   - params_body_is_raw sets *raw to whether the request body is raw.
- *   - params_wants_raw returns whether the client wants a raw response body. */
-bool params_body_is_raw(const struct http_message *request, bool *raw, struct fault *fault);
-bool params_wants_raw(const struct http_message *request);
+struct param_row {
+  const char *name; /* NULL: the parameter is in the path. The name of a header begins with a capital letter. */
+  const char *type; /* the type in GET /openapi.json */
+  /* Reads and checks the value. NULL: the function of the row before reads this parameter, too. */
+  bool (*read)(struct request *request);
+  const char *help;
+};
+extern const struct param_row param_rows[PARAMS];
+
+/* Reads those parameters of the route that are in `wanted` into request->params; the client, the seq and the TTL go
+ * into request->body. If a parameter is invalid, refuses the request and returns false. */
+bool params_read(struct request *request, uint32_t wanted);
+/* Sets *raw to whether the body is the value itself, without JSON. Can refuse the request, like params_read. */
+bool params_body_is_raw(const struct request *request, bool *raw);
 /* Appends the lists of ETags in all headers with this name. */
 void params_etags(const struct http_message *request, const char *name, struct buffer *out);
 /* Returns whether a list of ETags contains the ETag of this version, or is "*". `accepts_weak` selects the weak
  * comparison (RFC 9110, section 8.8.3.2). */
 bool etags_include(struct bytes etags, uint64_t modified, bool accepts_weak);
+/* Returns the fingerprint of a write; it is empty unless the request has a client_id and a seq. It covers the meaning
+ * of the request, so a retry can have other white space or another `mode`. */
+struct fingerprint params_fingerprint(const struct request *request, const struct command *command);
+/* Like params_fingerprint, for a change of the members or tokens, whose command differs between attempts. */
+struct fingerprint params_admin_fingerprint(const struct request *request);
 
 /* ---- reply.c ---- */
 
@@ -305,6 +353,11 @@ bool etags_include(struct bytes etags, uint64_t modified, bool accepts_weak);
 #define API_JSON "application/json"
 #define API_RAW  "application/octet-stream"
 
+#define API_NO_LEASE "lease: does not exist; it may have expired or been released"
+
+/* Responds with an error to a request that has had no effect. Returns false, so that checks can return the result. */
+bool request_refuse(const struct request *request, enum err_code code, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
 int api_http_status(enum err_code code);
 /* Removes the next part from a long value, and returns the part. Long values are written in parts, so that other
  * connections are served in between. All parts but the last can be encoded in Base64 without padding. */
@@ -336,34 +389,5 @@ const char *api_replay_header(enum replay replay);
 void api_write_result(struct call *call, const struct apply_result *result);
 void api_write_accepted(struct call *call);
 void api_connection_error(void *context, int status, const char *text, struct buffer *out);
-
-/* ---- openapi.c ---- */
-
-/* Appends an OpenAPI document that describes the routes. */
-void openapi_write(const struct route *routes, size_t count, const char *version, struct buffer *out);
-
-/* ---- routes_*.c ---- */
-
-/* Reads the query parameters and headers of a write, and then calls call_prepare_write. If a parameter or a header
- * is invalid, refuses the call and returns false. */
-bool prepare_write(struct call *call, const struct http_message *request, struct body *body);
-/* Adds the condition and the client of a prepared write to `command`, and starts the write. */
-void finish_write(struct call *call, const struct http_message *request, const struct body *body,
-                  struct command *command);
-/* Begins a call for a DELETE, decodes the request body, and calls `then`. The body can be empty. */
-void begin_delete(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange,
-                  body_decoded *then);
-
-api_route route_kv_get, route_kv_scan, route_kv_mget, route_watch;
-api_route route_kv_put, route_kv_delete, route_kv_delete_prefix, route_kv_cas, route_kv_mput, route_kv_mdelete,
-    route_txn;
-api_route route_ops_get;
-api_route route_lease_grant, route_lease_renew, route_lease_get, route_lease_release;
-api_route route_cluster_get, route_member_add, route_member_update, route_member_remove, route_cluster_leader;
-api_route route_snapshot, route_backup;
-api_route route_tokens_get, route_token_create, route_token_rotate, route_token_remove;
-api_route route_healthz, route_readyz, route_status, route_metrics;
-api_route route_openapi;
-api_route route_session_get, route_session_begin, route_session_end, route_ui;
 
 #endif

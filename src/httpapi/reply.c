@@ -12,12 +12,13 @@ enum {
   VALUE_PART_BYTES = 12288 /* size of one part of a long value; a multiple of 3, for Base64 */
 };
 
-bool fault_set(struct fault *fault, enum err_code code, const char *format, ...) {
+bool request_refuse(const struct request *request, enum err_code code, const char *format, ...) {
   va_list arguments;
-  fault->code = code;
+  struct error why;
   va_start(arguments, format);
-  vsnprintf(fault->why.text, sizeof fault->why.text, format, arguments);
+  vsnprintf(why.text, sizeof why.text, format, arguments);
   va_end(arguments);
+  if (request->exchange != NULL) api_write_error(request->api, request->exchange, code, why.text);
   return false;
 }
 
@@ -185,10 +186,10 @@ static void write_leaderless(struct call *call, bool redirect) {
   if (redirect) dkv_leader_hint(api->dkv, &hint);
   bool known = hint.leader_addr[0] != '\0';
   if (!known) hint.leader_id[0] = '\0';
-  struct apply_result failure = dkv_write_failure(known ? STATUS_NOT_LEADER : STATUS_NO_LEADER, call->deduped);
+  struct apply_result failure = dkv_write_failure(known ? STATUS_NOT_LEADER : STATUS_NO_LEADER, call->write.deduped);
   buffer_clear(&api->value);
   buffer_append_format(&api->value, "%s://%s", http_exchange_scheme(call->exchange), hint.leader_addr);
-  buffer_append_bytes(&api->value, buffer_view(&call->text));
+  if (known) buffer_append_bytes(&api->value, call->write.target);
   api_write_error_with(api, call->exchange, failure.err_code, failure.err_msg, &hint, known ? "Location: " : NULL,
                        buffer_view(&api->value));
 }
@@ -224,13 +225,13 @@ static const char *name_old_members(struct httpapi *api) {
 }
 
 void api_write_status(struct call *call, enum status status, const char *why) {
-  bool is_write = call->finish == NULL;
+  bool is_write = call->read.finish == NULL;
   if (status == STATUS_NOT_LEADER || status == STATUS_NO_LEADER) {
-    write_leaderless(call, is_write && status == STATUS_NOT_LEADER && !call->forwards);
+    write_leaderless(call, is_write && status == STATUS_NOT_LEADER && !call->write.forwards);
     return;
   }
   if (status == STATUS_UNSUPPORTED) why = name_old_members(call->api);
-  struct apply_result failure = is_write ? dkv_write_failure(status, call->deduped) : read_failure(call, status);
+  struct apply_result failure = is_write ? dkv_write_failure(status, call->write.deduped) : read_failure(call, status);
   api_write_error(call->api, call->exchange, failure.err_code, why != NULL ? why : failure.err_msg);
 }
 

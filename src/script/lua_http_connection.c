@@ -9,7 +9,7 @@
  *
  * Options:
  *   handle(request, exchange)
- *   classify(request) -> "read" or "write"      default: GET and HEAD are reads
+ *   classify(head) -> "read" or "write"         default: GET and HEAD are reads
  *   needs_body(head) -> boolean                 for requests with "Expect: 100-continue"; default: true
  *   error_body(status, text) -> string          default: the text
  *   max_body, request_timeout_ms, idle_timeout_ms
@@ -207,16 +207,13 @@ static void call_lua(struct call *call, lua_CFunction function) {
   }
 }
 
-static enum http_effect classify(void *context, const struct http_message *request) {
-  struct call call = {.connection = context, .request = request, .effect = HTTP_EFFECT_WRITE};
+static void resolve(void *context, const struct http_message *head, const char *member, struct http_plan *plan) {
+  struct call call = {.connection = context, .request = head, .effect = HTTP_EFFECT_WRITE, .needs_body = true};
+  (void)member;
   call_lua(&call, run_classify);
-  return call.effect;
-}
-
-static bool needs_body(void *context, const struct http_message *head) {
-  struct call call = {.connection = context, .request = head, .needs_body = true};
-  call_lua(&call, run_needs_body);
-  return call.needs_body;
+  if (plan->body == HTTP_BODY_AWAITS_CONTINUE) call_lua(&call, run_needs_body);
+  plan->effect = call.effect;
+  plan->skips_body = !call.needs_body;
 }
 
 static void handle(void *context, const struct http_message *request, struct http_exchange *exchange) {
@@ -598,7 +595,7 @@ static int shared_used(lua_State *L) {
 static int shared_requests(lua_State *L) {
   struct lua_shared *shared = luaL_checkudata(L, 1, shared_type);
   shared->usage.requests = (size_t)luaL_checkinteger(L, 2);
-  shared->usage.address_requests[0] = (uint32_t)luaL_optinteger(L, 3, 0);
+  shared->usage.clients[0].address_requests = (uint32_t)luaL_optinteger(L, 3, 0);
   return 0;
 }
 
@@ -607,7 +604,7 @@ int lua_http_shared(lua_State *L) {
   lua_Integer bytes_max = luaL_checkinteger(L, 1);
   luaL_argcheck(L, bytes_max > 0, 1, "expected 1 or more");
   struct lua_shared *shared = lua_newuserdatauv(L, sizeof *shared, 0);
-  http_memory_init(&shared->memory, (size_t)bytes_max);
+  http_memory_init(&shared->memory, (size_t)bytes_max, &shared->usage);
   shared->usage = (struct http_usage){0};
   lua_register_type(L, shared_type, methods);
   luaL_setmetatable(L, shared_type);
@@ -633,9 +630,8 @@ int lua_http_connection(lua_State *L) {
   lua_register_type(L, exchange_type, exchange_methods);
   struct lua_connection *connection = lua_newuserdatauv(L, sizeof *connection, SLOTS - 1);
   *connection = (struct lua_connection){.handler = {.context = connection,
-                                                    .classify = classify,
+                                                    .resolve = resolve,
                                                     .handle = handle,
-                                                    .needs_body = needs_body,
                                                     .error_body = error_body,
                                                     .limits_of = member_limits.is_member ? limits_of : NULL},
                                         .limits = limits,

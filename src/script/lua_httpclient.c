@@ -13,8 +13,8 @@
  *   - "closed", "timeout": the outcome is unknown;
  *   - "overloaded": too many requests are in flight. */
 #include "base/check.h"
+#include "http/client/client.h"
 #include "http/message.h"
-#include "io/http_client.h"
 #include "script/bindings.h"
 #include "script/lua_tls.h"
 #include "script/lua_values.h"

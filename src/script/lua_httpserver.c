@@ -7,15 +7,15 @@
  *   local request = server:accept()                        waits for the next request: method, path, body
  *   request.exchange:reply(200, "text/plain", "hello")     status, media type, body [, header lines]
  *
- * Cross-site requests from other web pages are refused (httpapi/site.h). */
+ * Cross-site requests from other web pages are refused (httpapi/access/site.h). */
 #include <lauxlib.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "base/check.h"
 #include "base/list.h"
-#include "httpapi/site.h"
-#include "io/http_server.h"
+#include "http/server/server.h"
+#include "httpapi/access/site.h"
 #include "script/bindings.h"
 #include "script/lua_values.h"
 #include "script/task.h"
@@ -76,10 +76,11 @@ static int push_request(lua_State *L, void *data) {
 
 /* ---- callbacks of the server ---- */
 
-static enum http_effect classify(void *context, const struct http_message *request) {
+static void resolve(void *context, const struct http_message *head, const char *member, struct http_plan *plan) {
   (void)context;
-  (void)request;
-  return HTTP_EFFECT_WRITE;
+  (void)head;
+  (void)member;
+  plan->effect = HTTP_EFFECT_WRITE;
 }
 
 static void error_body(void *context, int status, const char *text, struct buffer *out) {
@@ -178,7 +179,7 @@ static int open_server(lua_State *L) {
   struct io_loop *loop = script_loop(L);
   struct server *server = lua_newuserdatauv(L, sizeof *server, 0);
   *server = (struct server){
-      .handler = {.context = server, .classify = classify, .handle = handle, .error_body = error_body},
+      .handler = {.context = server, .resolve = resolve, .handle = handle, .error_body = error_body},
       .limits = {.body_bytes_max = BODY_BYTES_MAX, .request_timeout_ms = TIMEOUT_MS, .idle_timeout_ms = TIMEOUT_MS}};
   memcpy(server->config.listen_host, host, sizeof host);
   list_init(&server->requests);

@@ -1,7 +1,7 @@
 --- Bugs that let a node act on a state that is out of date. ../list.lua describes the fields.
 
-local TRUST <const> = "src/httpapi/trust.c"
-local API <const> = "src/httpapi/httpapi.c"
+local TRUST <const> = "src/httpapi/access/trust.c"
+local API <const> = "src/httpapi/call.c"
 local FRESHNESS <const> = "src/raft/freshness.c"
 local API_SPEC <const> = "spec/httpapi/old_state_spec.lua"
 local NODE_SPEC <const> = "spec/raft/node/freshness_spec.lua"
@@ -20,7 +20,7 @@ return {
     name = "new-token-refused", seen = SEEN, spec = API_SPEC,
     bug = "a node answers 401 to a token that it has not applied yet",
     expect = { "accepts a token that it has not received yet" },
-    edits = { { TRUST, "|| !access_has_credentials(request, member)", "|| member != NULL" } },
+    edits = { { TRUST, "|| !access_has_credentials(request)", "|| request->member != NULL" } },
   },
   {
     name = "removal-reported-early", seen = SEEN, spec = API_SPEC,
@@ -38,7 +38,7 @@ return {
     name = "large-write-after-token-removal", seen = SEEN, spec = API_SPEC,
     bug = "a removal of the token that enters the log while a large body is decoded does not stop the write",
     expect = { "is not proposed if the removal enters the log" },
-    edits = { { API, "!= 0 && !trust_admit_write", "== UINT64_MAX && !trust_admit_write" } },
+    edits = { { API, "!trust_admit_write(request) ||", "(token == NULL && !trust_admit_write(request)) ||" } },
   },
   {
     name = "admin-404-from-old-state", seen = SEEN, spec = API_SPEC,
@@ -56,7 +56,7 @@ return {
     name = "lease-404-from-old-state", seen = SEEN, spec = API_SPEC,
     bug = "a restarted node says that a lease does not exist before it has applied its log",
     expect = { "sends a stale backup without a leader" },
-    edits = { { TRUST, "route->handle == route_lease_get;", "false;" } },
+    edits = { { "src/httpapi/routes/table.c", "KEYS, WHOLE,", "KEYS, POLICY," } },
   },
   {
     name = "heartbeats-count-as-following", seen = SEEN, spec = NODE_SPEC,
@@ -80,6 +80,6 @@ return {
     name = "other-cluster-served", seen = SEEN, spec = CLUSTER_SPEC,
     bug = "a node executes a request that is meant for another cluster",
     expect = { "of another cluster gets 409" },
-    edits = { { API, "!http_bytes_equal(request->headers[i].value, own)", "own.len == 0" } },
+    edits = { { "src/httpapi/httpapi.c", "!http_bytes_equal(request->http->headers[i].value, own)", "own.len == 0" } },
   },
 }

@@ -80,7 +80,7 @@ return {
     name = "listening-node-refuses-requests", seen = "this project",
     bug = "a single node answers 503 while it listens for a cluster",
     spec = "spec/integration/one_cluster_spec.lua", expect = { "lets a request wait while it listens for a cluster" },
-    edits = { { "src/httpapi/trust.c", "if (api->trust->is_starting) return", "if (false) return" } },
+    edits = { { "src/httpapi/access/trust.c", "if (api->trust->is_starting) return", "if (false) return" } },
   },
   {
     name = "port-taken-on-other-address", seen = "this project",

@@ -1,0 +1,297 @@
+/* Queued requests are sent together, after the callbacks of a loop turn. If the server has closed the idle connection,
+ * these callbacks have already read the FIN, and the client reconnects. So a request is sent on a closed connection
+ * only if the FIN has not arrived yet. */
+#include "http/client/client.h"
+
+#include "base/check.h"
+#include "types/limits.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+enum {
+  FAIL_TEXT_MAX = 160,
+  OUT_BYTES_KEPT = 65536 /* maximum capacity that the empty output buffer keeps */
+};
+
+struct http_client {
+  struct io_loop *loop;
+  char *host;
+  uint16_t port;
+  char host_header[288]; /* HOST:PORT */
+  uint64_t body_bytes_max;
+  struct tls *tls; /* the TLS configuration; NULL: connections are not encrypted */
+  char member[NODE_ID_BYTES_MAX + 1];
+  bool tls_required;
+  struct io_tcp *tcp;
+  bool connected;             /* `tcp` is open; false while it is still connecting */
+  bool answered;              /* `tcp` has received a response */
+  struct http_parser *parser; /* owned; the parser of the current or last connection; NULL before the first one */
+  struct buffer out;          /* encoded requests that are not completely sent yet */
+  size_t out_sent;
+  struct list requests; /* struct request, oldest first, owned */
+  size_t requests_count;
+  size_t requests_max;
+  size_t requests_bytes;  /* encoded size of all `requests`; equal to out.len when nothing was sent */
+  struct io_hook flush;   /* hook that sends new requests; deferred while `out` contains new requests */
+  struct io_timer *timer; /* owned; timer for the nearest request deadline */
+  bool *destroyed;        /* points to a flag that http_client_destroy sets; NULL unless a `done` callback runs */
+};
+
+struct request {
+  struct list link;
+  http_client_done *done;
+  void *context;
+  uint64_t deadline_ms;
+  size_t bytes;
+  bool head;
+};
+
+static struct request *first_request(const struct http_client *client) {
+  return (struct request *)client->requests.next;
+}
+
+static void request_end(struct http_client *client, struct request *request, enum status status,
+                        const struct http_message *response, const char *why) {
+  list_remove(&request->link);
+  client->requests_count--;
+  client->requests_bytes -= request->bytes;
+  request->done(request->context, status, response, why);
+  free(request);
+}
+
+static void arm_timer(struct http_client *client) {
+  uint64_t nearest = UINT64_MAX;
+  for (struct list *item = client->requests.next; item != &client->requests; item = item->next) {
+    const struct request *request = (const struct request *)item;
+    if (request->deadline_ms < nearest) nearest = request->deadline_ms;
+  }
+  if (nearest == UINT64_MAX) {
+    io_timer_disarm(client->timer);
+    return;
+  }
+  uint64_t now = io_loop_now_ms(client->loop);
+  io_timer_arm(client->timer, nearest > now ? nearest - now : 0);
+}
+
+static void disconnect(struct http_client *client) {
+  if (client->tcp != NULL) io_tcp_close(client->tcp);
+  client->tcp = NULL;
+  client->connected = false;
+  client->answered = false;
+}
+
+/* Closes the connection and ends all requests. Requests whose deadline has passed end with STATUS_TIMEOUT, the others
+ * with `status`. New requests that a `done` callback sends during this call stay queued. A `done` callback can destroy
+ * the client. */
+static void fail_all(struct http_client *client, enum status status, const char *why) {
+  struct list failed;
+  uint64_t now = io_loop_now_ms(client->loop);
+  disconnect(client);
+  buffer_clear(&client->out);
+  client->out_sent = 0;
+  list_init(&failed);
+  list_move_all(&client->requests, &failed);
+  client->requests_count = 0;
+  client->requests_bytes = 0;
+  io_timer_disarm(client->timer);
+  struct list *item;
+  while ((item = list_pop_front(&failed)) != NULL) {
+    struct request *request = (struct request *)item;
+    bool overdue = request->deadline_ms <= now;
+    request->done(request->context, overdue ? STATUS_TIMEOUT : status, NULL, overdue ? "the deadline has passed" : why);
+    free(request);
+  }
+}
+
+static void connect_now(struct http_client *client, bool encrypted);
+
+/* Handles the end of the connection. The pending requests fail unless both of these conditions hold:
+ *   - The server has sent a response on this connection.
+ *   - No byte of the pending requests was sent yet.
+ * If both hold, the requests are sent on a new connection. */
+static void connection_lost(struct http_client *client, enum status status, const char *why) {
+  bool untouched = client->answered && client->requests_count > 0 && client->out_sent == 0 &&
+                   client->out.len == client->requests_bytes;
+  disconnect(client);
+  if (untouched)
+    connect_now(client, true);
+  else
+    fail_all(client, status, why);
+}
+
+/* Handles a complete response. Returns true if the connection stays in use. */
+static bool take_response(struct http_client *client) {
+  const struct http_message *response = http_parser_message(client->parser);
+  if (response->status < 200 && response->status != 101) return true; /* skips an interim response, such as 100 */
+  bool keep_alive = response->keep_alive;
+  client->answered = true;
+  bool destroyed = false;
+  client->destroyed = &destroyed;
+  request_end(client, first_request(client), STATUS_OK, response, "");
+  if (destroyed) return false;
+  client->destroyed = NULL;
+  arm_timer(client);
+  if (client->tcp == NULL) return false;
+  if (keep_alive) return true;
+  /* The server handles no requests after this one (RFC 9112, section 9.6). */
+  connection_lost(client, STATUS_IO, "the server closed the connection after an earlier request");
+  return false;
+}
+
+static void on_data(void *context, struct bytes data) {
+  struct http_client *client = context;
+  while (data.len > 0) {
+    if (list_empty(&client->requests)) { /* a response without a request: for example a 408 on an idle connection */
+      fail_all(client, STATUS_CLOSED, "");
+      return;
+    }
+    if (first_request(client)->head && !http_parser_in_message(client->parser)) http_parser_expect_head(client->parser);
+    size_t consumed = 0;
+    enum http_progress progress = http_parser_feed(client->parser, data, &consumed);
+    data = bytes_make(data.data + consumed, data.len - consumed);
+    if (progress == HTTP_NEED_MORE) return;
+    if (progress == HTTP_FAILED) {
+      char why[FAIL_TEXT_MAX]; /* the text is copied, because a `done` callback can destroy the client and its parser */
+      snprintf(why, sizeof why, "the response is invalid: %s", http_parser_fail_text(client->parser));
+      fail_all(client, STATUS_CLOSED, why);
+      return;
+    }
+    if (!take_response(client)) return;
+  }
+}
+
+static void on_end(void *context) {
+  struct http_client *client = context;
+  if (!list_empty(&client->requests) && http_parser_finish(client->parser) == HTTP_MESSAGE) {
+    if (!take_response(client)) return;
+  }
+  connection_lost(client, STATUS_CLOSED, "the server closed the connection");
+}
+
+static void on_closed(void *context, const char *why) {
+  struct http_client *client = context;
+  char reason[FAIL_TEXT_MAX]; /* `why` is copied, because the connection owns it */
+  snprintf(reason, sizeof reason, "%s", why);
+  if (io_tcp_lacks_tls(client->tcp) && !client->tls_required) {
+    disconnect(client);
+    connect_now(client, false);
+  } else {
+    connection_lost(client, client->connected ? STATUS_CLOSED : STATUS_IO, reason);
+  }
+}
+
+static void send_out(struct http_client *client) {
+  struct bytes unsent = bytes_make(client->out.data + client->out_sent, client->out.len - client->out_sent);
+  client->out_sent += io_tcp_write(client->tcp, unsent);
+  if (client->out_sent * 2 < client->out.len) return; /* compacts `out` only after half of it was sent */
+  buffer_consume(&client->out, client->out_sent);
+  client->out_sent = 0;
+  if (client->out.len == 0) buffer_shrink(&client->out, OUT_BYTES_KEPT);
+}
+
+static void on_writable(void *context) {
+  struct http_client *client = context;
+  client->connected = true;
+  send_out(client);
+}
+
+static const struct io_tcp_events events = {
+    .on_data = on_data, .on_end = on_end, .on_closed = on_closed, .on_writable = on_writable};
+
+static void connect_now(struct http_client *client, bool encrypted) {
+  if (client->parser != NULL) http_parser_destroy(client->parser);
+  client->parser = http_parser_create(HTTP_RESPONSES, client->body_bytes_max);
+  client->tcp = io_connect(client->loop, client->host, client->port, &events, client);
+  if (client->tls != NULL && encrypted) io_tcp_start_tls(client->tcp, client->tls, client->host, client->member);
+}
+
+static void on_flush(struct io_hook *hook) {
+  struct http_client *client = CONTAINER_OF(hook, struct http_client, flush);
+  if (client->out.len == 0) return;
+  if (client->tcp == NULL)
+    connect_now(client, true);
+  else
+    send_out(client);
+}
+
+static void on_timeout(void *context) {
+  struct http_client *client = context;
+  uint64_t now = io_loop_now_ms(client->loop);
+  for (struct list *item = client->requests.next; item != &client->requests; item = item->next) {
+    if (((const struct request *)item)->deadline_ms > now) continue;
+    fail_all(client, STATUS_CLOSED, "the connection was closed, because another request on it timed out");
+    return;
+  }
+  arm_timer(client);
+}
+
+struct http_client *http_client_create(struct io_loop *loop, const char *host, uint16_t port, uint64_t body_bytes_max) {
+  struct http_client *client = xcalloc(1, sizeof *client);
+  client->loop = loop;
+  client->host = xmalloc(strlen(host) + 1);
+  memcpy(client->host, host, strlen(host) + 1);
+  client->port = port;
+  bool ipv6 = strchr(host, ':') != NULL;
+  snprintf(client->host_header, sizeof client->host_header, "%s%s%s:%u", ipv6 ? "[" : "", host, ipv6 ? "]" : "",
+           (unsigned)port);
+  client->body_bytes_max = body_bytes_max;
+  client->requests_max = HTTP_PIPELINE_MAX;
+  buffer_init(&client->out);
+  list_init(&client->requests);
+  list_init(&client->flush.link);
+  client->flush.run = on_flush;
+  client->timer = io_timer_create(loop, on_timeout, client);
+  return client;
+}
+
+void http_client_use_tls(struct http_client *client, struct tls *tls, const char *id, bool required) {
+  client->tls = tls;
+  client->tls_required = required;
+  snprintf(client->member, sizeof client->member, "%s", id);
+}
+
+void http_client_set_requests_max(struct http_client *client, size_t requests_max) {
+  client->requests_max = requests_max;
+}
+
+size_t http_client_requests(const struct http_client *client) {
+  return client->requests_count;
+}
+
+void http_client_destroy(struct http_client *client) {
+  if (client->destroyed != NULL) *client->destroyed = true;
+  list_remove(&client->flush.link);
+  fail_all(client, STATUS_CLOSED, "the client was closed");
+  CHECK(list_empty(&client->requests)); /* a `done` callback must not send while the client is being destroyed */
+  if (client->parser != NULL) http_parser_destroy(client->parser);
+  io_timer_destroy(client->timer);
+  buffer_deinit(&client->out);
+  free(client->host);
+  free(client);
+}
+
+enum status http_client_send(struct http_client *client, const char *method, struct bytes target, struct bytes extra,
+                             struct bytes body, uint64_t timeout_ms, http_client_done *done, void *context) {
+  if (client->requests_count >= client->requests_max) return STATUS_OVERLOADED;
+  struct request *request = xcalloc(1, sizeof *request);
+  size_t before = client->out.len;
+  http_encode_request(&client->out, method, target, bytes_of(client->host_header), extra, body);
+  request->bytes = client->out.len - before;
+  request->done = done;
+  request->context = context;
+  request->deadline_ms = io_loop_now_ms(client->loop) + timeout_ms;
+  request->head = strcmp(method, "HEAD") == 0;
+  list_push_back(&client->requests, &request->link);
+  client->requests_count++;
+  client->requests_bytes += request->bytes;
+  arm_timer(client);
+  if (list_empty(&client->flush.link)) io_defer(client->loop, &client->flush);
+  return STATUS_OK;
+}
+
+void http_client_flush(struct http_client *client) {
+  if (list_empty(&client->flush.link)) return;
+  list_remove(&client->flush.link);
+  on_flush(&client->flush);
+}

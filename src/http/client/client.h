@@ -1,0 +1,48 @@
+/* An HTTP/1.1 client with one connection: keep-alive, pipelining, and a deadline per request. It connects for the
+ * first request, and again when the server has closed the connection between requests. It does not follow redirects.
+ * Only the loop thread may use it.
+ *
+ * Requests fail with these statuses:
+ *   STATUS_IO       the client cannot connect, or the server has closed the connection after an earlier request; in
+ *                   both cases, the server has not handled the request
+ *   STATUS_TIMEOUT  the deadline has passed
+ *   STATUS_CLOSED   the connection broke, the response was invalid, or another request on the connection timed out;
+ *                   the outcome is unknown
+ */
+#ifndef KV_HTTP_CLIENT_CLIENT_H
+#define KV_HTTP_CLIENT_CLIENT_H
+
+#include "http/parser.h"
+#include "io/tcp.h"
+
+struct http_client;
+struct tls;
+
+struct http_client *http_client_create(struct io_loop *loop, const char *host, uint16_t port,
+                                       uint64_t body_bytes_max); /* returns owned */
+/* Destroys the client. Requests in flight end with STATUS_CLOSED during this call. */
+void http_client_destroy(struct http_client *client);
+
+/* Makes the client use TLS. The server must prove that it is the member `id`. If `id` is "", the server's certificate
+ * must be valid for the host that the client connects to. If the server does not use TLS, the client reconnects without
+ * TLS, unless `required` is set. Keeps `tls`. Call this before the first request. */
+void http_client_use_tls(struct http_client *client, struct tls *tls, const char *id, bool required);
+
+/* Sets the maximum number of requests in flight. The default is HTTP_PIPELINE_MAX. */
+void http_client_set_requests_max(struct http_client *client, size_t requests_max);
+/* Returns the number of requests in flight. */
+size_t http_client_requests(const struct http_client *client);
+
+/* The callback for the result of a request. It runs exactly once, never during http_client_send. It can send requests
+ * and destroy the client. Borrows `response` and `why`. `response` is NULL unless the status is STATUS_OK. */
+typedef void http_client_done(void *context, enum status status, const struct http_message *response, const char *why);
+
+/* Queues a request. Borrows all views. `extra` has complete header lines, or is empty. Returns STATUS_OVERLOADED if
+ * the maximum number of requests is in flight. */
+enum status http_client_send(struct http_client *client, const char *method, struct bytes target, struct bytes extra,
+                             struct bytes body, uint64_t timeout_ms, http_client_done *done, void *context);
+
+/* Sends the queued requests now instead of after the callbacks of the next turn. Only a loop hook may call this. */
+void http_client_flush(struct http_client *client);
+
+#endif

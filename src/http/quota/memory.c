@@ -1,0 +1,130 @@
+#include "http/quota/memory.h"
+
+#include "base/check.h"
+
+enum {
+  RESERVE_DIVISOR = 8, /* 1/RESERVE_DIVISOR of the memory is reserved for small claims */
+  QUOTA_DIVISOR = 2    /* one client can use 1/QUOTA_DIVISOR of the memory */
+};
+
+static bool is_small(size_t bytes) {
+  return bytes <= HTTP_STEP_BYTES;
+}
+
+/* Returns the highest value that memory->used may reach when a claim of this size is granted. */
+static size_t bytes_max_of(const struct http_memory *memory, size_t bytes) {
+  return is_small(bytes) ? memory->bytes_max : memory->bytes_max - memory->bytes_max / RESERVE_DIVISOR;
+}
+
+static bool has_space(const struct http_memory *memory, size_t bytes) {
+  size_t bytes_max = bytes_max_of(memory, bytes);
+  return memory->used <= bytes_max && bytes <= bytes_max - memory->used;
+}
+
+static void grant(struct http_memory *memory, const struct http_claim *claim) {
+  memory->used += claim->bytes;
+  claim->share->bytes += claim->bytes;
+}
+
+static void grant_waiting(struct http_memory *memory, struct list *waiting) {
+  while (!list_empty(waiting)) {
+    struct http_claim *claim = (struct http_claim *)waiting->next;
+    if (!has_space(memory, claim->bytes)) return;
+    list_remove(&claim->link);
+    grant(memory, claim);
+    claim->granted(claim);
+  }
+}
+
+/* Returns whether the claim fits into the client's quota, the fraction of the memory that one client can use. Small
+ * claims always fit, and so do claims of a client whose other connections use no memory. */
+static bool is_within_quota(const struct http_memory *memory, const struct http_claim *claim) {
+  size_t others = memory->clients[claim->share->client].memory_bytes - claim->share->bytes;
+  return is_small(claim->bytes) || others == 0 || others + claim->bytes <= memory->bytes_max / QUOTA_DIVISOR;
+}
+
+static void enqueue(struct http_memory *memory, struct http_claim *claim) {
+  claim->over_quota = !is_within_quota(memory, claim);
+  if (claim->over_quota) {
+    list_push_back(&memory->over_quota, &claim->link);
+    return;
+  }
+  memory->clients[claim->share->client].memory_bytes += claim->bytes;
+  list_push_back(is_small(claim->bytes) ? &memory->small : &memory->large, &claim->link);
+}
+
+/* Moves each claim of `client` from `over_quota` to `small` or `large` if the claim now fits into the client's quota.
+ * Call this after the client has freed memory. */
+static void continue_client(struct http_memory *memory, uint32_t client) {
+  struct list *next = memory->over_quota.next;
+  while (next != &memory->over_quota) {
+    struct http_claim *claim = (struct http_claim *)next;
+    next = next->next;
+    if (claim->share->client != client || !is_within_quota(memory, claim)) continue;
+    list_remove(&claim->link);
+    enqueue(memory, claim);
+  }
+}
+
+static void grant_after_release(struct http_memory *memory, uint32_t client) {
+  continue_client(memory, client);
+  grant_waiting(memory, &memory->small);
+  if (list_empty(&memory->small)) grant_waiting(memory, &memory->large);
+}
+
+void http_memory_init(struct http_memory *memory, size_t bytes_max, struct http_usage *usage) {
+  *memory = (struct http_memory){.bytes_max = bytes_max, .clients = usage->clients};
+  list_init(&memory->small);
+  list_init(&memory->large);
+  list_init(&memory->over_quota);
+}
+
+void http_memory_hold(struct http_memory *memory, struct http_share *share, size_t bytes) {
+  size_t *of_client = &memory->clients[share->client].memory_bytes;
+  CHECK(memory->used >= share->bytes && *of_client >= share->bytes);
+  bool grew = bytes > share->bytes;
+  memory->used += bytes - share->bytes;
+  *of_client += bytes - share->bytes;
+  share->bytes = bytes;
+  if (!grew) grant_after_release(memory, share->client);
+}
+
+void http_memory_move(struct http_memory *memory, struct http_share *share, uint32_t client) {
+  uint32_t previous = share->client;
+  memory->clients[previous].memory_bytes -= share->bytes;
+  memory->clients[client].memory_bytes += share->bytes;
+  share->client = client;
+  grant_after_release(memory, previous);
+}
+
+bool http_memory_has(const struct http_memory *memory, size_t bytes) {
+  return list_empty(is_small(bytes) ? &memory->small : &memory->large) && has_space(memory, bytes);
+}
+
+bool http_memory_claim(struct http_memory *memory, struct http_claim *claim, size_t bytes) {
+  CHECK(list_empty(&claim->link));
+  size_t bytes_max = bytes_max_of(memory, bytes);
+  if (bytes > bytes_max) bytes = bytes_max;
+  claim->bytes = bytes;
+  if (is_within_quota(memory, claim) && http_memory_has(memory, bytes)) {
+    memory->clients[claim->share->client].memory_bytes += bytes;
+    grant(memory, claim);
+    return true;
+  }
+  enqueue(memory, claim);
+  return false;
+}
+
+void http_memory_withdraw(struct http_memory *memory, struct http_claim *claim) {
+  if (list_empty(&claim->link)) return;
+  if (!claim->over_quota) memory->clients[claim->share->client].memory_bytes -= claim->bytes;
+  list_remove(&claim->link);
+}
+
+bool http_memory_is_short(const struct http_memory *memory) {
+  return !list_empty(&memory->small) || !list_empty(&memory->large);
+}
+
+bool http_memory_exceeded(const struct http_memory *memory) {
+  return memory->used > memory->bytes_max;
+}

@@ -1,0 +1,70 @@
+/* Counts the memory that all connections share (--connections-bytes) for incoming requests and unsent responses. Only
+ * the loop thread may use this module.
+ *
+ * The first HTTP_SMALL_BYTES of each connection are not counted, so small requests never wait. For a large body or
+ * the next piece of a response, a connection must claim the memory first. If there is not enough memory, the claim
+ * waits. The memory for a whole body is claimed before the body is read. Without this rule, several incomplete bodies
+ * could use up the memory, and none of them could ever be completed.
+ *
+ * Claims above HTTP_STEP_BYTES can use only seven eighths of the memory, and smaller claims are granted first. So large
+ * bodies leave memory for responses, and sending responses frees memory.
+ *
+ * The large bodies of one client can use half of the memory (the client's quota), so that one client cannot block the
+ * large bodies of other clients. Further bodies of this client wait until the client has freed memory.
+ *
+ * Large heads and pipelined requests use memory without a claim. This memory is counted, too. When the total exceeds
+ * the limit, http_memory_exceeded returns true, and the server disconnects clients. */
+#ifndef KV_HTTP_QUOTA_MEMORY_H
+#define KV_HTTP_QUOTA_MEMORY_H
+
+#include "base/list.h"
+#include "http/quota/usage.h"
+
+#include <stdint.h>
+
+enum {
+  HTTP_SMALL_BYTES = 8192, /* number of bytes that each connection can use without being counted */
+  HTTP_STEP_BYTES = 65536  /* the usual size of one step of a request, or of one piece of a response */
+};
+
+struct http_memory {
+  size_t bytes_max;
+  size_t used;                       /* bytes that all connections hold, including granted claims */
+  struct list small;                 /* struct http_claim: waiting claims of up to HTTP_STEP_BYTES, oldest first */
+  struct list large;                 /* struct http_claim: larger waiting claims, oldest first */
+  struct list over_quota;            /* struct http_claim: large claims that wait until their client has freed memory */
+  struct http_client_usage *clients; /* indexed by http_share.client */
+};
+
+/* The counted memory of a connection. */
+struct http_share {
+  size_t bytes;
+  uint32_t client; /* the hash of the client's token or address; see http_memory_move */
+};
+
+struct http_claim {
+  struct list link;                          /* element of a queue, or self-linked; must be the first member */
+  struct http_share *share;                  /* the counted memory of the claiming connection */
+  void (*granted)(struct http_claim *claim); /* runs when a waiting claim is granted; must not call this module */
+  size_t bytes;
+  bool over_quota; /* whether the waiting claim is in the list http_memory.over_quota */
+};
+
+/* Requires bytes_max >= HTTP_STEP_BYTES. Keeps `usage`, whose records no other http_memory may use. */
+void http_memory_init(struct http_memory *memory, size_t bytes_max, struct http_usage *usage);
+/* Changes the counted bytes of a connection to `bytes`. If the number shrinks, grants waiting claims that fit into the
+ * memory. */
+void http_memory_hold(struct http_memory *memory, struct http_share *share, size_t bytes);
+/* Counts the bytes of a connection for another client. The connection must have no waiting claim. */
+void http_memory_move(struct http_memory *memory, struct http_share *share, uint32_t client);
+/* Claims `bytes`, or less if the limit for one claim is lower. Returns true if the claim was granted; then claim->share
+ * has grown. Returns false if the claim must wait; then `granted` runs later, unless http_memory_withdraw is called
+ * first. */
+bool http_memory_claim(struct http_memory *memory, struct http_claim *claim, size_t bytes);
+/* Removes a waiting claim. Then the caller must call http_memory_hold, which grants the next claims if they fit. */
+void http_memory_withdraw(struct http_memory *memory, struct http_claim *claim);
+bool http_memory_has(const struct http_memory *memory, size_t bytes);
+bool http_memory_is_short(const struct http_memory *memory);
+bool http_memory_exceeded(const struct http_memory *memory);
+
+#endif

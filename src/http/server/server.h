@@ -1,0 +1,58 @@
+/* An HTTP server: moves bytes between sockets and http/connection.h, and enforces limits and deadlines. Only the loop
+ * thread may use it.
+ *
+ * Time: in one turn of the loop, the server spends up to about HTTP_TURN_US on reading from clients, and as much again
+ * on building and sending responses. Connections that were not served come first in the next turn. Cluster members are
+ * always served. All throttled connections (http_connection_is_throttled) together get about HTTP_THROTTLED_US per
+ * millisecond, so a flood of refused requests hardly delays other clients.
+ *
+ * Memory: the server disconnects a client in these cases:
+ *   - The client reads nothing of its response until the idle timeout expires.
+ *   - Other clients wait for memory (http/quota/memory.h), and this client reads more slowly than
+ *     HTTP_BYTES_PER_MS_MIN, averaged over one request timeout.
+ *   - All clients together use too much memory, and this client is among those that use the most. */
+#ifndef KV_HTTP_SERVER_SERVER_H
+#define KV_HTTP_SERVER_SERVER_H
+
+#include "http/connection.h"
+#include "io/tcp.h"
+
+struct http_server;
+struct tls;
+
+enum {
+  /* The number of connections that are reserved for members. Each of the other members can have three connections, one
+   * per lane (raft/core/message.h), and three broken connections that are not closed yet. */
+  HTTP_MEMBER_CONNECTIONS = 96,
+  HTTP_TURN_US = 3000,
+  HTTP_THROTTLED_US = 100
+};
+
+/* Starts a server that listens on `host` and `port`. Keeps `handler` and `limits`. The caller owns *out. Returns the
+ * same errors as io_listen (tcp.h).
+ *
+ * Limits on connections:
+ *   - If `connections_max` connections are open, a new connection replaces an idle connection of a client that has more
+ *     connections than the new connection's client. If there is none, the new connection gets a 503 and is closed.
+ *   - A new connection gets a 429 if its client already has too many connections (exceeds_share).
+ *   - If `handler->limits_of` is set, HTTP_MEMBER_CONNECTIONS additional connections are reserved for cluster members,
+ *     so clients cannot keep members out.
+ * If possible, this call raises the process's limit on open files to allow all these connections.
+ *
+ * This call adds a hook that sends the responses. Hooks that complete requests must be added before this call. */
+enum status http_server_open(struct io_loop *loop, const char *host, uint16_t port, uint32_t connections_max,
+                             const struct http_handler *handler, const struct http_limits *limits,
+                             struct http_server **out, struct error *err);
+/* Accepts TLS connections on the port of the server. If `required` is true, connections without TLS get a 400. Keeps
+ * `tls`. */
+void http_server_use_tls(struct http_server *server, struct tls *tls, bool required);
+uint16_t http_server_port(const struct http_server *server);
+size_t http_server_connections(const struct http_server *server);
+uint64_t http_server_accepted(const struct http_server *server);
+uint64_t http_server_refused(const struct http_server *server);
+/* Stops listening, and closes each connection after its requests were answered. At `deadline_ms` (loop time), closes
+ * the remaining connections at once. `drained` runs once, when no connection is left, and never during this call. */
+void http_server_drain(struct http_server *server, uint64_t deadline_ms, void (*drained)(void *context), void *context);
+void http_server_close(struct http_server *server); /* takes `server`; closes all its connections */
+
+#endif

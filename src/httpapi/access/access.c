@@ -1,0 +1,387 @@
+#include "httpapi/access/access.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "base/check.h"
+#include "base/hash.h"
+#include "httpapi/access/audit.h"
+
+enum {
+  KNOWN_MAX = 256,          /* maximum number of cached secrets */
+  KEY_SHOWN_BYTES_MAX = 128 /* maximum number of bytes of a key in error messages */
+};
+
+/* A secret that a client has used. It is cached, because hashing takes longer than all other checks together. */
+struct known {
+  char secret[SECRET_CHARS];
+  bool is_used;
+  uint64_t expires_ms; /* 0: never */
+  struct token token;  /* the token that has this secret; its views point into access_list.encoded */
+};
+
+struct access_list {
+  uint64_t index; /* log index of the command that set the tokens (see kvsm_tokens) */
+  struct buffer encoded;
+  char console_secret[SECRET_CHARS + 1];
+  uint64_t seed;                 /* seed of the hash that selects the slot of a secret in `known` */
+  struct known known[KNOWN_MAX]; /* cache of secrets that were found in `encoded` */
+};
+
+static const struct token everything = {.admin = true};
+
+struct access_list *access_create(const struct httpapi *api) {
+  if (!api->config->tokens) return NULL;
+  struct access_list *list = xcalloc(1, sizeof *list);
+  char random[SECRET_CHARS + 1];
+  secret_create(list->console_secret);
+  secret_create(random);
+  memcpy(&list->seed, random, sizeof list->seed);
+  return list;
+}
+
+void access_destroy(struct access_list *list) {
+  if (list == NULL) return;
+  buffer_deinit(&list->encoded);
+  free(list);
+}
+
+uint64_t access_refresh(struct httpapi *api) {
+  struct access_list *list = api->access;
+  if (list == NULL) return 0;
+  uint64_t index = kvsm_tokens(api->dkv->sm, list->index, &list->encoded);
+  if (index != list->index) memset(list->known, 0, sizeof list->known);
+  list->index = index;
+  return index;
+}
+
+const char *httpapi_console_secret(const struct httpapi *api) {
+  return api->access != NULL ? api->access->console_secret : "";
+}
+
+/* ---- who sent a request ---- */
+
+/* Compares secrets in constant time, eight bytes at once. */
+static bool secrets_equal(const char *a, const uint8_t *b) {
+  uint64_t difference = 0;
+  for (size_t i = 0; i < SECRET_CHARS; i += sizeof difference) {
+    uint64_t of_a, of_b;
+    size_t at = i + sizeof of_a <= SECRET_CHARS ? i : SECRET_CHARS - sizeof of_a; /* the last word overlaps */
+    memcpy(&of_a, a + at, sizeof of_a);
+    memcpy(&of_b, b + at, sizeof of_b);
+    difference |= of_a ^ of_b;
+  }
+  return difference == 0;
+}
+
+/* Finds the secret in the cookie of the web page. Another page of the same site, such as one on another port, can make
+ * a browser send a request with this cookie, but not with the header X-Requested-With. Requests other than GET and HEAD
+ * need this header, so such a page cannot change anything. */
+static bool find_cookie(const struct http_message *request, struct bytes *out) {
+  static const char name[] = SESSION_COOKIE "=";
+  struct bytes rest, ignored;
+  bool reads = request->method == HTTP_METHOD_GET || request->method == HTTP_METHOD_HEAD;
+  if (!http_header_find(request, "Cookie", &rest)) return false;
+  if (!reads && !http_header_find(request, "X-Requested-With", &ignored)) return false;
+  while (rest.len > 0) { /* "a=1; b=2": RFC 6265, section 4.2.1 */
+    const uint8_t *end = memchr(rest.data, ';', rest.len);
+    struct bytes cookie = bytes_make(rest.data, end != NULL ? (size_t)(end - rest.data) : rest.len);
+    rest = bytes_make(rest.data + cookie.len, rest.len - cookie.len);
+    while (rest.len > 0 && (rest.data[0] == ';' || rest.data[0] == ' '))
+      rest = bytes_make(rest.data + 1, rest.len - 1);
+    if (cookie.len < sizeof name || memcmp(cookie.data, name, sizeof name - 1) != 0) continue;
+    *out = bytes_make(cookie.data + sizeof name - 1, cookie.len - (sizeof name - 1));
+    return true;
+  }
+  return false;
+}
+
+/* Finds the secret that a client has sent. Returns false if there is none. */
+static bool find_secret(const struct http_message *request, struct bytes *out) {
+  static const char scheme[] = "Bearer ";
+  size_t len = sizeof scheme - 1;
+  if (!http_header_find(request, "Authorization", out))
+    return http_header_find(request, "X-Token", out) || find_cookie(request, out);
+  bool is_bearer = out->len > len && http_text_equal(bytes_make(out->data, len), scheme);
+  *out = is_bearer ? bytes_make(out->data + len, out->len - len) : bytes_make(NULL, 0);
+  return true;
+}
+
+bool access_has_credentials(const struct request *request) {
+  return request->has_secret ? request->secret.len == SECRET_CHARS : request->member[0] != '\0';
+}
+
+/* Returns the id in the sender's certificate. Returns "" for a forwarded request, because the certificate then belongs
+ * to the forwarding member, not to the client. */
+static const char *certified_id(const struct request *request) {
+  struct bytes forwarded;
+  return http_header_find(request->http, FORWARDED_HEADER, &forwarded) ? "" : request->member;
+}
+
+/* Returns the token with this secret; NULL if there is none, or if the secret has expired. Sets *expires_ms to the time
+ * when the secret expires (milliseconds since 1970; 0: never). */
+static const struct token *find_token(struct httpapi *api, struct bytes secret, uint64_t *expires_ms) {
+  struct access_list *list = api->access;
+  uint8_t hash[SECRET_HASH_BYTES];
+  *expires_ms = 0;
+  if (secret.len != SECRET_CHARS) return NULL;
+  if (secrets_equal(list->console_secret, secret.data)) return &everything;
+  struct known *known = &list->known[hash128_of(secret, list->seed).low % KNOWN_MAX];
+  if (!known->is_used || !secrets_equal(known->secret, secret.data)) {
+    struct token token;
+    secret_hash(secret, hash);
+    if (!tokens_find_secret(buffer_view(&list->encoded), hash, 0, &token)) return NULL;
+    *known = (struct known){.is_used = true, .token = token};
+    memcpy(known->secret, secret.data, SECRET_CHARS);
+    for (uint8_t i = 0; i < token.secrets_count; i++)
+      if (memcmp(token.secrets[i].hash, hash, sizeof hash) == 0) known->expires_ms = token.secrets[i].expires_ms;
+  }
+  *expires_ms = known->expires_ms;
+  return known->expires_ms == 0 || known->expires_ms > api->options.wall_ms() ? &known->token : NULL;
+}
+
+static bool is_member(const struct httpapi *api, const char *id) {
+  return id[0] != '\0' && members_find(dkv_members(api->dkv), id) != NULL;
+}
+
+void access_identify(struct request *request) {
+  struct httpapi *api = request->api;
+  uint64_t expires_ms;
+  request->has_secret = api->access != NULL && find_secret(request->http, &request->secret);
+  if (request->has_secret)
+    request->token = find_token(api, request->secret, &expires_ms);
+  else
+    request->token = api->access == NULL || is_member(api, certified_id(request)) ? &everything : NULL;
+}
+
+uint64_t access_unchecked_token(const struct request *request) {
+  struct bytes secret;
+  uint8_t hash[SECRET_HASH_BYTES];
+  if (!find_secret(request->http, &secret) || secret.len != SECRET_CHARS) return 0;
+  secret_hash(secret, hash);
+  return kvsm_token_for_retries(request->api->dkv->sm, hash);
+}
+
+/* ---- refusals ---- */
+
+static int shown(struct bytes text) {
+  return text.len < KEY_SHOWN_BYTES_MAX ? (int)text.len : KEY_SHOWN_BYTES_MAX;
+}
+
+/* Copies the id of `token` to `out` as a string, and returns `out`. The string is empty if `token` is NULL. */
+static const char *token_name(const struct token *token, char out[NODE_ID_BYTES_MAX + 1]) {
+  snprintf(out, NODE_ID_BYTES_MAX + 1, "%.*s", token != NULL ? (int)token->id.len : 0,
+           token != NULL ? (const char *)token->id.data : "");
+  return out;
+}
+
+bool access_is_forwarded(const struct httpapi *api, const struct http_message *request, const char *member) {
+  struct bytes value;
+  return (member[0] != '\0' || !api->config->tls_required) && http_header_find(request, FORWARDED_HEADER, &value);
+}
+
+bool access_is_identified(const struct request *request) {
+  enum access access = request->route->access;
+  if (access == ACCESS_OPEN || request->token != NULL) return true;
+  if (request->has_secret) return false;
+  /* Accepts a request without a secret if a member has forwarded it. If that member runs with --tokens, it has already
+   * checked the client's certificate. So tokens protect a cluster only if all members run with --tokens. */
+  if (access == ACCESS_TOKEN) return is_member(request->api, request->member);
+  return access == ACCESS_JOIN && certified_id(request)[0] != '\0';
+}
+
+uint32_t access_token_hash(const struct token *token) {
+  return 1 + (uint32_t)(token->number % (CLIENT_HASHES - 1));
+}
+
+/* Counts the request and its connection against the token. If the token has too many requests or connections, responds
+ * with an error and returns false. Any client can claim to forward a request, so only connections with a
+ * certificate are exempt. */
+static bool check_share(const struct request *request) {
+  struct http_exchange *exchange = request->exchange;
+  const char *refusal = NULL;
+  bool is_shared = request->is_forwarded, is_exempt = is_shared && request->member[0] != '\0';
+  if (!http_exchange_set_token(exchange, access_token_hash(request->token)))
+    refusal = "token: this token has too many requests in flight; nothing was done, try again later";
+  if (!is_exempt && !http_exchange_bind_token(exchange, is_shared))
+    refusal = "token: this token has too many connections; close some, or try again later";
+  return refusal == NULL || request_refuse(request, ERR_TOO_MANY_REQUESTS, "%s", refusal);
+}
+
+static void unauthorized(struct httpapi *api, struct http_exchange *exchange, const char *why) {
+  api_write_error_with(api, exchange, ERR_UNAUTHORIZED, why, NULL, "WWW-Authenticate: ", bytes_of("Bearer"));
+}
+
+void access_refuse_token(struct httpapi *api, struct http_exchange *exchange) {
+  unauthorized(api, exchange, "token: unknown or expired; check the secret, or ask an admin for a new one");
+}
+
+bool access_check_route(const struct request *request) {
+  struct httpapi *api = request->api;
+  struct http_exchange *exchange = request->exchange;
+  const struct token *token = request->token;
+  enum access access = request->route->access;
+  if (api->access == NULL || access == ACCESS_OPEN) return true;
+  if (!access_is_identified(request)) {
+    if (request->has_secret)
+      access_refuse_token(api, exchange);
+    else
+      unauthorized(api, exchange,
+                   "token: missing; send the header `Authorization: Bearer SECRET` or `X-Token: SECRET`");
+    return false;
+  }
+  if (token != NULL) audit_set_identity(exchange, request->http, token);
+  if (access_has_token(request) && !check_share(request)) return false;
+  if (access != ACCESS_ADMIN && access != ACCESS_JOIN) return true;
+  bool allowed = token == NULL || token->admin; /* token is NULL for a joining node; see access_check_join */
+  audit_set_administrative(exchange);
+  return allowed || request_refuse(request, ERR_FORBIDDEN, "token: this request needs a token with \"admin\":true");
+}
+
+static bool forbid(const struct request *request, const struct token *token, enum token_right right, struct bytes key) {
+  char id[NODE_ID_BYTES_MAX + 1];
+  audit_set_key(request->exchange, key);
+  return request_refuse(request, ERR_FORBIDDEN,
+                        "token: \"%s\" has no right to %s \"%.*s\"; it needs a grant \"%s\" for a prefix of this key",
+                        token_name(token, id), right == RIGHT_READ ? "read" : "write", shown(key),
+                        key.len > 0 ? (const char *)key.data : "", right == RIGHT_READ ? "r" : "w");
+}
+
+/* ---- rights to keys ---- */
+
+/* Returns the identity of a request that has passed access_check_route. The token may have been removed since then,
+ * because reading a large body takes several turns of the loop. */
+static const struct token *identify(const struct request *request) {
+  static const struct token nothing = {.admin = false};
+  return request->token != NULL ? request->token : &nothing;
+}
+
+static bool check_prefix(const struct request *request, enum token_right right, struct bytes prefix) {
+  const struct token *token = identify(request);
+  return token_allows(token, right, prefix) || forbid(request, token, right, prefix);
+}
+
+bool access_check_join(const struct request *request, struct bytes id) {
+  const struct token *token = identify(request);
+  const char *member = certified_id(request);
+  if (token->admin || (member[0] != '\0' && bytes_equal(id, bytes_of(member)))) return true;
+  return request_refuse(request, ERR_FORBIDDEN, "id: expected \"%s\", the id in the certificate of the joining node",
+                        member);
+}
+
+static bool may_use_lease_of(const struct token *token, uint64_t owner) {
+  return token->admin || (owner != 0 && owner == token->number);
+}
+
+/* Succeeds if the lease does not exist now. */
+static bool check_lease(const struct request *request, uint64_t lease) {
+  const struct token *token = identify(request);
+  struct kvsm_lease found;
+  if (token->admin || !kvsm_lease(request->api->dkv->sm, lease, &found) || may_use_lease_of(token, found.owner))
+    return true;
+  return request_refuse(
+      request, ERR_FORBIDDEN,
+      "lease: was not granted to this token; use the token that created the lease, or an admin token");
+}
+
+/* Returns whether the token may grant, renew or end leases. This requires the write right for at least one prefix. */
+static bool may_use_leases(const struct request *request) {
+  const struct token *token = identify(request);
+  struct bytes grants = token->grants, prefix;
+  uint8_t rights = 0;
+  while ((rights & RIGHT_WRITE) == 0 && token_next_grant(&grants, &rights, &prefix))
+    continue;
+  return token->admin || (rights & RIGHT_WRITE) != 0 || forbid(request, token, RIGHT_WRITE, bytes_make("", 0));
+}
+
+/* For a transaction, `right` is ignored, because the type of each item determines which right it needs. */
+static bool check_items(const struct request *request, enum token_right right, enum op_type op, struct bytes items) {
+  const struct token *token = identify(request);
+  struct bytes rest = items, key, value;
+  bool allowed = true;
+  if (token->admin) return true;
+  while (allowed && rest.len > 0) {
+    struct txn_item item;
+    uint64_t lease = command_item_lease(op, rest);
+    if (op == OP_TXN && txn_next_item(&rest, &item)) {
+      key = item.key;
+      right = item.part == TXN_IF || item.op == TXN_GET ? RIGHT_READ : RIGHT_WRITE;
+    } else if (op == OP_TXN || !command_next_item(op, &rest, &key, &value)) {
+      break;
+    }
+    allowed = token_allows(token, right, key) || forbid(request, token, right, key);
+    if (allowed && lease != 0 && lease < LEASE_NEW) allowed = check_lease(request, lease);
+  }
+  return allowed;
+}
+
+bool access_check_read(const struct request *request) {
+  const struct route *route = request->route;
+  if (request->api->access == NULL || route->access != ACCESS_KEYS || route_writes(route)) return true;
+  if ((route->params & PARAM(PATH_LEASE)) != 0) return check_lease(request, request->params.lease);
+  if ((route->required & BODY_BIT(BODY_KEYS)) != 0)
+    return check_items(request, RIGHT_READ, OP_BATCH_DELETE, buffer_view(&request->body->items));
+  return check_prefix(request, RIGHT_READ, request->params.key);
+}
+
+bool access_check_command(const struct request *request, const struct command *command) {
+  bool reads = command->op == OP_CAS || command->condition.type != CONDITION_NONE;
+  if (request->api->access == NULL) return true;
+  switch (command->op) {
+  case OP_PUT:
+  case OP_DELETE:
+  case OP_CAS:
+  case OP_DELETE_PREFIX:
+    return check_prefix(request, RIGHT_WRITE, command->key) &&
+           (!reads || check_prefix(request, RIGHT_READ, command->key)) &&
+           (command->lease == 0 || check_lease(request, command->lease));
+  case OP_BATCH_PUT:
+  case OP_BATCH_PUT_LEASED:
+  case OP_BATCH_DELETE:
+  case OP_TXN:
+    return check_items(request, RIGHT_WRITE, command->op, command->items);
+  case OP_LEASE:
+    return may_use_leases(request);
+  case OP_RENEW:
+  case OP_RELEASE:
+    return may_use_leases(request) && check_lease(request, command->lease);
+  case OP_MEMBERS:
+  case OP_LEVEL:
+  case OP_TIME:
+  case OP_TOKENS:
+  case OP_TYPES:
+    break;
+  }
+  return identify(request)->admin;
+}
+
+/* ---- rights that are checked again ---- */
+
+void access_keep(const struct request *request, struct access_pass *pass) {
+  pass->has_token = request->has_secret && request->secret.len == SECRET_CHARS;
+  if (pass->has_token) memcpy(pass->secret, request->secret.data, SECRET_CHARS);
+}
+
+bool access_is_valid(struct httpapi *api, const struct access_pass *pass) {
+  uint64_t expires_ms;
+  if (!pass->has_token) return true;
+  access_refresh(api); /* this turn may have applied the removal of the token */
+  return find_token(api, bytes_make(pass->secret, SECRET_CHARS), &expires_ms) != NULL;
+}
+
+uint64_t access_allowed_until_ms(struct httpapi *api, const struct access_pass *pass, enum token_right right,
+                                 struct bytes prefix) {
+  uint64_t expires_ms;
+  if (!pass->has_token) return UINT64_MAX;
+  const struct token *token = find_token(api, bytes_make(pass->secret, SECRET_CHARS), &expires_ms);
+  if (token == NULL || !token_allows(token, right, prefix)) return 0;
+  if (expires_ms == 0) return UINT64_MAX;
+  return api->options.now_ms(api->options.context) + expires_ms - api->options.wall_ms();
+}
+
+bool access_allows_lease(struct httpapi *api, const struct access_pass *pass, uint64_t owner) {
+  uint64_t expires_ms;
+  if (!pass->has_token) return true;
+  const struct token *token = find_token(api, bytes_make(pass->secret, SECRET_CHARS), &expires_ms);
+  return token != NULL && may_use_lease_of(token, owner);
+}

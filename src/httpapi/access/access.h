@@ -1,0 +1,73 @@
+/* Checks what a client may do (--tokens). The user documentation of tokens is in src/server/SECURITY.md.
+ *
+ * The identity of a request is a struct token:
+ *   - the token whose secret is in the header Authorization or X-Token, or in the cookie of the web page;
+ *   - if the request has no secret, a cluster member that proves its id with a certificate. A member has all rights,
+ *     because it can write to the log anyway;
+ *   - the console of this node, which gets httpapi_console_secret over the admin socket. It has all rights, too.
+ * Without --tokens, every request has all rights.
+ *
+ * The column `access` of the table of routes says what a route needs. The node that answers the request checks the
+ * rights. */
+#ifndef KV_HTTPAPI_ACCESS_ACCESS_H
+#define KV_HTTPAPI_ACCESS_ACCESS_H
+
+#include "httpapi/api.h"
+#include "types/tokens.h"
+
+struct access_list;
+
+struct access_list *access_create(const struct httpapi *api);
+void access_destroy(struct access_list *list);
+/* Copies the tokens from the state machine if they have changed. Returns the log index of their last change. */
+uint64_t access_refresh(struct httpapi *api);
+
+#define SESSION_COOKIE "kvserver"
+
+/* Sets `has_secret`, `secret` and `token` of a request. The token is valid until the next call of this module that
+ * looks up a secret or refreshes the tokens. */
+void access_identify(struct request *request);
+/* Returns whether the identity is an access token, and not a member or the console. */
+static inline bool access_has_token(const struct request *request) {
+  return request->token != NULL && request->token->number != 0;
+}
+/* Returns whether the request has a well-formed secret or a certificate, so that a newer state could accept it. */
+bool access_has_credentials(const struct request *request);
+/* Returns the number of the token that a request carries; 0: none. A node without --tokens stores a seq under this
+ * token, because a later leader with --tokens looks for the seq there. */
+uint64_t access_unchecked_token(const struct request *request);
+/* Returns whether another member has forwarded the request. Many clients share the connection of such a request.
+ * Without --tls-required, members need not prove their identity, so FORWARDED_HEADER alone decides. */
+bool access_is_forwarded(const struct httpapi *api, const struct http_message *request, const char *member);
+/* Returns the token's index in the usage tables of the HTTP layer; see http_exchange_set_token. */
+uint32_t access_token_hash(const struct token *token);
+/* Returns whether the request has the identity that its route needs. A request without this identity is refused. */
+bool access_is_identified(const struct request *request);
+/* Responds with 401, because the token of the request is unknown or has expired. */
+void access_refuse_token(struct httpapi *api, struct http_exchange *exchange);
+
+/* If the client lacks a right, the following functions refuse the request and return false. */
+
+/* Checks the right to use the route, and counts the request against its token. */
+bool access_check_route(const struct request *request);
+/* Checks the right to add the member `id`, for a route with ACCESS_JOIN. */
+bool access_check_join(const struct request *request, struct bytes id);
+/* For a read with ACCESS_KEYS, checks the right for the lease in the path, the `keys` of the body, or else the selected
+ * key or prefix. */
+bool access_check_read(const struct request *request);
+/* Checks the rights for all keys of a command. A condition needs the right to read its key. */
+bool access_check_command(const struct request *request, const struct command *command);
+
+/* Sets `pass`, so that rights can be checked again after the request was freed. */
+void access_keep(const struct request *request, struct access_pass *pass);
+/* Returns whether the token still exists in the applied state, and has not expired. The rights of a token never change,
+ * so this is enough to confirm an earlier check. */
+bool access_is_valid(struct httpapi *api, const struct access_pass *pass);
+/* Returns the loop time until which a client has `right` for all keys that begin with `prefix`. Returns 0 if the client
+ * lacks this right, and UINT64_MAX if the right never expires. */
+uint64_t access_allowed_until_ms(struct httpapi *api, const struct access_pass *pass, enum token_right right,
+                                 struct bytes prefix);
+/* Returns whether a client can use a lease with this owner. */
+bool access_allows_lease(struct httpapi *api, const struct access_pass *pass, uint64_t owner);
+
+#endif

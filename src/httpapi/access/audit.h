@@ -1,0 +1,28 @@
+/* The audit log of HTTP requests (--tokens). src/server/SECURITY.md documents the format of its lines.
+ *
+ * Each exchange has a record of its request, which the functions below fill in. The line is written when the status of
+ * the response is known, even if the client has disconnected. Every response with the status 401, 403 or 429 gets a
+ * line, so code that refuses a request does not need to call this module.
+ *
+ * Without --tokens, exchanges have no record, and the functions do nothing. The functions borrow all arguments. */
+#ifndef KV_HTTPAPI_ACCESS_AUDIT_H
+#define KV_HTTPAPI_ACCESS_AUDIT_H
+
+#include "http/connection.h"
+#include "types/tokens.h"
+
+/* The value for http_handler.notes; the handler's context must be a struct httpapi. */
+extern const struct http_notes audit_notes;
+
+/* Records the identity of the request (access.h). */
+void audit_set_identity(struct http_exchange *exchange, const struct http_message *request, const struct token *token);
+/* Records the key or prefix for which the client has no right. */
+void audit_set_key(struct http_exchange *exchange, struct bytes key);
+/* Marks the request as an administrative action, which is logged regardless of the status of its response. */
+void audit_set_administrative(struct http_exchange *exchange);
+/* Records the id of the token or member that an administrative action affects. */
+void audit_set_target(struct http_exchange *exchange, struct bytes id);
+/* Records the options `admin` and `remove_others` of a new token. */
+void audit_set_token_options(struct http_exchange *exchange, bool admin, bool remove_others);
+
+#endif

@@ -1,0 +1,257 @@
+#include "httpapi/access/trust.h"
+
+#include <stdlib.h>
+
+#include "base/check.h"
+#include "httpapi/access/access.h"
+
+enum { US_PER_MS = 1000, TOKENS_US = TRUST_TOKENS_MS * US_PER_MS };
+
+/* A linearizable read that only confirms the state. */
+struct confirmation {
+  struct dkv_request request; /* must be the first member */
+  struct trust *trust;
+  uint64_t begun_us;
+  bool is_running;
+};
+
+struct held {
+  struct confirmation confirmation; /* must be the first member */
+  struct list link;                 /* link in trust.waiting while the confirmation runs, or in trust.early */
+  struct http_exchange *exchange;
+  enum status status; /* the result of the confirmation */
+};
+
+struct trust {
+  struct httpapi *api;
+  /* The state has all writes that were acknowledged before this time; 0: unknown. The time is from clock_us, because
+   * the time of the loop is old after the process was paused. */
+  uint64_t confirmed_us;
+  struct confirmation renewal; /* runs in the background, so that a stream of requests never waits */
+  struct list waiting;         /* struct held */
+  bool is_starting;
+  struct list early;   /* struct held: requests that wait for the end of is_starting */
+  enum status failure; /* why the confirmation for the current request has failed; STATUS_OK: it has not */
+};
+
+struct trust *trust_create(struct httpapi *api) {
+  struct trust *trust = xcalloc(1, sizeof *trust);
+  trust->api = api;
+  list_init(&trust->waiting);
+  list_init(&trust->early);
+  return trust;
+}
+
+void trust_destroy(struct trust *trust) {
+  CHECK(list_empty(&trust->waiting) && list_empty(&trust->early));
+  if (trust->renewal.is_running) dkv_cancel(&trust->renewal.request);
+  free(trust);
+}
+
+/* ---- confirmations ---- */
+
+static void on_confirmed(struct dkv_request *request, enum status status, const struct apply_result *result) {
+  struct confirmation *confirmation = (struct confirmation *)(void *)request;
+  struct trust *trust = confirmation->trust;
+  (void)result;
+  confirmation->is_running = false;
+  if (status == STATUS_OK && confirmation->begun_us > trust->confirmed_us) trust->confirmed_us = confirmation->begun_us;
+}
+
+/* Starts a confirmation that may take `timeout_ms`. The caller has set `done` and `min_index` of its request. */
+static enum status confirm(struct trust *trust, struct confirmation *confirmation, uint64_t timeout_ms) {
+  const struct httpapi *api = trust->api;
+  if (api->contact != STATUS_OK) return api->contact;
+  confirmation->trust = trust;
+  confirmation->begun_us = api->options.clock_us();
+  confirmation->request.wait.deadline_ms = dkv_now_ms(api->dkv) + timeout_ms;
+  enum status status = dkv_read(api->dkv, &confirmation->request, READ_POLICY_READINDEX);
+  confirmation->is_running = status == STATUS_OK;
+  return status;
+}
+
+bool trust_is_confirmed(const struct httpapi *api, const struct http_exchange *exchange) {
+  return api->trust->confirmed_us >= http_exchange_started_us(exchange);
+}
+
+/* Returns whether no token that this node knows can have been reported as removed when the request arrived. Renews the
+ * confirmation before it runs out. */
+static bool trusts_tokens(struct trust *trust, const struct http_exchange *exchange) {
+  uint64_t started_us = http_exchange_started_us(exchange);
+  if (trust->confirmed_us == 0 || started_us >= trust->confirmed_us + TOKENS_US) return false;
+  if (started_us >= trust->confirmed_us + TOKENS_US / 2 && !trust->renewal.is_running) {
+    trust->renewal.request.done = on_confirmed;
+    confirm(trust, &trust->renewal, TRUST_TOKENS_MS); /* after a failure, a later request confirms the state */
+  }
+  return true;
+}
+
+/* ---- holding requests ---- */
+
+static void on_held_confirmed(struct dkv_request *request, enum status status, const struct apply_result *result) {
+  struct held *held = (struct held *)(void *)request;
+  on_confirmed(request, status, result);
+  held->status = status;
+  list_remove(&held->link);
+  http_exchange_continue(held->exchange);
+}
+
+void trust_give_up(struct httpapi *api) {
+  while (!list_empty(&api->trust->waiting)) {
+    struct held *held = CONTAINER_OF(api->trust->waiting.next, struct held, link);
+    dkv_cancel(&held->confirmation.request);
+    on_held_confirmed(&held->confirmation.request, api->contact, NULL);
+  }
+}
+
+static void refuse(struct httpapi *api, struct http_exchange *exchange, enum status status) {
+  if (status == STATUS_REMOVED || status == STATUS_OVERLOADED) {
+    struct apply_result failure = dkv_write_failure(status, false);
+    api_write_error(api, exchange, failure.err_code, failure.err_msg);
+    return;
+  }
+  api_write_old_state(api, exchange);
+}
+
+static void handle_held(void *context, const struct http_message *request) {
+  struct held *held = context;
+  struct trust *trust = held->confirmation.trust;
+  if (held->confirmation.is_running) dkv_cancel(&held->confirmation.request);
+  list_remove(&held->link);
+  if (request == NULL) {
+    refuse(trust->api, held->exchange, STATUS_CLOSED);
+  } else {
+    trust->failure = held->status;
+    api_handle_held(trust->api, request, held->exchange);
+    trust->failure = STATUS_OK;
+  }
+  free(held);
+}
+
+/* Holds a request until the state is confirmed and has the entry `min_index`. If the result is not STATUS_OK, the
+ * request is not held, and the caller must respond. */
+static enum status hold(struct trust *trust, struct http_exchange *exchange, uint64_t min_index) {
+  const struct httpapi *api = trust->api;
+  uint64_t waited_ms = (api->options.clock_us() - http_exchange_started_us(exchange)) / US_PER_MS;
+  if (trust->failure != STATUS_OK) return trust->failure;
+  if (waited_ms >= api->config->request_timeout_ms) return STATUS_TIMEOUT;
+  struct held *held = xcalloc(1, sizeof *held);
+  held->exchange = exchange;
+  held->confirmation.request.done = on_held_confirmed;
+  held->confirmation.request.min_index = min_index;
+  enum status status = confirm(trust, &held->confirmation, api->config->request_timeout_ms - waited_ms);
+  if (status != STATUS_OK) {
+    free(held);
+    return status;
+  }
+  list_push_back(&trust->waiting, &held->link);
+  http_exchange_hold(exchange, handle_held, held);
+  return STATUS_OK;
+}
+
+/* Returns false, so that callers can return the result. */
+static bool hold_or_refuse(struct trust *trust, struct http_exchange *exchange, uint64_t min_index) {
+  enum status status = hold(trust, exchange, min_index);
+  if (status != STATUS_OK) refuse(trust->api, exchange, status);
+  return false;
+}
+
+static bool hold_early(struct trust *trust, struct http_exchange *exchange) {
+  struct held *held = xcalloc(1, sizeof *held);
+  held->exchange = exchange;
+  held->confirmation.trust = trust;
+  list_push_back(&trust->early, &held->link);
+  http_exchange_hold(exchange, handle_held, held);
+  return false;
+}
+
+void httpapi_set_starting(struct httpapi *api, bool is_starting) {
+  api->trust->is_starting = is_starting;
+  for (struct list *link; !is_starting && (link = list_pop_front(&api->trust->early)) != NULL;)
+    http_exchange_continue((CONTAINER_OF(link, struct held, link))->exchange);
+}
+
+/* ---- what a request needs ---- */
+
+/* Returns whether a request asks for a linearizable read. An invalid request is refused later. */
+static bool is_linearizable(const struct request *request) {
+  struct request copy = *request;
+  copy.exchange = NULL;
+  return params_read(&copy, PARAMS_READ) && copy.params.policy == READ_POLICY_READINDEX;
+}
+
+/* Admits a stale backup or list of tokens. A client takes such a response for complete, so the node confirms its state
+ * if it can. If it cannot, the client must have asked for a stale read, and the state must lack nothing that the node
+ * knows of. */
+static bool admit_stale_copy(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange) {
+  struct bytes policy;
+  enum status status = hold(api->trust, exchange, 0);
+  if (status == STATUS_OK) return false;
+  if (http_query_find(request->query, "read", &policy) && dkv_freshness(api->dkv).is_whole) return true;
+  refuse(api, exchange, status);
+  return false;
+}
+
+static bool admit_read(const struct request *request) {
+  struct httpapi *api = request->api;
+  struct http_exchange *exchange = request->exchange;
+  enum trusted trusts = request->route->trusts;
+  bool has_token = access_has_token(request), is_copy = trusts == TRUSTS_COPY;
+  bool needs_whole = trusts == TRUSTS_WHOLE;
+  if (!has_token && !is_copy && !needs_whole) return true;
+  if (trust_is_confirmed(api, exchange)) return true;
+  /* A linearizable read confirms the state itself, and then checks its token again. */
+  if (trusts != TRUSTS_ANY && is_linearizable(request)) return true;
+  if (has_token && !trusts_tokens(api->trust, exchange)) return hold_or_refuse(api->trust, exchange, 0);
+  if (is_copy) return admit_stale_copy(api, request->http, exchange);
+  /* A client that does not find its lease gives up its lock. */
+  return !needs_whole || dkv_freshness(api->dkv).is_whole || hold_or_refuse(api->trust, exchange, 0);
+}
+
+bool trust_admit_write(const struct request *request) {
+  struct httpapi *api = request->api;
+  if (request->token == NULL) { /* the token has expired or was removed while a large body was being read */
+    access_refuse_token(api, request->exchange);
+    return false;
+  }
+  if (!access_has_token(request)) return true;
+  uint64_t index = dkv_freshness(api->dkv).pending_index;
+  return index == 0 || hold_or_refuse(api->trust, request->exchange, index);
+}
+
+bool trust_admit(const struct request *request) {
+  struct httpapi *api = request->api;
+  struct http_exchange *exchange = request->exchange;
+  const struct route *route = request->route;
+  if (route->access == ACCESS_OPEN) return true;
+  if (api->trust->is_starting) return hold_early(api->trust, exchange);
+  if (!access_is_identified(request)) { /* the token or the member may be new */
+    return trust_is_confirmed(api, exchange) || !access_has_credentials(request) ||
+           hold_or_refuse(api->trust, exchange, 0);
+  }
+  if (http_exchange_lacks_body(exchange) && trust_is_confirmed(api, exchange)) {
+    api_write_error(api, exchange, ERR_NO_LEADER,
+                    "token: this node has just learned of it, and has not read the body; nothing was done, try again");
+    return false;
+  }
+  if (!route_writes(route)) return admit_read(request);
+  /* A write of keys needs no confirmation: if it commits, the log before it is the log of this leader. */
+  if (route->trusts == TRUSTS_LOG) return trust_admit_write(request);
+  if (api_is_for_leader(api, route)) return true;
+  /* The leader refuses many changes of tokens and members by looking at its state. */
+  uint64_t index = dkv_freshness(api->dkv).pending_index;
+  return (index == 0 && trust_is_confirmed(api, exchange)) || hold_or_refuse(api->trust, exchange, index);
+}
+
+/* ---- the removal of tokens ---- */
+
+void trust_await_revocation(struct call *call,
+                            void (*done)(struct dkv_request *, enum status, const struct apply_result *)) {
+  struct distributedkv *dkv = call->api->dkv;
+  /* The timer is a read that waits for an index that is never reached. */
+  call->request.min_index = UINT64_MAX;
+  call->request.wait.deadline_ms = dkv_now_ms(dkv) + TRUST_TOKENS_MS + TRUST_MARGIN_MS;
+  call->request.done = done;
+  if (dkv_members(dkv)->count < 2 || dkv_read(dkv, &call->request, READ_POLICY_STALE) != STATUS_OK)
+    done(&call->request, STATUS_OK, NULL);
+}

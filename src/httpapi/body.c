@@ -1,0 +1,477 @@
+/* Decodes the body of a request, and describes its fields for GET /openapi.json. */
+#include "base/check.h"
+#include "httpapi/access/access.h"
+#include "types/json_object.h"
+#include "types/tokens.h"
+
+#include <stdlib.h>
+
+/* ---- the fields of a body ---- */
+
+struct decoder {
+  struct json_object object; /* the reader, whose target is a struct body; must be the first member */
+  struct json_shape shape;
+  const struct config *config;
+  enum err_code code;
+};
+
+static const char *refuse_size(struct json_object *object, const char *name, size_t bytes, uint64_t max,
+                               const char *option) {
+  ((struct decoder *)(void *)object)->code = ERR_TOO_LARGE;
+  return json_object_refuse(object, name, "%zu bytes exceed the limit of %llu (%s)", bytes, (unsigned long long)max,
+                            option);
+}
+
+static const char *check_value(struct json_object *object, const char *name, struct bytes value) {
+  uint64_t max = ((struct decoder *)(void *)object)->config->value_bytes_max;
+  return value.len > max ? refuse_size(object, name, value.len, max, "--max-value-bytes") : NULL;
+}
+
+static const char *check_key(struct json_object *object, const char *name, struct bytes key) {
+  uint64_t max = ((struct decoder *)(void *)object)->config->key_bytes_max;
+  return key.len > max ? refuse_size(object, name, key.len, max, "--max-key-bytes") : NULL;
+}
+
+/* Validates a key of a batch while the body is read, so that the error message can name its position. */
+static const char *check_batch_key(struct json_object *object, const char *name, struct bytes key) {
+  static const char prefix[] = "key: ";
+  const char *message = check_key(object, name, key);
+  const char *fault = message == NULL ? key_validate(key) : NULL;
+  if (fault == NULL) return message;
+  bool has_prefix = strncmp(fault, prefix, sizeof prefix - 1) == 0;
+  return json_object_refuse(object, name, "%s", fault + (has_prefix ? sizeof prefix - 1 : 0));
+}
+
+static const char *add_item(struct json_object *object, enum op_type op, uint64_t lease, struct bytes key,
+                            struct bytes value) {
+  struct body *body = object->target;
+  if (body->items_count == BATCH_ITEMS_MAX)
+    return json_object_refuse(object, NULL, "expected at most %d items per request", BATCH_ITEMS_MAX);
+  if (body->is_leased)
+    command_append_leased_item(&body->items, lease, key, value);
+  else
+    command_append_item(&body->items, op, key, value);
+  body->items_count++;
+  return NULL;
+}
+
+static const char *add_key(struct json_object *object, const char *name, struct bytes key) {
+  const char *message = check_batch_key(object, name, key);
+  return message != NULL ? message : add_item(object, OP_BATCH_DELETE, 0, key, bytes_make(NULL, 0));
+}
+
+static const char ttl_is_wrong[] = "expected 500 to 315360000000 (10 years)";
+
+/* Converts the items to the form of OP_BATCH_PUT_LEASED. */
+static void allow_leases(struct body *body) {
+  struct bytes rest = buffer_view(&body->items);
+  struct bytes key, value;
+  struct buffer items = {0};
+  while (command_next_item(OP_BATCH_PUT, &rest, &key, &value))
+    command_append_leased_item(&items, 0, key, value);
+  buffer_deinit(&body->items);
+  body->items = items;
+  body->is_leased = true;
+}
+
+/* Encodes the field `ttl_ms` or `lease` of an entry or operation in *lease, as command_append_leased_item expects. */
+static const char *read_lease(struct json_object *object, bool has_ttl, bool has_lease, uint64_t *lease) {
+  const struct body *body = object->target;
+  *lease = 0;
+  if (has_ttl && has_lease) return json_object_refuse(object, "lease", "lease and ttl_ms are mutually exclusive");
+  if (has_ttl && (body->entry_ttl_ms < LEASE_TTL_MS_MIN || body->entry_ttl_ms > LEASE_TTL_MS_MAX))
+    return json_object_refuse(object, "ttl_ms", "%s", ttl_is_wrong);
+  if (has_lease && body->entry_lease == 0) return json_object_refuse(object, "lease", "expected the number of a lease");
+  if (has_ttl) *lease = LEASE_NEW + body->entry_ttl_ms;
+  if (has_lease) *lease = body->entry_lease;
+  return NULL;
+}
+
+enum { ENTRY_KEY, ENTRY_VALUE, ENTRY_TTL_MS, ENTRY_LEASE, ENTRY_FIELDS };
+
+static const char *add_entry(struct json_object *object, uint32_t present) {
+  struct body *body = object->target;
+  uint64_t lease;
+  const char *message =
+      read_lease(object, (present & JSON_BIT(ENTRY_TTL_MS)) != 0, (present & JSON_BIT(ENTRY_LEASE)) != 0, &lease);
+  if (message != NULL) return message;
+  if (lease != 0 && !body->is_leased) allow_leases(body);
+  return add_item(object, OP_BATCH_PUT, lease, body->entry_key, body->entry_value);
+}
+
+/* ---- transactions ---- */
+
+static const char *add_txn_item(struct json_object *object, const struct txn_item *item) {
+  struct body *body = object->target;
+  if (body->txn[item->part].count++ == BATCH_ITEMS_MAX)
+    return json_object_refuse(object, NULL, "expected at most %d items", BATCH_ITEMS_MAX);
+  txn_append_item(&body->txn[item->part].items, item);
+  return NULL;
+}
+
+enum { IF_KEY, IF_VALUE, IF_EXISTS, IF_MODIFIED, IF_CREATED, IF_FIELDS };
+
+static const char *add_condition(struct json_object *object, uint32_t present) {
+  const struct body *body = object->target;
+  struct txn_item item = {.part = TXN_IF, .condition = body->entry_condition, .key = body->entry_key};
+  switch (present & ~JSON_BIT(IF_KEY)) {
+  case JSON_BIT(IF_VALUE):
+    item.condition = (struct condition){CONDITION_VALUE, 0};
+    item.value = body->entry_value;
+    break;
+  case JSON_BIT(IF_EXISTS):
+    item.condition = (struct condition){body->entry_exists ? CONDITION_EXISTS : CONDITION_MODIFIED, 0};
+    break;
+  case JSON_BIT(IF_MODIFIED):
+    item.condition.type = CONDITION_MODIFIED;
+    break;
+  case JSON_BIT(IF_CREATED):
+    item.condition.type = CONDITION_CREATED;
+    break;
+  default:
+    return json_object_refuse(object, NULL, "expected exactly one of exists, value, modified and created");
+  }
+  return add_txn_item(object, &item);
+}
+
+/* Records that this part of a transaction writes a key. Returns false if the part already writes this key. */
+static bool add_written(struct body_txn *part, struct bytes key) {
+  struct kvmap_cursor cursor;
+  struct bytes old;
+  if (part->written == NULL) part->written = kvmap_create();
+  if (kvmap_find(part->written, key, &cursor, &old)) return false;
+  kvmap_put_at(part->written, &cursor, key, bytes_make(NULL, 0), bytes_make(NULL, 0));
+  return true;
+}
+
+enum { DO_PUT, DO_DELETE, DO_GET, DO_VALUE, DO_TTL_MS, DO_LEASE, DO_FIELDS };
+
+static const char *add_operation(struct json_object *object, uint32_t present, enum txn_part part) {
+  struct body *body = object->target;
+  struct txn_item item = {.part = part, .key = body->entry_key};
+  bool has_ttl = (present & JSON_BIT(DO_TTL_MS)) != 0, has_lease = (present & JSON_BIT(DO_LEASE)) != 0;
+  switch (present & ~(JSON_BIT(DO_TTL_MS) | JSON_BIT(DO_LEASE))) {
+  case JSON_BIT(DO_PUT) | JSON_BIT(DO_VALUE):
+    item.op = TXN_PUT;
+    item.value = body->entry_value;
+    break;
+  case JSON_BIT(DO_DELETE):
+    item.op = TXN_DELETE;
+    break;
+  case JSON_BIT(DO_GET):
+    item.op = TXN_GET;
+    break;
+  default:
+    return json_object_refuse(object, NULL, "expected exactly one operation: put (with a value), delete or get");
+  }
+  if (item.op != TXN_PUT && (has_ttl || has_lease))
+    return json_object_refuse(object, has_ttl ? "ttl_ms" : "lease", "only a put can have this field");
+  const char *message = read_lease(object, has_ttl, has_lease, &item.lease);
+  if (message != NULL) return message;
+  if (item.lease != 0) body->has_leases = true;
+  if (item.op != TXN_GET && !add_written(&body->txn[part], item.key))
+    return json_object_refuse(object, item.op == TXN_PUT ? "put" : "delete",
+                              "an earlier operation writes this key; a branch can write each key only once");
+  return add_txn_item(object, &item);
+}
+
+static const char *add_then(struct json_object *object, uint32_t present) {
+  return add_operation(object, present, TXN_THEN);
+}
+
+static const char *add_else(struct json_object *object, uint32_t present) {
+  return add_operation(object, present, TXN_ELSE);
+}
+
+#define AT(member) .offset = offsetof(struct body, member)
+
+/* ---- tokens ---- */
+
+static const char *add_grant(struct json_object *object, const char *prefix, struct bytes rights) {
+  struct body *body = object->target;
+  uint64_t max = ((struct decoder *)(void *)object)->config->key_bytes_max;
+  uint8_t sum = 0;
+  if (bytes_equal(rights, bytes_of("r"))) sum = RIGHT_READ;
+  if (bytes_equal(rights, bytes_of("w"))) sum = RIGHT_WRITE;
+  if (bytes_equal(rights, bytes_of("rw"))) sum = RIGHT_READ | RIGHT_WRITE;
+  if (sum == 0) return json_object_refuse(object, prefix, "expected \"r\", \"w\" or \"rw\"");
+  if (strlen(prefix) > max) return refuse_size(object, NULL, strlen(prefix), max, "--max-key-bytes");
+  if (body->grants_count++ == TOKEN_GRANTS_MAX)
+    return json_object_refuse(object, NULL, "expected at most %d prefixes", TOKEN_GRANTS_MAX);
+  token_append_grant(&body->grants, sum, bytes_of(prefix));
+  return NULL;
+}
+
+static const struct json_field grant_fields[] = {{NULL, JSON_STRING, AT(entry_value), add_grant}};
+static const struct json_shape grants_shape = {grant_fields, 1, .required = 0};
+
+static const struct json_field condition_fields[IF_FIELDS] = {
+    [IF_KEY] = {"key", JSON_STRING, AT(entry_key), check_batch_key},
+    [IF_VALUE] = {"value", JSON_STRING, AT(entry_value), check_value, .base64_name = "value_base64"},
+    [IF_EXISTS] = {"exists", JSON_BOOLEAN, AT(entry_exists)},
+    [IF_MODIFIED] = {"modified", JSON_NUMBER, AT(entry_condition.index), .max = INT64_MAX},
+    [IF_CREATED] = {"created", JSON_NUMBER, AT(entry_condition.index), .max = INT64_MAX},
+};
+static const struct json_shape condition_shape = {condition_fields, IF_FIELDS, JSON_BIT(IF_KEY), .end = add_condition};
+
+static const struct json_field operation_fields[DO_FIELDS] = {
+    [DO_PUT] = {"put", JSON_STRING, AT(entry_key), check_batch_key},
+    [DO_DELETE] = {"delete", JSON_STRING, AT(entry_key), check_batch_key},
+    [DO_GET] = {"get", JSON_STRING, AT(entry_key), check_batch_key},
+    [DO_VALUE] = {"value", JSON_STRING, AT(entry_value), check_value, .base64_name = "value_base64"},
+    [DO_TTL_MS] = {"ttl_ms", JSON_NUMBER, AT(entry_ttl_ms), .max = INT64_MAX},
+    [DO_LEASE] = {"lease", JSON_NUMBER, AT(entry_lease), .max = INT64_MAX},
+};
+static const struct json_shape then_shape = {operation_fields, DO_FIELDS, .end = add_then};
+static const struct json_shape else_shape = {operation_fields, DO_FIELDS, .end = add_else};
+
+/* ---- the table ---- */
+
+static const struct json_field entry_fields[] = {
+    [ENTRY_KEY] = {"key", JSON_STRING, AT(entry_key), check_batch_key},
+    [ENTRY_VALUE] = {"value", JSON_STRING, AT(entry_value), check_value, .base64_name = "value_base64"},
+    [ENTRY_TTL_MS] = {"ttl_ms", JSON_NUMBER, AT(entry_ttl_ms), .max = INT64_MAX},
+    [ENTRY_LEASE] = {"lease", JSON_NUMBER, AT(entry_lease), .max = INT64_MAX},
+};
+static const struct json_shape entry_shape = {
+    entry_fields, ENTRY_FIELDS, .required = JSON_BIT(ENTRY_KEY) | JSON_BIT(ENTRY_VALUE), .end = add_entry};
+
+static const struct json_field fields[BODY_FIELDS] = {
+    [BODY_CLIENT_ID] = {"client_id", JSON_STRING, AT(client_id)},
+    [BODY_SEQ] = {"seq", JSON_NUMBER, AT(seq), .max = INT64_MAX},
+    [BODY_KEY] = {"key", JSON_STRING, AT(key), check_key},
+    [BODY_VALUE] = {"value", JSON_STRING, AT(value), check_value, .base64_name = "value_base64"},
+    [BODY_EXPECTED] = {"expected", JSON_STRING, AT(expected), check_value, .base64_name = "expected_base64"},
+    [BODY_KEYS] = {"keys", JSON_ARRAY, .check = add_key},
+    [BODY_ENTRIES] = {"entries", JSON_ARRAY, .inside = &entry_shape},
+    [BODY_IF] = {"if", JSON_ARRAY, .inside = &condition_shape},
+    [BODY_THEN] = {"then", JSON_ARRAY, .inside = &then_shape},
+    [BODY_ELSE] = {"else", JSON_ARRAY, .inside = &else_shape},
+    [BODY_ID] = {"id", JSON_STRING, AT(id)},
+    [BODY_ADDRESS] = {"address", JSON_STRING, AT(address)},
+    [BODY_ROLE] = {"role", JSON_STRING, AT(role)},
+    [BODY_TTL_MS] = {"ttl_ms", JSON_NUMBER, AT(ttl_ms), .max = INT64_MAX},
+    [BODY_LEASE] = {"lease", JSON_NUMBER, AT(lease), .max = INT64_MAX},
+    [BODY_GRANTS] = {"grants", JSON_OBJECT, .inside = &grants_shape},
+    [BODY_ADMIN] = {"admin", JSON_BOOLEAN, AT(admin)},
+    [BODY_EXPIRES_IN_MS] = {"expires_in_ms", JSON_NUMBER, AT(expires_in_ms), .max = TOKEN_TTL_MS_MAX},
+    [BODY_REMOVE_OTHERS] = {"remove_others", JSON_BOOLEAN, AT(remove_others)},
+};
+
+/* ---- the schema of a body ---- */
+
+static void write_shape(const struct json_shape *shape, struct buffer *out);
+
+static void write_field(const struct json_field *field, struct buffer *out) {
+  static const char *const types[] = {[JSON_BOOLEAN] = "{\"type\":\"boolean\"}",
+                                      [JSON_NUMBER] = "{\"type\":\"integer\",\"minimum\":0}",
+                                      [JSON_STRING] = "{\"type\":\"string\"}"};
+  if (field->kind == JSON_OBJECT) {
+    write_shape(field->inside, out);
+  } else if (field->kind == JSON_ARRAY) {
+    buffer_append_text(out, "{\"type\":\"array\",\"items\":");
+    if (field->inside != NULL)
+      write_shape(field->inside, out);
+    else
+      buffer_append_text(out, types[JSON_STRING]);
+    buffer_append_byte(out, '}');
+  } else {
+    buffer_append_text(out, types[field->kind]);
+  }
+}
+
+/* Appends the schema of an object. A field that has a Base64 variant is not listed as required, because the client can
+ * send the variant instead. */
+static void write_shape(const struct json_shape *shape, struct buffer *out) {
+  const char *before = "";
+  if (shape->fields[0].name == NULL) { /* any names */
+    buffer_append_text(out, "{\"type\":\"object\",\"additionalProperties\":");
+    write_field(&shape->fields[0], out);
+    buffer_append_byte(out, '}');
+    return;
+  }
+  buffer_append_text(out, "{\"type\":\"object\",\"properties\":{");
+  for (size_t i = 0; i < shape->fields_count; i++) {
+    const struct json_field *field = &shape->fields[i];
+    if ((shape->ignored & JSON_BIT(i)) != 0) continue;
+    buffer_append_format(out, "%s\"%s\":", before, field->name);
+    write_field(field, out);
+    if (field->base64_name != NULL)
+      buffer_append_format(out, ",\"%s\":{\"type\":\"string\",\"contentEncoding\":\"base64\"}", field->base64_name);
+    before = ",";
+  }
+  buffer_append_text(out, "},\"required\":[");
+  before = "";
+  for (size_t i = 0; i < shape->fields_count; i++) {
+    if ((shape->required & JSON_BIT(i)) == 0 || shape->fields[i].base64_name != NULL) continue;
+    buffer_append_format(out, "%s\"%s\"", before, shape->fields[i].name);
+    before = ",";
+  }
+  buffer_append_text(out, "]}");
+}
+
+void body_write_schema(uint32_t required, uint32_t optional, struct buffer *out) {
+  struct json_shape shape = {fields, BODY_FIELDS, required, .ignored = ~(required | optional)};
+  write_shape(&shape, out);
+}
+
+/* ---- bodies ---- */
+
+enum { TXN_KEEP_BYTES = 65536 }; /* maximum capacity that the item buffer of a transaction keeps after use */
+
+static void clear_txn(struct body_txn *part) {
+  if (part->written != NULL) kvmap_destroy(part->written);
+  part->written = NULL;
+  part->count = 0;
+  buffer_shrink(&part->items, TXN_KEEP_BYTES);
+}
+
+void body_deinit(struct body *body) {
+  for (int part = 0; part < TXN_PARTS; part++) {
+    clear_txn(&body->txn[part]);
+    buffer_deinit(&body->txn[part].items);
+  }
+  buffer_deinit(&body->items);
+  buffer_deinit(&body->grants);
+  buffer_deinit(&body->text);
+}
+
+static void body_clear(struct body *body) {
+  body->present = 0;
+  body->client_id = bytes_make(NULL, 0);
+  body->seq = 0;
+  body->items_count = 0;
+  for (int part = 0; part < TXN_PARTS; part++)
+    clear_txn(&body->txn[part]);
+  body->is_leased = body->has_leases = false;
+  body->ttl_ms = 0;
+  body->lease = 0;
+  buffer_clear(&body->items);
+  buffer_clear(&body->grants);
+  body->grants_count = 0;
+  body->admin = false;
+  body->expires_in_ms = 0;
+  body->remove_others = false;
+  buffer_clear(&body->text);
+}
+
+static void begin_decoding(struct decoder *decoder, const struct request *request) {
+  struct body *body = request->body;
+  uint32_t required = request->route->required, optional = request->route->optional;
+  if (request->route->instead_of_ttl != NULL) optional |= BODY_EXPIRY;
+  decoder->shape = (struct json_shape){fields, BODY_FIELDS, required, .ignored = ~(required | optional)};
+  decoder->config = request->api->config;
+  decoder->code = ERR_BAD_REQUEST;
+  json_object_init(&decoder->object, &decoder->shape, body, &body->text, request->http->body.len);
+}
+
+static bool check_no_expiry(const struct request *request) {
+  const char *advice = request->route->instead_of_ttl;
+  uint32_t present = request->body->present;
+  struct bytes ttl;
+  if (advice == NULL) return true;
+  bool in_query = http_query_find(request->http->query, "ttl", &ttl);
+  if (!in_query && (present & BODY_EXPIRY) == 0) return true;
+  const char *field = (present & BODY_BIT(BODY_LEASE)) != 0 ? "lease" : "ttl_ms";
+  return request_refuse(request, ERR_BAD_REQUEST, "%s: not supported here; %s", in_query ? "ttl" : field, advice);
+}
+
+/* Ends decoding. Sets `body->present`. After an error, refuses the request. `why` is the error of the JSON reader; it
+ * is empty if the reader has succeeded. */
+static bool end_decoding(struct decoder *decoder, const struct error *why, const struct request *request) {
+  const struct json_object *object = &decoder->object;
+  struct body *body = object->target;
+  body->present = object->present;
+  if (object->message[0] != '\0') return request_refuse(request, decoder->code, "%s", object->message);
+  if (why->text[0] == '\0') return check_no_expiry(request);
+  /* A body that is not a JSON object at all is usually a plain value (`curl -T photo.jpg`), so the message says how to
+   * store such a value. */
+  bool is_no_json = object->depth == 0 && object->present == 0 && decoder->shape.required == BODY_BIT(BODY_VALUE);
+  return request_refuse(request, ERR_BAD_REQUEST, "body: %s%s", why->text,
+                        is_no_json ? "; to store the body as it is, send Content-Type: application/octet-stream" : "");
+}
+
+struct large_body {
+  struct request request;
+  struct body body;
+  struct decoder decoder;
+  struct json_reader *reader;
+  void (*then)(struct request *request);
+};
+
+static void decode_step(void *context, const struct http_message *message) {
+  struct large_body *large = context;
+  struct request *request = &large->request;
+  struct error why = {""};
+  if (message != NULL && json_reader_run(large->reader, HTTP_STEP_BYTES, &why) == JSON_MORE) {
+    http_exchange_yield(request->exchange, decode_step, large);
+    return;
+  }
+  if (message == NULL) error_set(&why, STATUS_CLOSED, "the connection is closed");
+  request->api->metrics.requests_in_flight--;
+  if (end_decoding(&large->decoder, &why, request)) {
+    access_identify(request); /* the token may have expired or been removed meanwhile */
+    large->then(request);
+  }
+  json_reader_destroy(large->reader);
+  body_deinit(&large->body);
+  free(large);
+}
+
+static void decode_json(struct request *request, void (*then)(struct request *request)) {
+  struct bytes json = request->http->body;
+  struct decoder decoder;
+  struct error why = {""};
+  if (json.len > HTTP_STEP_BYTES) {
+    struct large_body *large = xcalloc(1, sizeof *large);
+    large->request = *request;
+    large->request.body = &large->body;
+    large->then = then;
+    begin_decoding(&large->decoder, &large->request);
+    large->reader = json_reader_create(json, &json_object_events, &large->decoder.object);
+    request->api->metrics.requests_in_flight++;
+    decode_step(large, request->http);
+    return;
+  }
+  begin_decoding(&decoder, request);
+  if (json.len == 0)
+    json_object_refuse(&decoder.object, NULL, "empty, expected a JSON object");
+  else
+    json_read(json, &json_object_events, &decoder.object, &why);
+  if (end_decoding(&decoder, &why, request)) then(request);
+}
+
+void body_decode(struct request *request, void (*then)(struct request *request)) {
+  enum body_form form = request->route->body;
+  struct bytes sent = request->http->body;
+  uint64_t max = request->api->config->value_bytes_max;
+  bool raw = false;
+  if ((form == FORM_JSON_OR_RAW || form == FORM_DELETION) && !params_body_is_raw(request, &raw)) return;
+  if (form != FORM_NONE) {
+    request->body = &request->api->body;
+    body_clear(request->body);
+  }
+  if (form == FORM_NONE || (sent.len == 0 && (form == FORM_JSON_OR_EMPTY || form == FORM_DELETION))) {
+    then(request);
+  } else if (!raw) {
+    decode_json(request, then);
+  } else if (form == FORM_DELETION) {
+    request_refuse(request, ERR_BAD_REQUEST,
+                   "Content-Type: a DELETE takes no raw value; expected a JSON object or no body");
+  } else if (sent.len > max) {
+    request_refuse(request, ERR_TOO_LARGE, "value: %zu bytes exceed the limit of %llu (--max-value-bytes)", sent.len,
+                   (unsigned long long)max);
+  } else {
+    request->body->value = sent;
+    then(request);
+  }
+}
+
+bool body_check_expiry(const struct request *request) {
+  const struct body *body = request->body;
+  if (body == NULL) return true;
+  if ((body->present & BODY_BIT(BODY_TTL_MS)) != 0 && body->ttl_ms == 0) /* in a command, 0 would mean "no TTL" */
+    return request_refuse(request, ERR_BAD_REQUEST, "ttl_ms: %s", ttl_is_wrong);
+  return (body->present & BODY_BIT(BODY_LEASE)) == 0 || body->lease != 0 ||
+         request_refuse(request, ERR_BAD_REQUEST, "lease: expected the number of a lease");
+}

@@ -1,0 +1,199 @@
+/* The life cycle of calls: requests that wait for DistributedKV. */
+#include "base/check.h"
+#include "base/hash.h"
+#include "httpapi/access/access.h"
+#include "httpapi/access/trust.h"
+
+#include <stdlib.h>
+
+enum {
+  CALLS_IDLE_MAX = 1024,
+  CALL_KEEP_BYTES = 4096 /* maximum capacity that the buffer of an idle call keeps */
+};
+
+static struct call *call_of_link(struct list *link) {
+  return CONTAINER_OF(link, struct call, link);
+}
+
+struct call *call_begin(struct httpapi *api, struct http_exchange *exchange) {
+  struct call *call;
+  if (!list_empty(&api->idle)) {
+    call = call_of_link(api->idle.prev); /* the call that was used last is probably still in the processor's cache */
+    list_remove(&call->link);
+    api->idle_count--;
+  } else {
+    call = xcalloc(1, sizeof *call + CALL_DATA_BYTES);
+    call->api = api;
+  }
+  call->exchange = exchange;
+  call->read.finish = NULL;
+  call->write.deduped = false;
+  call->request.mode = WRITE_MODE_SYNC;
+  call->request.min_index = 0;
+  call->request.index = 0;
+  buffer_clear(&call->kept);
+  list_push_back(&api->inflight, &call->link);
+  api->metrics.requests_in_flight++;
+  return call;
+}
+
+static void call_free(struct call *call) {
+  buffer_deinit(&call->kept);
+  free(call);
+}
+
+void call_end(struct call *call) {
+  struct httpapi *api = call->api;
+  api->metrics.requests_in_flight--;
+  list_remove(&call->link);
+  if (api->idle_count >= CALLS_IDLE_MAX) {
+    call_free(call);
+    return;
+  }
+  buffer_shrink(&call->kept, CALL_KEEP_BYTES);
+  list_push_back(&api->idle, &call->link);
+  api->idle_count++;
+}
+
+static void call_fail(struct call *call, enum status status, const char *why) {
+  api_write_status(call, status, why);
+  call_end(call);
+}
+
+static void answer_read(void *context) {
+  struct call *call = context;
+  struct httpapi *api = call->api;
+  if (!http_exchange_alive(call->exchange)) {
+    call_fail(call, STATUS_CLOSED, NULL);
+    return;
+  }
+  /* A client can delay a read for hours by not reading earlier responses. It must not see data that were written after
+   * its token was removed. */
+  if (access_is_valid(api, &call->read.pass))
+    call->read.finish(call);
+  else
+    access_refuse_token(api, call->exchange);
+  call_end(call);
+  api_shrink_scratch(api);
+}
+
+/* Runs when the state is up to date for a read, or when the read has failed. If the connection has no space for the
+ * response, the state is read when space is free. Until then, the connection owns the call. */
+static void on_readable(struct dkv_request *request, enum status status, const struct apply_result *result) {
+  struct call *call = (struct call *)(void *)request;
+  (void)result;
+  if (status != STATUS_OK)
+    call_fail(call, status, NULL);
+  else if (http_exchange_wait_for_space(call->exchange, answer_read, call))
+    list_remove(&call->link);
+  else
+    answer_read(call);
+}
+
+void call_respond(struct call *call, const struct apply_result *result) {
+  api_write_result(call, result);
+  call_end(call);
+}
+
+static void on_written(struct dkv_request *request, enum status status, const struct apply_result *result) {
+  struct call *call = (struct call *)(void *)request;
+  if (status == STATUS_OK)
+    call->write.finish(call, result);
+  else
+    call_fail(call, status, NULL);
+}
+
+static void set_deadline(struct call *call) {
+  const struct httpapi *api = call->api;
+  uint64_t timeout_ms = api->config->request_timeout_ms;
+  bool is_async = call->request.mode == WRITE_MODE_ASYNC; /* no client waits for the outcome */
+  if (is_async && timeout_ms < ASYNC_WAIT_MS) timeout_ms = ASYNC_WAIT_MS;
+  call->request.wait.deadline_ms = api->options.now_ms(api->options.context) + timeout_ms;
+}
+
+void call_read(struct call *call, enum read_policy policy) {
+  set_deadline(call);
+  call->request.done = on_readable;
+  enum status status = dkv_read(call->api->dkv, &call->request, policy);
+  if (status != STATUS_OK) call_fail(call, status, NULL);
+}
+
+struct call *call_begin_read(const struct request *request, void (*finish)(struct call *call)) {
+  struct call *call = call_begin(request->api, request->exchange);
+  call->read.finish = finish;
+  call->request.min_index = request->params.min_index;
+  access_keep(request, &call->read.pass);
+  return call;
+}
+
+struct call *call_begin_write(const struct request *request) {
+  struct call *call = call_begin(request->api, request->exchange);
+  const struct body *body = request->body;
+  call->request.mode = request->params.mode;
+  call->request.done = on_written;
+  set_deadline(call);
+  buffer_append_bytes(&call->kept, request->http->path);
+  if (request->http->query.len > 0) {
+    buffer_append_byte(&call->kept, '?');
+    buffer_append_bytes(&call->kept, request->http->query);
+  }
+  call->write.target = buffer_view(&call->kept);
+  call->write.finish = call_respond;
+  call->write.deduped = body != NULL && body->client_id.len > 0 && body->seq > 0;
+  call->write.forwards = request->params.forwards;
+  return call;
+}
+
+/* Returns the hash of the client that an asynchronous write is counted against. For a forwarded write, only the
+ * forwarding member knows the address of the client. */
+static uint32_t async_client(const struct request *request) {
+  struct bytes address;
+  if (request->token->number == 0 && request->is_forwarded &&
+      http_header_find(request->http, CLIENT_ADDRESS_HEADER, &address))
+    return (uint32_t)(hash64_of(address, request->api->started_ms) % CLIENT_HASHES);
+  return http_exchange_client(request->exchange);
+}
+
+void call_write(struct call *call, const struct request *request, struct command *command) {
+  struct httpapi *api = call->api;
+  const struct token *token = request->token;
+  const char *why = NULL;
+  if (!trust_admit_write(request) || !access_check_command(request, command)) {
+    call_end(call);
+    return;
+  }
+  call->request.owner = token->number;
+  command->token = api->access == NULL && call->write.deduped ? access_unchecked_token(request) : token->number;
+  command->is_admin = token->admin;
+  if (call->request.mode == WRITE_MODE_ASYNC) call->request.client = async_client(request);
+  enum status status = dkv_write(api->dkv, &call->request, command, &why);
+  if (status == STATUS_OK && command->op == OP_TOKENS) dkv_fence(api->dkv);
+  call_proposed(call, status, why);
+}
+
+void call_write_command(const struct request *request, struct command *command) {
+  command->condition = request->params.condition;
+  command->client_id = request->body->client_id;
+  command->seq = request->body->seq;
+  command->fingerprint = params_fingerprint(request, command);
+  call_write(call_begin_write(request), request, command);
+}
+
+void call_proposed(struct call *call, enum status status, const char *why) {
+  if (status != STATUS_OK) {
+    call_fail(call, status, why);
+  } else if (call->request.mode == WRITE_MODE_ASYNC) {
+    api_write_accepted(call);
+    call_end(call);
+  }
+}
+
+void calls_destroy(struct httpapi *api) {
+  while (!list_empty(&api->inflight)) {
+    struct call *call = call_of_link(api->inflight.next);
+    dkv_cancel(&call->request);
+    call_fail(call, STATUS_CLOSED, NULL);
+  }
+  for (struct list *link = list_pop_front(&api->idle); link != NULL; link = list_pop_front(&api->idle))
+    call_free(call_of_link(link));
+}

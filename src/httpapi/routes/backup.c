@@ -1,0 +1,111 @@
+/* GET /backup: a snapshot of the state as a file. The file is generated in pieces while the client reads it. All pieces
+ * come from one immutable copy of the state. The node continues to work meanwhile.
+ *
+ * Keys and values that are overwritten or deleted during a backup stay in memory for this copy. A client is too slow if
+ * this memory exceeds both KEPT_BYTES_MIN and half the size of the current state. Then the oldest backup ends, and its
+ * connection is reset. The client can recognize an incomplete backup, because the last line is missing. */
+#include <inttypes.h>
+#include <stdlib.h>
+
+#include "base/check.h"
+#include "base/log.h"
+#include "httpapi/access/trust.h"
+#include "httpapi/routes/routes.h"
+
+#define API_LINES "application/x-ndjson"
+
+enum {
+  BACKUPS_MAX = 4,         /* maximum number of concurrent backups; further requests get a 503 */
+  KEPT_BYTES_MIN = 1 << 26 /* size of the overwritten data that a backup may always keep in memory */
+};
+
+struct backup {
+  struct list link; /* link in httpapi.backups while `snapshot` is set; must be the first member */
+  struct httpapi *api;
+  struct kvsm_snapshot *snapshot; /* the state that is sent; NULL after the backup was ended */
+  struct kvsm_writer writer;
+};
+
+static void release(struct backup *backup) {
+  if (backup->snapshot == NULL) return;
+  kvsm_snapshot_release(backup->api->dkv->sm, backup->snapshot);
+  backup->snapshot = NULL;
+  list_remove(&backup->link);
+}
+
+static enum http_next next_piece(void *context, struct buffer *out) {
+  struct backup *backup = context;
+  if (backup->snapshot == NULL) return HTTP_NEXT_FAILED;
+  return kvsm_writer_next(&backup->writer, HTTP_STEP_BYTES, out) ? HTTP_NEXT_MORE : HTTP_NEXT_LAST;
+}
+
+static void end(void *context) {
+  struct backup *backup = context;
+  release(backup);
+  backup->api->backups_count--;
+  free(backup);
+}
+
+static const struct http_source source = {next_piece, end};
+
+void httpapi_end_slow_backup(struct httpapi *api) {
+  if (list_empty(&api->backups)) return;
+  struct backup *oldest = (struct backup *)api->backups.next;
+  uint64_t kept = kvsm_snapshot_bytes(api->dkv->sm, oldest->snapshot);
+  if (kept <= KEPT_BYTES_MIN) return;
+  struct kvsm_stats stats;
+  kvsm_stats(api->dkv->sm, &stats);
+  if (kept <= stats.bytes / 2) return;
+  LOG_WARN("http", "backup_too_slow", LOG_U64("index", kvsm_snapshot_index(oldest->snapshot)),
+           LOG_U64("kept_bytes", kept));
+  release(oldest);
+}
+
+struct backup_call {
+  bool is_unconfirmed; /* the state may lack acknowledged writes */
+};
+
+static void finish_backup(struct call *call) {
+  const struct backup_call *own = CALL_DATA(call, struct backup_call);
+  struct httpapi *api = call->api;
+  struct kvsm *sm = api->dkv->sm;
+  /* The state cannot be copied in the middle of a batch, so the backup waits for the end of the batch. */
+  if (kvsm_is_applying(sm)) {
+    struct call *next = call_begin(api, call->exchange);
+    struct kvsm_stats stats;
+    kvsm_stats(sm, &stats);
+    next->read.finish = finish_backup;
+    next->read.pass = call->read.pass;
+    *CALL_DATA(next, struct backup_call) = *own;
+    next->request.min_index = stats.last_applied + 1;
+    call_read(next, READ_POLICY_STALE);
+    return;
+  }
+  if (api->backups_count == BACKUPS_MAX) {
+    api_write_error(api, call->exchange, ERR_OVERLOADED,
+                    "4 backups are being sent, which is the limit; try again later");
+    return;
+  }
+  struct backup *backup = xcalloc(1, sizeof *backup);
+  backup->api = api;
+  backup->snapshot = kvsm_snapshot_take(sm);
+  list_push_back(&api->backups, &backup->link);
+  api->backups_count++;
+  kvsm_writer_begin(&backup->writer, backup->snapshot);
+  uint64_t index = kvsm_snapshot_index(backup->snapshot);
+  buffer_clear(&api->value);
+  buffer_append_format(&api->value, "Content-Disposition: attachment; filename=\"kvserver-%" PRIu64 ".backup\"\r\n",
+                       index);
+  if (own->is_unconfirmed) buffer_append_text(&api->value, "X-Stale: true\r\n");
+  buffer_append_byte(&api->value, '\0');
+  http_exchange_stream(call->exchange, 200, API_LINES, api_headers(api, index, (const char *)api->value.data),
+                       HTTP_LENGTH_UNKNOWN, &source, backup);
+}
+
+void route_backup(struct request *request) {
+  enum read_policy policy = request->params.policy;
+  struct call *call = call_begin_read(request, finish_backup);
+  CALL_DATA(call, struct backup_call)->is_unconfirmed =
+      !trust_is_confirmed(request->api, request->exchange) && policy != READ_POLICY_READINDEX;
+  call_read(call, policy);
+}

@@ -1,0 +1,89 @@
+/* The routes of leases: POST /leases, POST /leases/{lease}/renew, GET and DELETE /leases/{lease}. */
+#include "httpapi/access/access.h"
+#include "httpapi/routes/routes.h"
+#include "types/json.h"
+
+#include <inttypes.h>
+
+void route_lease_grant(struct request *request) {
+  struct command command = {.op = OP_LEASE, .ttl_ms = request->body->ttl_ms};
+  call_write_command(request, &command);
+}
+
+void route_lease_renew(struct request *request) {
+  struct command command = {.op = OP_RENEW, .lease = request->params.lease};
+  call_write_command(request, &command);
+}
+
+void route_lease_release(struct request *request) {
+  struct command command = {.op = OP_RELEASE, .lease = request->params.lease};
+  call_write_command(request, &command);
+}
+
+/* The part of the response that lists the keys of a lease. */
+struct key_list {
+  struct buffer *out;
+  size_t limit;
+  size_t count;
+  size_t last_at; /* position of the last key in `out` */
+  bool more;
+};
+
+static bool append_key(void *context, struct bytes key) {
+  struct key_list *list = context;
+  list->more = list->count == list->limit || list->out->len >= SCAN_BYTES_MAX;
+  if (list->more) return false;
+  if (list->count++ > 0) buffer_append_byte(list->out, ',');
+  list->last_at = list->out->len;
+  json_write_string(list->out, key);
+  return true;
+}
+
+struct lease_call {
+  uint64_t lease;
+  struct bytes after;
+  size_t limit;
+};
+
+static void finish_get(struct call *call) {
+  const struct lease_call *get = CALL_DATA(call, struct lease_call);
+  struct httpapi *api = call->api;
+  struct kvsm_lease lease;
+  if (!kvsm_lease(api->dkv->sm, get->lease, &lease)) {
+    api_write_error(api, call->exchange, ERR_LEASE_NOT_FOUND, API_NO_LEASE);
+    return;
+  }
+  if (!access_allows_lease(api, &call->read.pass,
+                           lease.owner)) { /* the lease may have been granted since the first check */
+    api_write_error(api, call->exchange, ERR_FORBIDDEN,
+                    "lease: was not granted to this token; use the token that created the lease, or an admin token");
+    return;
+  }
+  struct buffer *out = &api->reply;
+  struct key_list list = {.out = out, .limit = get->limit};
+  buffer_clear(out);
+  buffer_append_format(out,
+                       "{\"ok\":true,\"lease\":%" PRIu64 ",\"ttl_ms\":%" PRIu64 ",\"expires_in_ms\":%" PRIu64
+                       ",\"keys_count\":%" PRIu64 ",\"keys\":[",
+                       get->lease, lease.ttl_ms, lease.expires_in_ms, lease.keys);
+  kvsm_lease_keys(api->dkv->sm, get->lease, get->after, append_key, &list);
+  size_t end = out->len;
+  buffer_append_text(out, "],\"next\":");
+  if (list.more) {
+    buffer_reserve(out, end - list.last_at);
+    buffer_append(out, out->data + list.last_at, end - list.last_at);
+  } else {
+    buffer_append_text(out, "\"\"");
+  }
+  buffer_append_byte(out, '}');
+  api_write_json(api, call->exchange, 200, call->request.index, "Cache-Control: no-cache\r\n", buffer_view(out));
+}
+
+void route_lease_get(struct request *request) {
+  const struct params *params = &request->params;
+  struct call *call = call_begin_read(request, finish_get);
+  buffer_append_bytes(&call->kept, params->after);
+  *CALL_DATA(call, struct lease_call) =
+      (struct lease_call){params->lease, buffer_view(&call->kept), (size_t)params->limit};
+  call_read(call, params->policy);
+}

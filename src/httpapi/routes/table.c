@@ -1,0 +1,112 @@
+/* The table of routes; struct route describes its columns.
+ *
+ * If several rows match a path, the first one with the right method applies. A route for GET also serves HEAD. A row
+ * with a path parameter, such as {key}, matches every path that begins with the text before the parameter.
+ *
+ * The column `trusts` also decides which requests a follower passes to the leader (route_writes), and which requests of
+ * a connection run concurrently (http/connection.h). */
+#include "httpapi/routes/routes.h"
+
+#define ROUTE(verb, start, parameter, right, state, function, text)                                                    \
+  .method = HTTP_METHOD_##verb, .method_name = #verb, .path = start parameter, .path_bytes = sizeof start - 1,         \
+  .has_parameter = sizeof parameter > 1, .access = ACCESS_##right, .trusts = TRUSTS_##state, .handle = function,       \
+  .summary = text
+#define BODY(field) BODY_BIT(BODY_##field)
+#define LEASE       "lease# ttl_ms#"
+#define HEALTH      "id role term# leader_id"
+
+enum {
+  CONDITIONS = PARAM(IF_MATCH) | PARAM(IF_NONE_MATCH),
+  CHANGES = PARAMS_CLIENT | PARAM(FORWARD),
+  WRITES = CHANGES | PARAM(MODE),
+  PAGES = PARAM(AFTER) | PARAM(LIMIT)
+};
+
+const struct route api_routes[] = {
+    {ROUTE(GET, "/kv/", "{key}", KEYS, POLICY, route_kv_get, "Reads a key"),
+     .params = PARAM(PATH_KEY) | PARAMS_READ | PARAM(RAW) | CONDITIONS,
+     .answer = "value value_base64 created# modified# lease# expires_in_ms#"},
+    {ROUTE(PUT, "/kv/", "{key}", KEYS, LOG, route_kv_put, "Writes a key"),
+     .params = PARAM(PATH_KEY) | WRITES | CONDITIONS | PARAM(RAW) | PARAM(TTL), .body = FORM_JSON_OR_RAW,
+     .required = BODY(VALUE), .optional = BODY_CLIENT | BODY_EXPIRY, .answer = "lease# expires_in_ms#"},
+    {ROUTE(DELETE, "/kv/", "{key}", KEYS, LOG, route_kv_delete, "Deletes a key"),
+     .params = PARAM(PATH_KEY) | WRITES | CONDITIONS, .body = FORM_DELETION, .optional = BODY_CLIENT,
+     .answer = "deleted#"},
+    {ROUTE(POST, "/kv/cas", "", KEYS, LOG, route_kv_cas, "Writes a key if it has the expected value"), .params = WRITES,
+     .unlisted = CONDITIONS, .body = FORM_JSON, .required = BODY(KEY) | BODY(VALUE) | BODY(EXPECTED),
+     .optional = BODY_CLIENT, .instead_of_ttl = "use PUT with If-Match, or POST /txn"},
+    {ROUTE(POST, "/kv/mget", "", KEYS, POLICY, route_kv_mget, "Reads several keys"), .params = PARAMS_READ,
+     .body = FORM_JSON, .required = BODY(KEYS), .answer = "values{} values_base64{}"},
+    {ROUTE(POST, "/kv/mput", "", KEYS, LOG, route_kv_mput, "Writes several keys, or none"), .params = WRITES,
+     .unlisted = CONDITIONS, .body = FORM_JSON, .required = BODY(ENTRIES), .optional = BODY_CLIENT,
+     .instead_of_ttl = "set ttl_ms or lease in each entry"},
+    {ROUTE(POST, "/kv/mdelete", "", KEYS, LOG, route_kv_mdelete, "Deletes several keys, or none"), .params = WRITES,
+     .unlisted = CONDITIONS, .body = FORM_JSON, .required = BODY(KEYS), .optional = BODY_CLIENT, .answer = "deleted#"},
+    {ROUTE(GET, "/kv", "", KEYS, POLICY, route_kv_scan, "Lists keys in byte order"),
+     .params = PARAM(PREFIX) | PAGES | PARAM(KEYS_ONLY) | PARAMS_READ, .answer = "entries[] next"},
+    {ROUTE(DELETE, "/kv", "", KEYS, LOG, route_kv_delete_prefix, "Deletes the keys that have a prefix"),
+     .params = PARAM(DELETED_PREFIX) | PARAM(LIMIT) | WRITES, .unlisted = PARAM(AFTER) | PARAM(KEYS_ONLY) | CONDITIONS,
+     .body = FORM_DELETION, .optional = BODY_CLIENT, .answer = "deleted# more?"},
+    {ROUTE(POST, "/txn", "", KEYS, LOG, route_txn, "Writes and reads several keys if conditions are true"),
+     .params = WRITES, .unlisted = CONDITIONS, .body = FORM_JSON,
+     .optional = BODY_CLIENT | BODY(IF) | BODY(THEN) | BODY(ELSE), .instead_of_ttl = "set ttl_ms or lease in each put",
+     .answer = "succeeded? index# results[]"},
+    {ROUTE(GET, "/watch", "", KEYS, ANY, route_watch, "Waits for changes of a key, or of all keys with a prefix"),
+     .params = PARAM(WATCHED_KEY) | PARAM(WATCHED_PREFIX) | PARAM(AFTER_INDEX) | PARAM(LAST_EVENT_ID) | PARAM(WAIT),
+     .unlisted = PARAMS_READ, .answer = "events[] index#"},
+    {ROUTE(POST, "/leases", "", KEYS, LOG, route_lease_grant, "Grants a lease"), .params = WRITES,
+     .unlisted = CONDITIONS, .body = FORM_JSON, .required = BODY(TTL_MS), .optional = BODY_CLIENT, .answer = LEASE},
+    {ROUTE(POST, "/leases/", "{lease}/renew", KEYS, LOG, route_lease_renew, "Renews a lease"),
+     .params = PARAM(PATH_LEASE) | WRITES, .unlisted = CONDITIONS, .body = FORM_JSON_OR_EMPTY, .optional = BODY_CLIENT,
+     .answer = LEASE},
+    {ROUTE(GET, "/leases/", "{lease}", KEYS, WHOLE, route_lease_get, "Shows a lease and its keys"),
+     .params = PARAM(PATH_LEASE) | PAGES | PARAMS_READ, .unlisted = PARAM(PREFIX) | PARAM(KEYS_ONLY),
+     .answer = LEASE " expires_in_ms# keys_count# keys[] next"},
+    {ROUTE(DELETE, "/leases/", "{lease}", KEYS, LOG, route_lease_release, "Ends a lease, and deletes its keys"),
+     .params = PARAM(PATH_LEASE) | WRITES, .unlisted = CONDITIONS, .body = FORM_JSON_OR_EMPTY, .optional = BODY_CLIENT,
+     .answer = "deleted#"},
+    {ROUTE(GET, "/ops/", "{op_id}", TOKEN, ANY, route_ops_get, "Shows the result of an asynchronous write"),
+     .params = PARAM(FORWARD), .answer = "op_id ready? result{}"},
+    {ROUTE(GET, "/healthz", "", OPEN, ANY, route_healthz, "Shows whether the node is running"), .answer = HEALTH},
+    {ROUTE(GET, "/livez", "", OPEN, ANY, route_healthz, "Shows whether the node is running"), .answer = HEALTH},
+    {ROUTE(GET, "/readyz", "", OPEN, ANY, route_readyz, "Shows whether the node can serve requests"), .answer = HEALTH},
+    {ROUTE(GET, "/status", "", TOKEN, ANY, route_status, "Shows the state of the node"),
+     .answer =
+         HEALTH " voted_for leader_hint{} commit_index# first_index# last_index# last_term# snapshot_index# "
+                "snapshot_term# last_applied# state_digest keys_digest digest_version# keys# clients# leases# "
+                "leases_late_ms# watchers# watch_events# watch_first_index# peers{} read_policy uptime_ms# version"},
+    {ROUTE(GET, "/metrics", "", TOKEN, ANY, route_metrics, "Returns the metrics for Prometheus"),
+     .answer = "text/plain"},
+    {ROUTE(GET, "/cluster", "", TOKEN, ANY, route_cluster_get, "Lists the members of the cluster"),
+     .answer = "cluster index# leader_id members[]"},
+    {ROUTE(POST, "/cluster/members", "", JOIN, LEADER, route_member_add, "Adds a member"), .params = CHANGES,
+     .body = FORM_JSON, .required = BODY(ID) | BODY(ADDRESS), .optional = BODY_CLIENT | BODY(ROLE)},
+    {ROUTE(PUT, "/cluster/members/", "{id}", ADMIN, LEADER, route_member_update, "Changes a member"), .params = CHANGES,
+     .body = FORM_JSON, .optional = BODY_CLIENT | BODY(ADDRESS) | BODY(ROLE)},
+    {ROUTE(DELETE, "/cluster/members/", "{id}", ADMIN, LEADER, route_member_remove, "Removes a member"),
+     .params = CHANGES, .body = FORM_DELETION, .optional = BODY_CLIENT},
+    {ROUTE(POST, "/cluster/leader", "", ADMIN, LEADER, route_cluster_leader, "Transfers the leadership"),
+     .params = PARAM(FORWARD), .body = FORM_JSON, .required = BODY(ID)},
+    {ROUTE(POST, "/snapshot", "", ADMIN, ANY, route_snapshot, "Takes a snapshot of this node now")},
+    {ROUTE(GET, "/backup", "", ADMIN, COPY, route_backup, "Returns all data as a file"), .params = PARAMS_READ,
+     .answer = "application/x-ndjson"},
+    {ROUTE(GET, "/tokens", "", ADMIN, COPY, route_tokens_get, "Lists the access tokens"), .params = PARAMS_READ,
+     .answer = "tokens[]"},
+    {ROUTE(POST, "/tokens", "", ADMIN, LEADER, route_token_create, "Creates an access token"), .params = CHANGES,
+     .body = FORM_JSON, .required = BODY(ID),
+     .optional = BODY_CLIENT | BODY(GRANTS) | BODY(ADMIN) | BODY(EXPIRES_IN_MS) | BODY(REMOVE_OTHERS),
+     .answer = "id secret"},
+    {ROUTE(POST, "/tokens/", "{id}/rotate", ADMIN, LEADER, route_token_rotate, "Creates a new secret for a token"),
+     .params = CHANGES, .body = FORM_JSON_OR_EMPTY, .optional = BODY_CLIENT | BODY(EXPIRES_IN_MS),
+     .answer = "id secret"},
+    {ROUTE(DELETE, "/tokens/", "{id}", ADMIN, LEADER, route_token_remove, "Removes an access token"), .params = CHANGES,
+     .body = FORM_DELETION, .optional = BODY_CLIENT},
+    {ROUTE(GET, "/session", "", TOKEN, ANY, route_session_get, "Shows the token of the client"), .answer = "token{}"},
+    {ROUTE(POST, "/session", "", TOKEN, ANY, route_session_begin, "Stores the token in a cookie for the web page")},
+    {ROUTE(DELETE, "/session", "", OPEN, ANY, route_session_end, "Deletes the session cookie")},
+    {ROUTE(GET, "/ui", "", OPEN, ANY, route_ui, "Redirects to the web page"), .answer = "text/html"},
+    {ROUTE(GET, "/ui/", "{file}", OPEN, ANY, route_ui, "Returns a file of the web page"), .answer = "text/html"},
+    {ROUTE(GET, "/openapi.json", "", OPEN, ANY, route_openapi, "Returns this description"),
+     .answer = "application/json"},
+};
+const size_t api_routes_count = sizeof api_routes / sizeof *api_routes;
