@@ -2,7 +2,8 @@
 -- the rules below, and exits with 1 if it finds such a line.
 --
 -- The folders of src/ are layers without cyclic dependencies. Each row lists what the files of one folder may include
--- from other folders: all headers of a folder, or a single header. A row refers only to folders of earlier rows.
+-- from other folders: all headers of a folder, or a single header. A row refers only to folders of earlier rows,
+-- except that the folders below httpapi share the types in httpapi/api.h.
 
 local walk = require "spec.lint.walk"
 
@@ -10,32 +11,41 @@ local folders <const> = {
   ["base"] = {},
   ["types"] = { "base" },
   ["metrics"] = { "base" },
-  ["http"] = { "base", "types/limits.h" },
+  ["http/quota"] = { "base", "types/limits.h" },
+  ["http"] = { "base", "types/limits.h", "http/quota" },
   ["tls"] = { "base", "types/members.h" },
   ["ui"] = { "base" },
   ["kvsm"] = { "base", "types" },
   ["opcache"] = { "base", "types" },
   ["distributedkv"] = { "base", "types", "kvsm", "opcache" },
-  ["httpapi"] = { "base", "types", "metrics", "http", "kvsm/kvmap.h", "distributedkv", "tls/secret.h", "ui" },
+  ["httpapi/access"] = { "base", "types", "http", "httpapi/api.h" },
+  ["httpapi/routes"] = { "base", "types", "metrics", "tls/secret.h", "ui", "httpapi/api.h", "httpapi/access" },
+  ["httpapi"] = {
+    "base", "types", "metrics", "http", "kvsm/kvmap.h", "distributedkv", "tls/secret.h", "httpapi/access",
+    "httpapi/routes/filters.h",
+  },
   ["raft/core"] = { "base/check.h", "types/members.h" },
   ["raft/storage"] = { "base", "types", "metrics/histogram.h", "raft/core" },
-  ["io"] = { "base", "types/limits.h", "metrics/histogram.h", "http", "tls", "raft/storage/disk.h" },
+  ["io"] = { "base", "types/limits.h", "metrics/histogram.h", "tls", "raft/storage/disk.h" },
+  ["http/client"] = { "base", "types/limits.h", "http", "io" },
+  ["http/server"] = { "base", "http", "io" },
   ["raft"] = {
     "base", "types", "metrics/histogram.h", "kvsm", "raft/core", "raft/storage", "distributedkv/consensus.h",
   },
   ["raft/members"] = { "base", "raft" },
   ["raft/snapshot"] = { "base", "raft" },
   ["raft/node"] = { "base", "raft", "raft/members", "raft/snapshot" },
-  ["raft/transporthttp"] = { "base", "types", "http", "io", "raft/core", "raft/storage", "raft" },
+  ["raft/transporthttp"] = { "base", "types", "http", "http/client", "io", "raft/core", "raft/storage", "raft" },
   ["sim"] = { "base", "types", "kvsm", "distributedkv", "raft/core", "raft/storage", "raft" },
   ["faults"] = { "base", "io", "raft/core", "raft/storage", "raft" },
   ["server"] = {
     "base", "types", "metrics", "http", "kvsm", "distributedkv", "httpapi", "io", "raft/core", "raft/storage",
-    "raft", "raft/transporthttp", "faults", "tls",
+    "raft", "raft/transporthttp", "faults", "tls", "http/client", "http/server",
   },
   ["script"] = {
     "base", "types", "metrics/histogram.h", "http", "kvsm", "distributedkv", "httpapi", "io", "raft/core",
     "raft/storage", "raft", "raft/transporthttp", "sim", "faults", "server", "tls", "ui",
+    "http/client", "http/server", "httpapi/access/site.h",
   },
   ["main.c"] = { "script" },
 }
@@ -64,7 +74,7 @@ local outside <const> = {
   { header = "^poll%.h$", allowed = { "^base/", "^io/", "^script/interrupt%.c$" } },
   { header = "^setjmp%.h$", allowed = { "^script/longjmp%.c$" } },
   { header = "^signal%.h$", allowed = { "^io/", "^faults/", "^server/", "^script/", "^main%.c$" } },
-  { header = "^sys/", allowed = { "^base/", "^io/", "^faults/", "^server/", "^script/" } },
+  { header = "^sys/", allowed = { "^base/", "^io/", "^http/server/server%.c$", "^faults/", "^server/", "^script/" } },
   { header = "^netinet/", allowed = { "^io/" } },
   { header = "^netdb%.h$", allowed = { "^io/" } },
   -- Only the Lua bindings may use floating-point functions and locales.

@@ -1174,7 +1174,7 @@ local mutants = {
     bug = "a large JSON body is decoded in one turn of the event loop",
     spec = "spec/httpapi/httpapi_spec.lua",
     expect = { "is parsed in steps, and other connections are answered in between" },
-    edits = { { "src/httpapi/request.c", "json_reader_run(large->reader, HTTP_STEP_BYTES, &why)",
+    edits = { { "src/httpapi/body.c", "json_reader_run(large->reader, HTTP_STEP_BYTES, &why)",
       "json_reader_run(large->reader, SIZE_MAX, &why)" } },
   },
   {
@@ -1250,7 +1250,7 @@ local mutants = {
     bug = "a slow client of a backup makes the node keep all old values in memory",
     spec = "spec/httpapi/backup_spec.lua",
     expect = { "is aborted if its client reads too slowly, so that the node does not keep too many old values" },
-    edits = { { "src/httpapi/routes_backup.c", "if (kept <= KEPT_BYTES_MIN) return;", "if (kept > 0) return;" } },
+    edits = { { "src/httpapi/routes/backup.c", "if (kept <= KEPT_BYTES_MIN) return;", "if (kept > 0) return;" } },
   },
 
   -- ---- changes and leases ----
@@ -1304,10 +1304,10 @@ local mutants = {
     spec = "spec/httpapi/watch_spec.lua",
     expect = { "waits until the node has reached the index in `after`" },
     edits = {
-      { "src/httpapi/routes_watch.c", "is_reached ? READ_POLICY_STALE : READ_POLICY_READINDEX", "READ_POLICY_STALE" },
-      { "src/httpapi/routes_watch.c",
-        "  bool is_reached = call->watch.after <= history_last(kvsm_history(api->dkv->sm));\n", "" },
-      { "src/httpapi/routes_watch.c", " || watcher->seen > history_last(history)", "" },
+      { "src/httpapi/routes/watch.c", "is_reached ? READ_POLICY_STALE : READ_POLICY_READINDEX", "READ_POLICY_STALE" },
+      { "src/httpapi/routes/watch.c",
+        "  bool is_reached = watch->after <= history_last(kvsm_history(call->api->dkv->sm));\n", "" },
+      { "src/httpapi/routes/watch.c", " || watcher->seen > history_last(history)", "" },
     },
   },
   {
@@ -1315,7 +1315,7 @@ local mutants = {
     bug = "a watcher of keys that do not change stays at an old index until the history no longer covers it",
     spec = "spec/httpapi/watch_spec.lua",
     expect = { "returns a change to a waiting client, even if changes of other keys have overflowed the history" },
-    edits = { { "src/httpapi/routes_watch.c", "  if (watcher->seen < seen) watcher->seen = seen;", "  (void)seen;" } },
+    edits = { { "src/httpapi/routes/watch.c", "  if (watcher->seen < seen) watcher->seen = seen;", "  (void)seen;" } },
   },
 
   -- ---- metrics, readiness and log messages ----

@@ -15,7 +15,7 @@ describe("the include table", function()
     { "lets a folder include a single header of another folder if its row says so", "http/a.c",
       '#include "types/limits.h"\n', "" },
     { "reports other headers of a folder if the row allows only one of them", "http/a.c", '#include "types/json.h"\n',
-      'http/a.c:1: "types/json.h": http may include only itself, base, types/limits.h\n' },
+      'http/a.c:1: "types/json.h": http may include only itself, base, types/limits.h, http/quota\n' },
     { "reports an #include of another folder in a file of base", "base/a.h", '#include "types/limits.h"\n',
       'base/a.h:1: "types/limits.h": base may include only itself\n' },
     { "has separate rules for a folder and its subfolders", "raft/core/a.c", '#include "raft/node.h"\n',

@@ -5,7 +5,7 @@
 
 #include "base/check.h"
 #include "base/hash.h"
-#include "io/http_client.h"
+#include "http/client/client.h"
 #include "raft/transporthttp/transporthttp.h"
 #include "types/json.h"
 #include "types/result.h"
@@ -26,18 +26,11 @@ struct target {
   struct http_client *links[FORWARDER_LINKS]; /* the connections; links[0] is for reads; NULL: not used yet */
 };
 
-/* The number and size of one client's requests in flight. */
-struct usage {
-  size_t requests;
-  size_t bytes;
-};
-
 struct forwarder {
   struct io_loop *loop;
   struct tls *tls;
   const struct config *config;
-  size_t bytes;                        /* total size of the requests in flight */
-  struct usage clients[CLIENT_HASHES]; /* usage of each client, indexed by http_exchange_client */
+  size_t bytes; /* total size of the requests in flight */
   struct target targets[MEMBERS_MAX];
   struct buffer path;    /* the path and query of a request */
   struct buffer headers; /* the header lines of a request or response */
@@ -46,7 +39,7 @@ struct forwarder {
 struct forwarded {
   struct forwarder *forwarder;
   struct target *target;
-  struct usage *usage;
+  struct http_client_usage *usage;
   struct http_exchange *exchange;
   size_t bytes;
   bool is_write;
@@ -76,8 +69,8 @@ void forwarder_destroy(struct forwarder *forwarder) {
 }
 
 /* Returns whether a header is local, and so is not forwarded. Local headers are the hop-by-hop headers, and the headers
- * that this node has already checked (httpapi/site.h). The headers that identify the client (httpapi/access.h) are
- * never local, so that both nodes see the same token. */
+ * that this node has already checked (httpapi/access/site.h). The headers that identify the client
+ * (httpapi/access/access.h) are never local, so that both nodes see the same token. */
 static bool is_local_header(const struct http_message *message, struct bytes name) {
   static const char *const local[] = {"Host",           "Content-Length",   "Transfer-Encoding",
                                       "Expect",         "Connection",       "Upgrade",
@@ -134,8 +127,8 @@ static void on_response(void *context, enum status status, const struct http_mes
   struct forwarder *forwarder = request->forwarder;
   char text[WHY_BYTES_MAX];
   forwarder->bytes -= request->bytes;
-  request->usage->bytes -= request->bytes;
-  request->usage->requests--;
+  request->usage->forwarded_bytes -= request->bytes;
+  request->usage->forwarded_requests--;
   request->target->inflight--;
   if (status == STATUS_OK && response->status != 307) {
     buffer_clear(&forwarder->headers);
@@ -196,11 +189,11 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
   const struct config *config = forwarder->config;
   const char *method = methods[request->method];
   bool is_write = strcmp(method, "GET") != 0;
-  struct usage *usage = &forwarder->clients[http_exchange_client(exchange)];
+  struct http_client_usage *usage = http_exchange_usage(exchange);
   struct target *target = find_target(forwarder, to);
   struct http_client *link = target != NULL ? find_link(forwarder, target, exchange, is_write) : NULL;
-  if (exceeds_share(usage->bytes, forwarder->bytes, config->connections_bytes) ||
-      (link != NULL && exceeds_share(usage->requests, http_client_requests(link), LINK_REQUESTS_MAX))) {
+  if (exceeds_share(usage->forwarded_bytes, forwarder->bytes, config->connections_bytes) ||
+      (link != NULL && exceeds_share(usage->forwarded_requests, http_client_requests(link), LINK_REQUESTS_MAX))) {
     refuse(exchange, 429, ERR_TOO_MANY_REQUESTS,
            "your token or address has too many forwarded requests in flight; nothing was done, try again later");
     return;
@@ -242,7 +235,7 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
     return;
   }
   target->inflight++;
-  usage->requests++;
-  usage->bytes += forwarded->bytes;
+  usage->forwarded_requests++;
+  usage->forwarded_bytes += forwarded->bytes;
   forwarder->bytes += forwarded->bytes;
 }

@@ -3,8 +3,8 @@
 #define KV_SERVER_METRICS_H
 
 #include "distributedkv/distributedkv.h"
+#include "http/server/server.h"
 #include "httpapi/httpapi.h"
-#include "io/http_server.h"
 #include "io/loop.h"
 #include "raft/node.h"
 #include "raft/storage/wal.h"

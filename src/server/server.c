@@ -8,8 +8,8 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "base/log.h"
+#include "http/server/server.h"
 #include "httpapi/httpapi.h"
-#include "io/http_server.h"
 #include "io/names.h"
 #include "io/workers.h"
 #include "raft/node.h"
@@ -76,7 +76,8 @@ struct server {
   struct http_usage usage;
   struct http_limits member_limits;
   struct http_memory member_memory;
-  struct http_server *http; /* the HTTP server; NULL: the address could not be bound */
+  struct http_usage member_usage; /* counts only the memory */
+  struct http_server *http;       /* the HTTP server; NULL: the address could not be bound */
   struct member_lookup lookups[MEMBERS_MAX];
   struct io_hook end_hook;
 
@@ -443,7 +444,7 @@ static void create_api(struct server *server) {
                             .now_context = server};
   dkv_init(&server->dkv, raft_node_consensus(server->raft), server->sm, &dkv);
 
-  http_memory_init(&server->memory, config->connections_bytes);
+  http_memory_init(&server->memory, config->connections_bytes, &server->usage);
   server->usage.connections_max = config->connections_max;
   server->limits = (struct http_limits){.body_bytes_max = config->body_bytes_max,
                                         .request_timeout_ms = config->request_timeout_ms,
@@ -452,7 +453,7 @@ static void create_api(struct server *server) {
                                         .usage = &server->usage};
   /* Members have separate limits: this node must accept every entry from the leader, even if it would refuse a client
    * request of the same size. */
-  http_memory_init(&server->member_memory, config->connections_bytes);
+  http_memory_init(&server->member_memory, config->connections_bytes, &server->member_usage);
   server->member_limits = (struct http_limits){.body_bytes_max = RAFT_BODY_BYTES_MAX,
                                                .request_timeout_ms = RAFT_BODY_BYTES_MAX / LINK_BYTES_PER_MS_MIN,
                                                .idle_timeout_ms = config->idle_timeout_ms,

@@ -53,8 +53,8 @@ void server_destroy(struct server *server);
 /* Returns the configuration. After server_serve has succeeded, listen_port is the bound port. */
 const struct config *server_config(const struct server *server);
 struct kvsm *server_kvsm(struct server *server);
-/* Returns the secret that gives the console of this node all rights (httpapi/access.h); "" without --tokens. Borrowed.
- * Call this only after server_serve has succeeded. */
+/* Returns the secret that gives the console of this node all rights (httpapi/access/access.h); "" without --tokens.
+ * Borrowed. Call this only after server_serve has succeeded. */
 const char *server_console_secret(const struct server *server);
 /* Returns the key-value store, borrowed. Call this function and all functions below only after server_serve has
  * succeeded. */

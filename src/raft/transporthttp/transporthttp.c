@@ -12,7 +12,7 @@
 #include "base/check.h"
 #include "base/log.h"
 #include "base/prng.h"
-#include "io/http_client.h"
+#include "http/client/client.h"
 #include "io/loop.h"
 #include "raft/transporthttp/dto.h"
 #include "types/result.h"
