@@ -181,9 +181,10 @@ local function check_write(run)
   end
 end
 
--- Sends the same request several times at once, and ignores the responses.
-local function send(run, leader, times, request)
-  for _ = 1, times do run.world:forget(run.world:submit(leader.number, request, REQUEST_MS)) end
+-- Sends the same request for a large value several times at once, and ignores the responses.
+local function send(run, leader, times, method, body)
+  local request <const> = { method = method, target = "/kv/large?raw", body = body, timeout_ms = REQUEST_MS }
+  for _ = 1, times do run.world:send(request, leader.number) end
 end
 
 local function slow_disks(run, leader, min, max)
@@ -236,22 +237,22 @@ local stresses <const> = {
   end,
 
   large_reads = function(run, leader)
-    send(run, leader, 1, { op = "put", key = "large", value = ("x"):rep(LARGE_BYTES) })
+    send(run, leader, 1, "PUT", ("x"):rep(LARGE_BYTES))
     run:sleep(100)
-    send(run, leader, 100, { op = "get", key = "large" })
+    send(run, leader, 100, "GET")
     run:sleep(1000)
-    send(run, leader, 1, { op = "delete", key = "large" })
+    send(run, leader, 1, "DELETE")
   end,
 
   -- Because of slow disks, all 100 writes are committed and applied at the same moment.
   large_writes = function(run, leader)
     run.largest_batch = 100 * LARGE_BYTES
     slow_disks(run, leader, 1000, 1000)
-    send(run, leader, 100, { op = "put", key = "large", value = ("x"):rep(LARGE_BYTES) })
+    send(run, leader, 100, "PUT", ("x"):rep(LARGE_BYTES))
     run:sleep(1000)
     slow_disks(run, leader, 0, 0)
     run:sleep(1000)
-    send(run, leader, 1, { op = "delete", key = "large" })
+    send(run, leader, 1, "DELETE")
   end,
 
   -- One follower has a full disk. The leader must not send it the same entries again and again.

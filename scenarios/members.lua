@@ -7,6 +7,7 @@
 -- The scenario would fail if an event violated any guarantee of Raft, or if the cluster did not work after the last
 -- fault. A working cluster has a leader, and every member is ready and has the leader's state. With one seed in six, a
 -- majority of the voters can lose their disks at the same time. With such a seed, the cluster may stop working.
+local json = require "kvserver.json"
 local kv = require "kvserver.scenario"
 local sim = require "kvserver.sim"
 
@@ -19,7 +20,7 @@ local function draw_config(seed)
   local nodes <const> = random(5) == 1 and random(7) or random(2, 5)
   return {
     nodes = nodes, founders = random(3) > 1 and nodes or random(nodes), down = true, seed = seed,
-    heartbeat_ms = 10, election_min_ms = 50, election_max_ms = 120, sync_us = random(10000), turn_us = 100,
+    options = { heartbeat_ms = 10, election_ms = "50-120" }, sync_us = random(10000), turn_us = 100,
     snapshot_threshold = random(3) == 1 and 10 or 0, snapshot_tail = random(0, 5),
     net = {
       delay_us = random(2000), jitter_us = random(10000), loss = random(2) == 1 and 0.05 or 0, duplicate = 0.1,
@@ -71,16 +72,19 @@ local faults <const> = {
   end,
   write = function(world)
     local leader <const> = world:leader()
-    if leader then world:forget(world:submit(leader, { op = "put", key = "a", value = "1" })) end
+    if leader then world:send({ method = "PUT", target = "/kv/a?raw", body = "1" }, leader) end
   end,
   change = function(world, node, other)
     local leader <const>, role <const> = world:leader(), world:membership(node)
     if not leader then return end
-    local request = { op = role and "remove" or "add", node = node }
-    if role == "reader" or role and other % 3 == 0 then
-      request = { op = "update", node = node, role = role == "reader" and "voter" or "reader" }
+    local request <const> = { method = "DELETE", target = "/cluster/members/n" .. node, timeout_ms = 500 }
+    if not role then
+      request.method, request.target = "POST", "/cluster/members"
+      request.body = json.encode { id = "n" .. node, address = world:address(node) }
+    elseif role == "reader" or other % 3 == 0 then
+      request.method, request.body = "PUT", json.encode { role = role == "reader" and "voter" or "reader" }
     end
-    world:forget(world:submit(leader, request, 500))
+    world:send(request, leader)
   end,
 }
 

@@ -140,7 +140,8 @@ function M.connect(target, options)
     timeout_ms = options.timeout_ms or TIMEOUT_MS,
     retry_ms = options.retry_ms or 0,
     retries = 0, -- the number of retries
-    clock = clock,
+    clock = options.clock or clock,
+    open = options.open or httpclient.open,
     max_body = options.max_body,
     follow = options.follow,
     tls = options.ca and assert(trust(options)),
@@ -159,7 +160,7 @@ local function connection_to(self, host, port, number)
   local connection = self.connections[name]
   if not connection then
     local member <const> = self.members[(host:find ":" and "[%s]:%d" or "%s:%d"):format(host, port)]
-    connection = httpclient.open { host = host, port = port, max_body = self.max_body, tls = self.tls, member = member }
+    connection = self.open { host = host, port = port, max_body = self.max_body, tls = self.tls, member = member }
     self.connections[name] = connection
   end
   return connection
@@ -181,7 +182,7 @@ function Client:http(method, path, options)
   end
   local request = { method = method, target = path, headers = headers, body = options.body }
   local left_ms = options.timeout_ms or self.timeout_ms -- redirects do not extend the timeout
-  local deadline_ms <const> = clock.now() + left_ms
+  local deadline_ms <const> = self.clock:now() + left_ms
   for _ = 0, REDIRECTS_MAX do
     request.timeout_ms = math.ceil(left_ms)
     local response, kind, text = connection_to(self, host, port, options.connection):request(request)
@@ -190,7 +191,7 @@ function Client:http(method, path, options)
     if response.status ~= 307 or options.follow == false or not location then return response end
     host, port, request.target = split_url(location)
     if not host or not port then return nil, "bad_response", "expected a redirect to a node, got " .. location end
-    left_ms = math.max(1, deadline_ms - clock.now())
+    left_ms = math.max(1, deadline_ms - self.clock:now())
   end
   return nil, "bad_response", ("expected at most %d redirects"):format(REDIRECTS_MAX)
 end
@@ -267,7 +268,7 @@ end
 -- `has_new_seq` is true if this client has chosen the seq. Then a replayed response is an error, unless an earlier
 -- attempt may have applied the write.
 local function call(self, method, path, body, options, is_safe, has_new_seq)
-  local deadline_ms <const> = clock.now() + (options and options.retry_ms or self.retry_ms)
+  local deadline_ms <const> = self.clock:now() + (options and options.retry_ms or self.retry_ms)
   local is_numbered <const> = body and body.client_id and body.seq
   local timeout_ms <const> = options and options.timeout_ms or self.timeout_ms
   local timeouts, slow_factor = 0, 1
@@ -295,18 +296,18 @@ local function call(self, method, path, body, options, is_safe, has_new_seq)
       end
     end
     use_next_target(self)
-    if clock.now() >= deadline_ms or class == "unknown" and not is_safe then
+    if self.clock:now() >= deadline_ms or class == "unknown" and not is_safe then
       return table.unpack(unknown or { result, kind, text }, 1, 3)
     end
     self.retries = self.retries + 1
-    task.sleep(PAUSE_MS)
+    self.clock:sleep(PAUSE_MS)
   end
   return nil, "closed", "the lock or the watch was closed"
 end
 
 -- Sets the addresses of a session: those that the user has given, and those in a response to GET /cluster.
 local function learn_members(self, cluster)
-  self.members_due_ms = clock.now() + MEMBERS_MS
+  self.members_due_ms = self.clock:now() + MEMBERS_MS
   if not cluster or not cluster.members or #cluster.members == 0 then return end
   local targets <const>, positions <const> = {}, {}
   local function add(host, port)
@@ -322,7 +323,7 @@ end
 -- Lets a session follow membership changes, because a lock or a watch can outlive all members that it began with. Call
 -- this after a successful read, when the node is known to respond.
 local function refresh_members(self, timeout_ms)
-  if not self.is_session or clock.now() < self.members_due_ms then return end
+  if not self.is_session or self.clock:now() < self.members_due_ms then return end
   learn_members(self, (try(self, "GET", "/cluster", nil, nil, timeout_ms)))
 end
 
@@ -540,7 +541,7 @@ end
 -- @tparam[opt] table options ttl ("10s"), wait (default: no limit), value, on_lost, notice, on_renewed
 -- @return the lock, a `<close>` value; or nil, an error kind ("held": another client has the lock) and a message
 function Client:lock(name, options)
-  local since_ms <const> = clock.now()
+  local since_ms <const> = self.clock:now()
   local session <const>, kind, text = create_session(self, texts.ms(options and options.wait, "0s"))
   if not session then return nil, kind, text end
   local lock <const>, why, explanation = locks.acquire(session, name, options, since_ms)

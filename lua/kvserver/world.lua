@@ -6,10 +6,10 @@
 --   time     now (milliseconds since the world was opened), spawn, sleep, wait_until, run, fail (ends the main task)
 --   nodes    start, stop, kill, pause, resume, wipe, swap_disk, state, status, ready, raft_log, transfer, members
 --   faults   cut, reconnect, link, drop_next, hold, release, disk, flip, clock
---   others   operate (sends a client request), can (whether the world supports a feature, or why not), note (adds a
---            record to the recording), recording, close
+--   others   operate (sends a client request), http (sends any HTTP request), can (whether the world supports a
+--            feature, or why not), note (adds a record to the recording), recording, close
 --
--- Worlds with real nodes also have `http` (sends an HTTP request), and child also has `log` (the log of a node). Only
+-- sim and child also have `log` (the log of a node). Only
 -- sim has `campaign`, `delay_next`, `violation`, `digest`, and functions for simulated events, such as `step`.
 local M = {}
 

@@ -27,6 +27,8 @@ local folders <const> = {
   ["raft/core"] = { "base/check.h", "types/members.h" },
   ["raft/storage"] = { "base", "types", "metrics/histogram.h", "raft/core" },
   ["io"] = { "base", "types/limits.h", "metrics/histogram.h", "tls", "raft/storage/disk.h" },
+  ["io/uv"] = { "base", "io" },
+  ["io/virtual"] = { "base", "io" },
   ["http/client"] = { "base", "types/limits.h", "http", "io" },
   ["http/server"] = { "base", "http", "io" },
   ["raft"] = {
@@ -36,7 +38,10 @@ local folders <const> = {
   ["raft/snapshot"] = { "base", "raft" },
   ["raft/node"] = { "base", "raft", "raft/members", "raft/snapshot" },
   ["raft/transporthttp"] = { "base", "types", "http", "http/client", "io", "raft/core", "raft/storage", "raft" },
-  ["sim"] = { "base", "types", "kvsm", "distributedkv", "raft/core", "raft/storage", "raft" },
+  ["sim"] = {
+    "base", "types", "kvsm", "distributedkv", "http", "http/client", "httpapi/httpapi.h", "io", "io/virtual/virtual.h",
+    "raft/core", "raft/storage", "raft", "server",
+  },
   ["faults"] = { "base", "io", "raft/core", "raft/storage", "raft" },
   ["server"] = {
     "base", "types", "metrics", "http", "kvsm", "distributedkv", "httpapi", "io", "raft/core", "raft/storage",
@@ -74,7 +79,7 @@ local outside <const> = {
   { header = "^poll%.h$", allowed = { "^base/", "^io/", "^script/interrupt%.c$" } },
   { header = "^setjmp%.h$", allowed = { "^script/longjmp%.c$" } },
   { header = "^signal%.h$", allowed = { "^io/", "^faults/", "^server/", "^script/", "^main%.c$" } },
-  { header = "^sys/", allowed = { "^base/", "^io/", "^http/server/server%.c$", "^faults/", "^server/", "^script/" } },
+  { header = "^sys/", allowed = { "^base/", "^io/", "^faults/", "^server/", "^script/" } },
   { header = "^netinet/", allowed = { "^io/" } },
   { header = "^netdb%.h$", allowed = { "^io/" } },
   -- Only the Lua bindings may use floating-point functions and locales.

@@ -419,7 +419,7 @@ local mutants = {
     bug = "a request times out although its response has already arrived",
     spec = "spec/io/http_client_spec.lua",
     expect = { "accepts a response that arrived in time but is read after the deadline" },
-    edits = { { "src/io/loop.c", "  list_push_back(&timer->loop->expired, &timer->expired);",
+    edits = { { "src/io/uv/loop.c", "  list_push_back(&timer->loop->expired, &timer->expired);",
       "  timer->fire(timer->context);" } },
   },
   {
@@ -1242,7 +1242,7 @@ local mutants = {
     bug = "a restored cluster has the number of the old cluster, so their nodes accept each other's messages",
     spec = "spec/server/restore_spec.lua",
     expect = { "creates a cluster with the same keys, one member and a much higher index" },
-    edits = { { "src/server/restore.c", "  struct members members = {.cluster = datadir_random()};",
+    edits = { { "src/server/restore.c", "  struct members members = {.cluster = machine_random()};",
       "  struct members members;\n  kvsm_members(sm, &members);\n  members.count = 0;" } },
   },
   {

@@ -142,7 +142,7 @@ static void no_violation(struct fixture *fixture) {
     apply(fixture, node, buffer_view(&memory), done, 1);
     apply(fixture, node, buffer_view(&memory), replayed, 1);
   }
-  sim_check_acked(&fixture->check, 0, 1, 1, fixture->check.committed[1].link.command);
+  sim_check_acked(&fixture->check, 0, 1, fixture->check.committed[1].request);
   sim_check_read(&fixture->check, 1, 1, 1);
   save(fixture, 2, 2, DISK(1));
   sync(fixture, 2);
@@ -366,12 +366,24 @@ static void treats_new_as_duplicate(struct fixture *fixture) {
 
 static void acked_write_is_lost(struct fixture *fixture) {
   commit_entries(fixture, 1);
-  sim_check_acked(&fixture->check, 0, 2, 1, 0);
+  sim_check_acked(&fixture->check, 0, 2, 1);
 }
 
-static void acked_in_another_term(struct fixture *fixture) {
-  commit_entries(fixture, 1);
-  sim_check_acked(&fixture->check, 0, 1, 2, fixture->check.committed[1].link.command);
+static void apply_put(struct fixture *fixture) {
+  struct buffer memory = {0};
+  commit_puts(fixture, &memory, 1);
+  apply(fixture, 0, buffer_view(&memory), done, 1);
+  buffer_deinit(&memory);
+}
+
+static void acks_another_request(struct fixture *fixture) {
+  apply_put(fixture);
+  sim_check_acked(&fixture->check, 0, 1, fixture->check.committed[1].request + 2);
+}
+
+static void refuses_applied_write(struct fixture *fixture) {
+  apply_put(fixture);
+  sim_check_refused(&fixture->check, 0, fixture->check.committed[1].request, 0);
 }
 
 static void stale_read(struct fixture *fixture) {
@@ -650,7 +662,8 @@ static const struct {
     {"a request is applied twice", applies_twice},
     {"a new request is treated as a duplicate", treats_new_as_duplicate},
     {"an acknowledged write is not committed", acked_write_is_lost},
-    {"an acknowledged write has a different term in the log", acked_in_another_term},
+    {"an acknowledged write is another request", acks_another_request},
+    {"a refused write is applied", refuses_applied_write},
     {"a read misses an acknowledged write", stale_read},
     {"no violation with a snapshot", no_violation_with_snapshot},
     {"a snapshot contains uncommitted entries", records_uncommitted},

@@ -17,6 +17,7 @@
 #include "base/check.h"
 #include "base/encoding.h"
 #include "base/hash.h"
+#include "base/machine.h"
 
 enum {
   LINE_BYTES_MAX = 4096,  /* maximum length of a line, including the newline */
@@ -275,13 +276,13 @@ static void begin_line(struct line *line, enum log_level level, const char *modu
   line->len = 0;
   line->len_max = LINE_BYTES_MAX - TAIL_BYTES;
   line->json = level == LOG_LEVEL_AUDIT || atomic_load_explicit(&line_format, memory_order_relaxed) == LOG_FORMAT_JSON;
-  struct timespec now;
+  uint64_t now_ms = machine_wall_ms();
+  time_t seconds = (time_t)(now_ms / 1000);
   struct tm utc;
   char text[40];
-  clock_gettime(CLOCK_REALTIME, &now);
-  gmtime_r(&now.tv_sec, &utc);
+  gmtime_r(&seconds, &utc);
   size_t len = strftime(text, sizeof text, "%Y-%m-%dT%H:%M:%S", &utc);
-  snprintf(text + len, sizeof text - len, ".%03dZ", (int)(now.tv_nsec / 1000000));
+  snprintf(text + len, sizeof text - len, ".%03dZ", (int)(now_ms % 1000));
   add_field(line, &LOG_STR("ts", text));
   add_field(line, &LOG_STR("level", level_names[level]));
   add_field(line, &LOG_STR("module", module));
@@ -315,9 +316,7 @@ static void emit_suppressed(const struct limit *limit) {
 /* Logs the number of suppressed lines for each limit whose time window has ended. Returns whether the rate limit allows
  * this event. */
 static bool pass(enum log_level level, bool is_limited, const char *module, const char *event) {
-  struct timespec now;
-  clock_gettime(CLOCK_MONOTONIC, &now);
-  uint64_t now_ms = (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000;
+  uint64_t now_ms = machine_clock_us() / 1000;
   struct limit limit;
   while (limit_take_ended(now_ms, &limit))
     emit_suppressed(&limit);
@@ -343,8 +342,25 @@ uint64_t log_suppressed_total(void) {
   return atomic_load(&suppressed_total);
 }
 
+/* Gives a line to a simulated machine. The settings and the rate limits of this process do not apply to it. */
+static void log_simulated(struct machine *machine, enum log_level level, const char *module, const char *event,
+                          const struct log_field *fields, size_t fields_count) {
+  struct line line;
+  if (machine->log == NULL || level < LOG_LEVEL_INFO) return;
+  begin_line(&line, level, module, event);
+  for (size_t i = 0; i < fields_count; i++)
+    add_field(&line, &fields[i]);
+  line.len_max = LINE_BYTES_MAX;
+  put_text(&line, line.json ? "}\n" : "\n");
+  machine->log(machine, bytes_make(line.data, line.len));
+}
+
 static void log_event(enum log_level level, bool is_limited, const char *module, const char *event,
                       const struct log_field *fields, size_t fields_count) {
+  if (machine_current() != NULL) {
+    log_simulated(machine_current(), level, module, event, fields, fields_count);
+    return;
+  }
   if (level < atomic_load_explicit(&level_min, memory_order_relaxed)) return;
   int errno_before = errno; /* the caller may need errno after logging a failure */
   pthread_mutex_lock(&lock);
@@ -368,7 +384,7 @@ void log_write(enum log_level level, const char *module, const char *event, cons
 }
 
 void log_audit(enum log_audit_type type, const char *event, const struct log_field *fields, size_t fields_count) {
-  if (atomic_load(&audit_disabled)) return;
+  if (atomic_load(&audit_disabled) && machine_current() == NULL) return;
   log_event(LOG_LEVEL_AUDIT, type == LOG_AUDIT_REFUSAL, "audit", event, fields, fields_count);
 }
 

@@ -189,9 +189,8 @@ void http_connection_on_ready(struct http_connection *connection, void (*ready)(
 uint32_t http_exchange_client(const struct http_exchange *exchange);
 /* Returns the record of this client, which outlives the exchange. Requires http_limits.usage. */
 struct http_client_usage *http_exchange_usage(const struct http_exchange *exchange);
-/* Returns the connection of the request; NULL if the connection is closed. Use the result only to compare it with the
- * connections of other requests. */
-const struct http_connection *http_exchange_connection(const struct http_exchange *exchange);
+/* Returns a number that is the same for all requests of a connection; 0 if the connection is closed. */
+uint64_t http_exchange_connection(const struct http_exchange *exchange);
 /* Returns the client's address as 16 bytes; empty if it is unknown, or if the connection is closed. */
 struct bytes http_exchange_address(const struct http_exchange *exchange);
 /* Returns the id of the cluster member that sent the request, if the member has proven its identity on this connection;

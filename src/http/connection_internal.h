@@ -38,6 +38,7 @@ enum awaited {
 };
 
 struct http_connection {
+  uint64_t number; /* see http_exchange_connection; 0: not drawn yet */
   const struct http_handler *handler;
   const struct http_limits *limits;
   const struct http_limits *request_limits; /* the limits of the current or last request */

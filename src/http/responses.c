@@ -8,6 +8,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "base/machine.h"
 
 enum { RETRY_AFTER_MS = 1000 }; /* the time in HTTP_RETRY_AFTER */
 
@@ -137,8 +138,10 @@ uint32_t http_exchange_client(const struct http_exchange *exchange) {
   return http_account_client(&exchange->account);
 }
 
-const struct http_connection *http_exchange_connection(const struct http_exchange *exchange) {
-  return exchange->connection;
+uint64_t http_exchange_connection(const struct http_exchange *exchange) {
+  struct http_connection *connection = exchange->connection;
+  if (connection != NULL && connection->number == 0) connection->number = machine_random();
+  return connection != NULL ? connection->number : 0;
 }
 
 struct bytes http_exchange_address(const struct http_exchange *exchange) {

@@ -1,129 +1,107 @@
 /* A turn has three parts:
- *   1. uv_run waits for events and runs the callbacks.
+ *   1. The back end waits for events and runs the callbacks; then the timers fire.
  *   2. The deferred hooks run (io_defer).
- *   3. The hooks of io_hook_add run.
- * The hooks are not uv_check handles, because uv_run(UV_RUN_ONCE) runs timers after uv_check handles. */
-#include "io/loop_internal.h"
+ *   3. The hooks of io_hook_add run. */
+#include "io/backend.h"
 
 #include "base/check.h"
 #include "base/log.h"
+#include "base/machine.h"
 
-#include <signal.h>
 #include <stdlib.h>
 
 enum { NS_PER_US = 1000, NS_PER_MS = 1000000 };
 
-struct io_loop *io_loop_create(void) {
-  struct io_loop *loop = xcalloc(1, sizeof *loop);
-  loop->uv = xmalloc(sizeof *loop->uv);
-  CHECK(uv_loop_init(loop->uv) == 0);
-  /* libuv before 1.39 does not measure the idle time. With such a version, the measured duration of the callbacks
-   * includes the time spent waiting for events. */
-  (void)uv_loop_configure(loop->uv, UV_METRICS_IDLE_TIME);
+void io_loop_init(struct io_loop *loop, const struct io_backend *backend) {
+  loop->backend = backend;
   list_init(&loop->hooks);
   list_init(&loop->deferred);
   list_init(&loop->expired);
   loop->read_buffer = xmalloc(IO_READ_BYTES);
-  loop->names = io_names_create(loop);
   io_lingering_init(loop);
-  signal(SIGPIPE, SIG_IGN); /* makes a write to a closed connection return an error */
-  return loop;
-}
-
-static void check_closing(uv_handle_t *handle, void *context) {
-  (void)context;
-  CHECK(uv_is_closing(handle));
 }
 
 void io_loop_destroy(struct io_loop *loop) {
   io_lingering_deinit(loop);
-  io_names_destroy(loop->names);
   CHECK(list_empty(&loop->hooks));
   CHECK(list_empty(&loop->deferred));
-  uv_walk(loop->uv, check_closing, NULL);
-  CHECK(uv_run(loop->uv, UV_RUN_DEFAULT) == 0); /* runs the close callbacks, and waits for work in the shared pool */
-  CHECK(uv_loop_close(loop->uv) == 0);
   free(loop->read_buffer);
   free(loop->plain_buffer);
-  free(loop->uv);
-  free(loop);
-}
-
-struct uv_loop_s *io_loop_uv(struct io_loop *loop) {
-  return loop->uv;
+  loop->backend->destroy(loop);
 }
 
 uint64_t io_loop_now_ms(const struct io_loop *loop) {
-  if (!loop->in_turn) uv_update_time(loop->uv); /* libuv does not update its time between turns */
-  return uv_now(loop->uv);
-}
-
-uint64_t io_clock_ns(void) {
-  return uv_hrtime();
-}
-
-uint64_t io_clock_us(void) {
-  return uv_hrtime() / NS_PER_US;
+  return loop->backend->now_ms(loop);
 }
 
 /* ---- timers ---- */
 
-struct io_timer {
-  uv_timer_t uv;       /* the libuv timer; must be the first member, for the cast to io_timer */
-  struct list expired; /* link in loop->expired while the timer is due; otherwise self-linked */
-  struct io_loop *loop;
-  void (*fire)(void *context);
-  void *context;
-};
-
-struct io_timer *io_timer_create(struct io_loop *loop, void (*fire)(void *context), void *context) {
-  struct io_timer *timer = xcalloc(1, sizeof *timer);
-  timer->loop = loop;
-  timer->fire = fire;
-  timer->context = context;
+static struct io_timer *create_timer(struct io_loop *loop, bool keeps_alive, void (*fire)(void *), void *context) {
+  struct io_timer *timer = loop->backend->timer_create(loop, keeps_alive);
+  *timer = (struct io_timer){.loop = loop, .fire = fire, .context = context};
   list_init(&timer->expired);
-  CHECK(uv_timer_init(loop->uv, &timer->uv) == 0);
   return timer;
 }
 
-/* Adds a due timer to loop->expired. run_callbacks fires the timer after it has read from the sockets. libuv itself
- * would fire the timer before reading, but after a long turn, a socket may still hold a message that disarms the
- * timer. */
-static void on_timeout(uv_timer_t *uv) {
-  struct io_timer *timer = (struct io_timer *)uv;
-  uv_stop(timer->loop->uv); /* keeps UV_RUN_ONCE from waiting for an event after the timers */
-  list_push_back(&timer->loop->expired, &timer->expired);
+struct io_timer *io_timer_create(struct io_loop *loop, void (*fire)(void *context), void *context) {
+  return create_timer(loop, true, fire, context);
+}
+
+struct io_timer *io_timer_create_weak(struct io_loop *loop, void (*fire)(void *context), void *context) {
+  return create_timer(loop, false, fire, context);
 }
 
 void io_timer_arm(struct io_timer *timer, uint64_t delay_ms) {
   list_remove(&timer->expired);
-  if (!timer->loop->in_turn) uv_update_time(timer->loop->uv); /* the delay counts from now, not from the last turn */
-  CHECK(uv_timer_start(&timer->uv, on_timeout, delay_ms, 0) == 0);
+  timer->loop->backend->timer_start(timer, delay_ms);
 }
 
 void io_timer_disarm(struct io_timer *timer) {
   list_remove(&timer->expired);
-  CHECK(uv_timer_stop(&timer->uv) == 0);
-}
-
-static void free_timer(uv_handle_t *handle) {
-  free(handle);
+  timer->loop->backend->timer_stop(timer);
 }
 
 void io_timer_destroy(struct io_timer *timer) {
   list_remove(&timer->expired);
-  uv_close((uv_handle_t *)&timer->uv, free_timer);
+  timer->loop->backend->timer_destroy(timer);
 }
 
-void io_timer_unref(struct io_timer *timer) {
-  uv_unref((uv_handle_t *)&timer->uv);
+/* ---- threads (io/workers.h) ---- */
+
+struct io_thread *io_thread_create(struct io_loop *loop) {
+  struct io_thread *thread = loop->backend->thread_create(loop);
+  thread->loop = loop;
+  return thread;
+}
+
+void io_thread_run(struct io_thread *thread, struct io_job *job) {
+  thread->loop->backend->thread_run(thread, job);
+}
+
+void io_thread_destroy(struct io_thread *thread) {
+  thread->loop->backend->thread_destroy(thread);
+}
+
+struct io_pool *io_pool_create(struct io_loop *loop) {
+  struct io_pool *pool = loop->backend->pool_create(loop);
+  pool->loop = loop;
+  return pool;
+}
+
+void io_pool_run(struct io_pool *pool, void (*work)(void *subject), void (*done)(void *owner, void *subject),
+                 void *owner, void *subject) {
+  pool->loop->backend->pool_run(pool, work, done, owner, subject);
+}
+
+void io_pool_destroy(struct io_pool *pool) {
+  pool->loop->backend->pool_destroy(pool);
 }
 
 /* ---- a turn ---- */
 
 static void end_part(struct io_loop *loop, const char *name) {
-  uint64_t now_ns = uv_hrtime();
-  uint64_t part_ns = loop->part_end_ns == 0 ? 0 : now_ns - loop->part_end_ns;
+  uint64_t now_ns = machine_clock_ns();
+  uint64_t part_ns = loop->part_end_ns == 0 || now_ns < loop->part_end_ns ? 0 : now_ns - loop->part_end_ns;
   loop->part_end_ns = now_ns;
   loop->turn_ns += part_ns;
   if (part_ns <= loop->longest_ns) return;
@@ -132,15 +110,13 @@ static void end_part(struct io_loop *loop, const char *name) {
 }
 
 static void run_callbacks(struct io_loop *loop, bool wait) {
-  uint64_t idle_ns = uv_metrics_idle_time(loop->uv);
-  uv_run(loop->uv, wait ? UV_RUN_ONCE : UV_RUN_NOWAIT);
-  if (!list_empty(&loop->expired)) uv_run(loop->uv, UV_RUN_NOWAIT); /* reads all bytes that have arrived by now */
+  uint64_t idle_ns = loop->backend->poll(loop, wait);
   struct list *item;
   while ((item = list_pop_front(&loop->expired)) != NULL) {
     struct io_timer *timer = CONTAINER_OF(item, struct io_timer, expired);
     timer->fire(timer->context);
   }
-  loop->part_end_ns += uv_metrics_idle_time(loop->uv) - idle_ns;
+  loop->part_end_ns += idle_ns;
 }
 
 static void run_hooks(struct io_loop *loop) {
@@ -176,7 +152,7 @@ bool io_loop_turn(struct io_loop *loop, enum io_turn mode) {
     LOG_WARN("loop", "slow_turn", LOG_U64("ms", loop->turn_ns / NS_PER_MS), LOG_STR("longest", loop->longest),
              LOG_U64("longest_ms", loop->longest_ns / NS_PER_MS));
   loop->in_turn = false;
-  return loop->wake || uv_loop_alive(loop->uv) != 0;
+  return loop->wake || loop->backend->is_alive(loop);
 }
 
 bool io_loop_in_turn(const struct io_loop *loop) {

@@ -1,5 +1,6 @@
-/* The event loop, based on libuv. After the callbacks of each turn, it runs its hooks in the order in which they were
- * added. The parts of a node do their work in these hooks, in batches (src/README.md, A turn of the loop). Only one
+/* The event loop. It runs on libuv, or in the simulator (io/virtual/virtual.h). After the callbacks of each turn, it
+ * runs its hooks in the order in which they were added.
+ * The parts of a node do their work in these hooks, in batches (src/README.md, A turn of the loop). Only one
  * thread may use a loop. Files that use libuv directly get its uv_loop_t from io_loop_uv. */
 #ifndef KV_IO_LOOP_H
 #define KV_IO_LOOP_H
@@ -14,16 +15,13 @@
 struct io_loop;
 struct uv_loop_s;
 
-struct io_loop *io_loop_create(void); /* returns owned */
+struct io_loop *io_loop_create(void); /* creates a loop on libuv; returns owned */
 /* Destroys the loop, whose handles must all be closed. Waits for running work in the shared pool. */
 void io_loop_destroy(struct io_loop *loop);
 struct uv_loop_s *io_loop_uv(struct io_loop *loop);
 
 /* Returns the monotonic time in milliseconds. During a turn, it advances only when the loop polls for events. */
 uint64_t io_loop_now_ms(const struct io_loop *loop);
-/* These functions return the current monotonic time. Any thread may call them. */
-uint64_t io_clock_ns(void);
-uint64_t io_clock_us(void);
 
 enum io_turn { IO_TURN_BLOCK, IO_TURN_NOWAIT };
 /* Runs one turn: the callbacks, then the hooks. IO_TURN_BLOCK waits for an event if there is none. Do not call this

@@ -7,13 +7,14 @@
 #include "base/check.h"
 #include "base/log.h"
 #include "base/mutex.h"
-#include "io/loop_internal.h"
+#include "io/backend.h"
 
 #include <netdb.h>
 #include <netinet/in.h>
 #include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
+#include <uv.h>
 
 enum { WARN_AFTER_MS = 1000 }; /* how long a lookup waits for a result before a warning is logged */
 
@@ -83,6 +84,12 @@ void io_address_set_port(struct sockaddr_storage *address, uint16_t port) {
     ((struct sockaddr_in6 *)address)->sin6_port = htons(port);
   else
     ((struct sockaddr_in *)address)->sin_port = htons(port);
+}
+
+uint16_t io_address_port(const struct sockaddr_storage *address) {
+  struct sockaddr_in v4; /* both families have the port at the same place */
+  memcpy(&v4, address, sizeof v4);
+  return ntohs(v4.sin_port);
 }
 
 socklen_t io_address_bytes(const struct sockaddr_storage *address) {
@@ -289,7 +296,7 @@ struct io_names *io_names_create(struct io_loop *loop) {
   list_init(&names->mailbox->answered);
   CHECK(pthread_mutex_init(&names->mailbox->mutex, NULL) == 0);
   uv_async_t *handle = xcalloc(1, sizeof *handle);
-  CHECK(uv_async_init(loop->uv, handle, on_results) == 0);
+  CHECK(uv_async_init(io_loop_uv(loop), handle, on_results) == 0);
   handle->data = loop;
   uv_unref((uv_handle_t *)handle); /* while lookups wait, the timers keep the loop alive */
   names->mailbox->wake = handle;

@@ -29,6 +29,7 @@ bool io_address_read(const char *host, struct io_addresses *out);
  * addresses are already known. */
 bool io_name_known(struct io_loop *loop, const char *host, struct io_addresses *out);
 void io_address_set_port(struct sockaddr_storage *address, uint16_t port);
+uint16_t io_address_port(const struct sockaddr_storage *address);
 socklen_t io_address_bytes(const struct sockaddr_storage *address);
 
 enum { IO_ADDRESS_CHARS = 64 };

@@ -75,6 +75,8 @@ enum status raft_node_create_snapshot(struct raft_node *node, uint64_t now_ms);
 
 size_t raft_node_writes_waiting(const struct raft_node *node);
 size_t raft_node_reads_waiting(const struct raft_node *node);
+/* Returns whether a client waits for a change that removes a member, or makes it a reader. */
+bool raft_node_takes_vote(const struct raft_node *node);
 bool raft_node_failed(const struct raft_node *node);
 /* Returns an error message if the node must not use its data directory; otherwise NULL. */
 const char *raft_node_refused(const struct raft_node *node);

@@ -12,6 +12,8 @@
  *   - "connect": the server has not handled the request;
  *   - "closed", "timeout": the outcome is unknown;
  *   - "overloaded": too many requests are in flight. */
+#include "script/lua_httpclient.h"
+
 #include "base/check.h"
 #include "http/client/client.h"
 #include "http/message.h"
@@ -105,7 +107,7 @@ static void push_headers(lua_State *L, const struct outcome *outcome) {
   }
 }
 
-static int push_outcome(lua_State *L, void *data) {
+int lua_http_push_outcome(lua_State *L, void *data) {
   const struct outcome *outcome = data;
   if (outcome->status != STATUS_OK) {
     luaL_pushfail(L);
@@ -123,9 +125,12 @@ static int push_outcome(lua_State *L, void *data) {
   return 1;
 }
 
+void *lua_http_copy_outcome(enum status status, const struct http_message *response, const char *why) {
+  return status == STATUS_OK ? outcome_of_response(response) : outcome_of_failure(status, why);
+}
+
 static void on_done(void *context, enum status status, const struct http_message *response, const char *why) {
-  struct outcome *outcome = status == STATUS_OK ? outcome_of_response(response) : outcome_of_failure(status, why);
-  script_pending_complete(context, push_outcome, outcome, free);
+  script_pending_complete(context, lua_http_push_outcome, lua_http_copy_outcome(status, response, why), free);
 }
 
 struct client {
@@ -137,15 +142,6 @@ static struct http_client *check_client(lua_State *L) {
   if (client->http == NULL) luaL_error(L, "the client is closed");
   return client->http;
 }
-
-/* The arguments of a request. Their strings stay on the Lua stack, so that the pointers remain valid. */
-struct request {
-  const char *method;
-  struct bytes target;
-  struct bytes extra;
-  struct bytes body;
-  uint64_t timeout_ms;
-};
 
 static struct bytes string_field(lua_State *L, const char *name, const char *otherwise) {
   if (lua_getfield(L, 2, name) == LUA_TNIL && otherwise != NULL) lua_pushstring(L, otherwise);
@@ -182,7 +178,7 @@ static struct bytes header_lines(lua_State *L) {
   return buffer_view(lines);
 }
 
-static void read_request(lua_State *L, struct request *request) {
+void lua_http_read_request(lua_State *L, struct lua_http_request *request) {
   luaL_checktype(L, 2, LUA_TTABLE);
   luaL_checkstack(L, 16, NULL);
   request->method = (const char *)string_field(L, "method", "GET").data;
@@ -198,8 +194,8 @@ static void read_request(lua_State *L, struct request *request) {
 /* Sends the request at index 2 and leaves its pending operation at the top of the stack. */
 static struct script_pending *send_request(lua_State *L) {
   struct http_client *http = check_client(L);
-  struct request request;
-  read_request(L, &request);
+  struct lua_http_request request;
+  lua_http_read_request(L, &request);
   struct script_pending *pending = script_pending_push(L);
   enum status status = http_client_send(http, request.method, request.target, request.extra, request.body,
                                         request.timeout_ms, on_done, pending);

@@ -15,6 +15,7 @@
 
 #include "base/check.h"
 #include "base/log.h"
+#include "base/machine.h"
 #include "io/names.h"
 #include "io/workers.h"
 #include "script/bindings.h"
@@ -155,7 +156,7 @@ static void log_opened(const struct opening *opening) {
   struct kvsm_stats stats;
   kvsm_stats(server_kvsm(opening->server), &stats);
   LOG_INFO("server", "opened", LOG_STR("data", data_of(opening)), LOG_U64("snapshot_index", stats.last_applied),
-           LOG_U64("keys", stats.keys), LOG_U64("ms", (io_clock_ns() - opening->start_ns) / 1000000));
+           LOG_U64("keys", stats.keys), LOG_U64("ms", (machine_clock_ns() - opening->start_ns) / 1000000));
 }
 
 static void on_opened(struct io_job *job) {
@@ -169,13 +170,13 @@ static void log_progress(void *context) {
   struct opening *opening = context;
   LOG_INFO("server", "opening", LOG_STR("data", data_of(opening)),
            LOG_U64("read_bytes", server_opening_bytes(opening->server)),
-           LOG_U64("ms", (io_clock_ns() - opening->start_ns) / 1000000));
+           LOG_U64("ms", (machine_clock_ns() - opening->start_ns) / 1000000));
   io_timer_arm(opening->timer, PROGRESS_MS);
 }
 
 static void start_thread(struct opening *opening) {
   opening->job = (struct io_job){.work = work_open, .done = on_opened};
-  opening->start_ns = io_clock_ns();
+  opening->start_ns = machine_clock_ns();
   opening->timer = io_timer_create(opening->loop, log_progress, opening);
   io_timer_arm(opening->timer, PROGRESS_MS);
   opening->thread = io_thread_create(opening->loop);
@@ -213,7 +214,7 @@ static int open_and_wait(lua_State *L, const struct config *config) {
   opening->loop = loop;
   opening->guard = guard;
   opening->pending = pending;
-  opening->server = server_create(loop, config);
+  opening->server = server_create(loop, config, NULL);
   *guard = opening;
   if (data_of(opening)[0] != '\0') {
     start_thread(opening);
@@ -235,7 +236,7 @@ static int start(lua_State *L) {
   snprintf(config.version, sizeof config.version, "%s", lua_tostring(L, lua_upvalueindex(1)));
   struct io_addresses literal;
   if (config.data[0] != '\0' || !io_address_read(config.listen_host, &literal)) return open_and_wait(L, &config);
-  struct server *server = server_create(script_loop(L), &config);
+  struct server *server = server_create(script_loop(L), &config, NULL);
   open_in_memory(server);
   return push_serving(L, &server);
 }

@@ -2,14 +2,13 @@
  * Probabilities are numbers from 0 to 1.
  *
  *   local sim = require "kvserver.sim"
- *   local world <close> = sim.world{nodes = 3, seed = 7}     all fields: see read_config
+ *   local world <close> = sim.world{nodes = 3, seed = 7, options = {tokens = true}}     all fields: see read_config
  *
  *   world:run(ms)                runs the cluster for this time -> true; or nil and the text of a violation
  *   world:run(ms, condition)     ends early when condition() returns true; condition() is called every millisecond
  *                                -> true; false if the condition was never true; or nil and the text of a violation
- *   world:run(ms, "response")    ends early when a submitted request ends -> true; false if no request has ended; or
- *                                nil and the text of a violation. Returns at once if a request has ended since the last
- *                                run and world:ended() has not returned this request yet
+ *   world:run(ms, "response")    ends early when a request of world:send ends -> true; false if no request has ended;
+ *                                or nil and the text of a violation
  *   world:stop_at(event | nil)   makes runs end before this event, with the results false and "stopped". Events are
  *                                counted as in stats().events
  *   world:step([n])              handles the next n events (default 1) and ignores stop_at -> the number of handled
@@ -17,11 +16,14 @@
  *   world:now() -> ms            world:random(n) -> 1 .. n
  *   world:violation() -> the text of the violation, or nil
  *   world:digest() -> 32 hex digits that identify everything that has happened
+ *   world:configure(config)      takes the table of sim.world; nodes get its options at their next start
  *   world:close()
  *
  *   world:leader() -> number, term; or nil  world:state(n) -> "up", "down", "paused" or "failed"
  *   world:membership(n) -> "voter", "learner", "reader", "lost", or nil
  *   world:status(n) -> {up =, role =, ...}  world:stats() -> {events =, ...}
+ *   world:address(n) -> HOST:PORT           world:log(n) -> the newest lines of the node's log
+ *   world:console_secret(n) -> the token of the node's console; nil without the option `tokens`
  *   world:entry_bytes(from, to) -> bytes of log entries that the node `from` has sent to the node `to`
  *   world:raft_log(n [, from [, to]]) -> {{index =, term =, op =, ...}, ...}
  *
@@ -43,22 +45,32 @@
 #include "script/lua_sim.h"
 
 #include <lauxlib.h>
+#include <stdio.h>
 #include <string.h>
 
 #include "base/prng.h"
 #include "raft/storage/wal.h"
 #include "script/bindings.h"
 #include "script/lua_command.h"
+#include "script/lua_node_config.h"
 #include "script/lua_values.h"
 
 #define PRNG_TYPE "kvserver.sim.prng"
 
-enum { US_PER_MS = 1000, SEGMENT_BYTES_MAX = 1 << 24, TRACE_DEFAULT = 200 };
+enum {
+  US_PER_MS = 1000,
+  SCALE = 256, /* by default, a byte of a simulation stands for this many real ones (sim_config.byte_ns) */
+  SEGMENT_BYTES = 65536,
+  SEGMENT_BYTES_MAX = 1 << 24,
+  CACHE_BYTES = 16384,
+  INSTALL_BYTES = 4096,
+  TRACE_DEFAULT = 200
+};
 
 struct sim_world *lua_sim_check(lua_State *L) {
-  struct sim_world **handle = luaL_checkudata(L, 1, LUA_SIM_WORLD_TYPE);
-  if (*handle == NULL) luaL_error(L, "the world is closed");
-  return *handle;
+  const struct lua_sim_world *handle = luaL_checkudata(L, 1, LUA_SIM_WORLD_TYPE);
+  if (handle->world == NULL) luaL_error(L, "the world is closed");
+  return handle->world;
 }
 
 uint8_t lua_sim_check_node(lua_State *L, int arg) {
@@ -96,15 +108,6 @@ void lua_sim_read_net(lua_State *L, int table, struct sim_net *net) {
 
 /* ---- creation ---- */
 
-static void read_timing(lua_State *L, struct sim_config *config) {
-  config->heartbeat_ms = lua_sim_field_u32(L, 1, "heartbeat_ms", config->heartbeat_ms);
-  config->election_min_ms = lua_sim_field_u32(L, 1, "election_min_ms", config->election_min_ms);
-  config->election_max_ms = lua_sim_field_u32(L, 1, "election_max_ms", config->election_max_ms);
-  bool rising = config->heartbeat_ms > 0 && config->heartbeat_ms < config->election_min_ms &&
-                config->election_min_ms < config->election_max_ms;
-  luaL_argcheck(L, rising, 1, "expected 0 < heartbeat_ms < election_min_ms < election_max_ms");
-}
-
 static uint64_t field_u64(lua_State *L, const char *field, uint64_t otherwise) {
   lua_getfield(L, 1, field);
   uint64_t value = (uint64_t)luaL_optinteger(L, -1, (lua_Integer)otherwise);
@@ -112,29 +115,47 @@ static uint64_t field_u64(lua_State *L, const char *field, uint64_t otherwise) {
   return value;
 }
 
-static void read_storage(lua_State *L, struct sim_config *config) {
-  config->sync_us = lua_sim_field_u32(L, 1, "sync_us", config->sync_us);
-  config->segment_bytes = lua_sim_field_u32(L, 1, "segment_bytes", config->segment_bytes);
-  luaL_argcheck(L, config->segment_bytes >= WAL_SEGMENT_BYTES_MIN && config->segment_bytes <= SEGMENT_BYTES_MAX, 1,
+/* Reads `options`, which are those of kvserver.server, and the fields that go beyond what a real node allows. */
+static void read_options(lua_State *L, struct sim_config *config) {
+  struct config *options = &config->options;
+  if (lua_getfield(L, 1, "options") == LUA_TNIL) lua_newtable(L);
+  bool has_segment_bytes = lua_getfield(L, -1, "segment_bytes") != LUA_TNIL;
+  lua_node_config_read(L, lua_absindex(L, -2), options);
+  options->segment_bytes = field_u64(L, "segment_bytes", has_segment_bytes ? options->segment_bytes : SEGMENT_BYTES);
+  luaL_argcheck(L, options->segment_bytes >= WAL_SEGMENT_BYTES_MIN && options->segment_bytes <= SEGMENT_BYTES_MAX, 1,
                 "segment_bytes: expected 4096 to 16777216");
-  config->cache_bytes = lua_sim_field_u32(L, 1, "cache_bytes", config->cache_bytes);
-  struct raft_node_snapshots *snapshots = &config->snapshots;
-  snapshots->threshold = field_u64(L, "snapshot_threshold", snapshots->threshold);
+  options->snapshot_threshold = field_u64(L, "snapshot_threshold", options->snapshot_threshold);
+  uint32_t fixed = lua_sim_field_u32(L, 1, "fixed_leader", 0);
+  luaL_argcheck(L, fixed <= config->nodes_count, 1, "fixed_leader: expected the number of a node, at most `nodes`");
+  if (fixed > 0) snprintf(options->fixed_leader, sizeof options->fixed_leader, "n%u", fixed);
+  options->command_level = lua_sim_field_u32(L, 1, "command_level", options->command_level);
+  luaL_argcheck(L, options->command_level >= 1 && options->command_level <= COMMAND_LEVEL, 1,
+                "command_level: expected an integer from 1 to kvserver.types.command_level");
+}
+
+/* A simulation has little data. So by default, the sizes of messages and caches are much smaller than in a real node. */
+static void read_sizes(lua_State *L, struct sim_config *config) {
+  struct server_sizes *sizes = &config->sizes;
+  struct raft_node_snapshots *snapshots = &sizes->snapshots;
+  *sizes = server_sizes_of(&config->options);
+  sizes->inflight_max = lua_sim_field_u32(L, 1, "inflight_max", sizes->inflight_max);
+  luaL_argcheck(L, sizes->inflight_max >= 1 && sizes->inflight_max <= RAFT_INFLIGHT_MAX, 1,
+                "inflight_max: expected 1 to 64");
+  sizes->message_bytes_max = field_u64(L, "message_bytes_max", sizes->message_bytes_max / SCALE);
+  sizes->cache_bytes_max = field_u64(L, "cache_bytes", CACHE_BYTES);
   snapshots->threshold_bytes = field_u64(L, "snapshot_threshold_bytes", snapshots->threshold_bytes);
   snapshots->tail = field_u64(L, "snapshot_tail", snapshots->tail);
   snapshots->tail_bytes = field_u64(L, "snapshot_tail_bytes", snapshots->tail_bytes);
   snapshots->catch_up_bytes = field_u64(L, "catch_up_bytes", snapshots->catch_up_bytes);
-  snapshots->install_bytes = lua_sim_field_u32(L, 1, "install_bytes", snapshots->install_bytes);
-  snapshots->install_window = lua_sim_field_u32(L, 1, "install_window", snapshots->install_window);
+  snapshots->install_bytes = lua_sim_field_u32(L, 1, "install_bytes", INSTALL_BYTES);
+  snapshots->install_window = lua_sim_field_u32(L, 1, "install_window", snapshots->install_window / SCALE);
   luaL_argcheck(L, snapshots->install_bytes >= 1 && snapshots->install_bytes <= RAFT_PIECE_BYTES_MAX, 1,
                 "install_bytes: expected 1 to 4194304");
-  config->async_result_ttl_seconds = lua_sim_field_u32(L, 1, "async_result_ttl", config->async_result_ttl_seconds);
-  luaL_argcheck(L, config->async_result_ttl_seconds > 0, 1, "async_result_ttl: expected 1 or more");
 }
 
 static void read_config(lua_State *L, struct sim_config *config) {
   luaL_checktype(L, 1, LUA_TTABLE);
-  uint32_t nodes = lua_sim_field_u32(L, 1, "nodes", config->nodes_count);
+  uint32_t nodes = lua_sim_field_u32(L, 1, "nodes", 3);
   luaL_argcheck(L, nodes >= 1 && nodes <= SIM_NODES_MAX, 1, "nodes: expected 1 to 7");
   config->nodes_count = (uint8_t)nodes;
   uint32_t founders = lua_sim_field_u32(L, 1, "founders", 0);
@@ -142,42 +163,45 @@ static void read_config(lua_State *L, struct sim_config *config) {
   config->founders_count = (uint8_t)founders;
   lua_getfield(L, 1, "down");
   config->is_down = lua_toboolean(L, -1);
-  lua_getfield(L, 1, "seed");
-  config->seed = (uint64_t)luaL_optinteger(L, -1, (lua_Integer)config->seed);
-  uint32_t fixed = lua_sim_field_u32(L, 1, "fixed_leader", 0);
-  luaL_argcheck(L, fixed <= nodes, 1, "fixed_leader: expected the number of a node, at most `nodes`");
-  if (fixed > 0) config->fixed_leader = (uint8_t)(fixed - 1);
-  uint32_t level = lua_sim_field_u32(L, 1, "command_level", config->command_level);
-  luaL_argcheck(L, level >= 1 && level <= COMMAND_LEVEL, 1,
-                "command_level: expected an integer from 1 to kvserver.types.command_level");
-  config->command_level = (uint8_t)level;
-  read_timing(L, config);
-  config->inflight_max = lua_sim_field_u32(L, 1, "inflight_max", config->inflight_max);
-  luaL_argcheck(L, config->inflight_max >= 1 && config->inflight_max <= RAFT_INFLIGHT_MAX, 1,
-                "inflight_max: expected 1 to 64");
-  config->message_bytes_max = lua_sim_field_u32(L, 1, "message_bytes_max", (uint32_t)config->message_bytes_max);
-  config->turn_us = lua_sim_field_u32(L, 1, "turn_us", config->turn_us);
-  config->byte_ns = lua_sim_field_u32(L, 1, "byte_ns", config->byte_ns);
+  config->seed = field_u64(L, "seed", 1);
+  read_options(L, config);
+  read_sizes(L, config);
+  config->turn_us = lua_sim_field_u32(L, 1, "turn_us", 100);
+  config->byte_ns = lua_sim_field_u32(L, 1, "byte_ns", 1000);
+  config->sync_us = lua_sim_field_u32(L, 1, "sync_us", 2000);
   lua_getfield(L, 1, "connections");
-  if (!lua_isnil(L, -1)) config->connections = lua_toboolean(L, -1);
-  read_storage(L, config);
+  config->connections = lua_toboolean(L, -1);
+  config->net = SIM_NET_DEFAULT;
   if (lua_getfield(L, 1, "net") != LUA_TNIL) lua_sim_read_net(L, lua_gettop(L), &config->net);
 }
 
 static int make_world(lua_State *L) {
-  struct sim_config config = sim_config_default();
+  struct sim_config config = {0};
   read_config(L, &config);
-  struct sim_world **handle = lua_newuserdatauv(L, sizeof *handle, 0);
-  *handle = NULL;
+  struct lua_sim_world *handle = lua_newuserdatauv(L, sizeof *handle, 1);
+  lua_newtable(L); /* for the streams */
+  lua_setiuservalue(L, -2, 1);
+  *handle = (struct lua_sim_world){0};
+  list_init(&handle->ended);
   luaL_setmetatable(L, LUA_SIM_WORLD_TYPE);
-  *handle = sim_world_create(&config);
+  handle->world = sim_world_create(&config);
   return 1;
 }
 
+static int world_configure(lua_State *L) {
+  struct sim_world *world = lua_sim_check(L);
+  struct sim_config config = {0};
+  lua_rotate(L, 1, -1); /* moves the table to index 1 */
+  read_config(L, &config);
+  sim_world_configure(world, &config.options);
+  return 0;
+}
+
 static int world_close(lua_State *L) {
-  struct sim_world **handle = luaL_checkudata(L, 1, LUA_SIM_WORLD_TYPE);
-  if (*handle != NULL) sim_world_destroy(*handle);
-  *handle = NULL;
+  struct lua_sim_world *handle = luaL_checkudata(L, 1, LUA_SIM_WORLD_TYPE);
+  if (handle->world != NULL) sim_world_destroy(handle->world);
+  handle->world = NULL;
+  lua_sim_free_responses(handle);
   return 0;
 }
 
@@ -337,6 +361,23 @@ static int world_membership(lua_State *L) {
   static const char *const names[] = {NULL, "voter", "learner", "reader", "lost"}; /* indexed by enum sim_membership */
   struct sim_world *world = lua_sim_check(L);
   lua_pushstring(L, names[sim_world_membership(world, lua_sim_check_node(L, 2))]); /* nil when NULL */
+  return 1;
+}
+
+static int world_address(lua_State *L) {
+  char address[ADDRESS_CHARS_MAX];
+  node_address_format(sim_world_address(lua_sim_check(L), lua_sim_check_node(L, 2)), address);
+  lua_pushstring(L, address);
+  return 1;
+}
+
+static int world_log(lua_State *L) {
+  lua_push_bytes(L, sim_world_node_log(lua_sim_check(L), lua_sim_check_node(L, 2)));
+  return 1;
+}
+
+static int world_console_secret(lua_State *L) {
+  lua_pushstring(L, sim_world_console_secret(lua_sim_check(L), lua_sim_check_node(L, 2))); /* nil when NULL */
   return 1;
 }
 
@@ -543,6 +584,9 @@ static const luaL_Reg world_methods[] = {{"run", world_run},
                                          {"state", world_state},
                                          {"status", world_status},
                                          {"membership", world_membership},
+                                         {"address", world_address},
+                                         {"log", world_log},
+                                         {"console_secret", world_console_secret},
                                          {"entry_bytes", world_entry_bytes},
                                          {"raft_log", world_raft_log},
                                          {"stats", world_stats},
@@ -552,6 +596,7 @@ static const luaL_Reg world_methods[] = {{"run", world_run},
                                          {"note", world_note},
                                          {"recording", world_recording},
                                          {"leaders", world_leaders},
+                                         {"configure", world_configure},
                                          {"close", world_close},
                                          {"__gc", world_close},
                                          {"__close", world_close},

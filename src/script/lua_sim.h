@@ -8,6 +8,13 @@
 
 #define LUA_SIM_WORLD_TYPE "kvserver.sim.world"
 
+struct lua_sim_world {
+  struct sim_world *world; /* owned; NULL: closed */
+  struct list ended;       /* the requests that world:responses() has not returned yet */
+  lua_Integer sent_count;
+};
+void lua_sim_free_responses(struct lua_sim_world *handle);
+
 /* Returns the world at argument 1; raises an error if it is not an open world. */
 struct sim_world *lua_sim_check(lua_State *L);
 /* Reads the number of a node. Lua counts nodes from 1, C from 0. */

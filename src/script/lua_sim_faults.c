@@ -4,6 +4,9 @@
  *   world:crash(n [, last])      cuts the power. `last` sets what happens to disk jobs that are running: "not_begun"
  *                                (the default), "done" or "cut_short"
  *   world:kill(n [, last])       ends the process; the disk keeps its power
+ *   world:stop(n)                makes the node stop cleanly; it is down when it has finished
+ *   world:set_peers(n, ...)      sets the nodes in --peers for the next starts of node n; none: it uses --join
+ *   world:move(n)                gives a node that is down another port
  *   world:restart(n)             -> true; false and "refused: ..." if the node is already up, or if its disk is full,
  *                                faulty or damaged
  *   world:cut_start(n, calls)    starts the node, and cuts its power after this number of disk calls
@@ -21,6 +24,7 @@
  *                                  "nothing"      neither a step-down nor an election is a violation
  *
  *   world:slow_disk(n, ms)       makes each sync take up to `ms` longer
+ *   world:hang_disk(n, hangs)    keeps all work of the disk from completing, or lets it continue
  *   world:set_free_space(n [, bytes])  sets the free space of the disk; the default is unlimited
  *   world:fail_disk(n [, {call = "write", after = 0, once = false, status = "io"}])
  *                                makes calls of the disk fail. Without `call`, calls of any kind fail
@@ -65,6 +69,27 @@ static int world_crash(lua_State *L) {
 
 static int world_kill(lua_State *L) {
   return go_down(L, false);
+}
+
+static int world_stop(lua_State *L) {
+  return push_happened(L, sim_world_stop(lua_sim_check(L), lua_sim_check_node(L, 2)));
+}
+
+static int world_move(lua_State *L) {
+  return push_happened(L, sim_world_move(lua_sim_check(L), lua_sim_check_node(L, 2)));
+}
+
+static int world_set_peers(lua_State *L) {
+  uint8_t node = lua_sim_check_node(L, 2), founders = 0;
+  for (int arg = 3; arg <= lua_gettop(L); arg++)
+    founders |= (uint8_t)(1u << lua_sim_check_node(L, arg));
+  sim_world_set_founders(lua_sim_check(L), node, founders);
+  return 0;
+}
+
+static int world_hang_disk(lua_State *L) {
+  sim_world_hang_disk(lua_sim_check(L), lua_sim_check_node(L, 2), lua_toboolean(L, 3));
+  return 0;
 }
 
 static int world_restart(lua_State *L) {
@@ -212,7 +237,7 @@ static void set_net_everywhere(struct sim_world *world, const struct sim_net *ne
 static int world_net(lua_State *L) {
   struct sim_world *world = lua_sim_check(L);
   luaL_checktype(L, 2, LUA_TTABLE);
-  struct sim_net net = sim_config_default().net;
+  struct sim_net net = SIM_NET_DEFAULT;
   lua_sim_read_net(L, 2, &net);
   if (lua_isnoneornil(L, 3)) {
     set_net_everywhere(world, &net);
@@ -343,6 +368,10 @@ void lua_sim_add_faults(lua_State *L) {
                                      {"flip", world_flip},
                                      {"crash", world_crash},
                                      {"kill", world_kill},
+                                     {"stop", world_stop},
+                                     {"move", world_move},
+                                     {"set_peers", world_set_peers},
+                                     {"hang_disk", world_hang_disk},
                                      {"restart", world_restart},
                                      {"cut_start", world_cut_start},
                                      {"wipe", world_wipe},

@@ -2,6 +2,7 @@
 
 #include "base/check.h"
 #include "base/log.h"
+#include "base/machine.h"
 #include "script/interrupt.h"
 
 #include <lauxlib.h>
@@ -311,13 +312,13 @@ static void step(struct script_vm *vm, struct task *task) {
  * loop. */
 static void run_ready(struct script_vm *vm) {
   uint64_t pass = ++vm->pass;
-  uint64_t end_ns = io_clock_ns() + (uint64_t)SLICE_MS * 1000000;
+  uint64_t end_ns = machine_clock_ns() + (uint64_t)SLICE_MS * 1000000;
   while (!vm->exiting && !list_empty(&vm->ready)) {
     struct task *task = (struct task *)vm->ready.next;
     if (task->ready_pass >= pass) break; /* this task and all following ones became ready in this pass */
     list_remove(&task->link);
     step(vm, task);
-    if (io_clock_ns() >= end_ns) break;
+    if (machine_clock_ns() >= end_ns) break;
   }
 }
 

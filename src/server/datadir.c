@@ -11,7 +11,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/random.h>
 
 #define FORMAT_NAME      "FORMAT"
 #define FORMAT_TEMPORARY "FORMAT.tmp"
@@ -274,12 +273,6 @@ enum status datadir_open(const struct config *config, enum datadir_use use, stru
   else
     io_disk_close(disk);
   return status;
-}
-
-uint64_t datadir_random(void) {
-  uint64_t number;
-  CHECK(getrandom(&number, sizeof number, 0) == (ssize_t)sizeof number);
-  return number != 0 ? number : 1;
 }
 
 enum status datadir_claim(struct disk *disk, const struct config *config, uint64_t random, struct datadir_identity *out,

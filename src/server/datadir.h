@@ -46,10 +46,6 @@ enum status datadir_claim(struct disk *disk, const struct config *config, uint64
  * then recognize the copy, however often it is started. */
 enum status datadir_reset_starts(struct disk *disk, struct error *err);
 
-/* Returns a nonzero random number. It comes from the operating system and never depends on --seed, because two disks
- * must have different numbers. */
-uint64_t datadir_random(void);
-
 /* A restore (restore.h) writes FORMAT in two steps. The first step writes FORMAT.tmp. This file marks the directory
  * as unfinished: no node starts from the directory, and another restore can replace the snapshot in it. The last step
  * of the restore renames FORMAT.tmp to FORMAT. */

@@ -167,8 +167,7 @@ static struct target *find_target(struct forwarder *forwarder, const struct node
  * earlier writes of its connection. */
 static struct http_client *find_link(struct forwarder *forwarder, struct target *target,
                                      const struct http_exchange *exchange, bool is_write) {
-  const struct http_connection *from = http_exchange_connection(exchange);
-  size_t place = is_write ? 1 + hash64_of(bytes_make(&from, sizeof from), 0) % (FORWARDER_LINKS - 1) : 0;
+  size_t place = is_write ? 1 + http_exchange_connection(exchange) % (FORWARDER_LINKS - 1) : 0;
   struct http_client **link = &target->links[place];
   if (*link == NULL) {
     *link = http_client_create(forwarder->loop, target->at.host, target->at.port, RESPONSE_BYTES_MAX);

@@ -7,6 +7,7 @@
 #include <sys/stat.h>
 
 #include "base/check.h"
+#include "base/machine.h"
 #include "raft/storage/snapshot_files.h"
 #include "raft/storage/wal_scan.h"
 #include "server/datadir.h"
@@ -254,7 +255,7 @@ static void renew_tokens(struct kvsm *sm, uint64_t index) {
 
 /* Makes this node the only member of a new cluster. */
 static void found_cluster(struct kvsm *sm, const struct config *config, uint64_t number, uint64_t index) {
-  struct members members = {.cluster = datadir_random()};
+  struct members members = {.cluster = machine_random()};
   struct buffer encoded = {0};
   members_put(&members, &(struct member){.at = config->self, .number = number, .role = MEMBER_VOTER});
   members_encode(&members, &encoded);
@@ -333,7 +334,7 @@ enum status restore_run(const struct config *config, const char *source, uint64_
                      "of the new cluster from them");
   enum status status = datadir_open(config, DATADIR_FOR_RESTORE, NULL, &disk, err);
   if (status != STATUS_OK) return prefix_error(status, config->data, err);
-  uint64_t number = datadir_random();
+  uint64_t number = machine_random();
   status = reset_snapshot_directory(disk, err);
   if (status == STATUS_OK) status = datadir_begin_restore(disk, config, number, err);
   if (status != STATUS_OK) {

@@ -8,6 +8,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "base/log.h"
+#include "base/machine.h"
 #include "http/server/server.h"
 #include "httpapi/httpapi.h"
 #include "io/names.h"
@@ -32,6 +33,7 @@ enum {
 
   INFLIGHT_MAX = HTTP_PIPELINE_MAX / 2,    /* maximum number of AppendEntries in flight per member */
   MESSAGE_BYTES_MAX = 1 << 20,             /* maximum size of the entries in one AppendEntries */
+  CACHE_BYTES_MAX = 64 << 20,              /* see struct server_sizes */
   INSTALL_BYTES = 1 << 18,                 /* size of the pieces in which a snapshot is sent to another member */
   INSTALL_WINDOW = 1 << 22,                /* limit for snapshot bytes in flight: 50 MB/s at a round trip of 80 ms */
   SNAPSHOT_LOG_BYTES = 1 << 26,            /* log size that triggers a snapshot, whatever the number of entries */
@@ -53,6 +55,8 @@ struct member_lookup {
 struct server {
   struct io_loop *loop;
   struct config config;
+  struct server_probe *probe; /* NULL: a real node */
+  struct server_sizes sizes;
   struct kvsm *sm;
   struct storage *storage;
 
@@ -95,13 +99,28 @@ static uint64_t get_now_ms(void *context) {
   return io_loop_now_ms(((struct server *)context)->loop);
 }
 
-struct server *server_create(struct io_loop *loop, const struct config *config) {
+struct server_sizes server_sizes_of(const struct config *config) {
+  return (struct server_sizes){.inflight_max = INFLIGHT_MAX,
+                               .message_bytes_max = MESSAGE_BYTES_MAX,
+                               .cache_bytes_max = CACHE_BYTES_MAX,
+                               .snapshots = {.threshold = config->snapshot_threshold,
+                                             .threshold_bytes = SNAPSHOT_LOG_BYTES,
+                                             .tail = config->snapshot_threshold / LOG_TAIL_DIVISOR,
+                                             .tail_bytes = SNAPSHOT_LOG_BYTES / LOG_TAIL_DIVISOR,
+                                             .catch_up_bytes = CATCH_UP_BYTES,
+                                             .install_bytes = INSTALL_BYTES,
+                                             .install_window = INSTALL_WINDOW}};
+}
+
+struct server *server_create(struct io_loop *loop, const struct config *config, struct server_probe *probe) {
   struct server *server = xcalloc(1, sizeof *server);
   server->loop = loop;
   server->config = *config;
+  server->probe = probe;
+  server->sizes = probe != NULL ? probe->sizes : server_sizes_of(config);
   server->sm = kvsm_create();
   kvsm_keep_history(server->sm, config->watch_history_bytes);
-  server->storage = storage_create(config);
+  server->storage = storage_create(config, server->sizes.cache_bytes_max, probe);
   return server;
 }
 
@@ -172,6 +191,7 @@ static bool complete_syncs(struct server *server, uint64_t now_ms) {
   uint64_t number, last_index;
   while (storage_take_completed(server->storage, &number, &last_index)) {
     raft_node_synced(server->raft, number, last_index, now_ms);
+    if (server->probe != NULL) server->probe->stepped(server->probe);
     any = true;
   }
   return any;
@@ -264,7 +284,7 @@ static void submit_work(void *context, struct raft_work *work) {
 
 static uint64_t clock_us(void *context) {
   (void)context;
-  return io_clock_us();
+  return machine_clock_us();
 }
 
 /* No cluster can list a port that the system picks, so such a node need not listen for one. */
@@ -288,7 +308,9 @@ static void create_raft(struct server *server) {
                                        .tls_required = config->tls_required};
   server->transport = transporthttp_create(&link);
   struct raft_transport *transport = transporthttp_base(server->transport);
-  if (config->enable_faults) {
+  if (server->probe != NULL) {
+    transport = server->probe->transport;
+  } else if (config->enable_faults) {
     uint64_t seed = hash128_of(bytes_of("faults"), seeds.low).low;
     server->faults = fault_transport_create(server->loop, transport, seed);
     transport = fault_transport_base(server->faults);
@@ -300,7 +322,7 @@ static void create_raft(struct server *server) {
                                       .number = identity.number,
                                       .start = identity.start,
                                       .program = {program_version_parse(config->version), config->command_level},
-                                      .new_cluster = datadir_random(),
+                                      .new_cluster = machine_random(),
                                       .founders = config->peers,
                                       .founders_count = config->joins ? 0 : config->peers_count,
                                       .listen_ms = listen_ms(config),
@@ -310,23 +332,18 @@ static void create_raft(struct server *server) {
                                       .heartbeat_ms = config->heartbeat_ms,
                                       .election_min_ms = config->election_min_ms,
                                       .election_max_ms = config->election_max_ms,
-                                      .inflight_max = INFLIGHT_MAX,
-                                      .message_bytes_max = MESSAGE_BYTES_MAX,
+                                      .inflight_max = server->sizes.inflight_max,
+                                      .message_bytes_max = server->sizes.message_bytes_max,
                                       .seed = seeds.high,
-                                      .snapshots = {.threshold = config->snapshot_threshold,
-                                                    .threshold_bytes = SNAPSHOT_LOG_BYTES,
-                                                    .tail = config->snapshot_threshold / LOG_TAIL_DIVISOR,
-                                                    .tail_bytes = SNAPSHOT_LOG_BYTES / LOG_TAIL_DIVISOR,
-                                                    .catch_up_bytes = CATCH_UP_BYTES,
-                                                    .install_bytes = INSTALL_BYTES,
-                                                    .install_window = INSTALL_WINDOW},
+                                      .snapshots = server->sizes.snapshots,
                                       .worker = {server, submit_work},
                                       .clock_us = clock_us};
+  if (server->probe != NULL) options.observer = server->probe->observer;
   server->raft =
       raft_node_create(&options, storage_base(server->storage), transport, server->sm, io_loop_now_ms(server->loop));
   struct transporthttp_events events = {server, on_message, on_peer_down, identity.number,
                                         raft_node_members(server->raft)};
-  transporthttp_start(server->transport, &events);
+  if (server->probe == NULL) transporthttp_start(server->transport, &events);
 
   server->raft_timer_ms = UINT64_MAX;
   server->raft_timer = io_timer_create(server->loop, on_raft_timer, server);
@@ -426,12 +443,6 @@ static void write_metrics(void *context, struct buffer *out) {
   metrics_write(&sources, out);
 }
 
-static uint64_t wall_ms(void) {
-  struct timespec now;
-  clock_gettime(CLOCK_REALTIME, &now);
-  return (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000;
-}
-
 static void create_api(struct server *server) {
   const struct config *config = &server->config;
   struct dkv_options dkv = {.read_policy = config->read_policy,
@@ -439,7 +450,7 @@ static void create_api(struct server *server) {
                             .async_result_ttl_seconds = config->async_result_ttl_seconds,
                             .async_ops_max = config->async_ops_max,
                             .id = config->id,
-                            .start = datadir_random(),
+                            .start = machine_random(),
                             .now_ms = get_now_ms,
                             .now_context = server};
   dkv_init(&server->dkv, raft_node_consensus(server->raft), server->sm, &dkv);
@@ -461,8 +472,8 @@ static void create_api(struct server *server) {
                                                .memory = &server->member_memory};
   struct httpapi_options api = {.context = server,
                                 .now_ms = get_now_ms,
-                                .clock_us = io_clock_us,
-                                .wall_ms = wall_ms,
+                                .clock_us = machine_clock_us,
+                                .wall_ms = machine_wall_ms,
                                 .write_metrics = write_metrics,
                                 .is_member_path = transporthttp_has_path,
                                 .handle_member = handle_member,
@@ -554,6 +565,10 @@ void server_destroy(struct server *server) {
 
 const struct config *server_config(const struct server *server) {
   return &server->config;
+}
+
+struct raft_node *server_raft(struct server *server) {
+  return server->raft;
 }
 
 struct kvsm *server_kvsm(struct server *server) {

@@ -15,12 +15,15 @@
 #include "io/loop.h"
 #include "metrics/histogram.h"
 #include "raft/storage/storage.h"
+#include "server/probe.h"
 #include "types/config.h"
 
 struct server;
 
-/* Creates a server. Reads and writes no files. Copies `config`. Returns owned. */
-struct server *server_create(struct io_loop *loop, const struct config *config);
+enum { SERVER_GRACE_MS = 1500 /* the usual time limit for server_stop */ };
+
+/* Creates a server. Reads and writes no files. Copies `config`. Keeps `probe`, which is NULL outside of the simulator. Returns owned. */
+struct server *server_create(struct io_loop *loop, const struct config *config, struct server_probe *probe);
 
 /* Opens the data directory: recovers the log and loads the newest snapshot, which can take a long time. Returns at once
  * if the node has no data directory. The errors are those of storage_open (server/storage.h). When this function has
@@ -52,6 +55,7 @@ void server_destroy(struct server *server);
 
 /* Returns the configuration. After server_serve has succeeded, listen_port is the bound port. */
 const struct config *server_config(const struct server *server);
+struct raft_node *server_raft(struct server *server);
 struct kvsm *server_kvsm(struct server *server);
 /* Returns the secret that gives the console of this node all rights (httpapi/access/access.h); "" without --tokens.
  * Borrowed. Call this only after server_serve has succeeded. */

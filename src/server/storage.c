@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/log.h"
+#include "base/machine.h"
 #include "io/disk.h"
 #include "io/workers.h"
 #include "raft/node.h"
@@ -13,13 +14,13 @@
 
 #include <stdlib.h>
 
-enum {
-  CACHE_BYTES_MAX = 64 << 20, /* maximum size of the durable entries in memory; older ones are read from the disk */
-  SPACE_RETRY_MS = 200        /* the time between two attempts to create a segment on a full disk */
-};
+enum { SPACE_RETRY_MS = 200 /* the time between two attempts to create a segment on a full disk */ };
 
 struct storage {
   struct datadir_identity identity;
+  uint64_t cache_bytes_max;
+  struct server_probe *probe;
+  struct raft_storage *base;  /* what the Raft node uses */
   struct mem_storage *memory; /* the storage in memory; NULL if there is a data directory */
 
   /* storage_open sets the following members. */
@@ -42,9 +43,14 @@ struct storage {
   bool closing;            /* storage_close is in progress, and runs the remaining jobs itself */
 };
 
-struct storage *storage_create(const struct config *config) {
+struct storage *storage_create(const struct config *config, uint64_t cache_bytes_max, struct server_probe *probe) {
   struct storage *storage = xcalloc(1, sizeof *storage);
-  if (config->data[0] == '\0') storage->memory = mem_storage_create();
+  storage->cache_bytes_max = cache_bytes_max;
+  storage->probe = probe;
+  if (config->data[0] == '\0' && probe == NULL) {
+    storage->memory = mem_storage_create();
+    storage->base = mem_storage_base(storage->memory);
+  }
   return storage;
 }
 
@@ -100,29 +106,42 @@ static void submit_spare(void *context, struct wal_spare_job *job) {
   if (!storage->closing) io_pool_run(storage->pool, run_spare, on_spare_done, storage, job);
 }
 
-static enum status open_directory(struct storage *storage, const struct config *config, struct kvsm *sm,
-                                  struct error *err) {
+static enum status open_disk(struct storage *storage, const struct config *config, struct error *err) {
+  if (storage->probe != NULL) {
+    storage->disk = storage->probe->disk;
+    return STATUS_OK;
+  }
   enum status status = datadir_open(config, DATADIR_FOR_NODE, &storage->watch, &storage->system, err);
   if (status == STATUS_OK && config->enable_faults)
     status = fault_disk_open(storage->system, config->data, &storage->faults, err);
   if (status != STATUS_OK) return status;
   storage->disk = storage->faults != NULL ? fault_disk_base(storage->faults) : storage->system;
-  status = datadir_claim(storage->disk, config, datadir_random(), &storage->identity, err);
+  return STATUS_OK;
+}
+
+static enum status open_directory(struct storage *storage, const struct config *config, struct kvsm *sm,
+                                  struct error *err) {
+  enum status status = open_disk(storage, config, err);
+  if (status != STATUS_OK) return status;
+  status = datadir_claim(storage->disk, config, machine_random(), &storage->identity, err);
   if (status == STATUS_OK) status = snapshot_files_open(storage->disk, &storage->snapshots, err);
   if (status != STATUS_OK) return status;
   struct wal_options options = {.segment_bytes = config->segment_bytes,
-                                .cache_bytes_max = CACHE_BYTES_MAX,
+                                .cache_bytes_max = storage->cache_bytes_max,
                                 .snapshots = snapshot_files_base(storage->snapshots),
-                                .clock_us = io_clock_us};
+                                .clock_us = machine_clock_us};
   struct wal_owner owner = {storage, submit, submit_spare};
-  options.seed = datadir_random();
+  options.seed = machine_random();
   status = wal_open(storage->disk, &options, &owner, &storage->wal, err);
-  return status == STATUS_OK ? raft_restart(wal_base(storage->wal), sm, err) : status;
+  if (status != STATUS_OK) return status;
+  storage->base = wal_base(storage->wal);
+  if (storage->probe != NULL) status = storage->probe->opened(storage->probe, storage->wal, &storage->base, err);
+  return status == STATUS_OK ? raft_restart(storage->base, sm, err) : status;
 }
 
 enum status storage_open(struct storage *storage, const struct config *config, struct kvsm *sm, struct error *err) {
   if (storage->memory != NULL) {
-    storage->identity = (struct datadir_identity){datadir_random(), start_make(1, (uint32_t)datadir_random())};
+    storage->identity = (struct datadir_identity){machine_random(), start_make(1, (uint32_t)machine_random())};
     return STATUS_OK;
   }
   enum status status = open_directory(storage, config, sm, err);
@@ -168,12 +187,14 @@ void storage_start(struct storage *storage, struct io_loop *loop) {
 }
 
 struct raft_storage *storage_base(struct storage *storage) {
-  return storage->memory != NULL ? mem_storage_base(storage->memory) : wal_base(storage->wal);
+  return storage->base;
 }
 
 bool storage_take_completed(struct storage *storage, uint64_t *number, uint64_t *last_index) {
-  return storage->memory != NULL ? mem_storage_take_completed(storage->memory, number, last_index)
-                                 : wal_take_completed(storage->wal, number, last_index);
+  if (storage->memory != NULL) return mem_storage_take_completed(storage->memory, number, last_index);
+  bool is_complete = wal_take_completed(storage->wal, number, last_index);
+  if (is_complete && storage->probe != NULL) storage->probe->synced(storage->probe, *number, *last_index);
+  return is_complete;
 }
 
 const struct wal_metrics *storage_metrics(const struct storage *storage) {

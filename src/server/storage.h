@@ -9,12 +9,13 @@
 #include "raft/storage/storage.h"
 #include "raft/storage/wal.h"
 #include "server/datadir.h"
+#include "server/probe.h"
 #include "types/config.h"
 
 struct storage;
 
-/* Creates the storage of a node, in memory if config->data is "". Returns owned. */
-struct storage *storage_create(const struct config *config);
+/* Creates the storage of a node, in memory if config->data is "". Keeps `probe` (NULL: none). Returns owned. */
+struct storage *storage_create(const struct config *config, uint64_t cache_bytes_max, struct server_probe *probe);
 
 /* Opens the data directory, recovers the log, and loads the newest snapshot into `sm`, which must be empty. Blocks, and
  * can run on any thread. No other thread may use `storage` or `sm` during the call. When it has returned, call

@@ -71,6 +71,7 @@ void sim_check_deinit(struct sim_check *check) {
   free(check->configurations);
   table_deinit(&check->configuration_at);
   table_deinit(&check->owners);
+  table_deinit(&check->refused);
   table_deinit(&check->leaders);
   table_deinit(&check->votes);
   table_deinit(&check->matching);
@@ -702,6 +703,19 @@ static void check_entry(struct sim_check *check, struct sim_checked_node *seen, 
                  (unsigned long long)entry->index);
 }
 
+uint64_t sim_request_hash(const struct command *command) {
+  return hash64_mix(hash64_mix(command_hash(command), command->seq), hash64_of(command->client_id, 0)) | 1;
+}
+
+static void check_not_refused(struct sim_check *check, uint8_t node, uint64_t index) {
+  uint64_t request = check->committed[index].request;
+  if (request != 0 && check->refused.count > 0 && find(&check->refused, request)->key == request)
+    sim_check_fail(check, SIM_RULE_ACKNOWLEDGED_WRITES, node,
+                   "refused write: the write at index %llu is applied, although its client was told that nothing was "
+                   "done",
+                   (unsigned long long)index);
+}
+
 void sim_check_applied(struct sim_check *check, uint8_t node, const struct log_entry *entry,
                        const struct apply_result *result, struct hash128 state) {
   if (sim_check_failed(check)) return;
@@ -712,7 +726,10 @@ void sim_check_applied(struct sim_check *check, uint8_t node, const struct log_e
     check->applied_last = entry->index;
     committed->result = pack_result(result);
     committed->state = state;
+    struct command command;
+    committed->request = command_decode(entry->command, &command) == STATUS_OK ? sim_request_hash(&command) : 0;
     check_once(check, node, entry, result);
+    check_not_refused(check, node, entry->index);
     return;
   }
   if (committed->result != pack_result(result)) {
@@ -773,18 +790,20 @@ void sim_check_changed(struct sim_check *check, uint8_t node, uint64_t index, co
   check->time_ms = time_ms;
 }
 
-static bool is_write(const struct sim_link *link, uint64_t term, uint64_t command) {
-  return (term == 0 || link->term == term) && (command == 0 || link->command == command);
+void sim_check_refused(struct sim_check *check, uint8_t node, uint64_t request, uint64_t since_index) {
+  *table_at(&check->refused, request) = 1;
+  for (uint64_t index = since_index + 1; index <= check->applied_last; index++)
+    check_not_refused(check, node, index);
 }
 
-void sim_check_acked(struct sim_check *check, uint8_t node, uint64_t index, uint64_t term, uint64_t command) {
+void sim_check_acked(struct sim_check *check, uint8_t node, uint64_t index, uint64_t request) {
   if (sim_check_failed(check)) return;
-  bool known = index >= 1 && index <= check->committed_last;
+  bool known = index >= 1 && index <= check->applied_last;
   if (known && index > check->acked_index) check->acked_index = index;
-  if (known && is_write(&check->committed[index].link, term, command)) return;
+  if (known && check->committed[index].request == request) return;
   sim_check_fail(check, SIM_RULE_ACKNOWLEDGED_WRITES, node,
-                 "the node acknowledges a write at index %llu of term %llu, but the write is not in the committed log",
-                 (unsigned long long)index, (unsigned long long)term);
+                 "the node acknowledges a write at index %llu, but the write is not in the committed log",
+                 (unsigned long long)index);
 }
 
 void sim_check_read(struct sim_check *check, uint8_t node, uint64_t index, uint64_t acked_index) {

@@ -10,6 +10,7 @@
 #include "raft/core/raft.h"
 #include "sim/ledger.h"
 #include "sim/rules.h"
+#include "types/command.h"
 #include "types/result.h"
 
 enum { SIM_NODES_MAX = 7, SIM_NO_NODE = 255, SIM_VIOLATION_BYTES_MAX = 512, SIM_ELECTIONS_KEPT = 1000 };
@@ -65,6 +66,7 @@ struct sim_committed {
   uint64_t in_term; /* term of the leader that committed the entry */
   uint64_t result;  /* the packed apply_result; `result` and `state` are valid up to applied_last */
   struct hash128 state;
+  uint64_t request; /* sim_request_hash of the command; valid up to applied_last */
   uint64_t changes; /* hash of the changes of keys; valid up to changes_last */
 };
 
@@ -99,6 +101,7 @@ struct sim_check {
   struct sim_configuration *configurations; /* owned; each configuration that a log has contained */
   size_t configurations_count, configurations_capacity;
   struct sim_table configuration_at; /* chain of the entry -> index in `configurations` plus 1 */
+  struct sim_table refused;          /* the sim_request_hash of each refused write */
   struct sim_table owners;           /* number of a disk -> hash of the member's id */
   struct sim_table leaders;          /* term -> 1 + node + start * SIM_NODES_MAX */
   struct sim_table votes;            /* (index of the disk, term) -> number of the candidate's disk */
@@ -178,9 +181,13 @@ void sim_check_applied(struct sim_check *check, uint8_t node, const struct log_e
  * and `time_ms` (the cluster time) describe the state after the entry. */
 void sim_check_changed(struct sim_check *check, uint8_t node, uint64_t index, const struct history *history,
                        struct hash128 keys_digest, uint64_t time_ms);
-/* Checks a write that the node has acknowledged. `command` is the hash of its encoded command. `term` and `command` are
- * 0 if they are unknown. */
-void sim_check_acked(struct sim_check *check, uint8_t node, uint64_t index, uint64_t term, uint64_t command);
+/* Identifies what a client has asked for, whatever its token and the level of the cluster. Never returns 0. */
+uint64_t sim_request_hash(const struct command *command);
+/* Checks a write that the node has acknowledged. `request` is its sim_request_hash. */
+void sim_check_acked(struct sim_check *check, uint8_t node, uint64_t index, uint64_t request);
+/* Checks that a write is never applied, because the node has refused it. It was sent when applied_last was
+ * `since_index`, and is not sent again. */
+void sim_check_refused(struct sim_check *check, uint8_t node, uint64_t request, uint64_t since_index);
 /* Checks a read that the node has answered from its state after `index`. `acked_index` is the index of the newest write
  * that was acknowledged before the read began. */
 void sim_check_read(struct sim_check *check, uint8_t node, uint64_t index, uint64_t acked_index);

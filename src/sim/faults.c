@@ -9,7 +9,9 @@ enum {
   CRASH_NOTICED_US = 20000,
   /* The probability that a resumed node handles its timers before the messages that arrived during the pause. On a real
    * machine, this happens when epoll_wait returns without events after SIGCONT. */
-  TIME_FIRST_PPM = 500000
+  TIME_FIRST_PPM = 400000,
+  /* The probability, otherwise, that the pause came between reading the clock and reading the sockets. */
+  OLD_TIME_PPM = 300000
 };
 
 void sim_fault_count(struct sim_world *world, enum sim_fault fault, uint8_t node, uint8_t peer, uint64_t value) {
@@ -53,6 +55,27 @@ bool sim_world_crash(struct sim_world *world, uint8_t number, enum sim_last_work
   }
   sim_fault_count(world, power ? SIM_FAULT_CRASH : SIM_FAULT_KILL, number, SIM_NO_NODE, last);
   return true;
+}
+
+bool sim_world_stop(struct sim_world *world, uint8_t number) {
+  struct sim_node *node = node_of(world, number);
+  if (!node->up || node->paused || raft_node_failed(node->raft)) return false;
+  sim_node_signal(node);
+  return true;
+}
+
+void sim_world_configure(struct sim_world *world, const struct config *options) {
+  world->config.options = *options;
+}
+
+void sim_world_set_founders(struct sim_world *world, uint8_t number, uint8_t founders) {
+  node_of(world, number)->founders = founders;
+}
+
+bool sim_world_move(struct sim_world *world, uint8_t number) {
+  struct sim_node *node = node_of(world, number);
+  if (!node->up) node->address.port++;
+  return !node->up;
 }
 
 /* Starts a node, and counts the result. A start that fails without a disk fault is a violation. */
@@ -105,7 +128,6 @@ static void lose_disk(struct sim_node *node) {
   /* If the node were the only founder, it would found a second cluster at once. */
   if (world->check.committed_last > 0 && node->founders == 1u << node->number) node->founders = 0;
   node->disk = sim_disk_make(prng_next(&world->node_random), node->number);
-  node->starts = 0;
   node->is_on_copy = false;
   sim_check_disk(&world->check, node->number, node->disk, false, &node->storage.ledger);
   sim_storage_wipe(&node->storage);
@@ -127,7 +149,7 @@ bool sim_world_use_copy(struct sim_world *world, uint8_t number) {
   sim_check_disk(&world->check, number, node->disk, true, &node->storage.ledger);
   sim_storage_replace(&node->storage, copy->files, &copy->ledger);
   copy->files = NULL;
-  node->starts = copy->starts;
+  node->copy_starts = 0;
   node->is_on_copy = true;
   sim_fault_count(world, SIM_FAULT_OLD_COPY, number, SIM_NO_NODE, copy->starts);
   return true;
@@ -162,7 +184,9 @@ bool sim_world_pause(struct sim_world *world, uint8_t number) {
 bool sim_world_resume(struct sim_world *world, uint8_t number) {
   struct sim_node *node = node_of(world, number);
   if (!node->up || !node->paused) return false;
-  sim_node_resume(node, sim_chance(&world->node_random, TIME_FIRST_PPM));
+  sim_node_resume(node, sim_chance(&world->node_random, TIME_FIRST_PPM) ? IO_VIRTUAL_TIMERS_ONLY
+                        : sim_chance(&world->node_random, OLD_TIME_PPM) ? IO_VIRTUAL_OLD_TIME
+                                                                        : IO_VIRTUAL_NORMAL);
   sim_fault_count(world, SIM_FAULT_RESUME, number, SIM_NO_NODE, 0);
   return true;
 }
@@ -171,8 +195,10 @@ bool sim_world_transfer(struct sim_world *world, uint8_t number, uint8_t to) {
   struct sim_node *node = node_of(world, number);
   if (!node->up || node->paused || raft_node_failed(node->raft)) return false;
   const char *id = world->nodes[to].address.id;
-  bool accepted = raft_node_transfer(node->raft, id, sim_node_now_ms(node)) == STATUS_OK;
-  sim_push(world, world->now_us, SIM_TURN, number, node->start, NULL);
+  struct machine *outer = machine_use(&node->machine);
+  bool accepted = server_transfer(node->server, id) == STATUS_OK;
+  machine_use(outer);
+  sim_node_schedule(node);
   if (accepted) sim_fault_count(world, SIM_FAULT_TRANSFER, number, to, 0);
   return accepted;
 }
@@ -182,8 +208,8 @@ bool sim_world_campaign(struct sim_world *world, uint8_t number) {
   if (!node->up || node->paused || raft_node_failed(node->raft)) return false;
   const struct raft *core = raft_node_core(node->raft);
   if (raft_leads(core)) return false;
+  io_loop_wake(node->loop);
   sim_node_set_clock(node, core->election_deadline_ms);
-  sim_push(world, world->now_us, SIM_TURN, number, node->start, NULL);
   sim_fault_count(world, SIM_FAULT_CAMPAIGN, number, SIM_NO_NODE, 0);
   return true;
 }
@@ -193,6 +219,11 @@ void sim_world_slow_disk(struct sim_world *world, uint8_t number, uint32_t us) {
   if (us == 0 && node->slow_disk_us > 0) sim_record_fault(world, "normal_disk", number, SIM_NO_NODE, 0);
   node->slow_disk_us = us;
   if (us > 0) sim_fault_count(world, SIM_FAULT_SLOW_DISK, number, SIM_NO_NODE, us);
+}
+
+void sim_world_hang_disk(struct sim_world *world, uint8_t number, bool hangs) {
+  sim_node_hang_disk(node_of(world, number), hangs);
+  sim_record_fault(world, hangs ? "slow_disk" : "normal_disk", number, SIM_NO_NODE, 0);
 }
 
 bool sim_world_fail_disk(struct sim_world *world, uint8_t number, const struct simdisk_fault *fault) {

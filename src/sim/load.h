@@ -2,7 +2,7 @@
  * operation to one node after another until it gets a definite result:
  *
  * - If a node refuses the operation (not the leader, no leader, overloaded, disk full), the client tries another node
- *   after a pause.
+ *   after a pause. A client without an id gives up a refused put or cas, which must then never be applied.
  * - If the outcome is unknown, the client retries a read. A client with an id also retries a write, with the same seq.
  *   A client without an id gives up a write, and the history records an unknown outcome.
  * - After an asynchronous write, the client requests the result from the node that accepted the write. If this node
@@ -24,8 +24,10 @@ struct sim_load_options {
   uint32_t nameless_count; /* number of clients without an id */
   uint32_t keys_count;     /* 1 .. SIM_KEYS_MAX */
   uint32_t think_us;       /* average pause between operations; a pause takes 0 .. 2 * think_us */
-  uint32_t timeout_ms;     /* deadline of one attempt at the node; the client waits 0.5 to 2 times as long */
+  uint32_t timeout_ms;     /* a client waits 0.5 to 2 times this long for a response */
   uint32_t async_ppm;
+  uint32_t forward_ppm;     /* the writes that a follower should forward, instead of redirecting the client */
+  char headers[256];        /* header lines for all requests */
   uint32_t value_bytes_max; /* maximum size of a value: 8 .. SIM_VALUE_BYTES_MAX */
   struct sim_mix_weights mix;
 };

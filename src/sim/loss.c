@@ -8,6 +8,12 @@ static bool is_lost(const struct sim_world *world, uint64_t disk) {
   return node->disk != disk || node->is_on_copy;
 }
 
+static bool is_voter_leaving(const struct sim_world *world) {
+  for (uint8_t i = 0; i < world->config.nodes_count; i++)
+    if (world->nodes[i].up && raft_node_takes_vote(world->nodes[i].raft)) return true;
+  return false;
+}
+
 /* Returns whether this configuration and the next one survive the loss of the disk of node `number`. The leader does
  * not notice the loss while earlier replies of the node still arrive. So in the next configuration, the leader can
  * promote a lost learner to voter. It can also demote or remove another voter at the request of a client. */
@@ -24,7 +30,7 @@ static bool survives(const struct sim_world *world, const struct sim_configurati
     voters += member->role == MEMBER_VOTER;
     if (was_lost || is_it) ++*(member->role == MEMBER_VOTER ? &lost_voters : &lost_learners);
   }
-  uint32_t promoted = lost_learners > 0 ? 1 : 0, leaving = world->leaving > 0 ? 1 : 0;
+  uint32_t promoted = lost_learners > 0 ? 1 : 0, leaving = is_voter_leaving(world) ? 1 : 0;
   return !is_member || 2 * (lost_voters + promoted) + leaving < voters + promoted;
 }
 

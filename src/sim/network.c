@@ -2,7 +2,7 @@
  *
  * - Without connections, each message travels separately. It can be lost, delayed, duplicated or overtaken. This is
  *   harder for Raft than a real network.
- * - With connections, messages travel as in production (raft/transporthttp/, io/http_client.c). Each pair of nodes has
+ * - With connections, messages travel as in production (raft/transporthttp/, http/client/). Each pair of nodes has
  *   one connection per lane. Requests arrive in order, and responses are sent in the order of the requests. So a
  *   response that waits for a disk delays all later responses. While a link is cut, its packets wait. A connection
  *   breaks when a response is late, or when the receiver stops or restarts. The sender notices the break once, and then
@@ -100,7 +100,7 @@ static struct sim_exchange *make_exchange(struct sim_world *world, struct sim_co
   } else {
     world->exchanges_free = exchange->next_free;
   }
-  uint64_t timeout_us = (uint64_t)world->config.election_max_ms * 1000 * TIMEOUT_ELECTIONS;
+  uint64_t timeout_us = (uint64_t)world->config.options.election_max_ms * 1000 * TIMEOUT_ELECTIONS;
   exchange->connection = connection;
   exchange->state = SIM_EXCHANGE_SENT;
   exchange->deadline_us = world->now_us + timeout_us;
@@ -245,7 +245,7 @@ static void send_request(struct sim_world *world, struct sim_packet *packet) {
   struct sim_connection *connection = &world->connections[packet->from][packet->to][raft_lane_of(&packet->message)];
   size_t bytes = packet->entries.len;
   bool has_space = connection->count < HTTP_PIPELINE_MAX &&
-                   (bytes == 0 || connection->bytes <= INFLIGHT_BYTES_FACTOR * world->config.message_bytes_max);
+                   (bytes == 0 || connection->bytes <= INFLIGHT_BYTES_FACTOR * world->config.sizes.message_bytes_max);
   if (world->now_us < connection->retry_us || !has_space) {
     world->faults[SIM_FAULT_LOST]++;
     sim_packet_free(world, packet);
@@ -364,9 +364,16 @@ static struct sim_node *sender(struct raft_transport *transport) {
 static void transport_send(struct raft_transport *transport, const struct node_address *address,
                            const struct raft_message *message, struct bytes entries) {
   struct sim_node *node = sender(transport);
-  uint8_t to = (uint8_t)(address->port - 1);
-  CHECK(message->from == node->disk && to < node->world->config.nodes_count);
-  if (node->up) send_message(node->world, node->number, to, message, entries, NULL);
+  struct sim_world *world = node->world;
+  CHECK(message->from == node->disk);
+  for (uint8_t to = 0; node->up && to < world->config.nodes_count; to++) {
+    const struct node_address *present = &world->nodes[to].address;
+    if (strcmp(address->host, present->host) != 0) continue;
+    if (address->port == present->port)
+      send_message(world, node->number, to, message, entries, NULL);
+    else if (to == node->number) /* the node has moved, and its old port refuses the connection */
+      sim_push(world, world->now_us, SIM_PEER_DOWN, to, to, NULL);
+  }
 }
 
 /* Replies to a request. With connections, the token is the exchange. Without connections, it is the number of the
@@ -505,6 +512,7 @@ void sim_world_reconnect(struct sim_world *world, uint8_t from, uint8_t to) {
     travel(world, packet, until_us);
   if (direction->is_cut) sim_record_fault(world, "reconnect", to, from, 0);
   direction->is_cut = false;
+  sim_node_schedule(&world->nodes[to]); /* forwarded requests can arrive now */
 }
 
 void sim_world_drop_next(struct sim_world *world, uint8_t from, uint8_t to, uint32_t type) {

@@ -1,9 +1,9 @@
-/* One simulated node. It runs the production code: the Raft node, the log and snapshots on a simulated disk, the state
- * machine and DistributedKV. The simulator provides its clock, its event loop and its worker threads.
+/* One simulated machine, which runs the production server (server/server.h) on a virtual loop. This file provides the
+ * machine's clock, its threads and its processor, and shows the node's state to the checks.
  *
- * An event starts a turn of the node's event loop. Virtual time does not advance during the turn. After the turn, the
- * node is busy for the time that the turn would have taken. Events that reach a busy or paused node wait for the next
- * turn. That turn handles client requests only for a limited time; the remaining requests wait for a later turn.
+ * An event starts a turn of the node's loop. Virtual time does not advance during the turn, but the node's clock does.
+ * After the turn, the node is busy for the time that the turn would have taken. Events that reach a busy or paused node
+ * wait for the next turn.
  *
  * A job of another thread (a log write, a snapshot) ends after a random time, and then takes effect atomically. So the
  * simulator cannot find races between threads. */
@@ -12,106 +12,156 @@
 #include <string.h>
 
 #include "base/check.h"
+#include "server/datadir.h"
 #include "sim/recorder.h"
 
 enum {
   TURN_US = 20,
-  ITEM_US = 10,       /* fixed time per message, request, entry and response; the time for its bytes is added */
-  BINARY_SPEEDUP = 4, /* factor by which binary entries are processed faster than JSON */
-  /* time limit for client requests in one turn; the remaining requests wait for the next turn */
-  CLIENT_BUDGET_US = 2000,
-  SPARE_JOB_FACTOR = 3,    /* longest time to prepare a segment, as a multiple of the sync time */
-  SNAPSHOT_JOB_FACTOR = 2, /* longest time for a snapshot job, as a multiple of the sync time */
-  SPACE_RETRY_US = 300000, /* interval between checks for free space while the disk is full */
-  HISTORY_BYTES = 1 << 20, /* memory for the latest changes, which watches read */
-  CUT_SHORT_CALLS = 16,    /* an interrupted job makes fewer disk calls than this */
-  WAITING_CAPACITY_MIN = 64,
-  COPY_PPM = 300000, /* the probability that a start keeps a copy of the disk, for sim_world_use_copy */
-  SLOWEST_PPM = SIM_MILLION / 2
+  ITEM_US = 10,         /* fixed time per message, entry, read and write; the time for its bytes is added */
+  HEAD_BYTES = 256,     /* the bytes of a read or write that take no time, because they stand for an HTTP head */
+  BINARY_SPEEDUP = 4,   /* factor by which binary entries are processed faster than JSON */
+  PACKET_US = 300,      /* upper bound for the random time that a packet of this machine takes to arrive */
+  POOL_JOB_FACTOR = 2,  /* longest time for a job of the thread pool, as a multiple of the sync time */
+  CUT_SHORT_CALLS = 16, /* an interrupted job makes fewer disk calls than this */
+  COPY_PPM = 300000,    /* the probability that a start keeps a copy of the disk, for sim_world_use_copy */
+  SLOWEST_PPM = SIM_MILLION / 2,
+  LOG_BYTES_MAX = 1 << 20, /* when a node's log exceeds this size, its older half is removed */
+  US_PER_MS = 1000
 };
+#define FIRST_WALL_MS UINT64_C(1700000000000) /* the time of day at which every run begins */
 
-static uint64_t local_us(const struct sim_node *node) {
+/* ---- the machine ---- */
+
+static uint64_t local_us_at(const struct sim_node *node, uint64_t at_us) {
   const struct sim_clock *clock = &node->clock;
-  return clock->base_local_us + (node->world->now_us - clock->base_us) * clock->rate_ppm / SIM_MILLION;
+  return clock->base_local_us + (at_us - clock->base_us) * clock->rate_ppm / SIM_MILLION;
 }
 
 uint64_t sim_node_now_ms(const struct sim_node *node) {
-  return local_us(node) / 1000;
+  return local_us_at(node, node->world->now_us + node->spent_us) / US_PER_MS;
 }
 
 /* Returns the virtual time at which the node's clock shows `ms`, rounded up. */
 static uint64_t when_local(const struct sim_node *node, uint64_t ms) {
   const struct sim_clock *clock = &node->clock;
-  if (ms * 1000 <= clock->base_local_us) return node->world->now_us;
-  return clock->base_us + ((ms * 1000 - clock->base_local_us) * SIM_MILLION + clock->rate_ppm - 1) / clock->rate_ppm;
+  if (ms == UINT64_MAX) return UINT64_MAX;
+  if (ms * US_PER_MS <= clock->base_local_us) return node->world->now_us;
+  return clock->base_us +
+         ((ms * US_PER_MS - clock->base_local_us) * SIM_MILLION + clock->rate_ppm - 1) / clock->rate_ppm;
 }
 
-static void schedule(struct sim_node *node) {
-  uint64_t deadline_ms = raft_node_deadline_ms(node->raft);
-  if (deadline_ms == UINT64_MAX) return;
-  struct sim_world *world = node->world;
-  uint64_t at_us = when_local(node, deadline_ms);
+static uint64_t clock_ns(struct machine *machine) {
+  const struct sim_node *node = CONTAINER_OF(machine, struct sim_node, machine);
+  return local_us_at(node, node->world->now_us + node->spent_us) * 1000;
+}
+
+static uint64_t wall_ms(struct machine *machine) {
+  return FIRST_WALL_MS + (CONTAINER_OF(machine, struct sim_node, machine))->world->now_us / US_PER_MS;
+}
+
+/* A new data directory takes the first random number of a start as its number. The checks know this number already. */
+static uint64_t draw(struct machine *machine) {
+  struct sim_node *node = CONTAINER_OF(machine, struct sim_node, machine);
+  uint64_t bytes;
+  if (!simdisk_file_bytes(node->storage.files, "FORMAT", &bytes)) return node->disk;
+  return prng_next(&node->world->node_random);
+}
+
+static void keep_line(struct machine *machine, struct bytes line) {
+  struct buffer *log = &(CONTAINER_OF(machine, struct sim_node, machine))->log;
+  buffer_append_bytes(log, line);
+  if (log->len <= LOG_BYTES_MAX) return;
+  const uint8_t *end = memchr(log->data + log->len / 2, '\n', log->len - log->len / 2);
+  buffer_consume(log, (size_t)(end + 1 - log->data));
+}
+
+static void spend(struct sim_node *node, uint64_t bytes) {
+  node->spent_us += ITEM_US + bytes * node->world->config.byte_ns / 1000;
+}
+
+/* ---- the host of the loop ---- */
+
+static struct sim_node *node_of(const struct io_host *host) {
+  return CONTAINER_OF(host, struct sim_node, host);
+}
+
+/* Makes sure that the node has a turn at `at_us`, or as soon as it is no longer busy. */
+static void wake_at(struct io_host *host, uint64_t at_us) {
+  struct sim_node *node = node_of(host);
+  if (at_us < node->world->now_us) at_us = node->world->now_us;
   if (at_us < node->busy_until_us) at_us = node->busy_until_us;
-  if (at_us >= node->timer_at_us) return; /* an earlier timer event is pending, and will set the timer again */
-  struct sim_event event = {.at_us = at_us, .kind = SIM_TIMER, .node = node->number, .number = node->start};
-  node->timer_at_us = at_us;
-  node->timer_sequence = sim_events_push(&world->events, &event);
+  if (!node->up || node->paused || at_us >= node->wake_us) return;
+  struct sim_event event = {.at_us = at_us, .kind = SIM_WAKE, .node = node->number};
+  node->wake_us = at_us;
+  node->wake = sim_events_push(&node->world->events, &event);
+}
+
+static uint64_t next_turn_us(const struct sim_node *node) {
+  if (node->waiting.len > 0) return 0;
+  uint64_t timer_us = when_local(node, io_virtual_next_ms(node->loop)), socket_us = io_virtual_next_us(node->loop);
+  return timer_us < socket_us ? timer_us : socket_us;
+}
+
+void sim_node_schedule(struct sim_node *node) {
+  if (node->up) wake_at(&node->host, next_turn_us(node));
+}
+
+static uint64_t delay_us(struct io_host *host) {
+  return node_of(host)->spent_us + prng_below(&node_of(host)->world->load_random, PACKET_US);
+}
+
+/* The cuts between nodes also block the requests that they forward. Clients reach every node. */
+static bool hears(struct io_host *host, const struct io_host *from) {
+  const struct sim_node *node = node_of(host);
+  return from->hears != hears || !node->world->directions[node_of(from)->number][node->number].is_cut;
+}
+
+static void moved(struct io_host *host, size_t bytes) {
+  spend(node_of(host), bytes > HEAD_BYTES ? bytes - HEAD_BYTES : 0);
+}
+
+static void schedule_job(struct sim_node *node, struct sim_job *job) {
+  struct sim_world *world = node->world;
+  uint64_t bound_us = ((uint64_t)world->config.sync_us + node->slow_disk_us) * (job->is_urgent ? 1 : POOL_JOB_FACTOR);
+  job->hangs = false;
+  sim_push(world, world->now_us + sim_below(&world->disk_random, bound_us), SIM_JOB, node->number, node->start,
+           job->job);
+}
+
+static void submit(struct io_host *host, struct io_virtual_job *job, bool is_urgent) {
+  struct sim_node *node = node_of(host);
+  CHECK(node->jobs_count < SIM_JOBS_MAX);
+  node->jobs[node->jobs_count] = (struct sim_job){.job = job, .is_urgent = is_urgent};
+  schedule_job(node, &node->jobs[node->jobs_count++]);
+}
+
+void sim_node_hang_disk(struct sim_node *node, bool hangs) {
+  node->disk_hangs = hangs;
+  for (uint32_t i = 0; i < node->jobs_count && !hangs; i++)
+    if (node->jobs[i].hangs) schedule_job(node, &node->jobs[i]);
 }
 
 void sim_node_set_rate(struct sim_node *node, uint64_t rate_ppm) {
   CHECK(rate_ppm >= SLOWEST_PPM);
-  uint64_t local = local_us(node);
-  node->clock = (struct sim_clock){node->world->now_us, local, rate_ppm};
-  node->timer_at_us = UINT64_MAX;
-  if (node->up) schedule(node);
+  node->clock = (struct sim_clock){node->world->now_us, local_us_at(node, node->world->now_us), rate_ppm};
+  sim_node_schedule(node);
 }
 
 void sim_node_set_clock(struct sim_node *node, uint64_t local_ms) {
-  uint64_t local = local_us(node);
-  if (local_ms * 1000 > local) local = local_ms * 1000;
+  uint64_t local = local_us_at(node, node->world->now_us);
+  if (local_ms * US_PER_MS > local) local = local_ms * US_PER_MS;
   node->clock = (struct sim_clock){node->world->now_us, local, node->clock.rate_ppm};
+  sim_node_schedule(node);
 }
 
-void sim_node_spend(struct sim_node *node, uint64_t bytes) {
-  node->spent_us += ITEM_US + bytes * node->world->config.byte_ns / 1000;
-}
-
-static uint64_t clock_us(void *context) {
-  const struct sim_node *node = context;
-  return local_us(node) + node->spent_us;
-}
-
-static uint64_t clock_ms(void *context) {
-  return sim_node_now_ms(context);
-}
-
-/* ---- jobs for other threads ---- */
-
-static uint64_t when_done(struct sim_node *node, uint64_t slower) {
-  struct sim_world *world = node->world;
-  uint64_t bound_us = ((uint64_t)world->config.sync_us + node->slow_disk_us) * slower;
-  return world->now_us + sim_below(&world->disk_random, bound_us);
-}
-
-void sim_node_submit_job(struct sim_node *node, enum sim_job job) {
-  bool log = job == SIM_JOB_LOG;
-  uint64_t at_us = when_done(node, log ? 1 : SPARE_JOB_FACTOR);
-  sim_push(node->world, at_us, log ? SIM_LOG_JOB : SIM_SPARE_JOB, node->number, node->start, NULL);
-}
-
-static void submit_work(void *context, struct raft_work *work) {
-  struct sim_node *node = context;
-  CHECK(node->works_count < SIM_WORKS_MAX);
-  node->works[node->works_count++] = work;
-  sim_push(node->world, when_done(node, SNAPSHOT_JOB_FACTOR), SIM_WORK, node->number, node->start, work);
-}
+/* ---- what the checks see ---- */
 
 static void on_applied(void *context, const struct log_entry *entry, const struct apply_result *result) {
   struct sim_node *node = context;
   struct sim_check *check = &node->world->check;
   struct kvsm_stats stats;
   kvsm_stats(node->sm, &stats);
-  sim_node_spend(node, entry->command.len / BINARY_SPEEDUP);
+  spend(node, entry->command.len / BINARY_SPEEDUP);
   sim_check_stepped(check, node->number, raft_node_core(node->raft));
   sim_check_applied(check, node->number, entry, result, stats.digest);
   struct kvsm_lease_stats leases;
@@ -129,58 +179,23 @@ static void on_installed(void *context, struct snapshot_mark mark) {
   sim_check_installed(check, node->number, mark.index, stats.digest);
 }
 
-struct node_address sim_world_address(uint8_t number) {
-  struct node_address address = {.host = "sim", .port = (uint16_t)(number + 1)};
-  snprintf(address.id, sizeof address.id, "n%u", number + 1u);
-  return address;
+static void on_synced(struct server_probe *probe, uint64_t number, uint64_t last_index) {
+  struct sim_node *node = CONTAINER_OF(probe, struct sim_node, probe);
+  CHECK(sim_ledger_synced(&node->storage.ledger, number));
+  sim_trace(node->world,
+            (struct sim_trace_record){
+                .kind = SIM_TRACE_SYNCED, .node = node->number, .peer = SIM_NO_NODE, .numbers = {number, last_index}});
 }
 
-void sim_node_init(struct sim_world *world, uint8_t number) {
-  struct sim_node *node = &world->nodes[number];
-  node->world = world;
-  node->number = number;
-  node->transport.ops = &sim_transport_ops;
-  node->timer_at_us = UINT64_MAX;
-  node->clock = (struct sim_clock){0, prng_below(&world->node_random, 1000000000), SIM_MILLION};
-  node->address = sim_world_address(number);
-  uint8_t founders_count = world->config.founders_count == 0 ? world->config.nodes_count : world->config.founders_count;
-  if (number < founders_count) node->founders = (uint8_t)((1u << founders_count) - 1);
-  node->disk = sim_disk_make(prng_next(&world->node_random), number);
-  sim_storage_init(&node->storage, node);
-  sim_ledger_init(&node->copy.ledger);
-  sim_check_disk(&world->check, number, node->disk, false, &node->storage.ledger);
-}
-
-void sim_node_deinit(struct sim_node *node) {
-  if (node->up) sim_node_stop(node, SIM_WORK_NOT_BEGUN);
-  sim_storage_deinit(&node->storage);
-  if (node->copy.files != NULL) simdisk_destroy(node->copy.files);
-  sim_ledger_deinit(&node->copy.ledger);
-  free(node->waiting);
-}
-
-/* Stores `files`, the disk as it was before this start, as the node's older copy. */
-static void keep_copy(struct sim_node *node, struct simdisk *files) {
-  struct sim_copy *copy = &node->copy;
-  if (copy->files != NULL) simdisk_destroy(copy->files);
-  copy->files = files;
-  copy->disk = node->disk;
-  copy->starts = node->starts;
-  sim_ledger_copy(&copy->ledger, &node->storage.ledger);
-}
-
-static enum status open_storage(struct sim_node *node, struct error *err) {
-  bool copies = !node->storage.damaged && !node->is_on_copy && sim_chance(&node->world->disk_random, COPY_PPM);
-  struct simdisk *files = copies ? simdisk_clone(node->storage.files) : NULL;
-  enum status status = sim_storage_open(&node->storage, err);
-  if (status != STATUS_OK) {
-    if (files != NULL) simdisk_destroy(files);
-    return status;
-  }
+/* Checks the recovered log against the ledger, and puts the ledger between the node and its log. */
+static enum status on_opened(struct server_probe *probe, struct wal *wal, struct raft_storage **out,
+                             struct error *err) {
+  struct sim_node *node = CONTAINER_OF(probe, struct sim_node, probe);
   struct buffer links = {0};
   struct sim_found found;
   bool more = false;
-  status = sim_storage_found(&node->storage, &found, &links);
+  sim_storage_attach(&node->storage, wal);
+  enum status status = sim_storage_found(&node->storage, &found, &links);
   if (status != STATUS_OK) {
     error_set(err, status, "its log cannot be read");
   } else if (!sim_ledger_found(&node->storage.ledger, &found, &more)) {
@@ -188,200 +203,13 @@ static enum status open_storage(struct sim_node *node, struct error *err) {
     status = error_set(err, STATUS_INVALID, "no crash can explain the state on its disk");
   }
   buffer_deinit(&links);
-  if (files != NULL && status == STATUS_OK)
-    keep_copy(node, files);
-  else if (files != NULL)
-    simdisk_destroy(files);
   if (status != STATUS_OK) return status;
   if (more) sim_fault_count(node->world, SIM_FAULT_UNTOLD, node->number, SIM_NO_NODE, found.last_index);
+  if (node->next_copy != NULL) sim_ledger_copy(&node->next_ledger, &node->storage.ledger);
+  sim_check_started(&node->world->check, node->number);
+  *out = &node->storage.base;
   return STATUS_OK;
 }
-
-static enum status restore(struct sim_node *node, struct error *err) {
-  struct sim_check *check = &node->world->check;
-  struct kvsm_stats stats;
-  sim_check_started(check, node->number);
-  enum status status = raft_restart(&node->storage.base, node->sm, err);
-  if (status != STATUS_OK) return status;
-  kvsm_stats(node->sm, &stats);
-  if (stats.last_applied < node->storage.ledger.published.index)
-    return error_set(err, STATUS_INVALID, "a durable snapshot is missing");
-  if (stats.last_applied > 0) sim_check_installed(check, node->number, stats.last_applied, stats.digest);
-  sim_storage_note_snapshot(&node->storage);
-  return STATUS_OK;
-}
-
-/* Returns the number of the node's next start (types/members.h). The number contains a start count, which stays the
- * same for all starts on an older copy of the disk. If the count increased, it could exceed the count that the other
- * members know, and they would no longer recognize the copy. */
-static uint64_t next_start(struct sim_node *node) {
-  uint32_t count = node->starts + 1;
-  if (!node->is_on_copy) node->starts = count;
-  return start_make(count, (uint32_t)node->start);
-}
-
-static void go_up(struct sim_node *node) {
-  struct sim_world *world = node->world;
-  const struct sim_config *config = &world->config;
-  struct node_address founders[SIM_NODES_MAX];
-  uint8_t founders_count = 0;
-  for (uint8_t i = 0; i < config->nodes_count; i++)
-    if ((node->founders >> i & 1) != 0) founders[founders_count++] = sim_world_address(i);
-  const struct raft_node_options raft_options = {
-      .self = node->address,
-      .number = node->disk,
-      .start = next_start(node),
-      .program = {1, node->start == 1 ? config->command_level : COMMAND_LEVEL},
-      .new_cluster = prng_next(&world->node_random),
-      .founders = founders,
-      .founders_count = founders_count,
-      .fixed_leader = config->fixed_leader < config->nodes_count ? world->nodes[config->fixed_leader].address.id : "",
-      .heartbeat_ms = config->heartbeat_ms,
-      .election_min_ms = config->election_min_ms,
-      .election_max_ms = config->election_max_ms,
-      .inflight_max = config->inflight_max,
-      .message_bytes_max = config->message_bytes_max,
-      .seed = prng_next(&world->node_random),
-      .snapshots = config->snapshots,
-      .worker = {node, submit_work},
-      .observer = {node, on_applied, on_installed},
-      .clock_us = clock_us,
-      .clock_context = node};
-  node->raft = raft_node_create(&raft_options, &node->storage.base, &node->transport, node->sm, sim_node_now_ms(node));
-  const struct dkv_options dkv_options = {.read_policy = READ_POLICY_READINDEX,
-                                          .write_mode = WRITE_MODE_SYNC,
-                                          .async_result_ttl_seconds = config->async_result_ttl_seconds,
-                                          .async_ops_max = ASYNC_OPS_MAX,
-                                          .id = node->address.id,
-                                          .start = raft_node_core(node->raft)->start,
-                                          .now_ms = clock_ms,
-                                          .now_context = node};
-  dkv_init(&node->dkv, raft_node_consensus(node->raft), node->sm, &dkv_options);
-  node->up = true;
-  node->paused = false;
-  node->timer_at_us = UINT64_MAX;
-  node->busy_until_us = 0;
-  node->spent_us = 0;
-  node->wake = 0;
-  node->time_first = false;
-  wal_make_space(node->storage.wal);
-  sim_push(world, world->now_us, SIM_TURN, node->number, node->start, NULL);
-}
-
-enum status sim_node_start(struct sim_node *node, struct error *err) {
-  node->start++;
-  node->sm = kvsm_create();
-  kvsm_keep_history(node->sm, HISTORY_BYTES);
-  enum status status = open_storage(node, err);
-  if (status == STATUS_OK) status = restore(node, err);
-  if (status == STATUS_OK) {
-    go_up(node);
-    return STATUS_OK;
-  }
-  kvsm_destroy(node->sm);
-  node->sm = NULL;
-  sim_storage_close(&node->storage);
-  return status;
-}
-
-static void run_job(struct sim_node *node, enum sim_job job) {
-  if (sim_storage_busy(&node->storage, job)) sim_storage_run(&node->storage, job);
-}
-
-/* Runs all submitted jobs. The job of the log runs first or last, at random. */
-static void run_all(struct sim_node *node) {
-  bool log_first = prng_below(&node->world->disk_random, 2) == 0;
-  if (log_first) run_job(node, SIM_JOB_LOG);
-  run_job(node, SIM_JOB_SPARE);
-  for (uint32_t i = 0; i < node->works_count; i++)
-    node->works[i]->run(node->works[i]);
-  if (!log_first) run_job(node, SIM_JOB_LOG);
-}
-
-static void end_work(struct sim_node *node, enum sim_last_work last) {
-  if (last == SIM_WORK_CUT_SHORT && !node->storage.faulty) {
-    struct prng *random = &node->world->disk_random;
-    /* Favours small numbers, because most jobs make few disk calls. */
-    uint64_t after = prng_below(random, 1 + prng_below(random, CUT_SHORT_CALLS));
-    struct simdisk_fault fault = {.call = SIMDISK_CALLS, .after = after, .status = STATUS_IO};
-    sim_storage_fail(&node->storage, &fault);
-    run_all(node);
-    if (simdisk_failed(node->storage.files))
-      sim_fault_count(node->world, SIM_FAULT_CUT_SHORT, node->number, SIM_NO_NODE, fault.after);
-  } else if (last == SIM_WORK_DONE) {
-    run_all(node);
-  }
-  node->works_count = 0;
-  node->looks_for_space = false;
-}
-
-static void drop_event(struct sim_node *node, const struct sim_event *event, bool refused) {
-  if (event->kind == SIM_MESSAGE) sim_packet_drop(node->world, event->data);
-  if (event->kind == SIM_REQUEST) sim_call_drop(event->data, refused ? SIM_REFUSED : SIM_BROKEN);
-}
-
-void sim_node_stop(struct sim_node *node, enum sim_last_work last) {
-  CHECK(node->up);
-  end_work(node, last);
-  node->up = false;
-  sim_snapshots_add(&node->world->snapshots, &raft_node_metrics(node->raft)->snapshots);
-  raft_node_destroy(node->raft);
-  dkv_deinit(&node->dkv);
-  kvsm_destroy(node->sm);
-  node->raft = NULL;
-  node->sm = NULL;
-  if (node->tokens != 0) {
-    sim_check_fail(&node->world->check, SIM_RULE_REPLIES, node->number,
-                   "the node went down without a reply to %llu requests of other members",
-                   (unsigned long long)node->tokens);
-  }
-  node->tokens = 0;
-  for (size_t i = 0; i < node->waiting_count; i++)
-    drop_event(node, &node->waiting[i], false);
-  node->waiting_count = 0;
-  sim_storage_close(&node->storage);
-}
-
-/* ---- completed jobs of other threads ---- */
-
-static void complete_syncs(struct sim_node *node) {
-  uint64_t number, last_index;
-  while (sim_storage_take_completed(&node->storage, &number, &last_index)) {
-    sim_trace(node->world, (struct sim_trace_record){.kind = SIM_TRACE_SYNCED,
-                                                     .node = node->number,
-                                                     .peer = SIM_NO_NODE,
-                                                     .numbers = {number, last_index}});
-    raft_node_synced(node->raft, number, last_index, sim_node_now_ms(node));
-  }
-}
-
-/* If the disk is full, schedules the next check for free space. In a real server, a timer causes these checks. */
-static void look_for_space(struct sim_node *node) {
-  if (!sim_storage_is_full(&node->storage) || node->looks_for_space) return;
-  node->looks_for_space = true;
-  sim_push(node->world, node->world->now_us + SPACE_RETRY_US, SIM_SPACE, node->number, node->start, NULL);
-}
-
-static void end_job(struct sim_node *node, enum sim_job job) {
-  sim_storage_run(&node->storage, job);
-  sim_storage_done(&node->storage, job);
-  look_for_space(node);
-  complete_syncs(node);
-}
-
-static void end_raft_work(struct sim_node *node, struct raft_work *work) {
-  uint32_t position = 0;
-  while (node->works[position] != work)
-    position++;
-  node->works_count--;
-  for (; position < node->works_count; position++)
-    node->works[position] = node->works[position + 1];
-  work->run(work);
-  sim_storage_note_snapshot(&node->storage);
-  raft_node_work_done(node->raft, work);
-}
-
-/* ---- turns ---- */
 
 /* Adds the node's state to the digest. If its role, term or leader has changed, also adds a record to the trace. */
 static void trace_state(struct sim_node *node) {
@@ -402,11 +230,9 @@ static void trace_state(struct sim_node *node) {
  * than its log. */
 static void check_now(struct sim_node *node) {
   if (raft_node_failed(node->raft)) {
-    const char *refused = raft_node_refused(node->raft);
-    if (node->storage.faulty || (refused != NULL && node->is_on_copy)) return;
-    const char *why = refused != NULL ? refused : wal_failure(node->storage.wal);
+    if (node->storage.faulty || (server_is_refused(node->server) && node->is_on_copy)) return;
     sim_check_fail(&node->world->check, SIM_RULE_STORAGE, node->number,
-                   "the node's storage failed without a disk fault: %s", why == NULL ? "unknown reason" : why);
+                   "the node's storage failed without a disk fault: %s", server_failure(node->server));
     return;
   }
   struct sim_check *check = &node->world->check;
@@ -420,18 +246,11 @@ static void check_now(struct sim_node *node) {
   sim_record_violation(node->world);
 }
 
-static void end_turn(struct sim_node *node) {
-  struct sim_world *world = node->world;
-  raft_node_turn(node->raft, sim_node_now_ms(node));
-  complete_syncs(node); /* a sync with nothing to write completes at once */
-  check_now(node);
-  trace_state(node);
-  sim_record_node(world, node->number);
-  uint64_t taken_us = TURN_US + sim_below(&world->node_random, world->config.turn_us) + node->spent_us;
-  node->busy_until_us = world->now_us + taken_us;
-  node->spent_us = 0;
-  schedule(node);
+static void on_stepped(struct server_probe *probe) {
+  check_now(CONTAINER_OF(probe, struct sim_node, probe));
 }
+
+/* ---- turns ---- */
 
 static void receive(struct sim_node *node, struct sim_packet *packet) {
   struct sim_world *world = node->world;
@@ -442,145 +261,295 @@ static void receive(struct sim_node *node, struct sim_packet *packet) {
     packet->record_id = 0;
     world->messages_count++;
     if (token != NULL) node->tokens++;
-    sim_node_spend(node, packet->entries.len / BINARY_SPEEDUP);
-    raft_node_receive(node->raft, &packet->message, buffer_view(&packet->entries), token, sim_node_now_ms(node));
+    spend(node, packet->entries.len / BINARY_SPEEDUP);
+    raft_node_receive(node->raft, &packet->message, buffer_view(&packet->entries), token, io_loop_now_ms(node->loop));
   }
   sim_packet_free(world, packet);
 }
 
+/* When a job of the log is done, the log may submit its next job at once, with all changes so far. So the end of these
+ * changes is marked in the ledger first. */
+static void end_job(struct sim_node *node, struct io_virtual_job *job) {
+  uint32_t position = 0;
+  while (node->jobs[position].job != job)
+    position++;
+  node->jobs[position].hangs = node->disk_hangs;
+  if (node->disk_hangs) return;
+  node->jobs_count--;
+  memmove(&node->jobs[position], &node->jobs[position + 1], (node->jobs_count - position) * sizeof node->jobs[0]);
+  io_virtual_job_run(job);
+  sim_storage_note_snapshot(&node->storage);
+  sim_ledger_boundary(&node->storage.ledger);
+  io_virtual_job_done(job);
+}
+
 static void take(struct sim_node *node, const struct sim_event *event) {
-  switch (event->kind) {
-  case SIM_MESSAGE:
+  if (event->kind == SIM_MESSAGE) {
     receive(node, event->data);
-    break;
-  case SIM_LOG_JOB:
-    end_job(node, SIM_JOB_LOG);
-    break;
-  case SIM_SPARE_JOB:
-    end_job(node, SIM_JOB_SPARE);
-    break;
-  case SIM_WORK:
-    end_raft_work(node, event->data);
-    break;
-  case SIM_SPACE:
-    node->looks_for_space = false;
-    wal_make_space(node->storage.wal);
-    look_for_space(node);
-    break;
-  case SIM_TIMER:
-  case SIM_TURN:
-    sim_trace(node->world,
-              (struct sim_trace_record){.kind = SIM_TRACE_TURN, .node = node->number, .peer = SIM_NO_NODE});
-    break;
-  case SIM_PEER_DOWN:
-  case SIM_CONNECTION:
+  } else if (event->kind == SIM_JOB) {
+    end_job(node, event->data);
+  } else {
     sim_trace(node->world, (struct sim_trace_record){
                                .kind = SIM_TRACE_PEER_DOWN, .node = node->number, .peer = (uint8_t)event->number});
-    raft_node_peer_down(node->raft, node->world->nodes[event->number].disk, sim_node_now_ms(node));
-    break;
-  case SIM_REQUEST:
-    sim_call_arrive(node, event->data);
-    break;
-  case SIM_WAKE:
-  case SIM_RESPONSE:
-  case SIM_CLIENT:
-  case SIM_DEADLINE:
-    CHECK(!"this kind of event is not handled by a node");
+    raft_node_peer_down(node->raft, node->world->nodes[event->number].disk, io_loop_now_ms(node->loop));
   }
   check_now(node);
 }
 
-/* Returns whether the node must ignore an event, because the event belongs to an earlier start or to a timer that was
- * rescheduled. */
-static bool is_obsolete(struct sim_node *node, const struct sim_event *event) {
-  if (event->kind == SIM_CONNECTION) return !sim_connection_look(node->world, event);
-  bool shared = event->kind == SIM_MESSAGE || event->kind == SIM_PEER_DOWN || event->kind == SIM_REQUEST;
-  if (!shared && event->number != node->start) return true;
-  if (event->kind != SIM_TIMER) return false;
-  if (event->sequence != node->timer_sequence) return true;
-  node->timer_at_us = UINT64_MAX;
-  if (raft_node_deadline_ms(node->raft) <= sim_node_now_ms(node)) return false;
-  schedule(node);
-  return true;
+/* Handles the waiting events, the timers of connections first. */
+static void take_waiting(struct io_host *host) {
+  struct sim_node *node = node_of(host);
+  struct sim_event *events = (struct sim_event *)(void *)node->waiting.data;
+  size_t count = node->waiting.len / sizeof *events;
+  for (size_t i = 0; i < count; i++)
+    if (events[i].kind == SIM_CONNECTION && sim_connection_look(node->world, &events[i])) take(node, &events[i]);
+  for (size_t i = 0; i < count; i++)
+    if (events[i].kind != SIM_CONNECTION) take(node, &events[i]);
+  buffer_clear(&node->waiting);
 }
 
-/* ---- waiting events ---- */
-
-/* Returns the rank of an event within a turn. Connection timers come first, then messages and disk jobs, then client
- * requests. */
-static int rank_of(const struct sim_event *event) {
-  if (event->kind == SIM_CONNECTION) return 0;
-  return event->kind == SIM_REQUEST ? 2 : 1;
+static void turn(struct sim_node *node) {
+  struct sim_world *world = node->world;
+  sim_event_begin(world);
+  if (node->waiting.len == 0)
+    sim_trace(world, (struct sim_trace_record){.kind = SIM_TRACE_TURN, .node = node->number, .peer = SIM_NO_NODE});
+  struct machine *outer = machine_use(&node->machine);
+  io_loop_turn(node->loop, IO_TURN_NOWAIT);
+  machine_use(outer);
+  check_now(node);
+  trace_state(node);
+  sim_record_node(world, node->number);
+  node->busy_until_us =
+      world->now_us + TURN_US + sim_below(&world->node_random, world->config.turn_us) + node->spent_us;
+  node->spent_us = 0;
+  if (node->has_stopped) sim_world_crash(world, node->number, SIM_WORK_NOT_BEGUN, false);
+  sim_node_schedule(node);
 }
 
-static void wake_at(struct sim_node *node, uint64_t at_us) {
-  struct sim_event event = {.at_us = at_us, .kind = SIM_WAKE, .node = node->number};
-  node->wake = sim_events_push(&node->world->events, &event);
-}
-
-static void wait_in_line(struct sim_node *node, const struct sim_event *event) {
-  if (node->waiting_count == node->waiting_capacity) {
-    node->waiting_capacity = node->waiting_capacity == 0 ? WAITING_CAPACITY_MIN : 2 * node->waiting_capacity;
-    node->waiting = xrealloc(node->waiting, node->waiting_capacity * sizeof node->waiting[0]);
-  }
-  node->waiting[node->waiting_count++] = *event;
-  if (node->wake == 0 && !node->paused) wake_at(node, node->busy_until_us);
-}
-
-/* Handles the waiting events. Client requests are handled only for a limited time; the remaining ones keep waiting. */
-static void take_waiting(struct sim_node *node) {
-  size_t count = node->waiting_count, left = 0;
-  for (int rank = 0; rank < 2; rank++) {
-    for (size_t i = 0; i < count; i++) {
-      const struct sim_event *event = &node->waiting[i];
-      if (rank_of(event) == rank && !is_obsolete(node, event)) take(node, event);
-    }
-  }
-  uint64_t end_us = node->spent_us + CLIENT_BUDGET_US;
-  for (size_t i = 0; i < count; i++) {
-    const struct sim_event event = node->waiting[i];
-    if (rank_of(&event) < 2) continue;
-    if (node->spent_us < end_us)
-      take(node, &event);
-    else
-      node->waiting[left++] = event;
-  }
-  node->waiting_count = left;
-}
-
-void sim_node_resume(struct sim_node *node, bool time_first) {
+void sim_node_resume(struct sim_node *node, enum io_virtual_turn first_turn) {
   CHECK(node->paused);
-  uint64_t now_us = node->world->now_us;
   node->paused = false;
-  node->time_first = time_first;
-  wake_at(node, node->busy_until_us > now_us ? node->busy_until_us : now_us);
+  node->host.next_turn = first_turn;
+  io_loop_wake(node->loop);
+  sim_node_schedule(node);
 }
 
 static void wake(struct sim_node *node, const struct sim_event *event) {
-  if (!node->up || event->sequence != node->wake) return;
-  node->wake = 0;
-  if (node->paused) return;
-  sim_event_begin(node->world);
-  if (!node->time_first) take_waiting(node);
-  node->time_first = false;
-  end_turn(node);
-  if (node->waiting_count > 0) wake_at(node, node->busy_until_us);
-}
-
-static bool is_busy(const struct sim_node *node) {
-  return node->paused || node->waiting_count > 0 || node->world->now_us < node->busy_until_us;
+  if (event->sequence != node->wake) return;
+  node->wake_us = UINT64_MAX;
+  if (!node->up || node->paused) return;
+  if (node->busy_until_us <= event->at_us && next_turn_us(node) <= event->at_us)
+    turn(node);
+  else
+    sim_node_schedule(node);
 }
 
 void sim_node_event(struct sim_node *node, const struct sim_event *event) {
   if (event->kind == SIM_WAKE) {
     wake(node, event);
-  } else if (!node->up) {
-    drop_event(node, event, true);
-  } else if (is_busy(node)) {
-    wait_in_line(node, event);
-  } else if (!is_obsolete(node, event)) {
-    sim_event_begin(node->world);
-    take(node, event);
-    end_turn(node);
+    return;
   }
+  if (!node->up && event->kind == SIM_MESSAGE) sim_packet_drop(node->world, event->data);
+  if (!node->up || (event->kind == SIM_JOB && event->number != node->start)) return;
+  bool is_free = !node->paused && node->waiting.len == 0 && node->world->now_us >= node->busy_until_us;
+  struct sim_event waiting = *event;
+  if (is_free && event->kind == SIM_CONNECTION) { /* most of these events need no turn */
+    if (!sim_connection_look(node->world, event)) return;
+    waiting.kind = SIM_PEER_DOWN;
+  }
+  buffer_append(&node->waiting, &waiting, sizeof waiting);
+  if (is_free)
+    turn(node);
+  else
+    sim_node_schedule(node);
+}
+
+/* ---- starting and stopping ---- */
+
+void sim_node_init(struct sim_world *world, uint8_t number) {
+  struct sim_node *node = &world->nodes[number];
+  *node = (struct sim_node){.world = world,
+                            .number = number,
+                            .machine = {clock_ns, wall_ms, draw, keep_line},
+                            .host = {.network = &world->network,
+                                     .address = SIM_NETWORK + number + 1u,
+                                     .wake_at = wake_at,
+                                     .poll = take_waiting,
+                                     .delay_us = delay_us,
+                                     .hears = hears,
+                                     .moved = moved,
+                                     .submit = submit},
+                            .transport.ops = &sim_transport_ops,
+                            .address.port = SIM_PORT};
+  snprintf(node->address.id, sizeof node->address.id, "n%u", number + 1u);
+  snprintf(node->address.host, sizeof node->address.host, "10.0.0.%u", number + 1u);
+  node->clock = (struct sim_clock){0, prng_below(&world->node_random, 1000000000), SIM_MILLION};
+  uint8_t founders_count = world->config.founders_count == 0 ? world->config.nodes_count : world->config.founders_count;
+  if (number < founders_count) node->founders = (uint8_t)((1u << founders_count) - 1);
+  node->disk = sim_disk_make(prng_next(&world->node_random), number);
+  sim_storage_init(&node->storage, node);
+  sim_ledger_init(&node->copy.ledger);
+  sim_ledger_init(&node->next_ledger);
+  sim_check_disk(&world->check, number, node->disk, false, &node->storage.ledger);
+}
+
+void sim_node_deinit(struct sim_node *node) {
+  if (node->up) sim_node_stop(node, SIM_WORK_NOT_BEGUN);
+  sim_storage_deinit(&node->storage);
+  if (node->copy.files != NULL) simdisk_destroy(node->copy.files);
+  sim_ledger_deinit(&node->copy.ledger);
+  sim_ledger_deinit(&node->next_ledger);
+  buffer_deinit(&node->waiting);
+  buffer_deinit(&node->log);
+}
+
+/* Adds to the options of all nodes what an operator would give to this one. */
+static void configure(const struct sim_node *node, struct config *config) {
+  struct sim_world *world = node->world;
+  *config = world->config.options;
+  memcpy(config->id, node->address.id, sizeof config->id);
+  memcpy(config->listen_host, node->address.host, sizeof config->listen_host);
+  config->listen_port = node->address.port;
+  config->self = node->address;
+  config->joins = node->founders == 0;
+  config->peers_count = 0;
+  for (uint8_t i = 0; i < world->config.nodes_count; i++)
+    if ((node->founders >> i & 1) != 0) config->peers[config->peers_count++] = world->nodes[i].address;
+  config->seed = prng_next(&world->node_random);
+  if (node->start > 1) config->command_level = COMMAND_LEVEL;
+}
+
+/* Makes the disk as it was before this start the node's older copy. */
+static void keep_copy(struct sim_node *node) {
+  struct sim_copy *copy = &node->copy;
+  if (copy->files != NULL) simdisk_destroy(copy->files);
+  copy->files = node->next_copy;
+  copy->disk = node->disk;
+  copy->starts = (uint32_t)(raft_node_core(node->raft)->start >> 32) - 1;
+  sim_ledger_copy(&copy->ledger, &node->next_ledger);
+  node->next_copy = NULL;
+}
+
+static enum status open_server(struct sim_node *node, struct error *err) {
+  struct config config;
+  struct kvsm_stats stats;
+  configure(node, &config);
+  node->probe = (struct server_probe){.sizes = node->world->config.sizes,
+                                      .disk = simdisk_base(node->storage.files),
+                                      .transport = &node->transport,
+                                      .observer = {node, on_applied, on_installed},
+                                      .opened = on_opened,
+                                      .synced = on_synced,
+                                      .stepped = on_stepped};
+  node->loop = io_virtual_create(&node->host);
+  node->server = server_create(node->loop, &config, &node->probe);
+  node->sm = server_kvsm(node->server);
+  /* A copy that is started often enough is no longer recognized (server/RECOVERY.md), which is not under test. */
+  enum status status =
+      node->copy_starts++ > 0 && node->is_on_copy ? datadir_reset_starts(node->probe.disk, err) : STATUS_OK;
+  if (status == STATUS_OK) status = server_open(node->server, err);
+  if (status != STATUS_OK) return status;
+  kvsm_stats(node->sm, &stats);
+  if (stats.last_applied < node->storage.ledger.published.index)
+    return error_set(err, STATUS_INVALID, "a durable snapshot is missing");
+  if (stats.last_applied > 0) sim_check_installed(&node->world->check, node->number, stats.last_applied, stats.digest);
+  sim_storage_note_snapshot(&node->storage);
+  return server_serve(node->server, err);
+}
+
+static void close_server(struct sim_node *node) {
+  struct machine *outer = machine_use(&node->machine);
+  node->jobs_count = 0;
+  server_destroy(node->server);
+  io_loop_destroy(node->loop);
+  machine_use(outer);
+  node->server = NULL;
+  node->loop = NULL;
+  node->raft = NULL;
+  node->sm = NULL;
+  node->spent_us = 0;
+  sim_storage_detach(&node->storage);
+}
+
+enum status sim_node_start(struct sim_node *node, struct error *err) {
+  node->start++;
+  bool copies = !node->storage.damaged && !node->is_on_copy && sim_chance(&node->world->disk_random, COPY_PPM);
+  node->next_copy = copies ? simdisk_clone(node->storage.files) : NULL;
+  struct machine *outer = machine_use(&node->machine);
+  enum status status = open_server(node, err);
+  machine_use(outer);
+  if (status != STATUS_OK) {
+    if (copies) simdisk_destroy(node->next_copy);
+    close_server(node);
+    return status;
+  }
+  node->raft = server_raft(node->server);
+  if (copies) keep_copy(node);
+  node->up = true;
+  node->paused = node->is_stopping = node->has_stopped = false;
+  node->host.next_turn = IO_VIRTUAL_NORMAL;
+  node->wake_us = UINT64_MAX;
+  node->busy_until_us = 0;
+  sim_node_schedule(node);
+  return STATUS_OK;
+}
+
+/* Runs all submitted jobs. The job of the log runs first or last, at random. */
+static void run_all(struct sim_node *node) {
+  bool log_first = prng_below(&node->world->disk_random, 2) == 0;
+  for (int round = 0; round < 2; round++)
+    for (uint32_t i = 0; i < node->jobs_count; i++)
+      if (node->jobs[i].is_urgent == (log_first == (round == 0))) io_virtual_job_run(node->jobs[i].job);
+}
+
+static void end_work(struct sim_node *node, enum sim_last_work last) {
+  struct machine *outer = machine_use(&node->machine);
+  if (last == SIM_WORK_CUT_SHORT && !node->storage.faulty) {
+    struct prng *random = &node->world->disk_random;
+    /* Favours small numbers, because most jobs make few disk calls. */
+    uint64_t after = prng_below(random, 1 + prng_below(random, CUT_SHORT_CALLS));
+    struct simdisk_fault fault = {.call = SIMDISK_CALLS, .after = after, .status = STATUS_IO};
+    sim_storage_fail(&node->storage, &fault);
+    run_all(node);
+    if (simdisk_failed(node->storage.files))
+      sim_fault_count(node->world, SIM_FAULT_CUT_SHORT, node->number, SIM_NO_NODE, fault.after);
+  } else if (last == SIM_WORK_DONE) {
+    run_all(node);
+  }
+  machine_use(outer);
+}
+
+static void on_stopped(void *context) {
+  ((struct sim_node *)context)->has_stopped = true;
+}
+
+void sim_node_signal(struct sim_node *node) {
+  struct machine *outer = machine_use(&node->machine);
+  if (!node->is_stopping) server_stop(node->server, SERVER_GRACE_MS, on_stopped, node);
+  machine_use(outer);
+  node->is_stopping = true;
+  io_loop_wake(node->loop);
+  sim_node_schedule(node);
+}
+
+void sim_node_stop(struct sim_node *node, enum sim_last_work last) {
+  CHECK(node->up);
+  end_work(node, last);
+  node->up = false;
+  sim_snapshots_add(&node->world->snapshots, &raft_node_metrics(node->raft)->snapshots);
+  if (node->has_stopped)
+    sim_ledger_boundary(&node->storage.ledger); /* the server writes all changes */
+  else
+    io_virtual_kill(node->loop);
+  close_server(node);
+  if (node->tokens != 0) {
+    sim_check_fail(&node->world->check, SIM_RULE_REPLIES, node->number,
+                   "the node went down without a reply to %llu requests of other members",
+                   (unsigned long long)node->tokens);
+  }
+  node->tokens = 0;
+  const struct sim_event *events = (const struct sim_event *)(void *)node->waiting.data;
+  for (size_t i = 0; i < node->waiting.len / sizeof *events; i++)
+    if (events[i].kind == SIM_MESSAGE) sim_packet_drop(node->world, events[i].data);
+  buffer_clear(&node->waiting);
 }

@@ -28,8 +28,9 @@ static const struct {
     [SIM_RULE_PROGRESS] = {"progress", "While a node runs, its commit index and applied index never decrease. While it "
                                        "leads, its match index for a member never decreases."},
     [SIM_RULE_EXACTLY_ONCE] = {"exactly once", "A request, identified by its client and seq, is never applied twice."},
-    [SIM_RULE_ACKNOWLEDGED_WRITES] = {"acknowledged writes", "An acknowledged write is in the committed log, at the "
-                                                             "index and term that the client got."},
+    [SIM_RULE_ACKNOWLEDGED_WRITES] = {"acknowledged writes",
+                                      "An acknowledged write is in the committed log, at the "
+                                      "index that the client got. A refused write is never applied."},
     [SIM_RULE_READS] = {"reads", "A linearizable read sees every write that was acknowledged before the read began."},
     [SIM_RULE_WATCH] = {"watch", "At each index, all nodes report the same changes of keys to watchers. These changes "
                                  "turn the keys and values at the previous index into those at this index."},

@@ -177,56 +177,6 @@ static bool storage_failed(struct raft_storage *base) {
   return inner->ops->failed(inner);
 }
 
-static void on_submit(void *context, struct wal_job *job) {
-  struct sim_storage *storage = context;
-  storage->log_job = job;
-  storage->ran[SIM_JOB_LOG] = false;
-  sim_node_submit_job(storage->node, SIM_JOB_LOG);
-}
-
-static void on_submit_spare(void *context, struct wal_spare_job *job) {
-  struct sim_storage *storage = context;
-  storage->spare_job = job;
-  storage->ran[SIM_JOB_SPARE] = false;
-  sim_node_submit_job(storage->node, SIM_JOB_SPARE);
-}
-
-bool sim_storage_busy(const struct sim_storage *storage, enum sim_job job) {
-  return job == SIM_JOB_LOG ? storage->log_job != NULL : storage->spare_job != NULL;
-}
-
-void sim_storage_run(struct sim_storage *storage, enum sim_job job) {
-  CHECK(sim_storage_busy(storage, job) && !storage->ran[job]);
-  storage->ran[job] = true;
-  if (job == SIM_JOB_LOG) {
-    wal_job_run(storage->log_job);
-  } else {
-    wal_spare_job_run(storage->spare_job);
-  }
-}
-
-/* Tells the write-ahead log that its disk job is complete. The log may then submit its next job at once, with all
- * changes so far. So this function first marks the end of these changes in the ledger. */
-void sim_storage_done(struct sim_storage *storage, enum sim_job job) {
-  CHECK(sim_storage_busy(storage, job) && storage->ran[job]);
-  sim_ledger_boundary(&storage->ledger);
-  if (job == SIM_JOB_LOG) {
-    struct wal_job *done = storage->log_job;
-    storage->log_job = NULL;
-    wal_job_done(storage->wal, done);
-  } else {
-    struct wal_spare_job *done = storage->spare_job;
-    storage->spare_job = NULL;
-    wal_spare_job_done(storage->wal, done);
-  }
-}
-
-bool sim_storage_take_completed(struct sim_storage *storage, uint64_t *number, uint64_t *last_index) {
-  if (!wal_take_completed(storage->wal, number, last_index)) return false;
-  CHECK(sim_ledger_synced(&storage->ledger, *number));
-  return true;
-}
-
 void sim_storage_note_snapshot(struct sim_storage *storage) {
   struct snapshot_store *store = storage->base.snapshots;
   struct snapshot_mark newest;
@@ -273,31 +223,16 @@ void sim_storage_deinit(struct sim_storage *storage) {
   sim_ledger_deinit(&storage->ledger);
 }
 
-enum status sim_storage_open(struct sim_storage *storage, struct error *err) {
+void sim_storage_attach(struct sim_storage *storage, struct wal *wal) {
   CHECK(storage->wal == NULL);
-  enum status status = snapshot_files_open(simdisk_base(storage->files), &storage->snapshots, err);
-  if (status != STATUS_OK) return status;
-  const struct sim_config *config = &storage->node->world->config;
-  const struct wal_options options = {.segment_bytes = config->segment_bytes,
-                                      .cache_bytes_max = config->cache_bytes,
-                                      .seed = prng_next(&storage->random),
-                                      .snapshots = snapshot_files_base(storage->snapshots)};
-  const struct wal_owner owner = {storage, on_submit, on_submit_spare};
-  status = wal_open(simdisk_base(storage->files), &options, &owner, &storage->wal, err);
-  if (status != STATUS_OK) return status;
-  storage->inner = wal_base(storage->wal);
+  storage->wal = wal;
+  storage->inner = wal_base(wal);
   storage->base.snapshots = storage->inner->snapshots;
-  return STATUS_OK;
 }
 
-void sim_storage_close(struct sim_storage *storage) {
-  if (storage->wal != NULL) wal_destroy(storage->wal);
-  if (storage->snapshots != NULL) snapshot_files_close(storage->snapshots);
+void sim_storage_detach(struct sim_storage *storage) {
   storage->wal = NULL;
-  storage->snapshots = NULL;
   storage->inner = NULL;
-  storage->log_job = NULL;
-  storage->spare_job = NULL;
   simdisk_heal(storage->files);
   storage->faulty = false;
 }
@@ -365,6 +300,7 @@ struct choice {
 static void choose(void *context, const char *name, uint64_t bytes) {
   struct choice *choice = context;
   (void)bytes;
+  if (strncmp(name, "FORMAT", strlen("FORMAT")) == 0) return; /* it has no checksum, so damage can go unnoticed */
   if (prng_below(choice->random, ++choice->seen) == 0) memcpy(choice->name, name, strlen(name) + 1);
 }
 

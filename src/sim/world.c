@@ -5,10 +5,12 @@
 #include <string.h>
 
 #include "base/check.h"
+#include "httpapi/httpapi.h"
 #include "sim/recorder.h"
 
 enum {
   EVENTS_CAPACITY_MIN = 256,
+  SCRIPTS_ADDRESS = SIM_NETWORK + 100,
   QUIET_US = 60000000 /* virtual time without an event after which sim_world_step returns */
 };
 
@@ -50,31 +52,6 @@ static struct sim_event pop_event(struct sim_events *events) {
   return first;
 }
 
-struct sim_config sim_config_default(void) {
-  return (struct sim_config){.nodes_count = 3,
-                             .seed = 1,
-                             .fixed_leader = SIM_NO_NODE,
-                             .command_level = COMMAND_LEVEL,
-                             .heartbeat_ms = 50,
-                             .election_min_ms = 300,
-                             .election_max_ms = 600,
-                             .inflight_max = 8,
-                             .message_bytes_max = 4096,
-                             .turn_us = 100,
-                             .byte_ns = 1000,
-                             .sync_us = 2000,
-                             .segment_bytes = 65536,
-                             .cache_bytes = 16384,
-                             .snapshots = {.threshold_bytes = 1 << 26,
-                                           .tail = 64,
-                                           .tail_bytes = 1 << 22,
-                                           .catch_up_bytes = 1 << 20,
-                                           .install_bytes = 4096,
-                                           .install_window = 16384},
-                             .async_result_ttl_seconds = 60,
-                             .net = {.delay_us = 200, .jitter_us = 800}};
-}
-
 static void init_randoms(struct sim_world *world) {
   struct prng seeds;
   prng_init(&seeds, world->config.seed);
@@ -92,7 +69,8 @@ struct sim_world *sim_world_create(const struct sim_config *config) {
   sim_trace_init(&world->trace);
   sim_check_init(&world->check, config->nodes_count);
   sim_net_init(world);
-  list_init(&world->submissions.ended);
+  io_network_init(&world->network, &world->now_us);
+  sim_clients_init(&world->scripts, world, SCRIPTS_ADDRESS);
   for (uint8_t i = 0; i < config->nodes_count; i++)
     sim_node_init(world, i);
   for (uint8_t i = 0; i < config->nodes_count && !config->is_down; i++)
@@ -105,8 +83,8 @@ void sim_world_destroy(struct sim_world *world) {
   world->recorder.is_on = false;
   for (uint8_t i = 0; i < world->config.nodes_count; i++)
     sim_node_deinit(&world->nodes[i]);
-  sim_load_destroy(world->clients);
-  sim_submissions_deinit(&world->submissions);
+  sim_load_destroy(world->load);
+  sim_clients_deinit(&world->scripts);
   sim_net_deinit(world);
   sim_check_deinit(&world->check);
   sim_trace_deinit(&world->trace);
@@ -130,13 +108,10 @@ static bool handle_next(struct sim_world *world, uint64_t end_us) {
   struct sim_event event = pop_event(&world->events);
   world->now_us = event.at_us;
   world->check.now_us = event.at_us;
-  if (event.kind == SIM_RESPONSE) {
-    sim_event_begin(world);
-    sim_load_response(world, event.data);
+  if (event.kind == SIM_CLIENTS) {
+    sim_clients_turn(event.data);
   } else if (event.kind == SIM_CLIENT) {
     sim_load_wake(world, &event);
-  } else if (event.kind == SIM_DEADLINE) {
-    sim_submitted_deadline(world, event.number);
   } else {
     sim_node_event(&world->nodes[event.node], &event);
   }
@@ -146,21 +121,21 @@ static bool handle_next(struct sim_world *world, uint64_t end_us) {
 static void run(struct sim_world *world, uint64_t us, bool until_ended) {
   uint64_t end_us = world->now_us + us;
   while (!sim_check_failed(&world->check)) {
-    if (until_ended && world->submissions.has_news) break;
+    if (until_ended && world->has_news) break;
     if (sim_world_stopped(world) || !handle_next(world, end_us)) break;
   }
 }
 
 bool sim_world_run(struct sim_world *world, uint64_t us) {
   run(world, us, false);
-  world->submissions.has_news = false;
+  world->has_news = false;
   return !sim_check_failed(&world->check);
 }
 
 bool sim_world_run_until_ended(struct sim_world *world, uint64_t us, bool *ended) {
   run(world, us, true);
-  *ended = world->submissions.has_news;
-  world->submissions.has_news = false;
+  *ended = world->has_news;
+  world->has_news = false;
   return !sim_check_failed(&world->check);
 }
 
@@ -192,6 +167,42 @@ uint8_t sim_world_nodes_count(const struct sim_world *world) {
   return world->config.nodes_count;
 }
 
+const struct node_address *sim_world_address(const struct sim_world *world, uint8_t number) {
+  return &world->nodes[number].address;
+}
+
+struct bytes sim_world_node_log(const struct sim_world *world, uint8_t number) {
+  return buffer_view(&world->nodes[number].log);
+}
+
+const char *sim_world_console_secret(const struct sim_world *world, uint8_t number) {
+  return world->nodes[number].up ? server_console_secret(world->nodes[number].server) : NULL;
+}
+
+struct script_request {
+  struct sim_world *world;
+  http_client_done *done;
+  void *context;
+};
+
+static void on_response(void *context, enum status status, const struct http_message *response, const char *why) {
+  struct script_request *request = context;
+  request->world->has_news = true;
+  request->done(request->context, status, response, why);
+  free(request);
+}
+
+struct sim_stream *sim_world_connect(struct sim_world *world, uint8_t number) {
+  return sim_stream_open(&world->scripts, number);
+}
+
+void sim_world_send(struct sim_world *world, uint8_t number, const struct sim_request *request, http_client_done *done,
+                    void *context) {
+  struct script_request *sent = xmalloc(sizeof *sent);
+  *sent = (struct script_request){world, done, context};
+  sim_clients_send(&world->scripts, number, request, on_response, sent);
+}
+
 uint64_t sim_world_now_us(const struct sim_world *world) {
   return world->now_us;
 }
@@ -220,11 +231,11 @@ void sim_world_node(struct sim_world *world, uint8_t number, struct sim_node_vie
   out->votes = position >= 0 && members->list[position].role == MEMBER_VOTER;
   out->failed = raft_node_failed(node->raft);
   struct kvsm_stats stats;
-  dkv_status(&node->dkv, &out->status, &stats);
+  dkv_status(server_dkv(node->server), &out->status, &stats);
   out->state = stats.digest;
   out->keys = stats.keys;
   out->clients = stats.clients;
-  dkv_leader_hint(&node->dkv, &out->hint);
+  dkv_leader_hint(server_dkv(node->server), &out->hint);
 }
 
 enum sim_state sim_world_state(const struct sim_world *world, uint8_t number) {
@@ -313,7 +324,9 @@ void sim_world_stats(const struct sim_world *world, struct sim_stats *out) {
                             .leases_expired = count_expired(world),
                             .snapshots = count_snapshots(world)};
   memcpy(out->faults, world->faults, sizeof out->faults);
-  if (world->clients != NULL) sim_load_stats(world->clients, out);
+  if (world->load != NULL) sim_load_stats(world->load, out);
+  for (uint8_t i = 0; i < world->config.nodes_count; i++)
+    if (world->nodes[i].up) out->unanswered += server_http_metrics(world->nodes[i].server)->requests_in_flight;
 }
 
 uint64_t sim_world_entry_bytes(const struct sim_world *world, uint8_t from, uint8_t to) {

@@ -1,13 +1,13 @@
-/* A simulated cluster in virtual time. The nodes run the production code: Raft node, write-ahead log, snapshots, state
- * machine and DistributedKV. The network, the disks, the clocks and the threads are simulated. Clients send requests to
+/* A simulated cluster in virtual time. Each node is a production server, with its options, its data directory and its
+ * HTTP API. The network, the disks, the clocks and the threads are simulated. Clients send requests to
  * the nodes, and checks run after every event (sim/check.h). The same configuration, seed and calls always give the
  * same history, and the same digest of the trace.
  *
  * Time only passes inside sim_world_run and its variants. Between two runs, functions of this header inject faults;
  * usually a Lua script decides when. After a violation, no more events are handled.
  *
- * The simulator finds neither bugs in the parts that it replaces (HTTP, sockets, the event loop) nor races between
- * threads.
+ * The simulator finds neither bugs in the parts that it replaces (the kernel, TLS, the HTTP connections between
+ * members) nor races between threads.
  *
  * Only one thread may use a world. */
 #ifndef KV_SIM_WORLD_H
@@ -17,10 +17,11 @@
 #include "base/hash.h"
 #include "distributedkv/distributedkv.h"
 #include "raft/node.h"
+#include "server/probe.h"
 #include "sim/check.h"
+#include "sim/clients.h"
 #include "sim/linear.h"
 #include "sim/load.h"
-#include "sim/request.h"
 #include "sim/simdisk.h"
 #include "sim/trace.h"
 
@@ -36,33 +37,25 @@ struct sim_net {
   uint32_t reorder_ppm; /* fraction of messages that can overtake others; ignored with connections */
 };
 
+#define SIM_NET_DEFAULT ((struct sim_net){.delay_us = 200, .jitter_us = 800})
+
 struct sim_config {
   uint8_t nodes_count;    /* 1 .. SIM_NODES_MAX */
   uint8_t founders_count; /* number of founders of the cluster, starting with n1; 0: all nodes */
   bool is_down;           /* all nodes are down at the beginning */
   uint64_t seed;
-  uint8_t fixed_leader; /* the only node that can lead; SIM_NO_NODE: the nodes elect a leader */
-  /* The command level that a node supports until its first restart. After a restart, it supports COMMAND_LEVEL. */
-  uint8_t command_level;
-  uint32_t heartbeat_ms;
-  uint32_t election_min_ms;
-  uint32_t election_max_ms;
-  uint32_t inflight_max;
-  uint64_t message_bytes_max;
+  /* The options of all nodes. Each node gets its own id, address, peers and seed. `command_level` applies only until
+   * the node's first restart. */
+  struct config options;
+  struct server_sizes sizes;
   uint32_t turn_us; /* upper bound for the random time of a turn; the time for its events is added */
   /* Time to read or write a byte of JSON. A byte of a log entry takes a quarter of this time. Simulations use small
    * values, so by default a byte is 256 times slower than in production: 4 kB take as long as 1 MiB does there. */
   uint32_t byte_ns;
-  uint32_t sync_us;       /* upper bound for the random time of a sync; other disk jobs take longer */
-  uint32_t segment_bytes; /* size of a log segment: WAL_SEGMENT_BYTES_MIN .. WAL_SEGMENT_BYTES_MAX */
-  uint32_t cache_bytes;   /* maximum size of the durable log entries in memory */
-  struct raft_node_snapshots snapshots;
-  uint32_t async_result_ttl_seconds; /* at least 1 */
-  bool connections;                  /* messages travel over connections, as in production: see network.c */
+  uint32_t sync_us; /* upper bound for the random time of a sync; other disk jobs take longer */
+  bool connections; /* messages travel over connections, as in production: see network.c */
   struct sim_net net;
 };
-
-struct sim_config sim_config_default(void);
 
 struct sim_stats {
   uint64_t events;
@@ -74,7 +67,7 @@ struct sim_stats {
   uint64_t async_writes; /* number of asynchronous writes in acked_writes */
   uint64_t answered_reads;
   uint64_t operations;     /* finished operations, with any outcome */
-  uint64_t unanswered;     /* requests without a response yet */
+  uint64_t unanswered;     /* requests that a client of the load or a node has not completed yet */
   uint64_t leases_expired; /* expired leases: the highest count among the running nodes */
   struct raft_snapshot_metrics snapshots;
   uint64_t faults[SIM_FAULTS];
@@ -87,9 +80,7 @@ void sim_world_destroy(struct sim_world *world);
 
 /* Runs for `us` of virtual time, or until the event set by sim_world_stop_at. Returns false after a violation. */
 bool sim_world_run(struct sim_world *world, uint64_t us);
-/* Like sim_world_run, but also stops when a submitted request has ended, and then sets *ended to true. A request can
- * also end between two runs, because its node was stopped. In that case, the next run stops at once, unless
- * sim_world_next_ended has returned 0 since the request ended. */
+/* Like sim_world_run, but also stops when a request of sim_world_send has ended, and then sets *ended to true. */
 bool sim_world_run_until_ended(struct sim_world *world, uint64_t us, bool *ended);
 /* Makes runs stop before event number `event`, counted from 1 as in sim_stats.events. 0 removes the stop. */
 void sim_world_stop_at(struct sim_world *world, uint64_t event);
@@ -99,8 +90,12 @@ bool sim_world_stopped(const struct sim_world *world);
  * events. This is less than `events` after a violation, or if no event occurs for a minute of virtual time. */
 uint64_t sim_world_step(struct sim_world *world, uint64_t events);
 uint8_t sim_world_nodes_count(const struct sim_world *world);
-/* Returns the address of a node. Nodes are called n1, n2, ...; the port is the number in the name. */
-struct node_address sim_world_address(uint8_t number);
+/* Returns the address of a node, borrowed. Nodes are called n1, n2, ... */
+const struct node_address *sim_world_address(const struct sim_world *world, uint8_t number);
+/* Returns the newest lines of a node's log, borrowed until the next run. */
+struct bytes sim_world_node_log(const struct sim_world *world, uint8_t number);
+/* Returns the secret with which the console of a running node uses its API; NULL if the node has no --tokens. */
+const char *sim_world_console_secret(const struct sim_world *world, uint8_t number);
 uint64_t sim_world_now_us(const struct sim_world *world);
 const char *sim_world_violation(const struct sim_world *world);     /* NULL: none */
 uint64_t sim_world_random(struct sim_world *world, uint64_t bound); /* returns 0 .. bound - 1 */
@@ -169,6 +164,14 @@ enum sim_last_work {
 /* Stops a node. If `power` is true, cuts its power, so unsynced writes can be lost. If `power` is false, only kills its
  * process. */
 bool sim_world_crash(struct sim_world *world, uint8_t number, enum sim_last_work last, bool power);
+/* Makes a node stop cleanly, as SIGTERM does. The node is down when it has finished. */
+bool sim_world_stop(struct sim_world *world, uint8_t number);
+/* Replaces the options with which nodes start from now on. Borrows `options`. */
+void sim_world_configure(struct sim_world *world, const struct config *options);
+/* Sets the nodes in a node's --peers, one bit each, from its next start on. 0 stands for --join. */
+void sim_world_set_founders(struct sim_world *world, uint8_t number, uint8_t founders);
+/* Gives a node that is down another port. */
+bool sim_world_move(struct sim_world *world, uint8_t number);
 /* Starts a node. Returns false and sets *why if it is already up, or if its disk is full, faulty or damaged. */
 bool sim_world_restart(struct sim_world *world, uint8_t number, struct error *why);
 /* Starts a node, and cuts its power after `calls` disk calls. If the start makes fewer calls, cuts the power right
@@ -199,6 +202,8 @@ bool sim_world_campaign(struct sim_world *world, uint8_t number);
 void sim_world_expect(struct sim_world *world, enum sim_expectation expectation);
 /* Makes each sync take 0 .. us - 1 microseconds longer. */
 void sim_world_slow_disk(struct sim_world *world, uint8_t number, uint32_t us);
+/* Keeps the jobs of the disk from completing, or lets them continue. */
+void sim_world_hang_disk(struct sim_world *world, uint8_t number, bool hangs);
 /* Makes disk calls fail until the node goes down, or until its next start has failed. */
 bool sim_world_fail_disk(struct sim_world *world, uint8_t number, const struct simdisk_fault *fault);
 /* Limits the free space of the disk to `bytes`; SIMDISK_UNLIMITED removes the limit. */
@@ -229,6 +234,9 @@ bool sim_world_link_down(struct sim_world *world, uint8_t number, uint8_t peer);
 
 /* Starts the clients of the load. Returns false if there is a load already. */
 bool sim_world_load(struct sim_world *world, const struct sim_load_options *options);
+/* Sets the header lines that the load adds to its requests, such as a token. Returns false if there is no load, or if
+ * the lines are too long. */
+bool sim_world_set_load_headers(struct sim_world *world, const char *headers);
 /* Stops the load: the clients finish their pending operations, and start no new ones. Returns false if there is no
  * load. */
 bool sim_world_stop_load(struct sim_world *world);
@@ -236,16 +244,11 @@ bool sim_world_stop_load(struct sim_world *world);
  * reads are left out. Borrowed until the next run. */
 const struct linear_op *sim_world_history(struct sim_world *world, size_t *count);
 
-/* Sends one request to a node. The request arrives during the next run. Returns the request's number, counted from 1.
- * Without a response after deadline_ms of virtual time, the request ends as SIM_LATE. */
-uint64_t sim_world_submit(struct sim_world *world, uint8_t number, const struct sim_request *request);
-uint64_t sim_world_submitted(const struct sim_world *world);
-/* Sets *out to the outcome of a request, borrowed until sim_world_forget. Returns false while the request has no
- * outcome yet. */
-bool sim_world_outcome(const struct sim_world *world, uint64_t number, struct sim_outcome *out);
-/* Frees the outcome of a request. If the request is still running, frees it when the request ends. */
-void sim_world_forget(struct sim_world *world, uint64_t number);
-/* Returns the number of a request that has ended; 0 if there is none. Each number is returned only once. */
-uint64_t sim_world_next_ended(struct sim_world *world);
+/* Opens a connection from the machine of the scripts to a node. Returns owned. */
+struct sim_stream *sim_world_connect(struct sim_world *world, uint8_t number);
+/* Sends an HTTP request of a script to a node. Borrows `request`. `done` runs during a later run, or when the world is
+ * destroyed. */
+void sim_world_send(struct sim_world *world, uint8_t number, const struct sim_request *request, http_client_done *done,
+                    void *context);
 
 #endif

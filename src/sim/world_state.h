@@ -4,6 +4,7 @@
 
 #include "base/list.h"
 #include "base/prng.h"
+#include "server/server.h"
 #include "sim/storage.h"
 #include "sim/trace.h"
 #include "sim/world.h"
@@ -13,19 +14,12 @@
 
 enum sim_event_kind {
   SIM_MESSAGE,    /* a packet (`data`) reaches `node` */
-  SIM_LOG_JOB,    /* the log of `node` has finished its job */
-  SIM_SPARE_JOB,  /* the log of `node` has prepared a spare segment */
-  SIM_WORK,       /* a snapshot job of `node` (`data`: struct raft_work) is complete */
-  SIM_SPACE,      /* the log of `node` checks whether its disk is still full */
-  SIM_TIMER,      /* a Raft timer of `node` expires */
-  SIM_TURN,       /* `node` runs a turn after a start, sim_world_transfer or sim_world_campaign */
-  SIM_WAKE,       /* `node` handles the events that arrived while it was busy or paused */
+  SIM_JOB,        /* a job of `node` (`data`: struct io_virtual_job) is complete; `number` is the start of `node` */
+  SIM_WAKE,       /* the loop of `node` may have work */
   SIM_PEER_DOWN,  /* `node` notices that its link to node `number` broke */
   SIM_CONNECTION, /* `node` checks for a late response on a connection (`data`) to node `number` */
-  SIM_REQUEST,    /* a client request (`data`: struct sim_call) reaches `node` */
-  SIM_RESPONSE,   /* the response to a request (`data`: struct sim_call) reaches a client of the load */
-  SIM_CLIENT,     /* a pause or a timeout of client `number` of the load ends */
-  SIM_DEADLINE    /* the submitted request `number` has reached its deadline */
+  SIM_CLIENTS,    /* the loop of a machine of clients (`data`: struct sim_clients) may have work */
+  SIM_CLIENT      /* a pause of client `number` of the load ends */
 };
 
 struct sim_event {
@@ -33,7 +27,7 @@ struct sim_event {
   uint64_t sequence; /* unique sequence number, set by sim_events_push */
   enum sim_event_kind kind;
   uint32_t node;
-  uint64_t number; /* SIM_LOG_JOB to SIM_TURN: the start number of `node`; other kinds: see above */
+  uint64_t number;
   void *data;
 };
 
@@ -150,7 +144,17 @@ struct sim_clock {
   uint64_t rate_ppm;
 };
 
-enum { SIM_WORKS_MAX = 2 * SIM_NODES_MAX };
+enum {
+  SIM_JOBS_MAX = 4 * SIM_NODES_MAX,
+  SIM_NETWORK = 10 << 24, /* 10.0.0.0; node n1 has the address 10.0.0.1 */
+  SIM_PORT = 7000         /* the port of each node until it moves */
+};
+
+struct sim_job {
+  struct io_virtual_job *job;
+  bool is_urgent;
+  bool hangs; /* the job is due, but the disk hangs */
+};
 
 struct sim_node {
   struct sim_world *world;
@@ -162,48 +166,55 @@ struct sim_node {
   uint64_t start; /* number of the current start, from 1; keeps counting when the disk is replaced */
   struct sim_clock clock;
   struct node_address address;
-  uint64_t disk;   /* the number of the node's disk, from sim_disk_make */
-  uint32_t starts; /* number of starts with this disk */
+  uint64_t disk; /* the number of the node's disk, from sim_disk_make */
   /* The nodes that this node's --peers lists, one bit each; 0: the node was started with --join. Only used if the disk
    * is empty. */
   uint8_t founders;
-  bool is_on_copy; /* the node's disk was replaced with the older copy */
+  bool is_on_copy;      /* the node's disk was replaced with the older copy */
+  uint32_t copy_starts; /* number of starts since then */
   struct sim_copy copy;
+  struct simdisk *next_copy;     /* during a start: the files before it, if they are to become `copy` */
+  struct sim_ledger next_ledger; /* describes next_copy */
+  struct machine machine;
+  struct io_host host;
+  struct server_probe probe;
+  struct buffer log; /* the newest lines of the node's log, of all its starts */
   struct raft_transport transport;
   struct sim_storage storage;
   uint32_t slow_disk_us;
+  bool disk_hangs;
 
   /* The following members are valid while the node is up. */
-  struct kvsm *sm;
-  struct raft_node *raft;
-  struct distributedkv dkv;
-  uint64_t timer_at_us; /* time of the next SIM_TIMER; UINT64_MAX: none */
-  uint64_t timer_sequence;
-  uint64_t tokens; /* number of unanswered requests from other members */
-  struct raft_work *works[SIM_WORKS_MAX];
-  uint32_t works_count;
-  bool looks_for_space;
+  struct io_loop *loop;   /* owned */
+  struct server *server;  /* owned */
+  struct kvsm *sm;        /* of `server` */
+  struct raft_node *raft; /* of `server` */
+  bool is_stopping;       /* the node has got a signal */
+  bool has_stopped;       /* the server is ready to exit */
+  uint64_t tokens;        /* number of unanswered requests from other members */
+  struct sim_job jobs[SIM_JOBS_MAX];
+  uint32_t jobs_count;
   uint64_t busy_until_us;
-  uint64_t spent_us;         /* processing time in the current turn */
-  struct sim_event *waiting; /* owned; events that arrived while the node was busy or paused */
-  size_t waiting_count, waiting_capacity;
-  uint64_t wake;       /* sequence number of the next SIM_WAKE; 0: none */
-  bool time_first;     /* after a pause: handle the timers before the waiting events */
-  uint64_t seen_state; /* role, term and leader in the newest trace record */
+  uint64_t spent_us;     /* processing time in the current turn */
+  struct buffer waiting; /* struct sim_event: events for the next turn */
+  uint64_t wake_us;      /* time of the next SIM_WAKE; UINT64_MAX: none */
+  uint64_t wake;         /* its sequence number */
+  uint64_t seen_state;   /* role, term and leader in the newest trace record */
 };
 
 void sim_node_init(struct sim_world *world, uint8_t number);
 void sim_node_deinit(struct sim_node *node);
 /* Starts a node that is down. After an error, the node stays down. Returns STATUS_INVALID if no crash can explain the
- * state on its disk. Other errors come from snapshot_files_open, wal_open and raft_restart. */
+ * state on its disk. Other errors come from server_open. */
 enum status sim_node_start(struct sim_node *node, struct error *err);
+void sim_node_signal(struct sim_node *node); /* makes the server stop cleanly, as SIGTERM does */
 void sim_node_stop(struct sim_node *node, enum sim_last_work last);
 void sim_node_event(struct sim_node *node, const struct sim_event *event);
 uint64_t sim_node_now_ms(const struct sim_node *node);
-/* Adds the time for one message, request, entry or response of `bytes` to the current turn. */
-void sim_node_spend(struct sim_node *node, uint64_t bytes);
-void sim_node_submit_job(struct sim_node *node, enum sim_job job);
-void sim_node_resume(struct sim_node *node, bool time_first);
+/* Schedules the node's next turn. Call this after anything outside of a turn that gives its loop work. */
+void sim_node_schedule(struct sim_node *node);
+void sim_node_hang_disk(struct sim_node *node, bool hangs);
+void sim_node_resume(struct sim_node *node, enum io_virtual_turn first_turn);
 void sim_node_set_rate(struct sim_node *node, uint64_t rate_ppm);
 /* Advances the node's clock to `local_ms`. Has no effect if the clock already shows a later time. */
 void sim_node_set_clock(struct sim_node *node, uint64_t local_ms);
@@ -218,53 +229,12 @@ bool sim_is_disk_left(const struct sim_world *world, uint8_t number);
  * start. Also returns false if the node could lead with this copy without the other nodes. */
 bool sim_is_copy_known(struct sim_world *world, uint8_t number);
 
-/* ---- request.c ---- */
-
-/* A request that is on its way to a node, or at the node. The owner sets `world`, `node` and `done` before it calls
- * sim_call_send, and keeps the memory until `done` has been called. */
-struct sim_call {
-  struct dkv_request request; /* must be the first member */
-  struct sim_world *world;
-  uint8_t node;
-  uint64_t start;     /* start number that the node must have to receive the request; 0: any */
-  uint64_t labels[4]; /* client, seq, key and attempt, for the trace; attempt 0: not traced */
-  uint64_t command;   /* SIM_OPERATION: hash of the write's command; 0: unknown */
-  struct member_change change;
-  enum read_policy policy;
-  size_t limit;
-  bool is_prefix; /* SIM_WATCH: see struct sim_request */
-  bool has_after;
-  uint64_t after;
-  uint64_t deadline_ms;
-  uint64_t acked_index; /* index of the newest acknowledged write when the request arrived */
-  struct buffer body;   /* owned: the encoded command, or the keys, each preceded by its length */
-  struct buffer found;  /* owned: the result of a read, encoded like sim_outcome.found */
-  struct sim_outcome outcome;
-  void (*done)(struct sim_call *call);
-};
-
-void sim_call_send(struct sim_call *call, const struct sim_request *request, uint64_t at_us); /* at_us: arrival time */
-void sim_call_arrive(struct sim_node *node, struct sim_call *call);
-void sim_call_drop(struct sim_call *call, enum sim_failure failure);
-
-struct sim_submissions {
-  struct sim_submitted **items; /* the submitted requests, number n at [n - 1]; owned; NULL once freed */
-  uint64_t count, capacity;
-  struct list ended; /* ended requests that sim_world_next_ended has not returned yet */
-  bool has_news;     /* a request has ended since the last run */
-};
-
-void sim_submissions_deinit(struct sim_submissions *submissions);
-/* Handles the deadline of a submitted request. A request without a response ends as SIM_LATE. */
-void sim_submitted_deadline(struct sim_world *world, uint64_t number);
-
 /* ---- load.c ---- */
 
-struct sim_clients;
-void sim_load_destroy(struct sim_clients *clients);
-void sim_load_response(struct sim_world *world, struct sim_call *call);
+struct sim_load;
+void sim_load_destroy(struct sim_load *load);
 void sim_load_wake(struct sim_world *world, const struct sim_event *event);
-void sim_load_stats(const struct sim_clients *clients, struct sim_stats *out);
+void sim_load_stats(const struct sim_load *load, struct sim_stats *out);
 
 /* ---- recorder.c ---- */
 
@@ -322,9 +292,10 @@ struct sim_world {
   uint64_t messages_count;
   uint64_t faults[SIM_FAULTS];
   struct raft_snapshot_metrics snapshots; /* snapshot metrics, summed over the earlier starts of all nodes */
-  struct sim_clients *clients;            /* the clients of the load; owned; NULL: no load */
-  uint32_t leaving;                       /* number of pending requests that remove a voter */
-  struct sim_submissions submissions;
+  struct io_network network;
+  struct sim_clients scripts; /* the machine from which scripts send requests */
+  struct sim_load *load;      /* owned; NULL: no load */
+  bool has_news;              /* a request of a script has ended during this run */
   struct sim_recorder recorder;
 };
 

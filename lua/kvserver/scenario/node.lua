@@ -193,7 +193,7 @@ function Node:status()
   return self.world:status(self.id)
 end
 
---- Sends an HTTP request to the node, and returns the response (not in sim).
+--- Sends an HTTP request to the node, and returns the response.
 -- @verb n:http(method, path, options)
 -- @tparam string method
 -- @tparam string path the path with the query
@@ -204,7 +204,7 @@ function Node:http(method, path, options)
   return self.world:http(self.id, method, path, options)
 end
 
---- Returns the lines of the node's log that match a Lua pattern (only in child).
+--- Returns the lines of the node's log that match a Lua pattern (not in inproc).
 -- @verb n:log(pattern)
 -- @treturn {string,...}
 function Node:log(pattern)

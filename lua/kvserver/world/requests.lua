@@ -1,4 +1,4 @@
---- Sends HTTP requests to the nodes of the worlds inproc and child, without retries, and without following redirects.
+--- Sends HTTP requests to the nodes of a world, without retries, and without following redirects.
 local client = require "kvserver.client"
 
 local M = {}
@@ -10,10 +10,11 @@ Requests.__index = Requests
 
 --- Creates an object that sends requests to nodes.
 -- @tparam table addresses maps the id of each node to its HOST:PORT
+-- @tparam[opt] function connect replaces kvserver.client.connect
 -- @return an object that the caller must close
-function M.new(addresses)
+function M.new(addresses, connect)
   return setmetatable({
-    addresses = addresses,
+    addresses = addresses, connect = connect or client.connect,
     -- id -> a separate client, so that GET /status and GET /cluster do not wait for other requests
     status_clients = {},
     clients = {}, -- id -> client_id or task -> a client for all other requests
@@ -22,7 +23,7 @@ end
 
 local function connect(self, id, options)
   options.follow = false
-  return client.connect("http://" .. self.addresses[id], options)
+  return self.connect("http://" .. self.addresses[id], options)
 end
 
 -- Returns the kvserver.client that sends requests to the node `id`. `who` is the sender: a client_id or a task.

@@ -1,7 +1,9 @@
 --- The world "sim": simulated nodes, which run the production code in virtual time (kvserver.sim). kvserver.world lists
 -- the functions of all worlds.
+local client = require "kvserver.client"
 local json = require "kvserver.json"
-local log = require "kvserver.log"
+local options = require "kvserver.options"
+local requests = require "kvserver.world.requests"
 local sim = require "kvserver.sim"
 local virtual = require "kvserver.scenario.virtual"
 
@@ -10,42 +12,49 @@ local M = {}
 local World = {}
 World.__index = World
 
--- Maps node options that have an effect in the simulation to their names in kvserver.sim.
-local CONFIG <const> = {
-  heartbeat_ms = "heartbeat_ms", segment_bytes = "segment_bytes", snapshot_threshold = "snapshot_threshold",
-  async_result_ttl = "async_result_ttl", command_level = "command_level",
-}
 local NET <const> = { delay = "delay_us", jitter = "jitter_us", drop = "loss", dup = "duplicate", reorder = "reorder" }
 local US_PER_MS <const> = 1000
 local POLL_MS <const> = 1
-local WATCH_POLL_MS <const> = 10
 local TRACE_RECORDS <const> = 4096
-local TRANSFER_TIMEOUT_MS <const> = 600 -- equals the maximum election timeout
--- After a snapshot, the log keeps snapshot_threshold // TAIL_DIVISOR entries, as in real nodes.
-local TAIL_DIVISOR <const> = 10
+local STOP_TIMEOUT_MS <const> = 2000 -- the time after which a real node exits, whatever it is doing
+-- The options that a simulation cannot follow, because it decides where the nodes are, and has no TLS.
+local IGNORED <const> = {
+  id = true, listen = true, advertise = true, peers = true, join = true, data = true, seed = true, tls_cert = true,
+  tls_key = true, tls_ca = true, tls_required = true,
+}
 
 local SUPPORTED <const> = {
   lose_unsynced = true, pause = true, wipe = true, clock = true, ["net.cut"] = true, ["net.link"] = true,
   ["net.drop_next"] = true, ["net.hold"] = true, ["disk.full"] = true, ["disk.slow"] = true,
   ["disk.fail_fsync"] = true, ["disk.torn_next"] = true, ["disk.flip"] = true, raft_log = true, transfer = true,
-  campaign = true, ["net.delay_next"] = true,
+  campaign = true, ["net.delay_next"] = true, http = true, log = true,
 }
-local MISSING <const> = {
-  swap_disk = "each simulation has one cluster", http = "simulated nodes have no HTTP port",
-  log = "simulated nodes write no log",
-}
+local MISSING <const> = { swap_disk = "each simulation has one cluster" }
 
 local function world_config(spec)
-  local config = { nodes = spec.nodes, founders = spec.founders, seed = spec.seed, connections = true }
+  local config <const> = {
+    nodes = spec.nodes, founders = spec.founders, seed = spec.seed, connections = true, options = {},
+  }
   for key, value in pairs(spec.config or {}) do
-    if CONFIG[key] then config[CONFIG[key]] = value end
-    if key == "election_ms" then
-      local min, max = value:match("^(%d+)%-(%d+)$")
-      config.election_min_ms, config.election_max_ms = math.tointeger(min), math.tointeger(max)
+    if key == "segment_bytes" or key == "command_level" then
+      config[key] = value
+    elseif key == "fixed_leader" then
+      config.fixed_leader = tonumber(value:match "%d+")
+    elseif options.of_node[key] and not IGNORED[key] then
+      config.options[key] = value
     end
   end
-  config.snapshot_tail = config.snapshot_threshold and config.snapshot_threshold // TAIL_DIVISOR
   return config
+end
+
+-- Returns the keys of the requests that have ended, and keeps the responses for which a task waits.
+local function take_responses(self)
+  local numbers <const> = {}
+  for i, ended in ipairs(self.inner:responses()) do
+    numbers[i] = ended[1]
+    if self.responses[ended[1]] then self.responses[ended[1]] = ended end
+  end
+  return numbers
 end
 
 local function aim_at_next_stop(self)
@@ -62,11 +71,10 @@ end
 -- @tparam table spec the argument of kvserver.world.open
 -- @return the world
 function M.open(spec)
-  log.configure("none", "logfmt") -- turns the log off, because its timestamps would be in real time
   local config <const> = spec.sim or world_config(spec)
   local self = setmetatable({
     name = "sim", virtual = true, seed = spec.seed, ids = {}, numbers = {}, torn = {}, starts = {}, stops = {},
-    config = config, inner = sim.world(config), is_recorded = spec.record,
+    config = config, inner = sim.world(config), is_recorded = spec.record, responses = {},
   }, World)
   for i = 1, spec.nodes do
     self.ids[i] = "n" .. i
@@ -77,11 +85,13 @@ function M.open(spec)
     self.inner:kill(i)
     self.starts["n" .. i] = 0
   end
+  self.addresses = setmetatable({}, { __index = function(_, id) return self.inner:address(self.numbers[id]) end })
+  self.requests = requests.new(self.addresses, function(address, given) return self:connect(address, given) end)
   if spec.record then self.inner:record() end
   self.tasks = virtual.new {
     now = function() return self.inner:now() end,
     advance = function(ms) return self.inner:run(ms, "response") end,
-    ended = function() return self.inner:ended() end,
+    ended = function() return take_responses(self) end,
     on_stop = function() on_stop(self) end,
   }
   return self
@@ -190,25 +200,10 @@ function World:start(id)
   return ok, why and why:match "^refused: (.*)"
 end
 
--- Among the nodes other than `id`, returns the id of the one with the longest log. Returns nil if none of them is up.
-local function successor(self, id)
-  local best
-  for _, other in ipairs(self.ids) do
-    local status <const> = other ~= id and self:status(other)
-    if status and (not best or status.last_index > best.last_index) then best = status end
-  end
-  return best and best.id
-end
-
--- Stops a node cleanly. A leader transfers its leadership before it stops, if another node is up.
+-- Stops a node cleanly, as SIGTERM does.
 function World:stop(id)
-  local function leads()
-    local status <const> = self:status(id)
-    return status and status.role == "leader"
-  end
-  local next_leader <const> = leads() and successor(self, id)
-  if next_leader and self:transfer(id, next_leader) then
-    self:wait_until(function() return not leads() end, TRANSFER_TIMEOUT_MS)
+  if self.inner:stop(self.numbers[id]) then
+    self:wait_until(function() return self:state(id) == "down" end, STOP_TIMEOUT_MS)
   end
   self.inner:kill(self.numbers[id], "done")
 end
@@ -283,47 +278,39 @@ end
 
 -- ---- requests ----
 
-local function by_key(keys, list)
-  local values = {}
-  for i, key in ipairs(keys) do values[key] = list[i] or nil end
-  return values
+--- Sends an HTTP request (see kvserver.httpclient) to the node with this number, and waits for the response.
+function World:request(number, request)
+  local key <const> = self.inner:send(request, number)
+  self.responses[key] = true
+  self.tasks:wait { key = key }
+  local ended <const> = self.responses[key]
+  self.responses[key] = nil
+  return table.unpack(ended, 2, ended[2] and 2 or 4)
 end
 
--- Adds the conditions of a put or delete to `request`, with the field names that src/script/lua_command.h expects.
-local function add_condition(request, op)
-  request.if_exists = op.if_match == "*" or nil
-  request.if_modified = op.if_none_match and 0 or op.if_match ~= "*" and op.if_match or nil
-end
-
--- Sends one request to one node.
-local function submit(self, id, op, timeout_ms)
-  local request = {}
-  for name, value in pairs(op) do request[name] = value end
-  request.policy, request.read, request.node = op.read, nil, self.numbers[op.node]
-  add_condition(request, op)
-  local number <const> = self.inner:submit(self.numbers[id], request, timeout_ms // 1 | 0)
-  self.tasks:wait { key = number }
-  local response = self.inner:outcome(number, true)
-  if response.failure then return nil, response.failure end
-  if op.op == "mget" and response.ok then response.values = by_key(op.keys, response.values) end
-  return response
-end
-
--- Waits for changes to keys. Polls the node, because a simulated node responds at once even if nothing has changed.
-local function await_changes(self, id, op, timeout_ms)
-  local deadline <const> = self:now() + op.wait_ms
-  local request <const> = { op = "watch", key = op.key, prefix = op.prefix, after = op.after }
-  while true do
-    local response <const>, why = submit(self, id, request, math.max(1, timeout_ms - op.wait_ms))
-    if not response or not response.ok or #response.events > 0 or self:now() >= deadline then return response, why end
-    request.after = response.index
-    self:sleep(math.min(WATCH_POLL_MS, deadline - self:now()))
+--- Returns a kvserver.client that uses the network and the time of the simulation. Takes the arguments of
+-- kvserver.client.connect.
+function World:connect(addresses, given)
+  local all <const> = { clock = self, token = false }
+  for name, value in pairs(given or {}) do all[name] = value end
+  function all.open(target)
+    local number <const> = tonumber(target.host:match "%d+$")
+    return { request = function(_, request) return self:request(number, request) end, close = function() end }
   end
+  return client.connect(addresses, all)
 end
 
 --- Sends a request to a node, without retries. See `operate` in kvserver.world.requests for the arguments and results.
 function World:operate(id, op, timeout_ms)
-  return (op.op == "watch" and await_changes or submit)(self, id, op, timeout_ms)
+  return self.requests:operate(id, op, timeout_ms)
+end
+
+function World:http(id, method, path, given)
+  return self.requests:http(id, method, path, given)
+end
+
+function World:log(id)
+  return self.inner:log(self.numbers[id])
 end
 
 -- ---- faults ----
@@ -340,9 +327,9 @@ function World:reconnect(from, to)
   self.inner:reconnect(between(self, from, to))
 end
 
-function World:link(from, to, options)
+function World:link(from, to, given)
   local net = {}
-  for name, value in pairs(options or {}) do
+  for name, value in pairs(given or {}) do
     local time <const> = name == "delay" or name == "jitter"
     net[NET[name]] = time and value * US_PER_MS // 1 | 0 or value
   end

@@ -87,7 +87,7 @@ return {
     bug = "two nodes listen on one name and port, each on another address of the name",
     spec = "spec/integration/one_cluster_spec.lua",
     expect = { "does not listen on a name if its port is taken on one address of the name" },
-    edits = { { "src/io/tcp.c", "port == 0 || !is_taken(&addresses->list[i])",
-      "true || !is_taken(&addresses->list[i])" } },
+    edits = { { "src/io/listener.c", "*port == 0 || !loop->backend->is_taken(",
+      "true || !loop->backend->is_taken(" } },
   },
 }

@@ -11,18 +11,17 @@
 #include "http/server/server.h"
 
 #include "base/check.h"
+#include "base/machine.h"
 #include "http/server/internal.h"
 #include "io/handshakes.h"
 
 #include <stdlib.h>
-#include <sys/resource.h>
 
 enum {
   /* Number of loop turns before a drain closes idle connections. The delay lets requests in transit get a response. */
   DRAIN_TURNS = 4,
   SHORT_SCAN_MS = 500,
   THROTTLE_PAUSE_MS = 1,
-  OTHER_FILES = 256,    /* number of descriptors that the process needs in addition to client sockets */
   SEND_STEPS_MAX = 8,   /* number of send-only steps between two readings of the clock */
   LONG_STEP_US = 150,   /* step duration above which a connection moves to READY_LONG */
   LONG_STAY_US = 100000 /* the time that a connection stays on READY_LONG */
@@ -34,7 +33,7 @@ static struct connection *connection_of_ready(struct list *ready) {
 
 static uint64_t clock_us(const struct http_server *server) {
   const struct http_handler *handler = server->handler;
-  return handler->clock_us != NULL ? handler->clock_us(handler->context) : io_clock_us();
+  return handler->clock_us != NULL ? handler->clock_us(handler->context) : machine_clock_us();
 }
 
 void http_server_mark_ready(struct connection *connection) {
@@ -282,14 +281,6 @@ const struct io_tcp_events http_server_events = {.on_readable = on_readable,
                                                  .on_closed = on_closed,
                                                  .on_writable = on_writable};
 
-static void raise_file_limit(uint64_t connections_max) {
-  struct rlimit limit;
-  rlim_t wanted = (rlim_t)connections_max + LINGERING_MAX + OTHER_FILES;
-  if (getrlimit(RLIMIT_NOFILE, &limit) != 0 || limit.rlim_cur >= wanted) return;
-  limit.rlim_cur = wanted < limit.rlim_max ? wanted : limit.rlim_max;
-  setrlimit(RLIMIT_NOFILE, &limit); /* failure is tolerable: the listener pauses when descriptors run out */
-}
-
 enum status http_server_open(struct io_loop *loop, const char *host, uint16_t port, uint32_t connections_max,
                              const struct http_handler *handler, const struct http_limits *limits,
                              struct http_server **out, struct error *err) {
@@ -300,10 +291,10 @@ enum status http_server_open(struct io_loop *loop, const char *host, uint16_t po
     return status;
   }
   if (handler->limits_of != NULL) server->member_connections = HTTP_MEMBER_CONNECTIONS;
-  raise_file_limit(connections_max + server->member_connections);
+  io_allow_connections(loop, connections_max + server->member_connections);
   server->loop = loop;
   server->port = io_listener_port(server->listener);
-  server->seed = io_clock_ns(); /* prevents clients from choosing addresses with equal hashes */
+  server->seed = machine_clock_ns(); /* prevents clients from choosing addresses with equal hashes */
   server->handler = handler;
   server->limits = limits;
   server->usage = limits->usage != NULL ? limits->usage : xcalloc(1, sizeof *server->usage);

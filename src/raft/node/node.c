@@ -346,6 +346,12 @@ size_t raft_node_reads_waiting(const struct raft_node *node) {
   return node->reads.waiting;
 }
 
+bool raft_node_takes_vote(const struct raft_node *node) {
+  const struct member_request *request = &node->member_request;
+  return !list_empty(&request->waits) &&
+         (request->change.kind == MEMBER_REMOVE || request->change.role == MEMBER_READER);
+}
+
 bool raft_node_failed(const struct raft_node *node) {
   return node->context.failed;
 }

@@ -1,8 +1,7 @@
-#include "io/workers.h"
+#include "io/uv/internal.h"
 
 #include "base/check.h"
 #include "base/mutex.h"
-#include "io/loop_internal.h"
 
 #include <pthread.h>
 #include <stdlib.h>
@@ -19,10 +18,9 @@ void io_lower_priority(void) {
 
 /* ---- a thread ---- */
 
-struct io_thread {
-  /* Wakes the loop after a job; several finished jobs can share one wake-up. It must be the first member, so that a
-   * pointer to it can be cast to io_thread. */
-  uv_async_t finished;
+struct real_thread {
+  struct io_thread base; /* must be the first member */
+  uv_async_t finished;   /* wakes the loop after a job; several finished jobs can share one wake-up */
   pthread_t pthread;
   pthread_mutex_t mutex;  /* guards the members below */
   pthread_cond_t arrived; /* signalled when a job is added or `ending` is set */
@@ -32,7 +30,7 @@ struct io_thread {
 };
 
 static void *run_jobs(void *context) {
-  struct io_thread *thread = context;
+  struct real_thread *thread = context;
   mutex_lock(&thread->mutex);
   for (;;) {
     while (list_empty(&thread->waiting) && !thread->ending)
@@ -53,7 +51,7 @@ static void *run_jobs(void *context) {
  * `done` that starts another job cannot keep the loop here. It is safe for `done` to destroy the io_thread, because its
  * memory is only freed later, in a libuv callback. */
 static void on_finished(uv_async_t *uv) {
-  struct io_thread *thread = (struct io_thread *)uv;
+  struct real_thread *thread = uv->data;
   struct list over;
   list_init(&over);
   mutex_lock(&thread->mutex);
@@ -65,18 +63,20 @@ static void on_finished(uv_async_t *uv) {
   }
 }
 
-struct io_thread *io_thread_create(struct io_loop *loop) {
-  struct io_thread *thread = xcalloc(1, sizeof *thread);
+static struct io_thread *thread_create(struct io_loop *loop) {
+  struct real_thread *thread = xcalloc(1, sizeof *thread);
   list_init(&thread->waiting);
   list_init(&thread->over);
   CHECK(pthread_mutex_init(&thread->mutex, NULL) == 0);
   CHECK(pthread_cond_init(&thread->arrived, NULL) == 0);
-  CHECK(uv_async_init(loop->uv, &thread->finished, on_finished) == 0);
+  CHECK(uv_async_init(io_loop_uv(loop), &thread->finished, on_finished) == 0);
+  thread->finished.data = thread;
   CHECK(pthread_create(&thread->pthread, NULL, run_jobs, thread) == 0);
-  return thread;
+  return &thread->base;
 }
 
-void io_thread_run(struct io_thread *thread, struct io_job *job) {
+static void thread_run(struct io_thread *base, struct io_job *job) {
+  struct real_thread *thread = (struct real_thread *)(void *)base;
   mutex_lock(&thread->mutex);
   list_push_back(&thread->waiting, &job->link);
   CHECK(pthread_cond_signal(&thread->arrived) == 0);
@@ -84,13 +84,14 @@ void io_thread_run(struct io_thread *thread, struct io_job *job) {
 }
 
 static void free_thread(uv_handle_t *handle) {
-  struct io_thread *thread = (struct io_thread *)handle;
+  struct real_thread *thread = handle->data;
   CHECK(pthread_mutex_destroy(&thread->mutex) == 0);
   CHECK(pthread_cond_destroy(&thread->arrived) == 0);
   free(thread);
 }
 
-void io_thread_destroy(struct io_thread *thread) {
+static void thread_destroy(struct io_thread *base) {
+  struct real_thread *thread = (struct real_thread *)(void *)base;
   mutex_lock(&thread->mutex);
   thread->ending = true;
   CHECK(pthread_cond_signal(&thread->arrived) == 0);
@@ -104,8 +105,8 @@ void io_thread_destroy(struct io_thread *thread) {
 /* A pool that uses the threads of libuv. A job that was submitted to libuv cannot be cancelled. So if libuv still has
  * jobs, io_pool_destroy does not free this struct; the last job frees it. Jobs that begin after io_pool_destroy do
  * nothing. */
-struct io_pool {
-  struct io_loop *loop;
+struct real_pool {
+  struct io_pool base;   /* must be the first member */
   size_t submitted;      /* number of jobs that libuv has not returned yet; only the loop uses this counter */
   pthread_mutex_t mutex; /* guards the members below */
   pthread_cond_t idle;   /* `running` is 0 */
@@ -115,7 +116,7 @@ struct io_pool {
 
 struct pool_job {
   uv_work_t uv; /* the libuv request; must be the first member, for the cast to pool_job */
-  struct io_pool *pool;
+  struct real_pool *pool;
   void (*work)(void *subject);
   void (*done)(void *owner, void *subject);
   void *owner;
@@ -124,7 +125,7 @@ struct pool_job {
 
 static void on_worker(uv_work_t *uv) {
   struct pool_job *job = (struct pool_job *)uv;
-  struct io_pool *pool = job->pool;
+  struct real_pool *pool = job->pool;
   io_lower_priority();
   mutex_lock(&pool->mutex);
   bool closed = pool->closed;
@@ -137,7 +138,7 @@ static void on_worker(uv_work_t *uv) {
   mutex_unlock(&pool->mutex);
 }
 
-static void free_if_over(struct io_pool *pool) {
+static void free_if_over(struct real_pool *pool) {
   if (!pool->closed || pool->submitted > 0) return;
   CHECK(pthread_mutex_destroy(&pool->mutex) == 0);
   CHECK(pthread_cond_destroy(&pool->idle) == 0);
@@ -155,27 +156,38 @@ static void on_loop(uv_work_t *uv, int status) {
   free(job);
 }
 
-struct io_pool *io_pool_create(struct io_loop *loop) {
-  struct io_pool *pool = xcalloc(1, sizeof *pool);
-  pool->loop = loop;
+static struct io_pool *pool_create(struct io_loop *loop) {
+  struct real_pool *pool = xcalloc(1, sizeof *pool);
+  (void)loop;
   CHECK(pthread_mutex_init(&pool->mutex, NULL) == 0);
   CHECK(pthread_cond_init(&pool->idle, NULL) == 0);
-  return pool;
+  return &pool->base;
 }
 
-void io_pool_run(struct io_pool *pool, void (*work)(void *subject), void (*done)(void *owner, void *subject),
-                 void *owner, void *subject) {
+static void pool_run(struct io_pool *base, void (*work)(void *subject), void (*done)(void *owner, void *subject),
+                     void *owner, void *subject) {
+  struct real_pool *pool = (struct real_pool *)(void *)base;
   struct pool_job *job = xcalloc(1, sizeof *job);
   *job = (struct pool_job){.pool = pool, .work = work, .done = done, .owner = owner, .subject = subject};
   pool->submitted++;
-  CHECK(uv_queue_work(pool->loop->uv, &job->uv, on_worker, on_loop) == 0);
+  CHECK(uv_queue_work(io_loop_uv(base->loop), &job->uv, on_worker, on_loop) == 0);
 }
 
-void io_pool_destroy(struct io_pool *pool) {
+static void pool_destroy(struct io_pool *base) {
+  struct real_pool *pool = (struct real_pool *)(void *)base;
   mutex_lock(&pool->mutex);
   pool->closed = true;
   while (pool->running > 0)
     CHECK(pthread_cond_wait(&pool->idle, &pool->mutex) == 0);
   mutex_unlock(&pool->mutex);
   free_if_over(pool);
+}
+
+void io_uv_add_workers(struct io_backend *backend) {
+  backend->thread_create = thread_create;
+  backend->thread_run = thread_run;
+  backend->thread_destroy = thread_destroy;
+  backend->pool_create = pool_create;
+  backend->pool_run = pool_run;
+  backend->pool_destroy = pool_destroy;
 }

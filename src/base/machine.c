@@ -1,0 +1,47 @@
+#include "base/machine.h"
+
+#include <sys/random.h>
+#include <time.h>
+
+#include "base/check.h"
+
+enum { NS_PER_US = 1000, NS_PER_MS = 1000000, NS_PER_SECOND = 1000000000 };
+
+static _Thread_local struct machine *current;
+
+struct machine *machine_use(struct machine *machine) {
+  struct machine *previous = current;
+  current = machine;
+  return previous;
+}
+
+struct machine *machine_current(void) {
+  return current;
+}
+
+static uint64_t read_clock_ns(clockid_t clock) {
+  struct timespec now;
+  CHECK(clock_gettime(clock, &now) == 0);
+  return (uint64_t)now.tv_sec * NS_PER_SECOND + (uint64_t)now.tv_nsec;
+}
+
+uint64_t machine_clock_ns(void) {
+  return current != NULL ? current->clock_ns(current) : read_clock_ns(CLOCK_MONOTONIC);
+}
+
+uint64_t machine_clock_us(void) {
+  return machine_clock_ns() / NS_PER_US;
+}
+
+uint64_t machine_wall_ms(void) {
+  return current != NULL ? current->wall_ms(current) : read_clock_ns(CLOCK_REALTIME) / NS_PER_MS;
+}
+
+uint64_t machine_random(void) {
+  uint64_t number;
+  if (current != NULL)
+    number = current->random(current);
+  else
+    CHECK(getrandom(&number, sizeof number, 0) == (ssize_t)sizeof number);
+  return number != 0 ? number : 1;
+}

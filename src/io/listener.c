@@ -1,0 +1,115 @@
+/* Listens for TCP connections (io/tcp.h). */
+#include "io/tcp.h"
+
+#include "base/check.h"
+#include "base/log.h"
+#include "io/backend.h"
+#include "io/names.h"
+
+#include <errno.h>
+#include <stdlib.h>
+
+enum { ACCEPTS_PER_TURN_MAX = 128 /* leaves time for the existing connections */ };
+
+struct io_listener {
+  struct io_loop *loop;
+  void (*accept)(void *context, struct io_tcp *tcp);
+  void *context;
+  struct io_socket *socket; /* owned; NULL when closed */
+  uint16_t port;
+  struct io_timer *retry; /* owned; timer that resumes accepting after a pause */
+  bool warned;            /* a failure was logged since the last accepted connection */
+};
+
+static void watch(void *context) {
+  struct io_listener *listener = context;
+  listener->loop->backend->watch(listener->socket, IO_READABLE);
+}
+
+/* Stops accepting for ACCEPT_RETRY_MS when descriptors or memory have run out. The pending connection keeps the
+ * listening socket readable, so without a pause the loop would busy-wait. */
+static void pause_accepting(struct io_listener *listener, int error) {
+  if (!listener->warned)
+    LOG_WARN("io", "accept_failed", LOG_STR("why", io_error_text(error)), LOG_U64("retry_ms", ACCEPT_RETRY_MS));
+  listener->warned = true;
+  listener->loop->backend->watch(listener->socket, 0);
+  io_timer_arm(listener->retry, ACCEPT_RETRY_MS);
+}
+
+/* Returns whether another connection may be waiting. */
+static bool accept_one(struct io_listener *listener) {
+  struct sockaddr_storage peer = {.ss_family = AF_UNSPEC};
+  struct io_socket *socket = listener->loop->backend->accept(listener->socket, &peer);
+  if (socket == NULL) {
+    if (errno == EINTR || errno == ECONNABORTED || errno == EPROTO) return true;
+    if (errno != EAGAIN) pause_accepting(listener, errno);
+    return false;
+  }
+  listener->warned = false;
+  listener->accept(listener->context, io_tcp_accepted(listener->loop, socket, &peer));
+  return listener->socket != NULL;
+}
+
+static void on_connections(void *context, bool has_error, int events) {
+  (void)has_error; /* if the socket has an error, accept reports it */
+  (void)events;
+  for (int i = 0; i < ACCEPTS_PER_TURN_MAX && accept_one(context); i++)
+    continue;
+}
+
+/* Listens on the first usable address. Returns NULL and sets errno if no address is usable. Names such as localhost
+ * often have an IPv4 and an IPv6 address. IPv4 comes first, because some clients try only IPv4. If the port is taken on
+ * one address, it is taken on all, because clients of the name would reach two servers. */
+static struct io_socket *listen_at_any(struct io_loop *loop, struct io_addresses *addresses, uint16_t *port) {
+  static const int families[] = {AF_INET, AF_INET6};
+  for (size_t i = 0; i < addresses->count; i++) {
+    io_address_set_port(&addresses->list[i], *port);
+    if (*port == 0 || !loop->backend->is_taken(loop, &addresses->list[i])) continue;
+    errno = EADDRINUSE;
+    return NULL;
+  }
+  errno = EADDRNOTAVAIL;
+  for (size_t family = 0; family < 2; family++) {
+    for (size_t i = 0; i < addresses->count; i++) {
+      if (addresses->list[i].ss_family != families[family]) continue;
+      struct io_socket *socket = loop->backend->listen(loop, &addresses->list[i], port);
+      if (socket != NULL || errno == EADDRINUSE) return socket;
+    }
+  }
+  return NULL;
+}
+
+static enum status listen_failed(const char *host, uint16_t port, const char *why, struct error *err) {
+  bool ipv6 = strchr(host, ':') != NULL;
+  return error_set(err, STATUS_IO, "listen %s%s%s:%u: %s", ipv6 ? "[" : "", host, ipv6 ? "]" : "", (unsigned)port, why);
+}
+
+void io_allow_connections(struct io_loop *loop, uint64_t count) {
+  if (loop->backend->allow_sockets != NULL) loop->backend->allow_sockets(count + LINGERING_MAX);
+}
+
+enum status io_listen(struct io_loop *loop, const char *host, uint16_t port,
+                      void (*accept)(void *context, struct io_tcp *tcp), void *context, struct io_listener **out,
+                      struct error *err) {
+  struct io_addresses addresses;
+  if (!io_name_known(loop, host, &addresses)) return listen_failed(host, port, "the name has no known address", err);
+  struct io_socket *socket = listen_at_any(loop, &addresses, &port);
+  if (socket == NULL) return listen_failed(host, port, io_error_text(errno), err);
+  struct io_listener *listener = xmalloc(sizeof *listener);
+  *listener = (struct io_listener){.loop = loop, .accept = accept, .context = context, .socket = socket, .port = port};
+  *socket = (struct io_socket){on_connections, listener};
+  listener->retry = io_timer_create(loop, watch, listener);
+  watch(listener);
+  *out = listener;
+  return STATUS_OK;
+}
+
+uint16_t io_listener_port(const struct io_listener *listener) {
+  return listener->port;
+}
+
+void io_listener_close(struct io_listener *listener) {
+  io_timer_destroy(listener->retry);
+  listener->loop->backend->close(listener->socket, false, listener);
+  listener->socket = NULL;
+}

@@ -1,0 +1,206 @@
+/* Each socket is a plain descriptor that a uv_poll_t watches. uv_tcp_t is not used, for two reasons:
+ *   - It reports that a socket is writable only after a queued write.
+ *   - It accepts and drops connections when the process has no descriptors left. */
+#include "io/uv/internal.h"
+
+#include "base/check.h"
+#include "io/names.h"
+#include "io/tcp.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <stdlib.h>
+#include <sys/ioctl.h>
+#include <sys/resource.h>
+#include <unistd.h>
+
+enum {
+  RESERVED_FDS = 64,  /* number of descriptors that are reserved for files */
+  RESERVE_DIVISOR = 3 /* at most 1/RESERVE_DIVISOR of all descriptors are reserved */
+};
+
+struct real_socket {
+  struct io_socket base; /* must be the first member */
+  uv_poll_t poll;
+  int fd;
+  void *owner; /* freed with the socket */
+};
+
+static struct real_socket *real(struct io_socket *socket) {
+  return (struct real_socket *)(void *)socket;
+}
+
+static int fd_of(const struct io_socket *socket) {
+  return ((const struct real_socket *)(const void *)socket)->fd;
+}
+
+/* Closes `fd` without changing errno. Returns NULL. */
+static struct io_socket *give_up(int fd) {
+  int error = errno;
+  close(fd);
+  errno = error;
+  return NULL;
+}
+
+/* Takes `fd`, also on failure. */
+static struct io_socket *wrap(uv_loop_t *uv, int fd) {
+  struct real_socket *socket = xcalloc(1, sizeof *socket);
+  if (uv_poll_init(uv, &socket->poll, fd) != 0) {
+    free(socket);
+    errno = ENOMEM;
+    return give_up(fd);
+  }
+  socket->poll.data = socket;
+  socket->fd = fd;
+  return &socket->base;
+}
+
+static int open_fd(const struct sockaddr_storage *address) {
+  return socket(address->ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+}
+
+static void set_option(int fd, int level, int name, int value) {
+  setsockopt(fd, level, name, &value, sizeof value);
+}
+
+static struct io_socket *connect_to(struct io_loop *loop, const struct sockaddr_storage *address) {
+  int fd = open_fd(address);
+  if (fd < 0) return NULL;
+  set_option(fd, IPPROTO_TCP, TCP_NODELAY, 1);
+  bool begun = connect(fd, (const struct sockaddr *)address, io_address_bytes(address)) == 0 || errno == EINPROGRESS;
+  return begun ? wrap(io_loop_uv(loop), fd) : give_up(fd);
+}
+
+static bool bind_to(int fd, const struct sockaddr_storage *address) {
+  set_option(fd, SOL_SOCKET, SO_REUSEADDR, 1);
+  return bind(fd, (const struct sockaddr *)address, io_address_bytes(address)) == 0;
+}
+
+static void allow_sockets(uint64_t count) {
+  enum { OTHER_FILES = 256 }; /* number of descriptors that the process needs in addition to client sockets */
+  struct rlimit limit;
+  rlim_t wanted = (rlim_t)count + OTHER_FILES;
+  if (getrlimit(RLIMIT_NOFILE, &limit) != 0 || limit.rlim_cur >= wanted) return;
+  limit.rlim_cur = wanted < limit.rlim_max ? wanted : limit.rlim_max;
+  setrlimit(RLIMIT_NOFILE, &limit); /* failure is tolerable: the listener pauses when descriptors run out */
+}
+
+static bool is_taken(struct io_loop *loop, const struct sockaddr_storage *address) {
+  (void)loop;
+  int fd = open_fd(address);
+  if (fd < 0) return false;
+  bool taken = !bind_to(fd, address) && errno == EADDRINUSE;
+  close(fd);
+  return taken;
+}
+
+/* Accepted connections inherit the TCP options of the listening socket. */
+static struct io_socket *listen_at(struct io_loop *loop, const struct sockaddr_storage *address, uint16_t *port) {
+  int fd = open_fd(address);
+  if (fd < 0) return NULL;
+  set_option(fd, IPPROTO_TCP, TCP_NODELAY, 1);
+  set_option(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, ACCEPTED_UNSENT_BYTES);
+  if (!bind_to(fd, address) || listen(fd, LISTEN_BACKLOG) != 0) return give_up(fd);
+  struct sockaddr_storage bound = {.ss_family = AF_UNSPEC};
+  socklen_t bound_bytes = sizeof bound;
+  CHECK(getsockname(fd, (struct sockaddr *)&bound, &bound_bytes) == 0);
+  *port = io_address_port(&bound);
+  return wrap(io_loop_uv(loop), fd);
+}
+
+/* Returns whether enough descriptors are left to accept a connection. The system always assigns the lowest free
+ * descriptor number, so a high number means that few descriptors are left. */
+static bool has_descriptors(int fd) {
+  struct rlimit limit;
+  if (getrlimit(RLIMIT_NOFILE, &limit) != 0) return true;
+  rlim_t kept = limit.rlim_cur / RESERVE_DIVISOR < RESERVED_FDS ? limit.rlim_cur / RESERVE_DIVISOR : RESERVED_FDS;
+  int next = fcntl(fd, F_DUPFD_CLOEXEC, 0);
+  if (next < 0) return false;
+  close(next);
+  return (rlim_t)next < limit.rlim_cur - kept;
+}
+
+static struct io_socket *accept_from(struct io_socket *listener, struct sockaddr_storage *peer) {
+  if (!has_descriptors(fd_of(listener))) {
+    errno = EMFILE;
+    return NULL;
+  }
+  socklen_t peer_bytes = sizeof *peer;
+  int fd = accept4(fd_of(listener), (struct sockaddr *)peer, &peer_bytes, SOCK_NONBLOCK | SOCK_CLOEXEC);
+  return fd < 0 ? NULL : wrap(real(listener)->poll.loop, fd);
+}
+
+static void on_poll(uv_poll_t *poll, int status, int events) {
+  struct io_socket *socket = poll->data;
+  socket->ready(socket->context, status < 0,
+                ((events & UV_READABLE) != 0 ? IO_READABLE : 0) | ((events & UV_WRITABLE) != 0 ? IO_WRITABLE : 0));
+}
+
+static void watch(struct io_socket *socket, int events) {
+  uv_poll_t *poll = &real(socket)->poll;
+  int wanted = ((events & IO_READABLE) != 0 ? UV_READABLE : 0) | ((events & IO_WRITABLE) != 0 ? UV_WRITABLE : 0);
+  CHECK(wanted == 0 ? uv_poll_stop(poll) == 0 : uv_poll_start(poll, wanted, on_poll) == 0);
+}
+
+static ssize_t receive(struct io_socket *socket, uint8_t *out, size_t bytes) {
+  ssize_t received;
+  do
+    received = recv(fd_of(socket), out, bytes, 0);
+  while (received < 0 && errno == EINTR);
+  return received;
+}
+
+static ssize_t send_bytes(struct io_socket *socket, struct bytes data) {
+  ssize_t sent;
+  do
+    sent = send(fd_of(socket), data.data, data.len, MSG_NOSIGNAL);
+  while (sent < 0 && errno == EINTR);
+  return sent;
+}
+
+static int error_of(struct io_socket *socket) {
+  int error = 0;
+  socklen_t size = sizeof error;
+  return getsockopt(fd_of(socket), SOL_SOCKET, SO_ERROR, &error, &size) == 0 ? error : errno;
+}
+
+static size_t unacknowledged(const struct io_socket *socket) {
+  int bytes = 0;
+  return ioctl(fd_of(socket), TIOCOUTQ, &bytes) == 0 && bytes > 0 ? (size_t)bytes : 0;
+}
+
+static void send_fin(struct io_socket *socket, bool is_final) {
+  shutdown(fd_of(socket), SHUT_WR);
+  if (is_final) uv_unref((uv_handle_t *)&real(socket)->poll);
+}
+
+static void free_socket(uv_handle_t *handle) {
+  struct real_socket *socket = handle->data;
+  free(socket->owner);
+  free(socket);
+}
+
+static void close_socket(struct io_socket *socket, bool reset, void *owner) {
+  struct linger at_once = {.l_onoff = 1, .l_linger = 0};
+  if (reset) setsockopt(fd_of(socket), SOL_SOCKET, SO_LINGER, &at_once, sizeof at_once);
+  real(socket)->owner = owner;
+  uv_close((uv_handle_t *)&real(socket)->poll, free_socket);
+  close(fd_of(socket));
+}
+
+void io_uv_add_sockets(struct io_backend *backend) {
+  backend->connect = connect_to;
+  backend->allow_sockets = allow_sockets;
+  backend->is_taken = is_taken;
+  backend->listen = listen_at;
+  backend->accept = accept_from;
+  backend->watch = watch;
+  backend->receive = receive;
+  backend->send = send_bytes;
+  backend->error = error_of;
+  backend->unacknowledged = unacknowledged;
+  backend->shutdown = send_fin;
+  backend->close = close_socket;
+}

@@ -1,0 +1,319 @@
+/* Virtual TCP. Each socket holds the bytes that were sent to it, with the times at which they arrive. */
+#include "io/virtual/internal.h"
+
+#include "base/check.h"
+#include "io/names.h"
+
+#include <errno.h>
+#include <netinet/in.h>
+#include <stdlib.h>
+#include <string.h>
+
+enum { BUFFER_BYTES = 131072 /* maximum number of bytes that are on their way to a socket, or wait there */ };
+#define NEVER UINT64_MAX
+
+struct segment {
+  size_t bytes;
+  uint64_t at_us;
+};
+
+struct virtual_socket {
+  struct io_socket base; /* must be the first member */
+  struct list link;      /* in virtual_loop.sockets */
+  struct virtual_loop *loop;
+  int watched;
+  bool is_closed;
+  void *owner; /* freed with the socket */
+
+  /* A listener is in io_network.listeners. A connection that is not accepted yet is in the backlog of its listener. */
+  struct list queued;
+  struct list backlog;
+  uint16_t port; /* the port of a listener; 0: this is a connection */
+
+  struct virtual_socket *peer; /* NULL: the other end is closed */
+  struct io_host *peer_host;   /* NULL: there was no listener */
+  struct buffer input;
+  struct buffer segments; /* struct segment: the parts of `input` that have not arrived yet */
+  size_t arrived;         /* number of bytes at the beginning of `input` that have arrived */
+  uint64_t open_us;       /* when the connection is established at this end */
+  uint64_t newest_us;     /* arrival time of whatever was sent to this socket last */
+  uint64_t fin_us;
+  uint64_t error_us;
+  int error;
+  bool has_sent_fin;
+};
+
+static struct virtual_socket *of(struct io_socket *socket) {
+  return (struct virtual_socket *)(void *)socket;
+}
+
+static struct virtual_socket *queued_at(struct list *link) {
+  return CONTAINER_OF(link, struct virtual_socket, queued);
+}
+
+static uint64_t now_us(const struct virtual_socket *socket) {
+  return *socket->loop->host->network->now_us;
+}
+
+static struct segment *first_segment(const struct virtual_socket *socket) {
+  return socket->segments.len > 0 ? (struct segment *)(void *)socket->segments.data : NULL;
+}
+
+static bool hears_peer(const struct virtual_socket *socket) {
+  struct io_host *host = socket->loop->host;
+  return host->hears == NULL || socket->peer_host == NULL || host->hears(host, socket->peer_host);
+}
+
+static uint64_t earlier(uint64_t a, uint64_t b) {
+  return a < b ? a : b;
+}
+
+/* Returns the time at which something that `sender` sends to `socket` now will arrive, and wakes the receiver then. */
+static uint64_t transmit(struct io_host *sender, struct virtual_socket *socket) {
+  uint64_t at_us = now_us(socket) + sender->delay_us(sender);
+  if (at_us > socket->newest_us) socket->newest_us = at_us;
+  socket->loop->host->wake_at(socket->loop->host, socket->newest_us);
+  return socket->newest_us;
+}
+
+static void send_error(struct io_host *sender, struct virtual_socket *socket, int error) {
+  if (socket->error != 0) return;
+  socket->error = error;
+  socket->error_us = transmit(sender, socket);
+}
+
+static struct virtual_socket *create(struct virtual_loop *loop) {
+  struct virtual_socket *socket = xcalloc(1, sizeof *socket);
+  socket->loop = loop;
+  socket->fin_us = socket->error_us = NEVER;
+  list_init(&socket->queued);
+  list_init(&socket->backlog);
+  list_push_back(&loop->sockets, &socket->link);
+  return socket;
+}
+
+/* ---- readiness ---- */
+
+static uint64_t readable_us(const struct virtual_socket *socket) {
+  uint64_t at_us = NEVER;
+  for (struct list *link = socket->backlog.next; link != &socket->backlog; link = link->next)
+    if (hears_peer(queued_at(link))) at_us = earlier(at_us, queued_at(link)->open_us);
+  if (socket->arrived > 0) return 0;
+  const struct segment *segment = first_segment(socket);
+  uint64_t next_us = segment != NULL ? segment->at_us : earlier(socket->fin_us, socket->error_us);
+  return next_us != NEVER && hears_peer(socket) ? next_us : at_us;
+}
+
+static uint64_t writable_us(const struct virtual_socket *socket) {
+  if (!hears_peer(socket)) return NEVER;
+  bool has_space = socket->peer == NULL || socket->peer->input.len <= BUFFER_BYTES / 2;
+  return has_space ? socket->open_us : socket->error_us;
+}
+
+uint64_t io_virtual_next_us(const struct io_loop *loop) {
+  const struct list *sockets = &((const struct virtual_loop *)(const void *)loop)->sockets;
+  uint64_t at_us = NEVER;
+  for (struct list *link = sockets->next; link != sockets; link = link->next) {
+    const struct virtual_socket *socket = CONTAINER_OF(link, struct virtual_socket, link);
+    if ((socket->watched & IO_READABLE) != 0) at_us = earlier(at_us, readable_us(socket));
+    if ((socket->watched & IO_WRITABLE) != 0) at_us = earlier(at_us, writable_us(socket));
+  }
+  return at_us;
+}
+
+void io_virtual_poll_sockets(struct virtual_loop *loop) {
+  uint64_t now = *loop->host->network->now_us;
+  bool has_closed = false;
+  for (struct list *link = loop->sockets.next; link != &loop->sockets; link = link->next) {
+    struct virtual_socket *socket = CONTAINER_OF(link, struct virtual_socket, link);
+    int events = 0;
+    if ((socket->watched & IO_READABLE) != 0 && readable_us(socket) <= now) events |= IO_READABLE;
+    if ((socket->watched & IO_WRITABLE) != 0 && writable_us(socket) <= now) events |= IO_WRITABLE;
+    if (events != 0) socket->base.ready(socket->base.context, false, events);
+    has_closed |= socket->is_closed;
+  }
+  if (has_closed) io_virtual_free_sockets(loop);
+}
+
+static void watch(struct io_socket *socket, int events) {
+  of(socket)->watched = events;
+}
+
+/* ---- opening ---- */
+
+static struct virtual_socket *find_listener(const struct io_loop *loop, const struct sockaddr_storage *address) {
+  const struct list *listeners = &((const struct virtual_loop *)(const void *)loop)->host->network->listeners;
+  struct sockaddr_in v4;
+  memcpy(&v4, address, sizeof v4);
+  for (struct list *link = listeners->next; address->ss_family == AF_INET && link != listeners; link = link->next) {
+    struct virtual_socket *listener = queued_at(link);
+    if (listener->loop->host->address == ntohl(v4.sin_addr.s_addr) && listener->port == ntohs(v4.sin_port))
+      return listener;
+  }
+  return NULL;
+}
+
+static struct io_socket *connect_to(struct io_loop *loop, const struct sockaddr_storage *address) {
+  struct virtual_socket *listener = find_listener(loop, address), *socket = create(virtual_loop_of(loop));
+  struct io_host *host = socket->loop->host;
+  if (listener == NULL) {
+    send_error(host, socket, ECONNREFUSED);
+    socket->open_us = socket->error_us;
+    return &socket->base;
+  }
+  struct virtual_socket *peer = create(listener->loop);
+  socket->peer = peer;
+  socket->peer_host = listener->loop->host;
+  peer->peer = socket;
+  peer->peer_host = host;
+  peer->open_us = transmit(host, peer);
+  list_push_back(&listener->backlog, &peer->queued);
+  return &socket->base;
+}
+
+static bool is_taken(struct io_loop *loop, const struct sockaddr_storage *address) {
+  return find_listener(loop, address) != NULL;
+}
+
+static struct io_socket *listen_at(struct io_loop *loop, const struct sockaddr_storage *address, uint16_t *port) {
+  struct virtual_socket *socket = create(virtual_loop_of(loop));
+  *port = socket->port = io_address_port(address);
+  CHECK(socket->port != 0);
+  list_push_back(&socket->loop->host->network->listeners, &socket->queued);
+  return &socket->base;
+}
+
+static struct io_socket *accept_from(struct io_socket *listener, struct sockaddr_storage *peer) {
+  struct list *backlog = &of(listener)->backlog;
+  for (struct list *link = backlog->next; link != backlog; link = link->next) {
+    struct virtual_socket *socket = queued_at(link);
+    if (socket->open_us > now_us(socket) || !hears_peer(socket)) continue;
+    struct sockaddr_in v4 = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(socket->peer_host->address)};
+    memcpy(peer, &v4, sizeof v4);
+    list_remove(link);
+    return &socket->base;
+  }
+  errno = EAGAIN;
+  return NULL;
+}
+
+/* ---- bytes ---- */
+
+static ssize_t fail_with(int error) {
+  errno = error;
+  return -1;
+}
+
+static int error_of(struct io_socket *socket) {
+  return of(socket)->error_us <= now_us(of(socket)) && hears_peer(of(socket)) ? of(socket)->error : 0;
+}
+
+static ssize_t report_moved(struct virtual_socket *socket, size_t bytes) {
+  struct io_host *host = socket->loop->host;
+  if (host->moved != NULL) host->moved(host, bytes);
+  return (ssize_t)bytes;
+}
+
+static ssize_t receive(struct io_socket *base, uint8_t *out, size_t bytes) {
+  struct virtual_socket *socket = of(base);
+  bool hears = hears_peer(socket);
+  for (struct segment *next; hears && (next = first_segment(socket)) != NULL && next->at_us <= now_us(socket);) {
+    socket->arrived += next->bytes;
+    buffer_consume(&socket->segments, sizeof *next);
+  }
+  if (socket->arrived == 0 && hears && socket->fin_us <= now_us(socket)) return 0;
+  if (socket->arrived == 0) return fail_with(error_of(base) != 0 ? socket->error : EAGAIN);
+  if (bytes > socket->arrived) bytes = socket->arrived;
+  memcpy(out, socket->input.data, bytes);
+  buffer_consume(&socket->input, bytes);
+  socket->arrived -= bytes;
+  if (socket->peer != NULL && (socket->peer->watched & IO_WRITABLE) != 0)
+    socket->peer_host->wake_at(socket->peer_host, now_us(socket));
+  return report_moved(socket, bytes);
+}
+
+static ssize_t send_bytes(struct io_socket *base, struct bytes data) {
+  struct virtual_socket *socket = of(base), *peer = socket->peer;
+  if (error_of(base) != 0) return fail_with(socket->error);
+  if (peer == NULL) {
+    send_error(socket->loop->host, socket, ECONNRESET);
+    return (ssize_t)data.len;
+  }
+  struct segment segment = {.bytes = earlier(data.len, BUFFER_BYTES - peer->input.len)};
+  if (segment.bytes == 0) return fail_with(EAGAIN);
+  ssize_t sent = report_moved(socket, segment.bytes);
+  segment.at_us = transmit(socket->loop->host, peer);
+  buffer_append(&peer->input, data.data, segment.bytes);
+  buffer_append(&peer->segments, &segment, sizeof segment);
+  return sent;
+}
+
+static size_t unacknowledged(const struct io_socket *base) {
+  const struct virtual_socket *peer = ((const struct virtual_socket *)(const void *)base)->peer;
+  return peer != NULL ? peer->input.len : 0;
+}
+
+/* ---- closing ---- */
+
+static void send_fin(struct io_socket *base, bool is_final) {
+  (void)is_final;
+  struct virtual_socket *socket = of(base);
+  if (socket->peer != NULL && !socket->has_sent_fin) socket->peer->fin_us = transmit(socket->loop->host, socket->peer);
+  socket->has_sent_fin = true;
+}
+
+static void disconnect(struct virtual_socket *socket, bool reset) {
+  if (socket->peer != NULL && (reset || socket->input.len > 0 || socket->loop->is_killed))
+    send_error(socket->loop->host, socket->peer, ECONNRESET);
+  else
+    send_fin(&socket->base, true);
+  if (socket->peer != NULL) socket->peer->peer = NULL;
+  socket->peer = NULL;
+  socket->watched = 0;
+  socket->is_closed = true;
+  list_remove(&socket->queued);
+}
+
+static void close_socket(struct io_socket *base, bool reset, void *owner) {
+  struct virtual_socket *socket = of(base);
+  while (!list_empty(&socket->backlog))
+    disconnect(queued_at(socket->backlog.next), true);
+  disconnect(socket, reset);
+  socket->owner = owner;
+}
+
+void io_virtual_free_sockets(struct virtual_loop *loop) {
+  for (struct list *link = loop->sockets.next, *next; link != &loop->sockets; link = next) {
+    struct virtual_socket *socket = CONTAINER_OF(link, struct virtual_socket, link);
+    next = link->next;
+    if (!socket->is_closed) continue;
+    list_remove(link);
+    buffer_deinit(&socket->input);
+    buffer_deinit(&socket->segments);
+    free(socket->owner);
+    free(socket);
+  }
+}
+
+void io_virtual_kill(struct io_loop *loop) {
+  virtual_loop_of(loop)->is_killed = true;
+}
+
+void io_network_init(struct io_network *network, const uint64_t *now) {
+  network->now_us = now;
+  list_init(&network->listeners);
+}
+
+void io_virtual_add_sockets(struct io_backend *backend) {
+  backend->connect = connect_to;
+  backend->is_taken = is_taken;
+  backend->listen = listen_at;
+  backend->accept = accept_from;
+  backend->watch = watch;
+  backend->receive = receive;
+  backend->send = send_bytes;
+  backend->error = error_of;
+  backend->unacknowledged = unacknowledged;
+  backend->shutdown = send_fin;
+  backend->close = close_socket;
+}

@@ -1,0 +1,35 @@
+/* Lets the simulator run a server, and watch it. The server's loop replaces time, sockets and threads
+ * (io/virtual/virtual.h). The probe replaces the data directory and the links to the other members, because the
+ * simulator injects faults into single disk calls and single Raft messages. */
+#ifndef KV_SERVER_PROBE_H
+#define KV_SERVER_PROBE_H
+
+#include "raft/node.h"
+#include "raft/storage/wal.h"
+#include "types/config.h"
+
+/* The sizes that no option sets. The simulator makes them small, so that little data reaches the limits. */
+struct server_sizes {
+  uint32_t inflight_max;      /* see struct raft_node_options */
+  uint64_t message_bytes_max; /* see struct raft_node_options */
+  uint64_t cache_bytes_max;   /* maximum size of the durable entries in memory; older ones are read from the disk */
+  struct raft_node_snapshots snapshots;
+};
+
+/* Returns the sizes of a real node. */
+struct server_sizes server_sizes_of(const struct config *config);
+
+struct server_probe {
+  struct server_sizes sizes;
+  struct disk *disk;
+  struct raft_transport *transport;
+  struct raft_observer observer;
+  /* Runs when the log is recovered, before the snapshot is loaded. Sets *out to the storage that the node must use in
+   * place of the log's own. An error ends the start. */
+  enum status (*opened)(struct server_probe *probe, struct wal *wal, struct raft_storage **out, struct error *err);
+  /* Runs before the Raft node learns of a completed sync. */
+  void (*synced)(struct server_probe *probe, uint64_t number, uint64_t last_index);
+  void (*stepped)(struct server_probe *probe); /* runs when the Raft node has learned of it */
+};
+
+#endif
