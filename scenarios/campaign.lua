@@ -4,6 +4,7 @@
 --   * an event violated any guarantee of Raft
 --   * the client history were not linearizable
 --   * the cluster made no progress while a majority of the nodes was available
+--   * a response contradicted an earlier one (campaign/witness.lua)
 --
 --     kvserver --script scenarios/campaign.lua --seeds 1..1000
 --
@@ -17,11 +18,19 @@
 --      cause an election.
 --   5. The leader cannot receive messages. It must step down.
 --   6. The clients stop. Every request must get a response, and all nodes must have the same state.
+--   7. An operator rolls out new options, and often tokens. Then a few tasks of campaign/operator.lua and
+--      campaign/visitor.lua follow, while one client keeps writing.
 local kv = require "kvserver.scenario"
 local linear = require "kvserver.linear"
 local nemesis = require "kvserver.scenario.nemesis"
 local sim = require "kvserver.sim"
 local execution = require "kvserver.scenario.execution"
+local types = require "kvserver.types"
+
+local PARTS <const> = (debug.getinfo(1, "S").source:match "^@(.*/)" or "") .. "campaign/"
+local operator <const> = dofile(PARTS .. "operator.lua")
+local visitor <const> = dofile(PARTS .. "visitor.lua")
+local witnesses <const> = dofile(PARTS .. "witness.lua")
 
 local FAULTS_END_MS <const> = 38000
 local LOAD_ENDS_MS <const> = 54000
@@ -38,6 +47,7 @@ local POLL_MS <const> = 20
 local LOG_SLACK <const> = 500     -- number of entries by which a log may exceed snapshot_threshold + snapshot_tail
 local SEGMENTS_MAX <const> = 8    -- maximum number of segments in a log, including spare segments
 local DISK_BYTES_SLACK <const> = 200000
+local TASKS <const> = 3
 local OPERATIONS_MIN <const> = 100
 -- Estimated number of bytes that clients write during one round trip between nodes. Clients rarely write more.
 local ROUND_TRIP_BYTES <const> = 1024
@@ -98,6 +108,7 @@ local function draw_load(random)
       put = random(10, 40), get = random(10, 40), cas = random(5, 30), delete = random(0, 15), mget = random(0, 15),
     },
     async = random(3) == 1 and random() or 0, -- the fraction of the writes that are asynchronous
+    forward = random(2) == 1 and random() or 0, -- the fraction that a follower forwards to the leader
   }
 end
 
@@ -134,8 +145,16 @@ function Run:await_writes_and_reads()
   end)
 end
 
-function Run:await_progress()
-  self:await_writes_and_reads()
+function Run:leader()
+  self:await(PROGRESS_MS, "expected a leader", function() return self.c:leader() end)
+  return self.c:leader()
+end
+
+function Run:await_ready(node)
+  self:await(PROGRESS_MS, ("expected %s to be ready"):format(node.id), function() return self.c.world:ready(node.id) end)
+end
+
+function Run:await_voters()
   local commits <const> = self.world:stats().commits
   self:await(PROGRESS_MS, "expected every node to be a voter and to apply all committed entries", function()
     for node = 1, self.config.nodes do
@@ -144,6 +163,18 @@ function Run:await_progress()
     end
     return true
   end)
+end
+
+function Run:await_progress()
+  self:await_writes_and_reads()
+  self:await_voters()
+end
+
+local function sorted_names(functions)
+  local names <const> = {}
+  for name in pairs(functions) do names[#names + 1] = name end
+  table.sort(names)
+  return names
 end
 
 -- ---- stress ----
@@ -299,9 +330,7 @@ local stresses <const> = {
   end,
 }
 
-local stress_names <const> = {}
-for name in pairs(stresses) do stress_names[#stress_names + 1] = name end
-table.sort(stress_names)
+local stress_names <const> = sorted_names(stresses)
 
 local function put_under_stress(run)
   for node = 1, run.config.nodes do run.world:clock_rate(node, 1) end
@@ -437,6 +466,35 @@ local function end_load(run)
   run:sleep(END_MS - run.world:now())
 end
 
+local tasks <const> = {}
+for _, part in ipairs { operator, visitor } do
+  for name, task in pairs(part.tasks) do tasks[name] = task end
+end
+local task_names <const> = sorted_names(tasks)
+
+local function operate(run)
+  local witness <const>, random <const> = witnesses.new(run), run.random
+  local writer <const> = run.c.world:spawn(witness.keep_writing, witness)
+  operator.roll_out(run, witness, {
+    forward_writes = random(2) == 1, max_connections = random(100, 150), idle_timeout_ms = random(2000, 9000),
+  })
+  run:await(PROGRESS_MS, "expected the newest command level", function()
+    return run.world:status(run:leader().number).level == types.command_level
+  end)
+  if random(3) == 1 then operator.introduce_tokens(run, witness) end
+  for _ = 1, TASKS do
+    local name <const> = task_names[random(#task_names)]
+    kv.mark("task: " .. name)
+    run.c:count(name)
+    tasks[name](run, witness)
+    witness:put()
+    run:await_voters()
+  end
+  witness.is_over = true
+  writer:join()
+  witness:check_all()
+end
+
 -- ---- checks at the end of a run ----
 
 -- Waits until all nodes have applied the same index. There can be new entries even without clients: while leases exist,
@@ -519,4 +577,5 @@ kv.scenario("the guarantees of Raft hold under random faults", { worlds = { "sim
   check_nodes(run)
   check_history(run)
   check_coverage(run)
+  operate(run)
 end)

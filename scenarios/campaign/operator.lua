@@ -1,0 +1,283 @@
+--- What an operator does to a cluster, and what happens to its machines. Each function of `M.tasks` takes a run of
+-- scenarios/campaign.lua and a witness (witness.lua). It begins and ends with a healthy cluster.
+local json = require "kvserver.json"
+
+local M = { tasks = {} }
+
+local REQUEST_MS <const> = 1500      -- the --request-timeout-ms of the nodes after `roll_out`
+local HANG_MS <const> = 4000         -- a node notices a hung disk after five election timeouts
+local LOST_MS <const> = 4000         -- a node that cannot follow the log ends its watches after four
+local LEASE_SLACK_MS <const> = 3000  -- a lease ends later if the leader changes
+local TAIL_ENTRIES <const> = 64      -- more entries than any log keeps before its snapshot
+local PREFIX <const> = "witness/"
+
+local function any_follower(run)
+  local followers <const> = run.c:others(run:leader())
+  return followers[run.random(#followers)]
+end
+
+local function is_success(response)
+  return response ~= nil and response.status < 300
+end
+
+-- Calls f(1) to f(count) in parallel, and waits for them.
+local function in_parallel(run, count, f)
+  local tasks <const> = {}
+  for i = 1, count do tasks[i] = run.c.world:spawn(f, i) end
+  for _, task in ipairs(tasks) do task:join() end
+end
+
+local function create_token(witness, token)
+  local secret
+  while not secret do -- a repeated request gets no secret
+    token.id = "t" .. witness:unique()
+    secret = witness:write("POST /tokens", token).secret
+  end
+  return secret, token.id
+end
+
+--- Restarts each node cleanly with new options. This also upgrades the nodes that have an old command level.
+-- @tparam table run
+-- @param witness
+-- @tparam table options they are added to the options so far
+function M.roll_out(run, witness, options)
+  run.config.options = run.config.options or { request_timeout_ms = REQUEST_MS }
+  for name, value in pairs(options) do run.config.options[name] = value end
+  run.world:configure(run.config)
+  for _, node in ipairs(run.c:nodes()) do
+    node:restart()
+    run:await_ready(node)
+  end
+  witness:put()
+end
+
+--- Creates an admin token for the witness, and makes the nodes require tokens.
+function M.introduce_tokens(run, witness)
+  witness.token = create_token(witness, { admin = true })
+  M.roll_out(run, witness, { tokens = true })
+  witness:check(witness:insist(nil, "GET /kv/k", { token = false }).status == 401, "tokens: a read needs no token")
+end
+
+-- A node loses its disk, and starts with the default options, as the first node of a cluster once did.
+function M.tasks.wipe_and_start_alone(run, witness)
+  local node <const> = run.random(2) == 1 and run:leader() or any_follower(run)
+  node:kill { lose_unsynced = true }
+  if run.world:wipe(node.number) then run.world:set_peers(node.number, node.number) end
+  run:sleep(run.random(2) == 1 and 0 or run.random(2000))
+  node:start()
+  for _ = 1, 6 do
+    witness:try_put(node)
+    run:sleep(200)
+  end
+end
+
+-- A member returns at a new address. It needs a snapshot, and the leader needs it for the majority.
+function M.tasks.move_a_member(run, witness)
+  local moved <const> = any_follower(run)
+  moved:stop()
+  run.world:move(moved.number)
+  in_parallel(run, TAIL_ENTRIES, function() witness:try_put(run:leader()) end)
+  local others <const> = run.c:others(moved)
+  for _, node in ipairs(others) do witness:send(node, "POST /snapshot") end
+  run:sleep(500)
+  local leader <const> = run:leader()
+  local stopped <const> = run.c:others(moved, leader)
+  while #stopped > (run.config.nodes - 1) // 2 do table.remove(stopped) end
+  for _, node in ipairs(stopped) do node:kill() end
+  moved:start()
+  witness:put()
+  for _, node in ipairs(stopped) do node:start() end
+end
+
+function M.tasks.hang_the_disk_of_the_leader(run, witness)
+  local leader <const> = run:leader()
+  run.world:hang_disk(leader.number, true)
+  witness:try_put(leader)
+  run:sleep(HANG_MS - REQUEST_MS)
+  witness:put()
+  witness:check(not is_success(witness:send(leader, "GET /readyz")), "answers: %s is ready with a hung disk", leader.id)
+  run.world:hang_disk(leader.number, false)
+end
+
+-- The disk of the leader is full, and the snapshot that would free some space is slow. So writes wait, and are refused.
+function M.tasks.fill_the_disk_of_the_leader(run, witness)
+  local leader <const>, bytes <const>, keys = run:leader(), math.min(run.config.segment_bytes // 2, 16384), {}
+  run.world:set_free_space(leader.number, 0)
+  run.world:slow_disk(leader.number, run.random(2 * REQUEST_MS))
+  in_parallel(run, 8, function(i)
+    run:sleep(run.random(REQUEST_MS))
+    keys[i] = witness:try_put(leader, bytes)
+  end)
+  run.world:set_free_space(leader.number, nil)
+  run.world:slow_disk(leader.number, 0)
+  run:sleep(REQUEST_MS)
+  witness:check_all()
+  for _, key in ipairs(keys) do witness.acknowledged[key] = nil end
+  witness:write("POST /kv/mdelete", { keys = keys })
+end
+
+-- Checks a backup, if the node sends one. A stale backup must have the state up to the index `stale_index`.
+local function check_backup(witness, node, query, stale_index)
+  local index <const> = witness.last_index
+  local backup <const> = witness:send(node, "GET /backup" .. query)
+  if not is_success(backup) then return end
+  local keys <const> = {}
+  for key in backup.body:gmatch '\n{"key":"([^"]*)"' do keys[key] = true end
+  witness:check_keys("backup", keys, math.max(backup.index, backup.headers["x-stale"] and stale_index or index))
+end
+
+function M.tasks.make_backups(run, witness)
+  local node <const> = witness:any_node()
+  witness:put()
+  local index <const> = witness.last_index
+  check_backup(witness, node, "", index)
+  witness:insist(node, "GET /kv/k") -- so the node has the state up to `index`
+  run.c.net:isolate(node)
+  check_backup(witness, node, "?read=stale", index)
+  node:restart()
+  check_backup(witness, node, "?read=stale", index)
+  run.c.net:heal()
+  check_backup(witness, node, "?read=stale", index)
+end
+
+-- Restarts a node that reaches no other node, and checks that it does not deny what it has not applied yet.
+function M.tasks.ask_a_node_with_an_old_state(run, witness)
+  local node <const> = any_follower(run)
+  local lease <const> = witness:write("POST /leases", { ttl_ms = 600000 }).lease
+  witness:insist(node, "GET /leases/" .. lease)
+  run.c.net:isolate(node)
+  node:restart()
+  local response <const> = witness:send(node, ("GET /leases/%d?read=stale"):format(lease))
+  witness:check(not response or response.status ~= 404, "old state: %s denies that a lease exists", node.id)
+  run.c.net:heal()
+  witness:write("DELETE /leases/" .. lease)
+end
+
+-- A token is created and removed while one node lags.
+function M.tasks.create_and_remove_a_token(run, witness)
+  if not witness.token then M.introduce_tokens(run, witness) end
+  local lagging <const> = any_follower(run)
+  local function use_everywhere(secret, check)
+    in_parallel(run, run.config.nodes, function(number)
+      local node <const> = run.c:node(number)
+      check(node, witness:send(node, "GET /kv?prefix=app/&read=stale", { token = secret }))
+    end)
+  end
+  local function check_refusal(node, response)
+    witness:check(not is_success(response), "tokens: %s accepts a removed token", node.id)
+  end
+  for _, node in ipairs(run.c:others(lagging)) do run.c.net:link(node, lagging, { delay = "100ms" }) end
+  local secret <const>, id <const> = create_token(witness, { grants = { ["app/"] = "rw" } })
+  witness.valid_token = secret
+  use_everywhere(secret, function() end)
+  run.c.net:heal()
+  witness:insist(lagging, "GET /kv?prefix=app/&read=stale", { token = secret })
+  run.c.net:isolate(lagging)
+  witness.valid_token = nil
+  witness:write("DELETE /tokens/" .. id)
+  use_everywhere(secret, check_refusal)
+  lagging:restart()
+  use_everywhere(secret, check_refusal)
+  run.c.net:heal()
+end
+
+-- Checks that the events of a watch have each write that was acknowledged with an index in (after, index].
+local function check_events(witness, keys, after, index)
+  for key, at in pairs(witness.acknowledged) do
+    if at > after and at <= index and not keys[key] then
+      witness:check(false, "watch: the events from index %d to %d lack a write", after, index)
+    end
+  end
+end
+
+function M.tasks.watch_by_long_poll(run, witness)
+  local after <const>, keys = witness.last_index, {}
+  local index = after
+  for _ = 1, 6 do
+    local line <const> = ("GET /watch?prefix=%s&after=%d&wait=%dms"):format(PREFIX, index, run.random(0, 500))
+    local response <const> = witness:insist(witness:any_node(), line)
+    if response.status ~= 200 then return end -- a node that has restarted lacks the history
+    for _, event in ipairs(response.events) do
+      witness:check(event.index > index and event.index <= response.index, "watch: an event is out of order")
+      for _, change in ipairs(event.changes) do keys[change.key] = true end
+    end
+    index = response.index
+  end
+  check_events(witness, keys, after, index)
+end
+
+-- Watches at a follower, which then is cut off or gets a full disk. The stream must go on, or end.
+function M.tasks.watch_by_stream(run, witness)
+  local node <const>, text, state = any_follower(run), "", "open"
+  local stream <close> = run.world:connect(node.number)
+  local function read()
+    local more
+    more, state = stream:read()
+    text = text .. more
+    return text
+  end
+  stream:write(("GET /watch?prefix=%s&wait=300ms HTTP/1.1\r\nHost: kv\r\nAccept: text/event-stream\r\n%s\r\n"):format(
+    PREFIX, witness.token and ("X-Token: %s\r\n"):format(witness.token) or ""))
+  run:await(LOST_MS, "a watch has no first event", function() return read():find "\nid: %d+\n" or text:find "err_code" end)
+  local after <const> = math.tointeger(text:match "\nid: (%d+)\n")
+  witness:put()
+  if run.config.segment_bytes <= 32768 then
+    node.disk:full()
+    witness:write("PUT /kv/filler?raw", ("f"):rep(2 * run.config.segment_bytes))
+    witness:write "DELETE /kv/filler"
+  else
+    run.c.net:isolate(node)
+  end
+  local last <const> = witness:put()
+  run:await(LOST_MS, "a watch neither goes on nor ends", function()
+    return read():find(last, 1, true) or text:find "err_code" or state ~= "open"
+  end)
+  local keys <const>, index = {}, after
+  for id, data in text:gmatch "\nid: (%d+)\nevent: %a+\ndata: ([^\n]*)\n" do
+    index = math.tointeger(id)
+    for _, change in ipairs(json.decode(data).changes or {}) do keys[change.key] = true end
+  end
+  if after then check_events(witness, keys, after, index) end
+  node.disk:restore()
+  run.c.net:heal()
+end
+
+-- Waits until no key has the prefix. Checks that all `count` keys exist for `ttl_ms` after `sent_ms`.
+local function await_expiry(run, witness, prefix, count, sent_ms, ttl_ms)
+  local line <const> = ("GET /kv?prefix=%s&keys_only=true&limit=10000"):format(prefix)
+  run:sleep(sent_ms + ttl_ms - run.random(40, 120) - run.world:now())
+  local left = #witness:insist(nil, line).entries
+  witness:check(left == count or run.world:now() >= sent_ms + ttl_ms, "expiry: %d of %d keys have expired early",
+    count - left, count)
+  run:await(LEASE_SLACK_MS, "not every key has expired", function()
+    run:sleep(200)
+    return #witness:insist(nil, line).entries == 0
+  end)
+end
+
+function M.tasks.grant_leases_in_bulk(run, witness)
+  local entries <const>, ttl_ms <const> = {}, run.random(800, 1500)
+  for i = 1, run.random(50, 300) do entries[i] = { key = "bulk/" .. i, value = "", ttl_ms = ttl_ms } end
+  local sent_ms <const> = run.world:now()
+  witness:write("POST /kv/mput", { entries = entries })
+  await_expiry(run, witness, "bulk/", #entries, sent_ms, ttl_ms)
+end
+
+-- The leader is paused in the middle of a turn, so it handles the request for a lock with an old reading of its clock.
+function M.tasks.lock_at_a_paused_leader(run, witness)
+  local leader <const>, ttl_ms <const> = run:leader(), 1000
+  local stream <close> = run.world:connect(leader.number)
+  witness:write("PUT /kv/other-lock?ttl=60s", { value = "" })
+  leader:pause()
+  run:sleep(run.random(150, 280))
+  local sent_ms <const> = run.world:now()
+  stream:write(("PUT /kv/paused/lock?raw&ttl=%dms HTTP/1.1\r\nHost: kv\r\nContent-Length: 0\r\n%s\r\n"):format(ttl_ms,
+    witness.token and ("X-Token: %s\r\n"):format(witness.token) or ""))
+  run:sleep(2)
+  leader:resume()
+  run:sleep(300)
+  if stream:read():find "^HTTP/1.1 200" then await_expiry(run, witness, "paused/", 1, sent_ms, ttl_ms) end
+  witness:write "DELETE /kv/other-lock"
+end
+
+return M
