@@ -173,6 +173,18 @@ describe("kvmap", function()
     assert.is_false(map:reclaim(10))
   end)
 
+  it("does not pile up garbage if it changes faster than its owner reclaims", function()
+    local map <close> = kvsm.map()
+    local keys <const> = numbered(200)
+    for _, key in ipairs(keys) do map:put(key, "first") end
+    for round = 1, 50 do
+      local snapshot <const> = map:snapshot()
+      for _, key in ipairs(keys) do map:put(key, "round " .. round) end
+      snapshot:release()
+    end
+    assert.is_false(map:reclaim(2 * #keys))
+  end)
+
   it("can be freed in several steps", function()
     local map <close> = kvsm.map()
     for _, key in ipairs(numbered(1000)) do map:put(key, key) end

@@ -19,7 +19,9 @@
  * the next newer snapshot (or the map) does not. When a snapshot is released, its list is emptied:
  *   - Items that were created after the next older snapshot was taken are freed, because no other snapshot needs them.
  *   - All other items move to the list of that older snapshot.
- * kvmap_reclaim does this in small steps, so that no single call frees a million entries. */
+ * kvmap_reclaim does this in small steps, so that no single call frees a million entries. A change that adds garbage
+ * also takes some of these steps. Otherwise garbage would pile up whenever the map changes faster than its owner calls
+ * kvmap_reclaim, for example while a node applies its log after a restart. */
 #include "kvsm/kvmap.h"
 
 #include <stdlib.h>
@@ -32,7 +34,8 @@ enum {
   NODE_SLOTS = 64,      /* maximum number of entries in a leaf, or of children of an inner node */
   NODE_SLOTS_LOW = 16,  /* number of slots below which a delete merges or refills a node */
   NODE_MERGED_MAX = 48, /* maximum number of slots in a merged node; leaves room for inserts */
-  LENGTH_VARINT_MAX = 5 /* maximum size of an encoded length: 32 bits, 7 in each byte */
+  LENGTH_VARINT_MAX = 5, /* maximum size of an encoded length: 32 bits, 7 in each byte */
+  RECLAIMED_PER_KEPT = 2 /* number of steps of kvmap_reclaim for each item that is kept for a snapshot */
 };
 
 struct kvmap_entry {
@@ -173,6 +176,7 @@ static void kvmap_retire(struct kvmap *map, void *item) {
   if (kvmap_is_shared(map, birth_of(item))) {
     map->kept_bytes += memory_size_of(item);
     dead_push(snapshot_of(map->snapshots.prev), item);
+    kvmap_reclaim(map, RECLAIMED_PER_KEPT);
   } else {
     free(item);
   }
