@@ -46,6 +46,10 @@ void memory_warm(void) {
   free(block);
 }
 
+void memory_trim(void) {
+  (void)malloc_trim(0);
+}
+
 size_t memory_size_of(const void *block) {
   return malloc_usable_size((void *)block);
 }

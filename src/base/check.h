@@ -19,6 +19,8 @@ void *xcalloc(size_t count, size_t bytes);
 void *xrealloc(void *memory, size_t bytes);
 
 size_t memory_size_of(const void *block);
+/* Returns freed memory to the kernel. Until then, malloc gives it only to the thread that had allocated it. */
+void memory_trim(void);
 
 /* Makes the kernel map the next MEMORY_WARM_BYTES of the heap in one step, which is faster than one page fault for
  * every 4 KiB. Call this before many small allocations, and again after every MEMORY_WARM_BYTES of allocations. */

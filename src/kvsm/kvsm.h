@@ -213,6 +213,9 @@ struct kvsm_restore;
 struct kvsm_restore *kvsm_restore_begin(void); /* returns owned */
 /* Lets the restore also read a snapshot of version 1, which has no members. Call this before the first chunk. */
 void kvsm_restore_allow_version_1(struct kvsm_restore *restore);
+/* Makes the restore check the keys without keeping them. The restored state has the digest of the whole snapshot, but
+ * it must not be read or changed. Call this before the first chunk. */
+void kvsm_restore_skip_keys(struct kvsm_restore *restore);
 /* Reads the next chunk of the snapshot. A chunk can have any size. After an error, only kvsm_restore_abort may be
  * called. Errors:
  *   - STATUS_CORRUPT: the bytes are not valid; `err` has a message such as "line 17: ...".

@@ -460,6 +460,8 @@ struct kvsm_restore {
   struct kvsm_state *state; /* owned */
   enum phase phase;
   bool failed;
+  bool skips_keys;
+  uint64_t skipped_keys; /* number of keys that were checked and removed again */
   uint64_t line_number;
   uint64_t last_lease;   /* the lease in the previous line; 0: none */
   size_t cold_bytes;     /* bytes read since the last call of memory_warm */
@@ -670,6 +672,13 @@ static const char *convert_entry(struct kvsm_restore *restore, struct bytes key,
   return NULL;
 }
 
+/* Removes the previous key if keys are skipped. It was kept until now to check the order of the keys. */
+static void skip_last_key(struct kvsm_restore *restore) {
+  struct bytes key, value;
+  if (restore->skips_keys && kvmap_last(restore->state->entries, &key, &value))
+    restore->skipped_keys += kvmap_delete(restore->state->entries, key);
+}
+
 static const char *read_entry(struct kvsm_restore *restore, struct line *line) {
   struct bytes key, value;
   uint64_t lease = 0;
@@ -693,6 +702,7 @@ static const char *read_entry(struct kvsm_restore *restore, struct line *line) {
   bool is_guest = found.ends_with_keys && line_take_text(line, guest);
   if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
   if (lease != 0) leases_attach(&restore->state->leases, lease, key, is_guest);
+  skip_last_key(restore);
   kvsm_state_append(restore->state, STATE_ENTRIES, key, bytes_make(versions, sizeof versions), value);
   return NULL;
 }
@@ -804,7 +814,8 @@ static const char *read_trailer(struct kvsm_restore *restore, struct line *line)
   char digest[HASH128_HEX_CHARS + 1];
   hash128_add(&restore->digest_1, state->rest_digest);
   hash128_hex(restore->is_version_1 ? restore->digest_1 : kvsm_state_digest(state), digest);
-  if (!take_exactly(line, "{\"keys\":", kvmap_count(state->entries)))
+  skip_last_key(restore);
+  if (!take_exactly(line, "{\"keys\":", kvmap_count(state->entries) + restore->skipped_keys))
     return "keys: expected the number of keys in the snapshot";
   if (!take_exactly(line, ",\"clients\":", kvmap_count(state->clients))) {
     return "clients: expected the number of clients in the snapshot";
@@ -882,6 +893,10 @@ struct kvsm_restore *kvsm_restore_begin(void) {
 
 void kvsm_restore_allow_version_1(struct kvsm_restore *restore) {
   restore->allows_version_1 = true;
+}
+
+void kvsm_restore_skip_keys(struct kvsm_restore *restore) {
+  restore->skips_keys = true;
 }
 
 enum status kvsm_restore_feed(struct kvsm_restore *restore, struct bytes chunk, struct error *err) {

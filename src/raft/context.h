@@ -52,6 +52,7 @@ struct raft_context {
   struct node_address addresses[MEMBERS_MAX]; /* addresses of `members`, in the same order (membership.c) */
   uint64_t now_ms;
   uint64_t last_applied; /* index of the last applied entry; the applier sets it */
+  bool lacks_keys;       /* the keys of an installed snapshot are not in the state yet (snapshot_loader.h) */
   /* Leader: the highest command level that the log may contain (membership.c). */
   uint64_t level;
   struct snapshot_mark snapshot; /* the newest snapshot that the storage has recorded; the snapshot taker sets it */

@@ -512,7 +512,7 @@ uint64_t raft_node_deadline_ms(const struct raft_node *node) {
   uint64_t deadline_ms = UINT64_MAX;
   if (context->has_work) return context->now_ms;
   if (!context->failed) {
-    if (context->last_applied < context->core.commit_index) return context->now_ms;
+    if (context->last_applied < context->core.commit_index && !context->lacks_keys) return context->now_ms;
     deadline_ms = rivals_allow_election(&node->rivals) ? node->core_deadline_ms : rivals_deadline_ms(&node->rivals);
     uint64_t ready_ms = readiness_deadline_ms(context);
     if (ready_ms < deadline_ms) deadline_ms = ready_ms;

@@ -71,6 +71,7 @@ static void reads_await(struct reads *reads, struct raft_wait *wait) {
 
 void reads_finish(struct reads *reads) {
   struct raft_context *context = reads->context;
+  if (context->lacks_keys) return;
   int highest = highest_difference(context->last_applied, reads->applied);
   struct list moving;
   list_init(&moving);

@@ -104,7 +104,7 @@ static const struct raft_unready *why_unready(const struct readiness *readiness,
   if (core->role == RAFT_LEADER && core->commit_index < core->term_first_index) return &not_committed;
   /* A new member is missing from its own configuration until it has received the entry that adds it. */
   if (position < 0 || core->members.list[position].role == MEMBER_LEARNER) return &learner;
-  if (!readiness->caught_up) return &catching_up;
+  if (!readiness->caught_up || context->lacks_keys) return &catching_up;
   if (core->role == RAFT_LEADER) return why_blocked(readiness, context);
   return readiness->is_blocked ? &leader_blocked : NULL;
 }
