@@ -38,6 +38,7 @@ local POLL_MS <const> = 20
 local LOG_SLACK <const> = 500     -- number of entries by which a log may exceed snapshot_threshold + snapshot_tail
 local SEGMENTS_MAX <const> = 8    -- maximum number of segments in a log, including spare segments
 local DISK_BYTES_SLACK <const> = 200000
+local BALLAST_BYTES <const> = 131072
 local OPERATIONS_MIN <const> = 100
 -- Estimated number of bytes that clients write during one round trip between nodes. Clients rarely write more.
 local ROUND_TRIP_BYTES <const> = 1024
@@ -110,6 +111,7 @@ end
 --   * random: the random number generator
 --   * config: the configuration of the simulation
 --   * load: the options of the client load
+--   * copy_on_write: true if the disks need free space for every write, like ZFS
 local Run = {}
 Run.__index = Run
 
@@ -465,7 +467,8 @@ local function check_nodes(run)
       end
       -- A batch is never split across segments.
       local segment_bytes <const> = math.max(config.segment_bytes, run.largest_batch or 0)
-      if status.disk_bytes > DISK_BYTES_SLACK + SEGMENTS_MAX * segment_bytes then
+      local ballast_bytes <const> = run.copy_on_write and BALLAST_BYTES or 0
+      if status.disk_bytes > DISK_BYTES_SLACK + ballast_bytes + SEGMENTS_MAX * segment_bytes then
         fail("bounds: n%d uses %d bytes of its disk, more than expected for its log", node, status.disk_bytes)
       end
     end
@@ -504,6 +507,10 @@ kv.scenario("the guarantees of Raft hold under random faults", { worlds = { "sim
   local run <const> = setmetatable({
     c = c, world = c.world.inner, config = c.world.config, random = sim.prng(kv.seed() + 1),
   }, Run)
+  run.copy_on_write = kv.seed() % 4 == 2
+  if run.copy_on_write then
+    for node = 1, run.config.nodes do assert(run.world:copy_on_write(node)) end
+  end
   run.load = draw_load(run.random)
   run.world:load(run.load)
   random_faults(run)

@@ -61,7 +61,7 @@ local function is_removed(path, line)
 end
 
 describe("the list of removed syncs", function()
-  it("covers every sync that a node performs, except for two that only improve speed", function()
+  it("covers every sync that a node performs, except for three that protect no data", function()
     local left = {}
     local list <close> = assert(io.popen("ls src/raft/*.c src/raft/storage/*.c src/server/*.c"))
     for path in list:lines() do
@@ -72,7 +72,11 @@ describe("the list of removed syncs", function()
     local zeros <const> = "    if (status == STATUS_OK) status = disk->ops->sync(disk, file, err);"
     local behind <const> = "    writer->behind = "
       .. "writer->disk->ops->sync(writer->disk, writer->file, &writer->behind_err);"
-    assert.same({ "src/raft/storage/snapshot_files.c" .. behind, "src/raft/storage/wal_segments.c" .. zeros }, left)
+    local ballast <const> = "  return status == STATUS_OK ? disk->ops->sync(disk, file, err) : status;"
+    assert.same({
+      "src/raft/storage/ballast.c" .. ballast, "src/raft/storage/snapshot_files.c" .. behind,
+      "src/raft/storage/wal_segments.c" .. zeros,
+    }, left)
   end)
 end)
 

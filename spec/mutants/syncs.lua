@@ -3,7 +3,7 @@
 --
 -- This list omits the syncs in src/server/restore.c, because an interrupted restore begins again. It also omits syncs
 -- that only improve speed: the syncs of a spare segment while it is filled with zeros, and the syncs between the parts
--- of a snapshot (wal_format.h, snapshot_files.h).
+-- of a snapshot (wal_format.h, snapshot_files.h). The syncs of the ballast protect no data either (ballast.h).
 
 local WAL <const> = "src/raft/storage/"
 local SEGMENT_NAME <const> = "  if (status == STATUS_OK) status = disk->ops->rename(disk, from.text, to.text, err);\n"

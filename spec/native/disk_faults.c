@@ -10,6 +10,7 @@
  *                      `once`, only one call fails
  *   d:heal()           ends the effect of d:fail
  *   d:failed() -> whether a fault occurred    d:set_capacity(bytes | nil)
+ *   d:copy_on_write()  makes every write need free space, except a write of zeros
  *   d:flip(name, offset, bit) -> boolean      flips a bit; false if the file has no such byte
  *   d:cut(name, size) -> boolean              truncates a file; false if the file is shorter
  *   d:calls([kind]) -> number    d:unsynced() -> number    d:used_bytes()    d:memory_bytes()
@@ -121,6 +122,11 @@ static int disk_set_capacity(lua_State *L) {
   return 0;
 }
 
+static int disk_copy_on_write(lua_State *L) {
+  simdisk_copy_on_write(check_simulated(L));
+  return 0;
+}
+
 static int disk_flip(lua_State *L) {
   struct simdisk *disk = check_simulated(L);
   const char *name = lua_disk_check_name(L, 2);
@@ -178,6 +184,7 @@ void lua_disk_add_faults(lua_State *L) {
                                      {"heal", disk_heal},
                                      {"failed", disk_failed},
                                      {"set_capacity", disk_set_capacity},
+                                     {"copy_on_write", disk_copy_on_write},
                                      {"flip", disk_flip},
                                      {"cut", disk_cut},
                                      {"calls", disk_calls},

@@ -8,18 +8,28 @@
  *                             The file is read at every lookup. The system resolves all other names.
  *   SURROUNDINGS_HANG=FILE    while this file exists, the disk hangs: no fdatasync returns
  *   SURROUNDINGS_SYNCS=FILE   each fsync or fdatasync appends a line to this file: the function name and the path
+ *   SURROUNDINGS_FULL=FILE    all file systems pretend to be btrfs. While this file exists, they are full: a pwrite,
+ *                             even over existing bytes, can use only the space that this process has freed with
+ *                             ftruncate since. syncfs and turning off copy-on-write ("nocow") are only logged as syncs.
  *
  * Thread-safe. The changes affect calls by kvserver, libuv and Lua, but not calls inside libc. */
 #include <dirent.h>
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/fs.h>
+#include <linux/magic.h>
 #include <netdb.h>
 #include <stdarg.h>
+#include <stdatomic.h>
 #include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/ioctl.h>
+#include <sys/stat.h>
+#include <sys/statfs.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
 enum { LINE_CHARS = 1024, HANG_STEP_US = 1000 };
@@ -108,6 +118,72 @@ int fdatasync(int fd) {
   while (file != NULL && access(file, F_OK) == 0)
     usleep(HANG_STEP_US);
   return real(fd);
+}
+
+/* ---- a full copy-on-write file system ---- */
+
+static atomic_llong freed_bytes;
+
+static bool copies_on_write(void) {
+  return getenv("SURROUNDINGS_FULL") != NULL;
+}
+
+static bool is_full(void) {
+  const char *file = getenv("SURROUNDINGS_FULL");
+  return file != NULL && access(file, F_OK) == 0;
+}
+
+int fstatfs(int fd, struct statfs *out) {
+  int (*real)(int, struct statfs *);
+  *(void **)&real = next_of("fstatfs");
+  int result = real(fd, out);
+  if (copies_on_write()) out->f_type = BTRFS_SUPER_MAGIC;
+  return result;
+}
+
+int fstatvfs(int fd, struct statvfs *out) {
+  int (*real)(int, struct statvfs *);
+  *(void **)&real = next_of("fstatvfs");
+  int result = real(fd, out);
+  if (is_full()) out->f_bavail = 0;
+  return result;
+}
+
+int syncfs(int fd) {
+  log_sync("syncfs", fd);
+  return 0;
+}
+
+int ioctl(int fd, unsigned long request, ...) {
+  int (*real)(int, unsigned long, ...);
+  *(void **)&real = next_of("ioctl");
+  va_list list;
+  va_start(list, request);
+  int *argument = va_arg(list, int *);
+  va_end(list);
+  if (!copies_on_write() || (request != FS_IOC_GETFLAGS && request != FS_IOC_SETFLAGS))
+    return real(fd, request, argument);
+  if (request == FS_IOC_SETFLAGS && (*argument & FS_NOCOW_FL) != 0) log_sync("nocow", fd);
+  return 0;
+}
+
+int ftruncate(int fd, off_t size) {
+  int (*real)(int, off_t);
+  *(void **)&real = next_of("ftruncate");
+  struct stat about;
+  if (is_full() && fstat(fd, &about) == 0) freed_bytes += about.st_size - size;
+  return real(fd, size);
+}
+
+ssize_t pwrite(int fd, const void *data, size_t len, off_t offset) {
+  ssize_t (*real)(int, const void *, size_t, off_t);
+  *(void **)&real = next_of("pwrite");
+  if (is_full() && (freed_bytes -= (long long)len) < 0) {
+    freed_bytes += (long long)len;
+    errno = ENOSPC;
+    return -1;
+  }
+  return real(fd, data, len, offset);
 }
 
 /* ---- names ---- */

@@ -25,6 +25,11 @@ function Surroundings:hang_disk()
   self.dir:write("hang", "")
 end
 
+--- Makes the disk full, or gives it free space again. Needs the option `copy_on_write`.
+function Surroundings:fill_disk(full)
+  if full then self.dir:write("full", "") else assert(os.remove(self.dir.path .. "/full")) end
+end
+
 --- Returns the calls of fsync and fdatasync that the child processes have made so far.
 -- @treturn {string,...} one string per call, such as "fsync /tmp"
 function Surroundings:syncs()
@@ -38,7 +43,8 @@ function Surroundings:__close()
 end
 
 --- Creates an environment for child processes.
--- @tparam table options `names`: see set_names; `hide`: a path that does not exist for these processes
+-- @tparam table options `names`: see set_names; `hide`: a path that does not exist for these processes;
+-- `copy_on_write`: all file systems pretend to be btrfs
 -- @return a `<close>` value; its field `env` has the environment variables to pass to kvserver.process
 function M.new(options)
   local dir <const> = directory.new()
@@ -49,6 +55,7 @@ function M.new(options)
     ASAN_OPTIONS = "verify_asan_link_order=0", -- surroundings.so is loaded before the ASan runtime
     SURROUNDINGS_NAMES = dir.path .. "/names", SURROUNDINGS_HIDE = options.hide,
     SURROUNDINGS_HANG = dir.path .. "/hang", SURROUNDINGS_SYNCS = dir.path .. "/syncs",
+    SURROUNDINGS_FULL = options.copy_on_write and dir.path .. "/full" or nil,
   }
   return self
 end

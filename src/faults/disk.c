@@ -282,8 +282,8 @@ static enum status open_locked(struct fault_disk *disk, const char *name, enum d
   struct stat about;
   struct disk_file *inner;
   enum status status = STATUS_OK;
-  if (how == DISK_CREATE && disk->view.state.full) return refuse_full(disk, "create", name, err);
-  if (how == DISK_CREATE && !find(disk, name, &about))
+  if (disk_open_creates(how) && disk->view.state.full) return refuse_full(disk, "create", name, err);
+  if (disk_open_creates(how) && !find(disk, name, &about))
     status = append_record(disk, &(struct record){.kind = CREATE, .name = name}, err);
   if (status == STATUS_OK) status = disk->inner->ops->open(disk->inner, name, how, &inner, err);
   if (status != STATUS_OK) return status;
@@ -563,7 +563,7 @@ enum status fault_disk_open(struct disk *inner, const char *directory, struct fa
                                       .free_bytes = get_free_bytes};
   struct fault_disk *disk = xcalloc(1, sizeof *disk);
   pthread_condattr_t monotonic;
-  disk->base.ops = &ops;
+  disk->base = (struct disk){&ops, inner->copies_on_write};
   disk->inner = inner;
   disk->directory = xmalloc(strlen(directory) + 1);
   memcpy(disk->directory, directory, strlen(directory) + 1);

@@ -3,17 +3,22 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/fs.h>
+#include <linux/magic.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/file.h>
+#include <sys/ioctl.h>
 #include <sys/stat.h>
+#include <sys/statfs.h>
 #include <sys/statvfs.h>
 #include <unistd.h>
 
 #include "base/check.h"
 
 enum { DIRECTORY_MODE = 0700, FILE_MODE = 0600, REASON_CHARS = 128, PID_CHARS = 16 };
+enum { ALMOST_FULL_BYTES = 32 << 20 }; /* free space below which a disk counts as almost full */
 
 #define LOCK_NAME "LOCK"
 
@@ -91,13 +96,22 @@ static enum status take_file(int fd, const char *name, struct disk_file **out, s
   return STATUS_OK;
 }
 
+/* Turns off copy-on-write for an empty file. Only btrfs can do this, so errors are ignored. */
+static void overwrite_in_place(int fd) {
+  int flags = 0;
+  if (ioctl(fd, FS_IOC_GETFLAGS, &flags) != 0) return;
+  flags = (flags & ~(FS_COMPR_FL | FS_NOCOMP_FL)) | FS_NOCOW_FL;
+  (void)ioctl(fd, FS_IOC_SETFLAGS, &flags);
+}
+
 static enum status open_file(struct disk *disk, const char *name, enum disk_open how, struct disk_file **out,
                              struct error *err) {
   int flags = O_RDONLY;
   if (how == DISK_OPEN_WRITE) flags = O_RDWR;
-  if (how == DISK_CREATE) flags = O_RDWR | O_CREAT | O_EXCL;
+  if (disk_open_creates(how)) flags = O_RDWR | O_CREAT | O_EXCL;
   int fd = open_inside(root_of(disk), name, flags | O_NONBLOCK); /* O_NONBLOCK: opening a pipe must not block */
-  if (fd < 0) return failed(err, how == DISK_CREATE ? "create" : "open", name);
+  if (fd < 0) return failed(err, disk_open_creates(how) ? "create" : "open", name);
+  if (how == DISK_CREATE_IN_PLACE && disk->copies_on_write) overwrite_in_place(fd);
   return take_file(fd, name, out, err);
 }
 
@@ -240,6 +254,9 @@ static enum status get_free_bytes(struct disk *disk, uint64_t *out, struct error
   while (result != 0 && errno == EINTR);
   if (result != 0) return failed(err, "free_bytes", ".");
   *out = (uint64_t)about.f_bavail * about.f_frsize;
+  /* btrfs reports freed space only after its next commit, which can be 30 s away. This commits at once, so that the
+   * next call sees the space. */
+  if (disk->copies_on_write && *out < ALMOST_FULL_BYTES) (void)syncfs(root_of(disk));
   return STATUS_OK;
 }
 
@@ -260,6 +277,14 @@ static enum status open_root(const char *root, enum io_disk_root how, int *out, 
   }
   *out = fd;
   return STATUS_OK;
+}
+
+static bool copies_on_write(int fd) {
+  static const uint32_t zfs = 0x2fc12fc1, bcachefs = 0xca451a4e; /* not in every version of <linux/magic.h> */
+  struct statfs about;
+  if (fstatfs(fd, &about) != 0) return false;
+  uint32_t type = (uint32_t)about.f_type;
+  return type == BTRFS_SUPER_MAGIC || type == NILFS_SUPER_MAGIC || type == zfs || type == bcachefs;
 }
 
 enum status io_disk_open(const char *root, enum io_disk_root how, struct disk **out, struct error *err) {
@@ -283,7 +308,7 @@ enum status io_disk_open(const char *root, enum io_disk_root how, struct disk **
   enum status status = open_root(root, how, &fd, err);
   if (status != STATUS_OK) return status;
   struct io_disk *disk = xmalloc(sizeof *disk);
-  *disk = (struct io_disk){.base = {.ops = &ops}, .root = fd, .lock = -1};
+  *disk = (struct io_disk){.base = {.ops = &ops, .copies_on_write = copies_on_write(fd)}, .root = fd, .lock = -1};
   *out = &disk->base;
   return STATUS_OK;
 }

@@ -22,6 +22,7 @@
  *
  *   world:slow_disk(n, ms)       makes each sync take up to `ms` longer
  *   world:set_free_space(n [, bytes])  sets the free space of the disk; the default is unlimited
+ *   world:copy_on_write(n)       makes the disk need free space for every write, like ZFS. The node must be down
  *   world:fail_disk(n [, {call = "write", after = 0, once = false, status = "io"}])
  *                                makes calls of the disk fail. Without `call`, calls of any kind fail
  *   world:disk_calls(n)          -> the number of disk calls so far
@@ -122,6 +123,10 @@ static int world_set_free_space(lua_State *L) {
   sim_world_set_free_space(lua_sim_check(L), lua_sim_check_node(L, 2),
                            bytes == LUA_MAXINTEGER ? SIMDISK_UNLIMITED : (uint64_t)bytes);
   return 0;
+}
+
+static int world_copy_on_write(lua_State *L) {
+  return push_happened(L, sim_world_copy_on_write(lua_sim_check(L), lua_sim_check_node(L, 2)));
 }
 
 static int world_disk_calls(lua_State *L) {
@@ -356,6 +361,7 @@ void lua_sim_add_faults(lua_State *L) {
                                      {"slow_disk", world_slow_disk},
                                      {"fail_disk", world_fail_disk},
                                      {"set_free_space", world_set_free_space},
+                                     {"copy_on_write", world_copy_on_write},
                                      {"disk_calls", world_disk_calls},
                                      {"clock_rate", world_clock_rate},
                                      {"cut", world_cut},

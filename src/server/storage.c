@@ -8,6 +8,7 @@
 #include "io/disk.h"
 #include "io/workers.h"
 #include "raft/node.h"
+#include "raft/storage/ballast.h"
 #include "raft/storage/memory.h"
 #include "raft/storage/snapshot_files.h"
 
@@ -74,7 +75,7 @@ static void submit(void *context, struct wal_job *job) {
   if (!storage->closing) io_thread_run(storage->thread, &storage->job);
 }
 
-/* Starts a timer if there was no space for a spare segment, so that the log tries again later. */
+/* Starts a timer if the log waits for disk space, so that it tries again later. */
 static void watch_free_space(struct storage *storage) {
   if (wal_disk_full(storage->wal)) io_timer_arm(storage->space_timer, SPACE_RETRY_MS);
 }
@@ -107,7 +108,9 @@ static enum status open_directory(struct storage *storage, const struct config *
     status = fault_disk_open(storage->system, config->data, &storage->faults, err);
   if (status != STATUS_OK) return status;
   storage->disk = storage->faults != NULL ? fault_disk_base(storage->faults) : storage->system;
-  status = datadir_claim(storage->disk, config, datadir_random(), &storage->identity, err);
+  do
+    status = datadir_claim(storage->disk, config, datadir_random(), &storage->identity, err);
+  while (status == STATUS_DISK_FULL && ballast_release(storage->disk, config->segment_bytes, 0, NULL) == STATUS_OK);
   if (status == STATUS_OK) status = snapshot_files_open(storage->disk, &storage->snapshots, err);
   if (status != STATUS_OK) return status;
   struct wal_options options = {.segment_bytes = config->segment_bytes,

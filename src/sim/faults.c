@@ -209,6 +209,12 @@ void sim_world_set_free_space(struct sim_world *world, uint8_t number, uint64_t 
   if (bytes != SIMDISK_UNLIMITED) sim_fault_count(world, SIM_FAULT_FULL_DISK, number, SIM_NO_NODE, bytes);
 }
 
+bool sim_world_copy_on_write(struct sim_world *world, uint8_t number) {
+  struct sim_node *node = node_of(world, number);
+  if (!node->up) simdisk_copy_on_write(node->storage.files);
+  return !node->up;
+}
+
 uint64_t sim_world_disk_calls(const struct sim_world *world, uint8_t number) {
   CHECK(number < world->config.nodes_count);
   return simdisk_calls(world->nodes[number].storage.files, SIMDISK_CALLS);

@@ -240,6 +240,7 @@ static void simnames_crash(struct simnames *names, struct prng *prng) {
 struct disk_file {
   struct simfile *content; /* the file's content; holds one reference; NULL after a crash */
   bool writable;
+  bool overfull; /* a write did not fit on a copy-on-write disk, so the next sync fails */
   struct disk_file *next;
   char name[DISK_NAME_BYTES_MAX + 1];
 };
@@ -383,9 +384,9 @@ static enum status open_file(struct disk *disk, const char *name, enum disk_open
                              struct error *err) {
   CHECK(strlen(name) <= DISK_NAME_BYTES_MAX);
   enum status status;
-  struct call call = call_begin(disk, how == DISK_CREATE ? SIMDISK_CREATE : SIMDISK_OPEN, name, err);
+  struct call call = call_begin(disk, disk_open_creates(how) ? SIMDISK_CREATE : SIMDISK_OPEN, name, err);
   if (must_fail(&call, &status)) return call_fail(&call, status);
-  if (how == DISK_CREATE) return create_file(&call, name, out);
+  if (disk_open_creates(how)) return create_file(&call, name, out);
   struct simfile *content = simnames_find(&call.disk->names, name);
   if (content == NULL) return end_not_found(&call, name);
   if (simfile_is_directory(content)) return call_end(&call, STATUS_IO, "expected a file, found a directory");
@@ -423,8 +424,10 @@ static enum status read_file(struct disk *disk, struct disk_file *file, uint64_t
 
 static uint64_t used_bytes(const struct simdisk *disk) {
   uint64_t bytes = 0;
-  for (size_t i = 0; i < disk->names.seen.count; i++)
-    bytes += simfile_size(disk->names.seen.entries[i].file);
+  for (size_t i = 0; i < disk->names.seen.count; i++) {
+    const struct simfile *file = disk->names.seen.entries[i].file;
+    bytes += disk->base.copies_on_write ? simfile_stored_bytes(file) : simfile_size(file);
+  }
   return bytes;
 }
 
@@ -437,9 +440,18 @@ static uint64_t free_bytes(const struct simdisk *disk) {
 static uint64_t space_until(const struct simdisk *disk, const struct simfile *content, uint64_t end) {
   uint64_t size = simfile_size(content), most = SIMDISK_FILE_BYTES_MAX;
   if (end <= size) return end;
-  if (disk->config.capacity_bytes != SIMDISK_UNLIMITED && most - size > free_bytes(disk))
+  if (disk->config.capacity_bytes != SIMDISK_UNLIMITED && !disk->base.copies_on_write && most - size > free_bytes(disk))
     most = size + free_bytes(disk);
   return end < most ? end : most;
+}
+
+/* Returns true if a copy-on-write disk has no space for `data`. */
+static bool copy_is_too_large(const struct simdisk *disk, struct bytes data) {
+  if (!disk->base.copies_on_write || disk->config.capacity_bytes == SIMDISK_UNLIMITED) return false;
+  size_t zeros = 0;
+  while (zeros < data.len && data.data[zeros] == 0)
+    zeros++;
+  return zeros < data.len && data.len > free_bytes(disk);
 }
 
 static enum status write_file(struct disk *disk, struct disk_file *file, uint64_t offset, struct bytes data,
@@ -455,6 +467,12 @@ static enum status write_file(struct disk *disk, struct disk_file *file, uint64_
   if (must_fail(&call, &status)) {
     fits.len = (size_t)prng_below(&call.disk->prng, (uint64_t)fits.len + 1);
   } else {
+    if (copy_is_too_large(call.disk, fits)) {
+      if (prng_below(&call.disk->prng, 2) == 0)
+        file->overfull = true;
+      else
+        fits.len = (size_t)free_bytes(call.disk);
+    }
     status = fits.len < data.len ? STATUS_DISK_FULL : STATUS_OK;
   }
   simfile_write(file->content, offset, fits);
@@ -468,6 +486,11 @@ static enum status sync_file(struct disk *disk, struct disk_file *file, struct e
   if (must_fail(&call, &status)) {
     simfile_fail_sync(file->content, &call.disk->prng, call.disk->config.torn_ppm);
     return call_fail(&call, status);
+  }
+  if (file->overfull) {
+    file->overfull = false;
+    simfile_drop_changes(file->content);
+    return call_fail(&call, STATUS_DISK_FULL);
   }
   simfile_sync(file->content);
   return call_end(&call, STATUS_OK, NULL);
@@ -619,6 +642,7 @@ void simdisk_destroy(struct simdisk *disk) {
 
 struct simdisk *simdisk_clone(const struct simdisk *disk) {
   struct simdisk *clone = simdisk_create(&disk->config);
+  clone->base.copies_on_write = disk->base.copies_on_write;
   simnames_clone(&clone->names, &disk->names);
   return clone;
 }
@@ -655,6 +679,10 @@ bool simdisk_failed(const struct simdisk *disk) {
 
 void simdisk_set_capacity(struct simdisk *disk, uint64_t capacity_bytes) {
   disk->config.capacity_bytes = capacity_bytes;
+}
+
+void simdisk_copy_on_write(struct simdisk *disk) {
+  disk->base.copies_on_write = true;
 }
 
 bool simdisk_flip(struct simdisk *disk, const char *name, uint64_t offset, uint8_t bit) {

@@ -73,8 +73,12 @@ struct simdisk_fault {
 void simdisk_fail(struct simdisk *disk, const struct simdisk_fault *fault);
 void simdisk_heal(struct simdisk *disk);
 bool simdisk_failed(const struct simdisk *disk);
-/* Changes the capacity. Overwriting existing bytes needs no capacity. */
+/* Changes the capacity. Overwriting existing bytes needs no capacity, unless the disk copies on write. */
 void simdisk_set_capacity(struct simdisk *disk, uint64_t capacity_bytes);
+/* Makes the disk copy on write, like ZFS with compression. Zeros then need no space, and all other writes need free
+ * space, even over existing bytes. If a write does not fit, either this write fails, or the next sync through the same
+ * open file fails and drops the unsynced changes. */
+void simdisk_copy_on_write(struct simdisk *disk);
 
 /* Flips a bit of a file. Returns false if there is no such byte. */
 bool simdisk_flip(struct simdisk *disk, const char *name, uint64_t offset, uint8_t bit);

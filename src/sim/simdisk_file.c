@@ -133,6 +133,15 @@ static struct page *page_at(const struct simfile *file, uint64_t index) {
   return index < file->pages_count ? file->pages[index] : NULL;
 }
 
+uint64_t simfile_stored_bytes(const struct simfile *file) {
+  uint64_t bytes = 0;
+  for (uint64_t index = 0; index * PAGE_BYTES < file->size; index++) {
+    const struct page *page = page_at(file, index);
+    if (page != NULL && !all_zero(page->bytes, PAGE_BYTES)) bytes += PAGE_BYTES;
+  }
+  return bytes;
+}
+
 static struct page *page_made(struct simfile *file, size_t index) {
   if (index >= file->pages_count) {
     size_t count = file->pages_count == 0 ? CAPACITY_MIN : file->pages_count;
@@ -319,6 +328,14 @@ static void decide(struct simfile *file, struct prng *prng, uint32_t torn_ppm) {
 
 void simfile_fail_sync(struct simfile *file, struct prng *prng, uint32_t torn_ppm) {
   if (!file->frozen) decide(file, prng, torn_ppm);
+  file->frozen = true;
+}
+
+void simfile_drop_changes(struct simfile *file) {
+  forget_changes(file);
+  rewind_pages(file);
+  forget_dirty(file);
+  file->size = file->durable_size;
   file->frozen = true;
 }
 

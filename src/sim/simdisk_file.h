@@ -17,6 +17,8 @@ void simfile_drop(struct simfile *file); /* removes a reference; the last one fr
 
 bool simfile_is_directory(const struct simfile *file);
 uint64_t simfile_size(const struct simfile *file);
+/* Returns the space that the file needs on a disk that stores no pages of zeros. */
+uint64_t simfile_stored_bytes(const struct simfile *file);
 size_t simfile_memory(const struct simfile *file); /* approximate memory use, in bytes */
 bool simfile_unsynced(const struct simfile *file);
 
@@ -30,6 +32,9 @@ void simfile_sync(struct simfile *file);
  * with probability `torn_ppm`. The durable size becomes any size that the file has had since the last sync. Later
  * syncs of this file have no effect until a crash. Readers still see all changes. */
 void simfile_fail_sync(struct simfile *file, struct prng *prng, uint32_t torn_ppm);
+/* Simulates a failed sync after which the kernel drops the unsynced changes: readers see only durable content. Later
+ * syncs of this file have no effect until a crash. */
+void simfile_drop_changes(struct simfile *file);
 /* Simulates a power cut. Unsynced changes survive at random. Afterwards, readers see only durable content. */
 void simfile_crash(struct simfile *file, struct prng *prng, uint32_t torn_ppm);
 

@@ -334,7 +334,9 @@ static void replace_files(struct sim_storage *storage, struct simdisk *files) {
 }
 
 void sim_storage_wipe(struct sim_storage *storage) {
-  replace_files(storage, make_files(storage));
+  struct simdisk *files = make_files(storage);
+  if (simdisk_base(storage->files)->copies_on_write) simdisk_copy_on_write(files);
+  replace_files(storage, files);
   sim_ledger_wipe(&storage->ledger);
 }
 

@@ -69,7 +69,7 @@ void sim_storage_rot(struct sim_storage *storage);
 bool sim_storage_flip(struct sim_storage *storage, const char *name, uint64_t *offset);
 void sim_storage_fail(struct sim_storage *storage, const struct simdisk_fault *fault);
 void sim_storage_set_free_space(struct sim_storage *storage, uint64_t bytes);
-/* Returns whether the log found no space for a spare segment. */
+/* Returns whether the log waits for disk space. */
 bool sim_storage_is_full(const struct sim_storage *storage);
 
 #endif

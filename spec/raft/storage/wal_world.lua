@@ -133,7 +133,7 @@ function World:note_job()
   if self.w:job() then
     self.under_way = self.under_way or self.waiting or M.copy(self.now)
     self.waiting = nil
-  elseif self.acked < self.number and not self.failed then
+  elseif self.acked < self.number and not self.failed and not self.under_way then
     self.waiting = self.waiting or M.copy(self.now)
   end
 end
@@ -220,9 +220,12 @@ function World:step()
   if not self.w:job() then return end
   self.w:run_job()
   self.w:job_done()
+  local acked <const> = self.acked
+  self:collect()
+  local is_refused <const> = self.acked == acked and self.w:disk_full() -- a later job writes the same batch
   if self.w:failure() then
     self.failed = true
-  else
+  elseif not is_refused then
     self.durable, self.under_way = self.under_way, nil
     self.states[#self.states + 1] = self.durable
   end

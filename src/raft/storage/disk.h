@@ -12,7 +12,8 @@
  *
  * Errors:
  *   - STATUS_NOT_FOUND: the file or directory does not exist.
- *   - STATUS_DISK_FULL: there is no space. This includes EDQUOT and EFBIG.
+ *   - STATUS_DISK_FULL: there is no space. This includes EDQUOT and EFBIG. Any call that changes the disk can fail in
+ *     this way, even a `sync` or a `write` over existing bytes.
  *   - STATUS_CLOSED: the disk was stopped, or the file was open during a simulated power cut.
  *   - STATUS_IO: any other error.
  * `err` may be NULL. It receives the operation, the file and the error message. After a failed `sync`, the content of
@@ -34,8 +35,14 @@ struct disk_file;
 enum disk_open {
   DISK_OPEN_READ,  /* opens an existing file for reading only */
   DISK_OPEN_WRITE, /* opens an existing file for reading and writing */
-  DISK_CREATE      /* creates an empty file for reading and writing; the file must not exist yet */
+  DISK_CREATE,     /* creates an empty file for reading and writing; the file must not exist yet */
+  /* Like DISK_CREATE, for a file that will be overwritten. Turns off copy-on-write for this file, if the disk can. */
+  DISK_CREATE_IN_PLACE
 };
+
+static inline bool disk_open_creates(enum disk_open how) {
+  return how == DISK_CREATE || how == DISK_CREATE_IN_PLACE;
+}
 
 typedef void disk_name(void *context, const char *name); /* borrows `name` */
 
@@ -66,6 +73,7 @@ struct disk_ops {
 
 struct disk {
   const struct disk_ops *ops;
+  bool copies_on_write; /* the disk is known to need free space for overwriting bytes (ballast.h) */
 };
 
 #endif

@@ -153,8 +153,8 @@ struct raft_storage_ops {
   enum status (*record_snapshot)(struct raft_storage *storage, struct snapshot_mark mark);
   struct snapshot_mark (*snapshot)(struct raft_storage *storage); /* the newest recorded snapshot */
 
-  /* Returns how many bytes of encoded entries are guaranteed to fit until the next sync. Appended entries that do not
-   * fit wait in memory, and so do all later records. */
+  /* Returns how many bytes of encoded entries fit until the next sync. Appended entries that do not fit wait in
+   * memory, and so do all later records. On a copy-on-write disk, this can also happen to entries within this limit. */
   uint64_t (*space)(struct raft_storage *storage);
   /* Requests space for `bytes` of entries. Call this if `space` returns less than `bytes`. Soon after the call, either
    * `space` returns enough or `full` returns true.

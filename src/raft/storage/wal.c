@@ -11,7 +11,12 @@
 #include "raft/storage/wal_scan.h"
 #include "raft/storage/wal_segments.h"
 
-enum { US_PER_MS = 1000 };
+enum {
+  US_PER_MS = 1000,
+  /* The space for entries in a starved log (wal_segments.h). It is enough for the first entry of a new leader, without
+   * which the leader could not answer reads. */
+  STARVED_SPACE_BYTES = 256
+};
 
 /* A job that writes one batch: either at `offset` of the current segment, or as the first batch of a new segment. */
 struct wal_job {
@@ -19,9 +24,11 @@ struct wal_job {
   struct disk_file *file; /* file of the current segment; a job that starts a segment stores the new file here */
   uint64_t offset;
   struct bytes data;
+  size_t unpadded_bytes;   /* size of the batch before it got its padding */
+  uint64_t previous_check; /* checksum of the last durable batch, or of the head if there is no batch */
   bool starts_segment;
   struct wal_head head;
-  uint64_t spare; /* number of the spare that becomes the new segment */
+  struct wal_spare spare; /* the spare that becomes the new segment */
   uint64_t (*clock_us)(void);
   uint64_t write_us; /* duration of the write, including the time to start a segment */
   uint64_t sync_us;
@@ -108,7 +115,7 @@ void wal_make_space(struct wal *wal) {
 }
 
 bool wal_disk_full(const struct wal *wal) {
-  return wal->segments.disk_full;
+  return wal->segments.disk_full || wal_segments_starved(&wal->segments);
 }
 
 /* ---- batches ---- */
@@ -146,17 +153,22 @@ static void enter_segment(struct wal *wal, const struct wal_head *head, uint64_t
   wal->check = head->check;
 }
 
-/* Returns false if the batch must wait for a spare segment. */
+/* Returns false if the batch must wait for a spare job. */
 static bool prepare_job(struct wal *wal, struct wal_batch *batch) {
   uint64_t need = wal_align(batch->bytes.len);
   struct wal_job *job = &wal->job;
   struct wal_spare spare = {0};
   bool fits = wal->offset + need <= wal->bytes;
+  if (!fits && wal->segments.release_bytes > 0) return false;
   if (!fits && !wal_segments_take(&wal->segments, WAL_HEAD_BYTES + need, &spare)) return false;
-  *job = (struct wal_job){.disk = wal->disk, .file = wal->file, .clock_us = wal->options.clock_us};
+  *job = (struct wal_job){.disk = wal->disk,
+                          .file = wal->file,
+                          .unpadded_bytes = batch->bytes.len,
+                          .previous_check = wal->check,
+                          .clock_us = wal->options.clock_us};
   if (!fits) {
     job->starts_segment = true;
-    job->spare = spare.number;
+    job->spare = spare;
     job->head = next_head(wal);
     enter_segment(wal, &job->head, spare.bytes);
   }
@@ -184,7 +196,7 @@ void wal_job_run(struct wal_job *job) {
   struct disk *disk = job->disk;
   uint64_t start_us = job->clock_us != NULL ? job->clock_us() : 0;
   if (job->starts_segment)
-    job->status = wal_segment_start(disk, job->spare, &job->head, job->data, &job->file, &job->err);
+    job->status = wal_segment_start(disk, job->spare.number, &job->head, job->data, &job->file, &job->err);
   else
     job->status = disk->ops->write(disk, job->file, job->offset, job->data, &job->err);
   uint64_t written_us = job->clock_us != NULL ? job->clock_us() : 0;
@@ -213,10 +225,27 @@ static void measure(struct wal *wal, const struct wal_batch *batch) {
            LOG_U64("starts_segment", job->starts_segment));
 }
 
+/* Undoes prepare_job after the disk had no space for the batch. The next attempt starts a new segment, whose head
+ * refers to the last durable batch. So whatever the failed job has left on the disk does not belong to the log. */
+static void take_back_job(struct wal *wal) {
+  const struct wal_job *job = &wal->job;
+  if (!wal_disk_full(wal)) LOG_WARN("wal", "disk_full", LOG_STR("why", job->err.text));
+  wal_entries_oldest(&wal->entries)->bytes.len = job->unpadded_bytes;
+  if (job->starts_segment) wal->sequence--;
+  wal->check = job->previous_check;
+  wal->submitted = wal->durable;
+  wal->bytes = wal->offset; /* nothing fits into the current segment any more */
+  wal_segments_refused(&wal->segments, job->data.len, job->spare);
+}
+
 static void finish_job(struct wal *wal) {
   struct wal_job *job = &wal->job;
   CHECK(wal->job_busy);
   wal->job_busy = false;
+  if (job->status == STATUS_DISK_FULL) {
+    take_back_job(wal);
+    return;
+  }
   if (job->status != STATUS_OK) {
     fail(wal, &job->err);
     return;
@@ -229,6 +258,7 @@ static void finish_job(struct wal *wal) {
   }
   struct wal_batch *batch = wal_entries_oldest(&wal->entries);
   measure(wal, batch);
+  wal->segments.batch_refused = false;
   wal->durable = batch->after;
   if (batch->sync.number > 0) wal->completed = batch->sync;
   wal_entries_durable(&wal->entries, wal->options.cache_bytes_max);
@@ -243,16 +273,13 @@ void wal_job_done(struct wal *wal, struct wal_job *job) {
 
 void wal_spare_job_done(struct wal *wal, struct wal_spare_job *job) {
   CHECK(job == &wal->segments.job);
-  bool was_full = wal->segments.disk_full;
+  bool was_full = wal_disk_full(wal);
   enum status status = wal_segments_job_done(&wal->segments);
-  if (wal->segments.disk_full) {
-    if (!was_full) LOG_WARN("wal", "disk_full", LOG_STR("why", job->err.text));
-  } else if (status != STATUS_OK) {
-    fail(wal, &job->err);
-  } else {
-    submit_oldest_batch(wal);
-    keep_spares(wal, false);
-  }
+  bool no_space = status == STATUS_DISK_FULL && wal_disk_full(wal);
+  if (no_space && !was_full) LOG_WARN("wal", "disk_full", LOG_STR("why", job->err.text));
+  if (!no_space && status != STATUS_OK) fail(wal, &job->err);
+  submit_oldest_batch(wal);
+  keep_spares(wal, false);
 }
 
 bool wal_take_completed(struct wal *wal, uint64_t *number, uint64_t *last_index) {
@@ -461,6 +488,7 @@ static uint64_t largest_space(const struct wal *wal) {
 static uint64_t storage_space(struct raft_storage *base) {
   const struct wal *wal = wal_of(base);
   if (wal->failed) return 0;
+  if (wal_segments_starved(&wal->segments)) return wal->segments.batch_refused ? 0 : STARVED_SPACE_BYTES;
   uint64_t largest = largest_space(wal), waiting = wal_entries_waiting_bytes(&wal->entries);
   if (wal->job_busy) waiting -= wal->job.data.len;
   uint64_t taken = waiting + overhead(wal, largest); /* the waiting batches can all go into the same segment */
@@ -474,12 +502,12 @@ static bool storage_want_space(struct raft_storage *base, uint64_t bytes) {
     wal->segments.announced_bytes = wal_align(WAL_HEAD_BYTES + need);
     keep_spares(wal, false);
   }
-  return !wal->segments.disk_full && wal_entries_waiting_bytes(&wal->entries) + need < wal->segments.left_bytes / 4;
+  return !wal_disk_full(wal) && wal_entries_waiting_bytes(&wal->entries) + need < wal->segments.left_bytes / 4;
 }
 
 static bool storage_full(struct raft_storage *base) {
   const struct wal *wal = wal_of(base);
-  return wal->segments.disk_full && !wal_segments_gives_back(&wal->segments, covered(wal, &wal->now));
+  return wal_disk_full(wal) && !wal_segments_gives_back(&wal->segments, covered(wal, &wal->now));
 }
 
 static void storage_reserve(struct raft_storage *base, uint64_t bytes) {
@@ -560,16 +588,11 @@ static enum status start_segment(struct wal *wal, const struct wal_scan *scan, s
     wal->check = wal_batch_close(&batch, head.segment_id, head.check);
     wal->offset += batch.len;
   }
-  struct wal_spare spare;
-  enum status status = wal_segments_first_spare(&wal->segments, wal->offset, &spare, err);
-  if (status == STATUS_OK)
-    status = wal_segment_start(wal->disk, spare.number, &head, buffer_view(&batch), &wal->file, err);
+  enum status status = wal_segments_start_first(&wal->segments, &head, buffer_view(&batch), &wal->file, err);
   buffer_deinit(&batch);
   if (status != STATUS_OK) return status;
-  wal->bytes = spare.bytes;
+  wal->bytes = wal->segments.list[wal->segments.count - 1].bytes;
   wal_entries_move(&wal->entries, last_sequence, scan->settled.offset, head.sequence, WAL_HEAD_BYTES);
-  wal_segments_add(&wal->segments,
-                   &(struct wal_segment){head.sequence, spare.bytes, head.start.last_index, .found = false});
   return STATUS_OK;
 }
 
@@ -608,6 +631,7 @@ enum status wal_open(struct disk *disk, const struct wal_options *options, const
   wal->disk = wal->segments.disk = disk;
   wal->options = *options;
   wal->segments.usual_bytes = options->segment_bytes;
+  wal->segments.ballast = disk->copies_on_write ? WAL_BALLAST_UNCHECKED : WAL_BALLAST_WHOLE;
   wal->owner = *owner;
   prng_init(&wal->prng, options->seed);
   wal_entries_init(&wal->entries);
@@ -626,7 +650,7 @@ static bool write_now(struct wal *wal, struct wal_batch *batch) {
   if (!prepare_job(wal, batch)) return false;
   wal_job_run(&wal->job);
   finish_job(wal);
-  return !wal->failed;
+  return wal->job.status == STATUS_OK;
 }
 
 enum status wal_close(struct wal *wal, struct error *err) {

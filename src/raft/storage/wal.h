@@ -5,6 +5,7 @@
  *   wal_format.h    the files on the disk, their format, and what a crash at each step leaves
  *   wal.c           opens the log, collects records in batches, and writes the batches to the disk
  *   wal_segments.h  manages the files of the log, and the free space on the disk
+ *   ballast.h       keeps some space of a copy-on-write disk for the time when the disk is full
  *   wal_entries.h   finds log entries, in memory or on the disk
  *   wal_scan.h      reads a log without changing it, for recovery and for tools
  *
@@ -19,7 +20,8 @@
  *      sync.
  *
  * If a job fails, the log must not be used any more, because the content of the disk is unknown after a failed
- * fdatasync. Every later write then returns STATUS_IO, and no sync completes. On a full disk, batches wait for space.
+ * fdatasync. Every later write then returns STATUS_IO, and no sync completes. A full disk is not a failure: batches
+ * wait for space, and a batch that the disk has refused is written again, to another file (wal_segments.h).
  *
  * All functions run on the loop thread, with these exceptions:
  *   - wal_open can run on any thread.
@@ -99,7 +101,7 @@ bool wal_take_completed(struct wal *wal, uint64_t *number, uint64_t *last_index)
 
 /* Makes a spare segment if one is needed. Call this after wal_open, and regularly while wal_disk_full returns true. */
 void wal_make_space(struct wal *wal);
-/* Returns whether the last attempt to make a spare segment failed for lack of disk space. */
+/* Returns whether the log waits for disk space: for a spare segment, a batch or the ballast. */
 bool wal_disk_full(const struct wal *wal);
 const struct wal_metrics *wal_metrics(const struct wal *wal);
 const char *wal_failure(const struct wal *wal); /* error message if the log has failed; otherwise NULL */

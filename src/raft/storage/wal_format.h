@@ -46,7 +46,10 @@
  *   complete, incomplete (torn) or missing.
  *   If it does not fit, the job writes a new head and the batch to a spare, calls fdatasync, renames the spare to the
  *   next segment, and calls fsync for the directory. After a crash, the file is either a spare or a complete segment.
- *   Only one job runs at a time, and none after an error. So only the last batch of the last segment can be torn.
+ *   If the disk has no space for the write or the fdatasync, a later job writes the batch to a new segment. The head of
+ *   that segment refers to the last durable batch, so the refused copy does not belong to the log. If the refused job
+ *   has already renamed its spare, the new segment replaces that file. A file that refused a batch is never reused.
+ *   Only one job runs at a time, and none after any other error. So only the last batch of the log can be torn.
  *
  * REMOVING SEGMENTS
  *

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "raft/storage/ballast.h"
 
 /* A spare is filled in pieces of this size, each with an fdatasync, so that a write to the log does not wait long. */
 enum { FILL_BYTES = 1 << 18 };
@@ -74,7 +75,39 @@ uint64_t wal_segments_bytes_until(const struct wal_segments *segments, uint64_t 
 }
 
 bool wal_segments_gives_back(const struct wal_segments *segments, uint64_t covered) {
-  return (segments->job_busy && segments->job.retired.sequence != 0) || is_covered(segments, 0, covered);
+  if (segments->unretired.sequence != 0) return false;
+  return (segments->job_busy && segments->job.task == WAL_RETIRE_SEGMENT) || is_covered(segments, 0, covered);
+}
+
+/* ---- refused batches ---- */
+
+void wal_segments_refused(struct wal_segments *segments, uint64_t bytes, struct wal_spare spare) {
+  CHECK(segments->discarded.bytes == 0);
+  if (spare.bytes == 0) segments->list[segments->count - 1].refused = true;
+  segments->batch_refused = true;
+  segments->release_bytes = bytes;
+  segments->discarded = spare;
+}
+
+bool wal_segments_starved(const struct wal_segments *segments) {
+  return segments->batch_refused || segments->ballast == WAL_BALLAST_SHORT;
+}
+
+/* Removes a file that an earlier, failed attempt may have removed or renamed. */
+static enum status remove_if_there(struct disk *disk, struct wal_name name, struct error *err) {
+  struct error why;
+  enum status status = disk->ops->remove(disk, name.text, &why);
+  return status == STATUS_OK || status == STATUS_NOT_FOUND ? STATUS_OK : error_set(err, status, "%s", why.text);
+}
+
+/* Releases a part of the ballast, and removes the spare that has refused a batch. The spare must be gone before the
+ * next segment starts, because recovery recognizes it only by the sequence number in its head. */
+static enum status run_release(struct wal_spare_job *job) {
+  enum status status = ballast_release(job->disk, job->segment_bytes, job->release_bytes, &job->err);
+  job->released = status == STATUS_OK;
+  if (status != STATUS_OK && status != STATUS_DISK_FULL) return status;
+  if (job->discarded.bytes == 0) return STATUS_OK;
+  return remove_if_there(job->disk, wal_name_of(WAL_FILE_SPARE, job->discarded.number), &job->err);
 }
 
 /* ---- making spares ---- */
@@ -95,7 +128,7 @@ static enum status fill(struct disk *disk, struct disk_file *file, uint64_t byte
 static enum status make_spare(struct disk *disk, const struct wal_spare *spare, struct error *err) {
   struct wal_name filling = wal_name_of(WAL_FILE_FILLING, spare->number);
   struct disk_file *file;
-  enum status status = disk->ops->open(disk, filling.text, DISK_CREATE, &file, err);
+  enum status status = disk->ops->open(disk, filling.text, DISK_CREATE_IN_PLACE, &file, err);
   if (status != STATUS_OK) return status;
   status = fill(disk, file, spare->bytes, err);
   disk->ops->close(disk, file);
@@ -120,12 +153,19 @@ static uint64_t without_reserve(const struct wal_spare_job *job, uint64_t free_b
   return free_bytes > job->reserve_bytes ? free_bytes - job->reserve_bytes : 0;
 }
 
+/* Returns the size of a spare for a starved log. The free space is not checked, because a file system can take long to
+ * report that the ballast was released. */
+static uint64_t starved_size(uint64_t need) {
+  return need + WAL_SEGMENT_BYTES_MIN;
+}
+
 /* Makes a new spare. This job is retried while the disk is full, so it checks the free space before it writes. */
 static enum status run_make(struct wal_spare_job *job, uint64_t *free_bytes) {
   struct disk *disk = job->disk;
   uint64_t usable = *free_bytes + job->replaced.bytes;
   uint64_t bytes = spare_size(job->usual_bytes, job->least_bytes, without_reserve(job, usable));
   if (bytes == 0 && job->waiting_bytes <= usable) bytes = job->waiting_bytes;
+  if (job->starved) bytes = starved_size(job->waiting_bytes);
   if (bytes == 0)
     return error_set(&job->err, STATUS_DISK_FULL,
                      "no space for a segment of %" PRIu64 " bytes: %" PRIu64 " are free, but %" PRIu64
@@ -141,7 +181,7 @@ static enum status run_make(struct wal_spare_job *job, uint64_t *free_bytes) {
   enum status status = make_spare(disk, &spare, &job->err);
   if (status != STATUS_OK) return status;
   job->spare = spare;
-  *free_bytes -= bytes;
+  *free_bytes -= bytes < *free_bytes ? bytes : *free_bytes;
   return STATUS_OK;
 }
 
@@ -155,8 +195,10 @@ static enum status run_retire(struct wal_spare_job *job, uint64_t *free_bytes) {
   struct wal_name from = wal_name_of(WAL_FILE_SEGMENT, job->retired.sequence);
   struct wal_name to = wal_name_of(WAL_FILE_SPARE, job->spare.number);
   enum status status =
-      keep ? disk->ops->rename(disk, from.text, to.text, &job->err) : disk->ops->remove(disk, from.text, &job->err);
+      keep ? disk->ops->rename(disk, from.text, to.text, &job->err) : remove_if_there(disk, from, &job->err);
   if (status == STATUS_OK) status = disk->ops->sync_directory(disk, WAL_DIRECTORY, &job->err);
+  /* The next attempt makes no spare. If the removal of this spare fails, recovery finds it. */
+  if (keep && status == STATUS_DISK_FULL) (void)disk->ops->remove(disk, to.text, NULL);
   if (keep)
     job->spare.bytes = bytes;
   else
@@ -164,11 +206,31 @@ static enum status run_retire(struct wal_spare_job *job, uint64_t *free_bytes) {
   return status;
 }
 
+static enum status run_fill(struct wal_spare_job *job, uint64_t *free_bytes) {
+  uint64_t usable = without_reserve(job, *free_bytes);
+  enum status status = ballast_fill(job->disk, job->segment_bytes, &usable, &job->err);
+  *free_bytes = status == STATUS_OK ? job->reserve_bytes + usable : 0; /* the ballast has priority over spares */
+  return status;
+}
+
 void wal_spare_job_run(struct wal_spare_job *job) {
   uint64_t free_bytes;
   bool known = job->disk->ops->free_bytes(job->disk, &free_bytes, NULL) == STATUS_OK;
   if (!known) free_bytes = UINT64_MAX / 2;
-  job->status = job->retired.sequence == 0 ? run_make(job, &free_bytes) : run_retire(job, &free_bytes);
+  switch (job->task) {
+  case WAL_MAKE_SPARE:
+    job->status = run_make(job, &free_bytes);
+    break;
+  case WAL_RETIRE_SEGMENT:
+    job->status = run_retire(job, &free_bytes);
+    break;
+  case WAL_RELEASE_BALLAST:
+    job->status = run_release(job);
+    break;
+  case WAL_FILL_BALLAST:
+    job->status = run_fill(job, &free_bytes);
+    break;
+  }
   job->left_bytes = known ? without_reserve(job, free_bytes) : UINT64_MAX;
 }
 
@@ -210,8 +272,9 @@ enum status wal_segment_start(struct disk *disk, uint64_t spare, struct wal_head
 }
 
 static void retire_oldest(struct wal_segments *segments, struct wal_spare_job *job) {
+  job->task = WAL_RETIRE_SEGMENT;
   job->retired = segments->list[0];
-  job->reuse = !job->retired.found && segments->spares_count < WAL_SPARES_MAX;
+  job->reuse = !job->retired.found && !job->retired.refused && segments->spares_count < WAL_SPARES_MAX;
   for (size_t i = 0; i < segments->readers_count; i++) {
     if (segments->readers[i].sequence != job->retired.sequence) continue;
     segments->disk->ops->close(segments->disk, segments->readers[i].file);
@@ -226,21 +289,38 @@ static void retire_oldest(struct wal_segments *segments, struct wal_spare_job *j
 struct wal_spare_job *wal_segments_next_job(struct wal_segments *segments, uint64_t covered, uint64_t waiting_bytes,
                                             bool retry) {
   if (segments->job_busy) return NULL;
-  uint64_t need = waiting_bytes > segments->announced_bytes ? waiting_bytes : segments->announced_bytes;
+  bool starved = wal_segments_starved(segments);
+  uint64_t need = starved || waiting_bytes > segments->announced_bytes ? waiting_bytes : segments->announced_bytes;
   uint64_t least = wal_segments_least(segments);
   if (least < need) least = need;
   struct wal_spare_job *job = &segments->job;
-  *job = (struct wal_spare_job){.disk = segments->disk,
+  *job = (struct wal_spare_job){.task = WAL_MAKE_SPARE,
+                                .disk = segments->disk,
+                                .segment_bytes = segments->usual_bytes,
                                 .usual_bytes = segments->usual_bytes > least ? segments->usual_bytes : least,
                                 .least_bytes = least,
                                 .reserve_bytes = segments->reserve_bytes,
                                 .waiting_bytes = waiting_bytes,
+                                .starved = starved,
                                 .spare = {segments->next_number, 0}};
-  bool enough = smallest_spare(segments, need) != NULL;
+  bool enough = smallest_spare(segments, need) != NULL || (starved && waiting_bytes == 0);
   if (enough && retry) segments->disk_full = false;
-  if (is_covered(segments, 0, covered)) {
+  bool must_wait = segments->disk_full && !retry;
+  bool may_fill = waiting_bytes == 0 && !segments->batch_refused && (retry || !starved);
+  if (segments->release_bytes > 0) {
+    if (must_wait) return NULL;
+    job->task = WAL_RELEASE_BALLAST;
+    job->release_bytes = segments->release_bytes;
+    job->discarded = segments->discarded;
+  } else if (segments->unretired.sequence != 0) {
+    if (must_wait) return NULL;
+    job->task = WAL_RETIRE_SEGMENT;
+    job->retired = segments->unretired;
+  } else if (is_covered(segments, 0, covered)) {
     retire_oldest(segments, job);
-  } else if (enough || (segments->disk_full && !retry)) {
+  } else if (segments->ballast != WAL_BALLAST_WHOLE && may_fill) {
+    job->task = WAL_FILL_BALLAST;
+  } else if (enough || must_wait) {
     return NULL;
   } else if (segments->spares_count > WAL_SPARES_MAX + (waiting_bytes > 0)) {
     /* All spares are too small, and the list is full, so the new spare replaces the smallest one. */
@@ -257,12 +337,34 @@ static void add_spare(struct wal_segments *segments, struct wal_spare spare) {
 
 enum status wal_segments_job_done(struct wal_segments *segments) {
   struct wal_spare_job *job = &segments->job;
-  bool makes = job->retired.sequence == 0;
+  bool makes = job->task == WAL_MAKE_SPARE, no_space = job->status == STATUS_DISK_FULL;
   CHECK(segments->job_busy);
   segments->job_busy = false;
   segments->left_bytes = job->left_bytes;
   if (makes) segments->announced_bytes = 0;
   segments->disk_full = makes && job->status == STATUS_DISK_FULL;
+  switch (job->task) {
+  case WAL_MAKE_SPARE:
+    if (no_space && segments->disk->copies_on_write && segments->release_bytes == 0)
+      segments->release_bytes = job->waiting_bytes;
+    break;
+  case WAL_RETIRE_SEGMENT:
+    segments->disk_full = no_space;
+    segments->unretired = no_space ? job->retired : (struct wal_segment){0};
+    if (no_space && segments->release_bytes == 0) segments->release_bytes = WAL_HEAD_BYTES;
+    break;
+  case WAL_RELEASE_BALLAST:
+    segments->disk_full = no_space || !job->released;
+    if (job->released) segments->ballast = WAL_BALLAST_SHORT;
+    /* The disk can have refused a batch during the job. That batch needs a job of its own. */
+    if (no_space || job->discarded.bytes != segments->discarded.bytes) break;
+    segments->release_bytes = 0;
+    segments->discarded.bytes = 0;
+    break;
+  case WAL_FILL_BALLAST:
+    segments->ballast = job->status == STATUS_OK ? WAL_BALLAST_WHOLE : WAL_BALLAST_SHORT;
+    break;
+  }
   add_spare(segments, job->replaced); /* the old spare still exists if there was no space for a larger one */
   if (job->status == STATUS_OK) add_spare(segments, job->spare);
   return job->status;
@@ -305,6 +407,7 @@ enum status wal_segments_truncate(struct wal_segments *segments, struct error *e
     if (status != STATUS_OK) return status;
     status = disk->ops->truncate(disk, file, segment->end, err);
     disk->ops->close(disk, file);
+    if (status == STATUS_DISK_FULL) continue; /* the truncation only saves space */
     if (status != STATUS_OK) return status;
     segment->bytes = segment->end;
   }
@@ -313,6 +416,8 @@ enum status wal_segments_truncate(struct wal_segments *segments, struct error *e
 
 static enum status first_size(const struct wal_segments *segments, uint64_t need, uint64_t *bytes, struct error *err) {
   struct disk *disk = segments->disk;
+  *bytes = starved_size(need);
+  if (wal_segments_starved(segments)) return STATUS_OK;
   uint64_t usual = segments->usual_bytes, least = wal_align(need + wal_segments_least(segments) / 4), free_bytes;
   if (usual > WAL_FIRST_BYTES_MAX) usual = WAL_FIRST_BYTES_MAX;
   if (disk->ops->free_bytes(disk, &free_bytes, NULL) != STATUS_OK) free_bytes = UINT64_MAX;
@@ -323,10 +428,29 @@ static enum status first_size(const struct wal_segments *segments, uint64_t need
                    free_bytes);
 }
 
-enum status wal_segments_first_spare(struct wal_segments *segments, uint64_t bytes, struct wal_spare *out,
-                                     struct error *err) {
+static enum status first_spare(struct wal_segments *segments, uint64_t bytes, struct wal_spare *out,
+                               struct error *err) {
   if (wal_segments_take(segments, bytes, out)) return STATUS_OK;
   out->number = segments->next_number++;
   enum status status = first_size(segments, bytes, &out->bytes, err);
   return status == STATUS_OK ? make_spare(segments->disk, out, err) : status;
+}
+
+enum status wal_segments_start_first(struct wal_segments *segments, struct wal_head *head, struct bytes batch,
+                                     struct disk_file **out, struct error *err) {
+  struct disk *disk = segments->disk;
+  const uint64_t bytes = WAL_HEAD_BYTES + batch.len;
+  for (;;) {
+    struct wal_spare spare;
+    enum status status = first_spare(segments, bytes, &spare, err);
+    if (status == STATUS_OK) status = wal_segment_start(disk, spare.number, head, batch, out, err);
+    if (status == STATUS_OK)
+      wal_segments_add(segments,
+                       &(struct wal_segment){head->sequence, spare.bytes, head->start.last_index, .found = false});
+    if (status != STATUS_DISK_FULL) return status;
+    status = ballast_release(disk, segments->usual_bytes, bytes, err);
+    if (status == STATUS_OK) status = remove_if_there(disk, wal_name_of(WAL_FILE_SPARE, spare.number), err);
+    if (status != STATUS_OK) return status;
+    segments->ballast = WAL_BALLAST_SHORT;
+  }
 }

@@ -11,6 +11,12 @@
  * removed only after a new snapshot, which needs space on the same disk. So the log leaves `reserve_bytes` free for
  * that snapshot. When the disk is almost full, new segments are smaller, so that they can be removed sooner.
  *
+ * A disk can still refuse a batch for lack of space, above all a copy-on-write disk. Then the log is starved:
+ *   1. A job frees a part of the ballast (ballast.h), if there is one.
+ *   2. The batch is written again, to a new segment. The file that refused it is never written again, because its
+ *      fdatasync may have failed. These steps repeat until the batch is durable.
+ *   3. The log counts as full until the ballast is whole again. Meanwhile, it makes spares only for waiting batches.
+ *
  * After wal_open, only the loop thread calls these functions, except wal_segment_start and wal_spare_job_run. */
 #ifndef KV_RAFT_STORAGE_WAL_SEGMENTS_H
 #define KV_RAFT_STORAGE_WAL_SEGMENTS_H
@@ -24,6 +30,7 @@ struct wal_segment {
   uint64_t start_last_index; /* last index of the log at the start of the segment */
   uint64_t end;              /* only if `found`: end of the last batch, or of the head if there is no batch */
   bool found;                /* the segment existed at startup, so it never becomes a spare (wal_format.h) */
+  bool refused;              /* the segment has refused a batch, so it never becomes a spare */
 };
 
 struct wal_spare {
@@ -31,19 +38,33 @@ struct wal_spare {
   uint64_t bytes; /* size of the file; 0: there is no spare */
 };
 
+enum wal_spare_task { WAL_MAKE_SPARE, WAL_RETIRE_SEGMENT, WAL_RELEASE_BALLAST, WAL_FILL_BALLAST };
+
 struct wal_spare_job {
+  enum wal_spare_task task;
   struct disk *disk;
-  uint64_t usual_bytes; /* size of a spare if the disk has enough space */
+  uint64_t segment_bytes; /* usual size of a segment */
+  uint64_t usual_bytes;   /* size of a spare if the disk has enough space */
   uint64_t least_bytes;
   uint64_t reserve_bytes;     /* number of bytes to leave free on the disk, unless a batch is waiting */
   uint64_t waiting_bytes;     /* size of the spare that a waiting batch needs; 0: none */
-  struct wal_segment retired; /* an old segment to remove or reuse; sequence number 0: make a new spare */
+  bool starved;               /* the log is starved, so the spare is only for the waiting batch */
+  uint64_t release_bytes;     /* how much of the ballast to release */
+  struct wal_spare discarded; /* a spare that has refused a batch, and is removed when the ballast is released */
+  bool released;              /* the job has freed a part of the ballast */
+  struct wal_segment retired; /* an old segment to remove or reuse */
   bool reuse;                 /* the old segment can become a spare */
   struct wal_spare replaced;  /* a spare that is too small, and is replaced by the new one */
   struct wal_spare spare;     /* the resulting spare */
   uint64_t left_bytes;        /* disk space for more spares after the job; UINT64_MAX: unknown */
   enum status status;
   struct error err;
+};
+
+enum wal_ballast {
+  WAL_BALLAST_WHOLE,     /* the ballast has its full size, or the disk needs none */
+  WAL_BALLAST_UNCHECKED, /* no job has looked at the ballast since the start */
+  WAL_BALLAST_SHORT
 };
 
 /* Maximum number of segments that are open for reading. The node reads only a few parts of the log at the same time. */
@@ -70,7 +91,13 @@ struct wal_segments {
   uint64_t announced_bytes; /* size of the spare for entries that want_space has announced (storage.h); 0: none */
   uint64_t reserve_bytes;
   uint64_t left_bytes; /* disk space for more spares after the last job */
-  bool disk_full;      /* the last attempt to make a spare found no disk space */
+  bool disk_full;      /* the last job found no disk space, so the next attempt waits for a retry */
+
+  bool batch_refused; /* the disk has refused the oldest batch, which is still not durable */
+  enum wal_ballast ballast;
+  uint64_t release_bytes;       /* how much of the ballast a job must release; 0: no such job is due or running */
+  struct wal_spare discarded;   /* the spare that this job must remove */
+  struct wal_segment unretired; /* a segment whose removal failed for lack of space; sequence number 0: none */
 };
 
 void wal_segments_deinit(struct wal_segments *segments);
@@ -93,6 +120,13 @@ uint64_t wal_segments_bytes_until(const struct wal_segments *segments, uint64_t 
  * if it has no entries after `covered` (see wal_segments_bytes_until). */
 bool wal_segments_gives_back(const struct wal_segments *segments, uint64_t covered);
 
+/* ---- refused batches ---- */
+
+/* Notes that the disk had no space for a batch of `bytes`. The batch was written to `spare`, or to the current segment
+ * if spare.bytes is 0. No segment may start until `release_bytes` is 0 again. */
+void wal_segments_refused(struct wal_segments *segments, uint64_t bytes, struct wal_spare spare);
+bool wal_segments_starved(const struct wal_segments *segments);
+
 /* ---- spares ---- */
 
 /* Removes the smallest spare of at least `bytes` from the list. Returns false if there is none. */
@@ -101,11 +135,12 @@ bool wal_segments_take(struct wal_segments *segments, uint64_t bytes, struct wal
 enum status wal_segment_start(struct disk *disk, uint64_t spare, struct wal_head *head, struct bytes batch,
                               struct disk_file **out, struct error *err);
 /* Returns the next spare job; NULL if there is nothing to do. `covered` is as in wal_segments_bytes_until.
- * `waiting_bytes` is the size of the spare that a batch waits for; 0 if no batch waits. If the last attempt to make a
- * spare found the disk full, a new attempt is made only if `retry` is true. */
+ * `waiting_bytes` is the size of the spare that a batch waits for; 0 if no batch waits. If the last job found the disk
+ * full, or the ballast is short, a new attempt is made only if `retry` is true. */
 struct wal_spare_job *wal_segments_next_job(struct wal_segments *segments, uint64_t covered, uint64_t waiting_bytes,
                                             bool retry);
-/* Handles a finished spare job, and returns its status. If the job has set `disk_full`, the error is temporary. */
+/* Handles a finished spare job, and returns its status. If the job has set `disk_full` or the log is starved,
+ * STATUS_DISK_FULL is temporary. */
 enum status wal_segments_job_done(struct wal_segments *segments);
 
 /* ---- recovery ---- */
@@ -117,8 +152,9 @@ enum status wal_segments_keep_spares(struct wal_segments *segments, const struct
 /* Truncates each segment after its last batch. A power cut can undo a truncation, so every startup truncates all
  * segments. Call this before recovery adds the new segment. */
 enum status wal_segments_truncate(struct wal_segments *segments, struct error *err);
-/* Finds or makes a spare of at least `bytes`, for the first segment after startup. */
-enum status wal_segments_first_spare(struct wal_segments *segments, uint64_t bytes, struct wal_spare *out,
-                                     struct error *err);
+/* Starts the first segment after startup, like wal_segment_start, and adds it to the list. Finds or makes a spare for
+ * it. Uses the ballast if the disk is full. */
+enum status wal_segments_start_first(struct wal_segments *segments, struct wal_head *head, struct bytes batch,
+                                     struct disk_file **out, struct error *err);
 
 #endif
