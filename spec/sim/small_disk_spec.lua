@@ -50,6 +50,23 @@ describe("a node whose disk is too small for the whole log", function()
     write(world, 1, 300, 1000, 10)
   end)
 
+  it("estimates its next snapshot correctly after it has installed one and loaded the keys", function()
+    local world <close> = sim.world { nodes = 3, seed = 1, snapshot_threshold = 40, snapshot_tail = 0,
+      segment_bytes = 65536, catch_up_bytes = 0, install_window = 4096 }
+    assert(world:run(5000, function() return world:leader() ~= nil end))
+    local follower <const> = world:leader() % 3 + 1
+    world:set_free_space(follower, 2000000)
+    assert.equal("ok", result(world, { op = "put", key = "k", value = "v", client_id = "c", seq = 1 }).status)
+    write(world, 1, 100, 1000, 30)
+    world:kill(follower)
+    write(world, 1, 100, 1000, 30)
+    assert.is_true(world:restart(follower))
+    assert(world:run(2000))
+    assert.equal(1, world:stats().snapshots.installed)
+    write(world, 1, 300, 1000, 30)
+    assert.is_false(world:status(follower).disk_full)
+  end)
+
   it("accepts writes again after a restart that follows a full disk", function()
     local world <close> = world_of(1, 2, 300000)
     write(world, 1, 150, 1000, 10)

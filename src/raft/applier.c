@@ -43,7 +43,7 @@ void applier_run(struct applier *applier) {
   struct raft_context *context = applier->context;
   struct buffer *entries = &applier->entries;
   uint64_t first = context->last_applied + 1;
-  if (first > context->core.commit_index) return;
+  if (first > context->core.commit_index || context->lacks_keys) return;
   uint64_t start_us = raft_context_clock_us(context);
   if (entries->len == 0) {
     struct log_store *log = context->storage->log;

@@ -4,11 +4,8 @@
 #include "raft/node.h"
 
 #include <inttypes.h>
-#include <stdlib.h>
 
-#include "base/check.h"
-
-enum { READ_BYTES = 1 << 20 };
+#include "raft/snapshot_loader.h"
 
 static enum status refuse(struct snapshot_mark mark, const char *why, struct error *err) {
   return error_set(err, STATUS_CORRUPT,
@@ -20,26 +17,10 @@ static enum status refuse(struct snapshot_mark mark, const char *why, struct err
 
 static enum status restore_state(struct snapshot_store *store, struct snapshot_mark mark, struct kvsm *sm,
                                  struct error *err) {
-  struct snapshot_reader *reader;
-  uint64_t total;
-  enum status status = store->ops->open(store, mark, &reader, &total, err);
-  if (status != STATUS_OK) return status;
-  struct kvsm_restore *restore = kvsm_restore_begin();
+  struct kvsm_restore *restore;
   struct error why = {""};
-  uint8_t *piece = xmalloc(READ_BYTES);
-  size_t got = READ_BYTES;
-  for (uint64_t offset = 0; status == STATUS_OK && got == READ_BYTES; offset += got) {
-    status = store->ops->read(store, reader, offset, piece, READ_BYTES, &got, &why);
-    if (status == STATUS_OK) status = kvsm_restore_feed(restore, bytes_make(piece, got), &why);
-  }
-  free(piece);
-  store->ops->close(store, reader);
-  bool complete = status == STATUS_OK && kvsm_restore_complete(restore);
-  if (complete && kvsm_restore_index(restore) == mark.index) return kvsm_restore_finish(restore, sm, err);
-  kvsm_restore_abort(restore);
-  if (status == STATUS_OK)
-    return refuse(mark, complete ? "the index in the file does not match the file name" : "the file is incomplete",
-                  err);
+  enum status status = snapshot_loader_read(store, mark, NULL, &restore, &why);
+  if (status == STATUS_OK) return kvsm_restore_finish(restore, sm, err);
   return status == STATUS_CORRUPT ? refuse(mark, why.text, err) : error_set(err, status, "%s", why.text);
 }
 

@@ -38,6 +38,8 @@ static enum status take(struct snapshot_receiver *receiver) {
   enum status status = STATUS_OK;
   if (receiver->restore == NULL) {
     receiver->restore = kvsm_restore_begin();
+    receiver->skips_keys = receiver->state_is_large;
+    if (receiver->skips_keys) kvsm_restore_skip_keys(receiver->restore);
     status = store->ops->create(store, receiver->least_bytes, &receiver->writer, &receiver->err);
   }
   if (status == STATUS_OK) status = store->ops->write(store, receiver->writer, bytes, &receiver->err);
@@ -88,6 +90,7 @@ void snapshot_receiver_install(struct snapshot_receiver *receiver, enum raft_ins
   /* The worker thread has validated the snapshot. */
   CHECK(kvsm_restore_finish(receiver->restore, context->sm, NULL) == STATUS_OK);
   receiver->restore = NULL;
+  context->lacks_keys = receiver->skips_keys;
   context->metrics.snapshots.installed++;
   LOG_INFO("raft", "snapshot_installed", LOG_U64("index", mark.index), LOG_U64("bytes", receiver->processed_bytes));
   applier_skip_to(receiver->applier, mark.index);
@@ -161,6 +164,7 @@ static void submit_queue(struct snapshot_receiver *receiver) {
   receiver->queue = empty;
   receiver->processing_last = receiver->queue_last;
   receiver->queue_last = false;
+  receiver->state_is_large = snapshot_loader_is_needed(&receiver->loader);
   submit(receiver);
 }
 
@@ -209,7 +213,7 @@ void snapshot_receiver_take(struct snapshot_receiver *receiver, const struct raf
   bool stopping = atomic_load(&context->stopping);
   if (receiver->mark.index != install->index || receiver->mark.term != install->term) {
     bool late = message->term == receiver->term && install->index < receiver->mark.index;
-    if (late || receiver->busy || stopping) {
+    if (late || receiver->busy || stopping || context->lacks_keys) {
       raft_context_reply(context, token, NULL);
       return;
     }
@@ -230,6 +234,7 @@ void snapshot_receiver_take(struct snapshot_receiver *receiver, const struct raf
 
 void snapshot_receiver_run(struct snapshot_receiver *receiver) {
   const struct raft_context *context = receiver->context;
+  snapshot_loader_run(&receiver->loader);
   if (receiver->busy || atomic_load(&context->stopping)) return;
   bool holds = receiver->restore != NULL || receiver->writer != NULL;
   if (!holds || receiver->mark.index > context->core.commit_index) return;
@@ -248,6 +253,7 @@ void snapshot_receiver_init(struct snapshot_receiver *receiver, struct raft_cont
   receiver->outbox = outbox;
   receiver->applier = applier;
   receiver->taker = taker;
+  snapshot_loader_init(&receiver->loader, context, taker);
   receiver->work = (struct raft_work){.run = run, .done = done};
 }
 
@@ -257,6 +263,7 @@ void snapshot_receiver_deinit(struct snapshot_receiver *receiver) {
     raft_context_reply(context, receiver->pieces[i].token, NULL);
   if (receiver->writer != NULL) store_of(receiver)->ops->abandon(store_of(receiver), receiver->writer);
   if (receiver->restore != NULL) kvsm_restore_abort(receiver->restore);
+  snapshot_loader_deinit(&receiver->loader);
   buffer_deinit(&receiver->processing);
   buffer_deinit(&receiver->queue);
 }

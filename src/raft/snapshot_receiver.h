@@ -8,6 +8,7 @@
  *    snapshot. When this record is durable, the leader gets the last reply.
  *
  * Special cases:
+ * - If the old state is large, the new state gets its keys only after step 4 (snapshot_loader.h).
  * - A piece is ignored if it arrives out of order or does not fit into the queue. The reply says where the leader
  *   should continue.
  * - A partly received snapshot is dropped when a newer snapshot arrives, or a snapshot from a different leader. The
@@ -18,7 +19,7 @@
 
 #include "raft/applier.h"
 #include "raft/outbox.h"
-#include "raft/snapshot_taker.h"
+#include "raft/snapshot_loader.h"
 
 enum {
   QUEUE_BYTES_MAX = 2 * RAFT_PIECE_BYTES_MAX, /* maximum size of the queue; a piece of any size fits into it */
@@ -38,6 +39,7 @@ struct snapshot_receiver {
   struct outbox *outbox;
   struct applier *applier;
   struct snapshot_taker *taker;
+  struct snapshot_loader loader;
 
   /* The worker thread uses these members while `busy` is true. */
   bool busy;
@@ -46,6 +48,8 @@ struct snapshot_receiver {
   struct snapshot_mark mark;      /* the snapshot that is being received; index 0: none */
   struct snapshot_writer *writer; /* the writer of the file; NULL: nothing was written, or the file is complete */
   struct kvsm_restore *restore;   /* the new state; NULL: no bytes were processed */
+  bool state_is_large;            /* a transfer that begins now must not keep the keys */
+  bool skips_keys;                /* `restore` does not keep the keys */
   struct buffer processing;       /* the bytes that are being processed */
   bool processing_last;           /* `processing` contains the end of the snapshot */
   uint64_t least_bytes;           /* lower bound on the snapshot size, learned when the disk was full */
@@ -71,7 +75,8 @@ void snapshot_receiver_take(struct snapshot_receiver *receiver, const struct raf
                             void *token);
 /* Replaces the node's state. Call this after the core has returned RAFT_INSTALL_KEEP or RAFT_INSTALL_RESET. */
 void snapshot_receiver_install(struct snapshot_receiver *receiver, enum raft_install_action action);
-/* Drops a partly received snapshot if this node has meanwhile committed the entries that the snapshot covers. */
+/* Drops a partly received snapshot if this node has meanwhile committed the entries that the snapshot covers. Also runs
+ * the loader. Call this once per turn. */
 void snapshot_receiver_run(struct snapshot_receiver *receiver);
 
 #endif

@@ -190,7 +190,7 @@ void snapshot_taker_run(struct snapshot_taker *taker) {
   uint64_t covered = context->snapshot.index, applied = context->last_applied;
   bool caught_up = taker->kept_until > 0 && snapshot_sender_needed_after(taker->sender) >= taker->kept_until;
   if (caught_up || storage->ops->is_short(storage, covered)) cut_log(taker);
-  if (options->threshold == 0) return;
+  if (options->threshold == 0 || context->lacks_keys) return; /* without the keys, expected_bytes would be wrong */
   if (taker->reserved_index != applied) storage->ops->reserve(storage, expected_bytes(taker));
   taker->reserved_index = applied;
   if (taker->view != NULL || context->now_ms < taker->retry_ms) return;
