@@ -31,9 +31,9 @@
 #include "types/limits.h"
 
 enum {
-  NODE_SLOTS = 64,      /* maximum number of entries in a leaf, or of children of an inner node */
-  NODE_SLOTS_LOW = 16,  /* number of slots below which a delete merges or refills a node */
-  NODE_MERGED_MAX = 48, /* maximum number of slots in a merged node; leaves room for inserts */
+  NODE_SLOTS = 64,       /* maximum number of entries in a leaf, or of children of an inner node */
+  NODE_SLOTS_LOW = 16,   /* number of slots below which a delete merges or refills a node */
+  NODE_MERGED_MAX = 48,  /* maximum number of slots in a merged node; leaves room for inserts */
   LENGTH_VARINT_MAX = 5, /* maximum size of an encoded length: 32 bits, 7 in each byte */
   RECLAIMED_PER_KEPT = 2 /* number of steps of kvmap_reclaim for each item that is kept for a snapshot */
 };

@@ -19,7 +19,8 @@ return {
   bug("refused-batch-same-file", "a batch is written again to the file whose sync has failed",
     LOG_SPEC, "keeps a batch whose first sync found no space",
     STORE .. "wal.c", "  wal->bytes = wal->offset; /*",
-    "  if (job->starts_segment) wal->bytes = wal->offset; else wal->offset = job->offset; /*"),
+    "  if (job->starts_segment || wal->segments.batch_refused) wal->bytes = wal->offset;\n"
+      .. "  else wal->offset = job->offset; /*"),
   bug("refused-batch-in-chain", "the head of the next segment refers to a batch that is not durable",
     LOG_SPEC, "loses nothing and continues, whichever call finds no space",
     STORE .. "wal.c", "  wal->check = job->previous_check;\n", ""),
