@@ -236,7 +236,7 @@ uint64_t raft_node_deadline_ms(const struct raft_node *node) {
   uint64_t deadline_ms = UINT64_MAX;
   if (context->has_work) return context->now_ms;
   if (!context->failed) {
-    if (context->last_applied < context->core.commit_index) return context->now_ms;
+    if (context->last_applied < context->core.commit_index && !context->lacks_keys) return context->now_ms;
     if (rivals_allow_election(&node->rivals)) deadline_ms = node->core_deadline_ms;
     uint64_t lost_ms = freshness_leader_lost_ms(&node->freshness);
     uint64_t parts_ms[] = {lost_ms > context->now_ms ? lost_ms : UINT64_MAX,
