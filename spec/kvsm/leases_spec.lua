@@ -434,9 +434,8 @@ describe("the lease of a key with a TTL", function()
 
   it("ends with this key, and deletes its other keys at the same moment", function()
     for _, command in ipairs {
-      { op = "delete", key = "lock" }, { op = "mdelete", keys = { "lock" } }, put "lock", put("lock", { ttl_ms = 900 }),
-      { op = "cas", key = "lock", expected = "v", value = "w" }, { op = "delete_prefix", prefix = "l", limit = 9 },
-      { op = "txn", ["then"] = { { delete = "lock" } } },
+      { op = "delete", key = "lock" }, { op = "mdelete", keys = { "lock" } },
+      { op = "delete_prefix", prefix = "l", limit = 9 }, { op = "txn", ["then"] = { { delete = "lock" } } },
     } do
       local original <close> = with_guests(1200)
       local sm <close> = kvsm.new()
@@ -452,6 +451,35 @@ describe("the lease of a key with a TTL", function()
       assert.same({}, (sm:scan { prefix = "k" }))
       assert_restores(sm)
     end
+  end)
+
+  it("continues as an ordinary lease if this key is overwritten while the lease has other keys", function()
+    for _, command in ipairs {
+      put "lock", put("lock", { ttl_ms = 5000 }), { op = "cas", key = "lock", expected = "v", value = "w" },
+      { op = "mput", entries = { { key = "lock", value = "w" } } },
+      { op = "txn", ["then"] = { { put = "lock", value = "w" } } },
+      { op = "txn", ["then"] = {
+        { delete = "lock" }, { put = "lock", value = "w", lease = 2 }, { put = "lock", value = "w" },
+      } },
+    } do
+      local sm <close>, apply = with_guests(2)
+      assert.is_true(apply(command).ok)
+      assert.same({ "k000001", "k000002" }, sm:lease_keys(2))
+      assert_restores(sm)
+      apply(put("later", { lease = 2 }))
+      apply { op = "mdelete", keys = { "later", "lock", "k000001" } }
+      assert.same({ "k000002" }, sm:lease_keys(2))
+      assert.is_true(apply({ op = "renew", lease = 2 }).ok)
+      apply { op = "time", elapsed_ms = 901 }
+      assert.same({}, (sm:scan { prefix = "k" }))
+    end
+  end)
+
+  it("ends if this key is overwritten while the lease has no other keys", function()
+    local _ <close>, apply = with_guests(1)
+    apply { op = "delete", key = "k000001" }
+    apply(put "lock")
+    assert.same(LEASE_NOT_FOUND, apply { op = "renew", lease = 2 })
   end)
 
   it("reports the deletion of its other keys to watchers, but not in the result", function()

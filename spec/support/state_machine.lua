@@ -54,6 +54,10 @@ local function put(model, index, key, value, lease)
     entry.is_guest = model.leases[lease].ends_with_keys and has_own_key(model, lease)
   end
   model.entries[key] = entry
+  if not old.lease or old.is_guest or has_own_key(model, old.lease) then return end
+  for _, guest in pairs(model.entries) do -- guests survive if the key of their lease is overwritten
+    if guest.lease == old.lease then model.leases[old.lease].ends_with_keys = nil end
+  end
 end
 
 local LEASE_FURTHER <const>, LEASE_STEP <const> = 1 << 52, 1 << 17

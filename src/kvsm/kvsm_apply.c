@@ -97,7 +97,7 @@ static void write_key(struct kvsm_state *state, uint64_t index, struct kvmap_cur
     history_add(state->history,
                 &(struct change){.kind = CHANGE_PUT, .created = versions.created, .key = key, .value = value});
   if (leases_of_key(&state->leases, key) == lease) return;
-  leases_detach(&state->leases, key);
+  leases_detach(&state->leases, key, false);
   if (lease != 0) leases_attach(&state->leases, lease, key, becomes_guest(state, lease));
 }
 
@@ -115,7 +115,7 @@ static uint64_t delete_key(struct kvsm_state *state, struct bytes key, enum chan
   if (!kvmap_find(state->entries, key, &cursor, &old)) return 0;
   kvsm_state_delete(state, STATE_ENTRIES, &cursor, old, key);
   if (state->history != NULL) history_add(state->history, &(struct change){.kind = kind, .key = key});
-  leases_detach(&state->leases, key);
+  leases_detach(&state->leases, key, true);
   return 1;
 }
 

@@ -673,7 +673,6 @@ static const char *convert_entry(struct kvsm_restore *restore, struct bytes key,
 static const char *read_entry(struct kvsm_restore *restore, struct line *line) {
   struct bytes key, value;
   uint64_t lease = 0;
-  struct lease found = {.ends_with_keys = false};
   if (restore->phase > PHASE_ENTRIES) return "key: expected all keys before the first client";
   restore->phase = PHASE_ENTRIES;
   if (!line_take_string(line, &restore->key, &key)) return "key: expected a string with only the necessary escapes";
@@ -688,9 +687,9 @@ static const char *read_entry(struct kvsm_restore *restore, struct line *line) {
   if (fault != NULL) return fault;
   if (line_take_text(line, ",\"lease\":") &&
       (!line_take_number(line, INT64_MAX, &lease) || key.len > LEASED_KEY_BYTES_MAX ||
-       !leases_find(&restore->state->leases, lease, &found)))
+       !leases_find(&restore->state->leases, lease, NULL)))
     return "lease: expected a lease that exists, and a key of at most 65527 bytes";
-  bool is_guest = found.ends_with_keys && line_take_text(line, guest);
+  bool is_guest = lease != 0 && line_take_text(line, guest);
   if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
   if (lease != 0) leases_attach(&restore->state->leases, lease, key, is_guest);
   kvsm_state_append(restore->state, STATE_ENTRIES, key, bytes_make(versions, sizeof versions), value);

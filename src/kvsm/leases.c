@@ -209,7 +209,7 @@ void leases_attach(struct leases *leases, uint64_t id, struct bytes key, bool is
   kvmap_put(leases->maps[LEASES_KEYS], member_key(leases, id, key), no_bytes);
 }
 
-void leases_detach(struct leases *leases, struct bytes key) {
+void leases_detach(struct leases *leases, struct bytes key, bool is_deleted) {
   struct kvmap_cursor cursor;
   struct bytes found;
   struct lease lease;
@@ -222,8 +222,10 @@ void leases_detach(struct leases *leases, struct bytes key) {
   lease.keys--;
   lease.guests -= is_guest;
   leases->guests -= is_guest;
+  bool is_emptied = !is_guest && lease.keys == lease.guests;
+  if (is_emptied && !is_deleted && lease.guests > 0) lease.ends_with_keys = false;
   store(leases, id, &lease);
-  if (!is_guest && lease.keys == lease.guests && lease.ends_with_keys) buffer_append_le(&leases->emptied, id, 8);
+  if (is_emptied && lease.ends_with_keys) buffer_append_le(&leases->emptied, id, 8);
 }
 
 bool leases_find_emptied(struct leases *leases, uint64_t *id) {
@@ -232,7 +234,7 @@ bool leases_find_emptied(struct leases *leases, uint64_t *id) {
   if (emptied->len == 0) return false;
   for (; emptied->len > 0; emptied->len -= ID_BYTES) {
     *id = le_load(emptied->data + emptied->len - ID_BYTES, ID_BYTES);
-    if (leases_find(leases, *id, &lease) && lease.keys == lease.guests) return true;
+    if (leases_find(leases, *id, &lease) && lease.ends_with_keys && lease.keys == lease.guests) return true;
   }
   buffer_shrink(emptied, EMPTIED_KEEP_BYTES);
   return false;

@@ -5,9 +5,11 @@
  * lease. When the deadline has passed, one of the next OP_TIME commands ends the lease and deletes its keys. Until that
  * command is applied, the lease can still be renewed.
  *
- * A lease that was granted by a write with `ttl_ms` also ends when it loses the key of that write. So the holder of a
- * lock cannot renew a lock that it has lost. Other keys that are attached to such a lease are its GUESTS: they are
+ * A lease that was granted by a write with `ttl_ms` also ends when the key of that write is deleted. So nobody can
+ * renew a lock that another client can take. Other keys that are attached to such a lease are its GUESTS: they are
  * deleted with the lease, but do not keep it alive. A key that was attached below LEASE_GUESTS_LEVEL is no guest.
+ * If the key is only written without its lease, the guests must not be lost. So a lease with guests continues as an
+ * ordinary lease, in which the mark of a guest has no effect. A lease without other keys ends.
  *
  * A lease can belong to an access token. Commands with a different token treat the lease as nonexistent
  * (command_lease_owner).
@@ -84,8 +86,8 @@ void leases_attach(struct leases *leases, uint64_t id, struct bytes key, bool is
 /* Finds a lease that must end because the current command has left it only guests, or no keys. Returns false if there
  * is none. At the end of each command, the caller must remove all such leases. */
 bool leases_find_emptied(struct leases *leases, uint64_t *id);
-/* Removes the key from its lease, if it has one. */
-void leases_detach(struct leases *leases, struct bytes key);
+/* Removes the key from its lease, if it has one. `is_deleted` is false if the key is being overwritten. */
+void leases_detach(struct leases *leases, struct bytes key, bool is_deleted);
 /* Finds the first key of a lease, in byte order. Returns false if the lease has no keys. *key is borrowed until the
  * next change. */
 bool leases_first_key(struct leases *leases, uint64_t id, struct bytes *key);
