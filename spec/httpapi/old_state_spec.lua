@@ -53,6 +53,15 @@ describe("a node whose state may be old", function()
     end
   end)
 
+  it("accepts an asynchronous write with a token only after it has confirmed its state", function()
+    fake:refuse_reads "no_leader"
+    wait_until(function() return node:ask("GET /status", nil, token).status == 503 end)
+    assert.same(OLD, outcome(node:ask("PUT /kv/a?mode=async", VALUE, token)))
+    assert.same({}, fake:held())
+    fake:refuse_reads()
+    assert.equal(202, node:ask("PUT /kv/a?mode=async", VALUE, token).status)
+  end)
+
   it("still serves the console and health checks, and refuses requests without a secret", function()
     fake:hold_reads(true)
     assert.equal(200, node:ask("GET /status", nil, console).status)

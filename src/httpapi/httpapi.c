@@ -203,6 +203,10 @@ void call_write(struct call *call, const struct http_message *request, struct co
     call_end(call);
     return;
   }
+  if (token->number != 0 && call->request.mode == WRITE_MODE_ASYNC && !trust_admit_async(api, call->exchange)) {
+    call_end(call);
+    return;
+  }
   if (!access_check_command(call, request, command, &fault)) {
     call_refuse(call, &fault);
     return;

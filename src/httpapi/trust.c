@@ -214,6 +214,10 @@ bool trust_admit_write(struct httpapi *api, struct http_exchange *exchange) {
   return index == 0 || hold_or_refuse(api->trust, exchange, index);
 }
 
+bool trust_admit_async(struct httpapi *api, struct http_exchange *exchange) {
+  return trusts_tokens(api->trust, exchange) || hold_or_refuse(api->trust, exchange, 0);
+}
+
 bool trust_admit(struct httpapi *api, const struct route *route, const struct http_message *request,
                  struct http_exchange *exchange) {
   const char *member = http_exchange_member(exchange);

@@ -31,6 +31,9 @@ bool trust_admit(struct httpapi *api, const struct route *route, const struct ht
  * held while the leader may have changes of the tokens that are not applied. Call this again right before the write is
  * proposed, because decoding a large body takes several turns. */
 bool trust_admit_write(struct httpapi *api, struct http_exchange *exchange);
+/* Like trust_admit, for an asynchronous write with a token. No commit precedes its response, so a deposed leader would
+ * accept a removed token. */
+bool trust_admit_async(struct httpapi *api, struct http_exchange *exchange);
 /* Returns whether the state has all writes that were acknowledged before the request arrived. */
 bool trust_is_confirmed(const struct httpapi *api, const struct http_exchange *exchange);
 /* Returns whether a request to a route with the parameter `read` asks for a linearizable read. */

@@ -63,4 +63,18 @@ return {
     expect = { "a different request with the same client_id and another token is applied" },
     edits = { { APPLY, " && is_same_request(other, command);", ";" } },
   },
+  {
+    name = "overwrite-deletes-guests", seen = "this project",
+    bug = "a write of a key with a TTL deletes the other keys of its lease",
+    spec = "spec/kvsm/leases_spec.lua",
+    expect = { "continues as an ordinary lease if this key is overwritten" },
+    edits = { { APPLY, "leases_detach(&state->leases, key, false);", "leases_detach(&state->leases, key, true);" } },
+  },
+  {
+    name = "async-write-with-removed-token", seen = "this project",
+    bug = "a deposed leader answers 202 to a token that was removed",
+    spec = "spec/httpapi/old_state_spec.lua",
+    expect = { "accepts an asynchronous write with a token only after it has confirmed its state" },
+    edits = { { "src/httpapi/trust.c", "return trusts_tokens(", "return true || trusts_tokens(" } },
+  },
 }
