@@ -68,7 +68,8 @@ local ROWS <const> = {
   { flag = "--ttl", key = "ttl", argument = "DURATION", parse = ttl,
     help = "If this machine fails, another machine can get the lock after this time (default: 10s)" },
   { flag = "--wait", key = "wait", argument = "DURATION", parse = duration,
-    help = "Give up if the lock is not free after this time (default: never)" },
+    help = "Give up if the lock is not free after this time (default: wait until it is free). If no node responds at "
+      .. "the start, give up after about 5s, or after this time if it is longer" },
   { flag = "--endpoints", key = "endpoints", argument = "HOST:PORT,...", parse = endpoints,
     environment = "KVSERVER_ENDPOINTS",
     help = "One or more nodes of the cluster (default: 127.0.0.1:7000)" },

@@ -25,6 +25,7 @@
 -- The last argument of every operation is a table of options:
 --
 --   timeout_ms, headers      for every request
+--   timeout_ms_max           after each attempt that times out, the timeout doubles, up to this limit
 --   read, min_index          for reads, as in the HTTP API
 --   client_id, seq, mode     for writes, as in the HTTP API. With `mode = "async"`, the leader responds as soon as it
 --                            has accepted the write. The function `operation` returns the outcome
@@ -269,7 +270,7 @@ end
 local function call(self, method, path, body, options, is_safe, has_new_seq)
   local deadline_ms <const> = clock.now() + (options and options.retry_ms or self.retry_ms)
   local is_numbered <const> = body and body.client_id and body.seq
-  local timeout_ms <const> = options and options.timeout_ms or self.timeout_ms
+  local timeout_ms = options and options.timeout_ms or self.timeout_ms
   local timeouts, slow_factor = 0, 1
   local unknown -- the results of the last attempt that may have applied the write
   is_safe = is_safe or method == "GET" or is_numbered
@@ -287,7 +288,9 @@ local function call(self, method, path, body, options, is_safe, has_new_seq)
     end
     if not errors.can_retry(result, kind) then return result end
     if is_numbered and class == "unknown" then unknown = { result, kind, text } end
-    if kind == "timeout" and options and options.may_be_slow then
+    if kind == "timeout" and options and options.timeout_ms_max then
+      timeout_ms = math.min(2 * timeout_ms, options.timeout_ms_max)
+    elseif kind == "timeout" and options and options.may_be_slow then
       -- If all nodes have timed out although this one responds, the response needs more time for the network.
       timeouts = timeouts + 1
       if timeouts > #self.targets and self:http("GET", "/healthz") then
@@ -535,7 +538,8 @@ function Client:watch(what)
   return watch, why, explanation
 end
 
---- Acquires a lock, and renews it until it is released. kvserver.lock describes locks.
+--- Acquires a lock, and renews it until it is released. kvserver.lock describes locks. If no node responds at the
+-- start, gives up after the longest of `wait` and the client's `timeout_ms` and `retry_ms`, even without `wait`.
 -- @tparam string name the key of the lock
 -- @tparam[opt] table options ttl ("10s"), wait (default: no limit), value, on_lost, notice, on_renewed
 -- @return the lock, a `<close>` value; or nil, an error kind ("held": another client has the lock) and a message

@@ -7,6 +7,10 @@
 -- fails, the lease expires, and another client can get the lock. The task also reads the key every second, because a
 -- renewal can succeed although somebody has deleted or overwritten the key.
 --
+-- Requests have a short timeout, so that the client soon leaves a silent node. But a retry needs a commit of its own,
+-- so a slow cluster would never answer in time. The timeout therefore doubles after each attempt that times out, and
+-- the next request begins with a timeout that fits the last response.
+--
 -- A client that was paused can wrongly assume that it still has the lock. So pass `lock.token` to the
 -- resource that the lock protects. The token increases with each new holder, so the resource can refuse lower tokens.
 -- If the resource is a key of this cluster, write the key in a transaction with the condition
@@ -20,8 +24,9 @@ local M = {}
 
 local TTL <const> = "10s"
 local RENEWALS_PER_TTL <const> = 4
-local ATTEMPTS_PER_TTL <const> = 6 -- requests time out early enough to allow at least this many attempts
-local ATTEMPT_MS <const> = 1000 -- maximum timeout of a request; after a timeout, the client tries another node
+local ATTEMPTS_PER_TTL <const> = 6 -- in a fast cluster, the first attempt times out after this part of the TTL
+local ATTEMPT_MS <const> = 1000 -- or after this time, if it is shorter; then the client tries another node
+local SLOW_ATTEMPT_MS <const> = 5000 -- limit for the growth of the timeout; by default, a node gives up after this time
 local RELEASE_MS <const> = 5000 -- maximum time for retrying a release; after that, the lease is left to expire
 local ACQUIRE_MS <const> = 10000 -- temporary errors are retried for this time or the TTL, even if `wait` is shorter
 local CHECK_MS <const> = 1000 -- the holder reads the key at this interval
@@ -50,28 +55,40 @@ local function wait_until_free(client, name, after, deadline_ms)
   return false
 end
 
--- Sends a renewal, and retries it for up to `within_ms`. Returns true; or nil and an error.
+-- Sets the timeout of the next request, after a write has taken `took_ms`.
+local function adapt(timeout, took_ms)
+  timeout.ms = math.max(timeout.min_ms, math.min(2 * took_ms, timeout.max_ms))
+end
+
+-- Sends a renewal, and retries it only after errors that come quickly, because the lease counts from the first attempt.
+-- Takes at most `within_ms`. Returns true; or nil and an error.
 local function renew_once(self, within_ms)
-  local start_ms <const> = self.client.clock:now()
+  local clock <const>, timeout <const> = self.client.clock, self.timeout
+  local start_ms <const> = clock:now()
   local renewed <const>, kind = self.client:renew_lease(self.lease, {
-    mode = "sync", timeout_ms = math.min(self.attempt_ms, within_ms), retry_ms = within_ms - self.attempt_ms,
+    mode = "sync", timeout_ms = math.min(timeout.ms, within_ms),
+    retry_ms = math.min(timeout.min_ms / 2, within_ms - timeout.ms),
   })
   if not renewed or not renewed.ok then return nil, renewed and renewed.err_code or kind end
   self.renewed_ms = start_ms
+  adapt(timeout, clock:now() - start_ms)
   return true
 end
 
 -- Renews the lease. Returns true; or nil and an error. The lease is valid until `give_up_ms`, whatever a node responds.
 -- So every error is retried until then, except those which show that the lease is gone.
 local function renew(self, give_up_ms)
-  local clock <const> = self.client.clock
+  local clock <const>, timeout <const> = self.client.clock, self.timeout
   local reason = "timeout"
   while clock:now() < give_up_ms do
-    -- A lease counts from the first attempt of a request, so a request is not retried for long.
-    local ok <const>, why = renew_once(self, math.min(give_up_ms - clock:now(), self.interval_ms))
+    local ok <const>, why = renew_once(self, give_up_ms - clock:now())
     if ok or why == "lease_not_found" or why == "other_cluster" then return ok, why end
     reason = why
-    clock:sleep(math.max(0, math.min(PAUSE_MS, self.attempt_ms / 4, give_up_ms - clock:now())))
+    local left_ms <const> = math.max(0, give_up_ms - clock:now())
+    if why == "timeout" then -- the next node may be silent too, so the growth leaves time for another attempt
+      timeout.ms = math.max(timeout.ms, math.min(2 * timeout.ms, timeout.max_ms, left_ms / 2))
+    end
+    clock:sleep(math.min(PAUSE_MS, timeout.min_ms / 16, left_ms))
   end
   return nil, reason
 end
@@ -80,8 +97,11 @@ end
 -- read fails.
 local function check_key(self)
   if self.may_not_read then return end
-  local key <const> = self.client:get(self.name, {
-    read = "readindex", timeout_ms = self.attempt_ms, retry_ms = self.attempt_ms / 4,
+  local timeout <const> = self.timeout
+  local until_due_ms <const> = self.renewed_ms + self.interval_ms - self.client.clock:now()
+  local key <const> = self.client:get(self.name, { -- a long read must not delay the next renewal
+    read = "readindex", timeout_ms = math.max(timeout.min_ms, math.min(timeout.ms, until_due_ms)),
+    retry_ms = timeout.min_ms / 4,
   })
   if not key then return end
   self.may_not_read = key.err_code == "forbidden" -- a token can have only the right to write
@@ -109,7 +129,7 @@ local function keep(self)
   self.why = why
   -- A key also disappears when its lease ends. A renewal tells the two causes apart.
   if why == "deleted" or why == "overwritten" then
-    local reason <const> = select(2, renew_once(self, self.attempt_ms))
+    local reason <const> = select(2, renew_once(self, self.timeout.min_ms))
     if reason == "lease_not_found" then self.why = reason end
   end
   self.keeper = nil
@@ -139,17 +159,19 @@ function M.acquire(client, name, options, since_ms)
   local usable_ms <const> = ttl_ms - notice_ms
   local interval_ms <const> = usable_ms / RENEWALS_PER_TTL
   local attempt_ms <const> = math.min(ttl_ms // ATTEMPTS_PER_TTL, interval_ms, ATTEMPT_MS)
+  local timeout <const> = { ms = attempt_ms, min_ms = attempt_ms, max_ms = math.min(usable_ms / 2, SLOW_ATTEMPT_MS) }
   local deadline_ms <const> = options.wait and (since_ms or clock:now()) + texts.ms(options.wait) or math.huge
   while true do
     local start_ms <const> = clock:now()
     local taken <const>, kind, text = client:put(name, value, {
-      mode = "sync", if_none_match = "*", ttl_ms = ttl_ms, timeout_ms = attempt_ms,
+      mode = "sync", if_none_match = "*", ttl_ms = ttl_ms, timeout_ms = timeout.ms, timeout_ms_max = timeout.max_ms,
       retry_ms = math.max(math.min(ttl_ms, ACQUIRE_MS), deadline_ms - start_ms),
     })
+    adapt(timeout, clock:now() - start_ms)
     if taken and taken.ok then
       local self <const> = setmetatable({
         client = client, name = name, value = value, token = taken.modified, lease = taken.lease, ttl_ms = ttl_ms,
-        usable_ms = usable_ms, interval_ms = interval_ms, attempt_ms = attempt_ms, renewed_ms = start_ms,
+        usable_ms = usable_ms, interval_ms = interval_ms, timeout = timeout, renewed_ms = start_ms,
         on_lost = options.on_lost, on_renewed = options.on_renewed,
       }, Lock)
       -- After a late response, little or nothing may be left of the lease.
@@ -174,12 +196,12 @@ end
 
 --- Releases the lock, so that another client can get it at once. Later calls do nothing.
 function Lock:release()
-  if self.keeper then
-    self.keeper:cancel()
+  if self.keeper or self.why == "overwritten" then -- the lease of an overwritten key can still have other keys
+    if self.keeper then self.keeper:cancel() end
     self.keeper = nil
     self.why = "released"
     self.client:release_lease(self.lease, {
-      mode = "sync", timeout_ms = self.attempt_ms, retry_ms = math.min(self.ttl_ms, RELEASE_MS),
+      mode = "sync", timeout_ms = self.timeout.ms, retry_ms = math.min(self.ttl_ms, RELEASE_MS),
     })
   end
   if self.client.close then self.client:close() end

@@ -214,6 +214,7 @@ describe("lock.lua", function()
       assert.matches("Usage: kvserver lock.lua", wrong.stderr, 1, true)
     end
     assert.matches("KVSERVER_LOCK_TOKEN", run(address, "--help").stdout, 1, true)
+    assert.matches("If no node responds at the start, give up", (run(address, "--help").stdout:gsub("%s+", " ")))
     local nobody <const> = run("127.0.0.1:1", "a", "true")
     assert.equal(3, nobody.code)
     assert.matches("^kvserver: a: connect", nobody.stderr)

@@ -354,6 +354,18 @@ describe("the Lua client", function()
     assert.is_true(lock:is_held())
   end))
 
+  it("doubles the timeout after each attempt that times out, up to timeout_ms_max", function()
+    local c <close> = client.connect("127.0.0.1:1", { client_id = true, retry_ms = math.huge })
+    local timeouts <const> = {}
+    function c.http(_, _, _, options)
+      timeouts[#timeouts + 1] = options.timeout_ms
+      if #timeouts < 5 then return nil, #timeouts == 1 and "connect" or "timeout" end
+      return { status = 200, headers = {}, body = '{"ok":true}' }
+    end
+    assert.is_true(c:put("k", "v", { timeout_ms = 1000, timeout_ms_max = 3000 }).ok)
+    assert.same({ 1000, 1000, 2000, 3000, 3000 }, timeouts)
+  end)
+
   it("returns an error for a response that is not JSON", function()
     local fake <close> = fake_server.start(function(connection) connection:write(reply("200 OK", "", "<html>")) end)
     local c <close> = client.connect({ port = fake.port })

@@ -455,6 +455,55 @@ describe("a lock in a scenario", function()
     end)
   end)
 
+  it("deletes the other keys of its lease when it is released, even after its key was overwritten", function()
+    in_cluster(function(c)
+      local client <const>, lock <const> = c:client(), take(c, { ttl = "1h" })
+      client:put("progress", "1", { lease = lock.lease })
+      client:put("l", "other")
+      c.world:sleep(2000)
+      assert.equal("1", client:get("progress").value)
+      lock:release()
+      assert.same({ "not_found", "other" }, { client:get("progress").err_code, client:get("l").value })
+    end)
+  end)
+
+  -- Delays the response to each write, also to a retry.
+  local function delay_writes(world, delay_ms)
+    local operate <const> = world.operate
+    function world.operate(_, node, request, timeout_ms)
+      local response <const>, why = operate(world, node, request, timeout_ms)
+      if request.is_read or not response or response.err_code == "not_leader" then return response, why end
+      world:sleep(math.min(delay_ms, timeout_ms))
+      if delay_ms > timeout_ms then return nil, "timeout" end
+      return response
+    end
+  end
+
+  it("is acquired, kept and refused to others if commits are slow", function()
+    for ttl, commit_ms in pairs { ["3s"] = 700, ["10s"] = 2200, ["60s"] = 4500 } do
+      in_cluster(function(c)
+        delay_writes(c.world, commit_ms)
+        local lock <const>, lost = take(c, { ttl = ttl, wait = "20s" })
+        assert.equal("held", select(2, c:client():lock("l", { ttl = ttl, wait = "0s" })))
+        c.world:sleep(2 * lock.ttl_ms)
+        assert.same({ {}, true }, { lost, lock:is_held() })
+      end)
+    end
+  end)
+
+  it("is kept if commits become slow, and is given up in time if they become too slow", function()
+    in_cluster(function(c)
+      local lock <const>, lost = take(c, { ttl = "10s", notice = "3s" })
+      delay_writes(c.world, 1500)
+      c.world:sleep(20000)
+      assert.same({ {}, true }, { lost, lock:is_held() })
+      delay_writes(c.world, 60000)
+      c.world:sleep(10000)
+      assert.equal("timeout", lost.why)
+      assert.is_true(lost.at <= lock.renewed_ms + 7100)
+    end)
+  end)
+
   it("is kept if its holder writes the key with the same lease", function()
     in_cluster(function(c)
       local lock <const> = take(c, { ttl = "2s" })

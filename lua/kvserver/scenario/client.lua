@@ -64,12 +64,12 @@ end
 
 -- Returns the timeout of the next attempt. The timeout doubles after each attempt that times out, because the cluster
 -- may be slow.
-local function attempt_timeout_ms(attempts)
-  local ms = ATTEMPT_MS
+local function attempt_timeout_ms(request, attempts)
+  local ms = request.timeout_ms or ATTEMPT_MS
   for _, tried in ipairs(attempts) do
     if tried.response == "timeout" then ms = 2 * ms end
   end
-  return ms
+  return math.min(ms, request.timeout_ms_max or request.timeout_ms or ms)
 end
 
 -- Sends the request to one node. Returns:
@@ -79,7 +79,7 @@ end
 local function attempt(self, request, deadline, attempts)
   local node <const> = choose_node(self)
   local left <const> = deadline - self.world:now()
-  local attempt_ms <const> = (request.timeout_ms or attempt_timeout_ms(attempts)) + (request.wait_ms or 0)
+  local attempt_ms <const> = attempt_timeout_ms(request, attempts) + (request.wait_ms or 0)
   local limit <const> = self.retry ~= "none" and math.min(left, attempt_ms) or left
   local tried = { node = node, at = self.world:now() }
   attempts[#attempts + 1] = tried
@@ -116,7 +116,7 @@ end
 local function ask(self, request)
   local deadline <const> = self.world:now() + (request.retry_ms or self.timeout_ms) + (request.wait_ms or 0)
   -- As in kvserver.client, an attempt that begins within `retry_ms` gets its whole `timeout_ms`.
-  local attempt_deadline <const> = deadline + (request.retry_ms and request.timeout_ms or 0)
+  local attempt_deadline <const> = deadline + (request.retry_ms and (request.timeout_ms_max or request.timeout_ms) or 0)
   local attempts, unsure, redirected = {}, false, 0
   while true do
     local state, response, detail = attempt(self, request, attempt_deadline, attempts)
@@ -194,6 +194,7 @@ local function write(self, request, ops, see, options)
   if request.seq then self.sent[request.seq] = { request = request, ops = ops, see = see } end
   request.mode = mode
   request.retry_ms, request.timeout_ms = options and options.retry_ms, options and options.timeout_ms
+  request.timeout_ms_max = options and options.timeout_ms_max
   local result <const> = run(self, request, ops, see)
   request.mode = nil -- a retry by client:again must be synchronous
   return result
