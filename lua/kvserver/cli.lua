@@ -127,6 +127,11 @@ function M.main(name, ...)
     return run_script(name, list, script_index, script)
   end
   require("kvserver.backup").refuse_format_1(complete)
+  local reachable <const>, why = config.check_reachable(complete)
+  if not reachable then
+    if not (complete.data and require("luv").fs_lstat(complete.data .. "/FORMAT")) then usage_error(why) end
+    log.write("warn", "server", "wildcard_in_peers", { why = why })
+  end
   local protected <const>, advice = config.check_protection(complete)
   if not protected then
     io.stderr:write("kvserver: ", advice, "\n")

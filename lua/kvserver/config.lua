@@ -121,10 +121,6 @@ local function check_peers(config)
     if next(peers, next(peers)) and port_of(address) == "0" then
       return nil, ("--peers: expected a fixed port, got %s=%s"):format(peer, address)
     end
-    if next(peers, next(peers)) and options.is_wildcard(address) then
-      return nil, ("--peers: expected an address that other nodes can connect to, got %s=%s; to listen on all "
-        .. "interfaces, use --listen"):format(peer, address)
-    end
     if taken[address] then
       return nil, ("--peers: expected a different address for each member, got %s for both %s and %s"):format(address,
         taken[address], peer)
@@ -229,6 +225,21 @@ function M.check_protection(config)
   return nil, ("--listen: other machines can reach %s, so add --tls-required and --tokens (`kvserver --pki certs "
     .. "%s=%s` creates the files for --tls-cert, --tls-key and --tls-ca);\nor add --insecure to allow access without "
     .. "encryption or tokens"):format(config.listen, config.id, host)
+end
+
+--- Checks that --peers gives no wildcard address to another member. Only a new cluster needs this, because an existing
+-- cluster has stored the addresses of its members.
+-- @tparam table config the result of M.complete
+-- @treturn ?boolean true; or nil and a message
+function M.check_reachable(config)
+  local ids <const> = M.sorted_keys(config.peers or {})
+  for _, id in ipairs(ids) do
+    if #ids > 1 and options.is_wildcard(config.peers[id]) then
+      return nil, ("--peers: expected an address that other nodes can connect to, got %s=%s; to listen on all "
+        .. "interfaces, use --listen"):format(id, config.peers[id])
+    end
+  end
+  return true
 end
 
 --- Returns the subset of the options that kvserver.server accepts.

@@ -220,7 +220,8 @@ M.rows = {
       .. "create the cluster, start all of these members" },
   { name = "join", argument = "HOST:PORT,...", parse = join,
     help = "Join a running cluster through the members at these addresses. Has no effect if the node already belongs "
-      .. "to a cluster. Cannot be used together with --peers" },
+      .. "to a cluster with other members. A node that is alone in its cluster stops if these members belong to "
+      .. "another cluster. Cannot be used together with --peers" },
   { name = "host-names", argument = "NAME,...", parse = host_names,
     help = "Additional host names of this node. The node refuses a request if the name in the Host header contains a "
       .. "dot and is unknown" },

@@ -41,9 +41,6 @@ describe("config.complete", function()
       "--join: cannot be used with --peers, which is only for a new cluster" },
     { { join = "a:1", fixed_leader = "n1" },
       "--join: cannot be used with --fixed-leader, because the members of such a cluster cannot change" },
-    { { id = "n1", peers = { n1 = "a:1", n2 = "[0:0:0:0:0:0:0:0]:2" } },
-      "--peers: expected an address that other nodes can connect to, got n2=[0:0:0:0:0:0:0:0]:2; to listen on all "
-      .. "interfaces, use --listen" },
     { { join = "a:1", listen = "0.0.0.0:1" },
       "--advertise: required with --join, because other nodes cannot connect to 0.0.0.0:1" },
     { { peers = { n2 = "a:1" } }, "--peers: expected this node (n1) among the peers (n2)" },
@@ -65,6 +62,15 @@ describe("config.complete", function()
       assert.are.same({ nil, case[2] }, { config.complete(case[1]) })
     end)
   end
+end)
+
+describe("config.check_reachable", function()
+  it("refuses a wildcard address in --peers, unless there is no other member", function()
+    assert.same({ nil, "--peers: expected an address that other nodes can connect to, got n2=[0:0:0:0:0:0:0:0]:2; to "
+      .. "listen on all interfaces, use --listen" },
+      { config.check_reachable { peers = { n1 = "a:1", n2 = "[0:0:0:0:0:0:0:0]:2" } } })
+    assert.is_true(config.check_reachable { peers = { n1 = "0.0.0.0:1" } })
+  end)
 end)
 
 describe("config.check_protection", function()

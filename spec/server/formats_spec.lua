@@ -1,5 +1,6 @@
 -- Opens data directories and a backup that released versions have written. formats/write.sh describes their content.
 local child = require "spec.support.child"
+local cluster = require "kvserver.cluster"
 local datadir = require "kvserver.datadir"
 local directory = require "spec.support.directory"
 local http = require "spec.support.http"
@@ -161,6 +162,22 @@ describe("the data of format 2", function()
       assert_opens(dir, name, name)
     end)
   end
+
+  it("opens with a wildcard address in --peers, which a new directory refuses", function()
+    local dir <close> = unpacked(2)
+    local host <const> = cluster.own_host()
+    local function arguments(data)
+      return { process.self(), "--data", dir.path .. "/" .. data, "--listen", host .. ":7301",
+        "--peers", "n1=0.0.0.0:7301,n2=" .. host .. ":7302" }
+    end
+    local new <const> = process.run { args = arguments "new", timeout_ms = TIMEOUT_MS }
+    assert.equal(2, new.code)
+    assert.matches("got n1=0.0.0.0:7301", new.stderr, 1, true)
+    local node <close> = process.spawn { args = arguments "stopped" }
+    assert(node:wait_line "ready on")
+    node:kill "sigterm"
+    assert.matches("wildcard_in_peers", assert(node:wait(TIMEOUT_MS)).stderr, 1, true)
+  end)
 
   it("in a backup is restored with its keys, leases, tokens and clients", function()
     local dir <close> = unpacked(2)
