@@ -158,14 +158,16 @@ void call_write(struct call *call, const struct request *request, struct command
   struct httpapi *api = call->api;
   const struct token *token = request->token;
   const char *why = NULL;
-  if (!trust_admit_write(request) || !access_check_command(request, command)) {
+  bool is_async = call->request.mode == WRITE_MODE_ASYNC;
+  if (!trust_admit_write(request) || (is_async && !trust_admit_async(request)) ||
+      !access_check_command(request, command)) {
     call_end(call);
     return;
   }
   call->request.owner = token->number;
   command->token = api->access == NULL && call->write.deduped ? access_unchecked_token(request) : token->number;
   command->is_admin = token->admin;
-  if (call->request.mode == WRITE_MODE_ASYNC) call->request.client = async_client(request);
+  if (is_async) call->request.client = async_client(request);
   enum status status = dkv_write(api->dkv, &call->request, command, &why);
   if (status == STATUS_OK && command->op == OP_TOKENS) dkv_fence(api->dkv);
   call_proposed(call, status, why);

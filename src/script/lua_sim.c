@@ -351,6 +351,7 @@ static int world_status(lua_State *L) {
   lua_set_raft_peers(L, &view.status);
   lua_set_integer(L, "keys", view.keys);
   lua_set_integer(L, "clients", view.clients);
+  lua_set_integer(L, "level", view.level);
   char hex[HASH128_HEX_CHARS + 1];
   hash128_hex(view.state, hex);
   lua_set_string(L, "state_digest", hex);

@@ -235,6 +235,7 @@ void sim_world_node(struct sim_world *world, uint8_t number, struct sim_node_vie
   out->state = stats.digest;
   out->keys = stats.keys;
   out->clients = stats.clients;
+  out->level = stats.level;
   dkv_leader_hint(server_dkv(node->server), &out->hint);
 }
 

@@ -118,6 +118,7 @@ struct sim_node_view {
   struct leader_hint hint;
   uint64_t keys;
   uint64_t clients;
+  uint64_t level;
 };
 void sim_world_node(struct sim_world *world, uint8_t number, struct sim_node_view *out);
 enum sim_state { SIM_DOWN, SIM_UP, SIM_PAUSED, SIM_FAILED };

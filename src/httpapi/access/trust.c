@@ -219,6 +219,12 @@ bool trust_admit_write(const struct request *request) {
   return index == 0 || hold_or_refuse(api->trust, request->exchange, index);
 }
 
+bool trust_admit_async(const struct request *request) {
+  struct trust *trust = request->api->trust;
+  if (!access_has_token(request)) return true;
+  return trusts_tokens(trust, request->exchange) || hold_or_refuse(trust, request->exchange, 0);
+}
+
 bool trust_admit(const struct request *request) {
   struct httpapi *api = request->api;
   struct http_exchange *exchange = request->exchange;
