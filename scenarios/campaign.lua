@@ -149,7 +149,7 @@ end
 
 function Run:leader()
   self:await(PROGRESS_MS, "expected a leader", function() return self.c:leader() end)
-  return self.c:leader()
+  return (self.c:leader())
 end
 
 function Run:await_ready(node)

@@ -92,8 +92,9 @@ end
 function M.tasks.hang_the_disk_of_the_leader(run, witness)
   local leader <const> = run:leader()
   run.world:hang_disk(leader.number, true)
+  local until_ms <const> = run.world:now() + HANG_MS
   witness:try_put(leader)
-  run:sleep(HANG_MS - REQUEST_MS)
+  run:sleep(until_ms - run.world:now())
   witness:put()
   witness:check(not is_success(witness:send(leader, "GET /readyz")), "answers: %s is ready with a hung disk", leader.id)
   run.world:hang_disk(leader.number, false)

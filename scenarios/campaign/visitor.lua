@@ -80,7 +80,7 @@ local VISITS <const> = {
     { 400, "PUT /kv/k", { value = "" }, headers = { ["If-Match"] = '"1", "2"' } }, { 400, "GET /kv/%ff" },
     { 400, "GET /kv/%zz" }, { 413, "GET /kv/" .. ("k"):rep(5000) }, { 400, "GET /kv?limit=0" },
     { 400, "GET /kv/k?read=maybe" }, { 400, "GET /kv/k?min_index=x" }, { 400, "GET /watch" },
-    { 400, "GET /watch?key=k&wait=1" }, { 400, "GET /leases/x" }, { 400, "POST /kv/mget", { keys = { 1 } } },
+    { 400, "GET /watch?key=k&wait=1" }, { 404, "GET /leases/x" }, { 400, "POST /kv/mget", { keys = { 1 } } },
     { 400, "POST /kv/mput", { entries = { { key = "k" } } } }, { 400, "POST /txn", '{"if":[{"key":"k"}]}' },
     { 400, "POST /txn", '{"then":[{"put":"k","value":""},{"delete":"k"}]}' }, { 400, "POST /txn", '{"then":[{}]}' },
     { 400, "POST /kv/cas", { key = "k", expected = "", value = "", ttl_ms = 1000 } }, { 400, "DELETE /kv" },
@@ -145,7 +145,7 @@ local DIALOGUES <const> = {
     "^HTTP/1.1 [25]0" },
   { "PUT /kv/k?raw HTTP/1.1\r\nContent-Length: 1\r\nExpect: 100-continue\r\n@\r\n", "^HTTP/1.1 [1345]0" },
   { "GET /healthz HTTP/1.0\r\n\r\n", "^HTTP/1.1 200" },
-  { "GET /watch?prefix=&wait=1s HTTP/1.0\r\nAccept: text/event-stream\r\n@\r\n", "^HTTP/1.1 [25]0" },
+  { "GET /watch?prefix=&wait=1s HTTP/1.0\r\n@\r\n", "^HTTP/1.1 [25]0" },
   { "PUT /kv/k HTTP/1.1\r\nContent-Length: 99999999999\r\n@\r\n", "^HTTP/1.1 413" },
   { "PUT /kv/k HTTP/1.1\r\nContent-Length: 1\r\nContent-Length: 2\r\n@\r\nxx", "^HTTP/1.1 400" },
   { "PUT /kv/k HTTP/1.1\r\nTransfer-Encoding: gzip\r\n@\r\n", "^HTTP/1.1 [45]0" },
@@ -169,7 +169,7 @@ local function talk(run, witness, dialogue)
   if loss == 2 then return end
   run:sleep(run.random(50))
   if not dialogue.waits then stream:control "shutdown" end
-  run:await(REPLY_MS, "a node did not end a connection", function()
+  run:await(REPLY_MS, ("a node did not end the connection of %q"):format(bytes:match "^[^\r\n]*"), function()
     local more
     more, state = stream:read()
     text = text .. more

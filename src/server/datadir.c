@@ -58,6 +58,8 @@ static enum status write_temporary(struct disk *disk, struct bytes text, struct 
   status = disk->ops->write(disk, file, 0, text, err);
   if (status == STATUS_OK) status = disk->ops->sync(disk, file, err);
   disk->ops->close(disk, file);
+  /* After a failed sync, a later sync of the same file can succeed without making anything durable. */
+  if (status != STATUS_OK) (void)disk->ops->remove(disk, FORMAT_TEMPORARY, NULL);
   return status;
 }
 

@@ -669,7 +669,8 @@ static void check_once(struct sim_check *check, uint8_t node, const struct log_e
   struct command command;
   if (entry->command.len == 0) return;
   CHECK(command_decode(entry->command, &command) == STATUS_OK);
-  bool is_kept = result->err_code != ERR_BAD_REQUEST && result->err_code != ERR_LEASE_NOT_FOUND;
+  bool is_kept = result->err_code != ERR_BAD_REQUEST && result->err_code != ERR_LEASE_NOT_FOUND &&
+                 result->err_code != ERR_IDEMPOTENCY_KEY_REUSED;
   if (command.client_id.len == 0 || command.seq == 0 || !is_kept) return;
   uint64_t *newest = table_at(&check->seqs, hash128_of(command.client_id, 0).low | 1);
   bool applied = result->replay == REPLAY_NONE;

@@ -387,7 +387,7 @@ static void transport_reply(struct raft_transport *transport, const struct node_
   node->tokens--;
   if (message != NULL && node->up) {
     uint8_t to = exchange == NULL ? (uint8_t)((uintptr_t)token - 1) : sim_disk_node(message->to);
-    CHECK(message->from == node->disk);
+    CHECK(message->from == node->disk || message->type == RAFT_IDENTITY); /* a follower can introduce its leader */
     send_message(node->world, node->number, to, message, bytes_make(NULL, 0), exchange);
   } else if (exchange != NULL && node->up) {
     answer_nothing(node->world, exchange);
