@@ -8,27 +8,23 @@ local DEADLINE_MS <const> = 5000
 
 -- Returns a world and its leader. All three nodes are up to date.
 local function make_world()
-  local world = sim.world { nodes = 3, seed = 1, async_result_ttl = TTL_S }
+  local world = sim.world { nodes = 3, seed = 1, options = { async_result_ttl = TTL_S } }
   return world, sim_worlds.await_start(world)
 end
 
 local isolate <const>, other_than <const> = sim_worlds.isolate, sim_worlds.other_than
 
-local function submit(world, node, request, deadline_ms)
-  local number <const> = world:submit(node, request, deadline_ms)
-  while not world:outcome(number) do assert.is_true(world:run(2 * DEADLINE_MS, "response")) end
-  return world:outcome(number, true)
-end
+local submit <const> = sim_worlds.ask
 
 local function put(value, seq)
   return { op = "put", key = "k", value = value, client_id = seq and "c", seq = seq, mode = "async" }
 end
 
 -- Submits an asynchronous write, which must be accepted, and returns its id.
-local function take(world, node, request, deadline_ms)
-  local response <const> = submit(world, node, request, deadline_ms)
+local function take(world, node, request)
+  local response <const> = submit(world, node, request)
   assert.is_true(response.ok)
-  assert.equal(0, response.index)
+  assert.equal(202, response.status)
   return assert(response.op_id)
 end
 
@@ -38,13 +34,12 @@ end
 
 -- Waits for the result of a write, and returns this result.
 local function outcome(world, node, op_id)
-  local status, number
-  assert(world:run(2 * DEADLINE_MS, function()
-    number = number or world:submit(node, { op = "operation", op_id = op_id })
-    status = world:outcome(number, true)
-    if status then number = nil end
-    return status ~= nil and status.ready ~= false
-  end), "the write has no result after twice its deadline")
+  local deadline <const> = world:now() + 2 * DEADLINE_MS
+  local status
+  repeat
+    assert(world:now() < deadline, "the write has no result after twice its deadline")
+    status = ask(world, node, op_id)
+  until status.ready ~= false
   return status
 end
 
@@ -106,7 +101,7 @@ describe("an asynchronous write in a simulated world", function()
   it("fails when a different entry was applied at its index", function()
     local world <close>, leader = make_world()
     isolate(world, leader)
-    local id = take(world, leader, put "lost", 30000)
+    local id = take(world, leader, put "lost")
     local new_leader = await_other_leader(world, leader)
     assert.is_true(submit(world, new_leader, { op = "put", key = "k", value = "kept" }).ok)
     assert.is_false(ask(world, leader, id).ready)
@@ -121,7 +116,7 @@ describe("an asynchronous write in a simulated world", function()
     for other = 1, 3 do -- the followers get the entry, but cannot acknowledge it
       if other ~= leader then world:cut(other, leader) end
     end
-    local id = take(world, leader, put "1", 30000)
+    local id = take(world, leader, put "1")
     local new_leader = await_other_leader(world, leader)
     world:heal()
     local status = outcome(world, leader, id)
@@ -132,7 +127,7 @@ describe("an asynchronous write in a simulated world", function()
   it("has an unknown outcome after its deadline", function()
     local world <close>, leader = make_world()
     isolate(world, leader)
-    local id = take(world, leader, put "1", 1000)
+    local id = take(world, leader, put "1")
     local status = outcome(world, leader, id)
     assert.equal("timeout", status.result.err_code)
   end)

@@ -32,7 +32,7 @@ local function watch(world)
 end
 
 local function put(world, node, key)
-  return world:submit(node, { op = "put", key = key, value = "v" }, 20000)
+  return sim_worlds.send(world, node, { op = "put", key = key, value = "v" })
 end
 
 describe("a connection between simulated nodes", function()
@@ -131,13 +131,13 @@ end)
 describe("a simulated node", function()
   it("takes longer to answer when many requests are queued", function()
     local world <close>, leader = make_world { byte_ns = 1000 }
-    local large <const> = world:submit(leader, { op = "put", key = "large", value = ("x"):rep(10000) }, 20000)
-    await(world, function() return world:outcome(large) end)
+    sim_worlds.ask(world, leader, { op = "put", key = "large", value = ("x"):rep(10000) })
     world:run(100)
     local function time_of_a_read(reads_before)
-      for _ = 1, reads_before do world:forget(world:submit(leader, { op = "get", key = "large" }, 20000)) end
-      local began <const>, number <const> = world:now(), world:submit(leader, { op = "get", key = "none" }, 20000)
-      await(world, function() return world:outcome(number) end)
+      for _ = 1, reads_before do sim_worlds.send(world, leader, { op = "get", key = "large" }) end
+      local began <const> = world:now()
+      world:run(1) -- lets these reads arrive first
+      sim_worlds.ask(world, leader, { op = "get", key = "none" })
       return world:now() - began
     end
     assert.is_true(time_of_a_read(0) < 10)

@@ -15,9 +15,7 @@ local function quiet_world(net)
 end
 
 local function put(world, node, value)
-  local number = world:submit(node, { op = "put", key = "k", value = value })
-  await(world, function() return world:outcome(number) ~= nil end)
-  assert.equal("ok", world:outcome(number).status)
+  assert.is_true(sim_worlds.ask(world, node, { op = "put", key = "k", value = value }).ok)
 end
 
 local function lines(world, pattern)

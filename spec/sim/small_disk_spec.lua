@@ -1,11 +1,8 @@
 -- Tests nodes whose disks are too small for the whole log. Such nodes must take snapshots early and remove old entries.
-local log = require "kvserver.log"
 local sim = require "kvserver.sim"
+local sim_worlds = require "spec.support.sim_worlds"
 
 describe("a node whose disk is too small for the whole log", function()
-  setup(function() log.configure("none", "logfmt") end)
-  teardown(function() log.configure("error", "logfmt") end)
-
   -- Returns a world in which the log fills the disks before it reaches the snapshot thresholds.
   local function world_of(nodes, seed, space)
     local world <const> = sim.world { nodes = nodes, seed = seed, segment_bytes = 65536, cache_bytes = 4096,
@@ -16,16 +13,13 @@ describe("a node whose disk is too small for the whole log", function()
   end
 
   local function result(world, request)
-    local leader <const> = assert(world:leader())
-    local number <const> = world:submit(leader, request)
-    assert(world:run(10000, function() return world:outcome(number) ~= nil end))
-    return world:outcome(number)
+    return sim_worlds.ask(world, assert(world:leader()), request)
   end
 
   local function write(world, first, last, bytes, keys)
     for number = first, last do
       local outcome <const> = result(world, { op = "put", key = "k" .. number % keys, value = ("x"):rep(bytes) })
-      assert.equal("ok", outcome.status, ("write %d: %s"):format(number, outcome.status))
+      assert.is_true(outcome.ok, ("write %d: %s"):format(number, outcome.err_code))
     end
   end
 
@@ -45,7 +39,7 @@ describe("a node whose disk is too small for the whole log", function()
     write(world, 1, 300, 1000, 10)
     write(world, 1, 100, 40000, 1)
     local outcome <const> = result(world, { op = "put", key = "larger", value = ("x"):rep(500000) })
-    assert.equal("disk_full", outcome.status)
+    assert.equal("disk_full", outcome.err_code)
     world:run(1000)
     write(world, 1, 300, 1000, 10)
   end)
@@ -71,7 +65,7 @@ describe("a node whose disk is too small for the whole log", function()
     local world <close> = world_of(1, 2, 300000)
     write(world, 1, 150, 1000, 10)
     world:set_free_space(1, 0)
-    while result(world, { op = "put", key = "k", value = ("x"):rep(1000) }).status == "ok" do end
+    while result(world, { op = "put", key = "k", value = ("x"):rep(1000) }).ok do end
     world:set_free_space(1, 40000)
     for _ = 1, 3 do
       world:kill(1)

@@ -1,6 +1,5 @@
 -- Tests nodes with the real log and the real snapshot files on simulated disks: crashes, power cuts, disk faults and
 -- recovery.
-local log = require "kvserver.log"
 local sim = require "kvserver.sim"
 local sim_worlds = require "spec.support.sim_worlds"
 
@@ -14,11 +13,9 @@ end
 
 -- Returns the outcome of an operation at a node, or nil if the node fails first.
 local function result(world, node, request)
-  local number = world:submit(node, request)
-  assert.is_not_nil(world:run(10000, function()
-    return world:outcome(number) ~= nil or world:status(node).failed
-  end))
-  return world:outcome(number)
+  local outcome <const> = sim_worlds.send(world, node, request)
+  assert.is_not_nil(world:run(10000, function() return outcome() ~= nil or world:status(node).failed end))
+  return outcome()
 end
 
 local function put(world, node, key, value)
@@ -32,7 +29,7 @@ end
 -- Returns a world with one node. Its segments and thresholds are small, so a few writes cause all kinds of disk calls.
 local function small_world(seed)
   return sim.world { nodes = 1, seed = seed, segment_bytes = 4096, cache_bytes = 512, snapshot_threshold = 8,
-    snapshot_tail = 2, election_min_ms = 60, election_max_ms = 100, heartbeat_ms = 20 }
+    snapshot_tail = 2, options = { election_ms = "60-100", heartbeat_ms = 20 } }
 end
 
 -- Writes values one after the other until the node fails. Returns two tables: the last acknowledged value of each key,
@@ -43,7 +40,7 @@ local function workload(world, node)
     local key = "k" .. i % 5
     asked[key] = tostring(i):rep(i % 7 * 40 + 1)
     local outcome = put(world, node, key, asked[key])
-    if outcome and outcome.status == "ok" then acked[key] = asked[key] end
+    if outcome and outcome.ok then acked[key] = asked[key] end
     if world:status(node).failed and i > 3 then break end
   end
   return acked, asked
@@ -52,21 +49,18 @@ end
 local function assert_kept(world, node, acked, asked, what)
   for key, value in pairs(asked) do
     local found = get(world, node, key)
-    assert.equal("ok", found.status, what)
+    assert.is_true(found.ok or found.err_code == "not_found", what)
     assert.is_true(found.value == acked[key] or found.value == value, what)
   end
 end
 
 describe("a node on a simulated disk", function()
-  setup(function() log.configure("none", "logfmt") end) -- the injected disk errors are expected
-  teardown(function() log.configure("error", "logfmt") end)
-
   it("keeps all writes after a kill", function()
     local world <close> = sim.world { nodes = 1, seed = 3, sync_us = 1000000 }
     await_leader(world)
     assert(world:run(5000, function() return world:status(1).commit_index == 2 end))
-    world:submit(1, { op = "put", key = "a", value = "1" })
-    world:run(1)
+    sim_worlds.send(world, 1, { op = "put", key = "a", value = "1" })
+    world:run(2)
     local last = world:status(1).last_index
     world:kill(1, "done")
     world:restart(1)
@@ -81,9 +75,9 @@ describe("a node on a simulated disk", function()
       for i = 1, 12 do
         asked.a = tostring(i)
         world:slow_disk(1, 20)
-        local number = world:submit(1, { op = "put", key = "a", value = asked.a })
+        local outcome = sim_worlds.send(world, 1, { op = "put", key = "a", value = asked.a })
         assert(world:run(world:random(30)))
-        if (world:outcome(number) or {}).status == "ok" then acked.a = asked.a end
+        if (outcome() or {}).ok then acked.a = asked.a end
         local go_down = world:random(2) == 1 and world.kill or world.crash
         go_down(world, 1, "cut_short")
         assert.is_true(world:restart(1), world:violation())
@@ -165,10 +159,10 @@ describe("a node on a simulated disk", function()
       local calls = world:disk_calls(1)
       for i = 1, WRITES do
         local outcome = put(world, 1, "k" .. i % 5, tostring(i):rep(i % 7 * 40 + 1)) or {}
-        if outcome.status == "disk_full" then refused = refused + 1 end
-        if outcome.status ~= "ok" and not world:status(1).failed then
+        if outcome.err_code == "disk_full" then refused = refused + 1 end
+        if not outcome.ok and not world:status(1).failed then
           world:run(500) -- the node checks for space periodically
-          assert.equal("ok", put(world, 1, "k" .. i % 5, "again").status)
+          assert.is_true(put(world, 1, "k" .. i % 5, "again").ok)
         end
       end
       assert.is_nil(world:violation())
@@ -183,20 +177,17 @@ describe("a node on a simulated disk", function()
       local world <close> = sim.world { nodes = 1, seed = seed, segment_bytes = 4096 }
       await_leader(world)
       world:set_free_space(1, 0)
-      local status, i = "ok", 0
-      while status == "ok" do
+      local err_code, i = nil, 0
+      while not err_code do
         i = i + 1
-        status = put(world, 1, "k" .. i, ("x"):rep(2500)).status
+        err_code = put(world, 1, "k" .. i, ("x"):rep(2500)).err_code
       end
-      assert.equal("disk_full", status, seed)
+      assert.equal("disk_full", err_code, seed)
     end
   end)
 end)
 
 describe("a cluster on simulated disks", function()
-  setup(function() log.configure("none", "logfmt") end)
-  teardown(function() log.configure("error", "logfmt") end)
-
   local function small_cluster(seed)
     return sim.world { nodes = 3, seed = seed, segment_bytes = 8192, cache_bytes = 1024, snapshot_threshold = 20,
       snapshot_tail = 4, install_bytes = 256, install_window = 256 }
@@ -206,7 +197,7 @@ describe("a cluster on simulated disks", function()
 
   local function write(world, first, last, filling)
     for i = first, last do
-      assert.equal("ok", put(world, await_leader(world), "k" .. i % 7, i .. (filling or "")).status)
+      assert.is_true(put(world, await_leader(world), "k" .. i % 7, i .. (filling or "")).ok)
     end
   end
 
@@ -216,7 +207,7 @@ describe("a cluster on simulated disks", function()
     repeat
       outcome = get(world, node, key)
       world:run(50)
-    until outcome.status == "ok"
+    until outcome.ok
     return outcome.value
   end
 
@@ -290,11 +281,11 @@ describe("a cluster on simulated disks", function()
     local refused = false
     for i = 1, 300 do
       local outcome = put(world, await_leader(world), "k" .. i % 7, ("x"):rep(200)) or {}
-      refused = refused or outcome.status == "disk_full"
+      refused = refused or outcome.err_code == "disk_full"
       if refused then break end
     end
     assert.is_true(refused)
-    assert.equal("ok", get(world, await_leader(world), "k1").status)
+    assert.is_true(get(world, await_leader(world), "k1").ok)
     world:run(2000)
     for node = 1, 3 do world:set_free_space(node) end
     world:run(2000)

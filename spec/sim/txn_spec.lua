@@ -1,6 +1,6 @@
 -- Tests different kinds of writes in a simulated cluster with faults. After the run, a Lua model applies the log.
 -- The model's results must match the responses that the clients received.
-local seeded = require "spec.support.seeded"
+local random = require("spec.support.seeded").random
 local sim = require "kvserver.sim"
 local sim_worlds = require "spec.support.sim_worlds"
 local state_machine = require "spec.support.state_machine"
@@ -9,27 +9,28 @@ local CLIENTS <const> = 6
 local STEPS <const> = 400
 local KEYS <const> = { "a", "b", "c" }
 local IGNORED <const> = { noop = true, members = true } -- kinds of entries that change no keys
+local APPLIED <const> = { ok = true, condition_failed = true, lease_not_found = true } -- results of applied writes
 
 -- Adds a TTL or a lease to some writes.
-local function with_lease(random, write, lease)
+local function with_lease(write, lease)
   local kind <const> = random.int(6)
   if kind == 1 then write.ttl_ms = random.int(500, 2000) end
   if kind == 2 then write.lease = lease end
   return write
 end
 
-local function random_operations(random, lease)
+local function random_operations(lease)
   local list <const> = {}
   for at, key in ipairs(KEYS) do
     list[at] = random.pick {
-      { get = key }, with_lease(random, { put = key, value = tostring(random.int(3)) }, lease), { delete = key },
+      { get = key }, with_lease({ put = key, value = tostring(random.int(3)) }, lease), { delete = key },
     }
   end
   return list
 end
 
 -- Returns a random transaction. `seen` maps each key to the last version that a client has read.
-local function random_txn(random, seen, lease)
+local function random_txn(seen, lease)
   local key <const> = random.pick(KEYS)
   return {
     op = "txn",
@@ -37,19 +38,19 @@ local function random_txn(random, seen, lease)
       { key = key, modified = seen[key] or 0 }, { key = key, exists = random.chance(50) },
       { key = key, value = tostring(random.int(3)) },
     } },
-    ["then"] = random_operations(random, lease),
-    ["else"] = random.chance(50) and random_operations(random, lease) or nil,
+    ["then"] = random_operations(lease),
+    ["else"] = random.chance(50) and random_operations(lease) or nil,
   }
 end
 
-local function random_write(random, client)
-  if random.chance(50) then return random_txn(random, client.seen, client.lease) end
+local function random_write(client)
+  if random.chance(50) then return random_txn(client.seen, client.lease) end
   local key <const>, lease <const> = random.pick(KEYS), client.lease
   return random.pick {
-    with_lease(random, { op = "put", key = key, value = "v" }, lease),
-    { op = "mput_leased", entries = {
-      with_lease(random, { key = key, value = "v" }, lease), { key = "d", value = "v", ttl_ms = random.int(500, 2000) },
-      with_lease(random, { key = "e", value = "v" }, lease),
+    with_lease({ op = "put", key = key, value = "v" }, lease),
+    { op = "mput", entries = {
+      with_lease({ key = key, value = "v" }, lease), { key = "d", value = "v", ttl_ms = random.int(500, 2000) },
+      with_lease({ key = "e", value = "v" }, lease),
     } },
     { op = "delete_prefix", prefix = random.pick { "", "a", "d" }, limit = random.int(3) },
     { op = "lease", ttl_ms = random.int(500, 4000) },
@@ -58,14 +59,14 @@ local function random_write(random, client)
 end
 
 -- Sends the next request of a client. If the last request was refused or has an unknown outcome, retries it instead.
-local function send(world, random, client, newest_index)
+local function send(world, client, newest_index)
   if not client.command then
     client.seq = client.seq + 1
-    client.command = random_write(random, client)
+    client.command = random_write(client)
     client.command.client_id, client.command.seq = client.id, client.seq
   end
   client.after = newest_index
-  client.number = world:submit(random.int(3), client.command, 1000)
+  client.outcome = sim_worlds.send(world, random.int(3), client.command, 1000)
 end
 
 -- Applies the log of a node to a new model. Returns the result of the command at each index.
@@ -78,7 +79,8 @@ local function replay(world, node)
 end
 
 describe("writes in a simulated cluster with faults", function()
-  it("have the same results as a replay of the log, and later writes have higher indices", seeded.run(function(random)
+  it("have the same results as a replay of the log, and later writes have higher indices", function()
+    math.randomseed(1)
     local world <close> = sim.world { nodes = 3, seed = random.int(1 << 30), snapshot_threshold = 1 << 30 }
     local clients <const>, answers <const>, kinds <const> = {}, {}, {}
     local newest_index, down = 0, nil
@@ -94,15 +96,15 @@ describe("writes in a simulated cluster with faults", function()
         assert.is_true(world:restart(down))
       end
       for _, client in ipairs(clients) do
-        local outcome <const> = client.number and world:outcome(client.number, true)
-        if outcome and outcome.status == "ok" then
+        local outcome <const> = client.outcome and client.outcome()
+        if outcome and APPLIED[outcome.err_code or "ok"] then
           assert.is_true(outcome.index > client.after)
           newest_index = math.max(newest_index, outcome.index)
           for at, result in ipairs(outcome.results or {}) do client.seen[KEYS[at]] = result.modified end
           client.lease = outcome.lease or client.lease
           answers[#answers + 1], client.command = outcome, nil
         end
-        if outcome or not client.number then send(world, random, client, newest_index) end
+        if outcome or not client.outcome then send(world, client, newest_index) end
       end
       assert(world:run(20))
     end
@@ -119,5 +121,5 @@ describe("writes in a simulated cluster with faults", function()
     for _, kind in ipairs { "true", "false", "condition_failed", "lease_not_found" } do
       assert.truthy(kinds[kind], "expected a response of the kind " .. kind)
     end
-  end))
+  end)
 end)

@@ -1,5 +1,4 @@
 local linear = require "kvserver.linear"
-local log = require "kvserver.log"
 local process = require "kvserver.process"
 local sim = require "kvserver.sim"
 local sim_worlds = require "spec.support.sim_worlds"
@@ -15,29 +14,17 @@ end
 
 local await_start <const>, other_than <const> = sim_worlds.await_start, sim_worlds.other_than
 
-local function result(world, node, request, within_ms)
-  local number = world:submit(node, request)
-  assert(world:run(within_ms or 10000, function() return world:outcome(number) ~= nil end))
-  return world:outcome(number)
-end
-
--- Turns off log messages, because the errors of the simulated disks are expected.
-local function silence()
-  setup(function() log.configure("none", "logfmt") end)
-  teardown(function() log.configure("error", "logfmt") end)
-end
+local result <const> = sim_worlds.ask
 
 -- Lets the event loop and the other tasks run before each test, because they cannot run during world:run.
 before_each(function() task.yield() end)
 
 describe("a simulated world", function()
-  silence()
-
   it("elects a leader and commits a write in virtual time", function()
     local world <close> = sim.world { nodes = 3, seed = 1 }
     local leader = await_leader(world)
     local outcome = result(world, leader, { op = "put", key = "a", value = "1", client_id = "c", seq = 1 })
-    assert.same({ "ok", true }, { outcome.status, outcome.ok })
+    assert.same({ 200, true }, { outcome.status, outcome.ok })
     assert.same({ op = "put", key = "a", value = "1", client_id = "c", seq = 1, index = outcome.index, term = 1 },
       world:raft_log(leader, outcome.index)[1])
     assert.equal("1", result(world, other_than(world, leader), { op = "get", key = "a" }).value)
@@ -48,7 +35,7 @@ describe("a simulated world", function()
     for nodes = 1, 7 do
       local world <close> = sim.world { nodes = nodes, seed = nodes }
       local leader = await_leader(world)
-      assert.equal("ok", result(world, leader, { op = "put", key = "a", value = "1" }).status)
+      assert.is_true(result(world, leader, { op = "put", key = "a", value = "1" }).ok)
     end
   end)
 
@@ -62,16 +49,16 @@ describe("a simulated world", function()
   it("loses only unsynced writes in a crash", function()
     local world <close> = sim.world { nodes = 3, seed = 3 }
     local leader = await_start(world)
-    assert.equal("ok", result(world, leader, { op = "put", key = "a", value = "kept" }).status)
+    assert.is_true(result(world, leader, { op = "put", key = "a", value = "kept" }).ok)
     world:slow_disk(leader, 5000)
     for node = 1, 3 do
       world:cut(leader, node)
     end
-    local number = world:submit(leader, { op = "put", key = "a", value = "lost" })
-    world:run(1)
+    local lost = sim_worlds.send(world, leader, { op = "put", key = "a", value = "lost" })
+    world:run(2)
     local last = world:status(leader).last_index
     world:crash(leader)
-    assert.equal("closed", world:outcome(number).status)
+    assert.equal("closed", sim_worlds.await(world, lost).failure)
     world:restart(leader)
     world:slow_disk(leader, 0)
     assert.equal(last - 1, world:status(leader).last_index)
@@ -83,8 +70,8 @@ describe("a simulated world", function()
   it("can keep writes that reached the disk just before a crash", function()
     local world <close> = sim.world { nodes = 1, seed = 3, sync_us = 1000000 }
     await_start(world)
-    world:submit(1, { op = "put", key = "a", value = "1" })
-    world:run(1)
+    sim_worlds.send(world, 1, { op = "put", key = "a", value = "1" })
+    world:run(2)
     local last = world:status(1).last_index
     assert.equal(last - 1, world:status(1).commit_index)
     world:crash(1, "done")
@@ -98,25 +85,22 @@ describe("a simulated world", function()
   it("never lets an isolated leader answer a readindex read with a stale value", function()
     local world <close> = sim.world { nodes = 3, seed = 5 }
     local old = await_start(world)
-    assert.equal("ok", result(world, old, { op = "put", key = "a", value = "old" }).status)
+    assert.is_true(result(world, old, { op = "put", key = "a", value = "old" }).ok)
     sim_worlds.isolate(world, old)
     local others = { [1] = true, [2] = true, [3] = true }
     others[old] = nil
-    local early = world:submit(old, { op = "get", key = "a" })
+    local early = sim_worlds.send(world, old, { op = "get", key = "a" })
     world:pause(old)
     local new = await_leader(world, others)
-    assert.equal("ok", result(world, new, { op = "put", key = "a", value = "new" }).status)
+    assert.is_true(result(world, new, { op = "put", key = "a", value = "new" }).ok)
     world:resume(old)
     world:run(1)
-    local late = world:submit(old, { op = "get", key = "a" })
-    assert.equal("old", result(world, old, { op = "get", key = "a", policy = "stale" }).value)
+    local late = sim_worlds.send(world, old, { op = "get", key = "a" })
+    assert.equal("old", result(world, old, { op = "get", key = "a", read = "stale" }).value)
     world:run(1000)
     world:heal()
     world:run(10000)
-    for _, number in ipairs { early, late } do
-      local outcome = world:outcome(number)
-      assert.is_not_equal("old", outcome.value)
-    end
+    for _, outcome in ipairs { early, late } do assert.is_not_equal("old", outcome().value) end
   end)
 
   it("delivers messages to a paused node after the pause", function()
@@ -124,7 +108,7 @@ describe("a simulated world", function()
     local leader = await_leader(world)
     local follower = other_than(world, leader)
     world:pause(follower)
-    assert.equal("ok", result(world, leader, { op = "put", key = "a", value = "1" }).status)
+    assert.is_true(result(world, leader, { op = "put", key = "a", value = "1" }).ok)
     world:run(100)
     assert.equal(0, #world:raft_log(follower, world:status(leader).last_index))
     world:resume(follower)
@@ -137,7 +121,7 @@ describe("a simulated world", function()
     local leader = await_start(world)
     local victim = other_than(world, leader)
     local third = other_than(world, victim)
-    assert.equal("ok", result(world, leader, { op = "put", key = "a", value = "1" }).status)
+    assert.is_true(result(world, leader, { op = "put", key = "a", value = "1" }).ok)
     assert.is_false(world:wipe(victim), "must fail, because the node is up")
     world:crash(victim)
     world:crash(third)
@@ -164,7 +148,7 @@ describe("a simulated world", function()
       world:run(seed * 20)
       world:restart(2)
       assert(world:run(8000, function() return world:membership(2) == "voter" end), world:violation())
-      assert.equal("ok", result(world, world:leader(), { op = "put", key = "a", value = "1" }).status)
+      assert.is_true(result(world, world:leader(), { op = "put", key = "a", value = "1" }).ok)
     end
   end)
 
@@ -177,7 +161,7 @@ describe("a simulated world", function()
     assert.is_true(world:wipe(other, "always"))
     world:restart(other)
     assert(world:run(8000, function() return world:membership(other) == "voter" end), world:violation())
-    assert.equal("ok", result(world, leader, { op = "put", key = "a", value = "1" }).status)
+    assert.is_true(result(world, leader, { op = "put", key = "a", value = "1" }).ok)
   end)
 
   it("stops a node that runs on an older copy of its disk", function()
@@ -209,7 +193,7 @@ describe("a simulated world", function()
     local world <close> = sim.world { nodes = 5, founders = 2, seed = 2 }
     assert(world:run(5000, function() return world:leader() ~= nil end))
     local function change(op, node, role)
-      local response <const> = result(world, world:leader(), { op = op, node = node, role = role })
+      local response <const> = result(world, world:leader(), { op = op, node = "n" .. node, role = role })
       return response.ok, response.err_code
     end
     assert.is_true(change("add", 3))
@@ -229,7 +213,7 @@ describe("a simulated world", function()
     local forgetful = other_than(world, old)
     world:transfer(founder, old)
     assert(world:run(1000, function() return world:leader() == old end))
-    assert.equal("ok", result(world, old, { op = "put", key = "a", value = "1" }).status)
+    assert.is_true(result(world, old, { op = "put", key = "a", value = "1" }).ok)
     world:run(500)
     -- The old leader's clock is slow, so it has not yet stepped down when the other nodes elect a new leader.
     world:clock_rate(old, 0.5)
@@ -237,7 +221,7 @@ describe("a simulated world", function()
     world:clock_rate(forgetful, 2)
     sim_worlds.isolate(world, old)
     local new = await_leader(world, { [founder] = true, [forgetful] = true })
-    assert.equal("ok", result(world, new, { op = "put", key = "a", value = "2" }).status)
+    assert.is_true(result(world, new, { op = "put", key = "a", value = "2" }).ok)
     if new == forgetful then forgetful = founder end
     world:crash(forgetful)
     assert.is_true(world:wipe(forgetful))
@@ -247,10 +231,10 @@ describe("a simulated world", function()
     world:reconnect(forgetful, old)
     world:restart(forgetful)
     assert.equal("leader", world:status(old).role)
-    local number = world:submit(old, { op = "put", key = "a", value = "3" })
+    local outcome = sim_worlds.send(world, old, { op = "put", key = "a", value = "3" })
     assert(world:run(5000))
-    assert.equal("no_leader", result(world, old, { op = "get", key = "b" }, 11000).status)
-    assert.is_not_equal("ok", (world:outcome(number) or {}).status)
+    assert.equal("no_leader", result(world, old, { op = "get", key = "b" }).err_code)
+    assert.is_false(sim_worlds.await(world, outcome).ok)
     world:heal()
     assert(world:run(5000))
     assert.equal("2", result(world, old, { op = "get", key = "a" }).value)
@@ -262,11 +246,11 @@ describe("a simulated world", function()
       local world <close> = sim.world { nodes = 3, seed = 6 }
       local leader = await_start(world)
       world:fail_disk(leader, fault)
-      assert.equal("timeout", result(world, leader, { op = "put", key = "a", value = "1" }).status)
+      assert.equal("timeout", result(world, leader, { op = "put", key = "a", value = "1" }).err_code)
       local others = { [1] = true, [2] = true, [3] = true }
       others[leader] = nil
       local new = await_leader(world, others)
-      assert.equal("ok", result(world, new, { op = "put", key = "a", value = "2" }).status)
+      assert.is_true(result(world, new, { op = "put", key = "a", value = "2" }).ok)
       world:crash(leader)
       world:restart(leader)
       world:run(2000)
@@ -286,7 +270,7 @@ describe("a simulated world", function()
   it("transfers leadership", function()
     local world <close> = sim.world { nodes = 3, seed = 7 }
     local leader = await_leader(world)
-    assert.equal("ok", result(world, leader, { op = "put", key = "a", value = "1" }).status)
+    assert.is_true(result(world, leader, { op = "put", key = "a", value = "1" }).ok)
     world:run(200)
     local target = other_than(world, leader)
     assert.is_true(world:transfer(leader, target))
@@ -326,13 +310,13 @@ describe("a simulated world", function()
   it("has no leader after the fixed leader has lost its data, but the other nodes keep the data", function()
     local world <close> = sim.world { nodes = 3, seed = 4, fixed_leader = 1 }
     await_start(world)
-    assert.equal("ok", result(world, 1, { op = "put", key = "a", value = "1" }).status)
+    assert.is_true(result(world, 1, { op = "put", key = "a", value = "1" }).ok)
     world:run(500)
     world:crash(1)
     assert.is_true(world:wipe(1))
     world:restart(1)
     assert.is_false(world:run(10000, function() return world:leader() ~= nil end))
-    assert.equal("1", result(world, 3, { op = "get", key = "a", policy = "stale" }).value)
+    assert.equal("1", result(world, 3, { op = "get", key = "a", read = "stale" }).value)
     assert.is_nil(world:violation())
   end)
 
