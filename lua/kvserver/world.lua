@@ -9,9 +9,58 @@
 --   others   operate (sends a client request), http (sends any HTTP request), can (whether the world supports a
 --            feature, or why not), note (adds a record to the recording), recording, close
 --
--- sim and child also have `log` (the log of a node). Only
--- sim has `campaign`, `delay_next`, `violation`, `digest`, and functions for simulated events, such as `step`.
+-- sim and child also have `log` (the log of a node). Only sim has `campaign`, `delay_next`, `violation`, `digest`, and
+-- functions for simulated events, such as `step`.
 local M = {}
+
+--- The base class of all worlds. It uses the fields `tasks` (kvserver.world.tasks in real time, kvserver.world.virtual
+-- in virtual time), `poll_ms` and `requests` (kvserver.world.requests).
+local World = {}
+M.World = World
+
+function World:now()
+  return self.tasks:now()
+end
+
+function World:spawn(f, ...)
+  return self.tasks:spawn(f, ...)
+end
+
+function World:sleep(ms)
+  self.tasks:sleep(ms)
+end
+
+--- Waits until a condition holds, and checks it every `poll_ms`. The condition may call functions that wait.
+-- @tparam function condition
+-- @tparam number ms the longest time to wait
+-- @return the result of the condition; nil after a timeout
+function World:wait_until(condition, ms)
+  local deadline <const> = self:now() + ms
+  while true do
+    local value <const> = condition()
+    if value then return value end
+    local left <const> = deadline - self:now()
+    if left <= 0 then return nil end
+    self:sleep(math.min(left, self.poll_ms))
+  end
+end
+
+function World:run(f)
+  return self.tasks:run(f)
+end
+
+function World:fail(why)
+  self.tasks:fail(why)
+end
+
+--- Sends a request to a node, without retries (see kvserver.world.requests).
+function World:operate(id, op, timeout_ms)
+  return self.requests:operate(id, op, timeout_ms)
+end
+
+function World:http(id, method, path, given)
+  return self.requests:http(id, method, path, given)
+end
 
 --- The names of all worlds. The first one is the default.
 M.names = { "sim", "inproc", "child" }

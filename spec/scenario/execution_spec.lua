@@ -67,17 +67,17 @@ describe("a scenario", function()
 
   it("is skipped if its world lacks a feature that the scenario uses or declares in `needs`", function()
     local begun = false
-    local result = run(function() begun = true end, { needs = { "net.cut", "http" } })
-    assert.same({ "skipped", "the world sim does not support http: simulated nodes have no HTTP port" },
+    local result = run(function() begun = true end, { needs = { "net.cut", "swap_disk" } })
+    assert.same({ "skipped", "the world sim does not support swap_disk: each simulation has one cluster" },
       { result.verdict, result.why })
     assert.is_false(begun)
-    assert.equal("skipped", run(function(c) c:node(1):log "x" end).verdict)
+    assert.equal("skipped", run(function(c) c:node(1):swap_disk(c:node(1)) end).verdict)
   end)
 
   it("can ask which features its world has", function()
     run(function(c)
       assert.is_true(c:can "net.cut")
-      assert.same({ false, "simulated nodes have no HTTP port" }, { c:can "http" })
+      assert.same({ false, "each simulation has one cluster" }, { c:can "swap_disk" })
     end)
   end)
 

@@ -7,7 +7,7 @@ local SCENARIOS <const> = [[
 local kv = require "kvserver.scenario"
 kv.scenario("it passes", { nodes = 1 }, function() kv.sleep "1s" kv.mark "well" end)
 kv.scenario("it fails (1+1)", { nodes = 1 }, function() assert.equal(3, 1 + 1) end)
-kv.scenario("it needs http", { nodes = 1, needs = { "http" } }, function() end)
+kv.scenario("it needs two clusters", { nodes = 1, needs = { "swap_disk" } }, function() end)
 kv.scenario("it runs only in child", { nodes = 1, worlds = { "child" } }, function() end)
 kv.scenario("it is undecided", { nodes = 1 }, function()
   require("kvserver.scenario.execution").undecided "no result"
@@ -34,8 +34,8 @@ describe("the runner of scenarios", function()
     has(result.stdout, "PASS: it passes, T of scenario time, ran in T\n")
     has(result.stdout, "FAIL: it fails (1+1)")
     has(result.stdout, "Expected objects to be equal.")
-    has(result.stdout, "SKIPPED: it needs http, T of scenario time, ran in T\n")
-    has(result.stdout, "\n  the world sim does not support http: simulated nodes have no HTTP port\n")
+    has(result.stdout, "SKIPPED: it needs two clusters, T of scenario time, ran in T\n")
+    has(result.stdout, "\n  the world sim does not support swap_disk: each simulation has one cluster\n")
     has(result.stdout, "SKIPPED: it runs only in child, T of scenario time, ran in T\n"
       .. "  this scenario runs only in: child\n")
     has(result.stdout, "UNDECIDED: it is undecided, T of scenario time, ran in T\n  no result\n")

@@ -4,7 +4,7 @@ local sim_worlds = require "spec.support.sim_worlds"
 local task = require "kvserver.task"
 
 local TTL_S <const> = 3
-local DEADLINE_MS <const> = 5000
+local DEADLINE_MS <const> = 30000 -- how long a node waits for the outcome of an asynchronous write
 
 -- Returns a world and its leader. All three nodes are up to date.
 local function make_world()
@@ -38,6 +38,7 @@ local function outcome(world, node, op_id)
   local status
   repeat
     assert(world:now() < deadline, "the write has no result after twice its deadline")
+    if status then assert(world:run(10)) end
     status = ask(world, node, op_id)
   until status.ready ~= false
   return status

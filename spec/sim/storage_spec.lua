@@ -27,9 +27,9 @@ local function get(world, node, key)
 end
 
 -- Returns a world with one node. Its segments and thresholds are small, so a few writes cause all kinds of disk calls.
-local function small_world(seed)
-  return sim.world { nodes = 1, seed = seed, segment_bytes = 4096, cache_bytes = 512, snapshot_threshold = 8,
-    snapshot_tail = 2, options = { election_ms = "60-100", heartbeat_ms = 20 } }
+local function small_world(seed, snapshot_threshold)
+  return sim.world { nodes = 1, seed = seed, segment_bytes = 4096, cache_bytes = 512, snapshot_tail = 2,
+    snapshot_threshold = snapshot_threshold or 8, options = { election_ms = "60-100", heartbeat_ms = 20 } }
 end
 
 -- Writes values one after the other until the node fails. Returns two tables: the last acknowledged value of each key,
@@ -151,23 +151,26 @@ describe("a node on a simulated disk", function()
   end
 
   it("accepts writes again without a restart, whichever disk write fails with disk_full", function()
-    local struck, after, refused = true, 0, 0
-    while struck do
-      local world <close> = small_world(after + 1)
-      await_leader(world)
-      world:fail_disk(1, { call = "write", after = after, status = "disk_full", once = true })
-      local calls = world:disk_calls(1)
-      for i = 1, WRITES do
-        local outcome = put(world, 1, "k" .. i % 5, tostring(i):rep(i % 7 * 40 + 1)) or {}
-        if outcome.err_code == "disk_full" then refused = refused + 1 end
-        if not outcome.ok and not world:status(1).failed then
-          world:run(500) -- the node checks for space periodically
-          assert.is_true(put(world, 1, "k" .. i % 5, "again").ok)
+    local refused = 0
+    for _, threshold in ipairs { 8, 0 } do -- without snapshots, the log cannot reuse segments, and creates new ones
+      local struck, after = true, 0
+      while struck do
+        local world <close> = small_world(after + 1, threshold)
+        await_leader(world)
+        world:fail_disk(1, { call = "write", after = after, status = "disk_full", once = true })
+        local calls = world:disk_calls(1)
+        for i = 1, WRITES do
+          local outcome = put(world, 1, "k" .. i % 5, tostring(i):rep(i % 7 * 40 + 1)) or {}
+          if outcome.err_code == "disk_full" then refused = refused + 1 end
+          if not outcome.ok and not world:status(1).failed then
+            world:run(500) -- the node checks for space periodically
+            assert.is_true(put(world, 1, "k" .. i % 5, "again").ok)
+          end
         end
+        assert.is_nil(world:violation())
+        struck = world:disk_calls(1) - calls > after
+        after = after + 1
       end
-      assert.is_nil(world:violation())
-      struck = world:disk_calls(1) - calls > after
-      after = after + 1
     end
     assert.is_true(refused > 0)
   end)

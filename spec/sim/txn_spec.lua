@@ -9,7 +9,7 @@ local CLIENTS <const> = 6
 local STEPS <const> = 400
 local KEYS <const> = { "a", "b", "c" }
 local IGNORED <const> = { noop = true, members = true } -- kinds of entries that change no keys
-local APPLIED <const> = { ok = true, condition_failed = true, lease_not_found = true } -- results of applied writes
+local APPLIED <const> = { condition_failed = true, lease_not_found = true } -- errors of writes that are in the log
 
 -- Adds a TTL or a lease to some writes.
 local function with_lease(write, lease)
@@ -97,7 +97,7 @@ describe("writes in a simulated cluster with faults", function()
       end
       for _, client in ipairs(clients) do
         local outcome <const> = client.outcome and client.outcome()
-        if outcome and APPLIED[outcome.err_code or "ok"] then
+        if outcome and (outcome.ok or APPLIED[outcome.err_code]) then
           assert.is_true(outcome.index > client.after)
           newest_index = math.max(newest_index, outcome.index)
           for at, result in ipairs(outcome.results or {}) do client.seen[KEYS[at]] = result.modified end
@@ -114,6 +114,7 @@ describe("writes in a simulated cluster with faults", function()
     for _, answer in ipairs(answers) do
       local index <const> = answer.index
       answer.status, answer.index = nil, nil
+      if answer.succeeded ~= nil then answer.modified = expected[index].modified end -- HTTP has only the index
       assert.same(expected[index], answer)
       local kind <const> = answer.replay or answer.err_code or tostring(answer.succeeded)
       kinds[kind] = (kinds[kind] or 0) + 1

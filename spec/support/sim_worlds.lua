@@ -35,22 +35,22 @@ end
 
 -- Returns a kvserver.world.requests whose coroutine yields the number of each HTTP request, and is resumed with the
 -- response.
-local function requests_of(world, node, token)
+local function requests_of(world, node)
   local connection <const> = {
     request = function(_, request) return coroutine.yield(world:send(request, node)) end,
   }
   local addresses <const> = setmetatable({}, {
     __index = function(_, id) return world:address(tonumber(id:match "%d+")) end,
   })
-  return requests.new(addresses, function(address, options)
-    options.clock, options.token = { now = function() return world:now() end }, token or false
+  return requests.new(addresses, function() end, function(address, options)
+    options.clock, options.token = { now = function() return world:now() end }, false
     options.open = function() return connection end
     return client.connect(address, options)
   end)
 end
 
 --- Sends a request to a node, without retries. The request proceeds while the world runs.
--- @tparam table op see `operate` in kvserver.world.requests; the field `token` is the secret of an access token
+-- @tparam table op see `operate` in kvserver.world.requests
 -- @tparam[opt] number timeout_ms
 -- @treturn function returns nil until the request has ended. Then it returns the response, or a table with `ok` = false
 -- and `failure`: "connect", "timeout" or "closed"
@@ -58,7 +58,7 @@ function M.send(world, node, op, timeout_ms)
   waiting_in[world] = waiting_in[world] or {}
   local waiting <const>, outcome = waiting_in[world], nil
   local resume <const> = coroutine.wrap(function()
-    local response, failure = requests_of(world, node, op.token):operate("n" .. node, op, timeout_ms or TIMEOUT_MS)
+    local response, failure = requests_of(world, node):operate("n" .. node, op, timeout_ms or TIMEOUT_MS)
     outcome = response or { ok = false, failure = failure }
   end)
   waiting[resume()] = resume

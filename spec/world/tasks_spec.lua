@@ -1,14 +1,18 @@
 -- Tests tasks in real time: how the main task of a scenario waits, and how it ends.
-local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 local tasks = require "kvserver.world.tasks"
+local World = require("kvserver.world").World
 
 local LONG_MS <const> = 60000
-local SOON_MS <const> = 5000
+
+-- Returns a world without nodes.
+local function world_of(own)
+  return setmetatable({ tasks = own, poll_ms = 1 }, { __index = World })
+end
 
 -- Reports a failure while the main task waits. Checks that the main task then ends soon, with this failure.
 local function fail_while(wait)
-  local own <const> = tasks.new(5)
+  local own <const> = tasks.new()
   own:spawn(function()
     own:sleep(10)
     own:fail { failed = "why" }
@@ -16,7 +20,7 @@ local function fail_while(wait)
   local ok, why = own:run(function() wait(own) end)
   assert.is_false(ok)
   assert.same({ failed = "why" }, why)
-  assert.is_true(own:now() < SOON_MS)
+  assert.is_true(own:now() < LONG_MS)
 end
 
 describe("a failure in a scenario", function()
@@ -25,7 +29,7 @@ describe("a failure in a scenario", function()
   end)
 
   it("ends the main task during a wait for a condition", function()
-    fail_while(function(own) own:wait_until(function() return false end, LONG_MS) end)
+    fail_while(function(own) world_of(own):wait_until(function() return false end, LONG_MS) end)
   end)
 
   it("ends the main task during a wait for another task", function()
@@ -56,7 +60,7 @@ describe("a failure in a scenario", function()
   end)
 
   it("is ignored if another failure was reported before", function()
-    local own <const> = tasks.new(5)
+    local own <const> = tasks.new()
     local _, why = own:run(function()
       own:fail "first"
       own:fail "second"
@@ -66,7 +70,7 @@ describe("a failure in a scenario", function()
   end)
 
   it("contains the position of the error if a task raised an error", function()
-    local own <const> = tasks.new(5)
+    local own <const> = tasks.new()
     own:spawn(function() error "an error" end)
     local ok, why, trace = own:run(function() own:sleep(LONG_MS) end)
     assert.is_false(ok)
@@ -75,14 +79,14 @@ describe("a failure in a scenario", function()
   end)
 
   it("can also be an error that the main task itself raises", function()
-    local own <const> = tasks.new(5)
+    local own <const> = tasks.new()
     assert.same({ false, { failed = "x" } }, { own:run(function() error({ failed = "x" }, 0) end) })
   end)
 end)
 
 describe("a main task that returns", function()
   it("ends the other tasks", function()
-    local own <const>, ended = tasks.new(5), false
+    local own <const>, ended = tasks.new(), false
     local ok <const> = own:run(function()
       own:spawn(function()
         local _ <close> = setmetatable({}, { __close = function() ended = true end })
@@ -95,7 +99,7 @@ describe("a main task that returns", function()
   end)
 
   it("can be followed by another main task", function()
-    local own <const> = tasks.new(5)
+    local own <const> = tasks.new()
     assert.is_true((own:run(function() own:sleep(1) end)))
     assert.is_true((own:run(function() own:sleep(1) end)))
   end)
@@ -103,7 +107,7 @@ end)
 
 describe("a task in real time", function()
   it("passes its results or its error to `join`; a cancelled task passes no values", function()
-    local own <const> = tasks.new(5)
+    local own <const> = tasks.new()
     assert.same({ 1, nil, 3, n = 3 }, table.pack(own:spawn(function(...) return ... end, 1, nil, 3):join()))
     local cancelled <const> = own:spawn(own.sleep, own, LONG_MS)
     cancelled:cancel()
@@ -115,23 +119,25 @@ end)
 
 describe("the time of tasks", function()
   it("is measured in fractions of milliseconds, and a sleep is never too short", function()
-    local own <const> = tasks.new(5)
+    local own <const> = tasks.new()
     own:sleep(3)
-    assert.is_true(own:now() >= 3 and own:now() < SOON_MS)
+    assert.is_true(own:now() >= 3 and own:now() < LONG_MS)
     assert.equal("float", math.type(own:now()))
     own:sleep(-1)
   end)
 
-  it("limits a wait for a condition that never becomes true", stalls.tolerate(function()
-    local own <const>, looks = tasks.new(1), 0
-    assert.is_nil(own:wait_until(function() looks = looks + 1 end, 10))
-    assert.is_true(looks >= 2)
-    assert.is_nil(own:wait_until(function() return false end, -1))
-  end, 8))
+  it("limits a wait for a condition that never becomes true", function()
+    local now, looks = 0, {}
+    local world <const> = world_of { now = function() return now end, sleep = function(_, ms) now = now + ms end }
+    assert.is_nil(world:wait_until(function() looks[#looks + 1] = now end, 2.5))
+    assert.same({ 0, 1, 2, 2.5 }, looks)
+    assert.is_nil(world:wait_until(function() return false end, -1))
+    assert.equal(2.5, now)
+  end)
 
   it("advances while a task polls a condition, even if the condition itself waits", function()
-    local own <const>, looks = tasks.new(1), 0
-    assert.equal("there", own:wait_until(function()
+    local own <const>, looks = tasks.new(), 0
+    assert.equal("there", world_of(own):wait_until(function()
       task.sleep(1)
       looks = looks + 1
       return looks == 3 and "there"

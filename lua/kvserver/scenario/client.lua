@@ -19,7 +19,7 @@ local MODES <const> = { sync = true, async = true }
 local RETRY <const> = { none = true, same_seq = true }
 
 --- Creates a client, which records its operations on keys in the history of the cluster.
--- @verb c:client{id=, via=, read=, timeout="5s", retry="same_seq", record=true}
+-- @verb c:client{id=, via=, read=, timeout="5s", retry="same_seq", record=true, token=}
 -- @tparam table cluster
 -- @tparam[opt] table options
 -- @tparam string|boolean options.id the client_id (default: a unique one). With false, the client has no client_id, so
@@ -30,6 +30,7 @@ local RETRY <const> = { none = true, same_seq = true }
 -- @tparam string options.retry "same_seq": if the outcome of a request is unknown, the client retries with the same
 -- sequence number. "none": the client retries only if a follower refuses the request
 -- @tparam boolean options.record false: the history does not record the operations of this client, which saves memory
+-- @tparam string|boolean options.token the secret of an access token; false: none. By default, the client has all rights
 -- @return the client
 function M.new(cluster, options)
   options = options or {}
@@ -41,7 +42,7 @@ function M.new(cluster, options)
     cluster = cluster, world = cluster.world, clock = cluster.world, history = cluster.history, name = name,
     client_id = options.id ~= false and name or nil, via = options.via, read = options.read,
     timeout_ms = texts.ms(options.timeout, TIMEOUT), retry = retry, seq = 0, sent = {},
-    is_recorded = options.record ~= false,
+    is_recorded = options.record ~= false, token = options.token,
     accepted = setmetatable({}, { __mode = "k" }), -- result of an asynchronous write -> data for client:outcome
     next_node = cluster.clients_count,
   }, Client)
@@ -82,7 +83,7 @@ local function attempt(self, request, deadline, attempts)
   local attempt_ms <const> = attempt_timeout_ms(request, attempts) + (request.wait_ms or 0)
   local limit <const> = self.retry ~= "none" and math.min(left, attempt_ms) or left
   local tried = { node = node, at = self.world:now() }
-  attempts[#attempts + 1] = tried
+  attempts[#attempts + 1], request.token = tried, self.token
   local response, why = self.world:operate(node, request, math.max(1, limit))
   tried.response = response and (response.err_code or "ok") or why
   tried.answer = tried.response -- the former name
@@ -465,7 +466,7 @@ end
 -- Polls the node that accepted an asynchronous write, until the node returns a final response. Returns this response.
 -- After a timeout, returns nil and the last error.
 local function await_outcome(self, result, deadline)
-  local request <const> = { op = "operation", op_id = result.op_id, is_read = true }
+  local request <const> = { op = "operation", op_id = result.op_id, is_read = true, token = self.token }
   local why
   repeat
     local left <const> = math.max(1, math.min(ATTEMPT_MS, deadline - self.world:now()))

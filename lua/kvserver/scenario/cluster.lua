@@ -125,6 +125,16 @@ function Cluster:others(...)
   return rest
 end
 
+--- Creates an access token, in a cluster with the option `tokens`.
+-- @verb c:create_token{id=, grants=, admin=, expires_in_ms=}
+-- @tparam table token the body of `POST /tokens`
+-- @treturn string the secret, for c:client or for the header X-Token
+function Cluster:create_token(token)
+  local request <const> = { op = "create_token", body = token }
+  local response <const>, why = self.world:operate(self:wait_leader().id, request, texts.ms(LEADER_WITHIN))
+  return response and response.secret or fail("the token was not created: %s", response and response.err_msg or why)
+end
+
 --- Returns the role of each member: "voter", "reader" (never votes), "learner" (becomes a voter when it has caught
 -- up) or, only in sim, "lost" (a member whose disk was lost).
 -- @verb c:members()

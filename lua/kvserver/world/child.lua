@@ -138,6 +138,8 @@ function World:launch(id)
   self:wait_until(is_decided, START_MS)
   if child.stdout:find(READY, 1, true) then
     self.serves[id] = true
+    local about <const> = self.config.tokens and ask(self, id, "attach", "scenario")
+    self.console_tokens[id] = about and about.access.token or nil
     return true
   end
   local why <const> = child.exit_status and how_it_ended(self, id)

@@ -60,7 +60,7 @@ end
 function World:launch(id)
   local node, why = server.start(options_of(self, id))
   if not node then return false, why end
-  self.servers[id] = node
+  self.servers[id], self.console_tokens[id] = node, self.config.tokens and node:console_secret() or nil
   self.watches[id] = task.spawn(watch, self, id, node)
   return true
 end

@@ -2,7 +2,8 @@
 --
 -- inproc and child add the functions that depend on how a node runs:
 --
---   * launch(id): starts a node. Returns true if the node is serving; or false and the reason
+--   * launch(id): starts a node. Returns true if the node is serving; or false and the reason. With the option
+--     `tokens`, also sets console_tokens[id]
 --   * halt(id): stops a node cleanly
 --   * destroy(id, how): ends a node at once
 --   * send_fault(id, name, ...): sends a fault command
@@ -16,6 +17,7 @@ local requests = require "kvserver.world.requests"
 local sim = require "kvserver.sim"
 local tasks = require "kvserver.world.tasks"
 local uv = require "luv"
+local worlds = require "kvserver.world"
 
 local M = {}
 
@@ -36,7 +38,7 @@ local FEATURES <const> = {
 }
 for feature in pairs(NEEDS_DISK) do FEATURES[feature] = true end
 
-local World = {}
+local World = setmetatable({}, { __index = worlds.World })
 M.World = World
 
 -- ---- opening a world ----
@@ -68,8 +70,8 @@ end
 function M.open(class, spec, own)
   local self = setmetatable({
     name = own.name, seed = spec.seed or 1, config = check_config(spec.config), ids = {}, addresses = {},
-    founders = {}, starts = {}, missing = own.missing, tasks = tasks.new(own.poll_ms), queued = {},
-    is_recorded = spec.record, records = {},
+    founders = {}, starts = {}, missing = own.missing, tasks = tasks.new(), poll_ms = own.poll_ms, queued = {},
+    is_recorded = spec.record, records = {}, console_tokens = {},
   }, class)
   for i = 1, spec.nodes do
     local id <const> = "n" .. i
@@ -79,7 +81,7 @@ function M.open(class, spec, own)
   end
   self.directory, self.is_temporary = spec.directory or files.make_temporary "world", not spec.directory
   self.random = sim.prng(self.seed + FLIP_SEED_OFFSET)
-  self.requests = requests.new(self.addresses)
+  self.requests = requests.new(self.addresses, function(id) return self.console_tokens[id] end)
   self.faults = faults.new(function(...) self:pass_on(...) end)
   return self
 end
@@ -104,32 +106,6 @@ end
 
 function World:data_of(id)
   return self.directory .. "/" .. id
-end
-
--- ---- time ----
-
-function World:now()
-  return self.tasks:now()
-end
-
-function World:spawn(f, ...)
-  return self.tasks:spawn(f, ...)
-end
-
-function World:sleep(ms)
-  self.tasks:sleep(ms)
-end
-
-function World:wait_until(condition, ms)
-  return self.tasks:wait_until(condition, ms)
-end
-
-function World:run(f)
-  return self.tasks:run(f)
-end
-
-function World:fail(why)
-  self.tasks:fail(why)
 end
 
 -- ---- nodes ----
@@ -212,16 +188,6 @@ function World:members()
     if members then return members end
   end
   return nil
-end
-
--- ---- requests ----
-
-function World:operate(id, op, timeout_ms)
-  return self.requests:operate(id, op, timeout_ms)
-end
-
-function World:http(id, method, path, given)
-  return self.requests:http(id, method, path, given)
 end
 
 -- ---- faults ----

@@ -10,11 +10,12 @@ Requests.__index = Requests
 
 --- Creates an object that sends requests to nodes.
 -- @tparam table addresses maps the id of each node to its HOST:PORT
+-- @tparam function token_of id -> the token for requests that name none, or nil. `http` does not use it
 -- @tparam[opt] function connect replaces kvserver.client.connect
 -- @return an object that the caller must close
-function M.new(addresses, connect)
+function M.new(addresses, token_of, connect)
   return setmetatable({
-    addresses = addresses, connect = connect or client.connect,
+    addresses = addresses, token_of = token_of, connect = connect or client.connect,
     -- id -> a separate client, so that GET /status and GET /cluster do not wait for other requests
     status_clients = {},
     clients = {}, -- id -> client_id or task -> a client for all other requests
@@ -41,6 +42,10 @@ end
 local function status_client_of(self, id)
   self.status_clients[id] = self.status_clients[id] or connect(self, id, { timeout_ms = STATUS_MS })
   return self.status_clients[id]
+end
+
+local function headers_of(self, id, token)
+  return { ["X-Token"] = token == nil and self.token_of(id) or token or nil }
 end
 
 local verbs = {}
@@ -103,7 +108,7 @@ end
 
 function verbs.watch(c, op, options)
   return c:changes {
-    key = op.key, prefix = op.prefix, after = op.after, wait_ms = op.wait_ms,
+    key = op.key, prefix = op.prefix, after = op.after, wait_ms = op.wait_ms, headers = options.headers,
     timeout_ms = math.max(1, options.timeout_ms - op.wait_ms),
   }
 end
@@ -120,6 +125,10 @@ function verbs.remove(c, op, options)
   return c:remove_member(op.node, options)
 end
 
+function verbs.create_token(c, op, options)
+  return c:create_token(op.body, options)
+end
+
 local NO_RESPONSE <const> = { connect = true, timeout = true, closed = true }
 
 --- Sends a request to a node.
@@ -128,6 +137,8 @@ local NO_RESPONSE <const> = { connect = true, timeout = true, closed = true }
 --
 --   * get, put, cas, delete, mget, mput, mdelete, txn: the fields of the HTTP API, and client_id, seq, mode, read and
 --     min_index. put also takes if_match and if_none_match. delete also takes if_match
+--   * any request: token (the secret of an access token; false: none)
+--   * create_token: body
 --   * delete_prefix: prefix, limit
 --   * lease (creates a lease): ttl_ms
 --   * renew, release: lease
@@ -140,7 +151,7 @@ function Requests:operate(id, op, timeout_ms)
   local c <const> = client_of(self, id, op.client_id or coroutine.running())
   local response, kind, text = verbs[op.op](c, op, {
     timeout_ms = math.ceil(timeout_ms), client_id = op.client_id, seq = op.seq, mode = op.mode, read = op.read,
-    min_index = op.min_index,
+    min_index = op.min_index, headers = headers_of(self, id, op.token),
   }, self.addresses)
   if not response and not NO_RESPONSE[kind] then
     error({ failed = ("%s sent an invalid response to the request %s: %s, %s"):format(id, op.op, kind, text) }, 0)
@@ -150,13 +161,13 @@ end
 
 --- Returns the response to GET /status, or nil if the node does not respond.
 function Requests:status(id)
-  local status <const> = status_client_of(self, id):status()
+  local status <const> = status_client_of(self, id):status { headers = headers_of(self, id) }
   return status and status.ok ~= false and status or nil
 end
 
 --- Sends GET /cluster. Returns a table id -> role, or nil if the node does not respond or knows no leader.
 function Requests:members(id)
-  local cluster <const> = status_client_of(self, id):cluster()
+  local cluster <const> = status_client_of(self, id):cluster { headers = headers_of(self, id) }
   if not cluster or not cluster.ok or cluster.leader_id == "" then return nil end
   local roles = {}
   for _, member in ipairs(cluster.members) do roles[member.id] = member.role end

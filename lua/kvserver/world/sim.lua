@@ -5,11 +5,12 @@ local json = require "kvserver.json"
 local options = require "kvserver.options"
 local requests = require "kvserver.world.requests"
 local sim = require "kvserver.sim"
-local virtual = require "kvserver.scenario.virtual"
+local virtual = require "kvserver.world.virtual"
+local worlds = require "kvserver.world"
 
 local M = {}
 
-local World = {}
+local World = setmetatable({}, { __index = worlds.World })
 World.__index = World
 
 local NET <const> = { delay = "delay_us", jitter = "jitter_us", drop = "loss", dup = "duplicate", reorder = "reorder" }
@@ -74,7 +75,7 @@ function M.open(spec)
   local config <const> = spec.sim or world_config(spec)
   local self = setmetatable({
     name = "sim", virtual = true, seed = spec.seed, ids = {}, numbers = {}, torn = {}, starts = {}, stops = {},
-    config = config, inner = sim.world(config), is_recorded = spec.record, responses = {},
+    config = config, inner = sim.world(config), is_recorded = spec.record, responses = {}, poll_ms = POLL_MS,
   }, World)
   for i = 1, spec.nodes do
     self.ids[i] = "n" .. i
@@ -86,7 +87,8 @@ function M.open(spec)
     self.starts["n" .. i] = 0
   end
   self.addresses = setmetatable({}, { __index = function(_, id) return self.inner:address(self.numbers[id]) end })
-  self.requests = requests.new(self.addresses, function(address, given) return self:connect(address, given) end)
+  self.requests = requests.new(self.addresses, function(id) return self.inner:console_secret(self.numbers[id]) end,
+    function(address, given) return self:connect(address, given) end)
   if spec.record then self.inner:record() end
   self.tasks = virtual.new {
     now = function() return self.inner:now() end,
@@ -105,38 +107,6 @@ function World.can(_, feature)
 end
 
 -- ---- time ----
-
-function World:now()
-  return self.inner:now()
-end
-
-function World:spawn(f, ...)
-  return self.tasks:spawn(f, ...)
-end
-
-function World:sleep(ms)
-  self.tasks:wait { at = self:now() + ms }
-end
-
--- Waits at most `ms` milliseconds for a condition to hold. Checks the condition every millisecond. The condition may
--- call functions that wait.
-function World:wait_until(condition, ms)
-  local deadline <const> = self:now() + ms
-  while true do
-    local value <const> = condition()
-    if value then return value end
-    if self:now() >= deadline then return nil end
-    self.tasks:wait { at = math.min(deadline, self:now() + POLL_MS) }
-  end
-end
-
-function World:run(f)
-  return self.tasks:run(f)
-end
-
-function World:fail(why)
-  self.tasks.failure = self.tasks.failure or why
-end
 
 function World:events()
   return self.inner:stats().events
@@ -298,15 +268,6 @@ function World:connect(addresses, given)
     return { request = function(_, request) return self:request(number, request) end, close = function() end }
   end
   return client.connect(addresses, all)
-end
-
---- Sends a request to a node, without retries. See `operate` in kvserver.world.requests for the arguments and results.
-function World:operate(id, op, timeout_ms)
-  return self.requests:operate(id, op, timeout_ms)
-end
-
-function World:http(id, method, path, given)
-  return self.requests:http(id, method, path, given)
 end
 
 function World:log(id)

@@ -1,5 +1,4 @@
---- Runs the tasks of the worlds inproc and child, in real time. kvserver.scenario.virtual does the same in virtual
--- time.
+--- Runs the tasks of the worlds inproc and child, in real time. kvserver.world.virtual does so in virtual time.
 --
 -- The main task runs the scenario. An error in any task, or a call of fail(), ends the main task at its next wait.
 local task = require "kvserver.task"
@@ -18,10 +17,9 @@ local Handle = {}
 Handle.__index = Handle
 
 --- Creates an object that runs the tasks of a world. The clock of the world starts at 0.
--- @tparam number poll_ms the time between two checks of a condition in `wait_until`
-function M.new(poll_ms)
+function M.new()
   return setmetatable({
-    poll_ms = poll_ms, began = uv.hrtime(), failed = task.event(), handles = {},
+    began = uv.hrtime(), failed = task.event(), handles = {},
     background = setmetatable({}, { __mode = "k" }), -- the coroutines of all tasks except the main task
   }, Tasks)
 end
@@ -32,28 +30,10 @@ end
 
 -- Sleeps for `ms` milliseconds. In the main task, raises an error as soon as the scenario has failed. Other tasks get
 -- no error, because they are cancelled after the failure.
-local function pause(self, ms)
+function Tasks:sleep(ms)
+  ms = math.max(0, ms)
   if self.background[coroutine.running()] then return task.sleep(ms) end
   if self.failed:wait(ms) then error(self.failure, 0) end
-end
-
-function Tasks:sleep(ms)
-  pause(self, math.max(0, ms))
-end
-
---- Waits until a condition holds. Checks it every few milliseconds. The condition may call functions that wait.
--- @tparam function condition
--- @tparam number ms the longest time to wait
--- @return the result of the condition; nil after a timeout
-function Tasks:wait_until(condition, ms)
-  local deadline <const> = self:now() + ms
-  while true do
-    local value <const> = condition()
-    if value then return value end
-    local left <const> = deadline - self:now()
-    if left <= 0 then return nil end
-    pause(self, math.min(left, self.poll_ms))
-  end
 end
 
 local function with_trace(why)

@@ -9,44 +9,6 @@
 -- itself runs the other tasks and advances the clock.
 local M = {}
 
--- A binary heap. Item `a` comes before item `b` if `heap.before(a, b)` returns true.
-local Heap = {}
-Heap.__index = Heap
-
-function Heap:first()
-  return self[1]
-end
-
-function Heap:push(item)
-  local at = #self + 1
-  while at > 1 and self.before(item, self[at // 2]) do
-    self[at] = self[at // 2]
-    at = at // 2
-  end
-  self[at] = item
-end
-
--- Returns the index of the smaller child of the item at index `at`, or nil if the item has no child.
-local function smaller_child(self, at)
-  local left <const>, right <const> = 2 * at, 2 * at + 1
-  if self[right] and self.before(self[right], self[left]) then return right end
-  return self[left] and left
-end
-
-function Heap:pop()
-  local first <const>, last <const> = self[1], table.remove(self)
-  if first == last then return first end
-  local at, below = 1, smaller_child(self, 1)
-  while below and self.before(self[below], last) do
-    self[at] = self[below]
-    at, below = below, smaller_child(self, below)
-  end
-  self[at] = last
-  return first
-end
-
--- ---- tasks and their clock ----
-
 local Virtual = {}
 Virtual.__index = Virtual
 
@@ -67,14 +29,12 @@ local STEP_MS <const> = 1000 -- maximum time by which the clock advances in one 
 --   * false and "stopped", if the simulation has stopped before an event
 -- @tparam function spec.ended returns the keys of the requests that have ended since the previous call
 -- @tparam function spec.on_stop called when `advance` returns "stopped"
--- @return the object. The caller can set the field `failure`: an error that the main task raises at its next wait
+-- @return the object
 function M.new(spec)
   return setmetatable({
     now = spec.now, advance_clock = spec.advance, ended = spec.ended, on_stop = spec.on_stop, tasks = {}, ready = {},
-    timers = setmetatable({
-      before = function(a, b) return a.at < b.at or a.at == b.at and a.number < b.number end,
-    }, Heap),
-    by_key = {}, waits_count = 0, tasks_count = 0,
+    timers = {}, -- the waits for a point in time; the last one ends first
+    by_key = {}, tasks_count = 0,
   }, Virtual)
 end
 
@@ -89,13 +49,15 @@ end
 
 -- Registers a wait. If the awaited task has already ended, the wait ends at once.
 local function begin(self, wait)
-  self.waits_count = self.waits_count + 1
-  wait.number = self.waits_count
   if wait.ended then
     if wait.ended.is_over then return settle(self, wait) end
     table.insert(wait.ended.joiners, wait)
   end
-  if wait.at then self.timers:push(wait) end
+  if wait.at then
+    local timers <const>, place = self.timers, #self.timers + 1
+    while place > 1 and timers[place - 1].at <= wait.at do place = place - 1 end
+    table.insert(timers, place, wait)
+  end
   if wait.key then self.by_key[wait.key] = wait end
 end
 
@@ -108,16 +70,16 @@ end
 
 local function next_moment(self)
   while true do
-    local first <const> = self.timers:first()
+    local first <const> = self.timers[#self.timers]
     if not first then return math.huge end
     if not first.is_over then return first.at end
-    self.timers:pop()
+    table.remove(self.timers)
   end
 end
 
 local function take_moments(self)
   local now <const> = self.now()
-  while next_moment(self) <= now do settle(self, self.timers:pop()) end
+  while next_moment(self) <= now do settle(self, table.remove(self.timers)) end
 end
 
 -- ---- tasks ----
@@ -158,7 +120,7 @@ local function step(self, task)
   else
     task.error = results[2]
     if type(task.error) == "string" then task.trace = debug.traceback(task.co) end
-    if task ~= self.main and not self.failure then self.failure = task.error end
+    if task ~= self.main then self:fail(task.error) end
   end
   end_task(self, task)
 end
@@ -203,7 +165,7 @@ local function advance(self)
     or now + math.min(math.ceil((moment - now) * US_PER_MS) / US_PER_MS, STEP_MS)
   if is_same or until_ms > now then
     local ok, why = self.advance_clock(math.max(0, until_ms - now))
-    if ok == nil and not self.failure then self.failure = why end
+    if ok == nil then self:fail(why) end
     if why == "stopped" then
       self.stopped = { moment = moment, until_ms = until_ms }
       return self.on_stop()
@@ -242,6 +204,15 @@ function Virtual:wait(wait)
     if task == self.main and self.failure then error(self.failure, 0) end
   end
   return wait.value
+end
+
+function Virtual:sleep(ms)
+  self:wait { at = self.now() + ms }
+end
+
+--- Makes the main task raise an error at its next wait. Later calls do nothing.
+function Virtual:fail(why)
+  self.failure = self.failure or why
 end
 
 --- Ends a wait before its event happens.

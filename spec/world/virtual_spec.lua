@@ -1,5 +1,5 @@
 -- Tests tasks in virtual time: the order in which they run, their failures, and how the clock advances.
-local virtual = require "kvserver.scenario.virtual"
+local virtual = require "kvserver.world.virtual"
 
 -- Creates tasks with a simulated clock. `responses` maps the key of a request to the time of its response in ms.
 local function new(responses)
