@@ -24,7 +24,6 @@ describe("a node in the world sim", function()
       assert.equal(307, put(follower, "k", "w").status)
       assert.equal(200, follower:http("PUT", "/kv/k", { body = '{"value":"w"}', follow = true }).status)
       follower:kill()
-      kv.sleep "10ms"
       assert.equal("connect", (select(2, follower:http("GET", "/healthz"))))
     end)
   end)

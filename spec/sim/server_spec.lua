@@ -65,11 +65,12 @@ describe("a simulated node", function()
       for seed = 1, 20 do
         local world <close> = sim.world { nodes = 1, seed = seed }
         sim_worlds.await_start(world)
-        local index <const> = ask(world, 1, put(("x"):rep(5000))).index
+        assert.is_true(ask(world, 1, put(("x"):rep(5000))).ok)
         world[how](world, 1)
         await(world, function() return world:state(1) == "down" end)
         assert(world:flip(1, "^wal/%d"))
-        if world:restart(1) and world:status(1).last_index < index then losses = losses + 1 end
+        local _, why = world:restart(1) -- the simulator refuses a log that the node has accepted without the write
+        if why and why:find "no crash can explain" then losses = losses + 1 end
       end
       return losses
     end

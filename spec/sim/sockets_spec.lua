@@ -25,6 +25,11 @@ local function read_after(world, stream, ms)
   return stream:read()
 end
 
+-- Returns whether the text contains all chunks of a response with the value LARGE.
+local function has_large(text)
+  return text:gsub("\r\n%x+\r\n", ""):find('"' .. LARGE .. '"', 1, true) ~= nil
+end
+
 local function value_of(world)
   return sim_worlds.ask(world, 1, { op = "get", key = "k" }).value
 end
@@ -44,12 +49,13 @@ describe("a virtual connection", function()
     local world <close> = make_world "old"
     local stream <close> = world:connect(1)
     stream:write(put_request(LARGE) .. GET)
-    assert.truthy(read_after(world, stream, 1000):find('"' .. LARGE .. '"', 1, true))
+    assert.is_true(has_large(read_after(world, stream, 1000)))
   end)
 
   it("holds only a buffer of bytes for a reader that has stopped", function()
     local world <close> = make_world(LARGE)
     local stream <close> = world:connect(1)
+    assert(world:run(1)) -- opens the connection
     stream:write(GET)
     stream:control "pause"
     assert.same({ "", "open" }, { read_after(world, stream, 1000) })
@@ -58,12 +64,13 @@ describe("a virtual connection", function()
     local first <const> = read_after(world, stream, 100)
     assert.equal(BUFFER_BYTES, #first)
     world:resume(1)
-    assert.truthy((first .. read_after(world, stream, 100)):find('"' .. LARGE .. '"', 1, true))
+    assert.is_true(has_large(first .. read_after(world, stream, 100)))
   end)
 
   it("still carries the response after the client's FIN, and then ends with the node's FIN", function()
     local world <close> = make_world "old"
     local stream <close> = world:connect(1)
+    assert(world:run(1)) -- opens the connection
     stream:write(put_request "new")
     stream:control "shutdown"
     local text <const>, state <const> = read_after(world, stream, 100)
@@ -100,8 +107,8 @@ describe("a virtual connection", function()
     local stream <close> = world:connect(1)
     assert(world:run(10))
     world:kill(1)
-    assert.same({ "", "broken" }, { read_after(world, stream, 10) })
     assert.equal("connect", sim_worlds.ask(world, 1, { op = "get", key = "k" }).failure)
+    assert.same({ "", "broken" }, { read_after(world, stream, 10) })
   end)
 end)
 
@@ -129,6 +136,13 @@ describe("a request of a script in a simulated world", function()
     world:resume(1)
     assert(world:run(100))
     assert.equal("new", value_of(world))
+  end)
+
+  it("reaches a node that has just been restarted", function()
+    local world <close> = make_world "old"
+    world:kill(1)
+    world:restart(1)
+    assert.equal("old", value_of(world))
   end)
 
   it("is lost when a paused node crashes, and does not reach the restarted node", function()

@@ -152,10 +152,10 @@ describe("a node on a simulated disk", function()
 
   it("accepts writes again without a restart, whichever disk write fails with disk_full", function()
     local refused = 0
-    for _, threshold in ipairs { 8, 0 } do -- without snapshots, the log cannot reuse segments, and creates new ones
+    for _, threshold in ipairs { 8, 0 } do -- without snapshots, the log cannot reuse segments, and needs new ones
       local struck, after = true, 0
       while struck do
-        local world <close> = small_world(after + 1, threshold)
+        local world <close> = small_world(1, threshold) -- with one seed, each of the writes fails in one run
         await_leader(world)
         world:fail_disk(1, { call = "write", after = after, status = "disk_full", once = true })
         local calls = world:disk_calls(1)

@@ -17,7 +17,7 @@ struct connection {
   struct sim_clients *clients;
   struct http_client *http;
   uint8_t node;
-  uint16_t port;
+  uint64_t start; /* the number of the node's start during which the connection was made */
   http_client_done *done;
   void *context;
 };
@@ -84,13 +84,14 @@ static void on_done(void *context, enum status status, const struct http_message
 }
 
 static struct connection *take_connection(struct sim_clients *clients, uint8_t node) {
-  const struct node_address *address = &clients->world->nodes[node].address;
+  const struct sim_node *target = &clients->world->nodes[node];
+  const struct node_address *address = &target->address;
   struct list *idle = &clients->idle[node];
-  while (!list_empty(idle) && ((struct connection *)(void *)idle->next)->port != address->port)
-    close_first(idle); /* the node has moved */
+  while (!list_empty(idle) && (!target->up || ((struct connection *)(void *)idle->next)->start != target->start))
+    close_first(idle); /* a script can kill a node and send a request in one instant, before the reset has arrived */
   if (!list_empty(idle)) return (struct connection *)(void *)list_pop_front(idle);
   struct connection *connection = xmalloc(sizeof *connection);
-  *connection = (struct connection){.clients = clients, .node = node, .port = address->port};
+  *connection = (struct connection){.clients = clients, .node = node, .start = target->start};
   connection->http = http_client_create(clients->loop, address->host, address->port, RESPONSE_BYTES_MAX);
   return connection;
 }
