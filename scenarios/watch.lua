@@ -31,7 +31,7 @@ end
 kv.scenario("a watcher gets each change once, even if leaders fail", { nodes = 3, timeout = "60s" }, function(c)
   kv.always("raft safety", check.raft(c))
   local leader = c:wait_leader()
-  local watchers, last_event = {}, nil
+  local watchers = {}
   for i = 1, WATCHERS do
     local changes <const> = assert(c:client():watch "k")
     watchers[i] = { copy = {}, list = {}, task = kv.spawn(function()
@@ -40,7 +40,7 @@ kv.scenario("a watcher gets each change once, even if leaders fail", { nodes = 3
         assert.is_true(event.index > (list[#list] or 0), "an event arrived twice or out of order")
         list[#list + 1] = event.index
         apply(watchers[i].copy, event)
-        if event.index == last_event then return end
+        if watchers[i].copy.k0 then return end
       end
       error("the watch ended: " .. changes.why)
     end) }
@@ -61,7 +61,7 @@ kv.scenario("a watcher gets each change once, even if leaders fail", { nodes = 3
   load:stop()
   check.watches(load.history)
   kv.sleep "3s" -- waits until all keys with a TTL have expired
-  last_event = c:client():put("k0", "the end").modified
+  c:client():put("k0", "the end")
   for _, watcher in ipairs(watchers) do watcher.task:join() end
 
   local first <const> = watchers[1]

@@ -20,7 +20,7 @@ enum {
   ITEM_US = 10,         /* fixed time per message, entry, read and write; the time for its bytes is added */
   HEAD_BYTES = 256,     /* the bytes of a read or write that take no time, because they stand for an HTTP head */
   BINARY_SPEEDUP = 4,   /* factor by which binary entries are processed faster than JSON */
-  PACKET_US = 300,      /* upper bound for the random time that a packet of this machine takes to arrive */
+  PACKET_US = 150,      /* the time that a packet of this machine takes to arrive */
   POOL_JOB_FACTOR = 2,  /* longest time for a job of the thread pool, as a multiple of the sync time */
   CUT_SHORT_CALLS = 16, /* an interrupted job makes fewer disk calls than this */
   COPY_PPM = 300000,    /* the probability that a start keeps a copy of the disk, for sim_world_use_copy */
@@ -106,8 +106,9 @@ void sim_node_schedule(struct sim_node *node) {
   if (node->up) wake_at(&node->host, next_turn_us(node));
 }
 
+/* The delay is not random, so that a script gets the response to its write before a watch reports the write. */
 static uint64_t delay_us(struct io_host *host) {
-  return node_of(host)->spent_us + prng_below(&node_of(host)->world->load_random, PACKET_US);
+  return node_of(host)->spent_us + PACKET_US;
 }
 
 /* The cuts between nodes also block the requests that they forward. Clients reach every node. */
