@@ -30,7 +30,7 @@ local RETRY <const> = { none = true, same_seq = true }
 -- @tparam string options.retry "same_seq": if the outcome of a request is unknown, the client retries with the same
 -- sequence number. "none": the client retries only if a follower refuses the request
 -- @tparam boolean options.record false: the history does not record the operations of this client, which saves memory
--- @tparam string|boolean options.token the secret of an access token; false: none. By default, the client has all rights
+-- @tparam string|boolean options.token the secret of an access token, or false for none (default: all rights)
 -- @return the client
 function M.new(cluster, options)
   options = options or {}

@@ -12,7 +12,6 @@ local M = {}
 local World = setmetatable({}, { __index = real.World })
 World.__index = World
 
-local FIRST_PORT <const> = 7001
 local POLL_MS <const> = 10
 local START_MS <const> = 30000
 local READY <const> = "ready on http://"
@@ -40,17 +39,14 @@ end
 -- @tparam table spec the argument of kvserver.world.open
 -- @return the world
 function M.open(spec)
-  local host <const> = cluster.own_host()
-  local self = real.open(World, spec, {
-    name = "child", host = host, first_port = FIRST_PORT, poll_ms = POLL_MS, missing = MISSING,
-  })
+  local self = real.open(World, spec, { name = "child", poll_ms = POLL_MS, missing = MISSING })
   self.sockets = files.make_temporary "admin" -- the directory for the admin sockets, whose paths must be short
   self.admins = {}    -- id -> kvserver.admin_client
   self.serves = {}    -- id -> true while the node is expected to serve
   self.paused = {}    -- id -> true
   self.log_start = {} -- id -> the size that the log file had when the node last started
   self.cluster = cluster.start {
-    size = spec.nodes, founders = spec.founders, host = host, first_port = FIRST_PORT,
+    size = spec.nodes, founders = spec.founders, host = self.host, first_port = real.FIRST_PORT,
     data = not self.config.memory and self.directory or nil,
     options = function(id) return flags_of(self, id) end, logs = self.directory, idle = true,
     program = function(id) return self.starts[id] <= 1 and spec.first_program or nil end,

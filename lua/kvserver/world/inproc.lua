@@ -1,6 +1,5 @@
 --- The world "inproc": all nodes run inside this process, with real sockets and files, so that a debugger can inspect
 -- them. kvserver.world lists the functions of all worlds.
-local cluster = require "kvserver.cluster"
 local log = require "kvserver.log"
 local options = require "kvserver.options"
 local real = require "kvserver.world.real"
@@ -12,7 +11,6 @@ local M = {}
 local World = setmetatable({}, { __index = real.World })
 World.__index = World
 
-local FIRST_PORT <const> = 7001
 local POLL_MS <const> = 5
 local GRACE_MS <const> = 2000 -- time limit for a stopping node to answer its pending requests
 local STOP_MS <const> = 10000
@@ -26,9 +24,7 @@ local MISSING <const> = {
 -- @tparam table spec the argument of kvserver.world.open
 -- @return the world
 function M.open(spec)
-  local self = real.open(World, spec, {
-    name = "inproc", host = cluster.own_host(), first_port = FIRST_PORT, poll_ms = POLL_MS, missing = MISSING,
-  })
+  local self = real.open(World, spec, { name = "inproc", poll_ms = POLL_MS, missing = MISSING })
   self.servers = {} -- id -> kvserver.server
   self.deaths = {}  -- id -> why the node ended by itself
   self.watches = {} -- id -> the task that waits for a failure of the node

@@ -8,6 +8,7 @@
 --   * destroy(id, how): ends a node at once
 --   * send_fault(id, name, ...): sends a fault command
 --   * state, raft_log, transfer and close
+local cluster = require "kvserver.cluster"
 local config = require "kvserver.config"
 local faults = require "kvserver.world.faults"
 local files = require "kvserver.files"
@@ -20,6 +21,8 @@ local uv = require "luv"
 local worlds = require "kvserver.world"
 
 local M = {}
+
+M.FIRST_PORT = 7001
 
 -- Size of a log segment; smaller than the default, because each node preallocates a segment.
 local SEGMENT_BYTES <const> = 4 << 20
@@ -62,8 +65,6 @@ end
 -- @tparam table spec the argument of kvserver.world.open
 -- @tparam table own the settings that are specific to the class
 -- @tparam string own.name the name of the world
--- @tparam string own.host the address on which all nodes listen
--- @tparam integer own.first_port the port of the first node
 -- @tparam integer own.poll_ms the time between two checks of a condition
 -- @tparam table own.missing the features that this world lacks: name -> reason
 -- @return the world
@@ -71,11 +72,11 @@ function M.open(class, spec, own)
   local self = setmetatable({
     name = own.name, seed = spec.seed or 1, config = check_config(spec.config), ids = {}, addresses = {},
     founders = {}, starts = {}, missing = own.missing, tasks = tasks.new(), poll_ms = own.poll_ms, queued = {},
-    is_recorded = spec.record, records = {}, console_tokens = {},
+    is_recorded = spec.record, records = {}, console_tokens = {}, host = cluster.own_host(),
   }, class)
   for i = 1, spec.nodes do
     local id <const> = "n" .. i
-    self.ids[i], self.addresses[id] = id, ("%s:%d"):format(own.host, own.first_port + i - 1)
+    self.ids[i], self.addresses[id] = id, ("%s:%d"):format(self.host, M.FIRST_PORT + i - 1)
     self.starts[id], self.queued[id] = 0, {}
     if i <= (spec.founders or spec.nodes) then self.founders[id] = self.addresses[id] end
   end

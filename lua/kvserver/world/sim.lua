@@ -18,10 +18,10 @@ local US_PER_MS <const> = 1000
 local POLL_MS <const> = 1
 local TRACE_RECORDS <const> = 4096
 local STOP_TIMEOUT_MS <const> = 2000 -- the time after which a real node exits, whatever it is doing
--- The options that a simulation cannot follow, because it decides where the nodes are, and has no TLS.
+-- The options that a simulation cannot follow, because it places the nodes, has its own faults, and has no TLS.
 local IGNORED <const> = {
   id = true, listen = true, advertise = true, peers = true, join = true, data = true, seed = true, tls_cert = true,
-  tls_key = true, tls_ca = true, tls_required = true,
+  tls_key = true, tls_ca = true, tls_required = true, enable_faults = true,
 }
 
 local SUPPORTED <const> = {
