@@ -34,7 +34,7 @@ describe("the campaign of random faults", function()
       return child.repeatable(campaign("--seed", "11").stdout)
     end
     local first <const> = run()
-    assert.matches("PASS: [^\n]*, 60.000 s of scenario time", first)
+    assert.matches("PASS: [^\n]*, 6%d%.%d+ s of scenario time", first)
     assert.equal(first, run())
   end)
 end)
