@@ -51,18 +51,21 @@ local function run_until(text)
   b:wait(text)
 end
 
--- Presses Tab until the focus is on an element whose text begins with `text`.
+-- Presses Tab until the focus is on a button whose text begins with `text`.
 local function tab_to(text)
   for _ = 1, TABS_MAX do
     b:press(browsers.TAB)
-    if b:run("return document.activeElement.innerText.startsWith(arguments[0])", text) then return end
+    if b:run("return document.querySelector('button:focus')?.innerText.startsWith(arguments[0]) === true", text) then
+      return
+    end
   end
   error("Tab does not reach " .. text)
 end
 
--- Returns a recording without the `run` records, which contain the command that replays the run.
+-- Returns a recording without the `run` records, which contain the command that replays the run. Also removes
+-- the fields from `at_ms` on, which only trace.jsonl has.
 local function events_of(recording)
-  return (recording:gsub('{"kind":"run"[^\n]*\n', ""))
+  return (recording:gsub('{"kind":"run"[^\n]*\n', ""):gsub(',"at_ms":[^\n]*', "}"))
 end
 
 -- For each lesson: its title, and the steps of a user who follows the instructions on the page.
@@ -157,7 +160,8 @@ describe("the laboratory", function()
     b:click "commit"
     act(first, "leader", "Cut off from all others")
     b:click "election"
-    b:click(first .. " ")
+    b:click(b:run([[return [...document.querySelectorAll(".diagram-label")].map(label => label.innerText)
+      .find(text => text.startsWith(arguments[0])).split(/\s+/, 2).join(" ")]], first)) -- its id and its present role
     b:click "Repair all links"
     b:click "▶ Run"
     b:wait "acknowledged at"
