@@ -4,6 +4,13 @@
 --     require("spec.mutants.detectors").of("at 1.5 s: n2: election safety: ...") --> "election safety"
 
 local M = {
+  { name = "one cluster", "^one cluster:", "responds as the cluster" },
+  { name = "refused write", "refused write:" },
+  { name = "tokens", "^tokens:" },
+  { name = "backup", "^backup:" },
+  { name = "old state", "^old state:" },
+  { name = "expiry", "^expiry:" },
+  { name = "answers", "^answers:" },
   { name = "election safety", "election safety" },
   { name = "votes", "votes twice", "node's vote in term" },
   { name = "terms", "message has term", "the node's term decreases" },
@@ -17,9 +24,9 @@ local M = {
   { name = "progress", "commit index goes", "match index for" },
   { name = "exactly once", "exactly once", "result of an older request" },
   { name = "acknowledgement", "acknowledges entries" },
-  { name = "acknowledged write", "acknowledges a write" },
+  { name = "acknowledged write", "acknowledges a write", "^acknowledged write:" },
   { name = "stale read", "stale read" },
-  { name = "watch", ": watch:" },
+  { name = "watch", ": watch:", "^watch:" },
   { name = "leases", ": leases:" },
   { name = "linearizability", "not linearizable" },
   { name = "needless election", "needless election" },

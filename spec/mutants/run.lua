@@ -89,7 +89,7 @@ end
 
 local function campaign(kvserver, file, seeds)
   local done <const> = process.run {
-    args = { kvserver, "--script", file or "scenarios/campaign.lua", "--seeds", "1.." .. seeds },
+    args = { kvserver, "--script", file or "scenarios/campaign.lua", "--seeds", "1.." .. seeds, "--no-report" },
     timeout_ms = RUN_TIMEOUT_MS,
   }
   done.stdout = child.repeatable(done.stdout)

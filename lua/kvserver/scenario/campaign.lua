@@ -29,7 +29,7 @@ function M.work(list, options, run_once)
   options.quiet = true
   for seed = options.seeds.first, options.seeds.last do
     local result = run_once(list[1], options, seed)
-    if result.verdict == "fail" and not result.kept then -- runs the seed again, with a report
+    if result.verdict == "fail" and not result.kept and not options.no_report then -- runs the seed again, with a report
       options.is_repeated = true
       result = run_once(list[1], options, seed)
     end
@@ -48,6 +48,7 @@ local function arguments(self, first, last)
     process.self(), "--script", self.options.file, "--worker", "--seeds", ("%d..%d"):format(first, last),
     "--only", "^" .. self.scenario.name:gsub("%p", "%%%0") .. "$",
   }
+  if self.options.no_report then list[#list + 1] = "--no-report" end
   for _, name in ipairs { "report", "for" } do
     local value <const> = self.options[name]
     if value then table.move({ "--" .. name, value }, 1, 2, #list + 1, list) end

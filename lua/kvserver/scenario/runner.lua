@@ -47,6 +47,7 @@ M.options = {
     help = "Write a report with history, events and logs to DIR" },
   { flag = "--junit", argument = "FILE", completes = "file", help = "Write the results to FILE, as JUnit XML" },
   { flag = "--quiet", help = "Print results only" },
+  { flag = "--no-report", hidden = true, help = "With --seeds: do not repeat a failed seed to write its report" },
   { flag = "--worker", hidden = true, help = "Print a line of JSON for each seed" },
 }
 
