@@ -153,7 +153,7 @@ function Run:leader()
 end
 
 function Run:await_ready(node)
-  self:await(PROGRESS_MS, ("expected %s to be ready"):format(node.id), function() return self.c.world:ready(node.id) end)
+  self:await(PROGRESS_MS, node.id .. " did not become ready", function() return self.c.world:ready(node.id) end)
 end
 
 function Run:await_voters()

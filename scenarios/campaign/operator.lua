@@ -9,6 +9,7 @@ local HANG_MS <const> = 4000         -- a node notices a hung disk after five el
 local LOST_MS <const> = 4000         -- a node that cannot follow the log ends its watches after four
 local LEASE_SLACK_MS <const> = 3000  -- a lease ends later if the leader changes
 local TAIL_ENTRIES <const> = 64      -- more entries than any log keeps before its snapshot
+local LARGE_BYTES <const> = 32768
 local PREFIX <const> = "witness/"
 
 local function any_follower(run)
@@ -25,6 +26,12 @@ local function in_parallel(run, count, f)
   local tasks <const> = {}
   for i = 1, count do tasks[i] = run.c.world:spawn(f, i) end
   for _, task in ipairs(tasks) do task:join() end
+end
+
+-- Writes and deletes a value for which a log with small segments needs new ones.
+local function fill_segments(run, witness)
+  witness:write("PUT /kv/filler?raw", ("f"):rep(2 * math.min(run.config.segment_bytes, LARGE_BYTES)))
+  witness:write "DELETE /kv/filler"
 end
 
 local function create_token(witness, token)
@@ -84,6 +91,7 @@ function M.tasks.move_a_member(run, witness)
   local stopped <const> = run.c:others(moved, leader)
   while #stopped > (run.config.nodes - 1) // 2 do table.remove(stopped) end
   for _, node in ipairs(stopped) do node:kill() end
+  run:sleep(run.random(2000)) -- the leader may step down meanwhile
   moved:start()
   witness:put()
   for _, node in ipairs(stopped) do node:start() end
@@ -95,22 +103,26 @@ function M.tasks.hang_the_disk_of_the_leader(run, witness)
   local until_ms <const> = run.world:now() + HANG_MS
   witness:try_put(leader)
   run:sleep(until_ms - run.world:now())
-  witness:put()
+  fill_segments(run, witness)
   witness:check(not is_success(witness:send(leader, "GET /readyz")), "answers: %s is ready with a hung disk", leader.id)
   run.world:hang_disk(leader.number, false)
 end
 
 -- The disk of the leader is full, and the snapshot that would free some space is slow. So writes wait, and are refused.
 function M.tasks.fill_the_disk_of_the_leader(run, witness)
-  local leader <const>, bytes <const>, keys = run:leader(), math.min(run.config.segment_bytes // 2, 16384), {}
+  local leader <const>, bytes <const>, keys = run:leader(), math.min(run.config.segment_bytes // 2, LARGE_BYTES), {}
+  local function repair()
+    run.world:set_free_space(leader.number, nil)
+    run.world:slow_disk(leader.number, 0)
+  end
   run.world:set_free_space(leader.number, 0)
-  run.world:slow_disk(leader.number, run.random(2 * REQUEST_MS))
-  in_parallel(run, 8, function(i)
-    run:sleep(run.random(REQUEST_MS))
+  run.world:slow_disk(leader.number, run.random(1500, 3000))
+  in_parallel(run, 10, function(i)
+    run:sleep(i * 300)
     keys[i] = witness:try_put(leader, bytes)
+    if witness.refused[keys[i]] then repair() end
   end)
-  run.world:set_free_space(leader.number, nil)
-  run.world:slow_disk(leader.number, 0)
+  repair()
   run:sleep(REQUEST_MS)
   witness:check_all()
   for _, key in ipairs(keys) do witness.acknowledged[key] = nil end
@@ -219,13 +231,14 @@ function M.tasks.watch_by_stream(run, witness)
   end
   stream:write(("GET /watch?prefix=%s&wait=300ms HTTP/1.1\r\nHost: kv\r\nAccept: text/event-stream\r\n%s\r\n"):format(
     PREFIX, witness.token and ("X-Token: %s\r\n"):format(witness.token) or ""))
-  run:await(LOST_MS, "a watch has no first event", function() return read():find "\nid: %d+\n" or text:find "err_code" end)
+  run:await(LOST_MS, "a watch has no first event", function()
+    return read():find "\nid: %d+\n" or text:find "err_code"
+  end)
   local after <const> = math.tointeger(text:match "\nid: (%d+)\n")
   witness:put()
-  if run.config.segment_bytes <= 32768 then
+  if run.config.segment_bytes <= LARGE_BYTES then
     node.disk:full()
-    witness:write("PUT /kv/filler?raw", ("f"):rep(2 * run.config.segment_bytes))
-    witness:write "DELETE /kv/filler"
+    fill_segments(run, witness)
   else
     run.c.net:isolate(node)
   end

@@ -54,10 +54,11 @@ local VISITS <const> = {
     { 200, "GET /kv/once", headers = { ["X-Cluster"] = "$x-cluster" }, has = '"value":"3"' },
   },
   { -- monitoring
-    { 200, "GET /healthz" }, { 200, "GET /livez" }, { 200, "GET /readyz" }, { 200, "GET /status", has = "commit_index" },
+    { 200, "GET /healthz" }, { 200, "GET /livez" }, { 200, "GET /readyz" }, { 200, "GET /status", has = "peers" },
     { 200, "GET /metrics", has = "kvserver_raft_role" }, { 200, "GET /cluster", has = '"voter"' },
     { 200, "GET /openapi.json", has = "/kv/{key}" }, { 404, "GET /ops/n9-0000000000000000-1" },
-    { 200, "GET /session" }, { 200, "DELETE /session" }, { 200, "GET /ui/", headers = { ["Accept-Encoding"] = "gzip" } },
+    { 200, "GET /session" }, { 200, "DELETE /session" },
+    { 200, "GET /ui/", headers = { ["Accept-Encoding"] = "gzip" } },
     { 404, "GET /ui/missing" }, { 410, "GET /watch?key=k&after=999999999" },
   },
   { -- tokens
@@ -98,7 +99,8 @@ local function visit(run, witness, requests)
   for _, request in ipairs(requests) do
     local line = fill(request[2])
     local is_read <const> = line:find "^GET" or line:find "^HEAD" or line:find "mget"
-    local headers <const> = { ["Idempotency-Key"] = not is_read and not request.is_numbered and witness:unique() or nil }
+    local headers <const> = {}
+    if not is_read and not request.is_numbered then headers["Idempotency-Key"] = witness:unique() end
     for name, value in pairs(request.headers or {}) do headers[name] = fill(value) end
     if not is_read then line = line .. (line:find "?" and "&" or "?") .. "forward=true" end
     local response <const> = witness:insist(node, line, { body = fill(request[3]), headers = headers })
@@ -117,8 +119,8 @@ end
 
 -- A token has only the rights that it was given.
 function M.tasks.use_a_limited_token(_, witness)
-  local id <const> = "l" .. witness:unique()
-  local secret <const> = witness.token and witness:write("POST /tokens", { id = id, grants = { a = "rw", b = "r" } }).secret
+  local token <const> = { id = "l" .. witness:unique(), grants = { a = "rw", b = "r" } }
+  local secret <const> = witness.token and witness:write("POST /tokens", token).secret
   if not secret then return end
   local other_lease <const> = witness:write("POST /leases", { ttl_ms = 60000 }).lease
   for _, request in ipairs {
@@ -140,7 +142,7 @@ end
 local DIALOGUES <const> = {
   { "GET /healthz HTTP/1.1\r\n@\r\nGET /nowhere HTTP/1.1\r\n@\r\nGET /livez HTTP/1.1\r\nConnection: close\r\n@\r\n",
     "^HTTP/1.1 200.*HTTP/1.1 404.*HTTP/1.1 200" },
-  { ("PUT /kv/piped?raw HTTP/1.1\r\nContent-Length: 1\r\n@\r\nxGET /kv/piped HTTP/1.1\r\n@\r\n"):rep(40), "^HTTP/1.1 " },
+  { ("PUT /kv/piped?raw HTTP/1.1\r\nContent-Length: 1\r\n@\r\nxGET /kv/piped HTTP/1.1\r\n@\r\n"):rep(40), "^HTTP" },
   { "POST /kv/mget HTTP/1.1\r\nTransfer-Encoding: chunked\r\n@\r\n5\r\n{\"key\r\n9\r\ns\":[\"k\"]}\r\n0\r\n\r\n",
     "^HTTP/1.1 [25]0" },
   { "PUT /kv/k?raw HTTP/1.1\r\nContent-Length: 1\r\nExpect: 100-continue\r\n@\r\n", "^HTTP/1.1 [1345]0" },

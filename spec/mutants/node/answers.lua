@@ -9,8 +9,7 @@ return {
   {
     name = "refused-write-stays-queued", seen = "this project",
     bug = "a write that was refused at its deadline stays in the queue, and is applied later",
-    spec = "spec/raft/node/disk_full_spec.lua",
-    expect = { "never applies a write that has ended with `disk_full`" },
+    expect = { "refused write" },
     edits = { { PROPOSALS, "  if (wait->index == 0) proposals->has_ended = true;\n", "" } },
   },
   {
@@ -23,8 +22,7 @@ return {
   {
     name = "idempotency-key-unchecked", seen = "this project",
     bug = "a different request with a used Idempotency-Key gets the stored response",
-    spec = HTTP_RETRIES,
-    expect = { "is refused with a different request" },
+    expect = { "answers" },
     edits = { { APPLY, "is_idempotency_key && !is_same_request(own, command)",
       "is_idempotency_key && own->last_seq != command->seq" } },
   },

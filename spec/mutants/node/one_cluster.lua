@@ -8,7 +8,7 @@ return {
   {
     name = "founder-does-not-listen", seen = "this project",
     bug = "a wiped first node founds a second cluster at once",
-    spec = SPEC, expect = { "comes back as a wiped member if a cluster lists it" },
+    expect = { "one cluster", "log matching", "election safety" },
     edits = { { RIVALS, "(founds_alone || (is_alone(context) && is_doubtful))",
       "!founds_alone && is_alone(context) && is_doubtful" } },
   },

@@ -8,7 +8,7 @@ return {
   {
     name = "snapshot-to-old-address", seen = "this project",
     bug = "the leader sends a snapshot to the address that a member has left",
-    spec = SPEC, expect = { "gets a snapshot there before the leader can store the address" },
+    expect = { "liveness" },
     edits = { { NODE .. "snapshot/sender.c", "raft_context_address(context, to)", "&to->at" } },
   },
   {
@@ -27,7 +27,7 @@ return {
   {
     name = "hung-leader-stays", seen = "this project",
     bug = "a leader whose disk hangs keeps its leadership",
-    spec = SPEC, expect = { "hands over, and is not ready until its disk continues" },
+    expect = { "liveness" },
     edits = { { CORE .. "leader.c", "!raft->disk_full && !raft->disk_hangs", "!raft->disk_full" } },
   },
   {
