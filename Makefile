@@ -188,7 +188,7 @@ native: $(BUILD)/spec/native.so $(PRELOADED)
 $(NATIVE_OBJECTS): PIC := -fPIC
 $(BUILD)/spec/native.so: $(NATIVE_OBJECTS) $(BUILD)/link.stamp
 	$(call show,ld $@)
-	$(Q)$(CC) -shared $(LDFLAGS) $(SANITIZE) -o $@ $(filter %.o,$^)
+	$(Q)$(CC) -shared -Wl,-z,nodelete $(LDFLAGS) $(SANITIZE) -o $@ $(filter %.o,$^)
 $(BUILD)/spec/surroundings.so: spec/support/surroundings.c
 $(PRELOADED): Makefile $(BUILD)/compile.stamp
 	@mkdir -p $(@D)

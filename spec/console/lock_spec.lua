@@ -6,7 +6,6 @@ local directory = require "spec.support.directory"
 local is_alive = require "spec.support.is_alive"
 local process = require "kvserver.process"
 local server = require "kvserver.server"
-local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
@@ -52,16 +51,15 @@ describe("lock.lua", function()
     assert.matches("/no/such/program", missing.stderr, 1, true)
   end)
 
-  it("does not run the command if the lock does not become free in time", stalls.tolerate(function()
+  it("does not run the command if the lock does not become free in time", function()
     local holder <close> = spawn(address, "--ttl", "1s", "a", "--", "sleep", "60")
     wait_until(function() return c:get("a").ok end)
     assert.matches(("process %d$"):format(holder.pid), c:get("a").value)
     local done <const> = run(address, "--wait", "100ms", "a", "--", "echo", "no")
     assert.same({ 1, "", "kvserver: a: another client has this lock\n" }, { done.code, done.stdout, done.stderr })
-  end))
+  end)
 
-  it("gives the lock of a killed holder to the next command within the TTL plus two seconds",
-    stalls.tolerate(function()
+  it("gives the lock of a killed holder to the next command within the TTL plus two seconds", function()
     local holder <const> = spawn(address, "--ttl", "1s", "b", "--", "sh", "-c", "echo $$; exec sleep 60")
     local command <const> = holder:wait_line "^(%d+)\n"
     local next_one <const> = spawn(address, "b", "--", "echo", "mine")
@@ -73,7 +71,7 @@ describe("lock.lua", function()
     assert.is_true(task.now_ms() - killed_ms < 3000)
     assert.is_false(is_alive(command))
     assert.equal(0, next_one:wait().code)
-  end))
+  end)
 
   it("passes signals on to the command", function()
     for name, number in pairs { sigterm = 15, sigint = 2, sighup = 1, sigusr1 = 10 } do
@@ -85,7 +83,7 @@ describe("lock.lua", function()
     end
   end)
 
-  it("terminates the command if the lock is lost, with SIGKILL if necessary", stalls.tolerate(function()
+  it("terminates the command if the lock is lost, with SIGKILL if necessary", function()
     local source <const> = "trap 'echo asked' TERM; echo begun; while :; do sleep 0.1; done"
     local holder <const> = spawn(address, "--ttl", "900ms", "--kill-after", "300ms", "a", "--", "bash", "-c", source)
     holder:wait_line "begun"
@@ -93,7 +91,7 @@ describe("lock.lua", function()
     local done <const> = assert(holder:wait(SOON_MS))
     assert.same({ 128 + 9, "begun\nasked\n" }, { done.code, done.stdout })
     assert.matches("a: the lock is lost (lease_not_found), so the command must end", done.stderr, 1, true)
-  end))
+  end)
 
   -- The outer shell dies from SIGTERM. The inner shell ignores this signal.
   local NESTED <const> = [[sh -c 'trap "" TERM; echo $$; exec sleep 60'; true]]
@@ -233,7 +231,7 @@ describe("lock.lua with a node that requires TLS", function()
 end)
 
 describe("lock.lua in a cluster", function()
-  it("keeps the lock after the leader was killed, even if --endpoints lists only the leader", stalls.tolerate(function()
+  it("keeps the lock after the leader was killed, even if --endpoints lists only the leader", function()
     local home <close> = directory.new()
     local c <close> = cluster.start { data = home.path }
     local leader <const> = c:wait_leader()
@@ -244,5 +242,5 @@ describe("lock.lua in a cluster", function()
     assert.same({ 0, "" }, { done.code, done.stderr })
     local new_leader <close> = c:client((c:wait_leader()))
     assert.equal("not_found", new_leader:get("a").err_code)
-  end))
+  end)
 end)

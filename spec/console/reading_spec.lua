@@ -5,7 +5,6 @@ local editline = require "kvserver.editline"
 local history = require "kvserver.console.history"
 local options = require "kvserver.console.options"
 local console_node = require "kvserver.console.node"
-local stalls = require "spec.support.stalls"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
@@ -93,7 +92,7 @@ describe("the history of the console", function()
     assert.same({ "entry 502", "newest" }, { again[1], again[#again] })
   end)
 
-  it("loses no entry if several consoles write at once", stalls.tolerate(function()
+  it("loses no entry if several consoles write at once", function()
     local dir <close> = directory.new()
     local path <const> = dir.path .. "/history"
     local source <const> = [[
@@ -109,7 +108,7 @@ describe("the history of the console", function()
       assert.equal(count[name], tonumber(i))
     end
     assert.same({ a = 200, b = 200, c = 200 }, count)
-  end))
+  end)
 
   it("works without its file if another process keeps the file locked", function()
     local dir <close> = directory.new()

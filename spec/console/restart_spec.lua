@@ -6,7 +6,6 @@ local datagrams = require "native.datagram"
 local directory = require "spec.support.directory"
 local httpclient = require "kvserver.httpclient"
 local process = require "kvserver.process"
-local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
@@ -98,8 +97,7 @@ describe("node.restart", function()
     assert.equal("STOPPING=1", datagram(manager))
   end)
 
-  it("is refused if the program file is missing, and exits with 1 if the file is deleted during the stop",
-    stalls.tolerate(function()
+  it("is refused if the program file is missing, and exits with 1 if the file is deleted during the stop", function()
     local dir <close> = directory.new()
     local node <close>, path = start_copy(dir)
     local c <close> = console.attach(dir.path .. "/data/admin.sock", { rw = true })
@@ -112,10 +110,9 @@ describe("node.restart", function()
     local result <const> = assert(node:wait(WAIT_MS))
     assert.equal(1, result.code)
     assert.matches("kvserver: cannot restart: " .. path .. ": No such file or directory", result.stderr, 1, true)
-  end))
+  end)
 
-  it("is cancelled by a signal that arrives while the node stops: the process exits and does not restart",
-    stalls.tolerate(function()
+  it("is cancelled by a signal that arrives while the node stops: the process exits and does not restart", function()
     local dir <close> = directory.new()
     local node <close>, address = start(dir)
     local c <close> = console.attach(dir.path .. "/data/admin.sock", { rw = true })
@@ -125,7 +122,7 @@ describe("node.restart", function()
     node:kill("sigterm")
     assert.equal(0, assert(node:wait(WAIT_MS)).code)
     assert.equal(1, select(2, node.stdout:gsub(READY, "")))
-  end))
+  end)
 
   it("starts the new program if the program file was replaced", function()
     local dir <close> = directory.new()

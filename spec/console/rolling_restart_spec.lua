@@ -3,7 +3,6 @@ local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
 local fake_node = require "spec.support.fake_node"
 local json = require "kvserver.json"
-local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 
 local SCRIPT <const> = "lua/admin/rolling_restart.lua"
@@ -13,8 +12,7 @@ local function console(target, ...)
 end
 
 describe("a rolling restart", function()
-  it("restarts all nodes, the leader last, and loses no write, even with a non-voting member",
-    stalls.tolerate(function()
+  it("restarts all nodes, the leader last, and loses no write, even with a non-voting member", function()
     local home <close> = directory.new()
     local c <close> = cluster.start { size = 4, data = home.path }
     local leader <const> = c:wait_leader()
@@ -33,9 +31,9 @@ describe("a rolling restart", function()
     c:wait_leader()
     for _, id in ipairs(c.ids) do assert.is_true(c:status(id).uptime_ms <= task.now_ms() - start_ms, id) end
     local again <close> = c:client((c:wait_leader()))
-    stalls.final(function() assert.equal("value", again:get("kept").value) end)
+    assert.equal("value", again:get("kept").value)
     assert.same({}, again:scan({ prefix = "rolling_restart/" }).entries)
-  end))
+  end)
 
   it("does not begin while a member is down", function()
     local home <close> = directory.new()
@@ -48,7 +46,7 @@ describe("a rolling restart", function()
     assert.matches("cannot find " .. victim, json.decode(result.stderr).message, 1, true)
   end)
 
-  it("is aborted if a node fails to restart, and does not restart the remaining nodes", stalls.tolerate(function()
+  it("is aborted if a node fails to restart, and does not restart the remaining nodes", function()
     local home <close> = directory.new()
     local c <close> = cluster.start { data = home.path }
     local leader <const> = c:wait_leader()
@@ -63,7 +61,7 @@ describe("a rolling restart", function()
       if id ~= victim then assert.is_true(c:status(id).uptime_ms > task.now_ms() - start_ms, id) end
     end
     assert.equal(leader, (c:wait_leader()))
-  end))
+  end)
 
   it("restarts a given node, and refuses a node of another cluster", function()
     local home <close> = directory.new()
@@ -79,7 +77,7 @@ describe("a rolling restart", function()
     assert.is_not_nil(c:status "n1")
   end)
 
-  it("is not blocked by a node of another cluster that stops responding", stalls.tolerate(function()
+  it("is not blocked by a node of another cluster that stops responding", function()
     local home <close> = directory.new()
     local _ <close> = cluster.start { size = 1, data = home.path }
     local silent <close> = fake_node.listen(nil, { id = "n1" })
@@ -90,7 +88,7 @@ describe("a rolling restart", function()
     assert.equal(1, json.decode(result.stdout).restarted)
     assert.is_true(#silent.requests > 0)
     for _, request in ipairs(silent.requests) do assert.not_equal("attach", request["do"]) end
-  end))
+  end)
 
   it("needs --rw if the console runs the script from a file instead of the built-in copy", function()
     local home <close> = directory.new()

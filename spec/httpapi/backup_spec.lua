@@ -3,7 +3,6 @@ local datadir = require "kvserver.datadir"
 local directory = require "spec.support.directory"
 local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
-local stalls = require "spec.support.stalls"
 local wait_until = require "spec.support.wait_until"
 
 local MIB <const> = 1 << 20
@@ -68,8 +67,7 @@ describe("GET /backup", function()
     assert.equal(200, writer:receive().status)
   end)
 
-  it("works at a follower; without a leader, it works only if the client accepts a stale state",
-    stalls.tolerate(function()
+  it("works at a follower; without a leader, it works only if the client accepts a stale state", function()
     local c <close> = nodes.cluster { request_timeout_ms = 300 }
     local leader, others = c:wait_leader()
     assert.equal(200, c:ask(leader, "PUT /kv/a", '{"value":"1"}').status)
@@ -78,7 +76,7 @@ describe("GET /backup", function()
     c:crash(others[2])
     assert.is_true(c:ask(others[1], "GET /backup").status >= 503)
     assert.equal(1, inspect(c:ask(others[1], "GET /backup?read=stale").body).keys)
-  end))
+  end)
 
   it("is aborted if its client reads too slowly, so that the node does not keep too many old values", function()
     local node <close> = http.node { max_body_bytes = 8 * MIB, max_value_bytes = 8 * MIB }

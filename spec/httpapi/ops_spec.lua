@@ -2,7 +2,8 @@
 -- replaces the Raft node: the spec decides when a write completes, and with which status.
 local http = require "spec.support.http"
 local json = require "kvserver.json"
-local stalls = require "spec.support.stalls"
+local task = require "kvserver.task"
+local virtual_time = require "spec.support.virtual_time"
 
 local fake_node = require "native.fake_node"
 local wait_until = require "spec.support.wait_until"
@@ -41,6 +42,8 @@ local function ended(request, status, result)
   assert.equal(prefix, response.body:sub(1, #prefix))
   return response.body:sub(#prefix + 1, -2), response.headers
 end
+
+virtual_time.use()
 
 describe("an asynchronous write", function()
   it("is answered with 202, an id and the location of its result as soon as it is accepted", function()
@@ -168,18 +171,20 @@ describe("an asynchronous write", function()
     assert.equal("no_leader", json.decode(node:ask(table.unpack(PUT)).body).err_code)
   end)
 
-  it("occupies its slot in the result cache until its result has expired", stalls.tolerate(function()
+  it("occupies its slot in the result cache until its result has expired", function()
     local node <close>, fake = open { async_ops_max = 1, async_result_ttl = 1 }
     local id = take(node)
     fake:complete(1, "ok", { index = 7, ok = true })
+    task.sleep(999)
     assert.equal(200, node:ask("GET /ops/" .. id).status)
     assert.equal(503, node:ask(table.unpack(PUT)).status)
-    wait_until(function() return node:ask(table.unpack(PUT)).status == 202 end)
+    task.sleep(1)
+    assert.equal(202, node:ask(table.unpack(PUT)).status)
     local response = node:ask("GET /ops/" .. id)
     assert.equal(404, response.status)
     assert.equal(http.error_body("not_found",
       "op_id: the result has expired (--async-result-ttl); the outcome is unknown"), response.body)
-  end))
+  end)
 
   it("is refused immediately when it is invalid", function()
     local node <close>, fake = open()

@@ -5,8 +5,8 @@ local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
 local own_host = require("kvserver.cluster").own_host
 local routes = require "native.routes"
-local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
+local virtual_time = require "spec.support.virtual_time"
 
 local NO_TOKEN <const>, FORBIDDEN <const> = 401, 403
 
@@ -80,6 +80,8 @@ local TOKENS <const> = {
     both = true, writer = true },
   { name = "an admin token", admin = true, token = true, read = true, write = true, both = true, writer = true },
 }
+
+virtual_time.use()
 
 describe("with --tokens,", function()
   local node
@@ -191,12 +193,14 @@ describe("an access token", function()
     assert.same({ { id = "a", grants = { ["a/"] = "rw", b = "r" }, admin = false } }, console:tokens().tokens)
   end)
 
-  it("expires after the given time", stalls.tolerate(function()
+  it("expires after the given time", function()
     local secret <const> = console:create_token({ id = "a", grants = { [""] = "r" }, expires_in_ms = 2000 }).secret
     local c <close> = connect(secret)
+    task.sleep(1999)
     assert.equal("not_found", c:get("a").err_code)
-    assert(task.wait_until(function() return c:get("a").err_code == "unauthorized" end, 5000))
-  end))
+    task.sleep(1)
+    assert.equal("unauthorized", c:get("a").err_code)
+  end)
 
   it("keeps its old secret for an hour after a rotation", function()
     local secrets <const> = { console:create_token({ id = "a", grants = { [""] = "r" } }).secret }
@@ -290,17 +294,20 @@ describe("an access token", function()
     assert.same({ { id = "ops", grants = {}, admin = true } }, left:tokens().tokens)
   end)
 
-  it("ends its watches when it expires, even if the watches deliver changes continuously", stalls.tolerate(function()
+  it("ends its watches when it expires, even if the watches deliver changes continuously", function()
     local secret <const> = console:create_token({ id = "a", grants = { [""] = "r" }, expires_in_ms = 2000 }).secret
     local connection <close> = node:connect()
     connection:send(http.request("GET /watch?prefix=", nil, { "X-Token: " .. secret, "Accept: text/event-stream" }))
     connection:receive_head()
     local writes <const> = task.spawn(function()
-      while true do assert(console:put("k", "1").ok) end
+      while true do
+        assert(console:put("k", "1").ok)
+        task.sleep(5)
+      end
     end)
     assert.matches('event: change\ndata: {"index":', connection:receive_chunks())
     writes:cancel()
-  end))
+  end)
 
   it("owns the leases that it was granted; other tokens need admin rights to use these leases", function()
     local owner <close> = connect(console:create_token({ id = "a", grants = { a = "rw" } }).secret)

@@ -5,8 +5,8 @@ local http = require "spec.support.http"
 local json = require "kvserver.json"
 local nodes = require "spec.support.nodes"
 local sanitizer = require "spec.support.sanitizer"
-local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
+local virtual_time = require "spec.support.virtual_time"
 local wait_until = require "spec.support.wait_until"
 
 local MIB <const> = 1 << 20
@@ -58,6 +58,8 @@ local function open_stream(connection, query, headers)
   return setmetatable({ connection = connection, text = "" }, Stream)
 end
 
+virtual_time.use()
+
 describe("GET /watch", function()
   it("returns the changes after a given index, and the index from which the client can continue", function()
     local node <close> = http.node()
@@ -78,14 +80,14 @@ describe("GET /watch", function()
     assert.equal("b", keys_of(watch(node, "prefix=b&after=3")):sub(1, 1))
   end)
 
-  it("returns at once with wait=0ms", stalls.tolerate(function()
+  it("returns at once with wait=0ms", function()
     local node <close> = http.node()
-    local start_ms <const> = task.now_ms()
-    for _ = 1, 10 do node:ask "GET /watch?key=a&wait=0ms" end
-    assert.is_true(task.now_ms() - start_ms < 1000)
-  end))
+    local elapsed_ms <const> = virtual_time.stopwatch()
+    node:ask "GET /watch?key=a&wait=0ms"
+    assert.equal(0, elapsed_ms())
+  end)
 
-  it("waits for the next change of the watched keys, and ignores other keys", stalls.tolerate(function()
+  it("waits for the next change of the watched keys, and ignores other keys", function()
     local node <close> = http.node()
     local at <const> = node:put("dir/a", "1")
     local watchers <const> = {}
@@ -101,7 +103,7 @@ describe("GET /watch", function()
     assert.equal(400, watchers[6]:receive().status)
     assert.equal(at + 2, watch(node, "key=none&after=0&wait=1ms").index)
     for i = 1, 6 do watchers[i].socket:close() end
-  end))
+  end)
 
   it("reports the deletion of the newest key", function()
     local node <close> = http.node()
@@ -187,7 +189,7 @@ describe("GET /watch", function()
     assert.equal("b", keys_of(watch(node, "prefix=&after=" .. after)))
   end)
 
-  it("ends at once when the node stops", stalls.tolerate(function()
+  it("ends at once when the node stops", function()
     local node <close> = http.node()
     local poll <close> = node:connect()
     local connection <close> = node:connect()
@@ -198,7 +200,7 @@ describe("GET /watch", function()
     assert.equal('{"ok":true,"events":[],"index":2}', poll:receive().body)
     assert.equal("progress", (stream:next()))
     assert.is_nil(stream:next())
-  end))
+  end)
 
   it("forgets watchers whose clients have disconnected", function()
     local node <close> = http.node()

@@ -3,7 +3,6 @@ local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
 local is_alive = require "spec.support.is_alive"
 local process = require "kvserver.process"
-local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 local wait_until = require "spec.support.wait_until"
 
@@ -30,8 +29,7 @@ local function wait_leader_but(c, old)
 end
 
 describe("a cluster of processes", function()
-  it("keeps working after kill -9 of the leader, and holds no election when the killed node restarts",
-    stalls.tolerate(function()
+  it("keeps working after kill -9 of the leader, and holds no election when the killed node restarts", function()
     local c <close> = cluster.start()
     local first = c:wait_leader()
     write_until_acknowledged(c, "a", "1")
@@ -42,11 +40,11 @@ describe("a cluster of processes", function()
     c:restart(first)
     local client <close> = c:client(first)
     wait_until(function() return client:readyz().ok end)
-    stalls.final(function() assert.same({ a = "1", b = "2" }, client:mget({ "a", "b" }).values) end)
+    assert.same({ a = "1", b = "2" }, client:mget({ "a", "b" }).values)
     assert.same({ second, term }, { c:wait_leader() })
     local status, leading = c:status(first), c:status(second)
     assert.same({ leading.last_applied, leading.state_digest }, { status.last_applied, status.state_digest })
-  end))
+  end)
 
   it("never returns an old value to a linearizable read at a leader that was paused", function()
     local c <close> = cluster.start()

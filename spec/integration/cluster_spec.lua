@@ -3,7 +3,6 @@ local directory = require "spec.support.directory"
 local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
 local server = require "kvserver.server"
-local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 local wait_until = require "spec.support.wait_until"
 
@@ -198,7 +197,7 @@ describe("a cluster without a majority", function()
   end
 
   it("answers stale reads, and rejects linearizable reads and writes with no_leader "
-    .. "[TestDKV_M4_ReadPolicySwitch]", stalls.tolerate(function()
+    .. "[TestDKV_M4_ReadPolicySwitch]", function()
     local c <close> = nodes.cluster { request_timeout_ms = 2000 }
     local client = lone_follower(c, "a", "1")
     local refused = client:get("a", { read = "readindex" })
@@ -212,14 +211,14 @@ describe("a cluster without a majority", function()
       "the members is running, and that they can reach each other" },
       { not_ready.status, not_ready.err_code, not_ready.reason, not_ready.err_msg })
     assert.is_true(client:healthz().ok)
-  end))
+  end)
 
-  it("uses the node's read policy unless the request specifies one", stalls.tolerate(function()
+  it("uses the node's read policy unless the request specifies one", function()
     local c <close> = nodes.cluster { read_policy = "stale", request_timeout_ms = 2000 }
     local client = lone_follower(c, "a", "1")
     assert.equal("1", client:get("a").value)
     assert.equal("no_leader", client:get("a", { read = "readindex" }).err_code)
-  end))
+  end)
 end)
 
 describe("a request in progress when its leader loses the followers", function()
@@ -244,7 +243,7 @@ describe("a request in progress when its leader loses the followers", function()
     return c, connection, leader, followers
   end
 
-  it("is answered once, with its real result, when the leader is elected again", stalls.tolerate(function()
+  it("is answered once, with its real result, when the leader is elected again", function()
     local dir <close> = directory.new()
     -- With this election timeout, the leader appends the writes before it steps down, even on a busy machine.
     local options <const> = { request_timeout_ms = 60000, election_ms = "1000-1500" }
@@ -259,9 +258,9 @@ describe("a request in progress when its leader loses the followers", function()
     assert.matches('^{"ok":true,"value":"v",', connection:receive().body)
     connection:send(http.request("GET /healthz"))
     assert.matches('"role":"leader"', connection:receive().body)
-  end))
+  end)
 
-  it("is answered once, with an error, when no leader is elected in time", stalls.tolerate(function()
+  it("is answered once, with an error, when no leader is elected in time", function()
     local dir <close> = directory.new()
     local _ <close>, connection = cut_off_leader(dir, { request_timeout_ms = 1000 })
     for i = 1, PIPELINED do
@@ -272,7 +271,7 @@ describe("a request in progress when its leader loses the followers", function()
     assert.equal(503, connection:receive().status)
     connection:send(http.request("GET /healthz"))
     assert.matches('"ok":true', connection:receive().body)
-  end))
+  end)
 end)
 
 describe("a value", function()
@@ -304,7 +303,7 @@ describe("clients that take all connections of all nodes", function()
 end)
 
 describe("the nodes of two clusters", function()
-  it("do not form one cluster, even if they use the same addresses", stalls.tolerate(function()
+  it("do not form one cluster, even if they use the same addresses", function()
     local c <close> = nodes.cluster()
     c:wait_leader()
     c:crash("n3")
@@ -320,12 +319,11 @@ describe("the nodes of two clusters", function()
     end)
     assert.equal(leader, (c:wait_leader()))
     assert.equal(term, c.servers[leader]:status().term)
-  end))
+  end)
 end)
 
 describe("a leader that is stopped", function()
-  it("transfers leadership first, so that the next write does not wait for an election timeout",
-    stalls.tolerate(function()
+  it("transfers leadership first, so that the next write does not wait for an election timeout", function()
     local slow <const> = { election_ms = "30000-30001" }
     local c <close> = nodes.cluster(nil, { n2 = slow, n3 = slow })
     assert.equal("n1", (c:wait_leader()))
@@ -333,9 +331,9 @@ describe("a leader that is stopped", function()
     c:crash("n1")
     local second = wait_until(function() return c:leader() end)
     assert.is_true(c:client(second):put("a", "1").ok)
-  end))
+  end)
 
-  it("is not ready while it stops, even during the leadership transfer", stalls.tolerate(function()
+  it("is not ready while it stops, even during the leadership transfer", function()
     local c <close> = nodes.cluster({ enable_faults = true, election_ms = "20000-20001" },
       { n1 = { election_ms = "1000-1001" } })
     local first, others = c:wait_leader()
@@ -350,7 +348,7 @@ describe("a leader that is stopped", function()
     assert.same({ "not_ready", "stopping" }, { response.err_code, response.reason })
     assert.matches("\nkvserver_ready 0\n", client:http("GET", "/metrics").body)
     stopping:cancel()
-  end))
+  end)
 
   it("stops at the end of its grace period, even if a write still waits for followers that are down", function()
     local c <close> = nodes.cluster { fixed_leader = "n1", election_ms = "2000-2001" }
@@ -365,7 +363,7 @@ describe("a leader that is stopped", function()
     writer:cancel()
   end)
 
-  it("answers all writes in progress before it exits", stalls.tolerate(function()
+  it("answers all writes in progress before it exits", function()
     local c <close> = nodes.cluster()
     local first = c:wait_leader()
     local connected, writers, is_stopping = 0, {}, false
@@ -389,5 +387,5 @@ describe("a leader that is stopped", function()
       local is_known = outcome == "ok" or outcome == "no_leader" or outcome == "not_leader" or outcome == "overloaded"
       assert.is_true(is_known, ("writer %d: %s %s"):format(i, outcome, text))
     end
-  end))
+  end)
 end)

@@ -4,7 +4,6 @@ local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
 local process = require "kvserver.process"
-local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 
 local WAIT_MS <const> = 20000
@@ -111,8 +110,7 @@ describe("a full disk", function()
     c:close()
   end)
 
-  it("makes the cluster reject writes at once, without repeated elections, if all other disks are full, too",
-    stalls.tolerate(function()
+  it("makes the cluster reject writes at once, without repeated elections, if all other disks are full, too", function()
     local home <close> = directory.new()
     local _ <close> = mount(home.path .. "/n1", "3m")
     local _ <close> = mount(home.path .. "/n2", "3m")
@@ -147,5 +145,5 @@ describe("a full disk", function()
     assert(task.wait_until(function() return (reader:put("again", "1") or {}).ok end, WAIT_MS))
     for i = 1, written do assert.equal(VALUE .. i, reader:get("k" .. i).value) end
     c:close()
-  end))
+  end)
 end)

@@ -2,7 +2,6 @@ local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
 local process = require "kvserver.process"
-local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 
 local TIMEOUT_MS <const> = 30000
@@ -26,7 +25,7 @@ local function refused(...)
 end
 
 describe("a node with --join", function()
-  it("becomes a voter with all data, and is still a voter after a restart", stalls.tolerate(function()
+  it("becomes a voter with all data, and is still a voter after a restart", function()
     local dir <close> = directory.new()
     local c <close> = cluster.start { size = 2, founders = 1, data = dir.path .. "/data" }
     local http <close> = c:client "n1"
@@ -35,12 +34,12 @@ describe("a node with --join", function()
     wait_ready(c, "n2")
     assert.same({ n1 = "voter", n2 = "voter" }, roles(c, "n2"))
     local joined <close> = c:client "n2"
-    stalls.final(function() assert.equal("v", joined:get("k").value) end)
+    assert.equal("v", joined:get("k").value)
     c:kill "n2"
     c:restart "n2"
     wait_ready(c, "n2")
     assert.same({ n1 = "voter", n2 = "voter" }, roles(c, "n1"))
-  end))
+  end)
 
   it("joins the cluster again after it has lost its data", function()
     local dir <close> = directory.new()

@@ -57,12 +57,9 @@ describe("the members of a cluster", function()
   end)
 
   it("can be added, changed and removed through any node", function()
-    local http <const> = c:client(followers[1], { retry_ms = TIMEOUT_MS })
-    local function change(send, first, second) -- a stall of the machine can make a member look unreachable
-      local response <const> = wait_until(function()
-        local tried <const> = send(http, first, second)
-        return tried and tried.status ~= 409 and tried.status ~= 504 and tried
-      end)
+    local http <const> = c:client(followers[1])
+    local function change(send, first, second)
+      local response <const> = assert(send(http, first, second))
       assert.is_true(response.ok, response.err_msg)
     end
     change(http.add_member, { id = "n4", address = c.peers.n4 })
@@ -106,12 +103,9 @@ describe("the members of a cluster", function()
   end)
 
   it("are changed only once by a request with a client_id and a seq", function()
-    local http <const> = c:client(leader, { retry_ms = TIMEOUT_MS })
+    local http <const> = c:client(leader)
     local function send(method, path, body)
-      local response <const> = wait_until(function()
-        local tried <const> = http:http(method, "/cluster/members" .. path, { body = json.encode(body) })
-        return tried and tried.status ~= 409 and tried.status < 500 and tried
-      end)
+      local response <const> = assert(http:http(method, "/cluster/members" .. path, { body = json.encode(body) }))
       return { response.status, response.headers["x-replay"] }
     end
     local function add(seq)
@@ -140,7 +134,7 @@ describe("the members of a cluster", function()
     local stream <const> = open_stream(id)
     local http <close> = client.connect(c.peers[id] .. "," .. c.peers[leader], { retry_ms = TIMEOUT_MS })
     local watch <close> = assert(http:watch { key = "k" })
-    wait_until(function() return c:client(leader):remove_member(id).ok end)
+    assert.is_true(c:client(leader):remove_member(id).ok)
     stream:expect "event: removed\n"
     stream:expect "\r\n0\r\n\r\n"
     local requests <const> = { "GET /kv/k", "GET /kv/k?read=stale", "DELETE /kv/k", "GET /watch?key=k", "GET /backup" }

@@ -1,8 +1,9 @@
+local clock = require "native.clock"
 local fake_server = require "spec.io.fake_server"
 local httpclient = require "kvserver.httpclient"
 local server = require "kvserver.server"
-local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
+local virtual_time = require "spec.support.virtual_time"
 
 local RESPONSE <const> = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
@@ -21,6 +22,8 @@ local function fails(...)
   assert.is_nil(response)
   return kind, text
 end
+
+virtual_time.use()
 
 describe("HTTP client", function()
   it("returns the status, the body, and the headers with lower-case names", function()
@@ -186,33 +189,30 @@ describe("HTTP client", function()
     assert.equal("12345678901", roomy:request({ target = "/" }).body)
   end)
 
-  it("fails a timed-out request with `timeout` and the requests behind it with `closed`, and then recovers",
-    stalls.tolerate(function()
+  it("fails a timed-out request with `timeout` and the requests behind it with `closed`, and then recovers", function()
     local silent = true
     local each = respond_to_each(RESPONSE)
     local fake <close> = fake_server.start(function(...)
       if not silent then each(...) end
     end)
     local c <close> = httpclient.open { port = fake.port }
-    local start_ms = task.now_ms()
+    local elapsed_ms <const> = virtual_time.stopwatch()
     local first, second = c:start { target = "/1", timeout_ms = 60 }, c:start { target = "/2", timeout_ms = 5000 }
     assert.equal("closed", fails(second:wait()))
     assert.equal("timeout", fails(first:wait()))
-    local took_ms = task.now_ms() - start_ms
-    assert.is_true(took_ms >= 60 and took_ms < 2000, "took " .. took_ms)
+    assert.equal(60, elapsed_ms())
     silent = false
     assert.equal("ok", c:request({ target = "/3" }).body)
-  end))
+  end)
 
-  it("accepts a response that arrived in time but is read after the deadline", stalls.tolerate(function()
+  it("accepts a response that arrived in time but is read after the deadline", function()
     local fake <close> = fake_server.start(function(connection)
       connection:write(RESPONSE)
-      local busy_until = os.clock() + 0.08
-      repeat until os.clock() > busy_until
+      clock.advance(80)
     end)
     local c <close> = httpclient.open { port = fake.port }
     assert.equal("ok", assert(c:request { target = "/", timeout_ms = 40 }).body)
-  end, 20))
+  end)
 
   it("fails with the error `connect` when the port is closed or the name does not exist", function()
     local fake = fake_server.start(function() end)

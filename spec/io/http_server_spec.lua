@@ -1,11 +1,13 @@
 local child = require "spec.support.child"
+local heap = require "native.heap"
 local http = require "spec.support.http"
 local httpclient = require "kvserver.httpclient"
 local json = require "kvserver.json"
 local server = require "kvserver.server"
-local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 local uv = require "luv"
+local virtual_time = require "spec.support.virtual_time"
+local wait_until = require "spec.support.wait_until"
 
 local directory = require "spec.support.directory"
 local rawsocket = require "native.rawsocket"
@@ -54,32 +56,21 @@ local function proc(file, pattern)
   return f:read("a"):match(pattern)
 end
 
-local function resident_kib()
-  collectgarbage()
-  return tonumber(proc("self/status", "VmRSS:%s*(%d+) kB"))
-end
-
--- Sanitizers delay the release of freed memory, and make the program slow. So with a sanitizer, the specs open fewer
--- connections, and do not check how much memory the program uses.
+-- Sanitizers have their own heap, and make the program slow. So with a sanitizer, the specs open fewer connections, and
+-- do not check how much memory the program uses.
 local SANITIZED <const> = sanitizer.name() ~= nil
 
-local function assert_grown_less(limit_kib, before_kib)
-  local grown_kib = resident_kib() - before_kib
-  if SANITIZED then return end
-  assert.is_true(grown_kib < limit_kib, grown_kib .. " KiB more")
+-- Returns the allocated memory, after the node has finished its work.
+local function heap_kib()
+  task.sleep(1)
+  collectgarbage()
+  collectgarbage() -- frees the objects that had a finalizer
+  return SANITIZED and 0 or heap.used_bytes() // 1024
 end
 
--- Checks that the memory grows by less than `limit_kib` in one of three calls of `work`. A leak needs more memory in
--- each call, whereas the heap of this process grows only now and then.
-local function assert_no_leak(limit_kib, work)
-  local grown_kib
-  for _ = 1, 3 do
-    local before_kib <const> = resident_kib()
-    work()
-    grown_kib = resident_kib() - before_kib
-    if SANITIZED or grown_kib < limit_kib then return end
-  end
-  error(grown_kib .. " KiB more", 2)
+local function assert_grown_less(limit_kib, before_kib)
+  local grown_kib = heap_kib() - before_kib
+  assert.is_true(grown_kib < limit_kib, grown_kib .. " KiB more")
 end
 
 -- Returns the CPU time that a process has used, in ticks of 10 ms.
@@ -87,6 +78,8 @@ local function cpu_ticks(pid)
   local user, system = proc(pid .. "/stat", "^.*%) %u" .. (" %S+"):rep(10) .. " (%d+) (%d+)")
   return tonumber(user) + tonumber(system)
 end
+
+virtual_time.use()
 
 describe("HTTP server", function()
   it("answers pipelined requests in order", function()
@@ -130,7 +123,7 @@ describe("HTTP server", function()
     assert.equal("200", status(s))
   end)
 
-  it("delivers the response to a refused upload while the client is still sending the body", stalls.tolerate(function()
+  it("delivers the response to a refused upload while the client is still sending the body", function()
     local node <close> = start { max_body_bytes = 1000 }
     local s <close> = connect(node)
     s:send("PUT /kv/a HTTP/1.1\r\nHost: h\r\nContent-Length: 900000\r\n\r\n")
@@ -141,9 +134,9 @@ describe("HTTP server", function()
     assert.equal("413", status(s))
     local _, why = s:receive {}
     assert.equal("end", why)
-  end))
+  end)
 
-  it("delivers the response to a refused upload even if the body is far above the limit", stalls.tolerate(function()
+  it("delivers the response to a refused upload even if the body is far above the limit", function()
     local node <close> = start { max_body_bytes = 1000 }
     local s <close> = connect(node)
     s:send("PUT /kv/a HTTP/1.1\r\nHost: h\r\nContent-Length: 8388608\r\n\r\n")
@@ -156,36 +149,36 @@ describe("HTTP server", function()
     assert.equal("413", status(s))
     local _, why = s:receive {}
     assert.equal("end", why)
-  end))
+  end)
 
   it("disconnects a client that is still sending data two seconds after the last response", function()
     local node <close> = start()
     local s <close> = connect(node)
-    local start_ms = task.now_ms()
+    local elapsed_ms <const> = virtual_time.stopwatch()
     s:send("nonsense\r\n\r\n")
     assert.equal("400", status(s))
     local gone
-    while not gone and task.now_ms() - start_ms < 30000 do
-      gone = not s:send("x") or select(2, s:receive { until_ = 1, timeout_ms = 20 }) == "closed"
+    while not gone and elapsed_ms() < 30000 do
+      task.sleep(10)
+      gone = is_disconnected(s)
     end
     assert.is_true(gone)
-    assert.is_true(task.now_ms() - start_ms >= 1900, "took " .. task.now_ms() - start_ms)
+    assert.near(2010, elapsed_ms(), 10) -- the client notices the reset with its next bytes
   end)
 
-  it("answers 408 to a request that does not arrive in time, and closes the connection", stalls.tolerate(function()
+  it("answers 408 to a request that does not arrive in time, and closes the connection", function()
     local node <close> = start { request_timeout_ms = 80 }
     local s <close> = connect(node)
-    local start_ms = task.now_ms()
+    local elapsed_ms <const> = virtual_time.stopwatch()
     s:send("GET /healthz HTTP/1.1\r\nHo")
     local head, body = receive(s)
     assert.matches("^HTTP/1%.1 408 ", head)
     assert.equal("request_timeout", json.decode(body).err_code)
-    local took_ms = task.now_ms() - start_ms
-    assert.is_true(took_ms >= 80 and took_ms < 4000, "took " .. took_ms)
+    assert.equal(80, elapsed_ms())
     assert.equal("end", select(2, s:receive {}))
-  end))
+  end)
 
-  it("does not extend the deadline for a client that sends one byte at a time", stalls.tolerate(function()
+  it("does not extend the deadline for a client that sends one byte at a time", function()
     local node <close> = start { request_timeout_ms = 150 }
     local s <close> = connect(node)
     local dripping = task.spawn(function()
@@ -196,7 +189,7 @@ describe("HTTP server", function()
     end)
     assert.equal("408", status(s))
     dripping:cancel()
-  end))
+  end)
 
   it("closes an idle connection without a response", function()
     local node <close> = start { idle_timeout_ms = 80 }
@@ -214,7 +207,7 @@ describe("HTTP server", function()
     local node <close> = start { idle_timeout_ms = 300 }
     assert.equal("200", ask(node, http.request("PUT /kv/big", json.encode { value = ("v"):rep(200000) })))
     local wanted = ("GET /kv/big HTTP/1.1\r\nHost: h\r\n\r\n"):rep(20000) -- 4 GB of responses
-    local before_kib = resident_kib()
+    local before_kib = heap_kib()
     local start_ms = task.now_ms()
     local greedy <close> = connect(node)
     greedy:send(wanted)
@@ -228,7 +221,7 @@ describe("HTTP server", function()
     assert.is_true(task.now_ms() - start_ms >= 300)
   end)
 
-  it("disconnects clients that read no responses when other clients need the memory", stalls.tolerate(function()
+  it("disconnects clients that read no responses when other clients need the memory", function()
     local node <close> = start { connections_bytes = 1 << 20, request_timeout_ms = 500, idle_timeout_ms = 60000 }
     local function put(key, size)
       local c <close> = http.connect_from("127.0.0.2", node:port()) -- each address has its own part of the memory
@@ -250,7 +243,7 @@ describe("HTTP server", function()
     end, 30000)
     assert.is_true(cut, "still connected")
     for _, s in ipairs(greedy) do s:close() end
-  end))
+  end)
 
   it("serves all clients and uses little memory, even if many clients request long listings and never read", function()
     local node <close> = child.node { "--memory" }
@@ -284,7 +277,7 @@ describe("HTTP server", function()
     for _, s in ipairs(busy) do s:close() end
   end)
 
-  it("lets an upload take longer than the request timeout", stalls.tolerate(function()
+  it("lets an upload take longer than the request timeout", function()
     local node <close> = start { request_timeout_ms = 100 }
     local s <close> = connect(node)
     s:send("PUT /kv/a HTTP/1.1\r\nHost: h\r\nContent-Type: application/octet-stream\r\nContent-Length: 100000\r\n\r\n")
@@ -295,7 +288,7 @@ describe("HTTP server", function()
     end
     assert.equal("200", status(s))
     assert.is_true(task.now_ms() - start_ms >= 300)
-  end, 50))
+  end)
 
   it("delivers all responses to a client that reads slowly", function()
     local node <close> = start()
@@ -377,8 +370,10 @@ describe("HTTP server", function()
         assert.equal("200", status(s))
       end
     end
-    visit(SANITIZED and 100 or 1000)
-    assert_no_leak(400, function() visit(SANITIZED and 1000 or 4000) end)
+    visit(100)
+    local before_kib <const> = heap_kib()
+    visit(SANITIZED and 1000 or 4000)
+    assert_grown_less(100, before_kib) -- the smallest allocation takes 32 bytes
   end)
 
   it("serves a thousand connections at once, and releases their memory", function()
@@ -393,9 +388,9 @@ describe("HTTP server", function()
       for _, s in ipairs(sockets) do s:close() end
     end
     crowd()
-    assert_no_leak(2048, function()
-      for _ = 1, SANITIZED and 0 or 3 do crowd() end
-    end)
+    local before_kib <const> = heap_kib()
+    for _ = 1, SANITIZED and 0 or 3 do crowd() end
+    assert_grown_less(2048, before_kib)
   end)
 
   it("waits without using the CPU when it has no file descriptors left, and accepts connections again later", function()
@@ -407,7 +402,7 @@ describe("HTTP server", function()
     end
     assert.equal("200", status(crowd[1]))
     local pid = node.pid
-    assert.equal("timeout", status(crowd[80], 100))
+    wait_until(function() return node.stderr:find "accept_failed" end)
     local before = cpu_ticks(pid)
     assert.equal("timeout", status(crowd[80], 500))
     assert.is_true(cpu_ticks(pid) - before < 15, "the node uses the CPU while it waits")
@@ -491,8 +486,7 @@ describe("HTTP server", function()
     end
   end)
 
-  it("answers the requests in flight when it stops, closes idle connections, and refuses new connections",
-    stalls.tolerate(function()
+  it("answers the requests in flight when it stops, closes idle connections, and refuses new connections", function()
     local node <close> = start { request_timeout_ms = 150 }
     local busy <close> = connect(node)
     local idle <close> = connect(node)
@@ -502,7 +496,7 @@ describe("HTTP server", function()
     assert.equal("200", status(idle))
     local start_ms = task.now_ms()
     node:stop(4000)
-    assert.is_true(task.now_ms() - start_ms < 2000)
+    assert.equal(150, task.now_ms() - start_ms)
     local head = receive(busy)
     assert.matches("^HTTP/1%.1 504 ", head)
     assert.matches("\r\nConnection: close\r\n", head)
@@ -510,17 +504,16 @@ describe("HTTP server", function()
     assert.equal("end", select(2, idle:receive {}))
     local late <close> = connect(node)
     assert.equal("closed", select(2, late:receive {}))
-  end))
+  end)
 
-  it("closes connections with unanswered requests at the end of the grace period", stalls.tolerate(function()
+  it("closes connections with unanswered requests at the end of the grace period", function()
     local node <close> = start { request_timeout_ms = 60000 }
     local busy <close> = connect(node)
     busy:send(GET .. WAITING)
     assert.equal("200", status(busy))
-    local start_ms = task.now_ms()
+    local elapsed_ms <const> = virtual_time.stopwatch()
     node:stop(200)
-    local took_ms = task.now_ms() - start_ms
-    assert.is_true(took_ms >= 200 and took_ms < 1500, "took " .. took_ms)
+    assert.equal(200, elapsed_ms())
     assert.equal("", (busy:receive {}))
-  end))
+  end)
 end)

@@ -2,7 +2,7 @@
 -- clock is simulated: a request for /path?us=1000 takes 1000 microseconds. With pieces=2, the response has two pieces,
 -- and each piece takes 1000 microseconds.
 local native_server = require "native.http_server"
-local stalls = require "spec.support.stalls"
+local virtual_time = require "spec.support.virtual_time"
 
 local function get(path)
   return ("GET %s HTTP/1.1\r\nHost: h\r\n\r\n"):format(path)
@@ -46,6 +46,8 @@ local function turns(server, count)
   end
   return list
 end
+
+virtual_time.use()
 
 describe("a turn of the HTTP server", function()
   it("spends 3 ms on reading from clients, and continues with the remaining clients in the next turn", function()
@@ -173,14 +175,14 @@ describe("the HTTP server, while it refuses requests,", function()
     assert.same({ { "/1", "/2", "/3", "/other" } }, compete(server, links, other))
   end)
 
-  it("throttles all connections of an address that got a 429, but no other address", stalls.tolerate(function()
+  it("throttles all connections of an address that got a 429, but no other address", function()
     local server <close> = native_server.open()
     local other <const>, refused <const> = server:connect(2), clients(server, 4)
     other:send(get "/known")
     refused[4]:send(get "/?status=429")
     busy_turns(server, 2)
     assert_throttled(compete(server, refused, other))
-  end, 900)) -- the throttling ends after one second
+  end)
 
   it("answers all pipelined requests of throttled connections, but only a few per turn", function()
     local server <close> = native_server.open()

@@ -1,8 +1,8 @@
 local client = require "kvserver.client"
 local fake_server = require "spec.io.fake_server"
 local server = require "kvserver.server"
-local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
+local virtual_time = require "spec.support.virtual_time"
 local wait_until = require "spec.support.wait_until"
 
 local NOT_UTF8 <const> = "\0\255\254bytes"
@@ -18,6 +18,8 @@ end
 local function reply(status, headers, body)
   return ("HTTP/1.1 %s\r\n%sContent-Length: %d\r\n\r\n%s"):format(status, headers, #body, body)
 end
+
+virtual_time.use()
 
 describe("the Lua client", function()
   it("sets, reads and deletes a key", function()
@@ -280,7 +282,7 @@ describe("the Lua client", function()
     assert.same({ nil, "bad_response", "expected a redirect to a node, got mailto:nobody" }, { result, kind, text })
   end)
 
-  it("distinguishes an unknown outcome from a request that was not sent", stalls.tolerate(function()
+  it("distinguishes an unknown outcome from a request that was not sent", function()
     local silent <close> = fake_server.start(function() end)
     local c <close> = client.connect({ port = silent.port }, { timeout_ms = 30 })
     local result, kind = c:put("k", "v")
@@ -294,10 +296,9 @@ describe("the Lua client", function()
     node:close()
     result, kind = e:put("k", "v")
     assert.same({ nil, "connect" }, { result, kind })
-  end, 15))
+  end)
 
-  it("retries a request at the next node if the first attempt had no effect, or if a retry is safe",
-    stalls.tolerate(function()
+  it("retries a request at the next node if the first attempt had no effect, or if a retry is safe", function()
     local node <close> = start()
     local silent <close> = fake_server.start(function() end)
     local gone = start()
@@ -315,9 +316,9 @@ describe("the Lua client", function()
     assert.same({ "not_found", 1 }, { reader:get("b").err_code, reader.retries })
     local safe <close> = connect_both(silent.port, { client_id = "me" })
     assert.same({ true, 1, 1 }, { safe:put("b", "1").ok, safe.retries, safe.seq })
-  end, 25))
+  end)
 
-  it("reports an unknown outcome of a write, even if the later attempts had no effect", stalls.tolerate(function()
+  it("reports an unknown outcome of a write, even if the later attempts had no effect", function()
     for _, refusal in ipairs { "no_leader", "too_many_requests" } do
       local attempts = 0
       local fake <close> = fake_server.start(function(connection)
@@ -330,7 +331,7 @@ describe("the Lua client", function()
       assert.same({ nil, "closed" }, { result, kind })
       assert.is_true(attempts > 1)
     end
-  end))
+  end)
 
   it("returns an error for a write that is not applied because an earlier client had the same id", function()
     local node <close> = start()
@@ -345,14 +346,14 @@ describe("the Lua client", function()
     assert.is_true(put(true, "3").ok and put(true, "4").ok)
   end)
 
-  it("acquires a lock at the third node if two nodes hang", stalls.tolerate(function()
+  it("acquires a lock at the third node if two nodes hang", function()
     local node <close> = start()
     local silent <close> = fake_server.start(function() end)
     local c <close> = client.connect(("127.0.0.1:%d,"):rep(3):format(silent.port, silent.port, node:port()),
       { timeout_ms = 300 })
     local lock <close> = assert(c:lock "l")
     assert.is_true(lock:is_held())
-  end))
+  end)
 
   it("doubles the timeout after each attempt that times out, up to timeout_ms_max", function()
     local c <close> = client.connect("127.0.0.1:1", { client_id = true, retry_ms = math.huge })

@@ -1,6 +1,5 @@
 -- Tests locks and watches of the Lua client on a cluster of three nodes, including node failures.
 local nodes = require "spec.support.nodes"
-local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 local wait_until = require "spec.support.wait_until"
 
@@ -39,7 +38,7 @@ describe("a lock of the Lua client", function()
     assert.same({ lock.token, true }, { client:get("a").created, lock:is_held() })
   end)
 
-  it("stays with its holder for longer than the TTL, even if the leader fails", stalls.tolerate(function()
+  it("stays with its holder for longer than the TTL, even if the leader fails", function()
     local cluster <close> = nodes.cluster()
     local leader <const> = cluster:wait_leader()
     local lost
@@ -52,9 +51,9 @@ describe("a lock of the Lua client", function()
     lock:release()
     assert.is_nil(lost)
     assert.same({ false, "not_found" }, { lock:is_held(), client:get("a").err_code })
-  end))
+  end)
 
-  it("tells its holder when the lock is lost, and why", stalls.tolerate(function()
+  it("tells its holder when the lock is lost, and why", function()
     local cluster <close> = nodes.cluster()
     local leader <const> = cluster:wait_leader()
     local client <const>, lost = cluster:client(leader), {}
@@ -69,7 +68,7 @@ describe("a lock of the Lua client", function()
     for id in pairs(cluster.servers) do cluster:crash(id) end
     wait_until(function() return lost.b end)
     assert.same({ "connect", false }, { lost.b, cut_off:is_held() })
-  end))
+  end)
 end)
 
 describe("a watch of the Lua client", function()

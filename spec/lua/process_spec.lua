@@ -1,7 +1,6 @@
 local child_support = require "spec.support.child"
 local is_alive = require "spec.support.is_alive"
 local process = require "kvserver.process"
-local stalls = require "spec.support.stalls"
 local wait_until = require "spec.support.wait_until"
 
 local function sh(script, more)
@@ -39,14 +38,13 @@ describe("process.run", function()
     assert.are.equal("yes\n", result.stdout)
   end)
 
-  it("kills the child after the timeout, and raises an error that contains the child's output",
-    stalls.tolerate(function()
+  it("kills the child after the timeout, and raises an error that contains the child's output", function()
     local ok, why = pcall(process.run, sh("echo partial; echo $$ >&2; exec sleep 60", { timeout_ms = 300 }))
     assert.is_false(ok)
     assert.matches("timeout\nstdout: partial\n", why, 1, true)
     local pid = tonumber(why:match("stderr: (%d+)"))
     wait_until(function() return not is_alive(pid) end)
-  end))
+  end)
 
   it("raises an error if the program does not exist", function()
     assert.error_matches(function() process.run { args = { "/nowhere/program" } } end, "/nowhere/program: ENOENT")

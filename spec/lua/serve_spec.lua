@@ -9,7 +9,6 @@ local metrics = require "spec.support.metrics"
 local http = require "spec.support.http"
 local httpclient = require "kvserver.httpclient"
 local process = require "kvserver.process"
-local stalls = require "spec.support.stalls"
 local surroundings = require "spec.support.surroundings"
 local task = require "kvserver.task"
 local uv = require "luv"
@@ -44,7 +43,7 @@ describe("kvserver", function()
     end
   end)
 
-  it("exits immediately with 130 on a second signal", stalls.tolerate(function()
+  it("exits immediately with 130 on a second signal", function()
     local node <close>, port = start("--memory")
     -- This read waits for an index that is never reached, so the node stops only at the end of its grace period.
     local waiting <close> = httpclient.open { port = port }
@@ -56,7 +55,7 @@ describe("kvserver", function()
     node:kill("sigterm")
     local result = assert(node:wait(1000))
     assert.are.same({ 130, 0 }, { result.code, result.signal })
-  end))
+  end)
 
   it("exits on SIGTERM even if its disk hangs, and keeps all acknowledged writes", function()
     local around <close> = surroundings.new {}

@@ -27,8 +27,10 @@
 #include <unistd.h>
 
 #include "base/check.h"
+#include "base/machine.h"
 #include "binding.h"
 #include "http/server/server.h"
+#include "io/backend.h"
 
 int luaopen_native_http_server(lua_State *L);
 
@@ -39,6 +41,7 @@ enum { RECEIVE_BYTES = 65536, CONNECTIONS_MAX = 1000, PIECE_BYTES = 100, DRAIN_M
 
 struct probe {
   struct io_loop *loop; /* NULL when closed */
+  struct io_backend backend;
   struct http_server *server;
   struct http_handler handler;
   struct http_limits limits;
@@ -224,6 +227,12 @@ static int server_close(lua_State *L) {
   return 0;
 }
 
+/* Lets the loop follow the virtual time of the spec. */
+static uint64_t machine_now_ms(const struct io_loop *loop) {
+  (void)loop;
+  return machine_clock_us() / 1000;
+}
+
 static int open_server(lua_State *L) {
   uint32_t connections_max = (uint32_t)luaL_optinteger(L, 1, CONNECTIONS_MAX);
   struct probe *probe = lua_newuserdatauv(L, sizeof *probe, 0);
@@ -239,6 +248,9 @@ static int open_server(lua_State *L) {
   probe->member_limits.is_member = true;
   probe->limits.usage = &probe->usage;
   probe->loop = io_loop_create();
+  probe->backend = *probe->loop->backend;
+  probe->backend.now_ms = machine_now_ms;
+  probe->loop->backend = &probe->backend;
   luaL_setmetatable(L, server_type);
   struct error err;
   CHECK(http_server_open(probe->loop, "127.0.0.1", 0, connections_max, &probe->handler, &probe->limits, &probe->server,

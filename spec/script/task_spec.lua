@@ -1,6 +1,6 @@
 local loop = require "kvserver.loop"
-local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
+local virtual_time = require "spec.support.virtual_time"
 
 local function waiter()
   return task.spawn(function() task.event():wait(60000) end)
@@ -37,7 +37,8 @@ describe("task.spawn", function()
 end)
 
 describe("task.sleep", function()
-  it("lets other tasks run and never returns early", stalls.tolerate(function()
+  it("lets other tasks run and never returns early", function()
+    local _ <close> = virtual_time.start()
     local ticks = 0
     local ticker = task.spawn(function()
       while true do
@@ -48,9 +49,9 @@ describe("task.sleep", function()
     local start_ms = task.now_ms()
     task.sleep(40)
     ticker:cancel()
-    assert.is_true(task.now_ms() - start_ms >= 40)
-    assert.is_true(ticks > 1)
-  end, 20))
+    assert.equal(40, task.now_ms() - start_ms)
+    assert.equal(40, ticks)
+  end)
 
   it("yields across pcall, xpcall, metamethods, iterators and close handlers", function()
     local trail = {}

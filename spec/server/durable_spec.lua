@@ -5,8 +5,8 @@ local directory = require "spec.support.directory"
 local disk = require "native.disk"
 local http = require "spec.support.http"
 local process = require "kvserver.process"
-local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
+local virtual_time = require "spec.support.virtual_time"
 local wait_until = require "spec.support.wait_until"
 local wal = require "native.wal"
 
@@ -51,7 +51,8 @@ describe("a node with a data directory", function()
     assert.equal("same", write(node).headers["x-replay"])
   end)
 
-  it("completes accepted asynchronous writes before it stops", stalls.tolerate(function()
+  it("completes accepted asynchronous writes before it stops", function()
+    local _ <close> = virtual_time.start()
     local dir <close> = directory.new()
     local node = node_on(dir, { enable_faults = true })
     node.server:fault_disk { slow_ms = 100 }
@@ -61,8 +62,8 @@ describe("a node with a data directory", function()
     assert.is_true(node.server:stop(30000))
     node.server:close()
     local again <close> = node_on(dir)
-    stalls.final(function() assert.equal(http.value_body("1", 3), again:ask("GET /kv/a").body) end)
-  end, 50))
+    assert.equal(http.value_body("1", 3), again:ask("GET /kv/a").body)
+  end)
 
   it("seals its log when it is stopped, but not when it crashes", function()
     local dir <close> = directory.new()
@@ -146,8 +147,8 @@ describe("a node with a data directory", function()
     assert.equal(10, node.server:stats().keys)
   end)
 
-  it("reports a failed disk write through wait_failed, and acknowledges no more writes",
-    stalls.tolerate(function()
+  it("reports a failed disk write through wait_failed, and acknowledges no more writes", function()
+    local _ <close> = virtual_time.start()
     local dir <close> = directory.new()
     local node <close> = node_on(dir, { request_timeout_ms = 300 })
     local waiting = task.spawn(function() return node.server:wait_failed() end)
@@ -169,7 +170,7 @@ describe("a node with a data directory", function()
       .. "with a new member",
       ',"reason":"storage_failed"') }, { not_ready.status, not_ready.body })
     assert.equal(200, node:ask("GET /livez").status)
-  end))
+  end)
 end)
 
 describe("kvserver with a data directory", function()

@@ -3,14 +3,13 @@ local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
-local stalls = require "spec.support.stalls"
 
 local function page()
   return examples.open "src/server/README.md"
 end
 
 describe("src/server/README.md", function()
-  it("has a cluster example whose commands work when they are pasted in order", stalls.tolerate(function()
+  it("has a cluster example whose commands work when they are pasted in order", function()
     local responses <const>, started <const> = page():run_cluster "A cluster"
     assert.equal(5, started)
     assert.equal('{"ok":true}', table.remove(responses)) -- a member was removed
@@ -21,7 +20,7 @@ describe("src/server/README.md", function()
       responses[i] = "read"
     end
     assert.same({ '{"ok":true}', "read", '{"ok":true}', "read" }, responses)
-  end))
+  end)
 
   it("lists all metrics, and no others", function()
     local listed, served = {}, {}

@@ -4,10 +4,12 @@ local client = require "kvserver.client"
 local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
 local server = require "kvserver.server"
-local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 local uv = require "luv"
+local virtual_time = require "spec.support.virtual_time"
 local wait_until = require "spec.support.wait_until"
+
+virtual_time.use()
 
 describe("a server", function()
   it("serves on a port that the system has chosen, and on a given port [TestServer_Run_StartStop]",
@@ -79,7 +81,7 @@ describe("a server", function()
     end
   end)
 
-  it("answers the requests in flight when it stops, then closes their connections", stalls.tolerate(function()
+  it("answers the requests in flight when it stops, then closes their connections", function()
     local node <close> = http.node { request_timeout_ms = 300 }
     local waiting <close> = node:connect()
     waiting:start(http.request("GET /kv/a?min_index=3"))
@@ -96,7 +98,7 @@ describe("a server", function()
     assert.is_true(stopping:join())
     assert.same({ "", "end" }, { late:rest() })
     assert.same({ "", "end" }, { writer:rest() })
-  end))
+  end)
 
   it("raises an error if stop is called in a libuv callback, and then keeps serving", function()
     local node <close> = http.node()
@@ -113,20 +115,19 @@ describe("a server", function()
     assert.is_true(node.server:stop(30000))
   end)
 
-  it("closes the connections of unanswered requests when the grace period of server:stop expires",
-    stalls.tolerate(function()
+  it("closes the connections of unanswered requests when the grace period of server:stop expires", function()
     local node <close> = http.node()
     local waiting <close> = node:connect()
     waiting:start(http.request("GET /kv/a?min_index=3"))
     local idle <close> = node:connect()
     idle:send(http.request("GET /healthz"))
     idle:receive()
-    local started_ms = task.now_ms()
+    local elapsed_ms <const> = virtual_time.stopwatch()
     assert.is_true(node.server:stop(50))
-    assert.is_true(task.now_ms() - started_ms < 2000)
+    assert.equal(50, elapsed_ms())
     assert.equal("", (waiting:rest()))
     assert.equal("", (idle:rest()))
-  end))
+  end)
 
   it("ends a pending call to server:stop when the server is closed", function()
     local node <close> = http.node()
@@ -234,7 +235,7 @@ end)
 describe("a node that stops", function()
   -- A stopping leader transfers its leadership first. With all other members crashed, the transfer fails only after an
   -- election timeout, and the node still answers requests until then.
-  it("answers /readyz with 503 as long as it still answers requests", stalls.tolerate(function()
+  it("answers /readyz with 503 as long as it still answers requests", function()
     local c <close> = nodes.cluster()
     local leader, others = c:wait_leader()
     local connection = c:connect(leader)
@@ -250,5 +251,5 @@ describe("a node that stops", function()
       { reply.status, reply.body })
     assert.equal(200, connection:receive().status)
     assert.is_true(stopping:join())
-  end))
+  end)
 end)

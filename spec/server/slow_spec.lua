@@ -2,7 +2,6 @@
 -- the spec process logs only errors.
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
-local stalls = require "spec.support.stalls"
 
 -- Runs `source` in a child process, and returns the output. `source` can use the variables `node` (a node with a data
 -- directory) and `c` (a client of this node).
@@ -74,7 +73,7 @@ describe("a slow turn of the event loop", function()
     assert.is_true((longest.scripts or 0) >= 60 and (longest.callbacks or 0) >= 70, text)
   end)
 
-  it("does not include the time that the loop spends waiting for events", stalls.tolerate(function()
+  it("does not include the time that the loop spends waiting for events", function()
     local seconds = tonumber(run([[
       local function busy()
         return tonumber(c:http("GET", "/metrics").body:match("kvserver_loop_turn_duration_seconds_sum (%S+)"))
@@ -83,5 +82,5 @@ describe("a slow turn of the event loop", function()
       task.sleep(300) -- on a busy machine, the turns can take up to half of this time
       return busy() - before]]))
     assert.is_true(seconds > 0 and seconds < 0.15, seconds)
-  end))
+  end)
 end)

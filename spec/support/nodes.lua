@@ -1,4 +1,6 @@
 --- Runs clusters of nodes in this process, on real ports. Such clusters start quickly, and specs can inspect each node.
+-- While a cluster exists, the process runs in virtual time (spec.support.virtual_time), so that a stall of the machine
+-- causes no election.
 --
 --     local nodes = require "spec.support.nodes"
 --     local c <close> = nodes.cluster { read_policy = "stale" }
@@ -9,6 +11,7 @@ local cluster = require "kvserver.cluster"
 local http = require "spec.support.http"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
+local virtual_time = require "spec.support.virtual_time"
 local wait_until = require "spec.support.wait_until"
 
 local M = {}
@@ -91,6 +94,7 @@ end
 function Cluster:__close()
   for _, c in ipairs(self.clients) do c:close() end
   for id in pairs(self.servers) do self:crash(id) end
+  self.time:close()
 end
 
 --- Starts the nodes n1, n2 and n3. Their election timeouts are shorter than the defaults, to keep specs fast.
@@ -102,7 +106,7 @@ function M.cluster(options, own_options, host)
   host = host or cluster.own_host()
   local self = setmetatable({
     options = { heartbeat_ms = 30, election_ms = "200-400" }, own_options = own_options or {}, host = host,
-    servers = {}, clients = {},
+    servers = {}, clients = {}, time = virtual_time.start(),
     peers = { n1 = host .. ":7001", n2 = host .. ":7002", n3 = host .. ":7003" },
   }, Cluster)
   for name, value in pairs(options or {}) do self.options[name] = value end

@@ -8,7 +8,6 @@ local own_host = require("kvserver.cluster").own_host
 local process = require "kvserver.process"
 local sanitizer = require "spec.support.sanitizer"
 local server = require "kvserver.server"
-local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
 local tls = require "kvserver.tls"
 local tls_client = require "native.tls_client"
@@ -321,7 +320,7 @@ describe("members with certificates", function()
     c:wait_leader()
   end)
 
-  it("refuse a member whose certificate does not contain the member's id", stalls.tolerate(function()
+  it("refuse a member whose certificate does not contain the member's id", function()
     local pki <close> = certificates.new { "n1", "n2", "n3" }
     local own <const> = members_with_tls(pki, { tls_required = true })
     local c <close> = nodes.cluster(nil, own)
@@ -335,7 +334,7 @@ describe("members with certificates", function()
     task.sleep(nodes.ELECTION_OVER_MS)
     assert.is_not_nil(c.servers.n3:status().not_ready)
     assert.equal(term, c.servers.n1:status().term)
-  end))
+  end)
 
   it("refuse a Raft message whose sender id does not match the certificate", function()
     local host <const> = own_host()

@@ -5,7 +5,6 @@ local cluster = require "kvserver.cluster"
 local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
 local server = require "kvserver.server"
-local stalls = require "spec.support.stalls"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
@@ -47,14 +46,14 @@ describe("the page of a cluster", function()
       return noticed_ms
     end
 
-    it("shows a new leader within 2 s after the old one was killed", stalls.tolerate(function()
+    it("shows a new leader within 2 s after the old one was killed", function()
       local ms = kill_leader()
       for _ = 2, ATTEMPTS do -- retries, because other programs can slow down the election and the browser
         if ms < NEW_LEADER_MS_MAX then break end
         ms = kill_leader()
       end
       assert.is_true(ms < NEW_LEADER_MS_MAX, ms)
-    end))
+    end)
 
     it("reports that there is no leader, and says what to do", function()
       local leader <const>, others <const> = c:wait_leader()

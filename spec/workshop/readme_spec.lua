@@ -3,7 +3,6 @@ local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local files = require "kvserver.files"
 local process = require "kvserver.process"
-local stalls = require "spec.support.stalls"
 local uv = require "luv"
 
 local DOCUMENTS <const> = {
@@ -26,13 +25,12 @@ describe("README.md", function()
     assert.equal(5, examples.open("README.md"):check_requests())
   end)
 
-  it("has an example with three nodes, in which a read succeeds after one node was killed",
-    stalls.tolerate(function()
+  it("has an example with three nodes, in which a read succeeds after one node was killed", function()
     local responses <const>, nodes <const> = examples.open("README.md"):run_cluster "Three nodes"
     assert.equal(3, nodes)
     assert.same({ 2, '{"ok":true}' }, { #responses, responses[1] })
     assert.matches('^{"ok":true,"value":"hello",', responses[2])
-  end))
+  end)
 
   it("shows the actual output of its scenario", function()
     local count = 0

@@ -1,14 +1,16 @@
 local fake_server = require "spec.io.fake_server"
 local raft = require "native.raft"
 local rpc = require "spec.raft.transporthttp.rpc"
-local stalls = require "spec.support.stalls"
 local task = require "kvserver.task"
+local virtual_time = require "spec.support.virtual_time"
 
 local PIPELINE_MAX <const> = 64
 
 local function requests_in(input)
   return select(2, input:gsub("POST /raft/", ""))
 end
+
+virtual_time.use()
 
 describe("a link between two Raft nodes", function()
   it("sends requests over one connection, and delivers the replies in order", function()
@@ -100,7 +102,7 @@ describe("a link between two Raft nodes", function()
     assert.is_nil(a:take())
   end)
 
-  it("increases the backoff after each failure", stalls.tolerate(function()
+  it("increases the backoff after each failure", function()
     local connections = 0
     local fake <close> = fake_server.start(function(connection)
       connections = connections + 1
@@ -121,7 +123,7 @@ describe("a link between two Raft nodes", function()
     assert.is_true(connections >= #downs)
     local first, last = downs[2] - downs[1], downs[#downs] - downs[#downs - 1]
     assert.is_true(last > first, ("%d, then %d"):format(first, last))
-  end, 20))
+  end)
 
   it("reconnects when the peer is reachable again", function()
     local b = rpc.serve "n2"
@@ -139,13 +141,13 @@ describe("a link between two Raft nodes", function()
     assert.equal("vote", came.message.type)
   end)
 
-  it("closes a connection if a reply does not arrive before the timeout", stalls.tolerate(function()
+  it("closes a connection if a reply does not arrive before the timeout", function()
     local b <close> = rpc.serve "n2"
     local a <close> = rpc.serve("n1", { n2 = b:port() }, { timeout_ms = 50 })
     a:send(rpc.messages.vote)
     rpc.take(b)
     assert.equal(2, rpc.take(a).down)
-  end, 25))
+  end)
 
   local responses <const> = {
     { "the response 403", "HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n" },

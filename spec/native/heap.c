@@ -1,0 +1,20 @@
+/* native.heap: how much memory this process has allocated and not freed. Unlike the resident size, this number does not
+ * depend on when the allocator returns memory to the system. It does not include the allocations of a sanitizer's heap.
+ *
+ *   used_bytes() -> integer */
+#include <lauxlib.h>
+#include <malloc.h>
+
+int luaopen_native_heap(lua_State *L);
+
+static int used_bytes(lua_State *L) {
+  struct mallinfo2 info = mallinfo2();
+  lua_pushinteger(L, (lua_Integer)info.uordblks + (lua_Integer)info.hblkhd);
+  return 1;
+}
+
+int luaopen_native_heap(lua_State *L) {
+  static const luaL_Reg functions[] = {{"used_bytes", used_bytes}, {NULL, NULL}};
+  luaL_newlib(L, functions);
+  return 1;
+}
