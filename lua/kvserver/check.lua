@@ -376,7 +376,8 @@ end
 -- @tparam table options max_gap, kind (such as "put": ignores all other operations)
 -- @treturn number the longest gap in milliseconds
 function M.availability(history, options)
-  local limit <const> = texts.ms(options.max_gap)
+  local run <const> = execution.current()
+  local limit <const> = texts.ms(options.max_gap) + (run and run.cluster.slack_ms or 0)
   local longest, at = histories.longest_gap(history, options.kind)
   if not longest then fail "availability: expected a history with at least two responses" end
   if longest > limit then

@@ -49,7 +49,7 @@ local function arguments(self, first, last)
     "--only", "^" .. self.scenario.name:gsub("%p", "%%%0") .. "$",
   }
   if self.options.no_report then list[#list + 1] = "--no-report" end
-  for _, name in ipairs { "report", "for" } do
+  for _, name in ipairs { "report", "for", "slack" } do
     local value <const> = self.options[name]
     if value then table.move({ "--" .. name, value }, 1, 2, #list + 1, list) end
   end

@@ -27,7 +27,7 @@ function M.new(spec)
     directory = spec.directory, record = spec.record, sim = spec.sim,
   })
   local self = setmetatable({
-    world = world, by_id = {}, list = {}, counts = {}, log = spec.log or function() end,
+    world = world, by_id = {}, list = {}, counts = {}, slack_ms = 0, log = spec.log or function() end,
   }, Cluster)
   self.history = history.new(self)
   for i, id in ipairs(world.ids) do
@@ -209,7 +209,7 @@ end
 -- Waits until a condition holds. Fails the scenario after a timeout, or if a node ends by itself. `failure_text`
 -- returns the error message for a timeout.
 function Cluster:await(within, failure_text, condition)
-  local ms <const> = texts.ms(within)
+  local ms <const> = texts.ms(within) + self.slack_ms
   local function check()
     for _, member in ipairs(self.list) do
       local state, why = member:state()

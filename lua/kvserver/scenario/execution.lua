@@ -145,6 +145,7 @@ end
 -- @tparam integer how.stop_at the number of the event before which the run stops
 -- @tparam function how.on_stop called with the cluster when the run stops before the event `stop_at`
 -- @tparam string how.for_time the value of --for
+-- @tparam string how.slack the value of --slack
 -- @tparam function how.by_hand runs concurrently with f from the beginning, with the same argument (kv.by_hand)
 -- @treturn table the result:
 --
@@ -182,6 +183,7 @@ function M.run(name, options, f, how)
       seed = how.seed, config = options.config, sim = drawn, directory = how.directory,
       log = function(...) self:log(...) end,
     }
+    self.cluster.slack_ms = texts.ms(how.slack, "0s")
     local world <const> = self.cluster.world
     header.nodes = world.ids
     world:note("run", header)

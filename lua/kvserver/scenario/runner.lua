@@ -43,6 +43,8 @@ M.options = {
     help = "Stop before the event with this number, and open a Lua prompt; only in sim" },
   { flag = "--for", argument = "DURATION", parse = duration_text,
     help = "Duration, such as 5m, for scenarios that call kv.duration" },
+  { flag = "--slack", argument = "DURATION", parse = duration_text,
+    help = "Add this time to each `within` of a wait for the cluster, and to each `max_gap`; for a busy machine" },
   { flag = "--report", argument = "DIR", completes = "directory",
     help = "Write a report with history, events and logs to DIR" },
   { flag = "--junit", argument = "FILE", completes = "file", help = "Write the results to FILE, as JUnit XML" },
@@ -93,7 +95,9 @@ function M.replay_line(options, result)
   local file <const> = options.file:find "^[%w_./+-]+$" and options.file or quoted(options.file)
   local only <const> = options.alone and "" or " --only " .. quoted("^" .. result.name:gsub("%p", "%%%0") .. "$")
   local how_long <const> = options["for"] and " --for " .. options["for"] or ""
-  return ("kvserver --script %s --world %s --seed %d%s%s"):format(file, options.world, result.seed, how_long, only)
+  local slack <const> = options.slack and " --slack " .. options.slack or ""
+  return ("kvserver --script %s --world %s --seed %d%s"):format(file, options.world, result.seed,
+    how_long .. slack .. only)
 end
 
 local function is_in(list, item)
@@ -114,7 +118,7 @@ local function run_once(scenario, options, seed)
   local result = execution.run(scenario.name, scenario.options, scenario.f, {
     world = options.world, seed = seed, directory = folder and folder.path, record = folder ~= nil,
     replay = M.replay_line(options, { name = scenario.name, seed = seed }), stop_at = options["until"],
-    on_stop = prompt.run, for_time = options["for"], by_hand = scenario.by_hand,
+    on_stop = prompt.run, for_time = options["for"], by_hand = scenario.by_hand, slack = options.slack,
     listener = not options.quiet and function(line) print(report.line_text(line)) end or nil,
   })
   report.write(folder, result)
