@@ -235,8 +235,13 @@ torture: deps
 	+@$(AGAIN) all
 	@$(BUILD)/kvserver --script scenarios/torture.lua $(ARGS)
 
+# Without ARGS, the specs that use random numbers run first, with a new seed.
 scenarios: deps
-	+@$(AGAIN) program
+	+@$(AGAIN) $(if $(ARGS),program,all)
+ifeq ($(ARGS),)
+	@export KVSERVER_SPEC_SEED=$$SRANDOM; echo "random specs with KVSERVER_SPEC_SEED=$$KVSERVER_SPEC_SEED"; \
+	$(MAKE) --no-print-directory specs ARGS="$$(grep -rl --include='*_spec.lua' support.seeded spec | xargs)"
+endif
 	@$(BUILD)/kvserver --script scenarios/all.lua $(ARGS)
 
 reference: program
@@ -354,7 +359,7 @@ make lint         check the format and the include rules, run clang-tidy and lua
 make check        make lint, then make test three times: normally, with SAN=address, with SAN=thread
 make mutants      add known bugs to a copy of the code, one at a time; the tests must find each   ARGS="--only NAME"
 make torture      kill nodes under load and cut their power; acknowledged writes must survive   ARGS="--rounds 200"
-make scenarios    run all scenarios, simulated with many seeds, then with processes   ARGS="--seeds 1..1000 --only chaos"
+make scenarios    run all scenarios, simulated with new seeds, then with processes   ARGS="--seeds 1..1000 --only chaos"
 make reference    update the generated parts of scenarios/README.md and lua/README.md
 make fuzz         test the parsers with random input   FUZZ_SECONDS=60 (for each parser)
 make bench        compare kvserver with nginx, etcd and Redis   BENCHES="http durable"

@@ -3,8 +3,8 @@
 --     kvserver --script scenarios/all.lua [--seeds A..B] [--only WORD] [--world W]
 --
 -- Prints a line for each scenario, and the whole output of a scenario that fails. The exit code is 1 if a scenario
--- fails or is undecided, or if no scenario matches the options. A scenario with real processes runs again if a stall of
--- the machine can explain its failure.
+-- fails or is undecided, or if no scenario matches the options. Without --seeds, each run explores new seeds, and
+-- prints them.
 local arguments = require "kvserver.arguments"
 local process = require "kvserver.process"
 local runner = require "kvserver.scenario.runner"
@@ -13,10 +13,13 @@ local task = require "kvserver.task"
 local TIMEOUT_MS <const> = 900000
 -- Number of scenarios that run in parallel when the nodes are real processes. Each scenario uses little CPU time.
 local RUNS_AT_A_TIME <const> = 3
-local SEEDS <const> = { first = 1, last = 100 }
+-- The simulator checks the exact time limits of a scenario. Real processes get this much more, because the machine can
+-- stall.
+local SLACK <const> = "10s"
+local SEEDS_COUNT <const> = 100
 local OPTIONS <const> = {
   { flag = "--seeds", argument = "A..B", parse = runner.range,
-    help = "Seeds of the simulated runs (default: 1..100). Long scenarios run with half of these seeds" },
+    help = "Seeds of the simulated runs (default: 100 new ones). Long scenarios run with half of these seeds" },
   { flag = "--only", argument = "WORD", help = "Run only the scenarios whose file name contains WORD" },
   { flag = "--world", argument = "W", choices = { "sim", "child" },
     help = "Run the scenarios only in the simulator (sim), or only with real processes (child)" },
@@ -33,12 +36,7 @@ local SCENARIOS <const> = {
   { "campaign", long = true },
 }
 
--- With real processes, a stall of the machine can make a wait or check.availability fail. All other failures are final,
--- because a second run could hide a rare bug.
-local TIMING_FAILURES <const> = { " within [%d.]+m?s$", "^no client received a response for " }
-
 local DIRECTORY <const> = arg[0]:match "^(.*)/[^/]*$" or "."
-local stalls <const> = dofile(DIRECTORY .. "/../spec/support/stalls.lua") -- works in any working directory
 
 -- ---- running ----
 
@@ -65,28 +63,6 @@ local function run(scenario, world, ...)
   }
 end
 
--- Returns whether a run has failed, and a stall can explain each of its failures.
-local function has_only_timing_failures(done)
-  local failures, explained = 0, 0
-  for why in done.stdout:gmatch "\nFAIL: [^\n]*\n  ([^\n]*)" do
-    local is_timing = false
-    for _, pattern in ipairs(TIMING_FAILURES) do is_timing = is_timing or why:find(pattern) end
-    failures, explained = failures + 1, explained + (is_timing and 1 or 0)
-  end
-  return failures > 0 and explained == failures
-end
-
-local function run_despite_stalls(scenario, seed)
-  local done
-  local ok <const>, why <const> = pcall(stalls.tolerate(function()
-    done = nil
-    done = run(scenario, "child", "--seed", tostring(seed))
-    if has_only_timing_failures(done) then error(done.stdout, 0) end
-  end))
-  assert(ok or done, why)
-  return done
-end
-
 local function run_in_sim(list, seeds)
   for _, scenario in ipairs(list) do
     local last <const> = scenario.long and seeds.first + (seeds.last - seeds.first) // 2 or seeds.last
@@ -100,7 +76,9 @@ local function run_with_processes(list, seed)
     while next_scenario < #list do
       next_scenario = next_scenario + 1
       local scenario <const> = list[next_scenario]
-      if not scenario.long then add(scenario[1] .. " (child)", run_despite_stalls(scenario, seed)) end
+      if not scenario.long then
+        add(scenario[1] .. " (child)", run(scenario, "child", "--seed", tostring(seed), "--slack", SLACK))
+      end
     end
   end
   for i = 1, RUNS_AT_A_TIME do workers[i] = task.spawn(work) end
@@ -113,8 +91,14 @@ local function main(...)
   for _, scenario in ipairs(SCENARIOS) do
     if not options.only or scenario[1]:find(options.only, 1, true) then list[#list + 1] = scenario end
   end
-  if options.world ~= "child" then run_in_sim(list, options.seeds or SEEDS) end
-  if options.world ~= "sim" then run_with_processes(list, (options.seeds or SEEDS).first) end
+  local seeds = options.seeds
+  if not seeds then
+    local first <const> = math.random(1 << 30)
+    seeds = { first = first, last = first + SEEDS_COUNT - 1 }
+    print(("scenarios with --seeds %d..%d"):format(seeds.first, seeds.last))
+  end
+  if options.world ~= "child" then run_in_sim(list, seeds) end
+  if options.world ~= "sim" then run_with_processes(list, seeds.first) end
   print(("%d passed, %d failed"):format(total.passed, total.failed))
   if total.failed > 0 or total.passed == 0 then os.exit(1, true) end
 end

@@ -1,8 +1,11 @@
 --- Measures how fast the report of a run with 100,000 events opens in Chromium, and how smoothly its diagram moves.
+-- Also measures how soon the page of a cluster shows a new leader.
 local browser = require "spec.support.browser"
+local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
 local goals = require "scenarios.bench.goals"
 local process = require "kvserver.process"
+local uv = require "luv"
 
 local SCENARIO <const> = [[
 local kv = require "kvserver.scenario"
@@ -41,6 +44,22 @@ local DRAG <const> = [[
   };
   return drag();]]
 
+-- Kills the leader of a cluster. Returns the time until the page shows the new one. A script in the page records the
+-- time, because each command to the browser can be slow.
+local function time_to_new_leader(b)
+  local c <close> = cluster.start { size = 3 }
+  local old <const> = c:wait_leader()
+  b:go(("http://%s/ui/"):format(c.addresses[old == "n1" and "n2" or "n1"]))
+  b:wait(old .. " leads in term")
+  b:run([[const [old] = arguments, summary = document.getElementById("summary");
+    window.noticed = new Promise(resolve => new MutationObserver(() => {
+      if ((summary.textContent.match(/(n\d) leads/)?.[1] ?? old) !== old) resolve(Date.now());
+    }).observe(summary, { childList: true }))]], old)
+  local seconds <const>, microseconds = uv.gettimeofday()
+  c:kill(old)
+  return b:run "return noticed" - (seconds * 1000 + microseconds // 1000)
+end
+
 do -- The browser is closed at the end of this block, before the program exits.
   local home <close> = directory.new()
   home:write("long.lua", SCENARIO:format(EVENTS))
@@ -69,5 +88,7 @@ do -- The browser is closed at the end of this block, before the program exits.
     goals.at_least("frame rate while dragging the diagram: " .. zoom, median(function() return b:run(DRAG) end), 30,
       "%.0f/s")
   end
+  goals.at_most("time until the page shows a new leader", median(function() return time_to_new_leader(b) end), 2000,
+    "%.0f ms")
 end
 os.exit(goals.all_met())

@@ -10,7 +10,7 @@ local task = require "kvserver.task"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
-local SOON_MS <const> = 20000
+local SOON_MS <const> = 30000
 
 local function arguments(address, ...)
   return { process.self(), "lock.lua", "--endpoints", address, ... }
@@ -29,7 +29,22 @@ describe("lock.lua", function()
   local address <const> = nodes.addresses.n1
   local c <const> = client.connect(address)
 
+  -- Specs that wait for a TTL run at the same time. A stall of a few seconds does not end a lease with this TTL.
+  local TTL <const> = "8s"
+  local waiting <const> = {}
+
+  local function it_waits(title, body)
+    local number <const> = #waiting + 1
+    waiting[number] = body
+    it(title, function() assert(waiting[number]:join()) end)
+  end
+
+  setup(function()
+    for number, body in ipairs(waiting) do waiting[number] = task.spawn(pcall, body) end
+  end)
+
   teardown(function()
+    for _, each in ipairs(waiting) do each:cancel() end
     c:close()
     nodes:close()
   end)
@@ -52,25 +67,22 @@ describe("lock.lua", function()
   end)
 
   it("does not run the command if the lock does not become free in time", function()
-    local holder <close> = spawn(address, "--ttl", "1s", "a", "--", "sleep", "60")
-    wait_until(function() return c:get("a").ok end)
-    assert.matches(("process %d$"):format(holder.pid), c:get("a").value)
-    local done <const> = run(address, "--wait", "100ms", "a", "--", "echo", "no")
-    assert.same({ 1, "", "kvserver: a: another client has this lock\n" }, { done.code, done.stdout, done.stderr })
+    local holder <close> = spawn(address, "--ttl", "1m", "taken", "--", "sleep", "60")
+    wait_until(function() return c:get("taken").ok end)
+    assert.matches(("process %d$"):format(holder.pid), c:get("taken").value)
+    local done <const> = run(address, "--wait", "100ms", "taken", "--", "echo", "no")
+    assert.same({ 1, "", "kvserver: taken: another client has this lock\n" }, { done.code, done.stdout, done.stderr })
   end)
 
-  it("gives the lock of a killed holder to the next command within the TTL plus two seconds", function()
-    local holder <const> = spawn(address, "--ttl", "1s", "b", "--", "sh", "-c", "echo $$; exec sleep 60")
+  it("ends the command of a killed holder, and runs the next command when the lease has ended", function()
+    local holder <const> = spawn(address, "--ttl", "1m", "b", "--", "sh", "-c", "echo $$; exec sleep 60")
     local command <const> = holder:wait_line "^(%d+)\n"
     local next_one <const> = spawn(address, "b", "--", "echo", "mine")
-    task.sleep(1500) -- waits for longer than the TTL, so the holder must renew the lock
-    assert.equal("", next_one.stdout)
-    local killed_ms <const> = task.now_ms()
     holder:kill()
-    next_one:wait_line "mine"
-    assert.is_true(task.now_ms() - killed_ms < 3000)
-    assert.is_false(is_alive(command))
-    assert.equal(0, next_one:wait().code)
+    wait_until(function() return not is_alive(command) end)
+    assert.equal("", next_one.stdout)
+    assert.is_true(c:release_lease(c:get("b").lease).ok)
+    assert.same({ 0, "mine\n" }, { next_one:wait().code, next_one.stdout })
   end)
 
   it("passes signals on to the command", function()
@@ -84,13 +96,16 @@ describe("lock.lua", function()
   end)
 
   it("terminates the command if the lock is lost, with SIGKILL if necessary", function()
-    local source <const> = "trap 'echo asked' TERM; echo begun; while :; do sleep 0.1; done"
-    local holder <const> = spawn(address, "--ttl", "900ms", "--kill-after", "300ms", "a", "--", "bash", "-c", source)
-    holder:wait_line "begun"
-    c:release_lease(c:get("a").lease)
-    local done <const> = assert(holder:wait(SOON_MS))
-    assert.same({ 128 + 9, "begun\nasked\n" }, { done.code, done.stdout })
-    assert.matches("a: the lock is lost (lease_not_found), so the command must end", done.stderr, 1, true)
+    for _, row in ipairs { { "exit 5", "1m", 5 }, { "", "300ms", 128 + 9 } } do
+      local reaction <const>, kill_after <const>, code <const> = table.unpack(row)
+      local source <const> = ("trap '%s' TERM; echo begun; while :; do sleep 0.1; done"):format(reaction)
+      local holder <close> = spawn(address, "--ttl", "1m", "--kill-after", kill_after, "a", "--", "bash", "-c", source)
+      holder:wait_line "begun"
+      c:release_lease(c:get("a").lease)
+      local done <const> = assert(holder:wait(SOON_MS))
+      assert.equal(code, done.code)
+      assert.matches("a: the lock is lost (lease_not_found), so the command must end", done.stderr, 1, true)
+    end
   end)
 
   -- The outer shell dies from SIGTERM. The inner shell ignores this signal.
@@ -106,7 +121,7 @@ describe("lock.lua", function()
   end)
 
   it("ends the processes that the command has started if the lock is lost", function()
-    local holder <close> = spawn(address, "--ttl", "3s", "--kill-after", "300ms", "d", "--", "sh", "-c", NESTED)
+    local holder <close> = spawn(address, "--ttl", "1m", "--kill-after", "300ms", "d", "--", "sh", "-c", NESTED)
     local inner <const> = holder:wait_line "^(%d+)\n"
     c:release_lease(c:get("d").lease or 1)
     assert.equal(128 + 15, assert(holder:wait(SOON_MS)).code)
@@ -149,15 +164,18 @@ describe("lock.lua", function()
     assert.equal(128 + 15, assert(holder:wait(SOON_MS)).code)
   end)
 
-  it("terminates the command if lock.lua was suspended for longer than the TTL", function()
-    local holder <const> = spawn(address, "--ttl", "900ms", "a", "--", "sh", "-c", "echo begun; exec sleep 60")
+  it_waits("terminates the command if lock.lua was suspended for longer than the TTL", function()
+    local holder <const> = spawn(address, "--ttl", TTL, "s", "--", "sh", "-c", "echo begun; exec sleep 60")
     holder:wait_line "begun"
     holder:kill "sigstop"
-    wait_until(function() return not c:get("a").ok end)
+    wait_until(function()
+      task.sleep(100)
+      return c:get("s").err_code == "not_found"
+    end)
     holder:kill "sigcont"
     local done <const> = assert(holder:wait(SOON_MS))
     assert.equal(128 + 15, done.code)
-    assert.matches("a: the lock is lost", done.stderr, 1, true)
+    assert.matches("s: the lock is lost", done.stderr, 1, true)
   end)
 
   it("ignores SIGHUP under nohup, and so does the command", function()
@@ -175,8 +193,8 @@ describe("lock.lua", function()
   end)
 
   for _, signal in ipairs { "sigkill", "sigstop" } do
-    it(("kills the command before the next holder starts, if lock.lua gets %s"):format(signal:upper()), function()
-      local holder <close> = spawn(address, "--ttl", "3s", "--kill-after", "1h", signal, "--", "sh", "-c", NESTED)
+    it_waits(("kills the command before the next holder starts, if lock.lua gets %s"):format(signal:upper()), function()
+      local holder <close> = spawn(address, "--ttl", TTL, "--kill-after", "1h", signal, "--", "sh", "-c", NESTED)
       local inner <const> = holder:wait_line "^(%d+)\n"
       holder:kill(signal)
       assert.equal(0, run(address, signal, "--", "test", "!", "-e", "/proc/" .. inner).code)
@@ -191,14 +209,28 @@ describe("lock.lua", function()
     assert.same({ false, "not_found" }, { is_alive(inner), c:get("i").err_code })
   end)
 
-  it("kills the command if the node hangs, even if --kill-after is longer than the TTL", function()
+  it_waits("kills the command if the node hangs, even if --kill-after is longer than the TTL", function()
     local other <close> = process.spawn { args = { process.self(), "--memory", "--listen", "127.0.0.1:0" } }
     local at <const> = other:wait_line "ready on http://(127.0.0.1:%d+)"
-    local holder <close> = spawn(at, "--ttl", "3s", "--kill-after", "1h", "a", "--", "sh", "-c", NESTED)
+    local holder <close> = spawn(at, "--ttl", TTL, "--kill-after", "1h", "a", "--", "sh", "-c", NESTED)
     local inner <const> = holder:wait_line "^(%d+)\n"
     other:kill "sigstop"
     assert.matches("a: the lock is lost", assert(holder:wait(SOON_MS)).stderr, 1, true)
     assert.is_false(is_alive(inner))
+  end)
+
+  it_waits("keeps the lock after the leader was killed, even if --endpoints lists only the leader", function()
+    local home <close> = directory.new()
+    local three <close> = cluster.start { data = home.path }
+    local leader <const> = three:wait_leader()
+    local holder <close> = spawn(three.addresses[leader], "--ttl", TTL, "--kill-after", "100ms", "a", "--", "sh", "-c",
+      "echo begun; sleep 9") -- longer than the TTL, so lock.lua must renew the lease
+    holder:wait_line "begun"
+    three:kill(leader)
+    local done <const> = assert(holder:wait(SOON_MS))
+    assert.same({ 0, "" }, { done.code, done.stderr })
+    local reader <close> = three:client(three:wait_leader(), { retry_ms = SOON_MS })
+    assert.equal("not_found", reader:get("a").err_code)
   end)
 
   it("prints an error if the arguments are wrong, or if the cluster does not respond", function()
@@ -227,20 +259,5 @@ describe("lock.lua with a node that requires TLS", function()
     assert.same({ 0, "done\n" }, { run(at, "--ca", pki:path "ca.pem", "a", "echo", "done").code,
       run(at, "--ca", pki:path "ca.pem", "a", "echo", "done").stdout })
     assert.equal(3, run(at, "a", "echo", "done").code)
-  end)
-end)
-
-describe("lock.lua in a cluster", function()
-  it("keeps the lock after the leader was killed, even if --endpoints lists only the leader", function()
-    local home <close> = directory.new()
-    local c <close> = cluster.start { data = home.path }
-    local leader <const> = c:wait_leader()
-    local holder <const> = spawn(c.addresses[leader], "--ttl", "2s", "a", "--", "sh", "-c", "echo begun; sleep 3")
-    holder:wait_line "begun"
-    c:kill(leader)
-    local done <const> = assert(holder:wait(SOON_MS))
-    assert.same({ 0, "" }, { done.code, done.stderr })
-    local new_leader <close> = c:client((c:wait_leader()))
-    assert.equal("not_found", new_leader:get("a").err_code)
   end)
 end)

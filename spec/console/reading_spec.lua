@@ -96,11 +96,13 @@ describe("the history of the console", function()
     local dir <close> = directory.new()
     local path <const> = dir.path .. "/history"
     local source <const> = [[
-      local history = require "kvserver.console.history"
+      local history, task = require "kvserver.console.history", require "kvserver.task"
+      local wait_until = task.wait_until -- a console stops waiting for the file after a second, which a stall can last
+      function task.wait_until(condition) return wait_until(condition, 60000) end
       for i = 1, 200 do history.open(%q):add(("%s %%d"):format(i)) end]]
     local children <const> = {}
     for i, name in ipairs { "a", "b", "c" } do children[i] = child.spawn_script(source:format(path, name)) end
-    for _, one in ipairs(children) do assert.equal(0, one:wait(10000).code) end
+    for _, one in ipairs(children) do assert.equal(0, one:wait(60000).code) end
     local count <const> = { a = 0, b = 0, c = 0 }
     for _, text in ipairs(history.open(path).entries) do
       local name <const>, i = text:match "^(%a) (%d+)$"

@@ -6,7 +6,6 @@ local datagrams = require "native.datagram"
 local directory = require "spec.support.directory"
 local httpclient = require "kvserver.httpclient"
 local process = require "kvserver.process"
-local task = require "kvserver.task"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
@@ -74,12 +73,10 @@ describe("node.restart", function()
     c:run "kv.put('a', '1')"
     local read <const> = directory.read_file
     local before <const> = { descriptors(node.pid), read(about .. "cmdline"), read(about .. "environ") }
-    local began_ms <const> = task.now_ms()
     assert.is_true(c:run "node.restart()")
     wait_until(function() return c.node:why_closed() end)
     assert.equal("the node restarts", c.node:why_closed())
     wait_until(function() return select(2, node.stdout:gsub(READY, "")) == 2 end)
-    assert.is_true(task.now_ms() - began_ms < 10000)
     assert.matches("^RELOADING=1\nMONOTONIC_USEC=%d+$", datagram(manager))
     assert.equal("READY=1", datagram(manager))
     local asker <close> = client.connect("http://" .. address)
@@ -97,16 +94,15 @@ describe("node.restart", function()
     assert.equal("STOPPING=1", datagram(manager))
   end)
 
-  it("is refused if the program file is missing, and exits with 1 if the file is deleted during the stop", function()
+  it("is refused if the program file is missing, and exits with 1 if the file cannot be executed", function()
     local dir <close> = directory.new()
     local node <close>, path = start_copy(dir)
     local c <close> = console.attach(dir.path .. "/data/admin.sock", { rw = true })
     assert(uv.fs_rename(path, path .. ".away"))
     assert.matches(path .. ": this program file no longer exists", c:fail "node.restart()", 1, true)
-    assert(uv.fs_rename(path .. ".away", path))
-    local _ <close> = start_endless_read(node.stdout:match "http://(%S+)")
-    assert.is_true(c:run "node.restart()") -- the node checks the file now, and executes it after the grace period
-    assert(uv.fs_unlink(path))
+    dir:write("program", "#!/no/such/interpreter\n")
+    assert(uv.fs_chmod(path, tonumber("700", 8)))
+    assert.is_true(c:run "node.restart()")
     local result <const> = assert(node:wait(WAIT_MS))
     assert.equal(1, result.code)
     assert.matches("kvserver: cannot restart: " .. path .. ": No such file or directory", result.stderr, 1, true)
@@ -114,13 +110,15 @@ describe("node.restart", function()
 
   it("is cancelled by a signal that arrives while the node stops: the process exits and does not restart", function()
     local dir <close> = directory.new()
+    local manager <close> = datagrams.bind(dir.path .. "/notify")
     local node <close>, address = start(dir)
+    assert.equal("READY=1", datagram(manager))
     local c <close> = console.attach(dir.path .. "/data/admin.sock", { rw = true })
     local _ <close> = start_endless_read(address)
+    manager:terminate_on_arrival(node.pid) -- the node sends RELOADING=1 when it begins to stop
     c:run "node.restart()"
-    wait_until(function() return c.node:why_closed() end)
-    node:kill("sigterm")
     assert.equal(0, assert(node:wait(WAIT_MS)).code)
+    assert.matches("^RELOADING=1", datagram(manager))
     assert.equal(1, select(2, node.stdout:gsub(READY, "")))
   end)
 

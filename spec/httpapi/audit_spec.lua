@@ -146,7 +146,7 @@ describe("the audit log", function()
 
   it("has the client's address on both the follower and the leader if a request was forwarded", function()
     local lines <const> = audit_of [[
-      local c <close> = require("spec.support.nodes").cluster { tokens = true, fixed_leader = "n1" }
+      local c <close> = require("spec.support.nodes").cluster { tokens = true, fixed_leader = "n1", real_time = true }
       c:wait_leader()
       local console <const> = c:client("n1", { token = c.servers.n1:console_secret() })
       local app <const> = { "X-Token: " .. console:create_token({ id = "a", grants = { a = "r" } }).secret }

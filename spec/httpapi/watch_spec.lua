@@ -5,7 +5,6 @@ local http = require "spec.support.http"
 local json = require "kvserver.json"
 local nodes = require "spec.support.nodes"
 local sanitizer = require "spec.support.sanitizer"
-local task = require "kvserver.task"
 local virtual_time = require "spec.support.virtual_time"
 local wait_until = require "spec.support.wait_until"
 

@@ -3,12 +3,12 @@
 local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
+local nodes = require "spec.support.nodes"
 local process = require "kvserver.process"
 local task = require "kvserver.task"
+local virtual_time = require "spec.support.virtual_time"
 
 local WAIT_MS <const> = 20000
-local AT_ONCE_MS <const> = 250
-local ELECTION_OVER_MS <const> = 1000 -- time to wait for a possible election; longer than an election timeout
 local VALUE <const> = ("v"):rep(4000)
 
 local function run(...)
@@ -115,35 +115,29 @@ describe("a full disk", function()
     local _ <close> = mount(home.path .. "/n1", "3m")
     local _ <close> = mount(home.path .. "/n2", "3m")
     local _ <close> = mount(home.path .. "/n3", "3m")
-    local c <close> = cluster.start { options = options_of(home.path) }
-    c:wait_leader()
-    for _, id in ipairs(c.ids) do fill(home.path .. "/" .. id) end
-    local written, slowest_ms, changes, last, calm_from_ms = 0, 0, 0, nil, task.now_ms()
-    -- Writes a key at the leader. Returns true once the same leader has rejected writes with 507 (disk full) for
-    -- ELECTION_OVER_MS. While another node has free space, a leader with a full disk transfers its leadership.
-    local function calm()
-      local id, term = c:leader()
-      if id then
-        local writer <close> = c:client(id)
-        local start_ms <const> = task.now_ms()
-        local result = writer:put("k" .. written + 1, VALUE .. written + 1)
-        if result and result.status == 507 then slowest_ms = math.max(slowest_ms, task.now_ms() - start_ms) end
-        if result and result.ok then written = written + 1 end
-        if result and result.status == 507 and last == id .. term then
-          return task.now_ms() > calm_from_ms + ELECTION_OVER_MS
-        end
-        changes = changes + (last ~= id .. term and 1 or 0)
-        last = id .. term
-      end
-      calm_from_ms = task.now_ms()
-      return false
+    local ids <const>, own = { "n1", "n2", "n3" }, {}
+    for _, id in ipairs(ids) do own[id] = { data = home.path .. "/" .. id .. "/data" } end
+    local c <close> = nodes.cluster({ segment_bytes = 65536, snapshot_threshold = 0 }, own)
+    local writer <const> = c:client(c:wait_leader(), { client_id = "writer", timeout_ms = WAIT_MS })
+    for _, id in ipairs(ids) do fill(home.path .. "/" .. id) end
+    -- While another node has free space, a leader with a full disk transfers its leadership.
+    local written = 0
+    for _ = 1, 4 do
+      while (writer:put("k" .. written + 1, VALUE .. written + 1) or {}).ok do written = written + 1 end
+      task.sleep(nodes.ELECTION_OVER_MS)
     end
-    assert(task.wait_until(calm, WAIT_MS), ("%d changes of leader, %d writes"):format(changes, written))
-    assert.is_true(slowest_ms < AT_ONCE_MS, slowest_ms)
-    for _, id in ipairs(c.ids) do os.remove(home.path .. "/" .. id .. "/ballast") end
-    local reader <close> = c:client((c:wait_leader()))
-    assert(task.wait_until(function() return (reader:put("again", "1") or {}).ok end, WAIT_MS))
+    assert.is_true(written > 0)
+    local term <const> = c.servers.n1:status().term
+    for _ = 1, 10 do
+      local elapsed_ms <const> = virtual_time.stopwatch()
+      assert.same({ 507, 0 }, { writer:put("refused", VALUE).status, elapsed_ms() })
+      task.sleep(100)
+    end
+    assert.equal(term, c.servers.n1:status().term)
+    for _, id in ipairs(ids) do os.remove(home.path .. "/" .. id .. "/ballast") end
+    local reader <const> = c:client((c:wait_leader()))
+    assert(task.wait_until(function() return reader:put("again", "1").ok end, WAIT_MS))
     for i = 1, written do assert.equal(VALUE .. i, reader:get("k" .. i).value) end
-    c:close()
+    assert.equal("not_found", reader:get("refused").err_code)
   end)
 end)

@@ -12,7 +12,7 @@ local function wait_ready(c, id)
 end
 
 local function roles(c, id)
-  local http <close> = c:client(id)
+  local http <close> = c:client(id, { retry_ms = TIMEOUT_MS })
   local found = {}
   for _, member in ipairs(assert(http:cluster()).members) do found[member.id] = member.role end
   return found
@@ -28,12 +28,12 @@ describe("a node with --join", function()
   it("becomes a voter with all data, and is still a voter after a restart", function()
     local dir <close> = directory.new()
     local c <close> = cluster.start { size = 2, founders = 1, data = dir.path .. "/data" }
-    local http <close> = c:client "n1"
+    local http <close> = c:client("n1", { client_id = "writer", retry_ms = TIMEOUT_MS })
     assert.is_true(http:put("k", "v").ok)
     c:restart "n2"
     wait_ready(c, "n2")
     assert.same({ n1 = "voter", n2 = "voter" }, roles(c, "n2"))
-    local joined <close> = c:client "n2"
+    local joined <close> = c:client("n2", { retry_ms = TIMEOUT_MS })
     assert.equal("v", joined:get("k").value)
     c:kill "n2"
     c:restart "n2"

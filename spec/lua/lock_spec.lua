@@ -1,6 +1,7 @@
 -- Tests locks and watches of the Lua client on a cluster of three nodes, including node failures.
 local nodes = require "spec.support.nodes"
 local task = require "kvserver.task"
+local virtual_time = require "spec.support.virtual_time"
 local wait_until = require "spec.support.wait_until"
 
 local SOON_MS <const> = 10000
@@ -51,6 +52,16 @@ describe("a lock of the Lua client", function()
     lock:release()
     assert.is_nil(lost)
     assert.same({ false, "not_found" }, { lock:is_held(), client:get("a").err_code })
+  end)
+
+  it("goes to the next client when the TTL of a holder that has failed is over", function()
+    local cluster <close> = nodes.cluster()
+    local client <const> = cluster:client((cluster:wait_leader()))
+    local elapsed_ms <const> = virtual_time.stopwatch()
+    local failed <close> = assert(client:lock("a", { ttl = "1s" }))
+    failed.keeper:cancel()
+    local next_one <close> = assert(client:lock("a", { wait = "1m" }))
+    assert.same({ 1001, true }, { elapsed_ms(), next_one:is_held() })
   end)
 
   it("tells its holder when the lock is lost, and why", function()

@@ -1,6 +1,11 @@
 local child_support = require "spec.support.child"
+local clock = require "native.clock"
+local directory = require "spec.support.directory"
 local is_alive = require "spec.support.is_alive"
 local process = require "kvserver.process"
+local task = require "kvserver.task"
+local uv = require "luv"
+local virtual_time = require "spec.support.virtual_time"
 local wait_until = require "spec.support.wait_until"
 
 local function sh(script, more)
@@ -39,7 +44,15 @@ describe("process.run", function()
   end)
 
   it("kills the child after the timeout, and raises an error that contains the child's output", function()
-    local ok, why = pcall(process.run, sh("echo partial; echo $$ >&2; exec sleep 60", { timeout_ms = 300 }))
+    local _ <close> = virtual_time.start()
+    local dir <close> = directory.new()
+    local expire <const> = task.spawn(function()
+      wait_until(function() return uv.fs_stat(dir.path .. "/printed") end)
+      clock.advance(60000)
+    end)
+    local script <const> = "echo partial; echo $$ >&2; : >printed; exec sleep 600"
+    local ok, why = pcall(process.run, sh(script, { cwd = dir.path, timeout_ms = 60000 }))
+    expire:join()
     assert.is_false(ok)
     assert.matches("timeout\nstdout: partial\n", why, 1, true)
     local pid = tonumber(why:match("stderr: (%d+)"))

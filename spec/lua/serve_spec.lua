@@ -50,10 +50,8 @@ describe("kvserver", function()
     waiting:start { target = "/kv/k?min_index=1000000" }
     local c <close> = client.connect("127.0.0.1:" .. port)
     assert.is_true(c:healthz().ok)
-    node:kill("sigint")
-    assert.are.same({ nil, "timeout" }, { node:wait(200) })
-    node:kill("sigterm")
-    local result = assert(node:wait(1000))
+    for _, signal in ipairs { "sigstop", "sigint", "sigterm", "sigcont" } do node:kill(signal) end
+    local result = assert(node:wait(20000))
     assert.are.same({ 130, 0 }, { result.code, result.signal })
   end)
 

@@ -1,7 +1,7 @@
 /* native.clock: virtual time for the event loop of the spec process, with real sockets, disks and threads. Specs use it
  * through spec/support/virtual_time.lua.
  *
- *   start()   stop()
+ *   start()   stop()   now_ns()
  *   advance(ms)   moves the clock, as if the calling code took this long
  *
  * The clock stands still while code runs, while a job of a worker thread runs, and while the process is stopped. So
@@ -315,6 +315,11 @@ static int clock_stop(lua_State *L) {
   return 0;
 }
 
+static int clock_now_ns(lua_State *L) {
+  lua_pushinteger(L, (lua_Integer)state.now_ns);
+  return 1;
+}
+
 static int clock_advance(lua_State *L) {
   state.now_ns += (uint64_t)luaL_checkinteger(L, 1) * NS_PER_MS;
   return 0;
@@ -322,8 +327,8 @@ static int clock_advance(lua_State *L) {
 
 /* The loop keeps the changed back end until the process ends, so the Makefile links native.so with `nodelete`. */
 int luaopen_native_clock(lua_State *L) {
-  static const luaL_Reg functions[] = {
-      {"start", clock_start}, {"stop", clock_stop}, {"advance", clock_advance}, {"__gc", clock_stop}, {NULL, NULL}};
+  static const luaL_Reg functions[] = {{"start", clock_start},   {"stop", clock_stop}, {"advance", clock_advance},
+                                       {"now_ns", clock_now_ns}, {"__gc", clock_stop}, {NULL, NULL}};
   struct io_loop *loop = script_loop(L);
   if (state.real == NULL) {
     list_init(&state.deadlines);

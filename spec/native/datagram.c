@@ -2,10 +2,13 @@
  *
  *   local probe = require "native.datagram"
  *   local socket <close> = probe.bind(address)   an absolute path, or "@name" for an abstract socket
- *   socket:receive()                             -> the next datagram, or nil if none has arrived */
+ *   socket:receive()                             -> the next datagram, or nil if none has arrived
+ *   socket:terminate_on_arrival(pid)             makes the kernel send SIGTERM to a process when a datagram arrives */
 #include <errno.h>
+#include <fcntl.h>
 #include <lauxlib.h>
 #include <lua.h>
+#include <signal.h>
 #include <stddef.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -17,7 +20,7 @@ int luaopen_native_datagram(lua_State *L);
 enum { DATAGRAM_BYTES_MAX = 4096 };
 static const char type_name[] = "native.datagram.socket";
 
-static int raise(lua_State *L, const char *what) {
+static int fail(lua_State *L, const char *what) {
   return luaL_error(L, "%s: %s", what, strerror(errno));
 }
 
@@ -32,9 +35,9 @@ static int bind_address(lua_State *L) {
   *fd = -1;
   luaL_setmetatable(L, type_name);
   *fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
-  if (*fd < 0) return raise(L, address);
+  if (*fd < 0) return fail(L, address);
   socklen_t at_bytes = (socklen_t)(offsetof(struct sockaddr_un, sun_path) + len);
-  if (bind(*fd, (const struct sockaddr *)&at, at_bytes) != 0) return raise(L, address);
+  if (bind(*fd, (const struct sockaddr *)&at, at_bytes) != 0) return fail(L, address);
   return 1;
 }
 
@@ -47,8 +50,17 @@ static int receive(lua_State *L) {
   else if (errno == EAGAIN)
     lua_pushnil(L);
   else
-    return raise(L, "receive");
+    return fail(L, "receive");
   return 1;
+}
+
+static int terminate_on_arrival(lua_State *L) {
+  const int *fd = luaL_checkudata(L, 1, type_name);
+  int pid = (int)luaL_checkinteger(L, 2);
+  if (fcntl(*fd, F_SETOWN, pid) != 0 || fcntl(*fd, F_SETSIG, SIGTERM) != 0 ||
+      fcntl(*fd, F_SETFL, O_ASYNC | O_NONBLOCK) != 0)
+    return fail(L, "fcntl");
+  return 0;
 }
 
 static int close_socket(lua_State *L) {
@@ -59,7 +71,8 @@ static int close_socket(lua_State *L) {
 }
 
 int luaopen_native_datagram(lua_State *L) {
-  static const luaL_Reg methods[] = {{"receive", receive}, {NULL, NULL}};
+  static const luaL_Reg methods[] = {
+      {"receive", receive}, {"terminate_on_arrival", terminate_on_arrival}, {NULL, NULL}};
   static const luaL_Reg metamethods[] = {{"__gc", close_socket}, {"__close", close_socket}, {NULL, NULL}};
   static const luaL_Reg functions[] = {{"bind", bind_address}, {NULL, NULL}};
   luaL_newmetatable(L, type_name);

@@ -5,7 +5,6 @@ local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local json = require "kvserver.json"
 local process = require "kvserver.process"
-local stalls = require "spec.support.stalls"
 local uv = require "luv"
 
 local TIMEOUT_MS <const> = 60000
@@ -24,15 +23,19 @@ local function run(lines)
   home:write("build/kvserver", ("#!/bin/sh\nexec setpriv --pdeathsig KILL '%s' \"$@\"\n"):format(process.self()))
   os.execute(("chmod +x '%s/build/kvserver'"):format(home.path))
   local script <const> = "set -e; trap 'kill -9 $(jobs -p)' EXIT\n" .. table.concat(lines, "\n")
+  home:write(".curlrc", examples.CURL_RETRIES)
   local text <const> = script:gsub("127%.0%.0%.1", cluster.own_host())
+    :gsub("until curl ([^\n]*); do sleep [%d.]+;", "until curl --disable %1; do sleep 0.1;") -- without the .curlrc
   local result <const> = process.run {
     args = { "setpriv", "--pdeathsig", "KILL", "bash", "--norc", "-c", text }, cwd = home.path, timeout_ms = TIMEOUT_MS,
+    env = { CURL_HOME = home.path },
   }
   assert(result.code == 0, ("exit code %d\n%s\n%s"):format(result.code, result.stdout, result.stderr))
   return result.stdout
 end
 
 local START <const> = commands("src/server/README.md", "A cluster")[1] .. [[
+crash() { kill -9 $(cat "$@"); wait $(cat "$@") || true; }
 until curl -sf http://127.0.0.1:7001/readyz; do sleep 0.1; done
 curl -sfL -X PUT http://127.0.0.1:7001/kv/greeting -d '{"value":"hello"}'
 for id in n1 n2 n3; do curl -sf http://127.0.0.1:700${id#n}/kv/greeting; done
@@ -44,9 +47,7 @@ local function recover(title, loss, voters)
   local lines = { START, loss }
   table.move(commands("src/server/RECOVERY.md", title), 1, 9, #lines + 1, lines)
   lines[#lines + 1] = "echo; curl -sf http://127.0.0.1:7001/kv/greeting; echo; curl -sf http://127.0.0.1:7001/cluster"
-  local output
-  stalls.tolerate(function() output = run(lines) end)() -- a request fails if a stall has caused an election
-  local greeting <const>, members <const> = output:match "([^\n]*)\n([^\n]*)$"
+  local greeting <const>, members <const> = run(lines):match "([^\n]*)\n([^\n]*)$"
   assert.equal("hello", json.decode(greeting).value)
   local found = {}
   for _, member in ipairs(json.decode(members).members) do
@@ -66,19 +67,19 @@ end)
 
 describe("src/server/RECOVERY.md", function()
   it("has commands that work after the loss of one disk", function()
-    recover("One disk is lost", "kill -9 $(cat kvdata-n3/LOCK); echo damaged >kvdata-n3/FORMAT", { "n1", "n2", "n3" })
+    recover("One disk is lost", "crash kvdata-n3/LOCK; echo damaged >kvdata-n3/FORMAT", { "n1", "n2", "n3" })
   end)
 
   it("has commands that work after the loss of a machine", function()
-    recover("A machine is lost", "kill -9 $(cat kvdata-n3/LOCK); rm -r kvdata-n3", { "n1", "n2", "n4" })
+    recover("A machine is lost", "crash kvdata-n3/LOCK; rm -r kvdata-n3", { "n1", "n2", "n4" })
   end)
 
   it("has commands that work after the loss of the quorum", function()
-    recover("The quorum is lost", "kill -9 $(cat kvdata-n[23]/LOCK); rm -r kvdata-n[23]", { "n1", "n2", "n3" })
+    recover("The quorum is lost", "crash kvdata-n[23]/LOCK; rm -r kvdata-n[23]", { "n1", "n2", "n3" })
   end)
 
   it("has commands that work if only a backup is left", function()
     local backup <const> = table.concat(commands("src/server/RECOVERY.md", "Making backups"))
-    recover("Only a backup is left", backup .. "kill -9 $(cat kvdata-n?/LOCK); sleep 0.5; rm -r kvdata-n?", { "n1" })
+    recover("Only a backup is left", backup .. "crash kvdata-n?/LOCK; rm -r kvdata-n?", { "n1" })
   end)
 end)

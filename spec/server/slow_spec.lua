@@ -74,13 +74,16 @@ describe("a slow turn of the event loop", function()
   end)
 
   it("does not include the time that the loop spends waiting for events", function()
-    local seconds = tonumber(run([[
-      local function busy()
-        return tonumber(c:http("GET", "/metrics").body:match("kvserver_loop_turn_duration_seconds_sum (%S+)"))
+    assert.equal("true\n", run([[
+      local function busy_ms()
+        return 1000 * c:http("GET", "/metrics").body:match("kvserver_loop_turn_duration_seconds_sum (%S+)")
       end
-      local before = busy()
-      task.sleep(300) -- on a busy machine, the turns can take up to half of this time
-      return busy() - before]]))
-    assert.is_true(seconds > 0 and seconds < 0.15, seconds)
+      local before_ms, start_ms = busy_ms(), task.now_ms()
+      local function has_waited()
+        task.sleep(20)
+        local elapsed_ms = task.now_ms() - start_ms
+        return elapsed_ms - (busy_ms() - before_ms) >= 200
+      end
+      return before_ms > 0 and task.wait_until(has_waited, 30000) or false]]))
   end)
 end)

@@ -89,6 +89,9 @@ end
 
 -- ---- commands in a shell ----
 
+--- The text of a .curlrc that makes curl retry as a real client does, for example during an election.
+M.CURL_RETRIES = "fail\nretry = 30\nretry-delay = 1\nretry-all-errors\n"
+
 -- One shell runs the files 1.sh, 2.sh, ... as soon as they exist, so the files share variables and jobs.
 local SHELL <const> = [[
 set -m
@@ -156,10 +159,13 @@ end
 -- @treturn integer the number of started nodes
 function Page:run_cluster(title)
   local shell <close> = M.shell()
+  shell.home:write(".curlrc", M.CURL_RETRIES)
+  shell:run "export CURL_HOME=$PWD"
   local responses <const>, nodes = {}, 0
   for line in table.concat(self:blocks(title)):gmatch "[^\n]+" do
     local url <const> = line:match "^curl .-(http://[^/]+)"
     if url then wait_ready((url:gsub("127%.0%.0%.1", shell.host))) end
+    line = line:gsub("^build/kvserver ", "%0--election-ms 2500-3000 ") -- so that a stall causes no election
     local job <const> = line:match "^kill .*(%%%d)$"
     local output <const> = shell:run(job and ("%s; wait %s"):format(line, job) or line)
     if url then responses[#responses + 1] = output end

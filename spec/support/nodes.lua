@@ -94,11 +94,11 @@ end
 function Cluster:__close()
   for _, c in ipairs(self.clients) do c:close() end
   for id in pairs(self.servers) do self:crash(id) end
-  self.time:close()
+  if self.time then self.time:close() end
 end
 
 --- Starts the nodes n1, n2 and n3. Their election timeouts are shorter than the defaults, to keep specs fast.
--- @tparam[opt] table options options for all nodes
+-- @tparam[opt] table options options for all nodes; `real_time = true` keeps the real time and the whole log
 -- @tparam[opt] table own_options a table that maps the id of a node to further options for this node
 -- @tparam[opt] string host the address of all nodes; default: an address that no other cluster uses
 -- @return the cluster, a `<close>` value: `peers` (id -> HOST:PORT), `servers` (id -> kvserver.server)
@@ -106,10 +106,12 @@ function M.cluster(options, own_options, host)
   host = host or cluster.own_host()
   local self = setmetatable({
     options = { heartbeat_ms = 30, election_ms = "200-400" }, own_options = own_options or {}, host = host,
-    servers = {}, clients = {}, time = virtual_time.start(),
+    servers = {}, clients = {},
     peers = { n1 = host .. ":7001", n2 = host .. ":7002", n3 = host .. ":7003" },
   }, Cluster)
   for name, value in pairs(options or {}) do self.options[name] = value end
+  self.time = not self.options.real_time and virtual_time.start()
+  self.options.real_time = nil
   for _, id in ipairs { "n1", "n2", "n3" } do self:start(id) end
   return self
 end

@@ -2,14 +2,12 @@
 --
 --     it("...", seeded.run(function(random) ... random.int(1, 6) ... end))
 --
--- The seed comes from the environment variable KVSERVER_SPEC_SEED, or else from the clock. The message of a failed test
--- contains the seed.
+-- The seed is 1, unless the environment variable KVSERVER_SPEC_SEED has another one, as in `make scenarios`. The
+-- message of a failed test contains the seed.
 local M = {}
 
-local function new_seed()
-  local given <const> = os.getenv("KVSERVER_SPEC_SEED")
-  return given and math.tointeger(given) or os.time() * 1000 + math.random(0, 999)
-end
+--- The seed of all specs.
+M.SEED = math.tointeger(os.getenv "KVSERVER_SPEC_SEED" or 1) or error "KVSERVER_SPEC_SEED: expected an integer"
 
 --- Functions that return random values. The body of a test also gets this table as its parameter.
 local random = { int = math.random }
@@ -39,11 +37,10 @@ end
 -- the seed to the message of a failure. `math.random` uses the same seed.
 function M.run(body)
   return function()
-    local seed <const> = new_seed()
-    math.randomseed(seed)
+    math.randomseed(M.SEED)
     local ok, fault = xpcall(body, debug.traceback, random)
     if not ok then
-      error(("set KVSERVER_SPEC_SEED=%d to repeat this failure\n%s"):format(seed, tostring(fault)), 0)
+      error(("set KVSERVER_SPEC_SEED=%d to repeat this failure\n%s"):format(M.SEED, tostring(fault)), 0)
     end
   end
 end

@@ -5,12 +5,15 @@
 --     virtual_time.use()                          -- for all specs of this file, or of this `describe`
 --     local time <close> = virtual_time.start()   -- for the rest of one spec
 --
--- Start the virtual time before the nodes that use it. Child processes keep the real time.
+-- Start the virtual time before the nodes that use it. Child processes and the timers of luv keep the real time.
+-- Of the log, only errors are printed.
 local clock = require "native.clock"
 local task = require "kvserver.task"
+local uv = require "luv"
 
 local M = {}
 
+local real_hrtime <const> = uv.hrtime
 local users = 0
 
 local Use = {}
@@ -19,7 +22,9 @@ Use.__index = Use
 function Use:close()
   if self.is_closed then return end
   self.is_closed, users = true, users - 1
-  if users == 0 then clock.stop() end
+  if users > 0 then return end
+  clock.stop()
+  uv.hrtime = real_hrtime
 end
 
 Use.__close = Use.close
@@ -27,7 +32,10 @@ Use.__close = Use.close
 --- Starts the virtual time, unless it is running already.
 -- @return a `<close>` value. The real time returns when all these values are closed
 function M.start()
-  if users == 0 then clock.start() end
+  if users == 0 then
+    clock.start()
+    uv.hrtime = clock.now_ns -- the clock of kvserver.client
+  end
   users = users + 1
   return setmetatable({}, Use)
 end

@@ -1,15 +1,11 @@
 --- Uses the page of a live cluster as an operator would, and compares the page with the responses of the nodes.
 local browser = require "spec.support.browser"
 local client = require "kvserver.client"
-local cluster = require "kvserver.cluster"
 local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
 local server = require "kvserver.server"
-local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
-local NEW_LEADER_MS_MAX <const> = 2000 -- maximum time until the page shows a new leader
-local ATTEMPTS <const> = 3
 local HTML <const> = "<img src=x onerror=\"document.title='hacked'\">"
 
 describe("the page of a cluster", function()
@@ -23,36 +19,14 @@ describe("the page of a cluster", function()
     before_each(function() c = nodes.cluster() end)
     after_each(function() c:__close() end)
 
-    -- Kills the leader of a cluster. Returns the time until the page shows the new one.
-    local function kill_leader()
-      local processes <close> = cluster.start { size = 3 }
-      local old <const> = processes:wait_leader()
-      b:go(("http://%s/ui/"):format(processes.addresses[old == "n1" and "n2" or "n1"]))
+    it("shows a new leader after the old one was killed", function()
+      local old <const>, others <const> = c:wait_leader()
+      b:go(("http://%s/ui/"):format(c.peers[others[1]]))
       b:wait(old .. " leads in term")
       b:wait "All members answer. The cluster survives the loss of 1 voter."
-      -- A script in the page records the time, because each command to the browser can be slow.
-      b:run([[const [old] = arguments, summary = document.getElementById("summary");
-        window.noticed = new Promise(resolve => new MutationObserver(() => {
-          const leader = summary.textContent.match(/(n\d) leads/)?.[1] ?? old;
-          if (leader !== old) resolve([leader, Date.now()]);
-        }).observe(summary, { childList: true }))]], old)
-      local seconds <const>, microseconds = uv.gettimeofday()
-      processes:kill(old)
-      local new <const>, shown_ms = table.unpack(b:run "return noticed")
-      local noticed_ms <const> = shown_ms - (seconds * 1000 + microseconds // 1000)
-      assert.equal(new, processes:wait_leader())
-      b:wait(old .. " does not answer " .. new .. " leads in term")
+      c:crash(old)
+      b:wait(old .. " does not answer " .. c:wait_leader() .. " leads in term")
       b:wait "If a running voter fails, the cluster accepts no writes."
-      return noticed_ms
-    end
-
-    it("shows a new leader within 2 s after the old one was killed", function()
-      local ms = kill_leader()
-      for _ = 2, ATTEMPTS do -- retries, because other programs can slow down the election and the browser
-        if ms < NEW_LEADER_MS_MAX then break end
-        ms = kill_leader()
-      end
-      assert.is_true(ms < NEW_LEADER_MS_MAX, ms)
     end)
 
     it("reports that there is no leader, and says what to do", function()
