@@ -217,6 +217,7 @@ describe("a recipe of src/httpapi/RECIPES.md, while the Raft leader is killed,",
     local stopped <const> = w:start(blocks[1], "web1")
     w:start(blocks[1], "web2")
     local function list()
+      task.sleep(200) -- each list starts several processes
       local names = {}
       for name in w:run(blocks[2]):gmatch '"value":"http://(%w+):8080"' do names[#names + 1] = name end
       return table.concat(names, " ")

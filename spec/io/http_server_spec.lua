@@ -496,7 +496,7 @@ describe("HTTP server", function()
     assert.equal("200", status(idle))
     local start_ms = task.now_ms()
     node:stop(4000)
-    assert.equal(150, task.now_ms() - start_ms)
+    assert.near(160, task.now_ms() - start_ms, 10) -- the node looks for late requests every 20 ms
     local head = receive(busy)
     assert.matches("^HTTP/1%.1 504 ", head)
     assert.matches("\r\nConnection: close\r\n", head)

@@ -6,6 +6,7 @@ local fake_server = require "spec.io.fake_server"
 local json = require "kvserver.json"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
+local virtual_time = require "spec.support.virtual_time"
 
 local SOON <const>, SOON_MS <const> = "20s", 20000
 local EVENT <const> = { ok = true, index = 8, events = { { index = 8, changes = { { op = "delete", key = "k" } } } } }
@@ -42,6 +43,8 @@ local function watch_at(...)
   for i, node in ipairs { ... } do addresses[i] = node.address end
   return assert(client.connect(table.concat(addresses, ",")):watch { key = "k", after = 7 })
 end
+
+virtual_time.use()
 
 describe("a watch of the Lua client", function()
   it("leaves a silent node", function()

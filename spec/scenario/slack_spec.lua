@@ -3,12 +3,12 @@ local child = require "spec.support.child"
 
 local SCENARIOS <const> = [[
 local kv, check = require "kvserver.scenario", require "kvserver.check"
-kv.scenario("a wait", function(c)
+kv.scenario("a wait", {}, function(c)
   local old <const> = c:wait_leader()
   old:kill()
   c:wait_leader { among = c:others(old), within = "1ms" }
 end)
-kv.scenario("a gap", function(c)
+kv.scenario("a gap", {}, function(c)
   c:wait_leader()
   local load <const> = c:load { clients = 1, think = "50ms" }
   kv.sleep "500ms"

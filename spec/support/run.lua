@@ -1,6 +1,5 @@
---- Runs the spec files in parallel, each in its own process. The number of processes is two more than the number of
--- processors, because many specs wait most of the time. The slowest specs start first, so that all processes are busy
--- until the end:
+--- Runs the spec files in parallel, each in its own process. Files that mostly wait run beside the others, so that they
+-- leave no processor idle. The slowest files start first, so that all processors are busy until the end:
 --
 --     kvserver spec/support/run.lua BUSTED REPORT [FILE | FOLDER | OPTION of busted ...]
 --
@@ -12,13 +11,19 @@ local task = require "kvserver.task"
 local uv = require "luv"
 
 local ENDLESS_MS <const> = 1000000000 -- a timeout that never expires; the caller of this script has its own timeout
--- Spec files that take 5 seconds or more. The list alternates between mostly idle files and CPU-bound files.
-local SLOWEST <const> = {
-  "spec/httpapi/recipes_spec.lua", "spec/scenario/shipped_spec.lua",
-  "spec/integration/cluster_spec.lua", "spec/io/http_server_spec.lua",
-  "spec/server/recovery_spec.lua", "spec/sim/campaign_spec.lua",
-  "spec/console/lock_spec.lua", "spec/sim/storage_spec.lua",
-  "spec/torture/torture_spec.lua", "spec/httpapi/backup_spec.lua",
+-- Spec files that wait for real time during most of their run, slowest first.
+local WAITING <const> = {
+  "spec/httpapi/recipes_spec.lua", "spec/world/end_spec.lua", "spec/console/lock_spec.lua",
+  "spec/server/security_spec.lua", "spec/world/nodes_spec.lua", "spec/server/recovery_spec.lua",
+  "spec/torture/torture_spec.lua", "spec/console/rolling_restart_spec.lua", "spec/integration/one_cluster_spec.lua",
+  "spec/console/restart_spec.lua", "spec/integration/join_spec.lua", "spec/server/readme_spec.lua",
+  "spec/workshop/readme_spec.lua", "spec/io/names_spec.lua", "spec/integration/cluster_processes_spec.lua",
+}
+local WAITING_AT_A_TIME <const> = 3
+-- Spec files that need the most processor time.
+local BUSY <const> = {
+  "spec/scenario/shipped_spec.lua", "spec/tls/tls_spec.lua", "spec/sim/campaign_spec.lua", "spec/lab/session_spec.lua",
+  "spec/lab/lessons_spec.lua",
 }
 
 -- ---- the files to run ----
@@ -30,19 +35,20 @@ local function find(folder)
   return files
 end
 
--- Moves the files in SLOWEST to the front. The other files keep their order.
-local function longest_first(files)
-  local given, list = {}, {}
-  for _, file in ipairs(files) do given[file] = true end
-  for _, file in ipairs(SLOWEST) do
-    assert(uv.fs_stat(file), file .. " does not exist: remove it from the list SLOWEST in spec/support/run.lua")
-    if given[file] then list[#list + 1] = file end
-    given[file] = nil
+-- Returns two queues with the numbers of the files: the files in WAITING, and all others, beginning with those in BUSY.
+local function make_queues(files)
+  local numbers <const> = {}
+  for number, file in ipairs(files) do numbers[file] = number end
+  local function take(list, queue)
+    for _, file in ipairs(list) do
+      assert(uv.fs_stat(file), file .. " does not exist: remove it from spec/support/run.lua")
+      queue[#queue + 1] = numbers[file]
+      numbers[file] = nil
+    end
+    return queue
   end
-  for _, file in ipairs(files) do
-    if given[file] then list[#list + 1] = file end
-  end
-  return list
+  local waiting <const> = take(WAITING, {})
+  return waiting, take(files, take(BUSY, {}))
 end
 
 -- Splits the arguments: existing paths are specs to run, and all other arguments are options for busted.
@@ -60,7 +66,12 @@ local function split(arguments)
     end
   end
   if #files == 0 then files = find("spec") end
-  return longest_first(files), options
+  local seen, distinct = {}, {}
+  for _, file in ipairs(files) do
+    if not seen[file] then distinct[#distinct + 1] = file end
+    seen[file] = true
+  end
+  return distinct, options
 end
 
 -- ---- one file ----
@@ -118,13 +129,13 @@ end
 
 local busted <const>, report_path <const> = arg[1], arg[2]
 local files <const>, options <const> = split(table.move(arg, 3, #arg, 1, {}))
-local passed, failed, next_file = 0, 0, 1
+local waiting <const>, others <const> = make_queues(files)
+local passed, failed = 0, 0
 local details, reports = {}, {}
 
-local function run_files()
-  while files[next_file] do
-    local number = next_file
-    next_file = next_file + 1
+local function run_files(queue)
+  while queue[1] do
+    local number = table.remove(queue, 1)
     local outcome = run_file(busted, options, files[number], ("%s.%d"):format(report_path, number))
     local line, more = outcome.text:match("^(.-)\n(\n.*)$")
     print(((line or outcome.text):gsub("\n$", "")))
@@ -136,7 +147,13 @@ local function run_files()
 end
 
 local workers = {}
-for i = 1, uv.available_parallelism() + 2 do workers[i] = task.spawn(run_files) end
+for i = 1, WAITING_AT_A_TIME do workers[i] = task.spawn(run_files, waiting) end
+for _ = 0, uv.available_parallelism() do -- one more than there are processors, because these files sometimes wait, too
+  workers[#workers + 1] = task.spawn(function()
+    run_files(others)
+    run_files(waiting)
+  end)
+end
 for _, worker in ipairs(workers) do worker:join() end
 write_report(report_path, files, reports)
 io.write(table.concat(details), ("\n%d passed, %d failed\n"):format(passed, failed))

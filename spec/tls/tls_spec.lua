@@ -116,6 +116,7 @@ describe("a node that strangers flood with handshakes", function()
     local flood <close> = flood_with_handshakes(node, pki)
     assert.is_truthy(task.wait_until(function()
       assert.is_true(node:reload_tls())
+      task.sleep(20) -- leaves processor time for the handshakes, which have a low priority
       return flood.answered == FLOOD
     end, TIMEOUT_MS))
     assert.equal(0, flood.closed)
