@@ -1,8 +1,8 @@
-local clock = require "native.clock"
 local fake_server = require "spec.io.fake_server"
 local httpclient = require "kvserver.httpclient"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
+local uv = require "luv"
 local virtual_time = require "spec.support.virtual_time"
 
 local RESPONSE <const> = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
@@ -22,8 +22,6 @@ local function fails(...)
   assert.is_nil(response)
   return kind, text
 end
-
-virtual_time.use()
 
 describe("HTTP client", function()
   it("returns the status, the body, and the headers with lower-case names", function()
@@ -190,6 +188,7 @@ describe("HTTP client", function()
   end)
 
   it("fails a timed-out request with `timeout` and the requests behind it with `closed`, and then recovers", function()
+    local _ <close> = virtual_time.start()
     local silent = true
     local each = respond_to_each(RESPONSE)
     local fake <close> = fake_server.start(function(...)
@@ -206,12 +205,17 @@ describe("HTTP client", function()
   end)
 
   it("accepts a response that arrived in time but is read after the deadline", function()
+    local peer
     local fake <close> = fake_server.start(function(connection)
-      connection:write(RESPONSE)
-      clock.advance(80)
+      if not peer then connection:write(RESPONSE) end
+      peer = connection
     end)
     local c <close> = httpclient.open { port = fake.port }
-    assert.equal("ok", assert(c:request { target = "/", timeout_ms = 40 }).body)
+    assert(c:request { target = "/" })
+    local request <const> = c:start { target = "/", timeout_ms = 40 }
+    peer:write(RESPONSE) -- the loop does not run between the start of the request and its deadline
+    uv.sleep(80)
+    assert.equal("ok", assert(request:wait()).body)
   end)
 
   it("fails with the error `connect` when the port is closed or the name does not exist", function()

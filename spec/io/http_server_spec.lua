@@ -51,6 +51,12 @@ local function is_disconnected(socket)
   return not socket:send "\r\n"
 end
 
+local function assert_disconnected(socket)
+  local text <const>, why = socket:receive {}
+  assert.equal("", text)
+  assert.is_true(why == "end" or why == "closed", why)
+end
+
 local function proc(file, pattern)
   local f <close> = assert(io.open("/proc/" .. file))
   return f:read("a"):match(pattern)
@@ -79,9 +85,9 @@ local function cpu_ticks(pid)
   return tonumber(user) + tonumber(system)
 end
 
-virtual_time.use()
-
 describe("HTTP server", function()
+  virtual_time.use()
+
   it("answers pipelined requests in order", function()
     local node <close> = start()
     local s <close> = connect(node)
@@ -431,30 +437,6 @@ describe("HTTP server", function()
     for i = 1, 80 do crowd[i]:close() end
   end)
 
-  it("reports which address it cannot listen on, and why", function()
-    local node <close> = start()
-    local second, why = server.start { listen = "127.0.0.1:" .. node:port() }
-    assert.is_nil(second)
-    assert.equal(("listen 127.0.0.1:%d: address already in use"):format(node:port()), why)
-    local foreign, what = server.start { listen = "192.0.2.1:7000" }
-    assert.is_nil(foreign)
-    assert.equal("listen 192.0.2.1:7000: address not available", what)
-    local nameless, which = server.start { listen = "no-such-host.invalid:7000" }
-    assert.is_nil(nameless)
-    assert.matches("^listen no%-such%-host%.invalid:7000: ", which)
-  end)
-
-  it("listens on a host name, and on an IPv6 address", function()
-    local named <close> = start { listen = "localhost:0" }
-    local c <close> = httpclient.open { host = "localhost", port = named:port() }
-    assert.equal(200, c:request({ target = "/healthz" }).status)
-    local six, why = server.start { listen = "[::1]:0" }
-    if not six then return pending("this machine has no IPv6: " .. why) end
-    local c6 <close> = httpclient.open { host = "::1", port = six:port() }
-    assert.equal(200, c6:request({ target = "/healthz" }).status)
-    six:close()
-  end)
-
   it("releases its port when it is closed", function()
     local node = start()
     local port = node:port()
@@ -464,7 +446,7 @@ describe("HTTP server", function()
     node:close()
     local again <close> = start { listen = "127.0.0.1:" .. port }
     assert.equal(port, again:port())
-    assert.is_not_nil(select(2, s:receive {}))
+    assert_disconnected(s)
   end)
 
   -- The server answers this request only after its timeout, because min_index is never reached.
@@ -514,6 +496,33 @@ describe("HTTP server", function()
     local elapsed_ms <const> = virtual_time.stopwatch()
     node:stop(200)
     assert.equal(200, elapsed_ms())
-    assert.equal("", (busy:receive {}))
+    assert_disconnected(busy)
+  end)
+end)
+
+-- The virtual time does not wait for the lookup of a name.
+describe("HTTP server, in real time,", function()
+  it("reports which address it cannot listen on, and why", function()
+    local node <close> = start()
+    local second, why = server.start { listen = "127.0.0.1:" .. node:port() }
+    assert.is_nil(second)
+    assert.equal(("listen 127.0.0.1:%d: address already in use"):format(node:port()), why)
+    local foreign, what = server.start { listen = "192.0.2.1:7000" }
+    assert.is_nil(foreign)
+    assert.equal("listen 192.0.2.1:7000: address not available", what)
+    local nameless, which = server.start { listen = "no-such-host.invalid:7000" }
+    assert.is_nil(nameless)
+    assert.matches("^listen no%-such%-host%.invalid:7000: ", which)
+  end)
+
+  it("listens on a host name, and on an IPv6 address", function()
+    local named <close> = start { listen = "localhost:0" }
+    local c <close> = httpclient.open { host = "localhost", port = named:port() }
+    assert.equal(200, c:request({ target = "/healthz" }).status)
+    local six, why = server.start { listen = "[::1]:0" }
+    if not six then return pending("this machine has no IPv6: " .. why) end
+    local c6 <close> = httpclient.open { host = "::1", port = six:port() }
+    assert.equal(200, c6:request({ target = "/healthz" }).status)
+    six:close()
   end)
 end)

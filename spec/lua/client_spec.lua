@@ -19,9 +19,9 @@ local function reply(status, headers, body)
   return ("HTTP/1.1 %s\r\n%sContent-Length: %d\r\n\r\n%s"):format(status, headers, #body, body)
 end
 
-virtual_time.use()
-
 describe("the Lua client", function()
+  virtual_time.use()
+
   it("sets, reads and deletes a key", function()
     local node <close> = start()
     local c <close> = connect(node)
@@ -382,7 +382,10 @@ describe("the Lua client", function()
     assert.equal("v", c:get("k").value)
     c:close()
   end)
+end)
 
+-- The virtual time does not wait for the lookup of a name.
+describe("the Lua client, in real time,", function()
   it("accepts HOST:PORT, URLs and IPv6 addresses, and raises an error for other targets", function()
     local node <close> = start()
     for _, target in ipairs { "127.0.0.1:%d", "http://127.0.0.1:%d", "http://127.0.0.1:%d/", "localhost:%d" } do

@@ -125,8 +125,11 @@ describe("a server", function()
     local elapsed_ms <const> = virtual_time.stopwatch()
     assert.is_true(node.server:stop(50))
     assert.equal(50, elapsed_ms())
-    assert.equal("", (waiting:rest()))
-    assert.equal("", (idle:rest()))
+    for _, connection in ipairs { waiting, idle } do
+      local text <const>, why = connection:rest()
+      assert.equal("", text)
+      assert.not_equal("timeout", why)
+    end
   end)
 
   it("ends a pending call to server:stop when the server is closed", function()

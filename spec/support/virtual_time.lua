@@ -6,7 +6,8 @@
 --     local time <close> = virtual_time.start()   -- for the rest of one spec
 --
 -- Start the virtual time before the nodes that use it. Child processes and the timers of luv keep the real time.
--- Of the log, only errors are printed.
+-- The clock does not wait for the lookup of a host name. A disk that hangs stops the clock for good, so use the
+-- simulator for it. Of the log, only errors are printed.
 local clock = require "native.clock"
 local task = require "kvserver.task"
 local uv = require "luv"
