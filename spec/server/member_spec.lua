@@ -1,7 +1,7 @@
 -- Tests members that restart without their data, or with an older copy of their data.
-local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
 local nodes = require "spec.support.nodes"
+local steady_cluster = require "spec.support.steady_cluster"
 local task = require "kvserver.task"
 local wait_until = require "spec.support.wait_until"
 
@@ -28,7 +28,7 @@ end)
 describe("a member that starts with an older copy of its data directory", function()
   it("exits with 4 and a message that says what to do, and works again with an empty directory", function()
     local dir <close> = directory.new()
-    local c <close> = cluster.start { data = dir.path .. "/data" }
+    local c <close> = steady_cluster { size = 3, data = dir.path .. "/data" } -- a new leader would not notice the copy
     local n3 <const> = c.data .. "/n3"
     local function write(key)
       local writer <close> = c:client((c:wait_leader()), { client_id = key, retry_ms = CATCH_UP_MS })
