@@ -83,7 +83,7 @@ local function renew(self, give_up_ms)
   while clock:now() < give_up_ms do
     local ok <const>, why = renew_once(self, give_up_ms - clock:now())
     if ok or why == "lease_not_found" or why == "other_cluster" then return ok, why end
-    reason = why
+    if why ~= "not_leader" then reason = why end -- a redirect that came too late is not the cause
     local left_ms <const> = math.max(0, give_up_ms - clock:now())
     if why == "timeout" then -- the next node may be silent too, so the growth leaves time for another attempt
       timeout.ms = math.max(timeout.ms, math.min(2 * timeout.ms, timeout.max_ms, left_ms / 2))

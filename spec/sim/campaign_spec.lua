@@ -20,7 +20,10 @@ describe("the campaign of random faults", function()
       "crash", "crash_and_restart", "power_cut", "wipe", "pause", "isolate", "oneway_link", "oneway", "halves",
       "slow_disk", "fail_disk", "full_disk", "bit_rot", "clock_rate", "hunt", "transfer", "link_down", "storm",
       "late_link", "slow_leader", "relapse", "slow_disks", "paused_followers", "short_pause", "long_pause",
-      "large_reads", "large_writes", "full_follower", "distant_follower",
+      "large_reads", "large_writes", "full_follower", "distant_follower", "wipe_and_start_alone", "move_a_member",
+      "hang_the_disk_of_the_leader", "fill_the_disk_of_the_leader", "make_backups", "create_and_remove_a_token",
+      "watch_by_long_poll", "watch_by_stream", "grant_leases_in_bulk", "lock_at_a_paused_leader", "use_the_api",
+      "talk_over_raw_connections",
     } do
       assert.matches("%f[%w_]" .. name .. ": %d", done.stdout)
     end

@@ -1,11 +1,8 @@
 -- Tests nodes on copy-on-write disks, such as btrfs and ZFS, that other programs have filled.
-local log = require "kvserver.log"
 local sim = require "kvserver.sim"
+local sim_worlds = require "spec.support.sim_worlds"
 
 describe("a node on a full copy-on-write disk", function()
-  setup(function() log.configure("none", "logfmt") end)
-  teardown(function() log.configure("error", "logfmt") end)
-
   local VALUE <const> = ("x"):rep(3000)
 
   local function await_leader(world)
@@ -24,13 +21,12 @@ describe("a node on a full copy-on-write disk", function()
   end
 
   local function result(world, request)
-    local number <const> = world:submit(assert(world:leader()), request)
-    assert(world:run(10000, function() return world:outcome(number) ~= nil end))
-    return world:outcome(number)
+    return sim_worlds.ask(world, assert(world:leader()), request)
   end
 
   local function put(world, value)
-    return result(world, { op = "put", key = "k", value = value }).status
+    local response <const> = result(world, { op = "put", key = "k", value = value })
+    return response.ok and "ok" or response.err_code
   end
 
   local function get(world)
@@ -83,8 +79,7 @@ describe("a node on a full copy-on-write disk", function()
       local world <close> = world_of(3, 1)
       local full <const> = world:leader()
       world:set_free_space(full, 0)
-      local number <const> = world:submit(full, { op = "put", key = "large", value = ("x"):rep(bytes) })
-      assert(world:run(5000, function() return world:outcome(number) ~= nil end))
+      assert.is_number(sim_worlds.ask(world, full, { op = "put", key = "large", value = ("x"):rep(bytes) }).status)
       assert(world:run(5000, function() return (world:leader() or full) ~= full end))
       await_leader(world)
       assert.equal("ok", put(world, "later"))

@@ -126,12 +126,13 @@ describe("messages that world:hold holds", function()
     world:hold(leader, follower)
     for i = 1, 5 do put(world, leader, "v" .. i) end
     local seen <const>, held <const> = arrived(world, leader, follower, "append"), world:stats().faults.held
+    local seen_of_any_kind <const> = arrived(world, leader, follower, "%S+")
     assert.is_true(held >= 5)
     world:pause(leader) -- keeps the leader from sending new messages
     world:release(leader, follower)
     world:run(100)
     local after <const> = lines(world, ("n%d <%%- n%d append "):format(follower, leader))
-    assert.equal(held, #after - seen)
+    assert.equal(held, arrived(world, leader, follower, "%S+") - seen_of_any_kind)
     local commit = 0
     for i = seen + 1, #after do
       local now <const> = math.tointeger(after[i]:match("commit=(%d+)"))

@@ -50,7 +50,7 @@ describe("a node whose disk is too small for the whole log", function()
     assert(world:run(5000, function() return world:leader() ~= nil end))
     local follower <const> = world:leader() % 3 + 1
     world:set_free_space(follower, 2000000)
-    assert.equal("ok", result(world, { op = "put", key = "k", value = "v", client_id = "c", seq = 1 }).status)
+    assert.is_true(result(world, { op = "put", key = "k", value = "v", client_id = "c", seq = 1 }).ok)
     write(world, 1, 100, 1000, 30)
     world:kill(follower)
     write(world, 1, 100, 1000, 30)

@@ -10,7 +10,8 @@
  *   SURROUNDINGS_SYNCS=FILE   each fsync or fdatasync appends a line to this file: the function name and the path
  *   SURROUNDINGS_FULL=FILE    all file systems pretend to be btrfs. While this file exists, they are full: a pwrite,
  *                             even over existing bytes, can use only the space that this process has freed with
- *                             ftruncate since. syncfs and turning off copy-on-write ("nocow") are only logged as syncs.
+ *                             ftruncate or unlinkat since. syncfs and turning off copy-on-write ("nocow") are only
+ *                             logged as syncs.
  *
  * Thread-safe. The changes affect calls by kvserver, libuv and Lua, but not calls inside libc. */
 #include <dirent.h>
@@ -173,6 +174,14 @@ int ftruncate(int fd, off_t size) {
   struct stat about;
   if (is_full() && fstat(fd, &about) == 0) freed_bytes += about.st_size - size;
   return real(fd, size);
+}
+
+int unlinkat(int directory, const char *name, int flags) {
+  int (*real)(int, const char *, int);
+  *(void **)&real = next_of("unlinkat");
+  struct stat about;
+  if (is_full() && fstatat(directory, name, &about, 0) == 0) freed_bytes += about.st_size;
+  return real(directory, name, flags);
 }
 
 ssize_t pwrite(int fd, const void *data, size_t len, off_t offset) {
