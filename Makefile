@@ -156,7 +156,7 @@ define embed
   printf "$$table"; echo ' .quad 0, 0, 0'; } > $@
 endef
 
-# src/script/preload.c reads the table embedded_lua_modules.
+# src/script/bindings/preload.c reads the table embedded_lua_modules.
 $(BUILD)/lua_modules.S: $(LUA_FILES) Makefile $(BUILD)/embedded.stamp
 	$(call embed,embedded_lua_modules,$(LUA_FILES),s#^/usr/share/lua/5.4/##; s#^lua/##; s#\.lua$$##; s#/init$$##; s#/#.#g)
 

@@ -1,5 +1,5 @@
 /* The program starts here. lua/kvserver/cli.lua reads the arguments, and starts a server or a script. */
-#include "script/vm.h"
+#include "script/vm/vm.h"
 
 int main(int argc, char **argv) {
   return script_main(argc, argv);

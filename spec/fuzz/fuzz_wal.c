@@ -13,7 +13,7 @@
 #include "raft/storage/wal.h"
 #include "raft/storage/wal_format.h"
 #include "raft/storage/wal_scan.h"
-#include "sim/simdisk.h"
+#include "sim/disk/simdisk.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

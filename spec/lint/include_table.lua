@@ -38,21 +38,25 @@ local folders <const> = {
   ["raft/snapshot"] = { "base", "raft" },
   ["raft/node"] = { "base", "raft", "raft/members", "raft/snapshot" },
   ["raft/transporthttp"] = { "base", "types", "http", "http/client", "io", "raft/core", "raft/storage", "raft" },
+  ["sim/disk"] = { "base", "raft/storage/disk.h" },
+  ["sim/check"] = { "base", "types", "kvsm", "raft/core", "raft/storage" },
   ["sim"] = {
     "base", "types", "kvsm", "distributedkv", "http", "http/client", "httpapi/httpapi.h", "io", "io/virtual/virtual.h",
-    "raft/core", "raft/storage", "raft", "server",
+    "raft/core", "raft/storage", "raft", "server", "sim/check", "sim/disk",
   },
   ["faults"] = { "base", "io", "raft/core", "raft/storage", "raft" },
   ["server"] = {
     "base", "types", "metrics", "http", "kvsm", "distributedkv", "httpapi", "io", "raft/core", "raft/storage",
     "raft", "raft/transporthttp", "faults", "tls", "http/client", "http/server",
   },
-  ["script"] = {
+  ["script/terminal"] = { "base" },
+  ["script/vm"] = { "base", "io" },
+  ["script/bindings"] = {
     "base", "types", "metrics/histogram.h", "http", "kvsm", "distributedkv", "httpapi", "io", "raft/core",
     "raft/storage", "raft", "raft/transporthttp", "sim", "faults", "server", "tls", "ui",
-    "http/client", "http/server", "httpapi/access/site.h",
+    "http/client", "http/server", "httpapi/access/site.h", "sim/check", "sim/disk", "script/terminal", "script/vm",
   },
-  ["main.c"] = { "script" },
+  ["main.c"] = { "script/vm" },
 }
 
 -- System and library headers, and the files that may include them (Lua patterns of paths below src/). The lint refuses
@@ -69,15 +73,15 @@ local outside <const> = {
   { header = "^ctype%.h$", allowed = {} }, -- the functions of this header depend on the locale
   { header = "^pthread%.h$",
     allowed = {
-      "^base/", "^kvsm/", "^opcache/", "^raft/storage/", "^sim/simdisk%.c$", "^io/", "^faults/", "^server/",
+      "^base/", "^kvsm/", "^opcache/", "^raft/storage/", "^sim/disk/simdisk%.c$", "^io/", "^faults/", "^server/",
     } },
   -- Only some folders may use time, files, sockets and processes.
   { header = "^time%.h$", allowed = { "^base/", "^io/", "^faults/", "^server/", "^script/" } },
   { header = "^unistd%.h$", allowed = { "^base/", "^io/", "^faults/", "^server/", "^script/", "^main%.c$" } },
   { header = "^fcntl%.h$", allowed = { "^base/", "^io/", "^faults/", "^server/", "^script/" } },
   { header = "^dirent%.h$", allowed = { "^io/", "^server/metrics%.c$" } },
-  { header = "^poll%.h$", allowed = { "^base/", "^io/", "^script/interrupt%.c$" } },
-  { header = "^setjmp%.h$", allowed = { "^script/longjmp%.c$" } },
+  { header = "^poll%.h$", allowed = { "^base/", "^io/", "^script/vm/interrupt%.c$" } },
+  { header = "^setjmp%.h$", allowed = { "^script/vm/longjmp%.c$" } },
   { header = "^signal%.h$", allowed = { "^io/", "^faults/", "^server/", "^script/", "^main%.c$" } },
   { header = "^sys/", allowed = { "^base/", "^io/", "^faults/", "^server/", "^script/" } },
   { header = "^linux/", allowed = { "^io/disk%.c$" } },
@@ -92,11 +96,11 @@ local outside <const> = {
   { header = "^zlib%.h$", allowed = { "^ui/ui%.c$" } },
   { header = "^llhttp%.h$", allowed = { "^http/parser%.c$" } },
   { header = "^xxhash%.h$", allowed = { "^base/hash%.c$" } },
-  { header = "^luv/", allowed = { "^script/luv_bridge%.c$" } },
-  { header = "^histedit%.h$", allowed = { "^script/line_editor%.c$" } },
-  { header = "^termios%.h$", allowed = { "^script/terminal_guard%.c$" } },
-  { header = "^langinfo%.h$", allowed = { "^script/line_editor%.c$" } },
-  { header = "^wchar%.h$", allowed = { "^script/line_editor%.c$" } },
+  { header = "^luv/", allowed = { "^script/vm/luv_bridge%.c$" } },
+  { header = "^histedit%.h$", allowed = { "^script/terminal/line_editor%.c$" } },
+  { header = "^termios%.h$", allowed = { "^script/terminal/terminal_guard%.c$" } },
+  { header = "^langinfo%.h$", allowed = { "^script/terminal/line_editor%.c$" } },
+  { header = "^wchar%.h$", allowed = { "^script/terminal/line_editor%.c$" } },
   { header = "^lua%.h$", allowed = { "^script/" } },
   { header = "^lauxlib%.h$", allowed = { "^script/" } },
   { header = "^lualib%.h$", allowed = { "^script/" } },

@@ -14,7 +14,7 @@
 #include "base/check.h"
 #include "base/status.h"
 #include "binding.h"
-#include "script/lua_values.h"
+#include "script/bindings/lua_values.h"
 
 int luaopen_native_base(lua_State *L);
 

@@ -5,7 +5,7 @@
 #include <lauxlib.h>
 
 #include "base/bytes.h"
-#include "script/lua_values.h"
+#include "script/bindings/lua_values.h"
 
 /* Returns the field `name` of the table at `table`. Raises an error unless it is an integer from 1 to `max`. */
 uint64_t lua_check_positive_field(lua_State *L, int table, const char *name, lua_Integer max);

@@ -16,7 +16,7 @@
 #include "base/log.h"
 #include "base/machine.h"
 #include "io/backend.h"
-#include "script/task.h"
+#include "script/vm/task.h"
 
 #include <lauxlib.h>
 #include <linux/sockios.h>

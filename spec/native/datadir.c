@@ -7,7 +7,7 @@
 #include <stdio.h>
 
 #include "disk.h"
-#include "script/lua_values.h"
+#include "script/bindings/lua_values.h"
 #include "server/datadir.h"
 
 int luaopen_native_datadir(lua_State *L);

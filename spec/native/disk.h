@@ -6,7 +6,7 @@
 
 #include "faults/disk.h"
 #include "raft/storage/disk.h"
-#include "sim/simdisk.h"
+#include "sim/disk/simdisk.h"
 
 /* A reference-counted disk. Its users are its userdata, its open files, and objects of other bindings. Lua can finalize
  * the users in any order, so the last user closes the disk. */

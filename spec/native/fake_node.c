@@ -22,9 +22,9 @@
 #include "base/check.h"
 #include "distributedkv/consensus.h"
 #include "io/loop.h"
-#include "script/lua_command.h"
-#include "script/lua_server.h"
-#include "script/task.h"
+#include "script/bindings/lua_command.h"
+#include "script/bindings/lua_server.h"
+#include "script/vm/task.h"
 
 static const char type_name[] = "fake_node";
 

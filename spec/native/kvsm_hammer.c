@@ -19,7 +19,7 @@
 #include "base/check.h"
 #include "binding.h"
 #include "kvsm/kvsm.h"
-#include "script/lua_values.h"
+#include "script/bindings/lua_values.h"
 
 int luaopen_native_kvsm_hammer(lua_State *L);
 

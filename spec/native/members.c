@@ -15,7 +15,7 @@
 
 #include "base/check.h"
 #include "binding.h"
-#include "script/lua_values.h"
+#include "script/bindings/lua_values.h"
 #include "types/command.h"
 #include "types/members.h"
 

@@ -12,7 +12,7 @@
 #include <lua.h>
 
 #include "metrics/text.h"
-#include "script/lua_values.h"
+#include "script/bindings/lua_values.h"
 
 int luaopen_native_metrics(lua_State *L);
 

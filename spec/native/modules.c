@@ -1,6 +1,6 @@
 /* native.http, native.kvsm and native.types: the same as the modules kvserver.http, kvserver.kvsm and kvserver.types of
  * the program. */
-#include "script/bindings.h"
+#include "script/bindings/bindings.h"
 
 int luaopen_native_http(lua_State *L);
 int luaopen_native_kvsm(lua_State *L);

@@ -13,7 +13,7 @@
 
 #include "binding.h"
 #include "opcache/opcache.h"
-#include "script/lua_values.h"
+#include "script/bindings/lua_values.h"
 
 static const char type_name[] = "native.opcache";
 

@@ -20,7 +20,7 @@
 #include "base/prng.h"
 #include "binding.h"
 #include "opcache/opcache.h"
-#include "script/lua_values.h"
+#include "script/bindings/lua_values.h"
 
 int luaopen_native_opcache_hammer(lua_State *L);
 

@@ -23,7 +23,7 @@
 #include "base/check.h"
 #include "binding.h"
 #include "raft.h"
-#include "script/lua_values.h"
+#include "script/bindings/lua_values.h"
 
 #define CORE_TYPE "kvserver.raft.core"
 

@@ -6,7 +6,7 @@
 #include <string.h>
 
 #include "raft.h"
-#include "script/lua_values.h"
+#include "script/bindings/lua_values.h"
 
 /* ---- fields ---- */
 

@@ -48,7 +48,7 @@
  *   node:status() -> {role =, ..., core = {...}, leader_id =, leader_addr =}
  *   node:freshness() -> {contact =, is_whole =, pending_index =}      node:fence()      see struct consensus_ops
  *   node:get(key) -> value | nil
- *   node:changes(after) -> see script/lua_history.h. The history holds at most 2000 bytes.
+ *   node:changes(after) -> see script/bindings/lua_history.h. The history holds at most 2000 bytes.
  *   node:applied() -> {{index =, term =}, ...}      the entries that were applied since the last call
  *   node:installed() -> {index, ...}                the snapshots that were installed since the last call
  *   node:counts() -> {taken =, ...}     node:failed()    node:close()
@@ -63,9 +63,9 @@
 #include "binding.h"
 #include "raft.h"
 #include "raft/node.h"
-#include "script/lua_command.h"
-#include "script/lua_history.h"
-#include "script/lua_values.h"
+#include "script/bindings/lua_command.h"
+#include "script/bindings/lua_history.h"
+#include "script/bindings/lua_values.h"
 
 #define NODE_TYPE "kvserver.raft.node"
 

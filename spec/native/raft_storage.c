@@ -31,7 +31,7 @@
 
 #include "base/check.h"
 #include "raft.h"
-#include "script/lua_values.h"
+#include "script/bindings/lua_values.h"
 #include "wal.h"
 
 #define STORAGE_TYPE "kvserver.raft.storage"

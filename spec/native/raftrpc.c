@@ -25,8 +25,8 @@
 #include "raft/storage/storage.h"
 #include "raft/transporthttp/dto.h"
 #include "raft/transporthttp/transporthttp.h"
-#include "script/lua_values.h"
-#include "script/task.h"
+#include "script/bindings/lua_values.h"
+#include "script/vm/task.h"
 #include "types/limits.h"
 
 int luaopen_native_raftrpc(lua_State *L);

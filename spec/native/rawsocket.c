@@ -10,8 +10,8 @@
 #include "base/check.h"
 #include "binding.h"
 #include "io/tcp.h"
-#include "script/lua_values.h"
-#include "script/task.h"
+#include "script/bindings/lua_values.h"
+#include "script/vm/task.h"
 
 #include <lauxlib.h>
 #include <stdlib.h>

@@ -2,7 +2,7 @@
  *
  *   require("native.routes").list(node) -> {"GET /kv/{key}", ...} */
 #include "httpapi/httpapi.h"
-#include "script/lua_server.h"
+#include "script/bindings/lua_server.h"
 
 #include <lauxlib.h>
 

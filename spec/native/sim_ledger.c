@@ -1,4 +1,4 @@
-/* native.sim_ledger: tests for the ledger of the simulator (sim/ledger.h). When a node starts, the ledger checks
+/* native.sim_ledger: tests for the ledger of the simulator (sim/check/ledger.h). When a node starts, the ledger checks
  * whether a crash could have left the disk in the state that the node finds.
  *
  *   local cases = require "native.sim_ledger"
@@ -11,7 +11,7 @@
 #include <lauxlib.h>
 #include <lua.h>
 
-#include "sim/ledger.h"
+#include "sim/check/ledger.h"
 
 enum { ENTRIES = 5, DURABLE = 2, TERM_2_FROM = 3 };
 

@@ -19,8 +19,8 @@
 #include "binding.h"
 #include "raft/storage/memory.h"
 #include "raft/storage/snapshot_files.h"
-#include "script/lua_values.h"
-#include "sim/simdisk.h"
+#include "script/bindings/lua_values.h"
+#include "sim/disk/simdisk.h"
 
 int luaopen_native_snapshots_hammer(lua_State *L);
 

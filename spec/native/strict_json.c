@@ -13,7 +13,7 @@
 #include <math.h>
 #include <string.h>
 
-#include "script/lua_values.h"
+#include "script/bindings/lua_values.h"
 #include "types/json.h"
 
 /* ---- decoding, first step: the tape ----

@@ -11,11 +11,11 @@
 #include "base/machine.h"
 #include "http/server/server.h"
 #include "httpapi/httpapi.h"
-#include "io/names.h"
 #include "io/workers.h"
 #include "raft/node.h"
 #include "raft/transporthttp/transporthttp.h"
 #include "server/forwarder.h"
+#include "server/loopback.h"
 #include "server/metrics.h"
 #include "server/storage.h"
 #include "tls/tls.h"
@@ -44,12 +44,6 @@ enum {
   LISTEN_MS_MIN = 450,
   LISTEN_MS_MAX = 900,
   LINK_TIMEOUT_ELECTIONS = 5 /* the timeout of a message to another member, in election timeouts */
-};
-
-/* A lookup of another member's host name. The node warns if the result is a loopback address. */
-struct member_lookup {
-  const struct node_address *member;
-  struct io_lookup *lookup; /* the running lookup; NULL: done, or never started */
 };
 
 struct server {
@@ -82,7 +76,7 @@ struct server {
   struct http_memory member_memory;
   struct http_usage member_usage; /* counts only the memory */
   struct http_server *http;       /* the HTTP server; NULL: the address could not be bound */
-  struct member_lookup lookups[MEMBERS_MAX];
+  struct loopback_check loopback;
   struct io_hook end_hook;
 
   void (*failed)(void *context); /* callback for a failure of the node; NULL: not set, or already called */
@@ -352,48 +346,6 @@ static void create_raft(struct server *server) {
   io_loop_wake(server->loop);
 }
 
-/* ---- warnings about loopback addresses ---- */
-
-/* Returns true for IP addresses, and for names such as localhost. With such a host, a loopback address is intended and
- * causes no warning. Other names may resolve to a loopback address by mistake: Debian maps a machine's own name to
- * 127.0.1.1. A node that listens on this address seems to work, but other machines cannot reach it. */
-static bool is_ip_or_localhost(const char *host) {
-  struct io_addresses literal;
-  return strstr(host, "localhost") != NULL || strstr(host, "loopback") != NULL || io_address_read(host, &literal);
-}
-
-static void on_member_found(void *context, const struct io_addresses *addresses, const char *why) {
-  (void)why;
-  struct member_lookup *lookup = context;
-  char text[IO_ADDRESS_CHARS];
-  lookup->lookup = NULL;
-  if (addresses == NULL || !io_addresses_are_loopback(addresses)) return;
-  LOG_WARN(
-      "server", "loopback_only", LOG_STR("peer", lookup->member->id), LOG_STR("host", lookup->member->host),
-      LOG_STR("address", io_address_text(&addresses->list[0], text)),
-      LOG_STR("why",
-              "on this machine, the name has a loopback address: correct /etc/hosts, or use an IP address in --peers"));
-}
-
-static void warn_of_loopback(struct server *server) {
-  const struct config *config = &server->config;
-  const char *own_host = config->listen_host;
-  struct io_addresses own;
-  char text[IO_ADDRESS_CHARS];
-  if (!is_ip_or_localhost(own_host) && io_name_known(server->loop, own_host, &own) && io_addresses_are_loopback(&own))
-    LOG_WARN(
-        "server", "loopback_only", LOG_STR("listen", own_host), LOG_STR("address", io_address_text(&own.list[0], text)),
-        LOG_STR("why",
-                "other machines cannot reach this node: set --listen to an IP address of this machine, or to 0.0.0.0"));
-  if (config->self.host[0] != '\0') own_host = config->self.host;
-  for (uint8_t i = 0; i < config->peers_count; i++) {
-    struct member_lookup *lookup = &server->lookups[i];
-    lookup->member = &config->peers[i];
-    if (strcmp(lookup->member->host, own_host) == 0 || is_ip_or_localhost(lookup->member->host)) continue;
-    lookup->lookup = io_lookup_start(server->loop, lookup->member->host, on_member_found, lookup);
-  }
-}
-
 /* ---- serving ---- */
 
 static void on_turn_end(struct io_hook *hook) {
@@ -531,15 +483,14 @@ enum status server_serve(struct server *server, struct error *err) {
   raft_node_set_port(server->raft, config->listen_port);
   server->starting_until_ms = io_loop_now_ms(server->loop) + config->request_timeout_ms;
   httpapi_set_starting(server->api, raft_node_will_lead(server->raft));
-  warn_of_loopback(server);
+  loopback_check_begin(&server->loopback, server->loop, &server->config);
   io_loop_log_slow(server->loop, SLOW_TURN_MS);
   return STATUS_OK;
 }
 
 void server_destroy(struct server *server) {
   if (server->raft != NULL) {
-    for (size_t i = 0; i < MEMBERS_MAX; i++)
-      if (server->lookups[i].lookup != NULL) io_lookup_cancel(server->lookups[i].lookup);
+    loopback_check_end(&server->loopback);
     /* Connections are closed first, so that clients get no responses to requests that are cancelled here. */
     if (server->http != NULL) http_server_close(server->http);
     httpapi_destroy(server->api);

@@ -7,7 +7,7 @@
 #include "base/machine.h"
 #include "http/client/client.h"
 #include "io/virtual/virtual.h"
-#include "sim/check.h"
+#include "sim/check/check.h"
 
 struct sim_world;
 

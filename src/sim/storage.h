@@ -6,8 +6,8 @@
 
 #include "base/prng.h"
 #include "raft/storage/wal.h"
-#include "sim/ledger.h"
-#include "sim/simdisk.h"
+#include "sim/check/ledger.h"
+#include "sim/disk/simdisk.h"
 
 struct sim_node;
 

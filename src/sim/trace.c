@@ -4,7 +4,7 @@
 
 #include "base/check.h"
 #include "base/hash.h"
-#include "sim/check.h"
+#include "sim/check/check.h"
 
 /* The name of a kind of record or message, and the names of the record's `numbers`. Unused numbers have NULL. */
 struct labels {

@@ -1,7 +1,7 @@
 /* A simulated cluster in virtual time. Each node is a production server, with its options, its data directory and its
  * HTTP API. The network, the disks, the clocks and the threads are simulated. Clients send requests to
- * the nodes, and checks run after every event (sim/check.h). The same configuration, seed and calls always give the
- * same history, and the same digest of the trace.
+ * the nodes, and checks run after every event (sim/check/check.h). The same configuration, seed and calls always give
+ * the same history, and the same digest of the trace.
  *
  * Time only passes inside sim_world_run and its variants. Between two runs, functions of this header inject faults;
  * usually a Lua script decides when. After a violation, no more events are handled.
@@ -18,11 +18,11 @@
 #include "distributedkv/distributedkv.h"
 #include "raft/node.h"
 #include "server/probe.h"
-#include "sim/check.h"
+#include "sim/check/check.h"
+#include "sim/check/linear.h"
 #include "sim/clients.h"
-#include "sim/linear.h"
+#include "sim/disk/simdisk.h"
 #include "sim/load.h"
-#include "sim/simdisk.h"
 #include "sim/trace.h"
 
 enum { SIM_MILLION = 1000000 }; /* rates and probabilities are in parts per million */

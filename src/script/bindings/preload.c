@@ -1,0 +1,95 @@
+/* The modules that `require` finds without the file system: C modules, luv on the VM's loop, and the Lua modules that
+ * are embedded in the program. If KVSERVER_LUA=DIR is set, `require` searches the directory DIR before it uses an
+ * embedded module. package.path and package.cpath have the defaults of Debian. */
+#include "script/bindings/bindings.h"
+#include "script/vm/luv_bridge.h"
+#include "script/vm/vm.h"
+
+#include <lauxlib.h>
+#include <stdlib.h>
+#include <string.h>
+
+/* The Lua modules that the build embeds in the program (lua_modules.S in the Makefile). The last row has a NULL
+ * name. */
+struct embedded_lua_module {
+  const char *name; /* the argument of require, such as "kvserver.cli" */
+  const char *source;
+  size_t bytes;
+};
+extern const struct embedded_lua_module embedded_lua_modules[];
+
+static const luaL_Reg bindings[] = {{"kvserver.loop", luaopen_kvserver_loop},
+                                    {"kvserver.log", luaopen_kvserver_log},
+                                    {"cjson", luaopen_cjson},
+                                    {"cjson.safe", luaopen_cjson_safe},
+                                    {"kvserver.types", luaopen_kvserver_types},
+                                    {"kvserver.kvsm", luaopen_kvserver_kvsm},
+                                    {"kvserver.http", luaopen_kvserver_http},
+                                    {"kvserver.httpclient", luaopen_kvserver_httpclient},
+                                    {"kvserver.httpserver", luaopen_kvserver_httpserver},
+                                    {"kvserver.server", luaopen_kvserver_server},
+                                    {"kvserver.sim", luaopen_kvserver_sim},
+                                    {"kvserver.datadir", luaopen_kvserver_datadir},
+                                    {"kvserver.tls", luaopen_kvserver_tls},
+                                    {"kvserver.ui", luaopen_kvserver_ui},
+                                    {"kvserver.program", luaopen_kvserver_program},
+                                    {"kvserver.unixsocket", luaopen_kvserver_unixsocket},
+                                    {"kvserver.editline", luaopen_kvserver_editline},
+                                    {"luv", luv_bridge_open},
+                                    {NULL, NULL}};
+
+static const struct embedded_lua_module *find_module(const char *name) {
+  for (const struct embedded_lua_module *module = embedded_lua_modules; module->name != NULL; module++) {
+    if (strcmp(module->name, name) == 0) return module;
+  }
+  return NULL;
+}
+
+/* Pushes "<dir>/kvserver/cli.lua" for "kvserver.cli". */
+static const char *push_path(lua_State *L, const char *dir, const char *name) {
+  lua_pushfstring(L, "%s/%s.lua", dir, luaL_gsub(L, name, ".", "/"));
+  lua_remove(L, -2);
+  return lua_tostring(L, -1);
+}
+
+/* A searcher for `require`: takes the name of a module; returns its loader and its file name. */
+static int search(lua_State *L) {
+  const char *name = luaL_checkstring(L, 1);
+  const struct embedded_lua_module *module = find_module(name);
+  if (module == NULL) {
+    lua_pushfstring(L, "no module '%s' inside the program", name);
+    return 1;
+  }
+  const char *override = getenv("KVSERVER_LUA");
+  const char *path = push_path(L, override != NULL ? override : "lua", name);
+  int status = LUA_ERRFILE;
+  if (override != NULL) status = luaL_loadfile(L, path);
+  if (status == LUA_ERRFILE) {
+    const char *chunk_name = lua_pushfstring(L, "@%s", push_path(L, "lua", name));
+    status = luaL_loadbufferx(L, module->source, module->bytes, chunk_name, "t");
+  }
+  if (status != LUA_OK) return luaL_error(L, "error loading module '%s':\n\t%s", name, lua_tostring(L, -1));
+  lua_pushstring(L, path);
+  return 2;
+}
+
+int preload_text(lua_State *L) {
+  const struct embedded_lua_module *module = find_module(luaL_checkstring(L, 1));
+  if (module == NULL) return 0;
+  lua_pushlstring(L, module->source, module->bytes);
+  return 1;
+}
+
+void preload_install(lua_State *L) {
+  lua_getglobal(L, "package");
+  lua_getfield(L, -1, "preload");
+  luaL_setfuncs(L, bindings, 0);
+  lua_getfield(L, -2, "searchers");
+  for (lua_Integer i = luaL_len(L, -1); i >= 2; i--) { /* makes room at position 2, after preload */
+    lua_rawgeti(L, -1, i);
+    lua_rawseti(L, -2, i + 1);
+  }
+  lua_pushcfunction(L, search);
+  lua_rawseti(L, -2, 2);
+  lua_pop(L, 3);
+}

@@ -1,0 +1,147 @@
+#include "script/vm/interrupt.h"
+
+#include "base/check.h"
+#include "script/vm/task.h"
+
+#include <poll.h>
+#include <signal.h>
+#include <stdlib.h>
+#include <sys/prctl.h>
+#include <sys/time.h>
+#include <unistd.h>
+#include <uv.h>
+
+enum { MS_PER_S = 1000, US_PER_MS = 1000 };
+
+/* The handler of signals that must not end the process. SIG_IGN is not used, because child processes would inherit
+ * it. */
+static void do_nothing(int number) {
+  (void)number;
+}
+
+static void handle(int number, void (*handler)(int number)) {
+  struct sigaction action = {.sa_handler = handler, .sa_flags = SA_RESTART};
+  sigemptyset(&action.sa_mask);
+  CHECK(sigaction(number, &action, NULL) == 0);
+}
+
+static void keep_from_ending(int number) {
+  handle(number, do_nothing);
+}
+
+static void block_hangup(int how) {
+  sigset_t hangup;
+  sigemptyset(&hangup);
+  sigaddset(&hangup, SIGHUP);
+  CHECK(sigprocmask(how, &hangup, NULL) == 0);
+}
+
+void signals_open(void) {
+  keep_from_ending(SIGUSR1);
+  keep_from_ending(SIGUSR2);
+  block_hangup(SIG_BLOCK);
+}
+
+/* The handler of SIGPIPE. Ends the process if stdout has no reader. For other pipes and sockets it does nothing,
+ * because the failed write also returns an error. */
+static void on_broken_pipe(int number) {
+  struct pollfd output = {.fd = STDOUT_FILENO, .events = POLLOUT};
+  if (poll(&output, 1, 0) != 1 || (output.revents & POLLERR) == 0) return;
+  signal(number, SIG_DFL);
+  raise(number);
+}
+
+void signals_outlive_terminal(bool outlive) {
+  if (outlive)
+    keep_from_ending(SIGHUP);
+  else
+    handle(SIGPIPE, on_broken_pipe);
+  block_hangup(SIG_UNBLOCK);
+}
+
+bool signals_ignore_hangup(void) {
+  struct sigaction action;
+  return sigaction(SIGHUP, NULL, &action) == 0 && action.sa_handler == SIG_IGN;
+}
+
+static void on_time_over(int number) {
+  (void)number;
+  _exit(EXIT_SUCCESS);
+}
+
+void signals_end_within(uint32_t ms) {
+  const struct itimerval after = {.it_value = {.tv_sec = ms / MS_PER_S, .tv_usec = (long)(ms % MS_PER_S) * US_PER_MS}};
+  handle(SIGALRM, on_time_over);
+  CHECK(setitimer(ITIMER_REAL, &after, NULL) == 0);
+}
+
+void signals_ignore(void) {
+  signal(SIGHUP, SIG_IGN);
+  signal(SIGUSR1, SIG_IGN);
+  signal(SIGUSR2, SIG_IGN);
+}
+
+static volatile sig_atomic_t interrupts; /* number of SIGINTs that the loop has not handled yet */
+static uv_async_t *wake_up;              /* handle that wakes a blocked loop; NULL: no handler is installed */
+
+static void on_sigint(int number) {
+  (void)number;
+  if (interrupts++ > 0) _exit(EXIT_INTERRUPTED);
+  if (wake_up != NULL) uv_async_send(wake_up);
+}
+
+static void on_wake_up(uv_async_t *async) {
+  struct script_vm *vm = async->data;
+  struct script_pending *awaited = vm->interrupt_awaited;
+  if (awaited == NULL) {
+    script_request_exit(vm, EXIT_INTERRUPTED);
+    return;
+  }
+  interrupts = 0;
+  vm->interrupt_awaited = NULL;
+  script_pending_complete(awaited, NULL, NULL, NULL);
+}
+
+void interrupt_open(struct script_vm *vm) {
+  struct sigaction inherited;
+  /* If the parent process has set SIGINT to be ignored, keep this setting. */
+  if (sigaction(SIGINT, NULL, &inherited) == 0 && inherited.sa_handler == SIG_IGN) return;
+  wake_up = xmalloc(sizeof *wake_up);
+  CHECK(uv_async_init(io_loop_uv(vm->loop), wake_up, on_wake_up) == 0);
+  wake_up->data = vm;
+  uv_unref((uv_handle_t *)wake_up);
+  handle(SIGINT, on_sigint);
+}
+
+static void exit_interrupted(int number) {
+  (void)number;
+  _exit(EXIT_INTERRUPTED);
+}
+
+void interrupt_end_at_once(void) {
+  if (wake_up != NULL) handle(SIGINT, exit_interrupted);
+}
+
+static void free_handle(uv_handle_t *handle) {
+  free(handle);
+}
+
+void interrupt_close(void) {
+  if (wake_up == NULL) return;
+  uv_async_t *async = wake_up;
+  wake_up = NULL;
+  uv_close((uv_handle_t *)async, free_handle);
+}
+
+bool interrupt_pending(void) {
+  return interrupts > 0;
+}
+
+void parent_follow(void) {
+  const char *wanted = getenv("KVSERVER_PARENT_PID");
+  if (wanted == NULL) return;
+  long parent = strtol(wanted, NULL, 10);
+  unsetenv("KVSERVER_PARENT_PID"); /* child processes must not inherit this variable */
+  if (prctl(PR_SET_PDEATHSIG, SIGKILL) != 0) return;
+  if (getppid() != parent) _exit(1); /* the parent died before prctl */
+}
