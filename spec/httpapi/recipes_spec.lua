@@ -135,6 +135,7 @@ describe("the lock of src/httpapi/RECIPES.md, after the cluster was replaced,", 
     local function start_node()
       local node <const> = process.spawn { args = { process.self(), "--memory", "--listen", address } }
       node:wait_line("ready on", SOON_MS)
+      task.sleep(2) -- once any time has passed, the first lease follows an entry with the time, and has a fixed number
       return node
     end
     local old <close> = start_node()

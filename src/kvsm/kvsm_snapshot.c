@@ -33,7 +33,7 @@
  *   {"ok":false,"err_code":"condition_failed","modified":N}
  *   {"ok":true,"succeeded":true or false}                                    for a transaction
  *   {"ok":false,"err_code":"condition_failed","condition":N,"modified":N}    for a transaction
- *   {"ok":false,"err_code":"timeout"}                                        for a membership change that was taken back
+ *   {"ok":false,"err_code":"timeout"}                                        for a change that was taken back
  *
  * Each state has exactly one encoding, and a restore accepts no other. The last line repeats the last_index of the
  * header, so that a change of any single byte is detected.

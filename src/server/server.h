@@ -22,7 +22,8 @@ struct server;
 
 enum { SERVER_GRACE_MS = 1500 /* the usual time limit for server_stop */ };
 
-/* Creates a server. Reads and writes no files. Copies `config`. Keeps `probe`, which is NULL outside of the simulator. Returns owned. */
+/* Creates a server. Reads and writes no files. Copies `config`. Keeps `probe`, which is NULL outside of the simulator.
+ * Returns owned. */
 struct server *server_create(struct io_loop *loop, const struct config *config, struct server_probe *probe);
 
 /* Opens the data directory: recovers the log and loads the newest snapshot, which can take a long time. Returns at once

@@ -128,7 +128,8 @@ static struct name name_of(char kind, uint32_t number) {
   return name;
 }
 
-/* Encodes a value as the digits of its number, and filler letters. The length and content of the filler depend only on the number. */
+/* Encodes a value as the digits of its number, and filler letters. The length and content of the filler depend only on
+ * the number. */
 static struct bytes value_bytes(const struct sim_load *load, uint64_t value, struct buffer *out) {
   buffer_clear(out);
   if (value == 0) return bytes_make(NULL, 0);

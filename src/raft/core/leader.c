@@ -253,7 +253,7 @@ bool raft_must_confirm_growth(const struct raft *raft) {
  * configuration was committed last.
  *
  * An entry that changes no voter, for example an address, is no danger for the next change. With two voters, such an
- * entry cannot be committed once the other voter has lost its disk. So the leader may replace that disk nevertheless. */
+ * entry cannot be committed once the other voter has lost its disk. So the leader may still replace that disk. */
 void raft_change(struct raft *raft, const struct raft_members *members, struct raft_output *out) {
   if (!raft_leads(raft) || raft->transfer_to != RAFT_NONE || raft->commit_index < raft->term_first_index) return;
   bool is_settled = raft->members.index <= raft->commit_index;

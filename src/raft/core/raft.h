@@ -71,8 +71,8 @@ struct raft_members {
   uint64_t index;
   uint64_t founders;     /* if is_founded is false: a hash of the ids of all founders; 0: there are none */
   uint64_t fixed_leader; /* disk number of the fixed leader; RAFT_NONE: unknown, or no fixed leader (raft_config) */
-  /* If this configuration has two voters, and the previous one had one: that voter. Otherwise, and if the entry is known
-   * to be committed at the start: RAFT_NONE. See can_take_back_growth in election.c. */
+  /* If this configuration has two voters, and the previous one had one: that voter. Otherwise, and if the entry is
+   * known to be committed at the start: RAFT_NONE. See can_take_back_growth in election.c. */
   uint64_t grown_from;
   uint8_t count;
   struct raft_member list[MEMBERS_MAX];

@@ -22,14 +22,14 @@ struct rivals {
   uint64_t ask_until_ms;          /* when the node stops waiting for a reply of the original; 0: it does not wait */
   uint64_t ask_ms;                /* when to ask for the original, or for a silent leader, again */
   uint64_t claim_ms[MEMBERS_MAX]; /* the earliest time of the next claim to each member */
-  /* The first and the last time of a run of replies in which one start of a node in --peers has named another cluster. */
+  /* The first and the last time of a run of replies in which one start of a peer has named another cluster. */
   uint64_t foreign_since_ms;
   uint64_t foreign_ms;
   struct raft_message foreign; /* the last of these replies */
   uint64_t dead_cluster;       /* the last cluster whose claim was no reason to stop */
 };
 
-/* Decides which rivals the node must look for. Call this before the first turn, and again if the node's port changes. */
+/* Decides which rivals the node must look for. Call this before the first turn, and again if the port changes. */
 void rivals_init(struct rivals *rivals, struct raft_context *context, struct discovery *discovery);
 /* Looks at each incoming message. `address` is the `entries` of a RAFT_IDENTITY (raft/transport.h). Returns false if
  * the node must not handle the message. */
