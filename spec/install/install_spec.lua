@@ -12,7 +12,7 @@ local function install(destination)
   local build <const> = process.self():match "^(.*)/kvserver$"
   local result <const> = process.run {
     args = { "make", "install", "BUILD=" .. build, "PREFIX=" .. PREFIX, "DESTDIR=" .. destination, "-o", "program",
-      "-o", build .. "/kvserver" },
+      "-o", build .. "/kvserver", "-o", build .. "/link.stamp", "-o", build .. "/compile.stamp" },
     env = { MAKEFLAGS = false, MFLAGS = false, MAKELEVEL = false }, timeout_ms = 20000,
   }
   assert.equal("", result.stderr)
