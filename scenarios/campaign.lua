@@ -342,7 +342,7 @@ local function put_under_stress(run)
     kv.mark("stress: " .. name)
     run.c:count(name)
     run.world:expect "no_election"
-    stresses[name](run, run.c:leader())
+    stresses[name](run, run:leader())
     run.world:expect "nothing"
   end
 end
@@ -449,7 +449,7 @@ end
 
 -- Blocks all messages to the leader. The leader must step down, so that clients can switch to a new leader.
 local function step_down(run)
-  local leader <const> = run.c:leader()
+  local leader <const> = run:leader()
   for _, node in ipairs(run.c:others(leader)) do run.c.net:oneway(node, leader) end
   run:await(STEP_DOWN_MS, "a leader that receives no messages did not step down", function()
     return leader:status().role ~= "leader"

@@ -1,11 +1,14 @@
 --- What an operator does to a cluster, and what happens to its machines. Each function of `M.tasks` takes a run of
 -- scenarios/campaign.lua and a witness (witness.lua). It begins and ends with a healthy cluster.
+local errors = require "kvserver.errors"
 local json = require "kvserver.json"
 
 local M = { tasks = {} }
 
 local REQUEST_MS <const> = 1500      -- the --request-timeout-ms of the nodes after `roll_out`
 local HANG_MS <const> = 4000         -- a node notices a hung disk after five election timeouts
+local ASYNC_MS <const> = 31000       -- a node waits for the outcome of an asynchronous write for 30 s
+local PROGRESS_MS <const> = 10000
 local LOST_MS <const> = 4000         -- a node that cannot follow the log ends its watches after four
 local LEASE_SLACK_MS <const> = 3000  -- a lease ends later if the leader changes
 local TAIL_ENTRIES <const> = 64      -- more entries than any log keeps before its snapshot
@@ -106,6 +109,39 @@ function M.tasks.hang_the_disk_of_the_leader(run, witness)
   fill_segments(run, witness)
   witness:check(not is_success(witness:send(leader, "GET /readyz")), "answers: %s is ready with a hung disk", leader.id)
   run.world:hang_disk(leader.number, false)
+end
+
+-- The leader is replaced without noticing it. Its log is longer than that of its successor, which then fails.
+function M.tasks.freeze_the_leader(run, witness)
+  local old <const>, writes = run:leader(), {}
+  run.c.net:isolate(old)
+  for i = 1, 20 do writes[i] = run.c.world:spawn(witness.try_put, witness, old) end
+  run:sleep(30)
+  old:pause()
+  run:await(PROGRESS_MS, "expected a new leader", function() return (run.c:leader() or old) ~= old end)
+  local key <const> = witness:put()
+  old:resume()
+  local read <const> = witness:send(old, "GET /kv/" .. key, { timeout_ms = 300 })
+  witness:check(not read or read.status ~= 404, "stale read: %s lacks an acknowledged write", old.id)
+  run:sleep(1000)
+  local successor <const> = run:leader()
+  successor:kill()
+  run.c.net:heal()
+  for _, write in ipairs(writes) do write:join() end
+  witness:put()
+  successor:start()
+end
+
+-- The leader replicates an asynchronous write, but hears nothing for so long that it gives up on the outcome.
+function M.tasks.deafen_the_leader(run, witness)
+  local leader <const>, key <const> = run:leader(), PREFIX .. witness:unique()
+  witness:insist(leader, "GET /kv/k")
+  for _, node in ipairs(run.c:others(leader)) do run.c.net:oneway(node, leader) end
+  local accepted <const> = witness:send(leader, ("PUT /kv/%s?raw&mode=async"):format(key))
+  run:sleep(ASYNC_MS)
+  run.c.net:heal()
+  local result <const> = accepted and accepted.op_id and witness:insist(leader, "GET /ops/" .. accepted.op_id).result
+  if result and errors.class(result) == "temporary" then witness.refused[key] = result.err_code end
 end
 
 -- The disk of the leader is full, and the snapshot that would free some space is slow. So writes wait, and are refused.

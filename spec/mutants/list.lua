@@ -293,7 +293,7 @@ local mutants = {
   {
     name = "new-leader-truncates-all", seen = "CCF#5674",
     bug = "a follower drops all uncommitted entries when the leader changes",
-    expect = { "commitment", "completeness", "assertion" },
+    expect = { "commitment", "completeness", "assertion", "storage failed" },
     edits = {
       { CORE .. "follower.c",
         "  raft_become_follower(raft, out, message->term, message->from);\n  raft->leader_contact_ms",
@@ -921,7 +921,7 @@ local mutants = {
   {
     name = "async-unknown-means-failed", seen = "this project",
     bug = "an asynchronous write with an unknown outcome is reported as failed",
-    expect = { "linearizability" },
+    expect = { "linearizability", "refused write" },
     edits = { { ASYNC, "dkv_write_failure(status, write->deduped)",
       "dkv_write_failure(status == STATUS_TIMEOUT ? STATUS_NOT_LEADER : status, write->deduped)" } },
   },
@@ -963,7 +963,8 @@ local mutants = {
   {
     name = "reads-take-a-turn", seen = "this project",
     bug = "all reads are answered in one turn of the event loop, which can delay heartbeats",
-    expect = { "needless election" },
+    spec = "spec/raft/node/read_spec.lua",
+    expect = { "answers reads in order, over several turns if one turn is too short for all of them" },
     edits = { { NODE .. "reads.c", "    if (raft_context_slice_is_over(context)) break;\n", "" } },
   },
   {

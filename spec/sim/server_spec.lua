@@ -132,3 +132,18 @@ describe("a simulated node", function()
     assert.same({}, world:status(follower).peers)
   end)
 end)
+
+describe("a leader that is cut off", function()
+  it("sends its log to a new node, but does not confirm that a node is a member", function()
+    local world <close> = sim.world { nodes = 4, founders = 3, seed = 1, options = { election_ms = "1000-1500" } }
+    assert(world:run(10000, function() return world:leader() ~= nil end))
+    assert(world:run(1000))
+    local leader <const> = world:leader()
+    for other = 1, 3 do world:cut(other, leader) end
+    local again <const> = sim_worlds.send(world, leader, { op = "add", node = "n" .. leader % 3 + 1 })
+    assert(world:run(10))
+    sim_worlds.send(world, leader, { op = "add", node = "n4" })
+    assert(world:run(500, function() return world:status(4).last_index > 2 end))
+    assert.equal("no_leader", sim_worlds.await(world, again).err_code)
+  end)
+end)

@@ -46,6 +46,12 @@ return {
     edits = { { TRUST, "(index == 0 && trust_is_confirmed(api, exchange))", "index == 0" } },
   },
   {
+    name = "membership-confirmed-by-old-leader", seen = SEEN, spec = "spec/sim/server_spec.lua",
+    bug = "a leader that is cut off says that a node is a member",
+    expect = { "sends its log to a new node, but does not confirm that a node is a member" },
+    edits = { { "src/httpapi/routes/cluster.c", "if (is_new || trust", "if (is_new || members != NULL || trust" } },
+  },
+  {
     name = "short-backup", seen = SEEN,
     bug = "a restarted node without a leader sends its last snapshot as a backup",
     expect = { "backup" },

@@ -225,6 +225,14 @@ bool trust_admit_async(const struct request *request) {
   return trusts_tokens(trust, request->exchange) || hold_or_refuse(trust, request->exchange, 0);
 }
 
+bool trust_admit_change(const struct request *request) {
+  struct httpapi *api = request->api;
+  struct http_exchange *exchange = request->exchange;
+  if (api_is_for_leader(api, request->route)) return true;
+  uint64_t index = dkv_freshness(api->dkv).pending_index;
+  return (index == 0 && trust_is_confirmed(api, exchange)) || hold_or_refuse(api->trust, exchange, index);
+}
+
 bool trust_admit(const struct request *request) {
   struct httpapi *api = request->api;
   struct http_exchange *exchange = request->exchange;
@@ -243,10 +251,8 @@ bool trust_admit(const struct request *request) {
   if (!route_writes(route)) return admit_read(request);
   /* A write of keys needs no confirmation: if it commits, the log before it is the log of this leader. */
   if (route->trusts == TRUSTS_LOG) return trust_admit_write(request);
-  if (api_is_for_leader(api, route)) return true;
-  /* The leader refuses many changes of tokens and members by looking at its state. */
-  uint64_t index = dkv_freshness(api->dkv).pending_index;
-  return (index == 0 && trust_is_confirmed(api, exchange)) || hold_or_refuse(api->trust, exchange, index);
+  /* route_member_add knows whether the response depends on the state. */
+  return (route->access == ACCESS_JOIN && !access_has_token(request)) || trust_admit_change(request);
 }
 
 /* ---- the removal of tokens ---- */

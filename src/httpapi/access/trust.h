@@ -33,6 +33,8 @@ bool trust_admit_write(const struct request *request);
 /* Like trust_admit, for an asynchronous write. No commit precedes its response, so a deposed leader would accept a
  * removed token. */
 bool trust_admit_async(const struct request *request);
+/* Like trust_admit, for a change of the tokens or the members, which the leader may answer from its state. */
+bool trust_admit_change(const struct request *request);
 /* Returns whether the state has all writes that were acknowledged before the request arrived. */
 bool trust_is_confirmed(const struct httpapi *api, const struct http_exchange *exchange);
 /* Ends the wait of all held requests. Call this when the node has stopped following the log (api->contact). */

@@ -121,9 +121,13 @@ void route_member_add(struct request *request) {
   struct member_change change = {.kind = MEMBER_ADD};
   struct bytes id = request->body->id;
   audit_set_target(request->exchange, id);
-  if (access_check_join(request, id) && set_id(request, &change, id) && read_address(request, &change) &&
-      read_role(request, &change))
-    begin(request, &change);
+  if (!access_check_join(request, id) || !set_id(request, &change, id) || !read_address(request, &change) ||
+      !read_role(request, &change))
+    return;
+  /* A node with a new id is added by an entry, so the response needs no confirmed state. */
+  const struct members *members = dkv_members(request->api->dkv);
+  bool is_new = members_find(members, change.at.id) == NULL && members->count < MEMBERS_MAX;
+  if (is_new || trust_admit_change(request)) begin(request, &change);
 }
 
 void route_member_update(struct request *request) {
