@@ -562,7 +562,9 @@ local function check_coverage(run)
   end
 end
 
-kv.scenario("the guarantees of Raft hold under random faults", { worlds = { "sim" }, sim = draw_config }, function(c)
+local OPTIONS <const> = { worlds = { "sim" }, sim = draw_config, timeout = "5m" }
+
+kv.scenario("the guarantees of Raft hold under random faults", OPTIONS, function(c)
   local run <const> = setmetatable({
     c = c, world = c.world.inner, config = c.world.config, random = sim.prng(kv.seed() + 1),
   }, Run)

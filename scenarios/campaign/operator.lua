@@ -314,7 +314,7 @@ function M.tasks.grant_leases_in_bulk(run, witness)
 end
 
 -- The leader is paused in the middle of a turn, so it handles the request for a lock with an old reading of its clock.
-function M.tasks.lock_at_a_paused_leader(run, witness)
+local function lock_at_a_paused_leader(run, witness)
   local leader <const>, ttl_ms <const> = run:leader(), 1000
   local stream <close> = run.world:connect(leader.number)
   witness:write("PUT /kv/other-lock?ttl=60s", { value = "" })
@@ -328,6 +328,10 @@ function M.tasks.lock_at_a_paused_leader(run, witness)
   run:sleep(300)
   if stream:read():find "^HTTP/1.1 200" then await_expiry(run, witness, "paused/", 1, sent_ms, ttl_ms) end
   witness:write "DELETE /kv/other-lock"
+end
+
+function M.tasks.lock_at_a_paused_leader(run, witness)
+  for _ = 1, 3 do lock_at_a_paused_leader(run, witness) end -- the simulator draws where in its turn a node is paused
 end
 
 return M
