@@ -77,6 +77,7 @@ describe("a node that would found a cluster alone", function()
 
   it("hears from the followers that it has led, long before their election timeout", function()
     local n <close> = grown(3, { election_min_ms = 4000, election_max_ms = 8000 })
+    n:run(9000) -- until then, a new member sends RAFT_HELLO anyway
     wipe_first(n)
     n:run(2000)
     assert.is_false(n[1]:status().core.founded)

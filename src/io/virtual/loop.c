@@ -20,8 +20,10 @@ static struct virtual_timer *timer_at(struct list *link) {
   return CONTAINER_OF(link, struct virtual_timer, link);
 }
 
-static uint64_t now_ms(const struct io_loop *loop) {
-  return loop->in_turn ? ((const struct virtual_loop *)(const void *)loop)->now_ms : machine_clock_us() / US_PER_MS;
+static uint64_t now_ms(const struct io_loop *base) {
+  struct virtual_loop *loop = virtual_loop_of((struct io_loop *)base);
+  if (!base->in_turn) loop->now_ms = machine_clock_us() / US_PER_MS; /* so IO_VIRTUAL_OLD_TIME never goes back */
+  return loop->now_ms;
 }
 
 static struct io_timer *timer_make(struct io_loop *loop, bool keeps_alive) {
