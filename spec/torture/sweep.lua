@@ -22,9 +22,10 @@
 --   - Write 21 is also large, and fits only into the segment of write 2.
 --   - The segment size grows with each start, up to the last interrupted start. So all other old and spare segments are
 --     too small.
-local cluster = require "kvserver.cluster"
+local client = require "kvserver.client"
 local directory = require "spec.support.directory"
 local power_cut = require "kvserver.power_cut"
+local process = require "kvserver.process"
 local task = require "kvserver.task"
 local uv = require "luv"
 
@@ -55,8 +56,10 @@ local function data_of(self)
   return self.folder .. "/" .. self.name
 end
 
-local function options_of(self)
+-- With port 0, a new node does not listen for a cluster first, which would take most of the time of a case.
+local function command_of(self)
   return {
+    process.self(), "--id", "n1", "--listen", "127.0.0.1:0",
     "--enable-faults", "--data", data_of(self), "--segment-bytes", tostring(self.segment_bytes),
     "--snapshot-threshold", tostring(SNAPSHOT_THRESHOLD), "--log-level", "warn",
   }
@@ -64,19 +67,25 @@ end
 
 -- Starts the node. Returns false if it has killed itself before it was ready.
 function Case:start(kill)
-  self.env = kill and { KVSERVER_KILL_AT = tostring(kill), KVSERVER_KILL_NAMES = self.names and "1" or "0" }
-  self.cluster:spawn "n1"
-  local child <const> = self.cluster.processes.n1
-  local ok, why = pcall(child.wait_line, child, "ready on http://", START_MS)
-  if ok then return true end
+  local env <const> = kill and { KVSERVER_KILL_AT = tostring(kill), KVSERVER_KILL_NAMES = self.names and "1" or "0" }
+  local child <const> = process.spawn { args = command_of(self), env = env }
+  self.child = child
+  local ok, found = pcall(child.wait_line, child, "ready on (http://%S+)\n", START_MS)
+  if ok then
+    self.client = client.connect(found, { client_id = "sweep", timeout_ms = REQUEST_MS })
+    return true
+  end
   if kill and child.exit_status and child.exit_status.signal == 9 then return false end
-  error(why, 0)
+  error(found, 0)
 end
 
 function Case:stop()
-  self.client:close()
-  self.cluster:kill "n1"
+  if self.client then self.client:close() end
+  if self.child then self.child:destroy() end
+  self.client, self.child = nil, nil
 end
+
+Case.__close = Case.stop
 
 local function acknowledged(result)
   return result and result.ok
@@ -101,14 +110,14 @@ end
 
 -- Waits until the segment with the first large write is reused, or the process has ended.
 function Case:wait_reused()
-  local child <const> = self.cluster.processes.n1
+  local child <const> = self.child
   local segment <const> = data_of(self) .. LARGE_SEGMENT
   local ok = task.wait_until(function() return child.exit_status or not uv.fs_stat(segment) end, END_MS)
   if not ok then error("the first segment with a large write is not reused", 0) end
 end
 
 function Case:write_until_it_dies()
-  local child <const> = self.cluster.processes.n1
+  local child <const> = self.child
   for _ = 1, WRITES_MAX do
     if not self:write() then break end
     if self.reused and self.seq == SNAPSHOT_THRESHOLD then self:wait_reused() end
@@ -139,7 +148,7 @@ function Case:go_on(writes)
   self:start()
   self:check()
   for _ = 1, writes do
-    if not self:write() then error("a write was refused: " .. self.cluster.processes.n1.stderr, 0) end
+    if not self:write() then error("a write was refused: " .. self.child.stderr, 0) end
   end
 end
 
@@ -168,7 +177,7 @@ local function play(self, spec, call, power, start_call)
   self.seq, self.expected, self.pending = 0, {}, nil
   if self.reused then make_first_start(self) end
   if self:start(call) then self:write_until_it_dies() end
-  local reached <const> = self.cluster.processes.n1.exit_status ~= nil
+  local reached <const> = self.child.exit_status ~= nil
   self:stop()
   if start_call then kill_a_start(self, start_call) end
   if power ~= "on" then power_cut.undo(data_of(self)) end
@@ -196,15 +205,9 @@ end
 -- @treturn integer the number of cases in which the node reached its call
 function M.run(spec)
   local folder <close> = directory.new(spec.folder)
-  local self = setmetatable({
+  local self <close> = setmetatable({
     folder = folder.path, reused = spec.reused, segment_bytes = SEGMENT_BYTES,
   }, Case)
-  local c <close> = cluster.start {
-    size = 1, idle = true, options = function() return options_of(self) end,
-    env = function() return self.env end,
-  }
-  self.cluster = c
-  self.client = c:client("n1", { client_id = "sweep", timeout_ms = REQUEST_MS })
   local killed = 0
   for call = spec.first, spec.last, spec.step or 1 do
     killed = killed + count(self, spec, call, "cut") + count(self, spec, call, "on")
