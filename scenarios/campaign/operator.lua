@@ -72,6 +72,8 @@ end
 -- A node loses its disk, and starts with the default options, as the first node of a cluster once did.
 function M.tasks.wipe_and_start_alone(run, witness)
   local node <const> = run.random(2) == 1 and run:leader() or any_follower(run)
+  -- An older snapshot can have large values, which take too long in the small pieces of some runs.
+  for _, other in ipairs(run.c:others(node)) do witness:send(other, "POST /snapshot") end
   node:kill { lose_unsynced = true }
   if run.world:wipe(node.number) then run.world:set_peers(node.number, node.number) end
   run:sleep(run.random(2) == 1 and 0 or run.random(2000))

@@ -64,7 +64,8 @@ describe("SIGHUP, SIGUSR1 and SIGUSR2", function()
         args = { "/bin/sh", "-c", how .. ' "$0" "$1"', process.self(), file.path },
       }
       script:wait_line("up", WAIT_MS)
-      for _, name in ipairs { "sigusr1", "sigusr2", "sighup", "sigterm" } do script:kill(name) end
+      for _, name in ipairs { "sigusr1", "sigusr2", "sighup" } do script:kill(name) end
+      if ending == uv.constants.SIGTERM then script:kill "sigterm" end -- it could overtake a SIGHUP that is pending
       assert.equal(ending, assert(script:wait(WAIT_MS)).signal, how)
     end
   end)
