@@ -29,8 +29,10 @@ local RESPONSE_BYTES_MAX <const> = 1 << 26
 -- - "text": a button, link, tab or option whose text or label is `wanted`
 -- - "field": a field whose label is `wanted`
 -- - "css": an element that matches the CSS selector `wanted`
+-- A busy page has no elements, because it still shows the state before the last action.
 local FIND <const> = [[
   const [what, wanted] = arguments;
+  if (document.body?.getAttribute("aria-busy") === "true") return null;
   const dialogs = [...document.querySelectorAll("dialog[open]")];
   const root = dialogs.at(-1) ?? document;
   const seen = element => element.checkVisibility({ visibilityProperty: true });

@@ -53,6 +53,7 @@ end
 
 -- Presses Tab until the focus is on a button whose text begins with `text`.
 local function tab_to(text)
+  b:find "main"
   for _ = 1, TABS_MAX do
     b:press(browsers.TAB)
     if b:run("return document.querySelector('button:focus')?.innerText.startsWith(arguments[0]) === true", text) then
@@ -160,6 +161,7 @@ describe("the laboratory", function()
     b:click "commit"
     act(first, "leader", "Cut off from all others")
     b:click "election"
+    b:find ".diagram-label"
     b:click(b:run([[return [...document.querySelectorAll(".diagram-label")].map(label => label.innerText)
       .find(text => text.startsWith(arguments[0])).split(/\s+/, 2).join(" ")]], first)) -- its id and its present role
     b:click "Repair all links"
@@ -203,6 +205,16 @@ describe("the laboratory", function()
     end)
   end
 
+  it("says that it is busy until it shows the result of a command", function()
+    b:run [[const real = fetch;
+      fetch = (...all) => new Promise(resume => { window.release = resume; }).then(() => real(...all))]]
+    b:click "election"
+    assert.equal("true", b:run "return document.body.getAttribute('aria-busy')")
+    b:run "release()"
+    b:find "main"
+    assert.is_true(b:run "return document.querySelector('.diagram-label[data-state=leader]') !== null")
+  end)
+
   it("cuts a link that the user selects by dragging from one node to another", function()
     local leader <const>, other = elect()
     b:drag(leader .. " leader", other .. " follower")
@@ -229,6 +241,7 @@ describe("the laboratory", function()
     b:click "election"
     b:click "Send"
     b:click "commit"
+    b:find "main"
     b:run(axe)
     for _, width in ipairs { 1280, 390 } do
       for _, dark in ipairs { false, true } do

@@ -25,13 +25,26 @@ function add(parent, name, text, className) {
 const run = new Run();
 let state = { revision: -1, nodes: [], marks: [], actions: [] };
 let last = Promise.resolve(); // the commands run one after the other
+let unfinishedCount = 0;
+let running = null; // identifies the loop that runs the cluster; null: paused
+
+// The page is busy while the cluster is paused and a command can still change what the page shows.
+function showBusy() {
+  document.body.setAttribute("aria-busy", String(unfinishedCount > 0 && running === null));
+}
 
 function send(command) {
+  unfinishedCount++;
+  showBusy();
   const slow = setTimeout(() => { byId("position").textContent = "simulating …"; }, SLOW_MS);
   last = last.then(() => execute(command)).catch((error) => {
     pause();
     showMessage("The laboratory does not answer: " + error.message);
-  }).finally(() => clearTimeout(slow));
+  }).finally(() => {
+    clearTimeout(slow);
+    unfinishedCount--;
+    showBusy();
+  });
   return last;
 }
 
@@ -79,10 +92,9 @@ function follow() {
   isFollowing = false;
 }
 
-let running = null; // identifies the loop that runs the cluster; null: paused
-
 function pause() {
   running = null;
+  showBusy();
   byId("run").textContent = "▶ Run";
 }
 
