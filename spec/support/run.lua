@@ -115,12 +115,18 @@ local function sum(reports, name)
   return total
 end
 
+-- Replaces the bytes that XML does not allow. The titles of specs can have any bytes.
+local function as_xml(text)
+  text = text:gsub("[%z\1-\8\11\12\14-\31]", "?")
+  return (text:gsub("[\128-\255]+", function(bytes) return not utf8.len(bytes) and "?" end))
+end
+
 local function write_report(path, files, reports)
   local out <close> = assert(io.open(path, "w"))
   out:write(("<testsuites errors='%d' skip='%d' tests='%d' failures='%d' time='%.2f'>\n"):format(sum(reports, "errors"),
     sum(reports, "skip"), sum(reports, "tests"), sum(reports, "failures"), sum(reports, "time")))
   for i, report in ipairs(reports) do
-    local suites = report:match("<testsuites[^>]*>\n(.*)</testsuites>") or ""
+    local suites = as_xml(report:match("<testsuites[^>]*>\n(.*)</testsuites>") or "")
     out:write((suites:gsub("name='Run 1 of 1'", ("name='%s'"):format(files[i]))))
   end
   out:write("</testsuites>\n")
