@@ -29,7 +29,7 @@ local types = require "kvserver.types"
 
 local PARTS <const> = (debug.getinfo(1, "S").source:match "^@(.*/)" or "") .. "campaign/"
 local operator <const> = dofile(PARTS .. "operator.lua")
-local visitor <const> = dofile(PARTS .. "visitor.lua")
+local visitor <const> = assert(loadfile(PARTS .. "visitor.lua"))(operator)
 local witnesses <const> = dofile(PARTS .. "witness.lua")
 
 local FAULTS_END_MS <const> = 38000

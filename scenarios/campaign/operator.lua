@@ -37,7 +37,12 @@ local function fill_segments(run, witness)
   witness:write "DELETE /kv/filler"
 end
 
-local function create_token(witness, token)
+--- Creates a token.
+-- @param witness
+-- @tparam table token the fields of POST /tokens, without the id
+-- @treturn string the secret
+-- @treturn string the id
+function M.create_token(witness, token)
   local secret
   while not secret do -- a repeated request gets no secret
     token.id = "t" .. witness:unique()
@@ -63,7 +68,7 @@ end
 
 --- Creates an admin token for the witness, and makes the nodes require tokens.
 function M.introduce_tokens(run, witness)
-  witness.token = create_token(witness, { admin = true })
+  witness.token = M.create_token(witness, { admin = true })
   run.world:load_headers(("X-Token: %s\r\n"):format(witness.token)) -- a client may still wait for an old write
   M.roll_out(run, witness, { tokens = true })
   witness:check(witness:insist(nil, "GET /kv/k", { token = false }).status == 401, "tokens: a read needs no token")
@@ -219,7 +224,7 @@ function M.tasks.create_and_remove_a_token(run, witness)
     witness:check(not is_success(response), "tokens: %s accepts a removed token", node.id)
   end
   for _, node in ipairs(run.c:others(lagging)) do run.c.net:link(node, lagging, { delay = "100ms" }) end
-  local secret <const>, id <const> = create_token(witness, { grants = { ["app/"] = "rw" } })
+  local secret <const>, id <const> = M.create_token(witness, { grants = { ["app/"] = "rw" } })
   witness.valid_token = secret
   use_everywhere(secret, function() end)
   run.c.net:heal()
@@ -248,12 +253,13 @@ function M.tasks.watch_by_long_poll(run, witness)
   for _ = 1, 6 do
     local line <const> = ("GET /watch?prefix=%s&after=%d&wait=%dms"):format(PREFIX, index, run.random(0, 500))
     local response <const> = witness:insist(witness:any_node(), line)
-    if response.status ~= 200 then return end -- a node that has restarted lacks the history
-    for _, event in ipairs(response.events) do
+    -- A node that has restarted, or has installed a snapshot, lacks the history.
+    witness:check(response.status == 200 or response.err_code == "compacted", "watch: a poll gets %s", response.body)
+    for _, event in ipairs(response.events or {}) do
       witness:check(event.index > index and event.index <= response.index, "watch: an event is out of order")
       for _, change in ipairs(event.changes) do keys[change.key] = true end
     end
-    index = response.index
+    if response.status == 200 then index = response.index end
   end
   check_events(witness, keys, after, index)
 end

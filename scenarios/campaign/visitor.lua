@@ -1,5 +1,7 @@
 --- What programs send to a healthy cluster, well-behaved or not. Each function of `M.tasks` takes a run of
--- scenarios/campaign.lua and a witness (witness.lua).
+-- scenarios/campaign.lua and a witness (witness.lua). The argument of this file is the module operator.lua.
+local operator <const> = ...
+
 local M = { tasks = {} }
 
 local REPLY_MS <const> = 8000
@@ -118,10 +120,9 @@ function M.tasks.use_the_api(run, witness)
 end
 
 -- A token has only the rights that it was given.
-function M.tasks.use_a_limited_token(_, witness)
-  local token <const> = { id = "l" .. witness:unique(), grants = { a = "rw", b = "r" } }
-  local secret <const> = witness.token and witness:write("POST /tokens", token).secret
-  if not secret then return end
+function M.tasks.use_a_limited_token(run, witness)
+  if not witness.token then operator.introduce_tokens(run, witness) end
+  local secret <const> = operator.create_token(witness, { grants = { a = "rw", b = "r" } })
   local other_lease <const> = witness:write("POST /leases", { ttl_ms = 60000 }).lease
   for _, request in ipairs {
     { 200, "PUT /kv/a", { value = "" } }, { 403, "PUT /kv/b", { value = "" } }, { 403, "GET /kv/c" },
@@ -139,10 +140,12 @@ function M.tasks.use_a_limited_token(_, witness)
 end
 
 -- Bytes for one connection, and a pattern for all bytes that the node sends back. `@` stands for the common headers.
+-- `responses` is the number of responses.
 local DIALOGUES <const> = {
   { "GET /healthz HTTP/1.1\r\n@\r\nGET /nowhere HTTP/1.1\r\n@\r\nGET /livez HTTP/1.1\r\nConnection: close\r\n@\r\n",
     "^HTTP/1.1 200.*HTTP/1.1 404.*HTTP/1.1 200" },
-  { ("PUT /kv/piped?raw HTTP/1.1\r\nContent-Length: 1\r\n@\r\nxGET /kv/piped HTTP/1.1\r\n@\r\n"):rep(40), "^HTTP" },
+  { ("PUT /kv/piped?raw HTTP/1.1\r\nContent-Length: 1\r\n@\r\nxGET /kv/piped HTTP/1.1\r\n@\r\n"):rep(40),
+    "^HTTP/1.1 [235]0", responses = 80 },
   { "POST /kv/mget HTTP/1.1\r\nTransfer-Encoding: chunked\r\n@\r\n5\r\n{\"key\r\n9\r\ns\":[\"k\"]}\r\n0\r\n\r\n",
     "^HTTP/1.1 [25]0" },
   { "PUT /kv/k?raw HTTP/1.1\r\nContent-Length: 1\r\nExpect: 100-continue\r\n@\r\n", "^HTTP/1.1 [1345]0" },
@@ -154,7 +157,7 @@ local DIALOGUES <const> = {
   { "GET /healthz HTTP/1.1\nHost: kv\n\n", "^HTTP/1.1 400" },
   { "GET /healthz HTTP/1.1\r\n" .. ("A: b\r\n"):rep(200) .. "\r\n", "^HTTP/1.1 431" },
   { "GET /status HTTP/1.1\r\nHost: evil.example\r\n\r\n", "^HTTP/1.1 403" },
-  { "\22\3\1\0\5hello", "" },
+  { "\22\3\1\0\5hello", "^HTTP/1.1 400" },
   { "PUT /kv/k HTTP/1.1\r\nContent-Length: 9\r\n@\r\n{", "^HTTP/1.1 408", waits = true },
 }
 
@@ -178,6 +181,9 @@ local function talk(run, witness, dialogue)
     return state ~= "open"
   end)
   witness:check(text:find(dialogue[2]), "answers: %q gets %q", bytes:sub(1, 60), text:sub(1, 200))
+  local _, responses <const> = text:gsub("HTTP/1.1 %d%d%d ", "")
+  witness:check(responses == (dialogue.responses or responses), "answers: %s pipelined requests get %d responses",
+    dialogue.responses, responses)
 end
 
 -- Sends requests in pieces, malformed or pipelined, and often drops the connection before the response.
