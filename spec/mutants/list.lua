@@ -813,7 +813,7 @@ local mutants = {
   {
     name = "older-snapshot-installed", seen = "hashicorp/raft#395",
     bug = "a node replaces its state with an older snapshot",
-    expect = { "applied", "storage failed", "assertion" },
+    spec = "spec/raft/node/snapshot_spec.lua", expect = { "keeps its state if it has applied later entries" },
     edits = { { NODE .. "snapshot/receiver.c",
       "  if (mark.index <= context->last_applied && mark.index > context->snapshot.index)",
       "  if (mark.index < context->last_applied) {\n"

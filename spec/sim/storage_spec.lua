@@ -121,6 +121,28 @@ describe("a node on a simulated disk", function()
     assert_kept(world, 1, acked, asked)
   end)
 
+  it("is not taken for an older copy if a sync has failed at a start, and the next start has no free space", function()
+    for after = 0, 5 do
+      local world <close> = sim.world { nodes = 3, seed = after + 1, down = true }
+      for node = 1, 3 do assert(world:copy_on_write(node) and world:restart(node)) end
+      local leader <const> = await_leader(world)
+      local node <const> = leader % 3 + 1
+      assert.is_true(put(world, leader, "k", "v").ok)
+      world:kill(node)
+      assert.is_true(world:fail_disk(node, { call = "sync", after = after, once = true }))
+      world:restart(node)
+      world:kill(node)
+      world:set_free_space(node, 0)
+      world:restart(node)
+      world:run(1000)
+      world:crash(node)
+      world:set_free_space(node, nil)
+      assert.is_true(world:restart(node))
+      world:run(1000)
+      assert.same({}, { world:violation(), world:status(node).failed or nil })
+    end
+  end)
+
   for what, fault in pairs {
     ["every disk call from the k-th on"] = {}, ["one disk call"] = { once = true }, ["every sync from the k-th on"] =
       { call = "sync" }, ["one sync of a directory"] = { call = "sync_directory", once = true },

@@ -499,8 +499,8 @@ describe("a member that needs entries which are no longer in the leader's log", 
     assert.equal("v25", n[3]:get("k25"))
   end)
 
-  it("installs a complete snapshot even if the covered entries have arrived in its log meanwhile", function()
-    local term <const> = n[1]:status().term
+  -- Runs the transfer until node 3 has a job for the last piece. Returns the message with this piece.
+  local function receive_last_piece()
     n.down[3] = nil
     n[1]:peer_down(3)
     n:heartbeat(1)
@@ -516,13 +516,36 @@ describe("a member that needs entries which are no longer in the leader's log", 
     end
     n[3]:receive(last)
     n[3]:turn(n.clock[3])
-    assert.is_true(n[3]:work()) -- the job has written the snapshot, but the node has not processed the result yet
-    local entries = {}
-    for number = 1, last.index - 2 do
-      entries[number] = { term = term, command = put("k" .. number, "v" .. number) }
+    return last
+  end
+
+  -- Gives node 3 the committed entries up to `index`, from the sender of `piece`.
+  local function receive_entries(piece, index)
+    local entries <const> = {}
+    for number = 1, index - 2 do
+      entries[number] = { term = piece.term, command = put("k" .. number, "v" .. number) }
     end
-    n[3]:receive { type = "append", from = 1, to = 3, term = term, cluster = last.cluster, start = last.start,
-      prev_index = 2, prev_term = term, commit_index = last.index, round = 0, entries = raft.encode_entries(entries) }
+    n[3]:receive { type = "append", from = 1, to = 3, term = piece.term, cluster = piece.cluster, start = piece.start,
+      prev_index = 2, prev_term = piece.term, commit_index = index, round = 0, entries = raft.encode_entries(entries) }
+  end
+
+  it("keeps its state if it has applied later entries while the snapshot was written", function()
+    local last <const> = receive_last_piece()
+    n.down[1], n.down[2] = true, true
+    receive_entries(last, last.index + 1)
+    n:settle()
+    assert.equal(last.index + 1, n[3]:status().last_applied)
+    assert.is_true(n[3]:work())
+    n[3]:turn(n.clock[3])
+    assert.equal(last.index, n[3]:status().snapshot_index)
+    assert.equal(0, counts(n, 3).installed)
+    assert.equal("v" .. last.index - 1, n[3]:get("k" .. last.index - 1))
+  end)
+
+  it("installs a complete snapshot even if the covered entries have arrived in its log meanwhile", function()
+    local last <const> = receive_last_piece()
+    assert.is_true(n[3]:work()) -- the job has written the snapshot, but the node has not processed the result yet
+    receive_entries(last, last.index)
     n:settle()
     assert.is_true(n[3]:status().last_applied >= last.index)
     assert.equal(last.index, n[3]:status().snapshot_index)
@@ -530,7 +553,6 @@ describe("a member that needs entries which are no longer in the leader's log", 
   end)
 
   it("deletes an incomplete snapshot once all entries that the snapshot covers are applied", function()
-    local term <const> = n[1]:status().term
     n.down[3] = nil
     n[1]:peer_down(3)
     n:heartbeat(1)
@@ -545,12 +567,7 @@ describe("a member that needs entries which are no longer in the leader's log", 
       if not n[3]:work() then n[1]:work() end
     end
     assert.equal(0, n[3]:jobs_count())
-    local entries = {}
-    for number = 1, piece.index - 2 do
-      entries[number] = { term = term, command = put("k" .. number, "v" .. number) }
-    end
-    n[3]:receive { type = "append", from = 1, to = 3, term = term, cluster = piece.cluster, start = piece.start,
-      prev_index = 2, prev_term = term, commit_index = piece.index, round = 0, entries = raft.encode_entries(entries) }
+    receive_entries(piece, piece.index)
     n:turn(3)
     assert.equal(2, n[3]:jobs_count()) -- one job deletes the pieces, and the other job takes a snapshot of node 3
     run_jobs(n[3])
