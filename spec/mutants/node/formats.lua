@@ -10,8 +10,8 @@ return {
     name = "unsynced-format-reused", seen = "this project",
     bug = "a start uses a FORMAT.tmp whose sync has failed, so a power cut loses the count of starts",
     spec = "spec/sim/storage_spec.lua", expect = { "is not taken for an older copy if a sync has failed" },
-    edits = { { "src/server/datadir.c", "  if (status != STATUS_OK) (void)disk->ops->remove(disk, FORMAT_TEMPORARY, NULL);",
-      "" } },
+    edits = { { "src/server/datadir.c",
+      "  if (status != STATUS_OK) (void)disk->ops->remove(disk, FORMAT_TEMPORARY, NULL);", "" } },
   },
   {
     name = "restore-adds-constant", seen = "this project",
