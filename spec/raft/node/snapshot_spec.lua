@@ -535,10 +535,11 @@ describe("a member that needs entries which are no longer in the leader's log", 
     receive_entries(last, last.index + 1)
     n:settle()
     assert.equal(last.index + 1, n[3]:status().last_applied)
+    n[3]:applied()
     assert.is_true(n[3]:work())
-    n[3]:turn(n.clock[3])
+    n:settle()
     assert.equal(last.index, n[3]:status().snapshot_index)
-    assert.equal(0, counts(n, 3).installed)
+    assert.same({}, n[3]:applied()) -- no entry is applied again
     assert.equal("v" .. last.index - 1, n[3]:get("k" .. last.index - 1))
   end)
 
