@@ -19,7 +19,7 @@
 --   5. The leader cannot receive messages. It must step down.
 --   6. The clients stop. Every request must get a response, and all nodes must have the same state.
 --   7. An operator rolls out new options, and often tokens. Then a few tasks of campaign/operator.lua and
---      campaign/visitor.lua follow, while one client keeps writing.
+--      campaign/visitor.lua follow, while one client keeps writing. Some runs end with a restore from a backup.
 local kv = require "kvserver.scenario"
 local linear = require "kvserver.linear"
 local nemesis = require "kvserver.scenario.nemesis"
@@ -495,6 +495,10 @@ local function operate(run)
   witness.is_over = true
   writer:join()
   witness:check_all()
+  if random(4) > 1 then return end
+  kv.mark "task: restore_a_backup"
+  run.c:count "restore_a_backup"
+  operator.restore_a_backup(run, witness)
 end
 
 -- ---- checks at the end of a run ----

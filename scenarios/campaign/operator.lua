@@ -12,6 +12,7 @@ local PROGRESS_MS <const> = 10000
 local LOST_MS <const> = 4000         -- a node that cannot follow the log ends its watches after four
 local LEASE_SLACK_MS <const> = 3000  -- a lease ends later if the leader changes
 local TAIL_ENTRIES <const> = 64      -- more entries than any log keeps before its snapshot
+local RESTORE_CALLS <const> = 25     -- more disk calls than a restore makes
 local LARGE_BYTES <const> = 32768
 local PREFIX <const> = "witness/"
 
@@ -72,6 +73,31 @@ function M.introduce_tokens(run, witness)
   run.world:load_headers(("X-Token: %s\r\n"):format(witness.token)) -- a client may still wait for an old write
   M.roll_out(run, witness, { tokens = true })
   witness:check(witness:insist(nil, "GET /kv/k", { token = false }).status == 401, "tokens: a read needs no token")
+end
+
+--- Replaces the cluster with one that is restored from a backup, and lets the other nodes join. Only the witness checks
+-- the new cluster. Nothing else may write meanwhile.
+function M.restore_a_backup(run, witness)
+  local backup <const>, first <const> = witness:insist(nil, "GET /backup"), witness:any_node()
+  local lost <const>, old_cluster <const> = witness:put(), witness.cluster
+  local old_index <const> = witness.last_index
+  for _, node in ipairs(run.c:nodes()) do node:kill { lose_unsynced = true } end
+  local is_restored <const>, why = run.world:restore(first.number, backup.body, run.random(0, RESTORE_CALLS))
+  witness:check(is_restored, "backup: the restore fails: %s", why)
+  witness.cluster, witness.acknowledged[lost], witness.refused[lost] = nil, nil, "lost with the old cluster"
+  first:start()
+  local key <const> = witness:put()
+  witness:check(witness.cluster ~= old_cluster, "one cluster: the restored cluster has the id of the old one")
+  witness:check(witness.acknowledged[key] > old_index, "backup: the restored cluster uses an index again")
+  for _, node in ipairs(run.c:others(first)) do
+    node:start()
+    witness:write("POST /cluster/members", { id = node.id, address = run.world:address(node.number) })
+    run:await_ready(node)
+  end
+  run:await_voters()
+  first:kill { lose_unsynced = true }
+  witness:put()
+  witness:check_all()
 end
 
 -- A node loses its disk, and starts with the default options, as the first node of a cluster once did.
@@ -175,12 +201,13 @@ end
 
 -- Checks a backup, if the node sends one. A stale backup must have the state up to the index `stale_index`.
 local function check_backup(witness, node, query, stale_index)
-  local index <const> = witness.last_index
+  local index = witness.last_index
   local backup <const> = witness:send(node, "GET /backup" .. query)
   if not is_success(backup) then return end
   local keys <const> = {}
   for key in backup.body:gmatch '\n{"key":"([^"]*)"' do keys[key] = true end
-  witness:check_keys("backup", keys, math.max(backup.index, backup.headers["x-stale"] and stale_index or index))
+  if backup.headers["x-stale"] then index = stale_index end
+  witness:check_keys("backup", keys, math.max(backup.index or 0, index))
 end
 
 function M.tasks.make_backups(run, witness)

@@ -23,7 +23,7 @@ describe("the campaign of random faults", function()
       "large_reads", "large_writes", "full_follower", "distant_follower", "wipe_and_start_alone", "move_a_member",
       "hang_the_disk_of_the_leader", "fill_the_disk_of_the_leader", "make_backups", "create_and_remove_a_token",
       "watch_by_long_poll", "watch_by_stream", "grant_leases_in_bulk", "lock_at_a_paused_leader", "use_the_api",
-      "talk_over_raw_connections", "freeze_the_leader", "deafen_the_leader",
+      "talk_over_raw_connections", "freeze_the_leader", "deafen_the_leader", "restore_a_backup",
     } do
       assert.matches("%f[%w_]" .. name .. ": %d", done.stdout)
     end

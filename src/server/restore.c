@@ -323,10 +323,31 @@ static enum status prefix_error(enum status status, const char *path, struct err
   return error_set(err, status, "%s: %s", path, why.text);
 }
 
+enum status restore_prepare(struct disk *disk, const struct config *config, uint64_t number, struct error *err) {
+  enum status status = reset_snapshot_directory(disk, err);
+  return status == STATUS_OK ? datadir_begin_restore(disk, config, number, err) : status;
+}
+
+enum status restore_write(struct disk *disk, const struct config *config, uint64_t number, struct kvsm *sm,
+                          uint64_t now_us, struct restore_report *report, struct error *err) {
+  struct members members;
+  uint64_t index;
+  kvsm_stats(sm, &report->stats);
+  report->source_index = report->stats.last_applied;
+  enum status status = choose_index(report, now_us - RESTORE_EPOCH_US, &index, err);
+  if (status != STATUS_OK) return status;
+  renew_tokens(sm, index - 1);
+  found_cluster(sm, config, number, index);
+  kvsm_stats(sm, &report->stats);
+  kvsm_members(sm, &members);
+  report->cluster = members.cluster;
+  status = write_snapshot(disk, sm, report->source_bytes, err);
+  return status == STATUS_OK ? datadir_end_restore(disk, err) : status;
+}
+
 enum status restore_run(const struct config *config, const char *source, uint64_t now_us, struct restore_report *report,
                         struct error *err) {
   struct disk *disk;
-  struct members members;
   *report = (struct restore_report){0};
   if (now_us < RESTORE_EPOCH_US + INDEX_STEP || now_us > RESTORE_EPOCH_US + INDEX_MAX)
     return error_set(err, STATUS_INVALID,
@@ -335,31 +356,15 @@ enum status restore_run(const struct config *config, const char *source, uint64_
   enum status status = datadir_open(config, DATADIR_FOR_RESTORE, NULL, &disk, err);
   if (status != STATUS_OK) return prefix_error(status, config->data, err);
   uint64_t number = machine_random();
-  status = reset_snapshot_directory(disk, err);
-  if (status == STATUS_OK) status = datadir_begin_restore(disk, config, number, err);
-  if (status != STATUS_OK) {
-    io_disk_close(disk);
-    return prefix_error(status, config->data, err);
-  }
   struct kvsm *sm = kvsm_create();
-  status = read_source(source, sm, report, err);
-  kvsm_stats(sm, &report->stats);
-  report->source_index = report->stats.last_applied;
-  uint64_t index = 0;
-  if (status == STATUS_OK) status = choose_index(report, now_us - RESTORE_EPOCH_US, &index, err);
-  if (status != STATUS_OK) {
-    prefix_error(status, source, err);
-  } else {
-    renew_tokens(sm, index - 1);
-    found_cluster(sm, config, number, index);
-    status = write_snapshot(disk, sm, report->source_bytes, err);
-    if (status == STATUS_OK) status = datadir_end_restore(disk, err);
-    if (status != STATUS_OK) prefix_error(status, config->data, err);
+  const char *failing = config->data;
+  status = restore_prepare(disk, config, number, err);
+  if (status == STATUS_OK) {
+    status = read_source(source, sm, report, err);
+    if (status == STATUS_OK) status = restore_write(disk, config, number, sm, now_us, report, err);
+    if (report->cluster == 0) failing = source; /* nothing was written yet */
   }
-  kvsm_stats(sm, &report->stats);
-  kvsm_members(sm, &members);
-  report->cluster = members.cluster;
   kvsm_destroy(sm);
   io_disk_close(disk);
-  return status;
+  return status == STATUS_OK ? status : prefix_error(status, failing, err);
 }

@@ -1,5 +1,6 @@
 /* Faults of nodes, disks and clocks. The faults of the network are in network.c. */
 #include "base/check.h"
+#include "server/restore.h"
 #include "sim/recorder.h"
 
 enum {
@@ -139,6 +140,46 @@ bool sim_world_wipe(struct sim_world *world, uint8_t number, bool always) {
   if (node->up || !(always ? sim_is_disk_left(world, number) : sim_may_lose_disk(world, number))) return false;
   lose_disk(node);
   return true;
+}
+
+static enum status restore_once(struct sim_node *node, struct bytes backup, struct error *err) {
+  struct disk *disk = simdisk_base(node->storage.files);
+  struct restore_report report = {.source_bytes = backup.len};
+  struct config config;
+  sim_node_configure(node, &config);
+  struct kvsm *sm = kvsm_create();
+  struct kvsm_restore *reader = kvsm_restore_begin();
+  enum status status = kvsm_restore_feed(reader, backup, err);
+  if (status == STATUS_OK)
+    status = kvsm_restore_finish(reader, sm, err);
+  else
+    kvsm_restore_abort(reader);
+  struct machine *outer = machine_use(&node->machine);
+  uint64_t now_us = RESTORE_EPOCH_US + RESTORED_INDEX_MIN + node->world->now_us;
+  if (status == STATUS_OK) status = restore_prepare(disk, &config, node->disk, err);
+  if (status == STATUS_OK) status = restore_write(disk, &config, node->disk, sm, now_us, &report, err);
+  machine_use(outer);
+  kvsm_destroy(sm);
+  return status;
+}
+
+bool sim_world_restore(struct sim_world *world, uint8_t number, struct bytes backup, uint64_t calls,
+                       struct error *why) {
+  struct sim_node *node = node_of(world, number);
+  for (uint8_t i = 0; i < world->config.nodes_count; i++)
+    if (world->nodes[i].up) return error_set(why, STATUS_INVALID, "n%u is running", i + 1u) == STATUS_OK;
+  world->check.is_off = true;
+  for (uint8_t i = 0; i < world->config.nodes_count; i++) {
+    lose_disk(&world->nodes[i]);
+    world->nodes[i].founders = i == number ? (uint8_t)(1u << i) : 0;
+  }
+  sim_storage_fail(&node->storage, &(struct simdisk_fault){.call = SIMDISK_CALLS, .after = calls, .status = STATUS_IO});
+  bool is_done = restore_once(node, backup, why) == STATUS_OK;
+  sim_storage_detach(&node->storage);
+  sim_storage_power_cut(&node->storage);
+  uint64_t bytes;
+  if (is_done || simdisk_file_bytes(node->storage.files, "FORMAT", &bytes)) return true;
+  return restore_once(node, backup, why) == STATUS_OK;
 }
 
 bool sim_world_use_copy(struct sim_world *world, uint8_t number) {

@@ -182,7 +182,7 @@ static void on_installed(void *context, struct snapshot_mark mark) {
 
 static void on_synced(struct server_probe *probe, uint64_t number, uint64_t last_index) {
   struct sim_node *node = CONTAINER_OF(probe, struct sim_node, probe);
-  CHECK(sim_ledger_synced(&node->storage.ledger, number));
+  CHECK(node->world->check.is_off || sim_ledger_synced(&node->storage.ledger, number));
   sim_trace(node->world,
             (struct sim_trace_record){
                 .kind = SIM_TRACE_SYNCED, .node = node->number, .peer = SIM_NO_NODE, .numbers = {number, last_index}});
@@ -196,6 +196,8 @@ static enum status on_opened(struct server_probe *probe, struct wal *wal, struct
   struct sim_found found;
   bool more = false;
   sim_storage_attach(&node->storage, wal);
+  *out = wal_base(wal);
+  if (node->world->check.is_off) return STATUS_OK;
   enum status status = sim_storage_found(&node->storage, &found, &links);
   if (status != STATUS_OK) {
     error_set(err, status, "its log cannot be read");
@@ -240,7 +242,7 @@ static void check_now(struct sim_node *node) {
   const struct raft *core = raft_node_core(node->raft);
   sim_check_stepped(check, node->number, core);
   sim_check_used_members(check, node->number, core);
-  if (core->last_index != node->storage.ledger.log.last) {
+  if (!check->is_off && core->last_index != node->storage.ledger.log.last) {
     sim_check_fail(check, SIM_RULE_STORAGE, node->number, "the node's last index is %llu, but its log ends at %llu",
                    (unsigned long long)core->last_index, (unsigned long long)node->storage.ledger.log.last);
   }
@@ -404,8 +406,7 @@ void sim_node_deinit(struct sim_node *node) {
   buffer_deinit(&node->log);
 }
 
-/* Adds to the options of all nodes what an operator would give to this one. */
-static void configure(const struct sim_node *node, struct config *config) {
+void sim_node_configure(const struct sim_node *node, struct config *config) {
   struct sim_world *world = node->world;
   *config = world->config.options;
   memcpy(config->id, node->address.id, sizeof config->id);
@@ -434,7 +435,7 @@ static void keep_copy(struct sim_node *node) {
 static enum status open_server(struct sim_node *node, struct error *err) {
   struct config config;
   struct kvsm_stats stats;
-  configure(node, &config);
+  sim_node_configure(node, &config);
   node->probe = (struct server_probe){.sizes = node->world->config.sizes,
                                       .disk = simdisk_base(node->storage.files),
                                       .transport = &node->transport,

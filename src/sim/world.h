@@ -183,6 +183,13 @@ bool sim_world_cut_start(struct sim_world *world, uint8_t number, uint64_t calls
  *   - `always` is false, and the cluster would not survive the loss of the disk;
  *   - `always` is true, and no other node has a disk that belongs to the cluster. */
 bool sim_world_wipe(struct sim_world *world, uint8_t number, bool always);
+/* Gives every node an empty disk, and runs --restore with this backup on the node `number`. The other nodes will use
+ * --join. The power fails after `calls` disk calls; then the restore is repeated, unless it was complete. Returns false
+ * and sets *why if a node is up, or if the restore fails. Borrows `backup`.
+ *
+ * The checks keep a record for each index, and a restore skips 10^12 indices. So the logs and states of the new cluster
+ * are not checked, and the clients of sim_world_load must have stopped. */
+bool sim_world_restore(struct sim_world *world, uint8_t number, struct bytes backup, uint64_t calls, struct error *why);
 /* Replaces the disk of a node that is down with an older copy. Does so only if the cluster survives the loss of the
  * disk and the other nodes can recognize the copy. The node stops soon after its next start. */
 bool sim_world_use_copy(struct sim_world *world, uint8_t number);

@@ -206,6 +206,8 @@ void sim_node_init(struct sim_world *world, uint8_t number);
 void sim_node_deinit(struct sim_node *node);
 /* Starts a node that is down. After an error, the node stays down. Returns STATUS_INVALID if no crash can explain the
  * state on its disk. Other errors come from server_open. */
+/* Adds to the options of all nodes what an operator would give to this one. */
+void sim_node_configure(const struct sim_node *node, struct config *config);
 enum status sim_node_start(struct sim_node *node, struct error *err);
 void sim_node_signal(struct sim_node *node); /* makes the server stop cleanly, as SIGTERM does */
 void sim_node_stop(struct sim_node *node, enum sim_last_work last);

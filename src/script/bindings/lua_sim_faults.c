@@ -12,6 +12,8 @@
  *   world:cut_start(n, calls)    starts the node, and cuts its power after this number of disk calls
  *   world:wipe(n [, "always"])   deletes all data on the disk if the cluster can survive the loss of this disk.
  *                                With "always", it is enough that one other disk belongs to the cluster
+ *   world:restore(n, backup, calls)  empties all disks, and restores a backup on node n, with a power cut after this
+ *                                number of disk calls (sim_world_restore) -> true; false and the reason
  *   world:use_copy(n)            replaces the disk with an older copy, if the other nodes can detect that it is a copy
  *   world:rot(n)                 flips some bits on the disk and starts the node; if the start fails, wipes the disk
  *                                and starts the node again
@@ -49,6 +51,7 @@
 #include <string.h>
 
 #include "script/bindings/lua_sim.h"
+#include "script/bindings/lua_values.h"
 #include "sim/trace.h"
 
 enum { US_PER_MS = 1000 };
@@ -196,6 +199,17 @@ static int world_cut_start(lua_State *L) {
   lua_Integer calls = luaL_checkinteger(L, 3);
   luaL_argcheck(L, calls >= 0, 3, "expected 0 or more");
   return push_happened(L, sim_world_cut_start(lua_sim_check(L), lua_sim_check_node(L, 2), (uint64_t)calls));
+}
+
+static int world_restore(lua_State *L) {
+  struct error why = {.text = ""};
+  uint8_t node = lua_sim_check_node(L, 2);
+  struct bytes backup = lua_check_bytes(L, 3);
+  if (sim_world_restore(lua_sim_check(L), node, backup, (uint64_t)luaL_checkinteger(L, 4), &why))
+    return push_happened(L, true);
+  lua_pushboolean(L, false);
+  lua_pushstring(L, why.text);
+  return 2;
 }
 
 static int world_rot(lua_State *L) {
@@ -380,6 +394,7 @@ void lua_sim_add_faults(lua_State *L) {
                                      {"restart", world_restart},
                                      {"cut_start", world_cut_start},
                                      {"wipe", world_wipe},
+                                     {"restore", world_restore},
                                      {"use_copy", world_use_copy},
                                      {"rot", world_rot},
                                      {"pause", world_pause},

@@ -9,47 +9,9 @@
 #include "types/command.h"
 
 enum {
-  TABLE_CAPACITY_MIN = 256,
   COMMITTED_CAPACITY_MIN = 1024,
   CLOCK_SLACK_MS = 20 /* tolerance for the cluster time, because a node reads its clock only once per turn */
 };
-
-/* ---- tables ---- */
-
-static void table_deinit(struct sim_table *table) {
-  free(table->slots);
-  *table = (struct sim_table){0};
-}
-
-static struct sim_slot *find(const struct sim_table *table, uint64_t key) {
-  size_t position = (size_t)key & (table->capacity - 1);
-  while (table->slots[position].key != 0 && table->slots[position].key != key)
-    position = (position + 1) & (table->capacity - 1);
-  return &table->slots[position];
-}
-
-static void grow(struct sim_table *table) {
-  struct sim_table larger = {.capacity = table->capacity == 0 ? TABLE_CAPACITY_MIN : 2 * table->capacity,
-                             .count = table->count};
-  larger.slots = xcalloc(larger.capacity, sizeof larger.slots[0]);
-  for (size_t i = 0; i < table->capacity; i++) {
-    if (table->slots[i].key != 0) *find(&larger, table->slots[i].key) = table->slots[i];
-  }
-  free(table->slots);
-  *table = larger;
-}
-
-static uint64_t *table_at(struct sim_table *table, uint64_t key) {
-  CHECK(key != 0);
-  if (2 * table->count >= table->capacity) grow(table);
-  struct sim_slot *slot = find(table, key);
-  if (slot->key == 0) {
-    slot->key = key;
-    slot->value = 0;
-    table->count++;
-  }
-  return &slot->value;
-}
 
 static uint64_t matching_key(uint64_t index, uint64_t term) {
   return hash64_mix(hash64_mix(0, index), term) | 1;
@@ -69,14 +31,14 @@ void sim_check_deinit(struct sim_check *check) {
     free(check->disks[i].durable.links);
   free(check->disks);
   free(check->configurations);
-  table_deinit(&check->configuration_at);
-  table_deinit(&check->owners);
-  table_deinit(&check->refused);
-  table_deinit(&check->leaders);
-  table_deinit(&check->votes);
-  table_deinit(&check->matching);
-  table_deinit(&check->seqs);
-  table_deinit(&check->keys);
+  sim_table_deinit(&check->configuration_at);
+  sim_table_deinit(&check->owners);
+  sim_table_deinit(&check->refused);
+  sim_table_deinit(&check->leaders);
+  sim_table_deinit(&check->votes);
+  sim_table_deinit(&check->matching);
+  sim_table_deinit(&check->seqs);
+  sim_table_deinit(&check->keys);
   buffer_deinit(&check->scratch);
   free(check->committed);
   free(check->newest_elections);
@@ -84,6 +46,10 @@ void sim_check_deinit(struct sim_check *check) {
 
 bool sim_check_failed(const struct sim_check *check) {
   return check->violation[0] != '\0';
+}
+
+bool sim_check_is_over(const struct sim_check *check) {
+  return sim_check_failed(check) || check->is_off;
 }
 
 void sim_check_fail(struct sim_check *check, enum sim_rule rule, uint8_t node, const char *format, ...) {
@@ -146,7 +112,7 @@ static struct disk_name disk_name(const struct sim_check *check, uint64_t number
 /* ---- members ---- */
 
 static const struct sim_configuration *configuration_at(struct sim_check *check, uint64_t chain) {
-  uint64_t position = chain == 0 ? 0 : *table_at(&check->configuration_at, chain);
+  uint64_t position = chain == 0 ? 0 : *sim_table_at(&check->configuration_at, chain);
   return position == 0 ? NULL : &check->configurations[position - 1];
 }
 
@@ -155,7 +121,7 @@ const struct sim_configuration *sim_check_members(struct sim_check *check, const
 }
 
 const struct sim_configuration *sim_check_members_in(struct sim_check *check, uint64_t index, uint64_t term) {
-  uint64_t chain = *table_at(&check->matching, matching_key(index, term));
+  uint64_t chain = *sim_table_at(&check->matching, matching_key(index, term));
   return chain == 0 ? NULL : configuration_at(check, chain | 1);
 }
 
@@ -170,7 +136,7 @@ bool sim_check_is_replaced(const struct sim_check *check, const struct sim_confi
 static void add_configuration(struct sim_check *check, uint8_t node, const struct log_entry *entry, uint64_t chain) {
   struct command command;
   struct members members;
-  uint64_t *position = table_at(&check->configuration_at, chain);
+  uint64_t *position = sim_table_at(&check->configuration_at, chain);
   if (*position != 0) return;
   CHECK(command_decode(entry->command, &command) == STATUS_OK && members_decode(command.value, &members) == STATUS_OK);
   if (check->configurations_count == check->configurations_capacity) {
@@ -187,7 +153,7 @@ static void add_configuration(struct sim_check *check, uint8_t node, const struc
     added->members.list[i] = (struct raft_member){member->number, member->role};
     added->starts[i] = member->start;
     uint64_t id = hash128_of(bytes_of(member->at.id), 0).low;
-    uint64_t *owner = table_at(&check->owners, hash64_mix(0, member->number) | 1);
+    uint64_t *owner = sim_table_at(&check->owners, hash64_mix(0, member->number) | 1);
     if (*owner == 0) *owner = id;
     if (*owner != id)
       sim_check_fail(check, SIM_RULE_MEMBERS, node,
@@ -204,7 +170,7 @@ static bool is_equal(const struct raft_members *a, const struct raft_members *b)
 }
 
 void sim_check_used_members(struct sim_check *check, uint8_t node, const struct raft *core) {
-  if (sim_check_failed(check)) return;
+  if (sim_check_is_over(check)) return;
   const struct sim_chain *log = &check->nodes[node].ledger->log;
   const struct sim_configuration *newest = sim_check_members(check, log);
   bool is_founded = log->last > 1; /* with a single entry, the attempt to found the cluster can still fail */
@@ -261,7 +227,7 @@ static void check_founding(struct sim_check *check, uint8_t node) {
 /* ---- the log ---- */
 
 void sim_check_appended(struct sim_check *check, uint8_t node, const struct raft *core, const struct log_entry *entry) {
-  if (sim_check_failed(check)) return;
+  if (sim_check_is_over(check)) return;
   uint64_t index = entry->index;
   const struct sim_link *links = check->nodes[node].ledger->log.links;
   const struct sim_link *link = &links[index];
@@ -272,7 +238,7 @@ void sim_check_appended(struct sim_check *check, uint8_t node, const struct raft
                    (unsigned long long)links[index - 1].term, (unsigned long long)link->term,
                    (unsigned long long)index);
   }
-  uint64_t *chain = table_at(&check->matching, matching_key(index, link->term));
+  uint64_t *chain = sim_table_at(&check->matching, matching_key(index, link->term));
   /* A single voter writes entries before its term is durable. After a crash, it can use the same term again, for other
    * entries. So until the term is durable, `matching` stores chain - 1, which another chain may replace. */
   bool is_term_durable = core->role != RAFT_LEADER || check->nodes[node].ledger->hard_state.term >= link->term;
@@ -287,7 +253,7 @@ void sim_check_appended(struct sim_check *check, uint8_t node, const struct raft
 void sim_check_counted(struct sim_check *check, uint8_t node, const struct log_entry *entry, uint64_t clock_ms) {
   struct sim_checked_node *seen = &check->nodes[node];
   struct command command;
-  if (sim_check_failed(check) || entry->command.len == 0) return;
+  if (sim_check_is_over(check) || entry->command.len == 0) return;
   if (command_decode(entry->command, &command) != STATUS_OK || command.op != OP_TIME) return;
   if (entry->term != seen->clock_term) {
     seen->clock_term = entry->term;
@@ -305,7 +271,7 @@ void sim_check_counted(struct sim_check *check, uint8_t node, const struct log_e
 }
 
 void sim_check_cutting(struct sim_check *check, uint8_t node, const struct raft *core, uint64_t index) {
-  if (sim_check_failed(check)) return;
+  if (sim_check_is_over(check)) return;
   if (raft_leads(core)) {
     sim_check_fail(check, SIM_RULE_APPEND_ONLY, node,
                    "leader append-only: the leader of term %llu truncates its log from index %llu",
@@ -325,7 +291,7 @@ static uint64_t committed_chain(const struct sim_check *check, uint64_t index) {
 }
 
 static void voted(struct sim_check *check, uint8_t node, uint64_t term, uint64_t candidate) {
-  uint64_t *vote = table_at(&check->votes, matching_key(check->nodes[node].disk, term));
+  uint64_t *vote = sim_table_at(&check->votes, matching_key(check->nodes[node].disk, term));
   if (*vote != 0 && *vote != candidate) {
     sim_check_fail(check, SIM_RULE_VOTES, node, "the node votes twice in term %llu: for %s and for %s",
                    (unsigned long long)term, disk_name(check, *vote).text, disk_name(check, candidate).text);
@@ -394,7 +360,7 @@ static void check_message_term(struct sim_check *check, uint8_t node, uint64_t t
 }
 
 void sim_check_sent(struct sim_check *check, uint8_t node, const struct raft_message *message) {
-  if (sim_check_failed(check) || !needs_durable_term(message)) return;
+  if (sim_check_is_over(check) || !needs_durable_term(message)) return;
   check_message_term(check, node, message->term);
   if (message->type == RAFT_VOTE) voted(check, node, message->term, message->from);
   if (message->type == RAFT_VOTE_REPLY && message->as.vote_reply.granted)
@@ -498,7 +464,7 @@ static void check_completeness(struct sim_check *check, uint8_t node, uint64_t t
 }
 
 static void elected(struct sim_check *check, uint8_t node, uint64_t term) {
-  uint64_t *leader = table_at(&check->leaders, term);
+  uint64_t *leader = sim_table_at(&check->leaders, term);
   uint64_t self = 1u + node + check->nodes[node].start * SIM_NODES_MAX;
   if (*leader != 0 && *leader != self) {
     sim_check_fail(check, SIM_RULE_ELECTION_SAFETY, node,
@@ -542,7 +508,7 @@ static bool any_later_term(const struct sim_check *check, uint64_t term) {
 }
 
 void sim_check_stepped(struct sim_check *check, uint8_t node, const struct raft *core) {
-  if (sim_check_failed(check)) return;
+  if (sim_check_is_over(check)) return;
   struct sim_checked_node *seen = &check->nodes[node];
   uint64_t term = core->hard_state.term;
   /* A single voter leads before its term is durable. After a crash, it can use the same term again. So it counts as the
@@ -574,7 +540,7 @@ static bool is_committed(const struct sim_check *check, struct snapshot_mark mar
 }
 
 void sim_check_recording(struct sim_check *check, uint8_t node, struct snapshot_mark mark) {
-  if (sim_check_failed(check) || is_committed(check, mark)) return;
+  if (sim_check_is_over(check) || is_committed(check, mark)) return;
   sim_check_fail(check, SIM_RULE_SNAPSHOTS, node,
                  "snapshots: the node records a snapshot of index %llu and term %llu, but this entry is not committed",
                  (unsigned long long)mark.index, (unsigned long long)mark.term);
@@ -582,7 +548,7 @@ void sim_check_recording(struct sim_check *check, uint8_t node, struct snapshot_
 
 void sim_check_truncating(struct sim_check *check, uint8_t node, uint64_t index) {
   const struct sim_ledger *ledger = check->nodes[node].ledger;
-  if (sim_check_failed(check) || index <= ledger->snapshot.index) return;
+  if (sim_check_is_over(check) || index <= ledger->snapshot.index) return;
   sim_check_fail(check, SIM_RULE_SNAPSHOTS, node,
                  "snapshots: the node removes entries up to %llu, but its newest snapshot ends at index %llu",
                  (unsigned long long)index, (unsigned long long)ledger->snapshot.index);
@@ -598,7 +564,7 @@ static const char *why_not_reset(const struct sim_check *check, uint8_t node, st
 }
 
 struct sim_link *sim_check_resetting(struct sim_check *check, uint8_t node, struct snapshot_mark mark) {
-  if (sim_check_failed(check)) return NULL;
+  if (sim_check_is_over(check)) return NULL;
   const char *why = why_not_reset(check, node, mark);
   if (why != NULL) {
     sim_check_fail(check, SIM_RULE_SNAPSHOTS, node,
@@ -613,7 +579,7 @@ struct sim_link *sim_check_resetting(struct sim_check *check, uint8_t node, stru
 }
 
 void sim_check_installed(struct sim_check *check, uint8_t node, uint64_t index, struct hash128 state) {
-  if (sim_check_failed(check)) return;
+  if (sim_check_is_over(check)) return;
   struct sim_checked_node *seen = &check->nodes[node];
   if (index > check->applied_last) {
     sim_check_fail(check, SIM_RULE_SNAPSHOTS, node,
@@ -633,7 +599,7 @@ void sim_check_installed(struct sim_check *check, uint8_t node, uint64_t index, 
 }
 
 void sim_check_found(struct sim_check *check, uint8_t node, const struct sim_found *found) {
-  if (sim_check_failed(check)) return;
+  if (sim_check_is_over(check)) return;
   uint64_t before = found->first_index - 1;
   if (before > check->committed_last) {
     sim_check_fail(check, SIM_RULE_DAMAGE, node,
@@ -645,172 +611,9 @@ void sim_check_found(struct sim_check *check, uint8_t node, const struct sim_fou
   for (uint64_t i = found->first_index; i <= found->last_index; i++) {
     const struct sim_link *link = &found->links[i - found->first_index];
     chain = sim_link_of(chain, link->term, link->command).chain;
-    if ((*table_at(&check->matching, matching_key(i, link->term)) | 1) == chain) continue;
+    if ((*sim_table_at(&check->matching, matching_key(i, link->term)) | 1) == chain) continue;
     sim_check_fail(check, SIM_RULE_DAMAGE, node,
                    "damage: the node's log has an entry at index %llu that no node has written", (unsigned long long)i);
     return;
   }
-}
-
-/* ---- applied entries and responses ---- */
-
-static uint64_t pack_result(const struct apply_result *result) {
-  uint64_t bits = (uint64_t)result->ok | (uint64_t)result->has_deleted << 1 | (uint64_t)result->err_code << 2 |
-                  (uint64_t)result->replay << 8 | (uint64_t)result->more << 10;
-  bits |= (result->deleted | result->modified) << 16; /* at least one of `deleted` and `modified` is 0 */
-  if (!result->is_txn) return bits;
-  return hash64_mix(hash64_of(result->results, bits), (uint64_t)result->condition << 1 | (uint64_t)result->succeeded);
-}
-
-/* Checks that each request of a client is applied only once. Runs only for the first node that applies an entry,
- * because the results of all nodes must be equal. */
-static void check_once(struct sim_check *check, uint8_t node, const struct log_entry *entry,
-                       const struct apply_result *result) {
-  struct command command;
-  if (entry->command.len == 0) return;
-  CHECK(command_decode(entry->command, &command) == STATUS_OK);
-  bool is_kept = result->err_code != ERR_BAD_REQUEST && result->err_code != ERR_LEASE_NOT_FOUND &&
-                 result->err_code != ERR_IDEMPOTENCY_KEY_REUSED;
-  if (command.client_id.len == 0 || command.seq == 0 || !is_kept) return;
-  uint64_t *newest = table_at(&check->seqs, hash128_of(command.client_id, 0).low | 1);
-  bool applied = result->replay == REPLAY_NONE;
-  if (applied == (command.seq > *newest)) {
-    if (applied) *newest = command.seq;
-    return;
-  }
-  sim_check_fail(check, SIM_RULE_EXACTLY_ONCE, node,
-                 "exactly once: seq %llu of client %.*s is %s at index %llu; the newest seq was %llu",
-                 (unsigned long long)command.seq, (int)command.client_id.len, (const char *)command.client_id.data,
-                 applied ? "applied again" : "treated as a duplicate", (unsigned long long)entry->index,
-                 (unsigned long long)*newest);
-}
-
-static void check_entry(struct sim_check *check, struct sim_checked_node *seen, uint8_t node,
-                        const struct log_entry *entry) {
-  if (entry->index != seen->applied + 1) {
-    sim_check_fail(check, SIM_RULE_STATE_MACHINE_SAFETY, node, "the node applies index %llu after index %llu",
-                   (unsigned long long)entry->index, (unsigned long long)seen->applied);
-  }
-  if (entry->index > check->committed_last) {
-    sim_check_fail(check, SIM_RULE_STATE_MACHINE_SAFETY, node, "the node applies index %llu, which is not committed",
-                   (unsigned long long)entry->index);
-    return;
-  }
-  seen->applied = entry->index;
-  seen->applied_chain = sim_link_make(seen->applied_chain, entry->term, entry->command).chain;
-  if (seen->applied_chain == check->committed[entry->index].link.chain) return;
-  sim_check_fail(check, SIM_RULE_STATE_MACHINE_SAFETY, node,
-                 "state machine safety: the entry that the node applies at index %llu is not the committed one",
-                 (unsigned long long)entry->index);
-}
-
-uint64_t sim_request_hash(const struct command *command) {
-  return hash64_mix(hash64_mix(command_hash(command), command->seq), hash64_of(command->client_id, 0)) | 1;
-}
-
-static void check_not_refused(struct sim_check *check, uint8_t node, uint64_t index) {
-  uint64_t request = check->committed[index].request;
-  if (request != 0 && check->refused.count > 0 && find(&check->refused, request)->key == request)
-    sim_check_fail(check, SIM_RULE_ACKNOWLEDGED_WRITES, node,
-                   "refused write: the write at index %llu is applied, although its client was told that nothing was "
-                   "done",
-                   (unsigned long long)index);
-}
-
-void sim_check_applied(struct sim_check *check, uint8_t node, const struct log_entry *entry,
-                       const struct apply_result *result, struct hash128 state) {
-  if (sim_check_failed(check)) return;
-  check_entry(check, &check->nodes[node], node, entry);
-  if (sim_check_failed(check)) return;
-  struct sim_committed *committed = &check->committed[entry->index];
-  if (entry->index > check->applied_last) {
-    check->applied_last = entry->index;
-    committed->result = pack_result(result);
-    committed->state = state;
-    struct command command;
-    committed->request = command_decode(entry->command, &command) == STATUS_OK ? sim_request_hash(&command) : 0;
-    check_once(check, node, entry, result);
-    check_not_refused(check, node, entry->index);
-    return;
-  }
-  if (committed->result != pack_result(result)) {
-    sim_check_fail(check, SIM_RULE_STATE_MACHINE_SAFETY, node,
-                   "state machine safety: the node's result at index %llu differs from the result on other nodes",
-                   (unsigned long long)entry->index);
-  }
-  if (!hash128_equal(committed->state, state)) {
-    sim_check_fail(check, SIM_RULE_STATE_MACHINE_SAFETY, node,
-                   "state machine safety: the node's state at index %llu differs from the state of other nodes",
-                   (unsigned long long)entry->index);
-  }
-}
-
-/* Applies the changes of the entry at `index` to check->keys. */
-static void apply_changes(struct sim_check *check, uint64_t index, struct bytes changes) {
-  struct buffer *content = &check->scratch;
-  for (struct change change; change_next(&changes, &change);) {
-    uint64_t *part = table_at(&check->keys, hash128_of(change.key, 0).low | 1);
-    check->keys_digest -= *part;
-    *part = 0;
-    if (change.kind != CHANGE_PUT) continue;
-    buffer_clear(content);
-    buffer_append_bytes(content, change.key);
-    buffer_append_le(content, change.created, 8);
-    buffer_append_le(content, index, 8);
-    buffer_append_bytes(content, change.value);
-    *part = hash128_of(buffer_view(content), UINT64_C(1) << 32 | change.key.len).low;
-    check->keys_digest += *part;
-  }
-}
-
-void sim_check_changed(struct sim_check *check, uint8_t node, uint64_t index, const struct history *history,
-                       struct hash128 keys_digest, uint64_t time_ms) {
-  if (sim_check_failed(check)) return;
-  struct history_record record;
-  bool has_changes = history_get(history, history_find(history, index - 1), &record) && record.index == index;
-  struct bytes changes = has_changes ? record.changes : bytes_make(NULL, 0);
-  uint64_t hash = hash64_of(changes, time_ms);
-  if (index <= check->changes_last) {
-    if (check->committed[index].changes != hash)
-      sim_check_fail(check, SIM_RULE_WATCH, node,
-                     "watch: the node's changes at index %llu differ from the changes on other nodes",
-                     (unsigned long long)index);
-    return;
-  }
-  check->changes_last = index;
-  check->committed[index].changes = hash;
-  apply_changes(check, index, changes);
-  if (check->keys_digest != keys_digest.low)
-    sim_check_fail(check, SIM_RULE_WATCH, node,
-                   "watch: replaying the changes up to index %llu does not produce the node's keys",
-                   (unsigned long long)index);
-  if (time_ms < check->time_ms)
-    sim_check_fail(check, SIM_RULE_LEASES, node,
-                   "leases: the cluster time decreases from %llu to %llu ms at index %llu",
-                   (unsigned long long)check->time_ms, (unsigned long long)time_ms, (unsigned long long)index);
-  check->time_ms = time_ms;
-}
-
-void sim_check_refused(struct sim_check *check, uint8_t node, uint64_t request, uint64_t since_index) {
-  *table_at(&check->refused, request) = 1;
-  for (uint64_t index = since_index + 1; index <= check->applied_last; index++)
-    check_not_refused(check, node, index);
-}
-
-void sim_check_acked(struct sim_check *check, uint8_t node, uint64_t index, uint64_t request) {
-  if (sim_check_failed(check)) return;
-  bool known = index >= 1 && index <= check->applied_last;
-  if (known && index > check->acked_index) check->acked_index = index;
-  if (known && check->committed[index].request == request) return;
-  sim_check_fail(check, SIM_RULE_ACKNOWLEDGED_WRITES, node,
-                 "the node acknowledges a write at index %llu, but the write is not in the committed log",
-                 (unsigned long long)index);
-}
-
-void sim_check_read(struct sim_check *check, uint8_t node, uint64_t index, uint64_t acked_index) {
-  if (sim_check_failed(check) || index >= acked_index) return;
-  sim_check_fail(check, SIM_RULE_READS, node,
-                 "stale read: the node reads the state of index %llu, although index %llu was acknowledged before "
-                 "the read began",
-                 (unsigned long long)index, (unsigned long long)acked_index);
 }

@@ -10,6 +10,7 @@
 #include "raft/core/raft.h"
 #include "sim/check/ledger.h"
 #include "sim/check/rules.h"
+#include "sim/check/table.h"
 #include "types/command.h"
 #include "types/result.h"
 
@@ -36,16 +37,6 @@ struct sim_configuration {
   uint64_t chain; /* hash of the log up to the entry of this configuration (sim_link.chain) */
   struct raft_members members;
   uint64_t starts[MEMBERS_MAX]; /* the newest start number of each member (types/members.h) */
-};
-
-/* A hash table from numbers to numbers. Keys must not be 0, and should differ in their low bits. */
-struct sim_table {
-  struct sim_slot {
-    uint64_t key; /* 0: free */
-    uint64_t value;
-  } * slots;       /* owned */
-  size_t capacity; /* number of slots: a power of two, or 0 */
-  size_t count;
 };
 
 struct sim_election {
@@ -93,6 +84,7 @@ struct sim_check {
   char violation[SIM_VIOLATION_BYTES_MAX]; /* "": none */
   enum sim_rule violated_rule;             /* the broken rule; like violated_by, only valid after a violation */
   uint8_t violated_by;                     /* the node that broke the rule; SIM_NO_NODE: not a specific node */
+  bool is_off;                             /* the logs and states are not checked; see sim_world_restore */
   uint64_t now_us;
   uint8_t nodes_count;
   struct sim_checked_node nodes[SIM_NODES_MAX];
@@ -128,6 +120,7 @@ struct sim_check {
 void sim_check_init(struct sim_check *check, uint8_t nodes_count);
 void sim_check_deinit(struct sim_check *check);
 bool sim_check_failed(const struct sim_check *check);
+bool sim_check_is_over(const struct sim_check *check); /* a check has failed, or the checks are off */
 /* Reports a violation. `node` is SIM_NO_NODE if the violation does not concern a single node. */
 void sim_check_fail(struct sim_check *check, enum sim_rule rule, uint8_t node, const char *format, ...)
     __attribute__((format(printf, 4, 5)));
