@@ -8,9 +8,13 @@
 int luaopen_native_heap(lua_State *L);
 
 static int used_bytes(lua_State *L) {
+#ifdef __GLIBC__
   struct mallinfo2 info = mallinfo2();
   lua_pushinteger(L, (lua_Integer)info.uordblks + (lua_Integer)info.hblkhd);
   return 1;
+#else
+  return luaL_error(L, "only glibc tells how much memory is allocated");
+#endif
 }
 
 int luaopen_native_heap(lua_State *L) {

@@ -29,7 +29,7 @@ static void save(struct fixture *fixture, uint64_t term) {
 }
 
 static void append(struct fixture *fixture, uint64_t index) {
-  const struct log_entry entry = {index, index < TERM_2_FROM ? 1 : 2, bytes_of("abcde" + index - 1)};
+  const struct log_entry entry = {index, index < TERM_2_FROM ? 1 : 2, bytes_of(&"abcde"[index - 1])};
   sim_ledger_append(&fixture->ledger, &entry);
   fixture->links[index - 1] = sim_link_make(0, entry.term, entry.command);
 }

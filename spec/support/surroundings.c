@@ -155,14 +155,20 @@ int syncfs(int fd) {
   return 0;
 }
 
-int ioctl(int fd, unsigned long request, ...) {
-  int (*real)(int, unsigned long, ...);
+#ifdef __GLIBC__
+typedef unsigned long ioctl_request;
+#else
+typedef int ioctl_request;
+#endif
+
+int ioctl(int fd, ioctl_request request, ...) {
+  int (*real)(int, ioctl_request, ...);
   *(void **)&real = next_of("ioctl");
   va_list list;
   va_start(list, request);
   int *argument = va_arg(list, int *);
   va_end(list);
-  if (!copies_on_write() || (request != FS_IOC_GETFLAGS && request != FS_IOC_SETFLAGS))
+  if (!copies_on_write() || (request != (ioctl_request)FS_IOC_GETFLAGS && request != FS_IOC_SETFLAGS))
     return real(fd, request, argument);
   if (request == FS_IOC_SETFLAGS && (*argument & FS_NOCOW_FL) != 0) log_sync("nocow", fd);
   return 0;
@@ -187,7 +193,7 @@ int unlinkat(int directory, const char *name, int flags) {
 ssize_t pwrite(int fd, const void *data, size_t len, off_t offset) {
   ssize_t (*real)(int, const void *, size_t, off_t);
   *(void **)&real = next_of("pwrite");
-  if (is_full() && (freed_bytes -= (long long)len) < 0) {
+  if (is_full() && atomic_fetch_sub(&freed_bytes, (long long)len) < (long long)len) {
     freed_bytes += (long long)len;
     errno = ENOSPC;
     return -1;

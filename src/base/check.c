@@ -7,6 +7,10 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
+#ifndef MADV_POPULATE_WRITE
+#define MADV_POPULATE_WRITE 23 /* since Linux 5.14; the headers of some C libraries lack it */
+#endif
+
 _Noreturn void check_failed(const char *file, int line, const char *what) {
   char text[512];
   int len = snprintf(text, sizeof text, "%s:%d: check failed: %s\n", file, line, what);
@@ -47,7 +51,9 @@ void memory_warm(void) {
 }
 
 void memory_trim(void) {
+#ifdef __GLIBC__ /* musl has no such function, and returns memory by itself */
   (void)malloc_trim(0);
+#endif
 }
 
 size_t memory_size_of(const void *block) {

@@ -13,6 +13,9 @@ _Noreturn void check_failed(const char *file, int line, const char *what);
     if (__builtin_expect(!(condition), 0)) check_failed(__FILE__, __LINE__, #condition);                               \
   } while (0)
 
+/* Marks a place that a correct program never reaches. `why` says what must be true instead. */
+#define UNREACHABLE(why) check_failed(__FILE__, __LINE__, why)
+
 /* Like malloc, calloc and realloc, but these functions abort the process if memory runs out. */
 void *xmalloc(size_t bytes);
 void *xcalloc(size_t count, size_t bytes);

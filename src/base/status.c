@@ -2,6 +2,7 @@
 
 #include <stdarg.h>
 #include <stdio.h>
+#include <string.h>
 
 const char *status_name(enum status status) {
   static const char *const names[] = {
@@ -41,4 +42,25 @@ enum status error_set(struct error *err, enum status status, const char *format,
     if (len >= (int)sizeof err->text) drop_cut_character(err->text, sizeof err->text - 1);
   }
   return status;
+}
+
+/* strerror_r has two forms. That of glibc returns the text, and may leave the buffer unused. That of POSIX and musl
+ * fills the buffer, and returns 0 or an error. */
+static const char *text_of_gnu(const char *returned, const char *buffer) {
+  (void)buffer;
+  return returned;
+}
+
+static const char *text_of_posix(int returned, const char *buffer) {
+  return returned == 0 ? buffer : "Unknown error";
+}
+
+struct errno_text errno_text(int code) {
+  struct errno_text result;
+  char buffer[sizeof result.text];
+  const char *text = _Generic(strerror_r(code, buffer, sizeof buffer), int
+                              : text_of_posix, default
+                              : text_of_gnu)(strerror_r(code, buffer, sizeof buffer), buffer);
+  snprintf(result.text, sizeof result.text, "%s", text);
+  return result;
 }

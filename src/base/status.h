@@ -34,4 +34,11 @@ struct error {
 enum status error_set(struct error *err, enum status status, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 
+/* Describes a value of errno, like strerror, but in any thread: `printf("%s", errno_text(code).text)`. */
+enum { ERRNO_TEXT_MAX = 128 };
+struct errno_text {
+  char text[ERRNO_TEXT_MAX];
+};
+struct errno_text errno_text(int code);
+
 #endif

@@ -168,9 +168,8 @@ static void update_dirty_list(struct fault_disk *disk, const struct record *reco
 
 static enum status journal_failed(struct error *err, const char *what) {
   int code = errno;
-  char reason[ERROR_TEXT_MAX / 2];
   return error_set(err, code == ENOSPC ? STATUS_DISK_FULL : STATUS_IO, "journal of injected faults: %s: %s", what,
-                   strerror_r(code, reason, sizeof reason));
+                   errno_text(code).text);
 }
 
 static void put_name(struct buffer *out, const char *name) {

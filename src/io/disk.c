@@ -17,7 +17,7 @@
 
 #include "base/check.h"
 
-enum { DIRECTORY_MODE = 0700, FILE_MODE = 0600, REASON_CHARS = 128, PID_CHARS = 16 };
+enum { DIRECTORY_MODE = 0700, FILE_MODE = 0600, PID_CHARS = 16 };
 enum { ALMOST_FULL_BYTES = 32 << 20 }; /* free space below which a disk counts as almost full */
 
 #define LOCK_NAME "LOCK"
@@ -47,10 +47,8 @@ static enum status failed(struct error *err, const char *what, const char *name)
   enum status status = STATUS_IO;
   if (code == ENOENT) status = STATUS_NOT_FOUND;
   if (code == ENOSPC || code == EDQUOT || code == EFBIG) status = STATUS_DISK_FULL;
-  char reason[REASON_CHARS];
-  const char *why = strerror_r(code, reason, sizeof reason);
-  if (code == ELOOP) why = "it is a symbolic link, and other users may have made it";
-  return error_set(err, status, "%s %s: %s", what, name, why);
+  return error_set(err, status, "%s %s: %s", what, name,
+                   code == ELOOP ? "it is a symbolic link, and other users may have made it" : errno_text(code).text);
 }
 
 static int open_at(int directory, const char *name, int flags) {

@@ -10,11 +10,10 @@
 #include <sys/un.h>
 #include <unistd.h>
 
-enum { SOCKET_MODE = 0600, REASON_CHARS = 128 };
+enum { SOCKET_MODE = 0600 };
 
 static enum status failed(struct error *err, const char *path, int code) {
-  char reason[REASON_CHARS];
-  return error_set(err, STATUS_IO, "%s: %s", path, strerror_r(code, reason, sizeof reason));
+  return error_set(err, STATUS_IO, "%s: %s", path, errno_text(code).text);
 }
 
 static int open_socket(void) {

@@ -30,7 +30,7 @@ const char *ui_file_type(const struct ui_file *file) {
   const char *suffix = strrchr(file->name, '.');
   for (size_t i = 0; suffix != NULL && i < sizeof types / sizeof *types; i++)
     if (strcmp(suffix, types[i][0]) == 0) return types[i][1];
-  CHECK(!"a file in src/ui has no known media type");
+  UNREACHABLE("a file in src/ui has no known media type");
 }
 
 void ui_file_read(const struct ui_file *file, struct buffer *out) {

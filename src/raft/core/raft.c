@@ -203,7 +203,7 @@ static void handle_message(struct raft *raft, const struct raft_message *message
   case RAFT_READ_REPLY:
   case RAFT_HELLO:
   case RAFT_IDENTITY:
-    CHECK(!"the node handles this message");
+    UNREACHABLE("the node handles this message");
   }
 }
 

@@ -29,7 +29,7 @@ struct wal_name wal_name_of(enum wal_file_kind kind, uint64_t number) {
   case WAL_FILE_FOREIGN:
     break;
   }
-  CHECK(!"only files of the log have a generated name");
+  UNREACHABLE("only files of the log have a generated name");
 }
 
 /* Parses a number that is followed by `end`. A hexadecimal number must have 16 digits. A decimal number must not have

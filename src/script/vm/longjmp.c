@@ -6,7 +6,13 @@
  * keep growing and use gigabytes of memory within minutes. The replacement below calls longjmp. */
 #include <setjmp.h>
 
-#ifdef __SANITIZE_THREAD__
+#ifdef __has_feature /* clang does not define __SANITIZE_THREAD__ */
+#if __has_feature(thread_sanitizer)
+#define CLANG_SANITIZES_THREADS
+#endif
+#endif
+
+#if defined(__SANITIZE_THREAD__) || defined(CLANG_SANITIZES_THREADS)
 /* The name is reserved, but it must match the function of the C library. */
 // NOLINTNEXTLINE(bugprone-reserved-identifier,cert-dcl37-c,cert-dcl51-cpp)
 _Noreturn void __longjmp_chk(jmp_buf where, int value);
