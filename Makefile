@@ -16,22 +16,38 @@ FUZZ_SECONDS ?= 60
 REPORT ?= $(BUILD)/specs.xml
 BENCHES ?= http cluster failover leases watch durable catchup members report tls
 ARGS ?=
+# With WERROR=1, warnings of the compiler are errors. This is not the default, because a new compiler has new warnings.
+WERROR ?=
+ifeq ($(origin CC),default)
+CC := $(if $(shell command -v gcc),gcc,cc)
+endif
+ifeq ($(SAN),fuzz)
+CC := clang
+endif
 
 # ---- packages ----
 
-DEBIAN := $(shell . /etc/os-release 2>/dev/null && echo $$VERSION_ID)
+DEBIAN := $(shell . /etc/os-release 2>/dev/null && echo $${VERSION_ID:-})
 # Debian 12 has only the C sources of llhttp, in node-llhttp. Newer releases have llhttp as a library.
 LLHTTP_PACKAGE := $(if $(filter 12,$(DEBIAN)),node-llhttp,libllhttp-dev)
-PACKAGES := gcc libc6-dev liblua5.4-dev lua-luv-dev lua-cjson-dev libuv1-dev libxxhash-dev libedit-dev \
-            $(LLHTTP_PACKAGE) libssl-dev zlib1g-dev lua-argparse curl
-TEST_PACKAGES := lua-busted lua5.4 jq openssl python3-requests
-LINT_PACKAGES := clang-format clang-tidy lua-check
+# Each library is PACKAGE:NAME,NAME,...: its Debian package, and its names for pkg-config on various systems.
+LIBRARIES := liblua5.4-dev:lua5.4,lua-5.4,lua54 lua-luv-dev:lua5.4-luv,libluv lua-cjson-dev:lua5.4-cjson,lua-cjson \
+             libuv1-dev:libuv libssl-dev:openssl zlib1g-dev:zlib libxxhash-dev:libxxhash libedit-dev:libedit \
+             $(LLHTTP_PACKAGE):libllhttp
+comma := ,
+package_of = $(firstword $(subst :, ,$(1)))
+names_of = $(subst $(comma), ,$(lastword $(subst :, ,$(1))))
+PACKAGES := gcc libc6-dev pkgconf $(foreach library,$(LIBRARIES),$(call package_of,$(library))) lua-argparse
+TEST_PACKAGES := curl lua-busted lua5.4 jq openssl python3-requests
+LINT_PACKAGES := clang clang-format clang-tidy lua-check
 FUZZ_PACKAGES := clang libclang-rt-dev
 UI_PACKAGES := chromium chromium-driver $(if $(shell command -v npm),,npm)
 BENCH_PACKAGES = nginx-light wrk etcd-server redis-server redis-tools nghttp2-client $(UI_PACKAGES)
 
 # $(call install,PACKAGES) installs the missing packages. Without root, it prints the command that installs them.
+# On a system without dpkg, it does nothing.
 define install
+command -v dpkg-query >/dev/null || exit 0; \
 installed=" $$(dpkg-query -W -f='$${db:Status-Status}=$${Package} ' $(1) 2>/dev/null || true)"; missing=; \
 for package in $(1); do \
   case "$$installed" in *" installed=$$package "*) ;; *) missing="$$missing $$package" ;; esac; \
@@ -47,45 +63,70 @@ apt-get -o DPkg::Lock::Timeout=300 update -q; \
 apt-get -o DPkg::Lock::Timeout=300 install -qy --no-install-recommends $$missing
 endef
 
+# ---- finding the libraries ----
+
+PKG_CONFIG ?= pkg-config
+KNOWN := $(shell for name in $(foreach library,$(LIBRARIES),$(call names_of,$(library))); do \
+                   if $(PKG_CONFIG) --exists $$name 2>/dev/null; then echo $$name; fi; done)
+found = $(firstword $(filter $(KNOWN),$(call names_of,$(1))))
+FOUND := $(strip $(foreach library,$(LIBRARIES),$(call found,$(library))))
+pkg_config = $(if $(FOUND),$(shell $(PKG_CONFIG) $(1) $(FOUND)))
+LLHTTP_SOURCES := $(if $(filter libllhttp,$(FOUND)),,$(wildcard $(patsubst %,/usr/share/llhttp/%.c,api http llhttp)))
+ARGPARSE ?= $(firstword $(wildcard /usr/local/share/lua/5.4/argparse.lua /usr/share/lua/5.4/argparse.lua))
+
+# What the build needs and has not found, in the notation of LIBRARIES.
+MISSING := $(if $(shell command -v $(firstword $(CC))),,$(if $(filter clang%,$(CC)),clang,gcc):$(firstword $(CC))) \
+           $(if $(shell command -v $(firstword $(PKG_CONFIG))),,pkgconf:pkg-config) \
+           $(foreach library,$(filter-out $(if $(LLHTTP_SOURCES),%:libllhttp),$(LIBRARIES)), \
+             $(if $(call found,$(library)),,$(library))) \
+           $(if $(wildcard $(ARGPARSE)),,lua-argparse:argparse.lua)
+MISSING_PACKAGES := $(foreach one,$(MISSING),$(call package_of,$(one)))
+define MISSING_TEXT
+The build needs packages that are missing. On Debian, install them with this command, then run make again:
+  sudo apt-get update && sudo apt-get install -y --no-install-recommends $(MISSING_PACKAGES)
+On another system, install what provides: $(foreach one,$(MISSING),$(firstword $(call names_of,$(one))))
+For files in unusual places, set PKG_CONFIG_PATH (libraries) or ARGPARSE (the path of argparse.lua).
+endef
+
 # ---- flags ----
 
-CC := gcc
 CFLAGS ?= $(if $(SAN),-O1 -g,-O2 -g -D_FORTIFY_SOURCE=2 -fstack-protector-strong)
 CPPFLAGS ?=
 LDFLAGS ?=
 WARNINGS := -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes -Wmissing-prototypes \
-            -Wswitch-enum -Wundef -Wvla -Werror
+            -Wswitch-enum -Wundef -Wvla
+# In C, the constants of an enum are integers, so they can be mixed with floating-point numbers.
+CLANG_WARNINGS := -Wno-enum-float-conversion
+WARNINGS += $(if $(findstring clang,$(shell $(CC) --version 2>/dev/null)),$(CLANG_WARNINGS))
+STRICT := $(if $(filter-out 0,$(WERROR)),-Werror)
 ifeq ($(SAN),address)
 SANITIZE := -fsanitize=address,undefined -fno-sanitize-recover=all
 else ifeq ($(SAN),thread)
 SANITIZE := -fsanitize=thread
 else ifeq ($(SAN),fuzz)
-CC := clang
-WARNINGS += -Wno-string-conversion # for CHECK(!"reason"), which always fails
 SANITIZE := -fsanitize=address,undefined,fuzzer-no-link -fno-sanitize-recover=all
 else ifneq ($(SAN),)
 $(error SAN=$(SAN): expected nothing, address or thread)
 endif
-INCLUDES := -Isrc -isystem /usr/include/lua5.4 -isystem /usr/share/include/llhttp
+# -isystem turns off the warnings about the headers of libraries.
+INCLUDES := -Isrc $(patsubst -I%,-isystem %,$(call pkg_config,--cflags)) \
+            $(if $(LLHTTP_SOURCES),-isystem /usr/share/include/llhttp)
 COMMON := -std=c11 -D_GNU_SOURCE $(INCLUDES) $(CPPFLAGS) -fno-omit-frame-pointer -fPIE
 COMPILE := $(CC) $(COMMON) $(WARNINGS) $(CFLAGS) $(SANITIZE)
 # llhttp is not our code, so its warnings are off.
 COMPILE_LLHTTP := $(CC) $(COMMON) $(CFLAGS) -O3 $(SANITIZE) -w
-LINK := $(CC) -pie -rdynamic -Wl,-z,relro,-z,now $(LDFLAGS) $(SANITIZE)
-LDLIBS := -llua5.4 -l:liblua5.4-luv.so -l:liblua5.4-cjson.a -luv -lssl -lcrypto -l:libz.a -lxxhash -ledit -lpthread -lm
+# musl takes the stack size of threads from the program file; its default is only 128 KiB.
+LINK := $(CC) -pie -rdynamic -Wl,-z,relro,-z,now,-z,stack-size=8388608 $(LDFLAGS) $(SANITIZE)
+# Debian's cjson is linked statically, so that the installed program needs one package less.
+LIBS := $(patsubst -llua5.4-cjson,-l:liblua5.4-cjson.a,$(call pkg_config,--libs)) -lpthread -lm $(LDLIBS)
 
 # ---- files ----
 
 SOURCES := $(sort $(wildcard src/*.c src/*/*.c src/*/*/*.c)) $(if $(filter thread,$(SAN)),spec/support/tsan_syscall.c)
 OBJECTS := $(SOURCES:%.c=$(BUILD)/%.o)
-LLHTTP_SOURCES := $(sort $(wildcard /usr/share/llhttp/api.c /usr/share/llhttp/http.c /usr/share/llhttp/llhttp.c))
 LLHTTP_OBJECTS := $(LLHTTP_SOURCES:/usr/share/llhttp/%.c=$(BUILD)/llhttp/%.o)
-ifeq ($(LLHTTP_SOURCES),)
-LDLIBS += -lllhttp
-endif
-# Lua modules that are embedded in the program: those of kvserver, the admin scripts, and argparse from Debian.
-ARGPARSE := /usr/share/lua/5.4/argparse.lua
-LUA_FILES := $(sort $(shell find lua/kvserver lua/admin lua/lessons -name '*.lua')) $(ARGPARSE)
+# Lua modules that are embedded in the program: those of kvserver, the admin scripts, and argparse.
+LUA_FILES := $(sort $(shell find lua/kvserver lua/admin lua/lessons -name '*.lua')) $(wildcard $(ARGPARSE))
 # The files of the web pages, which are embedded in the program, too.
 UI_FILES := $(sort $(wildcard src/ui/*.html src/ui/*.css src/ui/*.js src/ui/*.svg))
 EMBEDDED := $(BUILD)/lua_modules.o $(BUILD)/ui_files.o
@@ -102,8 +143,8 @@ FUZZ_TARGETS := $(patsubst spec/fuzz/%.c,$(BUILD)/%,$(sort $(wildcard spec/fuzz/
 # ---- the program ----
 
 .PHONY: all program native run test specs check mutants torture scenarios reference fuzz fuzz-now bench install clean
-.PHONY: help FORCE
-.PHONY: lint lint-format lint-includes lint-purity lint-words lint-lua lint-js lint-tidy
+.PHONY: help requirements FORCE
+.PHONY: lint lint-clang lint-format lint-includes lint-purity lint-words lint-lua lint-js lint-tidy
 .PHONY: deps deps-lint deps-fuzz deps-bench deps-ui test-ui ui-pictures
 all: program native $(DOCUMENTS)
 program: $(BUILD)/kvserver
@@ -117,26 +158,37 @@ V ?=
 Q := $(if $(V),,@)
 show = $(if $(V),,@echo '$(1)')
 
+requirements: export TEXT := $(MISSING_TEXT)
+requirements:
+	$(if $(strip $(MISSING)),@echo "$$TEXT" >&2; exit 1)
+
 # $(call stamp,TEXT) writes TEXT to the target file, unless the file already contains it. So make rebuilds the files
 # that depend on the target only if TEXT has changed.
 define stamp
 @mkdir -p $(@D); printf '%s\n' '$(1)' | cmp -s - $@ || printf '%s\n' '$(1)' >$@
 endef
-$(BUILD)/compile.stamp: FORCE
+$(BUILD)/compile.stamp: FORCE | requirements
 	$(call stamp,$(COMPILE) $(COMPILE_LLHTTP))
-$(BUILD)/link.stamp: FORCE
-	$(call stamp,$(LINK) $(LDLIBS) $(OBJECTS) $(LLHTTP_OBJECTS) $(NATIVE_OBJECTS))
-$(BUILD)/embedded.stamp: FORCE
+$(BUILD)/link.stamp: FORCE | requirements
+	$(call stamp,$(LINK) $(LIBS) $(OBJECTS) $(LLHTTP_OBJECTS) $(NATIVE_OBJECTS))
+$(BUILD)/embedded.stamp: FORCE | requirements
 	$(call stamp,$(LUA_FILES) $(UI_FILES))
 
 $(BUILD)/kvserver: $(OBJECTS) $(LLHTTP_OBJECTS) $(EMBEDDED) $(BUILD)/link.stamp
 	$(call show,ld $@)
-	$(Q)$(LINK) -o $@ $(filter %.o,$^) $(LDLIBS)
+	$(Q)$(LINK) -o $@ $(filter %.o,$^) $(LIBS)
+
+# The warnings about each file are saved, and WERROR=1 compiles only the files with warnings again. So a change of
+# WERROR neither builds everything again nor hides a warning.
+SAVE_WARNINGS = 2>&1 | tee $@.warnings >&2
+ifneq ($(STRICT),)
+$(basename $(shell find $(BUILD)/src $(BUILD)/spec -name '*.warnings' -size +0 2>/dev/null)): FORCE
+endif
 
 $(BUILD)/%.o: %.c Makefile $(BUILD)/compile.stamp
 	@mkdir -p $(@D)
 	$(call show,cc $<)
-	$(Q)$(COMPILE) $(PIC) -MMD -MP -c -o $@ $<
+	$(Q)$(COMPILE) $(STRICT) $(PIC) -MMD -MP -c -o $@ $< $(SAVE_WARNINGS)
 
 $(BUILD)/llhttp/%.o: /usr/share/llhttp/%.c Makefile $(BUILD)/compile.stamp
 	@mkdir -p $(@D)
@@ -158,7 +210,7 @@ endef
 
 # src/script/bindings/preload.c reads the table embedded_lua_modules.
 $(BUILD)/lua_modules.S: $(LUA_FILES) Makefile $(BUILD)/embedded.stamp
-	$(call embed,embedded_lua_modules,$(LUA_FILES),s#^/usr/share/lua/5.4/##; s#^lua/##; s#\.lua$$##; s#/init$$##; s#/#.#g)
+	$(call embed,embedded_lua_modules,$(LUA_FILES),s#^$(ARGPARSE)#argparse#; s#^lua/##; s#\.lua$$##; s#/init$$##; s#/#.#g)
 
 # src/ui/ui.c reads the table embedded_ui_files.
 $(BUILD)/ui_files.S: $(UI_FILES:%=$(BUILD)/%.gz) Makefile $(BUILD)/embedded.stamp
@@ -174,8 +226,8 @@ $(EMBEDDED): %.o: %.S
 
 # ---- a cluster on this machine ----
 
-# A second make builds the program, because the first make listed the sources of llhttp before `deps` installed them. On
-# a terminal, `set -m` lets Ctrl-C stop only the nodes, so that make sees a clean exit.
+# A second make builds the program, because the first make looked for the libraries before `deps` installed them. On a
+# terminal, `set -m` lets Ctrl-C stop only the nodes, so that make sees a clean exit.
 run: deps
 	+@$(AGAIN) program
 	@if [ -t 0 ]; then set -m; fi; \
@@ -193,7 +245,8 @@ $(BUILD)/spec/surroundings.so: spec/support/surroundings.c
 $(PRELOADED): Makefile $(BUILD)/compile.stamp
 	@mkdir -p $(@D)
 	$(call show,cc $(filter %.c,$^))
-	$(Q)$(CC) -std=c11 -D_GNU_SOURCE $(WARNINGS) -O2 -g -fPIC -shared -o $@ $(filter %.c,$^) -lpthread
+	$(Q)$(CC) -std=c11 -D_GNU_SOURCE $(WARNINGS) $(STRICT) -O2 -g -fPIC -shared -o $@ $(filter %.c,$^) -lpthread \
+	  $(SAVE_WARNINGS)
 -include $(NATIVE_OBJECTS:.o=.d)
 
 test: deps
@@ -202,6 +255,7 @@ test: deps
 
 # If busted is killed, for example after the timeout, it prints no summary. Then this target prints one.
 specs:
+	@command -v busted >/dev/null || { echo "The specs need busted. On Debian, make deps installs it." >&2; exit 1; }
 	@rm -f $(REPORT); code=0; \
 	KVSERVER_SPEC_CPATH="$(BUILD)/spec/?.so" \
 	  timeout --foreground --kill-after=10 $(TEST_TIMEOUT) $(BUILD)/kvserver spec/support/run.lua \
@@ -221,6 +275,7 @@ ui-pictures: deps-ui
 	+@$(AGAIN) all
 	@LUA_CPATH="$(BUILD)/spec/?.so" $(BUILD)/kvserver spec/ui/pictures.lua $(ARGS)
 
+check lint: export WERROR := 1
 check:
 	@$(MAKE) --no-print-directory lint
 	@$(MAKE) --no-print-directory test
@@ -254,8 +309,11 @@ C_FILES := $(sort $(wildcard src/*.[ch] src/*/*.[ch] src/*/*/*.[ch] spec/*/*.[ch
 LUA_DIRS := $(wildcard lua spec scenarios)
 
 lint: deps deps-lint
-	+@$(AGAIN) --keep-going lint-format lint-includes lint-purity lint-words lint-lua lint-js lint-tidy
+	+@$(AGAIN) --keep-going lint-clang lint-format lint-includes lint-purity lint-words lint-lua lint-js lint-tidy
 
+lint-clang: | requirements # clang has other warnings than gcc
+	$(call show,clang)
+	$(Q)clang -fsyntax-only $(COMMON) $(WARNINGS) $(CLANG_WARNINGS) -Werror $(filter %.c,$(C_FILES))
 lint-format:
 	$(call show,clang-format)
 	$(Q)clang-format --dry-run -Werror $(C_FILES)
@@ -302,7 +360,7 @@ fuzz-now: $(FUZZ_TARGETS)
 $(BUILD)/fuzz_%: $(BUILD)/spec/fuzz/fuzz_%.o $(filter-out $(BUILD)/src/main.o,$(OBJECTS)) $(LLHTTP_OBJECTS) \
     $(EMBEDDED) $(BUILD)/link.stamp
 	$(call show,ld $@)
-	$(Q)$(LINK) -fsanitize=fuzzer -o $@ $(filter %.o,$^) $(LDLIBS)
+	$(Q)$(LINK) -fsanitize=fuzzer -o $@ $(filter %.o,$^) $(LIBS)
 
 -include $(FUZZ_TARGETS:$(BUILD)/%=$(BUILD)/spec/fuzz/%.d)
 
@@ -355,7 +413,7 @@ make run          build the program and run three nodes on 127.0.0.1:7001 to 700
 make test         build the program, run the specs, and write build/specs.xml   ARGS="spec/kvsm ..."
 make test-ui      click on the web pages in a real browser   ARGS="spec/ui/cluster_browser.lua ..."
 make ui-pictures  take the pictures of the web pages for the documents
-make lint         check the format and the include rules, run clang-tidy and luacheck
+make lint         check the warnings, the format and the include rules, run clang-tidy and luacheck
 make check        make lint, then make test three times: normally, with SAN=address, with SAN=thread
 make mutants      add known bugs to a copy of the code, one at a time; the tests must find each   ARGS="--only NAME"
 make torture      kill nodes under load and cut their power; acknowledged writes must survive   ARGS="--rounds 200"
@@ -368,6 +426,7 @@ make install      install the program, its manual, bash completion and systemd u
 make clean        remove build/
 
 V=1 prints the whole commands. SAN=address or SAN=thread builds with sanitizers, for make, make run and make test.
+CC=clang chooses another compiler. WERROR=1 makes warnings errors, as make lint, make check and .ci/run do.
 endef
 export HELP
 help:

@@ -45,7 +45,7 @@ end
 -- a bug changes.
 local function make_copy(build, copy)
   shell(("rm -rf %s && mkdir -p %s/build && cp -a Makefile src lua %s"):format(copy, copy, copy))
-  shell(("cd %s && cp -a src llhttp *.stamp lua_modules.* mutants/build"):format(build))
+  shell(("cd %s && cp -a src $(ls -d llhttp 2>/dev/null) *.stamp lua_modules.* mutants/build"):format(build))
 end
 
 local function write_file(path, text)
