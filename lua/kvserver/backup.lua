@@ -27,15 +27,15 @@ local function fail(message, code)
   os.exit(code, true)
 end
 
---- Checks a backup.
--- @tparam string path
+--- Checks a backup, which can be compressed with gzip.
+-- @tparam string path a file or a pipe; "-" is standard input
 -- @treturn ?table the report, as --json prints it; nil if the file cannot be read
 -- @treturn ?string the error message
 function M.look(path)
-  path = uv.fs_realpath(path) or path -- check_snapshot does not follow symbolic links to files
-  local folder, name = path:match("^(.*/)([^/]+)$")
-  local found, _, message = datadir.check_snapshot(folder or ".", name or path)
+  local found, _, message = datadir.check_backup(path)
   if not found then return nil, ("%s: %s"):format(path, message) end
+  local about <const> = path ~= "-" and uv.fs_stat(path)
+  if about and about.type == "file" then path = uv.fs_realpath(path) or path end
   local members
   if found.members then members = json.array(found.members) end
   return {

@@ -475,7 +475,9 @@ end
 -- @tparam table given the options: `inspect` (a data directory or a backup), `json`, `records`
 function M.run(given)
   local about <const> = uv.fs_stat(given.inspect)
-  if about and about.type ~= "directory" then return require("kvserver.backup").inspect(given) end
+  if given.inspect == "-" or about and about.type ~= "directory" then
+    return require("kvserver.backup").inspect(given)
+  end
   -- Converts each record to text during the scan, because keeping the records as tables needs far more memory.
   local show <const> = given.json and function(record) return json.encode(record) end or record_text
   local report <const>, records = M.look(given.inspect, { records = given.records, show = show })

@@ -93,7 +93,7 @@ local outside <const> = {
   -- Libraries.
   { header = "^uv%.h$", allowed = { "^io/", "^server/", "^script/" } },
   { header = "^openssl/", allowed = { "^tls/" } },
-  { header = "^zlib%.h$", allowed = { "^ui/ui%.c$" } },
+  { header = "^zlib%.h$", allowed = { "^ui/ui%.c$", "^server/backup_file%.c$" } },
   { header = "^llhttp%.h$", allowed = { "^http/parser%.c$" } },
   { header = "^xxhash%.h$", allowed = { "^base/hash%.c$" } },
   { header = "^luv/", allowed = { "^script/vm/luv_bridge%.c$" } },

@@ -77,7 +77,7 @@ describe("a restore from a backup", function()
     local dir <close> = with_backup()
     local whole <const> = dir:read "backup"
     for text, why in pairs {
-      [whole:sub(1, -2)] = "line 34: the snapshot ends before its last line is complete",
+      [whole:sub(1, -3)] = "line 34: the snapshot ends before its last line is complete",
       [whole:sub(1, 1000)] = "the snapshot ends before its last line is complete",
       [whole:gsub('"vvv"', '"vvw"')] = "digest: does not match the content of the snapshot",
       [""] = "line 1: the snapshot ends before its last line is complete",

@@ -10,6 +10,7 @@
 #include "base/machine.h"
 #include "raft/storage/snapshot_files.h"
 #include "raft/storage/wal_scan.h"
+#include "server/backup_file.h"
 #include "server/datadir.h"
 
 enum { READ_BYTES = 1 << 18, FIRST_TERM = 1 };
@@ -20,10 +21,10 @@ enum { READ_BYTES = 1 << 18, FIRST_TERM = 1 };
  * other lease numbers. This also keeps it below 2^53, so that a double represents it exactly. */
 #define INDEX_MAX (LEASE_FURTHER - 100 * INDEX_STEP)
 
-/* ---- reading a backup ---- */
+/* ---- reading a snapshot of a data directory ---- */
 
-enum status restore_read_backup(struct disk *disk, const char *name, struct kvsm *sm, uint64_t *bytes,
-                                struct error *err) {
+enum status restore_read_snapshot(struct disk *disk, const char *name, struct kvsm *sm, uint64_t *bytes,
+                                  struct error *err) {
   struct disk_file *file;
   enum status status = disk->ops->open(disk, name, DISK_OPEN_READ, &file, err);
   if (status != STATUS_OK) return status;
@@ -181,7 +182,7 @@ static enum status read_survivor(struct survivor *survivor, uint64_t *bytes) {
                      recorded.index, recorded.term);
   if (newest->index > 0) {
     struct error why;
-    status = restore_read_backup(disk, survivor->newest_name, survivor->sm, bytes, &why);
+    status = restore_read_snapshot(disk, survivor->newest_name, survivor->sm, bytes, &why);
     if (status != STATUS_OK) return error_set(survivor->err, status, "%s: %s", survivor->newest_name, why.text);
   }
   find_ends(survivor);
@@ -197,7 +198,7 @@ static enum status read_survivor(struct survivor *survivor, uint64_t *bytes) {
 /* Reads `source`, a file or a directory, into `sm`. */
 static enum status read_source(const char *source, struct kvsm *sm, struct restore_report *report, struct error *err) {
   struct stat about;
-  if (stat(source, &about) == 0 && S_ISDIR(about.st_mode)) {
+  if (strcmp(source, "-") != 0 && stat(source, &about) == 0 && S_ISDIR(about.st_mode)) {
     struct survivor survivor = {.sm = sm, .err = err};
     enum status status = io_disk_open(source, IO_DISK_EXISTING, &survivor.disk, err);
     if (status != STATUS_OK) return status;
@@ -213,19 +214,7 @@ static enum status read_source(const char *source, struct kvsm *sm, struct resto
     io_disk_close(survivor.disk);
     return status;
   }
-  char *target = realpath(source, NULL); /* struct disk does not follow symbolic links to files */
-  if (target != NULL) source = target;
-  const char *slash = strrchr(source, '/');
-  char directory[DATA_PATH_BYTES_MAX + 1] = ".";
-  struct disk *disk;
-  if (slash != NULL) snprintf(directory, sizeof directory, "%.*s", (int)(slash - source) + 1, source);
-  enum status status = io_disk_open(directory, IO_DISK_EXISTING, &disk, err);
-  if (status == STATUS_OK) {
-    status = restore_read_backup(disk, slash != NULL ? slash + 1 : source, sm, &report->source_bytes, err);
-    io_disk_close(disk);
-  }
-  free(target);
-  return status;
+  return backup_file_read(source, sm, &report->source_bytes, err);
 }
 
 /* ---- writing the new directory ---- */

@@ -28,12 +28,12 @@
 
 #define RESTORE_EPOCH_US UINT64_C(1704067200000000) /* 2024-01-01 00:00 UTC, in microseconds since 1970 */
 
-/* Reads a backup into `sm`, and sets *bytes to the size of the backup. A backup is a snapshot of any version. After an
- * error, `sm` is unchanged. Errors:
- *   STATUS_CORRUPT       the backup is damaged or incomplete; `err` gives the line and the reason
- *   STATUS_UNSUPPORTED   a newer version wrote the backup */
-enum status restore_read_backup(struct disk *disk, const char *name, struct kvsm *sm, uint64_t *bytes,
-                                struct error *err);
+/* Reads a snapshot file of any version into `sm`, and sets *bytes to its size. Like a node, accepts only the exact
+ * bytes; backup_file.h reads the files of users. After an error, `sm` is unchanged. Errors:
+ *   STATUS_CORRUPT       the snapshot is damaged or incomplete; `err` gives the line and the reason
+ *   STATUS_UNSUPPORTED   a newer version wrote the snapshot */
+enum status restore_read_snapshot(struct disk *disk, const char *name, struct kvsm *sm, uint64_t *bytes,
+                                  struct error *err);
 
 struct restore_report {
   uint64_t source_index; /* the last index in the source */
@@ -44,9 +44,9 @@ struct restore_report {
   struct kvsm_stats stats; /* statistics of the restored state */
 };
 
-/* Restores `source`, a backup or a data directory, into config->data. This directory must be empty or new, and its
- * parent must exist. The only member of the new cluster is config->self. Does not change the source. After an
- * error, `err` names the directory or the file. `now_us` is the wall clock, in microseconds since 1970. Errors:
+/* Restores `source`, a backup (backup_file.h) or a data directory, into config->data. This directory must be empty or
+ * new, and its parent must exist. The only member of the new cluster is config->self. Does not change the source. After
+ * an error, `err` names the directory or the file. `now_us` is the wall clock, in microseconds since 1970. Errors:
  *   STATUS_INVALID       a directory cannot be used, the source has no data, or the clock is obviously wrong
  *   STATUS_CORRUPT       the source is damaged
  *   STATUS_UNSUPPORTED   a newer version wrote the source */

@@ -22,7 +22,9 @@
  *
  *   datadir.check_snapshot(path, name) -> {bytes =, index =, keys =, clients =, digest =, keys_digest =, cluster =,
  *                                          members =}
- *     restores the snapshot or backup as a node does when it starts; returns {bytes =, what = message} if it is invalid
+ *     restores the snapshot as a node does when it starts; returns {bytes =, what = message} if it is invalid
+ *
+ *   datadir.check_backup(path) -> the same for a backup, which can be compressed or a pipe (server/backup_file.h)
  *
  *   datadir.restore(options, source [, now_us]) -> {source_index =, log_entries =, is_ahead =, cluster =, index =,
  *                                                   keys =, clients =, digest =, keys_digest =}
@@ -42,6 +44,7 @@
 #include "script/bindings/bindings.h"
 #include "script/bindings/lua_node_config.h"
 #include "script/bindings/lua_values.h"
+#include "server/backup_file.h"
 #include "server/restore.h"
 
 /* ---- the log ---- */
@@ -237,28 +240,42 @@ static void set_stats(lua_State *L, const struct kvsm_stats *stats) {
   lua_set_string(L, "keys_digest", digest);
 }
 
-int lua_datadir_check_snapshot(lua_State *L, struct disk *disk, const char *name) {
-  struct kvsm *sm = kvsm_create();
+/* Pushes the report on a file that was read into `sm` with this status. Takes `sm`. */
+static int push_checked(lua_State *L, struct kvsm *sm, enum status status, uint64_t bytes, const struct error *err) {
   struct kvsm_stats stats;
   struct members members;
-  uint64_t bytes = 0;
-  struct error err = {""};
-  enum status status = restore_read_backup(disk, name, sm, &bytes, &err);
   kvsm_stats(sm, &stats);
   kvsm_members(sm, &members);
   kvsm_destroy(sm);
   bool is_refused = status == STATUS_CORRUPT || status == STATUS_UNSUPPORTED;
-  if (status != STATUS_OK && !is_refused) return lua_push_failure(L, status, &err);
+  if (status != STATUS_OK && !is_refused) return lua_push_failure(L, status, err);
   if (is_refused) {
     lua_createtable(L, 0, 2);
     lua_set_integer(L, "bytes", bytes);
-    lua_set_string(L, "what", err.text);
+    lua_set_string(L, "what", err->text);
     return 1;
   }
   lua_push_members(L, &members);
   lua_set_integer(L, "bytes", bytes);
   set_stats(L, &stats);
   return 1;
+}
+
+int lua_datadir_check_snapshot(lua_State *L, struct disk *disk, const char *name) {
+  struct kvsm *sm = kvsm_create();
+  uint64_t bytes = 0;
+  struct error err = {""};
+  enum status status = restore_read_snapshot(disk, name, sm, &bytes, &err);
+  return push_checked(L, sm, status, bytes, &err);
+}
+
+static int check_backup(lua_State *L) {
+  const char *path = luaL_checkstring(L, 1);
+  struct kvsm *sm = kvsm_create();
+  uint64_t bytes = 0;
+  struct error err = {""};
+  enum status status = backup_file_read(path, sm, &bytes, &err);
+  return push_checked(L, sm, status, bytes, &err);
 }
 
 /* ---- the module: scan_log and check_snapshot close the disk, even if an error is raised ---- */
@@ -322,11 +339,9 @@ static int restore(lua_State *L) {
 
 int luaopen_kvserver_datadir(lua_State *L) {
   static const luaL_Reg meta[] = {{"__gc", close_disk}, {"__close", close_disk}, {NULL, NULL}};
-  static const luaL_Reg functions[] = {{"scan_log", scan_log},
-                                       {"check_snapshot", check_snapshot},
-                                       {"parse_snapshot_name", parse_snapshot_name},
-                                       {"restore", restore},
-                                       {NULL, NULL}};
+  static const luaL_Reg functions[] = {{"scan_log", scan_log},         {"check_snapshot", check_snapshot},
+                                       {"check_backup", check_backup}, {"parse_snapshot_name", parse_snapshot_name},
+                                       {"restore", restore},           {NULL, NULL}};
   luaL_newmetatable(L, disk_type);
   luaL_setfuncs(L, meta, 0);
   luaL_newlib(L, functions);

@@ -1,0 +1,21 @@
+/* Reads a backup as users keep it: in a file or from a pipe, plain or compressed with gzip, and possibly changed by an
+ * editor or a transfer as text. A byte order mark, the kind of line ends, and a missing last newline or additional ones
+ * make no difference. This is safe, because a snapshot has carriage returns only as escapes, and its last line has the
+ * digest of the content.
+ *
+ * The snapshots in a data directory get no such tolerance (restore_read_snapshot), because a node accepts only the
+ * exact bytes. Any thread may call this function. It blocks. */
+#ifndef KV_SERVER_BACKUP_FILE_H
+#define KV_SERVER_BACKUP_FILE_H
+
+#include "kvsm/kvsm.h"
+
+/* Reads the backup at `path` into `sm`; "-" is standard input. A backup is a snapshot of any version. Sets *bytes to
+ * the size of this snapshot as the node wrote it. After an error, `sm` is unchanged, and *bytes is the size of the
+ * file, or the size of the text that came from the pipe. Errors:
+ *   STATUS_CORRUPT                the file is damaged, incomplete, or not a backup; `err` names the cause
+ *   STATUS_UNSUPPORTED            a newer version wrote the backup
+ *   STATUS_NOT_FOUND, STATUS_IO   the file cannot be read */
+enum status backup_file_read(const char *path, struct kvsm *sm, uint64_t *bytes, struct error *err);
+
+#endif
