@@ -8,6 +8,7 @@
 local config = require "kvserver.config"
 local options = require "kvserver.options"
 local program = require "kvserver.program"
+local script_file = require "kvserver.script_file"
 
 local M = {}
 
@@ -237,15 +238,11 @@ local function problem_at(name, message, ...)
 end
 
 local function read(path)
-  local file <close>, why = io.open(path, "rb")
-  if not file then return nil, why end
-  local text <const>, failure = file:read(FILE_BYTES_MAX + 1)
-  if failure then return nil, ("%s: %s"):format(path, failure) end
-  if text and #text > FILE_BYTES_MAX then
+  local text <const>, why, step = script_file.read(path, FILE_BYTES_MAX)
+  if step == "size" then
     return nil, ("%s: expected a configuration file of up to %d bytes"):format(path, FILE_BYTES_MAX)
   end
-  -- Like loadfile, skips a byte order mark and a first line that begins with #.
-  return ((text or ""):gsub("^\xEF\xBB\xBF", ""):gsub("^#[^\n]*", ""))
+  return text and script_file.without_shebang(text), why
 end
 
 local function known_keys(is_node)

@@ -1,9 +1,102 @@
---- Loads Lua files, and the admin scripts that are part of the program (lua/admin).
+--- Reads all Lua code that users write: configuration files, scripts, scenarios, their modules, and the input of the
+-- console. A byte order mark and the kind of line ends make no difference. If a file is not UTF-8 text, the error says
+-- what the file is. This module also loads the admin scripts that are part of the program (lua/admin).
 --
 --     local chunk <const>, why, is_own = script_file.load("lock.lua")
+local program = require "kvserver.program"
 local uv = require "luv"
 
 local M = {}
+
+local EXIT_FAILED <const> = 1
+local LUA_FILE_SEARCHER <const> = 3 -- in package.searchers, after package.preload and the embedded modules
+
+-- Returns the text without a byte order mark, and with "\n" as line end; or nil and a message.
+local function plain(name, text)
+  local kind <const> = program.file_kind(text)
+  if kind then return nil, ("%s: expected Lua code in UTF-8, but the file is %s"):format(name, kind) end
+  if text:find "^\xEF\xBB\xBF" then text = text:sub(4) end
+  local is_compiled <const> = text:find "^\27Lua" or text:find "^#[^\n]*\n\27Lua"
+  if is_compiled or not text:find("\r", 1, true) then return text end
+  return (text:gsub("\r\r\n", "\n"):gsub("\r\n?", "\n"))
+end
+
+--- Reads a Lua file, which can be a pipe.
+-- @tparam ?string path nil: standard input
+-- @tparam[opt] integer bytes_max the function reads no more than this, and fails if the file is longer
+-- @treturn ?string the text, without a byte order mark, and with "\n" as line end; nil after an error
+-- @treturn ?string the error message, which begins with the path
+-- @treturn ?string the step that failed: "open", "read", "size" or "kind"
+function M.read(path, bytes_max)
+  local name <const> = path or "stdin"
+  local opened, why = nil, nil
+  if path then opened, why = io.open(path, "rb") end
+  local file <close> = opened
+  if why then return nil, why, "open" end
+  local text, failure = (file or io.stdin):read(bytes_max and bytes_max + 1 or "a")
+  if failure then return nil, ("%s: %s"):format(name, failure), "read" end
+  text = text or "" -- the file is empty
+  if bytes_max and #text > bytes_max then
+    return nil, ("%s: expected a file of up to %d bytes"):format(name, bytes_max), "size"
+  end
+  text, why = plain(name, text)
+  if not text then return nil, why, "kind" end
+  return text
+end
+
+--- Empties a first line that begins with #, such as `#!/usr/bin/kvserver`. `load` would refuse this line.
+-- @tparam string text
+-- @treturn string
+function M.without_shebang(text)
+  local after <const> = text:match "^#[^\n]*\n()\27Lua" or text:match "^#[^\n]*()"
+  return after and text:sub(after) or text
+end
+
+--- Treats the lines of standard input like those of a Lua file. Ends the program if the input is not UTF-8 text.
+-- @tparam function next_line returns the next line without its "\n"; nil at the end
+-- @treturn function does the same for the cleaned lines
+function M.input_lines(next_line)
+  local is_first = true
+  return function()
+    local line = next_line()
+    if not line then return nil end
+    line = line:gsub("%f[\r]\r+$", "")
+    if not is_first then return line end
+    is_first = false
+    local text <const>, why = plain("stdin", line)
+    if not text then
+      io.stderr:write("kvserver: ", why, "\n")
+      os.exit(EXIT_FAILED, true)
+    end
+    return text:find "^#!" and "" or text -- `#list` is a statement of the console
+  end
+end
+
+-- Has the arguments and results of `loadfile`.
+local function load_file(path, mode, ...)
+  local text <const>, why, step = M.read(path)
+  if not text then return nil, step == "kind" and why or ("cannot %s %s"):format(step, why) end
+  return load(M.without_shebang(text), path and "@" .. path or "=stdin", mode or "bt", ...)
+end
+
+local function do_file(path)
+  local chunk <const>, why = load_file(path)
+  if not chunk then error(why, 0) end
+  return chunk()
+end
+
+local function search_file(name)
+  local path <const>, tried = package.searchpath(name, package.path)
+  if not path then return tried end
+  local chunk <const>, why = load_file(path)
+  if not chunk then error(("error loading module '%s' from file '%s':\n\t%s"):format(name, path, why), 0) end
+  return chunk, path
+end
+
+--- Makes `require`, `dofile` and `loadfile` read their files with this module.
+function M.install()
+  _G.loadfile, _G.dofile, package.searchers[LUA_FILE_SEARCHER] = load_file, do_file, search_file
+end
 
 --- Loads a script without running it.
 -- @tparam string name the path of a file, or "-" for standard input. If the file does not exist, the admin script with
@@ -14,9 +107,9 @@ local M = {}
 -- @treturn ?boolean true if the script is part of the program
 function M.load(name, environment)
   environment = environment or _G
-  if name == "-" then return loadfile(nil, "bt", environment) end
+  if name == "-" then return load_file(nil, "bt", environment) end
   local own <const> = not uv.fs_stat(name) and package.searchers[2]("admin." .. name:gsub("%.lua$", ""))
-  if type(own) ~= "function" then return loadfile(name, "bt", environment) end
+  if type(own) ~= "function" then return load_file(name, "bt", environment) end
   debug.setupvalue(own, 1, environment)
   return own, nil, true
 end

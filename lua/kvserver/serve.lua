@@ -142,6 +142,25 @@ local function join_cluster(node, config, over)
   if not joined then over:set(why, "refused") end
 end
 
+local function is_same_file(one, other)
+  local a <const>, b <const> = uv.fs_stat(one), uv.fs_stat(other)
+  return a and b and a.dev == b.dev and a.ino == b.ino
+end
+
+--- Returns the path of the program that a restart runs: the path with which the node was started, made absolute. Its
+-- symbolic links are not resolved, so that an upgrade can switch a link such as /opt/kvserver/current.
+-- @treturn string
+function M.restart_path()
+  local resolved <const>, path = program.path(), program.started_as()
+  if not path or path:find "^/proc/" or path:find "^/dev/fd/" then return resolved end -- these name the old file
+  if not path:find "^/" then
+    local logical <const> = os.getenv "PWD" -- the shell keeps the links in this variable
+    local directory <const> = logical and logical:find "^/" and is_same_file(logical, ".") and logical or uv.cwd()
+    path = directory and directory:gsub("/$", "") .. "/" .. path:gsub("^%./", "")
+  end
+  return path and is_same_file(path, resolved) and path or resolved -- after `#!`, the path is that of the script
+end
+
 --- Runs a node until it stops.
 -- @tparam table config the result of kvserver.config.complete
 -- @tparam string executable the path of the program that a restart runs

@@ -1,6 +1,8 @@
 /* kvserver.program: the program that this process runs.
  *
  *   path() -> the absolute path of this program; works without /proc, too
+ *   started_as() -> the path that was given to execve, with its symbolic links; it can be relative
+ *   file_kind(text)                -> what a file is if it is not text in UTF-8 (base/file_kind.h); otherwise nil
  *   outlive_terminal(boolean)      sets whether the process keeps running when its terminal closes (interrupt.h)
  *   end_on_interrupt()             lets SIGINT end the process at once, even while a C function blocks the loop
  *   lua_text(module)               -> the text of a Lua module that is part of the program; nil if there is none
@@ -31,6 +33,7 @@
 #include <unistd.h>
 #include <uv.h>
 
+#include "base/file_kind.h"
 #include "io/supervisor.h"
 #include "script/bindings/bindings.h"
 #include "script/bindings/lua_values.h"
@@ -43,10 +46,22 @@ enum { CLOSE_ON_EXEC = 1 << 2 }; /* CLOSE_RANGE_CLOEXEC; linux/close_range.h doe
 static int path(lua_State *L) {
   char text[PATH_MAX];
   size_t size = sizeof text;
-  const char *started_as = (const char *)getauxval(AT_EXECFN);
-  if (uv_exepath(text, &size) != 0 && (started_as == NULL || realpath(started_as, text) == NULL))
+  const char *given = (const char *)getauxval(AT_EXECFN);
+  if (uv_exepath(text, &size) != 0 && (given == NULL || realpath(given, text) == NULL))
     return luaL_error(L, "the path of this program cannot be found: %s", strerror(errno));
   lua_pushstring(L, text);
+  return 1;
+}
+
+static int started_as(lua_State *L) {
+  lua_pushstring(L, (const char *)getauxval(AT_EXECFN));
+  return 1;
+}
+
+static int file_kind(lua_State *L) {
+  size_t len;
+  const char *text = luaL_checklstring(L, 1, &len);
+  lua_pushstring(L, file_kind_explain(bytes_make(text, len)));
   return 1;
 }
 
@@ -249,6 +264,8 @@ static int supervise(lua_State *L) {
 
 int luaopen_kvserver_program(lua_State *L) {
   static const luaL_Reg functions[] = {{"path", path},
+                                       {"started_as", started_as},
+                                       {"file_kind", file_kind},
                                        {"outlive_terminal", outlive_terminal},
                                        {"end_on_interrupt", end_on_interrupt},
                                        {"lua_text", preload_text},
