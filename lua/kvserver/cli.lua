@@ -65,8 +65,9 @@ end
 -- Runs the node. After the admin command node.restart, executes the program file again in the same process. The file
 -- may now contain a new version.
 local function serve(complete, name, list)
-  local path <const> = program.path()
-  if not require("kvserver.serve").run(complete, path) then return end
+  local node <const> = require "kvserver.serve"
+  local path <const> = node.restart_path()
+  if not node.run(complete, path) then return end
   local _, why = program.replace(path, { name, table.unpack(list) })
   log.say("kvserver: cannot restart: " .. why)
   os.exit(1, true)
@@ -96,6 +97,7 @@ end
 -- @tparam string name the name of the program (argv[0])
 -- @param ... the arguments
 function M.main(name, ...)
+  script_file.install()
   local list <const> = { ... }
   local for_console <const> = console_arguments(list)
   if for_console then

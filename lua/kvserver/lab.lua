@@ -10,6 +10,7 @@
 local httpserver = require "kvserver.httpserver"
 local json = require "kvserver.json"
 local program = require "kvserver.program"
+local script_file = require "kvserver.script_file"
 local session = require "kvserver.lab.session"
 local ui = require "kvserver.ui"
 
@@ -200,11 +201,9 @@ end
 function M.run(path, seed)
   local source
   if path then
-    local file <close>, why = io.open(path)
-    local text
-    if file then text, why = file:read "a" end -- for a directory, opening succeeds and reading fails
+    local text <const>, why = script_file.read(path)
     if not text then
-      io.stderr:write("kvserver: --lab: ", file and path .. ": " or "", why, "\n")
+      io.stderr:write("kvserver: --lab: ", why, "\n")
       os.exit(EXIT_FAILED, true)
     end
     source = { text = text, name = path }

@@ -3,6 +3,7 @@
 --     local input <const> = lines.open(pipe, 65536)
 --     for line in input.next, input do print(line) end
 --     if input.too_long then print "a line had more than 65536 bytes" end
+local script_file = require "kvserver.script_file"
 local task = require "kvserver.task"
 local uv = require "luv"
 
@@ -45,9 +46,7 @@ function M.open(stream, bytes_max)
   return setmetatable({ stream = stream, bytes_max = bytes_max, text = "", ended = false }, Lines)
 end
 
---- Opens standard input, which can be a terminal, a pipe or a file.
--- @return a line reader (see `open`)
-function M.open_stdin()
+local function stdin_reader()
   local kind <const> = uv.guess_handle(STDIN)
   if kind == "tty" then return M.open(uv.new_tty(STDIN, true)) end
   if kind == "pipe" then
@@ -57,6 +56,13 @@ function M.open_stdin()
   end
   local next_line <const> = io.lines() -- blocks the event loop, but only for a short time, because it reads a file
   return { next = function() return next_line() end }
+end
+
+--- Opens standard input, which can be a terminal, a pipe or a file, to read Lua statements (see kvserver.script_file).
+-- @return an object with `next()`
+function M.open_stdin()
+  local reader <const> = stdin_reader()
+  return { next = script_file.input_lines(function() return reader:next() end) }
 end
 
 return M

@@ -316,7 +316,7 @@ M.rows = {
       .. "--console must be the first argument. `kvserver --console --help` lists the options of the console" },
   { name = "inspect", argument = "DATA", parse = path, completes = "directory", flag_only = true,
     help = "Show the content of a data directory or a backup, and report whether the data is complete and undamaged. "
-      .. "Changes nothing" },
+      .. "Changes nothing. A backup can be compressed with gzip; - is standard input" },
   { name = "restore", argument = "FILE|DIR", parse = path, completes = "file", flag_only = true,
     help = "Write the data directory of a new cluster with this node as its only member, and exit. FILE is a backup. "
       .. "DIR is the data directory of a node whose cluster has lost its quorum, or a directory of format 1. The "

@@ -94,6 +94,27 @@ describe("node.restart", function()
     assert.equal("STOPPING=1", datagram(manager))
   end)
 
+  it("follows a link that was switched to a new release, also through the working directory", function()
+    for _, how in ipairs { { cwd = "", path = "current/kvserver" }, { cwd = "/current", path = "./kvserver" } } do
+      local dir <close> = directory.new()
+      for _, name in ipairs { "/old", "/new" } do assert(uv.fs_mkdir(dir.path .. name, tonumber("700", 8))) end
+      assert(uv.fs_symlink(process.self(), dir.path .. "/old/kvserver"))
+      dir:write("new/kvserver", "#!/bin/sh\necho the new release\n")
+      assert(uv.fs_chmod(dir.path .. "/new/kvserver", tonumber("700", 8)))
+      assert(uv.fs_symlink("old", dir.path .. "/current"))
+      local node <close> = process.spawn {
+        args = { how.path, "--memory", "--listen", "127.0.0.1:0", "--admin-socket", dir.path .. "/admin.sock" },
+        cwd = dir.path .. how.cwd, env = { PWD = dir.path .. how.cwd },
+      }
+      node:wait_line(READY, WAIT_MS)
+      assert(uv.fs_unlink(dir.path .. "/current"))
+      assert(uv.fs_symlink("new", dir.path .. "/current"))
+      local c <close> = console.attach(dir.path .. "/admin.sock", { rw = true })
+      assert.is_true(c:run "node.restart()")
+      assert.matches("\nthe new release\n$", assert(node:wait(WAIT_MS)).stdout)
+    end
+  end)
+
   it("is refused if the program file is missing, and exits with 1 if the file cannot be executed", function()
     local dir <close> = directory.new()
     local node <close>, path = start_copy(dir)

@@ -5,6 +5,7 @@ local complete = require "kvserver.console.complete"
 local editline = require "kvserver.editline"
 local history = require "kvserver.console.history"
 local lines = require "kvserver.lines"
+local script_file = require "kvserver.script_file"
 local sessions = require "kvserver.console.session"
 local statement = require "kvserver.console.statement"
 local task = require "kvserver.task"
@@ -122,8 +123,9 @@ local function open_editor(self)
 end
 
 local function run_startup(self)
-  local file <close> = io.open((os.getenv "HOME" or "") .. "/.kvserverrc.lua", "rb")
-  if file then self.session:evaluate(file:read "a", "=.kvserverrc.lua", 1) end
+  local text <const>, why, step = script_file.read((os.getenv "HOME" or "") .. "/.kvserverrc.lua")
+  if text then return self.session:evaluate(script_file.without_shebang(text), "=.kvserverrc.lua", 1) end
+  if step ~= "open" then self.session:complain { kind = "syntax", message = why } end
 end
 
 local function greet(about)

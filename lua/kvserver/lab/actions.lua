@@ -190,7 +190,7 @@ function M.read_scenario(saved)
   local from <const>, to = saved:find(MARK, 1, true)
   if not from then return saved, {} end
   local hand <const>, list = saved:sub(to + 1), {}
-  local name <const>, seed <const>, body = hand:match 'kv%.by_hand%("(.-)", (%d+), function%(c%)\n[^\n]*\n(.*)end%)\n$'
+  local name <const>, seed <const>, body = hand:match 'kv%.by_hand%("(.-)", (%d+), function%(c%)\n[^\n]*\n(.*)end%)%s*$'
   if not name then
     return nil, 'the part from "-- Done by hand in the laboratory" on was edited; undo the edit, or delete this part'
   end

@@ -4,6 +4,7 @@
 --   step(n)     runs n events (default: 1) and prints them
 --   trace(n)    prints the last n events (default: 20)
 --   quit        ends the prompt and the scenario, as Ctrl-D does
+local script_file = require "kvserver.script_file"
 local statement = require "kvserver.console.statement"
 local uv = require "luv"
 
@@ -46,12 +47,14 @@ local function environment(cluster)
   return setmetatable(env, { __index = _G })
 end
 
+local next_line <const> = script_file.input_lines(function() return io.stdin:read "l" end)
+
 local function read_statement(is_terminal)
   local text
   repeat
     if is_terminal then io.stdout:write(text and ">> " or "> ") end
     io.stdout:flush()
-    local line <const> = io.stdin:read "l"
+    local line <const> = next_line()
     if not line then return nil end
     text = text and text .. "\n" .. line or line
   until statement.state(text) ~= "incomplete"
