@@ -69,4 +69,16 @@ describe("make install", function()
     assert.matches("\nExecStart=/opt/kv/bin/kvserver --config /etc/kvserver.lua\n", unit, 1, true)
     assert.not_matches("@", (unit:gsub("SystemCallFilter=[^\n]*", "")), 1, true)
   end)
+
+  it("installs a systemd unit that never gives up restarting, and allows setpriority", function()
+    local unit <const> = read "/lib/systemd/system/kvserver.service"
+    assert.matches("\nStartLimitIntervalSec=0\n", unit:match "^%[Unit%](.-)%[Service%]", 1, true)
+    assert.matches("^[^~\n]*setpriority", unit:match ".*\nSystemCallFilter=(.*)") -- the last filter wins
+  end)
+end)
+
+describe("the container image", function()
+  it("has a numeric user and group, as runAsNonRoot of Kubernetes requires", function()
+    assert.equal("7000:7000", directory.read_file("lua/install/Containerfile"):match ".*\nUSER (%S+)")
+  end)
 end)
