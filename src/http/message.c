@@ -47,14 +47,23 @@ static bool is_space(uint8_t byte) {
   return byte == ' ' || byte == '\t';
 }
 
+struct bytes http_trim(struct bytes text) {
+  for (; text.len > 0 && is_space(text.data[0]); text.len--)
+    text.data++;
+  while (text.len > 0 && is_space(text.data[text.len - 1]))
+    text.len--;
+  return text;
+}
+
 bool http_media_type_is(struct bytes value, const char *type) {
   const uint8_t *semicolon = value.len == 0 ? NULL : memchr(value.data, ';', value.len);
   if (semicolon != NULL) value.len = (size_t)(semicolon - value.data);
-  for (; value.len > 0 && is_space(value.data[0]); value.len--)
-    value.data++;
-  while (value.len > 0 && is_space(value.data[value.len - 1]))
-    value.len--;
-  return http_text_equal(value, type);
+  return http_text_equal(http_trim(value), type);
+}
+
+bool http_begins_head_request(struct bytes bytes) {
+  static const char start[] = "HEAD ";
+  return bytes.len >= sizeof start - 1 && memcmp(bytes.data, start, sizeof start - 1) == 0;
 }
 
 /* The first byte rules out most names. Bit 5 is the case of a letter. */

@@ -45,9 +45,12 @@ int http_hex_digit(uint8_t byte);
 /* Compares two texts, ignoring ASCII case. */
 bool http_text_equal(struct bytes text, const char *wanted);
 bool http_bytes_equal(struct bytes a, struct bytes b);
-/* Returns whether a Content-Type, or one item of an Accept header, has this media type. Parameters such as charset
- * are ignored. */
+/* Returns `text` without the spaces and tabs around it. */
+struct bytes http_trim(struct bytes text);
+/* Returns whether a Content-Type has this media type. Parameters such as charset are ignored. */
 bool http_media_type_is(struct bytes value, const char *type);
+/* Returns whether `bytes` begin with the method HEAD and a space. The rest need not be a valid request. */
+bool http_begins_head_request(struct bytes bytes);
 /* Finds the first header with this name, ignoring ASCII case. Returns false if there is none. */
 bool http_header_find(const struct http_message *message, const char *name, struct bytes *value);
 /* Returns the number of headers with this name. Sets *first to the value of the first such header, if there is

@@ -18,8 +18,7 @@ enum {
   KEEP_BYTES = 2048, /* capacity that each buffer of an idle parser keeps */
   HEADERS_INITIAL = 16,
   FAIL_TEXT_MAX = 128,
-  CHUNK_SIZE_DIGITS_MAX = 16,
-  CONTENT_LENGTH_DIGITS_MAX = 19 /* maximum digits of a Content-Length; such numbers always fit in 64 bits */
+  CHUNK_SIZE_DIGITS_MAX = 16
 };
 
 enum state {
@@ -49,6 +48,8 @@ struct http_parser {
   size_t line_bytes;   /* size of the head so far; after the head: total size of the trailer and chunk extensions */
   size_t fields_count; /* number of header fields; after the head: number of trailer fields */
   size_t method_bytes;
+  size_t target_bytes;
+  size_t fields_at; /* where the second line begins in `head` */
   uint64_t body_left;
   uint64_t chunks_bytes;
 
@@ -81,6 +82,11 @@ static bool fail_too_large(struct http_parser *parser, const char *about, uint64
               max == parser->body_bytes_max ? "--max-body-bytes" : "the limit of this path,", max);
 }
 
+static bool fail_framing(struct http_parser *parser) {
+  return fail(parser, 400,
+              "Content-Length, Transfer-Encoding: expected only one such header, with a number or with chunked");
+}
+
 /* ---- lines ---- */
 
 #define EACH_BYTE(byte) (UINT64_C(0x0101010101010101) * (byte))
@@ -104,20 +110,21 @@ static bool take_line(struct http_parser *parser, struct buffer *lines, struct b
   if (left == 0)
     return fail(parser, 431, "the head, or the trailer with all chunk extensions, exceeds %d bytes",
                 HTTP_HEAD_BYTES_MAX);
-  while (!behind_cr && at < end) {
+  const char *fault = NULL;
+  while (!behind_cr && at < end && fault == NULL) {
     if (end - at >= 8 && !has_control(at)) {
       at += 8;
       continue;
     }
     uint8_t byte = *at++;
     behind_cr = byte == '\r';
-    if ((byte < ' ' && !behind_cr && byte != '\t') || byte == 0x7F)
-      return fail(parser, 400, "line: contains a control character, or LF without CR");
+    if ((byte < ' ' && !behind_cr && byte != '\t') || byte == 0x7F) fault = "a control character, or LF without CR";
   }
   bool is_complete = behind_cr && at < end;
-  if (is_complete && *at++ != '\n') return fail(parser, 400, "line: contains CR without LF");
+  if (is_complete && *at++ != '\n') fault = "CR without LF";
   size_t taken = (size_t)(at - in->data);
-  buffer_append(lines, in->data, taken);
+  buffer_append(lines, in->data, taken); /* even after a fault, because the method determines the form of the error */
+  if (fault != NULL) return fail(parser, 400, "line: contains %s", fault);
   parser->line_bytes += taken;
   *in = bytes_make(at, in->len - taken);
   if (!is_complete) return false;
@@ -137,11 +144,28 @@ static bool check_request_line(struct http_parser *parser, struct bytes line) {
       memcmp(line.data + at, prefix, prefix_bytes) == 0) {
     struct bytes version = bytes_make(line.data + at + prefix_bytes, line.len - at - prefix_bytes);
     parser->method_bytes = method_bytes;
-    if (bytes_equal(version, bytes_of("1.1")) || bytes_equal(version, bytes_of("1.0"))) return true;
+    parser->target_bytes = at - method_bytes - 1;
+    parser->message.http_1_0 = bytes_equal(version, bytes_of("1.0"));
+    if (parser->message.http_1_0 || bytes_equal(version, bytes_of("1.1"))) return true;
     bool is_version = version.len == 1 || (version.len == 3 && version.data[1] == '.');
     if (is_version) return fail(parser, 505, "HTTP version: expected HTTP/1.1 or HTTP/1.0");
   }
   return fail(parser, 400, "request line: expected METHOD TARGET HTTP/1.1, separated by single spaces");
+}
+
+/* Checks the form "HTTP/1.1 200 REASON". The reason is optional. */
+static bool check_status_line(struct http_parser *parser, struct bytes line) {
+  enum { VERSION_BYTES = sizeof "HTTP/1.1 " - 1, STATUS_END = VERSION_BYTES + 3 };
+  struct http_message *message = &parser->message;
+  struct bytes version = bytes_make(line.data, line.len < VERSION_BYTES ? line.len : VERSION_BYTES);
+  message->http_1_0 = bytes_equal(version, bytes_of("HTTP/1.0 "));
+  if (!message->http_1_0 && !bytes_equal(version, bytes_of("HTTP/1.1 ")))
+    return fail(parser, 400, "status line: expected HTTP/1.1");
+  size_t at = VERSION_BYTES;
+  for (; at < line.len && at < STATUS_END && line.data[at] >= '0' && line.data[at] <= '9'; at++)
+    message->status = message->status * 10 + (line.data[at] - '0');
+  return (message->status >= 100 && message->status <= 599 && (at == line.len || line.data[at] == ' ')) ||
+         fail(parser, 400, "status: expected 100 to 599");
 }
 
 static bool check_field(struct http_parser *parser, struct bytes line) {
@@ -156,14 +180,8 @@ static bool check_field(struct http_parser *parser, struct bytes line) {
 
 /* ---- the head ---- */
 
-/* Stores the target of a request. llhttp gets the whole head from one buffer, so a callback never gets a fragment of a
- * target, name or value. The message can therefore point into that buffer. */
-static int on_target(llhttp_t *llhttp, const char *at, size_t len) {
-  struct http_parser *parser = llhttp->data;
-  parser->message.path = bytes_make(at, len);
-  return 0;
-}
-
+/* llhttp gets all fields from one buffer, so a callback never gets a fragment of a name or value. The message can
+ * therefore point into that buffer. */
 static int on_name(llhttp_t *llhttp, const char *at, size_t len) {
   struct http_parser *parser = llhttp->data;
   size_t count = parser->message.headers_count++;
@@ -177,9 +195,7 @@ static int on_name(llhttp_t *llhttp, const char *at, size_t len) {
 
 static int on_value(llhttp_t *llhttp, const char *at, size_t len) {
   struct http_parser *parser = llhttp->data;
-  while (len > 0 && (at[len - 1] == ' ' || at[len - 1] == '\t'))
-    len--;
-  parser->headers[parser->message.headers_count - 1].value = bytes_make(at, len);
+  parser->headers[parser->message.headers_count - 1].value = http_trim(bytes_make(at, len));
   return 0;
 }
 
@@ -188,15 +204,9 @@ static int on_head_complete(llhttp_t *llhttp) {
   return HPE_PAUSED; /* stops llhttp, because this parser reads the body itself */
 }
 
-/* Reads a Content-Length. Only digits are allowed: no sign, space, list or hexadecimal number. */
-static bool read_length(struct http_parser *parser, struct bytes text) {
-  uint64_t length = 0;
-  bool is_valid = text.len > 0 && text.len <= CONTENT_LENGTH_DIGITS_MAX;
-  for (size_t i = 0; is_valid && i < text.len; i++) {
-    is_valid = text.data[i] >= '0' && text.data[i] <= '9';
-    length = length * 10 + (uint64_t)(text.data[i] - '0');
-  }
-  if (!is_valid) return fail(parser, 400, "Content-Length: expected 1 to %d digits", CONTENT_LENGTH_DIGITS_MAX);
+/* Begins a body with a Content-Length. llhttp has checked that the header occurs once and is a decimal number. */
+static bool read_length(struct http_parser *parser) {
+  uint64_t length = parser->llhttp.content_length;
   if (length > parser->message_bytes_max) return fail_too_large(parser, "", length);
   parser->has_length = length > 0;
   parser->body_left = length;
@@ -217,20 +227,17 @@ static bool ends_with_chunked(struct bytes coding) {
 static bool read_framing(struct http_parser *parser) {
   const struct http_message *message = &parser->message;
   struct bytes coding = {0};
-  struct bytes length = {0};
   size_t codings_count = http_header_count(message, "Transfer-Encoding", &coding);
-  size_t lengths_count = http_header_count(message, "Content-Length", &length);
+  bool has_length = (parser->llhttp.flags & F_CONTENT_LENGTH) != 0;
   parser->state = COMPLETE;
   if (codings_count > 0) {
-    if (lengths_count > 0) return fail(parser, 400, "Transfer-Encoding and Content-Length are mutually exclusive");
+    if (has_length || codings_count > 1) return fail_framing(parser);
     if (message->http_1_0) return fail(parser, 400, "Transfer-Encoding: expected only in HTTP/1.1");
-    if (codings_count > 1) return fail(parser, 400, "Transfer-Encoding: expected only once");
     if (ends_with_chunked(coding)) return fail(parser, 501, "Transfer-Encoding: only chunked is supported");
     if (!http_text_equal(coding, "chunked")) return fail(parser, 400, "Transfer-Encoding: expected chunked");
     parser->state = IN_CHUNK_SIZE;
-  } else if (lengths_count > 0) {
-    if (lengths_count > 1) return fail(parser, 400, "Content-Length: expected only once");
-    return read_length(parser, length);
+  } else if (has_length) {
+    return read_length(parser);
   } else if (parser->kind == HTTP_RESPONSES) {
     parser->state = IN_OPEN_BODY;
   }
@@ -290,7 +297,8 @@ static bool read_request(struct http_parser *parser) {
   struct bytes expectation = {0};
   message->method_name = bytes_make(parser->head.data, parser->method_bytes);
   message->method = method_of(message->method_name);
-  if (!read_target(parser, message->path)) return false;
+  if (!read_target(parser, bytes_make(parser->head.data + parser->method_bytes + 1, parser->target_bytes)))
+    return false;
   if (parser->limit != NULL) parser->message_bytes_max = parser->limit(parser->limit_context, message->path);
 
   size_t hosts_count = http_header_count(message, "Host", &host);
@@ -308,9 +316,7 @@ static bool read_request(struct http_parser *parser) {
 }
 
 static bool read_response(struct http_parser *parser) {
-  struct http_message *message = &parser->message;
-  message->status = llhttp_get_status_code(&parser->llhttp);
-  if (message->status < 100 || message->status > 599) return fail(parser, 400, "status: expected 100 to 599");
+  const struct http_message *message = &parser->message;
   if (parser->answers_head || message->status < 200 || message->status == 204 || message->status == 304) {
     parser->state = COMPLETE;
     return true;
@@ -318,21 +324,20 @@ static bool read_response(struct http_parser *parser) {
   return read_framing(parser);
 }
 
-/* Splits the complete head into its fields with llhttp. The method is always passed to llhttp as POST, because llhttp
- * rejects unknown methods, and treats some known methods as a switch to a different protocol. */
+/* Lets llhttp split the complete head into its fields. llhttp gets a fixed first line, because it rejects unknown
+ * methods, treats some known methods as a switch to a different protocol, and from version 9 rejects UTF-8 in a target.
+ * The lines are well formed, so llhttp can only object to the headers that frame the body. */
 static bool read_head(struct http_parser *parser) {
-  static const char method[] = "POST";
   struct http_message *message = &parser->message;
   bool is_request = parser->kind == HTTP_REQUESTS;
-  size_t skipped = is_request ? parser->method_bytes : 0;
+  const char *first_line = is_request ? "POST / HTTP/1.1\r\n" : "HTTP/1.1 200 OK\r\n";
   llhttp_reset(&parser->llhttp);
-  if (is_request) llhttp_execute(&parser->llhttp, method, sizeof method - 1);
-  llhttp_errno_t outcome =
-      llhttp_execute(&parser->llhttp, (const char *)parser->head.data + skipped, parser->head.len - skipped);
-  if (outcome != HPE_PAUSED) return fail(parser, 400, "%s", llhttp_get_error_reason(&parser->llhttp));
+  llhttp_execute(&parser->llhttp, first_line, strlen(first_line));
+  llhttp_errno_t outcome = llhttp_execute(&parser->llhttp, (const char *)parser->head.data + parser->fields_at,
+                                          parser->head.len - parser->fields_at);
+  if (outcome != HPE_PAUSED) return fail_framing(parser);
   if (message->headers_count != parser->fields_count) return fail(parser, 400, "header: the fields are ambiguous");
   message->headers = parser->headers;
-  message->http_1_0 = llhttp_get_http_minor(&parser->llhttp) == 0;
   if (is_request ? !read_request(parser) : !read_response(parser)) return false;
   uint16_t flags = parser->llhttp.flags;
   message->keep_alive = (flags & F_CONNECTION_CLOSE) == 0 && parser->state != IN_OPEN_BODY &&
@@ -346,6 +351,7 @@ static bool read_head(struct http_parser *parser) {
 static void take_head_line(struct http_parser *parser, struct bytes line) {
   bool is_first = parser->line_at == 0;
   parser->line_at = parser->head.len;
+  if (is_first) parser->fields_at = parser->head.len;
   if (is_first && line.len == 0) { /* an empty line before a message (RFC 9112, section 2.2) */
     buffer_clear(&parser->head);
     parser->line_at = 0;
@@ -355,8 +361,8 @@ static void take_head_line(struct http_parser *parser, struct bytes line) {
     check_field(parser, line);
   } else if (parser->kind == HTTP_REQUESTS) {
     check_request_line(parser, line);
-  } else if (line.len < 7 || memcmp(line.data, "HTTP/1.", 7) != 0) {
-    fail(parser, 400, "status line: expected HTTP/1.1");
+  } else {
+    check_status_line(parser, line);
   }
 }
 
@@ -418,10 +424,8 @@ static void take_body(struct http_parser *parser, struct bytes *in) {
 /* ---- the parser ---- */
 
 struct http_parser *http_parser_create(enum http_kind kind, uint64_t body_bytes_max) {
-  static const llhttp_settings_t settings = {.on_url = on_target,
-                                             .on_header_field = on_name,
-                                             .on_header_value = on_value,
-                                             .on_headers_complete = on_head_complete};
+  static const llhttp_settings_t settings = {
+      .on_header_field = on_name, .on_header_value = on_value, .on_headers_complete = on_head_complete};
   struct http_parser *parser = xcalloc(1, sizeof *parser);
   llhttp_init(&parser->llhttp, kind == HTTP_REQUESTS ? HTTP_REQUEST : HTTP_RESPONSE, &settings);
   parser->llhttp.data = parser;
@@ -525,6 +529,10 @@ int http_parser_fail_status(const struct http_parser *parser) {
 
 const char *http_parser_fail_text(const struct http_parser *parser) {
   return parser->fail_text;
+}
+
+bool http_parser_method_is_head(const struct http_parser *parser) {
+  return http_begins_head_request(buffer_view(&parser->head));
 }
 
 bool http_parser_in_message(const struct http_parser *parser) {

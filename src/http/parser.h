@@ -1,20 +1,21 @@
 /* Parses HTTP/1.1 messages. There is one parser per connection. Only one thread may use a parser.
  *
- * llhttp alone is not safe enough. Debian builds llhttp in lenient mode, which cannot be switched off at run time. In
- * this mode, a proxy and llhttp can find different requests in the same bytes, so one request can hide another one
- * (request smuggling). For example, llhttp accepts:
- *   - LF alone as the end of a line, and any byte after the CR of a chunk size;
- *   - continued header lines (obs-fold), spaces in header names, header lines without a name;
- *   - request lines with several spaces, tabs, or no version;
- *   - any two bytes after the data of a chunk.
+ * llhttp splits the head into fields, and reads Content-Length and Connection. This parser checks the lines first, and
+ * reads the first line and the chunks itself. With llhttp alone, the result would depend on its version, and a proxy
+ * could find other requests in the same bytes (request smuggling). These are the results of llhttp 8.1 (Debian 12),
+ * of its build with LLHTTP_STRICT_MODE, and of llhttp 9.2 (Debian 13):
  *
- * So this parser collects whole lines first and refuses all of these forms. When the head is complete, llhttp splits it
- * into fields. This parser decodes chunks itself. It also refuses:
- *   - control characters other than tabs;
- *   - a Content-Length that is not a single number;
- *   - a Content-Length together with a Transfer-Encoding;
- *   - a Transfer-Encoding other than "chunked";
- *   - an HTTP/1.1 request that does not have exactly one Host header.
+ *   input                                                        8.1      8.1 strict  9.2      this parser
+ *   any bytes in place of the line ends of a chunk               accepts  refuses     refuses  refuses
+ *   a space in a header name, a tab in the target                accepts  refuses     refuses  refuses
+ *   a continued line (obs-fold), a header without a name         accepts  accepts     refuses  refuses
+ *   a request line with two spaces, no version, or RTSP/1.0      accepts  accepts     accepts  refuses
+ *   no Host in HTTP/1.1, Transfer-Encoding in HTTP/1.0           accepts  accepts     accepts  refuses
+ *   UTF-8 in the target, as curl sends it                        accepts  refuses     refuses  accepts
+ *   an unknown method, which must get 405                        refuses  refuses     refuses  accepts
+ *
+ * The parser also refuses control characters other than tabs, a Content-Length together with a Transfer-Encoding, a
+ * Transfer-Encoding other than "chunked", and a second Host.
  *
  * The result does not depend on how the bytes are divided into calls of http_parser_feed. Trailers are checked and
  * dropped. */
@@ -60,6 +61,8 @@ bool http_parser_expects_continue(const struct http_parser *parser);
  * the error message. */
 int http_parser_fail_status(const struct http_parser *parser);
 const char *http_parser_fail_text(const struct http_parser *parser);
+/* Returns whether the current request has the method HEAD, even if the request is incomplete or invalid. */
+bool http_parser_method_is_head(const struct http_parser *parser);
 
 /* Returns whether the parser has received an incomplete message. Empty lines before a message do not count. */
 bool http_parser_in_message(const struct http_parser *parser);
