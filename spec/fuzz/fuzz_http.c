@@ -217,6 +217,7 @@ struct world {
   struct http_exchange *stepped_exchange;
   struct bytes body; /* the request body of `stepped_exchange` */
   size_t handled_count;
+  struct bytes fed;   /* all input that the connection has received */
   struct buffer sent; /* all output that the client received */
 };
 
@@ -330,10 +331,24 @@ static void handle(void *context, const struct http_message *request, struct htt
   if (draw(&world->random, 64) == 0) http_connection_drain(world->connection);
 }
 
+/* Returns whether the request after the handled ones has the method HEAD. */
+static bool refused_request_is_head(const struct world *world) {
+  struct http_parser *parser = http_parser_create(HTTP_REQUESTS, BODY_BYTES_MAX);
+  enum http_progress progress = HTTP_NEED_MORE;
+  size_t messages_count = 0;
+  for (size_t at = 0, used; at < world->fed.len && progress != HTTP_FAILED; at += used) {
+    progress = http_parser_feed(parser, bytes_make(world->fed.data + at, world->fed.len - at), &used);
+    if (progress == HTTP_MESSAGE && ++messages_count > world->handled_count) break;
+  }
+  bool is_head = http_parser_method_is_head(parser);
+  http_parser_destroy(parser);
+  return is_head;
+}
+
 static void error_body(void *context, int status, const char *text, struct buffer *out) {
   struct world *world = context;
   CHECK(world->expected_count < ANSWERS_MAX);
-  world->is_head[world->expected_count++] = false;
+  world->is_head[world->expected_count++] = refused_request_is_head(world);
   buffer_append_format(out, "%d %s", status, text);
 }
 
@@ -397,6 +412,7 @@ static void run_connection(struct bytes in, uint32_t random) {
   for (size_t at = 0; at < in.len && http_connection_wants_input(world.connection);) {
     size_t len = next_cut(CUT_SOMEWHERE, &world.random, in.len - at);
     struct bytes piece = copy_exactly(bytes_make(in.data + at, len));
+    world.fed = bytes_make(in.data, at + len);
     http_connection_feed(world.connection, piece, now_ms);
     free((void *)piece.data);
     at += len;

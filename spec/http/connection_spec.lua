@@ -153,6 +153,25 @@ describe("a connection", function()
     assert.are.equal("4", header(events[1], "Content-Length"))
   end)
 
+  it("sends no body with its own errors for HEAD", function()
+    for bytes, status in pairs {
+      [request("HEAD", "/a", "Host: again\r\n")] = 400, ["HEAD /\0"] = 400, ["\r\nHEAD / HTTP/1.1\rx"] = 400,
+      [request("HEAD", "/a", "Content-Length: 1001\r\n")] = 413, [request("HEAD", "/a", "Expect: tea\r\n")] = 417,
+      ["HEAD /" .. ("a"):rep(40000)] = 431, ["HEAD / HTTP/2.0\r\n"] = 505, ["HEAD /incomplete"] = 408,
+    } do
+      local connection = open_echo()
+      connection:feed(bytes, 0)
+      connection:tick(REQUEST_TIMEOUT_MS)
+      assert.matches(("^HTTP/1.1 %d [^<]*Content%%-Length: [1-9][^<]*\r\n\r\n$"):format(status), connection:output())
+    end
+  end)
+
+  it("sends a body with an error that follows a request with HEAD", function()
+    local connection = open_echo()
+    connection:feed(request("HEAD", "/a") .. "\0", 0)
+    assert.matches("\r\n\r\n<400 line: ", connection:output())
+  end)
+
   it("sends the header lines that the handler adds", function()
     local connection = open {
       handle = function(_, exchange)

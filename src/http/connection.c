@@ -67,6 +67,7 @@ static void refuse(struct http_connection *connection, int status, const char *t
   connection->closing = true;
   connection->owes_continue = false;
   struct http_exchange *exchange = http_responses_add(connection, HTTP_EFFECT_READ);
+  exchange->head_only = http_parser_method_is_head(connection->parser);
   /* If either of these conditions is true, on_path has run, so the head is valid. */
   bool has_head = connection->must_refuse || connection->request_limits->refusal != NULL;
   if (has_head) report_request(connection, exchange);
@@ -472,6 +473,10 @@ bool http_connection_is_throttled(const struct http_connection *connection, uint
 
 uint32_t http_connection_client(const struct http_connection *connection) {
   return http_account_client(&connection->usage.account);
+}
+
+void http_connection_set_common_headers(struct http_connection *connection, struct http_common_headers *headers) {
+  connection->common_headers = headers;
 }
 
 void http_connection_set_encrypted(struct http_connection *connection, const char *member) {

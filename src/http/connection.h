@@ -18,6 +18,7 @@
 #ifndef KV_HTTP_CONNECTION_H
 #define KV_HTTP_CONNECTION_H
 
+#include "http/common_headers.h"
 #include "http/parser.h"
 #include "http/quota/memory.h"
 #include "http/quota/usage.h"
@@ -90,7 +91,7 @@ struct http_handler {
   const struct http_notes *notes;
 };
 
-static inline struct bytes http_common_headers(const struct http_handler *handler) {
+static inline struct bytes http_handler_headers(const struct http_handler *handler) {
   return handler->common_headers != NULL ? handler->common_headers(handler->context) : bytes_make(NULL, 0);
 }
 
@@ -174,6 +175,8 @@ size_t http_connection_inflight(const struct http_connection *connection);
 /* Sets the client's address (io_tcp_peer in io/tcp.h). `client` is the hash of the address, a number below
  * CLIENT_HASHES. Keeps `address`. */
 void http_connection_set_client(struct http_connection *connection, struct bytes address, uint32_t client);
+/* Adds Date and Cache-Control to all final responses. Keeps `headers`, which the connections of a server share. */
+void http_connection_set_common_headers(struct http_connection *connection, struct http_common_headers *headers);
 /* Marks the connection as encrypted. `member` is the id of the cluster member that has proven its identity; "": none.
  * Keeps `member`. */
 void http_connection_set_encrypted(struct http_connection *connection, const char *member);
@@ -200,6 +203,14 @@ const char *http_exchange_member(const struct http_exchange *exchange);
 uint64_t http_exchange_started_us(const struct http_exchange *exchange);
 /* Returns whether the body of the request was not read; see http_plan.skips_body. */
 bool http_exchange_lacks_body(const struct http_exchange *exchange);
+/* What the handler knows about a client of server-sent events. It is kept until the response. */
+struct http_event_client {
+  bool wants_events;
+  bool has_last_id;
+  uint64_t last_id; /* from the header Last-Event-ID */
+};
+/* Returns this record of the request, which is all zeros until the handler changes it. */
+struct http_event_client *http_exchange_event_client(struct http_exchange *exchange);
 /* Returns the scheme of the request's URL: "http" or "https". */
 const char *http_exchange_scheme(const struct http_exchange *exchange);
 /* Counts a request against its access token, which many addresses can share. `token` is a hash from 1 to

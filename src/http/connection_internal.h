@@ -17,6 +17,7 @@ struct http_exchange {
   bool head_only;
   bool close; /* the connection closes after this response */
   bool http_1_0;
+  struct http_event_client event_client;
   struct buffer held;            /* the complete response, kept until all earlier responses are complete */
   struct list space_link;        /* element of connection->space_queue */
   void (*answer)(void *context); /* must reply; runs once, when `output` has space or the connection closes */
@@ -41,7 +42,8 @@ struct http_connection {
   uint64_t number; /* see http_exchange_connection; 0: not drawn yet */
   const struct http_handler *handler;
   const struct http_limits *limits;
-  const struct http_limits *request_limits; /* the limits of the current or last request */
+  const struct http_limits *request_limits;   /* the limits of the current or last request */
+  struct http_common_headers *common_headers; /* NULL: responses have only the headers of the handler */
   struct bytes address;
   struct http_connection_usage usage;
   const char *member; /* id of the cluster member at the other end; see http_exchange_member */

@@ -102,9 +102,14 @@ static void retire(struct http_connection *connection) {
   }
 }
 
+static struct bytes common_headers(const struct http_connection *connection) {
+  struct bytes own = http_handler_headers(connection->handler);
+  return connection->common_headers != NULL ? http_common_headers_with(connection->common_headers, own) : own;
+}
+
 static void encode_response(const struct http_exchange *exchange, struct buffer *out, int status,
                             const char *content_type, struct bytes extra, struct bytes body) {
-  struct bytes common = http_common_headers(exchange->connection->handler);
+  struct bytes common = common_headers(exchange->connection);
   if (!exchange->http_1_0 || exchange->close) { /* HTTP/1.0 needs a header for keep-alive (RFC 9112, C.2.2) */
     http_encode_response(out, status, content_type, common, extra, body, exchange->head_only, exchange->close);
     return;
@@ -158,6 +163,10 @@ uint64_t http_exchange_started_us(const struct http_exchange *exchange) {
 
 bool http_exchange_lacks_body(const struct http_exchange *exchange) {
   return exchange->lacks_body;
+}
+
+struct http_event_client *http_exchange_event_client(struct http_exchange *exchange) {
+  return &exchange->event_client;
 }
 
 const char *http_exchange_scheme(const struct http_exchange *exchange) {
@@ -329,9 +338,8 @@ static void begin_stream(struct http_exchange *exchange) {
     exchange->close = true;
     connection->closing = true;
   }
-  http_encode_stream_head(&connection->output, stream->status, stream->content_type,
-                          http_common_headers(connection->handler), buffer_view(&stream->extra), stream->length_left,
-                          stream->chunked, exchange->close);
+  http_encode_stream_head(&connection->output, stream->status, stream->content_type, common_headers(connection),
+                          buffer_view(&stream->extra), stream->length_left, stream->chunked, exchange->close);
   report_response(exchange, stream->status);
 }
 

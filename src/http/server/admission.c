@@ -27,14 +27,15 @@ void http_admission_cut(struct connection *connection) {
 }
 
 void http_admission_refuse(struct http_server *server, struct io_tcp *tcp, int status, const char *extra,
-                           const char *text) {
+                           const char *text, bool head_only) {
   struct buffer body;
   struct buffer response;
   buffer_init(&body);
   buffer_init(&response);
   server->handler->error_body(server->handler->context, status, text, &body);
-  http_encode_response(&response, status, "application/json", http_common_headers(server->handler), bytes_of(extra),
-                       buffer_view(&body), false, true);
+  struct bytes common = http_common_headers_with(&server->common_headers, http_handler_headers(server->handler));
+  http_encode_response(&response, status, "application/json", common, bytes_of(extra), buffer_view(&body), head_only,
+                       true);
   io_tcp_write(tcp, buffer_view(&response)); /* the response fits into the buffer of a new socket */
   io_tcp_close_lingering(tcp);
   buffer_deinit(&response);
@@ -100,10 +101,11 @@ static int find_refusal(struct http_server *server, uint32_t client) {
   return 503;
 }
 
+/* Refuses a connection without waiting for its request, so the method is unknown and the response has a body. */
 static void refuse(struct http_server *server, struct io_tcp *tcp, int refusal) {
   server->refused++;
   http_admission_refuse(server, tcp, refusal, HTTP_RETRY_AFTER,
-                        refusal == 429 ? HTTP_TOO_MANY_OF_CLIENT : HTTP_TOO_MANY_CONNECTIONS);
+                        refusal == 429 ? HTTP_TOO_MANY_OF_CLIENT : HTTP_TOO_MANY_CONNECTIONS, false);
 }
 
 /* Returns whether a reserved connection is free for `client`, which may be a member. If all reserved connections are in
@@ -147,6 +149,7 @@ void http_admission_accept(void *context, struct io_tcp *tcp) {
   connection->server = server;
   connection->tcp = tcp;
   connection->http = http_connection_create(server->handler, server->limits, refusal, io_loop_now_ms(server->loop));
+  http_connection_set_common_headers(connection->http, &server->common_headers);
   connection->refusal = refusal;
   list_init(&connection->reserved);
   if (refusal != 0) list_push_back(&server->reserved, &connection->reserved);

@@ -13,6 +13,7 @@ struct http_server {
   struct io_listener *listener; /* the listening socket, owned; NULL while draining */
   uint16_t port;
   const struct http_handler *handler;
+  struct http_common_headers common_headers;
   const struct http_limits *limits;
   struct io_handshakes *handshakes; /* owned; NULL: connections are not encrypted */
   bool tls_required;
@@ -83,7 +84,7 @@ void http_server_on_response(void *context);
 void http_admission_accept(void *context, struct io_tcp *tcp);
 /* Responds to a client that cannot be served, and closes the socket. */
 void http_admission_refuse(struct http_server *server, struct io_tcp *tcp, int status, const char *extra,
-                           const char *text);
+                           const char *text, bool head_only);
 /* Frees a connection whose socket is closed. */
 void http_admission_free(struct connection *connection);
 /* Closes the socket at once, and frees the connection. */

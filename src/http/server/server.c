@@ -126,7 +126,7 @@ static void on_data(void *context, struct bytes data) {
   const struct http_server *server = connection->server;
   if (!connection->was_read && server->tls_required && !io_tcp_is_encrypted(connection->tcp)) {
     http_admission_refuse(connection->server, connection->tcp, 400, "",
-                          "connection: expected TLS (https://), see --tls-required");
+                          "connection: expected TLS (https://), see --tls-required", http_begins_head_request(data));
     http_admission_free(connection);
     return;
   }
@@ -368,5 +368,6 @@ void http_server_close(struct http_server *server) {
   io_timer_destroy(server->scan_timer);
   io_timer_destroy(server->throttle_timer);
   if (server->usage != server->limits->usage) free(server->usage);
+  http_common_headers_deinit(&server->common_headers);
   free(server);
 }

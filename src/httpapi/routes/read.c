@@ -193,9 +193,7 @@ void httpapi_release_views(struct httpapi *api) {
 
 /* ---- GET /kv/{key} ---- */
 
-/* Caches may keep a response, but must revalidate it with the node before each use. */
-#define NO_CACHE    "Cache-Control: no-cache\r\n"
-#define KEY_HEADERS "Vary: Accept\r\n" NO_CACHE
+#define KEY_HEADERS "Vary: Accept\r\n"
 
 static enum http_next next_of_one(struct pieces *pieces, struct buffer *out) {
   struct bytes value;
@@ -313,7 +311,7 @@ static void finish_scan(struct call *call) {
       .api = api, .view = kvsm_view_take(api->dkv->sm), .start = "{\"ok\":true,\"entries\":[", .next_item = next_entry};
   kvsm_scan_begin(&pieces.scan, pieces.view, scan->prefix, scan->after, scan->limit, SCAN_BYTES_MAX);
   pieces.scan.keys_only = scan->keys_only;
-  respond(call, &pieces, api_headers(api, kvsm_view_index(pieces.view), NO_CACHE));
+  respond(call, &pieces, api_headers(api, kvsm_view_index(pieces.view), ""));
 }
 
 void route_kv_scan(struct request *request) {
