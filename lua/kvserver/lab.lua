@@ -29,7 +29,7 @@ local TYPES <const> = {
   html = "text/html; charset=utf-8", css = "text/css; charset=utf-8", js = "text/javascript; charset=utf-8",
   svg = "image/svg+xml",
 }
-local HEADERS <const> = "Cache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\nReferrer-Policy: no-referrer\r\n"
+local HEADERS <const> = "X-Content-Type-Options: nosniff\r\nReferrer-Policy: no-referrer\r\n"
   .. "Content-Security-Policy: default-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'\r\n"
 
 local Lab = {}

@@ -53,7 +53,8 @@ local function run(command)
   local result <const> = process.run {
     args = { "bash", "--norc", "-c", "set -o pipefail; " .. command }, timeout_ms = 10000,
   }
-  return (result.stdout:gsub("\r", ""):gsub("\n+$", ""))
+  local output <const> = result.stdout:gsub("Date: [^\r]*\r\nCache%-Control: no%-store\r\n", "") -- in every response
+  return (output:gsub("\r", ""):gsub("\n+$", ""))
 end
 
 -- Matches the part of an operation id that changes whenever the node starts.

@@ -97,13 +97,18 @@ static bool is_local_header(const struct http_message *message, struct bytes nam
   return false;
 }
 
+/* Returns whether this node adds a header to every response itself (http/common_headers.h). */
+static bool is_common_header(struct bytes name) {
+  return http_text_equal(name, "Date") || http_text_equal(name, "Cache-Control") ||
+         http_text_equal(name, CLUSTER_HEADER);
+}
+
 /* Appends the headers to forward, and returns their number. */
 static size_t append_headers(const struct http_message *message, struct buffer *out) {
   size_t count = 0;
   for (size_t i = 0; i < message->headers_count; i++) {
     if (is_local_header(message, message->headers[i].name)) continue;
-    /* This node adds its own CLUSTER_HEADER to every response. */
-    if (message->status != 0 && http_text_equal(message->headers[i].name, CLUSTER_HEADER)) continue;
+    if (message->status != 0 && is_common_header(message->headers[i].name)) continue;
     buffer_append_bytes(out, message->headers[i].name);
     buffer_append_text(out, ": ");
     buffer_append_bytes(out, message->headers[i].value);

@@ -76,7 +76,7 @@ static void finish_get(struct call *call) {
     buffer_append_text(out, "\"\"");
   }
   buffer_append_byte(out, '}');
-  api_write_json(api, call->exchange, 200, call->request.index, "Cache-Control: no-cache\r\n", buffer_view(out));
+  api_write_json(api, call->exchange, 200, call->request.index, "", buffer_view(out));
 }
 
 void route_lease_get(struct request *request) {

@@ -77,7 +77,7 @@ void route_session_get(struct request *request) {
   buffer_append_text(&api->reply, "{\"ok\":true,\"token\":");
   append_token(&api->reply, token != NULL ? token : &nobody, api->options.wall_ms());
   buffer_append_byte(&api->reply, '}');
-  api_write_json(api, request->exchange, 200, 0, "Cache-Control: no-store\r\n", buffer_view(&api->reply));
+  api_write_json(api, request->exchange, 200, 0, "", buffer_view(&api->reply));
 }
 
 void route_session_begin(struct request *request) {
@@ -120,7 +120,7 @@ static void respond(struct dkv_request *request, enum status status, const struc
   }
   buffer_clear(out);
   buffer_append_format(out, "{\"ok\":true,\"id\":\"%s\",\"secret\":\"%s\"}", own->id, own->secret);
-  api_write_json(call->api, call->exchange, 200, own->index, "Cache-Control: no-store\r\n", buffer_view(out));
+  api_write_json(call->api, call->exchange, 200, own->index, "", buffer_view(out));
   call_end(call);
 }
 
