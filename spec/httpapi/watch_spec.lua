@@ -53,7 +53,7 @@ local function open_stream(connection, query, headers)
   headers = table.move(headers or {}, 1, #(headers or {}), 2, { "Accept: text/event-stream" })
   connection:send(http.request("GET /watch?" .. query, nil, headers))
   local head <const> = connection:expect "\r\n\r\n"
-  assert.matches("^HTTP/1.1 200 OK\r\nContent%-Type: text/event%-stream\r\n", head)
+  assert.matches("^HTTP/1.1 200 OK\r\nContent%-Type: text/event%-stream; charset=utf%-8\r\n", head)
   return setmetatable({ connection = connection, text = "" }, Stream)
 end
 
@@ -77,6 +77,28 @@ describe("GET /watch", function()
       .. '{"index":6,"changes":[{"op":"put","key":"other","value":"1","created":6,"modified":6}]}],"index":6}',
       node:ask("GET /watch?prefix=&after=3").body)
     assert.equal("b", keys_of(watch(node, "prefix=b&after=3")):sub(1, 1))
+  end)
+
+  it("completes a listing in pages, if it begins at the index of the first page", function()
+    local node <close> = http.node()
+    for _, key in ipairs { "a", "b", "c", "d" } do node:put(key, "old") end
+    local copy <const> = {}
+    local function read_page(after)
+      local response <const> = node:ask("GET /kv?limit=2&after=" .. after)
+      local page <const> = json.decode(response.body)
+      for _, entry in ipairs(page.entries) do copy[entry.key] = entry.value end
+      return page.next, response.headers["x-raft-index"]
+    end
+    local next_key <const>, first_index <const> = read_page ""
+    node:put("a", "new")
+    node:put("c", "new")
+    node:ask "DELETE /kv/b"
+    node:ask "DELETE /kv/d"
+    assert.equal("", (read_page(next_key)))
+    for _, event in ipairs(watch(node, "prefix=&after=" .. first_index).events) do
+      for _, change in ipairs(event.changes) do copy[change.key] = change.value end
+    end
+    assert.same({ a = "new", c = "new" }, copy)
   end)
 
   it("returns at once with wait=0ms", function()

@@ -19,7 +19,10 @@ local folders <const> = {
   ["opcache"] = { "base", "types" },
   ["distributedkv"] = { "base", "types", "kvsm", "opcache" },
   ["httpapi/access"] = { "base", "types", "http", "httpapi/api.h" },
-  ["httpapi/routes"] = { "base", "types", "metrics", "tls/secret.h", "ui", "httpapi/api.h", "httpapi/access" },
+  ["httpapi/routes"] = {
+    "base", "types", "metrics", "http/negotiation.h", "tls/secret.h", "ui", "httpapi/api.h", "httpapi/events.h",
+    "httpapi/access",
+  },
   ["httpapi"] = {
     "base", "types", "metrics", "http", "kvsm/kvmap.h", "distributedkv", "tls/secret.h", "httpapi/access",
     "httpapi/routes/filters.h",

@@ -1,5 +1,6 @@
 /* Builds the responses to writes and failed requests. Only this file maps error codes to HTTP statuses. */
 #include "httpapi/api.h"
+#include "httpapi/events.h"
 #include "types/json.h"
 
 #include <inttypes.h>
@@ -152,7 +153,9 @@ void api_write_error_with(struct httpapi *api, struct http_exchange *exchange, e
     buffer_append_bytes(&api->extra, value);
     buffer_append_text(&api->extra, "\r\n");
   }
-  http_exchange_reply(exchange, api_http_status(code), API_JSON, buffer_view(&api->extra), buffer_view(&api->reply));
+  int status = api_http_status(code);
+  if (!events_reply_error(exchange, status, err_code_name(code), buffer_view(&api->reply)))
+    http_exchange_reply(exchange, status, API_JSON, buffer_view(&api->extra), buffer_view(&api->reply));
 }
 
 void api_write_error(struct httpapi *api, struct http_exchange *exchange, enum err_code code, const char *text) {

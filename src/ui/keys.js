@@ -182,14 +182,18 @@ function follow() {
   const source = new EventSource(`/watch?prefix=${encodeURIComponent(top.prefix)}&after=${index}`);
   stream?.close();
   stream = source;
-  source.onopen = () => setText(live, "● Live");
+  // A node without a leader also opens the stream, but sends only an error. So `open` does not mean live.
+  const advance = event => {
+    index = event.lastEventId;
+    setText(live, "● Live");
+  };
   source.onerror = () => {
     setText(live, "Connecting again");
     if (source.readyState === EventSource.CLOSED) setTimeout(() => stream === source && open(), RETRY_MS);
   };
-  source.addEventListener("progress", event => index = event.lastEventId);
+  source.addEventListener("progress", advance);
   source.addEventListener("change", event => {
-    index = event.lastEventId;
+    advance(event);
     for (const change of JSON.parse(event.data).changes) {
       top.apply(change.op, change.key);
       if (change.key === openKey) followValue(change);

@@ -20,14 +20,13 @@
 #include "base/encoding.h"
 #include "httpapi/access/access.h"
 #include "httpapi/access/trust.h"
+#include "httpapi/events.h"
 #include "httpapi/routes/filters.h"
 #include "httpapi/routes/routes.h"
 #include "types/json.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
-
-#define API_EVENTS "text/event-stream"
 
 enum {
   WATCH_MS_DEFAULT = 30000,
@@ -75,7 +74,7 @@ struct watcher {
 
 static void begin_event(struct watcher *watcher, uint64_t index, struct buffer *out) {
   if (watcher->params.is_stream)
-    buffer_append_format(out, "id: %" PRIu64 "\nevent: change\ndata: ", index);
+    events_begin(out, &index, "change");
   else
     buffer_append_text(out, watcher->events == 0 ? "{\"ok\":true,\"events\":[" : ",");
   buffer_append_format(out, "{\"index\":%" PRIu64 ",\"changes\":[", index);
@@ -84,11 +83,15 @@ static void begin_event(struct watcher *watcher, uint64_t index, struct buffer *
 }
 
 /* Writes a change, or the next part of its value. Returns true when the change is complete. */
-static bool write_change(struct place *place, uint64_t index, const struct change *change, struct buffer *out) {
+static bool write_change(struct watcher *watcher, uint64_t index, const struct change *change, struct buffer *out) {
+  struct place *place = &watcher->place;
+  void (*write_text)(struct buffer *, struct bytes) = watcher->params.is_stream ? events_write_text : json_write_text;
   if (!place->in_value) {
     if (place->written++ > 0) buffer_append_byte(out, ',');
     buffer_append_text(out, change->kind == CHANGE_PUT ? "{\"op\":\"put\",\"key\":" : "{\"op\":\"delete\",\"key\":");
-    json_write_string(out, change->key);
+    buffer_append_byte(out, '"');
+    write_text(out, change->key);
+    buffer_append_byte(out, '"');
     if (change->kind != CHANGE_PUT) {
       buffer_append_text(out, change->kind == CHANGE_EXPIRE ? ",\"reason\":\"expired\"}" : ",\"reason\":\"deleted\"}");
       return true;
@@ -100,10 +103,12 @@ static bool write_change(struct place *place, uint64_t index, const struct chang
   }
   struct bytes rest = bytes_make(change->value.data + place->value_at, change->value.len - place->value_at);
   struct bytes part = api_next_part(&rest);
-  if (place->is_text)
-    json_write_text(out, part);
-  else
+  if (place->is_text) {
+    if (rest.len > 0) part.len = utf8_valid_prefix(part); /* leaves an incomplete character for the next part */
+    write_text(out, part);
+  } else {
     base64_encode(part, out);
+  }
   place->value_at += part.len;
   if (rest.len > 0) return false;
   place->in_value = false;
@@ -125,7 +130,7 @@ static bool write_record(struct watcher *watcher, const struct history_record *r
     *work_bytes += CHANGE_WORK_BYTES;
     if (filter_matches(watcher->filter, change.key)) {
       if (place->written == 0) begin_event(watcher, record->index, out);
-      if (!write_change(place, record->index, &change, out)) continue; /* the next part of this change follows */
+      if (!write_change(watcher, record->index, &change, out)) continue; /* the next part of this change follows */
     }
     place->at = changes.len - rest.len;
   }
@@ -150,7 +155,7 @@ static enum http_next end_compacted(const struct watcher *watcher, struct buffer
   if (watcher->place.written > 0) return HTTP_NEXT_FAILED;
   if (watcher->events > 0 && !watcher->params.is_stream) return end_response(watcher, out);
   if (watcher->bytes > 0)
-    buffer_append_text(out, "event: compacted\ndata: ");
+    events_begin(out, NULL, err_code_name(ERR_COMPACTED));
   else
     http_exchange_change_head(watcher->exchange, api_http_status(ERR_COMPACTED), API_JSON);
   json_write_error(out, err_code_name(ERR_COMPACTED), why);
@@ -165,7 +170,7 @@ static enum http_next end_without_contact(const struct watcher *watcher, struct 
   if (!watcher->params.is_stream) return end_response(watcher, out);
   struct apply_result failure = dkv_write_failure(watcher->api->contact, false);
   if (failure.err_code == ERR_NO_LEADER) failure.err_msg = API_OLD_STATE;
-  buffer_append_format(out, "event: %s\ndata: ", err_code_name(failure.err_code));
+  events_begin(out, &watcher->seen, err_code_name(failure.err_code));
   json_write_error(out, err_code_name(failure.err_code), failure.err_msg);
   buffer_append_text(out, "}\n\n");
   return HTTP_NEXT_LAST;
@@ -241,9 +246,10 @@ static enum http_next end_or_wait(struct watcher *watcher, uint64_t until_ms, st
   bool is_over = api->stopping || http_exchange_input_ended(watcher->exchange) || now_ms >= until_ms;
   if (api->contact != STATUS_OK) return end_without_contact(watcher, out);
   if (watcher->params.is_stream) {
-    if (out->len == 0 && (is_due || is_over))
-      buffer_append_format(out, "id: %" PRIu64 "\nevent: progress\ndata: {\"index\":%" PRIu64 "}\n\n", watcher->seen,
-                           watcher->seen);
+    if (out->len == 0 && (is_due || is_over)) {
+      events_begin(out, &watcher->seen, "progress");
+      buffer_append_format(out, "{\"index\":%" PRIu64 "}\n\n", watcher->seen);
+    }
     if (out->len > 0) watcher->deadline_ms = deadline_after(api, watcher->params.wait_ms);
     if (is_over) return HTTP_NEXT_LAST;
   } else if (watcher->events > 0 || is_due || is_over) {
@@ -323,9 +329,9 @@ static void finish_watch(struct call *call) {
   list_push_back(&api->watchers, &watcher->link);
   list_init(&watcher->filter_link);
   api->metrics.watchers++;
-  http_exchange_stream(call->exchange, 200, params->is_stream ? API_EVENTS : API_JSON,
-                       api_headers(api, 0, params->is_stream ? "Cache-Control: no-cache\r\n" : ""), HTTP_LENGTH_UNKNOWN,
-                       &source, watcher);
+  http_exchange_stream(call->exchange, 200, params->is_stream ? EVENTS_CONTENT_TYPE : API_JSON,
+                       api_headers(api, 0, params->is_stream ? EVENTS_HEADERS : "Vary: Accept\r\n"),
+                       HTTP_LENGTH_UNKNOWN, &source, watcher);
 }
 
 /* Handles GET /watch. A watch without `after` begins with the state that a read would see. A watch with `after` needs
