@@ -1,5 +1,5 @@
 -- Tests the protection against web pages of other sites. If such a page makes a browser send a request, the node
--- refuses it with 403. The only exception is a link to a page below /ui/. A row is
+-- refuses it with 403. The only exception is a link to the web page. A row is
 --   { title, expected status, {request headers}, Host, request line, HTTP version }
 -- where {port} stands for the node's port.
 local http = require "spec.support.http"
@@ -40,6 +40,8 @@ local rows = {
   { "a read from another site", 403, fetch "cross-site", "127.0.0.1:{port}", "GET /kv/a" },
   { "a link to a key", 403, fetch("cross-site", "navigate"), "127.0.0.1:{port}", "GET /kv/a" },
   { "a link to the UI is allowed", 200, fetch("cross-site", "navigate"), "127.0.0.1:{port}", "GET /ui/" },
+  { "a link to / is allowed", 307, fetch("cross-site", "navigate"), "127.0.0.1:{port}", "GET /" },
+  { "a link to /ui is allowed", 307, fetch("cross-site", "navigate"), "127.0.0.1:{port}", "GET /ui" },
   { "an image from the UI", 403, fetch("cross-site", "no-cors"), "127.0.0.1:{port}", "GET /ui/a.png" },
   { "a form that is sent to the UI", 403, fetch("cross-site", "navigate"), "127.0.0.1:{port}", "POST /ui/" },
 

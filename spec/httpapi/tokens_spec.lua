@@ -66,6 +66,7 @@ local REQUESTS <const> = {
   ["GET /session"] = { { "token", "GET /session" } },
   ["POST /session"] = { { "token", "POST /session" } },
   ["DELETE /session"] = { { "nothing", "DELETE /session" } },
+  ["GET /"] = { { "nothing", "GET /" } },
   ["GET /ui"] = { { "nothing", "GET /ui" } },
   ["GET /openapi.json"] = { { "nothing", "GET /openapi.json" } },
   ["GET /ui/{file}"] = { { "nothing", "GET /ui/" }, { "nothing", "GET /ui/style.css" } },
@@ -152,6 +153,19 @@ describe("an access token", function()
     end
     local refused <const> = node:ask("GET /kv/a", nil, { "Authorization: Basic " .. secret })
     assert.same({ 401, "Bearer" }, { refused.status, refused.headers["www-authenticate"] })
+  end)
+
+  it("is not hidden by the credentials of a proxy", function()
+    local secret <const> = console:create_token({ id = "a", grants = { [""] = "r" } }).secret
+    local tokens <const> = { "X-Token: ", "Cookie: a=1; kvserver=", "Authorization: Bearer  " }
+    for _, proxy in ipairs { "Authorization: Basic dTpw", "Authorization: Bearer eyJ.of.proxy" } do
+      for _, token in ipairs(tokens) do
+        assert.equal(404, node:ask("GET /kv/a", nil, { proxy, token .. secret }).status, token)
+      end
+      assert.equal(401, node:ask("GET /kv/a", nil, { proxy }).status)
+    end
+    local unknown <const> = "Authorization: Bearer " .. ("x"):rep(#secret)
+    assert.equal(401, node:ask("GET /kv/a", nil, { unknown, "X-Token: " .. secret }).status)
   end)
 
   it("is accepted in a cookie, which POST /session sets and DELETE /session deletes", function()

@@ -111,7 +111,8 @@ export async function readSession() {
 }
 
 export async function signIn(secret) {
-  await decode(await send("POST", "/session", { headers: { Authorization: `Bearer ${secret}` } }));
+  // The header Authorization stays free for the password of a proxy.
+  await decode(await send("POST", "/session", { headers: { "X-Token": secret } }));
   await readSession();
 }
 

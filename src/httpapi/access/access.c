@@ -96,15 +96,30 @@ static bool find_cookie(const struct http_message *request, struct bytes *out) {
   return false;
 }
 
-/* Finds the secret that a client has sent. Returns false if there is none. */
-static bool find_secret(const struct http_message *request, struct bytes *out) {
+/* Finds the credentials in `Authorization: Bearer`. Of several such headers, prefers one that can be a secret. */
+static bool find_bearer(const struct http_message *request, struct bytes *out) {
   static const char scheme[] = "Bearer ";
   size_t len = sizeof scheme - 1;
-  if (!http_header_find(request, "Authorization", out))
-    return http_header_find(request, "X-Token", out) || find_cookie(request, out);
-  bool is_bearer = out->len > len && http_text_equal(bytes_make(out->data, len), scheme);
-  *out = is_bearer ? bytes_make(out->data + len, out->len - len) : bytes_make(NULL, 0);
-  return true;
+  bool found = false;
+  for (size_t i = 0; i < request->headers_count; i++) {
+    struct bytes value = request->headers[i].value;
+    if (!http_text_equal(request->headers[i].name, "Authorization") || value.len <= len ||
+        !http_text_equal(bytes_make(value.data, len), scheme))
+      continue;
+    *out = http_trim(bytes_make(value.data + len, value.len - len));
+    if (out->len == SECRET_CHARS) return true;
+    found = true;
+  }
+  return found;
+}
+
+/* Finds the secret that a client has sent. Returns false if there is none. A proxy with its own login passes on its
+ * credentials in Authorization: a password with the scheme Basic, or a bearer token that does not have the length of a
+ * secret. Such credentials do not hide a secret in X-Token or in the cookie. */
+static bool find_secret(const struct http_message *request, struct bytes *out) {
+  bool has_bearer = find_bearer(request, out);
+  if (has_bearer && out->len == SECRET_CHARS) return true;
+  return http_header_find(request, "X-Token", out) || find_cookie(request, out) || has_bearer;
 }
 
 bool access_has_credentials(const struct request *request) {

@@ -67,9 +67,10 @@ static bool is_own_origin(const struct config *config, struct bytes origin, stru
 /* Returns whether the request opens the web page of this node. Other sites are allowed to link to this page. */
 static bool is_link_to_page(const struct http_message *request) {
   static const char page[] = "/ui/";
-  struct bytes mode;
-  return (request->method == HTTP_METHOD_GET || request->method == HTTP_METHOD_HEAD) &&
-         request->path.len >= sizeof page - 1 && memcmp(request->path.data, page, sizeof page - 1) == 0 &&
+  struct bytes path = request->path, mode;
+  bool is_page = path.len >= sizeof page - 1 && memcmp(path.data, page, sizeof page - 1) == 0;
+  bool redirects = bytes_equal(path, bytes_of("/")) || bytes_equal(path, bytes_of("/ui"));
+  return (request->method == HTTP_METHOD_GET || request->method == HTTP_METHOD_HEAD) && (is_page || redirects) &&
          http_header_find(request, "Sec-Fetch-Mode", &mode) && http_text_equal(mode, "navigate");
 }
 
