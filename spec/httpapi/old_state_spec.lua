@@ -44,7 +44,7 @@ describe("a node whose state may be old", function()
       ["POST /leases"] = '{"ttl_ms":5000}',
     }
     for _, route in ipairs(routes.list(node.server)) do
-      if not open[route:match "/(%a+)"] and route ~= "DELETE /session" then
+      if not open[route:match "/(%a+)"] and route ~= "DELETE /session" and route ~= "GET /" then
         local line <const> = route:gsub("{.-}", "1") .. "?prefix=a&read=stale"
         for _, headers in ipairs { token, { UNKNOWN } } do
           assert.same(OLD, outcome(node:ask(line, bodies[route], headers)), route)

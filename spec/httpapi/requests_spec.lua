@@ -105,7 +105,7 @@ groups["node routes"] = {
 }
 
 groups["paths and methods"] = {
-  { "the root", "GET /", false, 404, NO_ROUTE, { ["content-type"] = "application/json" } },
+  { "the root", "GET /", false, 307, "^The web page of kvserver is at ", { location = "/ui/" } },
   { "an unknown path", "GET /nope", false, 404, NO_ROUTE },
   { "POST to an unknown path", "POST /nope", "{}", 404, NO_ROUTE },
   { "a path that only begins like a route", "GET /healthzz", false, 404, NO_ROUTE },
@@ -202,17 +202,17 @@ groups["GET and HEAD"] = {
 
 groups["versions"] = {
   { "headers for caches", "GET /kv/a", false, 200, value "1",
-    { etag = '"3"', vary = "Accept", ["cache-control"] = "no-cache" }, given = A_IS_1 },
+    { etag = '"3"', vary = "Accept", ["cache-control"] = "no-store" }, given = A_IS_1 },
   { "headers of a raw value", "GET /kv/a", false, 200, "1",
-    { etag = '"3"', vary = "Accept", ["cache-control"] = "no-cache" }, { AS_RAW }, given = A_IS_1 },
+    { etag = '"3"', vary = "Accept", ["cache-control"] = "no-store" }, { AS_RAW }, given = A_IS_1 },
   { "headers of a missing key", "GET /kv/a", false, 404, MISSING,
-    { etag = false, vary = "Accept", ["cache-control"] = "no-cache" } },
+    { etag = false, vary = "Accept", ["cache-control"] = "no-store" } },
   { "a key that was written twice", "GET /kv/a", false, 200, http.value_body("2", 3, 4), { etag = '"4"' },
     given = { put("a", "1"), put("a", "2") } },
   { "a key that was deleted and written again", "GET /kv/a", false, 200, http.value_body("2", 5), { etag = '"5"' },
     given = { put("a", "1"), { "DELETE /kv/a" }, put("a", "2") } },
   { "If-None-Match with the current ETag", "GET /kv/a", false, 304, "",
-    { etag = '"3"', vary = "Accept", ["cache-control"] = "no-cache", ["x-raft-index"] = "3", ["content-type"] = false },
+    { etag = '"3"', vary = "Accept", ["cache-control"] = "no-store", ["x-raft-index"] = "3", ["content-type"] = false },
     { 'If-None-Match: "3"' }, given = A_IS_1 },
   { "If-None-Match with another ETag", "GET /kv/a", false, 200, value "1", nil, { 'If-None-Match: "2"' },
     given = A_IS_1 },
@@ -674,7 +674,7 @@ groups["GET /kv"] = {
     given = ABC },
   { "a limit with a prefix", "GET /kv?prefix=b&limit=1", false, 200, entries(B, "b"), given = ABC },
   { "keys_only", "GET /kv?keys_only=true&limit=2", false, 200, entries(entry "a" .. "," .. entry "b", "b"),
-    { ["cache-control"] = "no-cache" }, given = ABC },
+    { ["cache-control"] = "no-store" }, given = ABC },
   { "keys_only=false", "GET /kv?limit=1&keys_only=false", false, 200, entries(A, "a"), given = ABC },
   { "keys_only=1", "GET /kv?keys_only=1", false, 400, bad "keys_only: expected true or false" },
   { "the largest limit", "GET /kv?limit=10000", false, 200, entries(table.concat({ A, B, BC, C }, ",")), given = ABC },

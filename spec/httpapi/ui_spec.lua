@@ -32,6 +32,8 @@ describe("the web page", function()
 
   it("has its start page at /ui/", function()
     assert.equal("/ui/", node:ask("GET /ui").headers.location)
+    local root <const> = node:ask "GET /"
+    assert.same({ 307, "/ui/" }, { root.status, root.headers.location })
     assert.equal(ui.read "index.html", node:ask("GET /ui/").body)
     assert.equal(404, node:ask("GET /ui/nothing.js").status)
     assert.is_nil(ui.read "nothing.js")

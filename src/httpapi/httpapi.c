@@ -6,6 +6,7 @@
 #include "httpapi/access/audit.h"
 #include "httpapi/access/site.h"
 #include "httpapi/access/trust.h"
+#include "httpapi/events.h"
 #include "httpapi/routes/filters.h"
 
 #include <inttypes.h>
@@ -177,6 +178,7 @@ static bool split_path(struct request *request) {
 
 static void admit(struct request *request) {
   struct httpapi *api = request->api;
+  if ((request->route->params & PARAM(LAST_EVENT_ID)) != 0) events_note_client(request->http, request->exchange);
   if (!trust_admit(request) || !access_check_route(request) || !params_read(request, PARAM(FORWARD))) return;
   if (!api_is_for_leader(api, request->route)) {
     if (split_path(request) && params_read(request, PARAM(PATH_LEASE))) body_decode(request, run_route);

@@ -1,6 +1,8 @@
 /* Decodes the input outside of the body: the query, the headers, and the parameter in the path. */
 #include "base/encoding.h"
+#include "http/negotiation.h"
 #include "httpapi/access/access.h"
+#include "httpapi/events.h"
 #include "types/json.h"
 
 #include <inttypes.h>
@@ -69,20 +71,6 @@ static bool read_time_ms(struct bytes text, uint64_t max_ms, uint64_t *out) {
     if (!json_number_u64(bytes_make(text.data, digits), max_ms / units[i].ms, &count)) return false;
     *out = count * units[i].ms;
     return true;
-  }
-  return false;
-}
-
-/* Returns whether the Accept header lists a media type. */
-static bool accepts(const struct http_message *request, const char *type) {
-  struct bytes list;
-  if (!http_header_find(request, "Accept", &list)) return false;
-  while (list.len > 0) {
-    const uint8_t *comma = memchr(list.data, ',', list.len);
-    size_t len = comma == NULL ? list.len : (size_t)(comma - list.data);
-    if (http_media_type_is(bytes_make(list.data, len), type)) return true;
-    if (comma == NULL) return false;
-    list = bytes_make(comma + 1, list.len - len - 1);
   }
   return false;
 }
@@ -166,7 +154,7 @@ static bool read_min_index(struct request *request) {
 static bool read_raw(struct request *request) {
   struct bytes raw;
   if (!route_writes(request->route))
-    request->params.raw = find(request, PARAM_RAW, &raw) || accepts(request->http, API_RAW);
+    request->params.raw = find(request, PARAM_RAW, &raw) || http_prefers(request->http, "Accept", API_RAW, API_JSON);
   return true;
 }
 
@@ -183,7 +171,7 @@ static bool read_watched(struct request *request) {
 static bool read_after_index(struct request *request) {
   struct params *params = &request->params;
   struct bytes raw;
-  params->is_stream = accepts(request->http, "text/event-stream");
+  params->is_stream = events_are_preferred(request->http);
   if (!params->is_stream || !http_header_find(request->http, "Last-Event-ID", &raw))
     return read_number(request, PARAM_AFTER_INDEX, 0, UINT64_MAX, &params->after_index);
   params->present |= PARAM(AFTER_INDEX);

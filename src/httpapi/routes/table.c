@@ -104,6 +104,7 @@ const struct route api_routes[] = {
     {ROUTE(GET, "/session", "", TOKEN, ANY, route_session_get, "Shows the token of the client"), .answer = "token{}"},
     {ROUTE(POST, "/session", "", TOKEN, ANY, route_session_begin, "Stores the token in a cookie for the web page")},
     {ROUTE(DELETE, "/session", "", OPEN, ANY, route_session_end, "Deletes the session cookie")},
+    {ROUTE(GET, "/", "", OPEN, ANY, route_ui, "Redirects to the web page"), .answer = "text/html"},
     {ROUTE(GET, "/ui", "", OPEN, ANY, route_ui, "Redirects to the web page"), .answer = "text/html"},
     {ROUTE(GET, "/ui/", "{file}", OPEN, ANY, route_ui, "Returns a file of the web page"), .answer = "text/html"},
     {ROUTE(GET, "/openapi.json", "", OPEN, ANY, route_openapi, "Returns this description"),
