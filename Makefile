@@ -28,6 +28,7 @@ TEST_PACKAGES := lua-busted lua5.4 jq openssl python3-requests
 LINT_PACKAGES := clang-format clang-tidy lua-check
 FUZZ_PACKAGES := clang libclang-rt-dev
 UI_PACKAGES := chromium chromium-driver $(if $(shell command -v npm),,npm)
+PROXY_PACKAGES := nginx-light varnish
 BENCH_PACKAGES = nginx-light wrk etcd-server redis-server redis-tools nghttp2-client $(UI_PACKAGES)
 
 # $(call install,PACKAGES) installs the missing packages. Without root, it prints the command that installs them.
@@ -104,7 +105,7 @@ FUZZ_TARGETS := $(patsubst spec/fuzz/%.c,$(BUILD)/%,$(sort $(wildcard spec/fuzz/
 .PHONY: all program native run test specs check mutants torture scenarios reference fuzz fuzz-now bench install clean
 .PHONY: help FORCE
 .PHONY: lint lint-format lint-includes lint-purity lint-words lint-lua lint-js lint-tidy
-.PHONY: deps deps-lint deps-fuzz deps-bench deps-ui test-ui ui-pictures
+.PHONY: deps deps-lint deps-fuzz deps-bench deps-ui test-ui ui-pictures deps-proxies test-proxies
 all: program native $(DOCUMENTS)
 program: $(BUILD)/kvserver
 
@@ -217,6 +218,10 @@ test-ui: deps-ui
 	+@$(AGAIN) all
 	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-ui.xml ARGS="$(or $(ARGS),$(wildcard spec/ui/*_browser.lua))"
 
+test-proxies: deps-proxies
+	+@$(AGAIN) all
+	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-proxies.xml ARGS="spec/proxies/through_proxies.lua $(ARGS)"
+
 ui-pictures: deps-ui
 	+@$(AGAIN) all
 	@LUA_CPATH="$(BUILD)/spec/?.so" $(BUILD)/kvserver spec/ui/pictures.lua $(ARGS)
@@ -321,6 +326,8 @@ deps-fuzz: deps
 	@$(call install,$(FUZZ_PACKAGES))
 deps-bench: deps
 	@$(call install,$(BENCH_PACKAGES))
+deps-proxies: deps-ui
+	@$(call install,$(PROXY_PACKAGES))
 deps-ui: deps
 	@$(call install,$(UI_PACKAGES))
 	@[ -f build/npm/node_modules/axe-core/axe.min.js ] || \
@@ -354,6 +361,7 @@ make              build the program and what the specs need; afterwards, you can
 make run          build the program and run three nodes on 127.0.0.1:7001 to 7003   ARGS="--log-level warn ..."
 make test         build the program, run the specs, and write build/specs.xml   ARGS="spec/kvsm ..."
 make test-ui      click on the web pages in a real browser   ARGS="spec/ui/cluster_browser.lua ..."
+make test-proxies use a node through nginx and Varnish, and from a real browser
 make ui-pictures  take the pictures of the web pages for the documents
 make lint         check the format and the include rules, run clang-tidy and luacheck
 make check        make lint, then make test three times: normally, with SAN=address, with SAN=thread
