@@ -4,6 +4,7 @@
 --     local config = assert(require("kvserver.config").complete({ listen = "127.0.0.1:0" }))
 local options = require "kvserver.options"
 local texts = require "kvserver.texts"
+local types = require "kvserver.types"
 
 local M = {}
 
@@ -25,31 +26,12 @@ function M.quote(value)
   return (kind == "number" or kind == "boolean" or kind == "nil") and tostring(value) or "a " .. kind
 end
 
-local function distance(a, b)
-  local previous = {}
-  for j = 0, #b do previous[j] = j end
-  for i = 1, #a do
-    local current = { [0] = i }
-    for j = 1, #b do
-      local cost = a:byte(i) == b:byte(j) and 0 or 1
-      current[j] = math.min(previous[j] + 1, current[j - 1] + 1, previous[j - 1] + cost)
-    end
-    previous = current
-  end
-  return previous[#b]
-end
-
 --- Returns the known name that is most similar to a misspelled name; nil if no known name is similar.
 -- @tparam string name the misspelled name
 -- @tparam {string,...} names the known names
 -- @treturn ?string
 function M.nearest(name, names)
-  local best, best_distance = nil, math.min(#name, math.max(2, #name // 3) + 1)
-  for _, known in ipairs(names) do
-    local d = distance(name, known)
-    if d < best_distance then best, best_distance = known, d end
-  end
-  return best
+  return types.nearest(name, names)
 end
 
 --- Returns the keys of a table, sorted as text.

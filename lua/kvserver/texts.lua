@@ -63,21 +63,18 @@ function M.terminal(bytes, keep_lines)
   end)
 end
 
-local MS <const> = { ms = 1, s = 1000, m = 60000, h = 3600000 }
-
---- Parses a duration such as "80ms", "1.5s", "2m" or "1h". If the text is not a duration, raises an error at level 3,
--- so that the message points to the caller's caller.
+--- Parses a duration such as "80ms", "1.5s", "1m30s" or "1h". If the text is not a duration, raises an error at level
+-- 3, so that the message points to the caller's caller.
 -- @tparam ?string text
 -- @tparam[opt] string default used if `text` is nil
 -- @treturn number milliseconds
 function M.ms(text, default)
   text = text or default
-  local number, unit = tostring(text):match("^(%d+%.?%d*)(%a+)$")
-  local factor <const> = MS[unit]
-  if type(text) ~= "string" or not factor then
+  local ms <const> = type(text) == "string" and types.duration_ms(text)
+  if not ms then
     error(('expected a duration such as "80ms", "3s" or "2m", got %s'):format(tostring(text)), 3)
   end
-  return tonumber(number) * factor
+  return ms
 end
 
 function M.duration(ms)

@@ -1,9 +1,11 @@
-/* kvserver.types: functions for base64 and UTF-8. The field `command_level` is the highest command level that this
- * program supports (types/command.h). lua_types_commands.c adds the other functions. */
+/* kvserver.types: functions for base64, UTF-8 and the words that people type (base/words.h). The field `command_level`
+ * is the highest command level that this program supports (types/command.h). lua_types_commands.c adds the other
+ * functions. */
 #include <lauxlib.h>
 #include <lua.h>
 
 #include "base/encoding.h"
+#include "base/words.h"
 #include "script/bindings/bindings.h"
 #include "script/bindings/lua_values.h"
 #include "types/command.h"
@@ -36,9 +38,48 @@ static int is_utf8_valid(lua_State *L) {
   return 1;
 }
 
+/* duration_ms(text) -> milliseconds (an integer if they are whole), or nil and a message. */
+static int parse_duration(lua_State *L) {
+  uint64_t ns;
+  if (!duration_parse_ns(lua_check_bytes(L, 1), &ns))
+    return fail(L, "expected a duration such as 500ms, 1.5s, 1m30s or 24h");
+  if (ns % 1000000 == 0)
+    lua_pushinteger(L, (lua_Integer)(ns / 1000000));
+  else
+    lua_pushnumber(L, (lua_Number)ns / 1e6);
+  return 1;
+}
+
+/* boolean(text) -> true or false, or nil and a message. */
+static int parse_boolean(lua_State *L) {
+  bool value;
+  if (!boolean_parse(lua_check_bytes(L, 1), &value)) return fail(L, "expected true or false");
+  lua_pushboolean(L, value);
+  return 1;
+}
+
+/* nearest(name, {known, ...}) -> the most similar known name, or nil. Elements that are not strings are skipped. */
+static int find_nearest(lua_State *L) {
+  struct bytes name = lua_check_bytes(L, 1);
+  luaL_checktype(L, 2, LUA_TTABLE);
+  size_t count = lua_rawlen(L, 2);
+  const char **known = (const char **)lua_newuserdatauv(L, count * sizeof *known, 0);
+  for (size_t i = 0; i < count; i++) { /* the table keeps the strings alive */
+    known[i] = lua_rawgeti(L, 2, (lua_Integer)i + 1) == LUA_TSTRING ? lua_tostring(L, -1) : NULL;
+    lua_pop(L, 1);
+  }
+  lua_pushstring(L, name_nearest(name, known, count));
+  return 1;
+}
+
 int luaopen_kvserver_types(lua_State *L) {
-  static const luaL_Reg functions[] = {
-      {"base64_encode", encode_base64}, {"base64_decode", decode_base64}, {"utf8_valid", is_utf8_valid}, {NULL, NULL}};
+  static const luaL_Reg functions[] = {{"base64_encode", encode_base64},
+                                       {"base64_decode", decode_base64},
+                                       {"utf8_valid", is_utf8_valid},
+                                       {"duration_ms", parse_duration},
+                                       {"boolean", parse_boolean},
+                                       {"nearest", find_nearest},
+                                       {NULL, NULL}};
   luaL_newlib(L, functions);
   lua_set_integer(L, "command_level", COMMAND_LEVEL);
   lua_types_add_commands(L);
