@@ -34,8 +34,9 @@ describe("the suggestion for a misspelled name", function()
   local names <const> = { "if", "then", "ttl", "ttl_ms", "if_none_match" }
 
   it("is the most similar name, in any letter case", function()
-    for name, meant in pairs { iff = "if", IF = "if", tll = "ttl", ttlMs = "ttl_ms", ["If-None-Match"] = "if_none_match",
-      fi = "if" } do
+    for name, meant in pairs {
+      iff = "if", IF = "if", fi = "if", tll = "ttl", ttlMs = "ttl_ms", ["If-None-Match"] = "if_none_match",
+    } do
       assert.equal(meant, types.nearest(name, names))
     end
   end)
