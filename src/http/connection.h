@@ -225,6 +225,8 @@ bool http_exchange_bind_token(struct http_exchange *exchange, bool is_shared);
 void http_exchange_set_sender(struct http_exchange *exchange, enum http_sender sender);
 /* Returns the note of a request; NULL if the handler has no `notes`. The note is valid until the reply. */
 void *http_exchange_note(struct http_exchange *exchange);
+/* Returns a buffer for complete header lines that the response gets, whichever code sends it. Empty at first. */
+struct buffer *http_exchange_headers(struct http_exchange *exchange);
 /* Returns http_plan.route, unless http_exchange_set_route has changed it. */
 uint32_t http_exchange_route(const struct http_exchange *exchange);
 void http_exchange_set_route(struct http_exchange *exchange, uint32_t route);

@@ -18,6 +18,7 @@ struct http_exchange {
   bool close; /* the connection closes after this response */
   bool http_1_0;
   struct http_event_client event_client;
+  struct buffer headers;         /* see http_exchange_headers */
   struct buffer held;            /* the complete response, kept until all earlier responses are complete */
   struct list space_link;        /* element of connection->space_queue */
   void (*answer)(void *context); /* must reply; runs once, when `output` has space or the connection closes */

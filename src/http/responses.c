@@ -77,6 +77,7 @@ static void exchange_destroy(struct http_exchange *exchange) {
     free(exchange->stream);
   }
   buffer_deinit(&exchange->held);
+  if (exchange->headers.data != NULL) buffer_deinit(&exchange->headers);
   free(exchange);
 }
 
@@ -194,6 +195,10 @@ void *http_exchange_note(struct http_exchange *exchange) {
   return exchange->notes != NULL ? exchange->note : NULL;
 }
 
+struct buffer *http_exchange_headers(struct http_exchange *exchange) {
+  return &exchange->headers;
+}
+
 uint32_t http_exchange_route(const struct http_exchange *exchange) {
   return exchange->route;
 }
@@ -215,6 +220,10 @@ void http_exchange_reply(struct http_exchange *exchange, int status, const char 
   list_remove(&exchange->space_link);
   uncount_request(exchange);
   report_response(exchange, status);
+  if (exchange->headers.len > 0) {
+    buffer_append_bytes(&exchange->headers, extra);
+    extra = buffer_view(&exchange->headers);
+  }
   if (!is_first(exchange)) {
     encode_response(exchange, &exchange->held, status, content_type, extra, body);
     connection->held_bytes += exchange->held.len;
@@ -288,6 +297,7 @@ void http_exchange_stream(struct http_exchange *exchange, int status, const char
     exchange_destroy(exchange);
     return;
   }
+  buffer_append_bytes(&stream->extra, buffer_view(&exchange->headers));
   buffer_append_bytes(&stream->extra, extra);
   list_remove(&exchange->space_link);
   if (is_first(exchange)) wake_owner(exchange->connection);

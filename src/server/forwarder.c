@@ -206,6 +206,7 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
     refuse(exchange, 503, ERR_OVERLOADED, "too many forwarded requests are in flight; nothing was done, try again");
     return;
   }
+  buffer_clear(http_exchange_headers(exchange)); /* the member's response has these headers, too */
   char address[HTTP_ADDRESS_CHARS];
   http_address_format(http_exchange_address(exchange), address);
   buffer_clear(&forwarder->path);
