@@ -45,7 +45,7 @@ describe("a node whose state may be old", function()
     }
     for _, route in ipairs(routes.list(node.server)) do
       if not open[route:match "/(%a+)"] and route ~= "DELETE /session" and route ~= "GET /" then
-        local line <const> = route:gsub("{.-}", "1") .. "?prefix=a&read=stale"
+        local line <const> = route:gsub("{.-}", "1") .. "?read=stale" .. (route:find " /kv$" and "&prefix=a" or "")
         for _, headers in ipairs { token, { UNKNOWN } } do
           assert.same(OLD, outcome(node:ask(line, bodies[route], headers)), route)
         end

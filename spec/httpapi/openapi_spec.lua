@@ -1,74 +1,134 @@
--- Tests GET /openapi.json, the machine-readable description of the HTTP API.
+-- Tests GET /openapi.json, the machine-readable description of the HTTP API. input_spec.lua validates a response of
+-- every route, too. `make test-openapi` tests a generated client.
+local fake_node = require "native.fake_node"
 local http = require "spec.support.http"
 local json = require "kvserver.json"
+local openapi = require "spec.support.openapi"
 local routes = require "native.routes"
 
-local TYPES <const> = { string = "string", boolean = "boolean", number = "integer" }
-
--- Returns the JSON type of a decoded value.
-local function type_of(value)
-  if type(value) ~= "table" then return TYPES[type(value)] end
-  return #value > 0 and "array" or "object"
-end
-
 describe("GET /openapi.json", function()
-  local node, document
+  local node, api
   lazy_setup(function()
-    node = http.node()
-    document = json.decode(node:ask("GET /openapi.json").body)
+    node = http.node { tokens = true, max_value_bytes = 64 }
+    api = openapi.load(node)
   end)
   lazy_teardown(function() node:__close() end)
 
-  it("describes every route, including its path parameter", function()
-    local count = 0
+  it("describes every route, with its path parameter and an id of its own", function()
+    local ids <const> = {}
     for _, route in ipairs(routes.list(node.server)) do
-      local method <const>, path = route:match "^(%S+) (.+)$"
-      local operation <const> = assert(document.paths[path][method:lower()], route)
+      local operation <const> = assert(api.operations[route], route)
       assert(#operation.summary > 0, route)
-      local name <const>, first = path:match "{(.-)}", operation.parameters[1]
-      assert.equal(name, first and first["in"] == "path" and first.name or nil)
-      count = count + 1
+      local name <const>, first = route:match "{(.-)}", operation.parameters[1]
+      assert.equal(name, first["in"] == "path" and first.name or nil)
+      assert.matches("^%l[%l_]+$", operation.operationId)
+      assert.is_nil(ids[operation.operationId], route)
+      ids[operation.operationId] = true
     end
-    assert(count > 30)
+    assert(ids.kv_put and ids.txn and ids.watch)
   end)
 
   it("lists the parameter `forward` for the requests that a node can forward", function()
-    local paths <const> = document.paths
-    for _, operation in ipairs { paths["/kv/{key}"].put, paths["/tokens"].post, paths["/ops/{op_id}"].get } do
-      assert.equal("forward", operation.parameters[#operation.parameters].name)
+    for _, name in ipairs { "PUT /kv/{key}", "POST /tokens", "GET /ops/{op_id}" } do
+      local parameters <const> = api.operations[name].parameters
+      assert.equal("forward", parameters[#parameters].name)
     end
   end)
 
-  it("describes the fields of requests", function()
-    local body <const> = document.paths["/kv/{key}"].put.requestBody.content["application/json"].schema
-    assert.same({ type = "integer", minimum = 0 }, body.properties.ttl_ms)
-    assert.same({ type = "string", contentEncoding = "base64" }, body.properties.value_base64)
-    assert.is_nil(body.properties.entries)
-    local txn <const> = document.paths["/txn"].post.requestBody.content["application/json"].schema
-    assert.same({}, { table.unpack(txn.required) })
+  it("describes the fields of requests, and raw bodies", function()
+    local put <const>, txn = api.operations["PUT /kv/{key}"], api.operations["POST /txn"].body
+    assert.same({ type = "integer", format = "int64", minimum = 0 }, put.body.properties.ttl_ms)
+    assert.same({ type = "string", contentEncoding = "base64" }, put.body.properties.value_base64)
+    assert.is_nil(put.body.properties.entries)
+    assert.same({ type = "string", format = "binary" }, put.requestBody.content["application/octet-stream"].schema)
+    assert.same({}, txn.required)
     assert.equal("boolean", txn.properties["if"].items.properties.exists.type)
   end)
 
-  it("describes all fields of responses, with their types", function()
-    for _, request in ipairs {
-      { "/kv/{key}", "PUT /kv/a", '{"value":"1","ttl_ms":60000}' }, { "/kv/{key}", "GET /kv/a" }, { "/kv", "GET /kv" },
-      { "/kv/mget", "POST /kv/mget", '{"keys":["a"]}' },
-      { "/kv/mput", "POST /kv/mput", '{"entries":[{"key":"b","value":""}]}' },
-      { "/kv/mdelete", "POST /kv/mdelete", '{"keys":["b"]}' }, { "/txn", "POST /txn", '{"then":[{"get":"a"}]}' },
-      { "/watch", "GET /watch?prefix=&after=1" }, { "/leases", "POST /leases", '{"ttl_ms":60000}' },
-      { "/healthz", "GET /healthz" }, { "/readyz", "GET /readyz" }, { "/status", "GET /status" },
-      { "/cluster", "GET /cluster" }, { "/tokens", "POST /tokens", '{"id":"a","admin":true}' },
-      { "/tokens", "GET /tokens" }, { "/session", "GET /session" }, { "/kv/{key}", "DELETE /kv/a" },
-      { "/kv", "DELETE /kv?prefix=b" },
-    } do
-      local path <const>, line, body = table.unpack(request)
-      local response <const> = node:ask(line, body)
-      assert.equal(200, response.status, line .. response.body)
-      local described <const> = document.paths[path][line:match("^%S+"):lower()].responses["200"].content
-      local properties <const> = described["application/json"].schema.properties
-      for name, value in pairs(json.decode(response.body)) do
-        assert.equal(type_of(value), (properties[name] or {}).type, ("%s: %s"):format(line, name))
+  it("gives every integer 64 bits, and every array and object the types of its parts", function()
+    local function walk(object, where)
+      local kind <const> = type(object.type) == "table" and object.type[1] or object.type
+      assert(kind ~= "integer" or object.format == "int64", where)
+      assert(kind ~= "array" or object.items, where)
+      assert(kind ~= "object" or object.properties or object.additionalProperties, where)
+      api:resolve(object)
+      for name, inner in pairs(object) do
+        if type(inner) == "table" then walk(inner, where .. "/" .. name) end
       end
+    end
+    walk(api.document, "#")
+  end)
+
+  it("describes the status, the headers and the body of real responses", function()
+    local token <const> = "X-Token: " .. node.server:console_secret()
+    local function ask(status, name, target, body, ...)
+      local response <const> = node:ask(name:match "^%S+ " .. (target or name:match " (.*)"), body, { token, ... })
+      assert.equal(status, response.status, name .. response.body)
+      api:check(api.operations[name], response)
+      return json.decode(response.body) or response
+    end
+    local put <const>, get = "PUT /kv/{key}", "GET /kv/{key}"
+    local lease <const> = ask(200, put, "/kv/a?note=1", '{"value":"1","ttl_ms":60000}').lease
+    ask(200, put, "/kv/b?raw", "\255")
+    ask(200, get, "/kv/a")
+    ask(200, get, "/kv/b")
+    ask(200, get, "/kv/b?raw")
+    ask(304, get, "/kv/a", nil, "If-None-Match: *")
+    ask(404, get, "/kv/c")
+    ask(412, get, "/kv/a", nil, 'If-Match: "1"')
+    ask(400, put, "/kv/a", "{}")
+    ask(404, put, "/kv/a?raw&lease=1", "1")
+    ask(409, put, "/kv/a?raw", "1", "X-Cluster: 1")
+    ask(413, put, "/kv/a?raw", ("x"):rep(65))
+    ask(415, put, "/kv/a?raw", "1", "Content-Encoding: gzip")
+    ask(200, "GET /kv")
+    ask(200, "GET /kv", "/kv?keys_only")
+    ask(200, "POST /kv/mget", nil, '{"keys":["a","b"]}')
+    ask(200, "POST /kv/mput", nil, '{"entries":[{"key":"c","value":"","ttl_ms":60000}]}')
+    local txn <const> =
+      '{"then":[{"get":"a"},{"get":"b"},{"get":"x"},{"delete":"c"},{"put":"d","value":"","ttl":"1h"}]}'
+    for _ = 1, 2 do -- the second time, the responses are stored ones
+      ask(200, "POST /txn", nil, txn, "Idempotency-Key: 1")
+      ask(409, "POST /txn", nil, '{"if":[{"key":"x","exists":true}]}', "Idempotency-Key: 2")
+      ask(409, "POST /kv/cas", nil, '{"key":"a","expected":"","value":""}', "Idempotency-Key: 3")
+      ask(412, put, "/kv/a?raw", "1", "If-None-Match: *", "Idempotency-Key: 4")
+      ask(200, "DELETE /kv", "/kv?prefix=d", nil, "Idempotency-Key: 5")
+      ask(200, "POST /leases", "/leases?ttl=1h", nil, "Idempotency-Key: 6")
+      ask(200, "POST /leases/{lease}/renew", ("/leases/%d/renew"):format(lease), nil, "Idempotency-Key: 7")
+      ask(200, "POST /tokens", nil, '{"id":"t","grants":{"a":"rw"},"expires_in_ms":600000}', "Idempotency-Key: 8")
+      ask(200, "POST /tokens/{id}/rotate", "/tokens/t/rotate", nil, "Idempotency-Key: 9")
+    end
+    ask(200, "GET /tokens")
+    for _, body in ipairs { txn, '{"if":[{"key":"x","exists":true}]}' } do
+      local id <const> = ask(202, "POST /txn", "/txn?mode=async", body).op_id
+      ask(200, put, "/kv/later?raw", "")
+      assert.is_true(ask(200, "GET /ops/{op_id}", "/ops/" .. id).ready)
+    end
+    assert(#ask(200, "GET /watch", "/watch?prefix=&after=1").events > 3)
+    ask(410, "GET /watch", "/watch?prefix=&after=99999")
+    ask(200, "GET /backup", "/backup?read=stale")
+    for _, file in ipairs { "", "api.js" } do
+      ask(200, "GET /ui/{file}", "/ui/" .. file, nil, "Accept-Encoding: gzip")
+    end
+    ask(200, "POST /session")
+    api:check(api.operations["GET /kv"], node:ask "GET /kv")
+
+    local stream <close> = node:connect()
+    stream:send(http.request("GET /watch?key=a", nil, { token, "Accept: text/event-stream" }))
+    local head <const> = stream:receive_head()
+    head.body = stream:expect "\n\n"
+    api:check(api.operations["GET /watch"], head)
+  end)
+
+  it("describes the responses of a node that cannot write", function()
+    local fake <const> = fake_node.create()
+    fake:set_hint("n2", "127.0.0.1:7002")
+    local follower <close> = http.node({}, fake)
+    for failure, status in pairs { not_leader = 307, no_leader = 503, overloaded = 503 } do
+      fake:refuse(failure)
+      local response <const> = follower:ask("PUT /kv/a?raw", "1")
+      assert.equal(status, response.status)
+      api:check(api.operations["PUT /kv/{key}"], response)
     end
   end)
 end)

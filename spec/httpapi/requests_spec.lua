@@ -21,6 +21,7 @@ local OTHER_START <const> = http.error_body("not_found",
   "op_id: the node has restarted since this write, and the result is lost; the outcome is unknown")
 local CAS_FAILED <const> = http.error_body("cas_failed", "the current value differs from the expected value")
 local BAD_ESCAPE <const> = "malformed percent-encoding, expected % and two hex digits"
+local NOT_HERE <const> = "not supported here; GET /openapi.json lists what each request takes"
 local BAD_SEQ <const> = "seq: expected an integer from 0 to 9223372036854775807"
 local BAD_X_SEQ <const> = "X-Seq: expected an integer from 0 to 9223372036854775807"
 local BAD_LIMIT <const> = "limit: expected an integer from 1 to 10000"
@@ -480,8 +481,7 @@ groups["PUT"] = {
   { "an unknown field", "PUT /kv/a", '{"more":1,"value":"1"}', 200, OK },
   { "an unknown field with nested values", "PUT /kv/a",
     '{"more":{"value":1,"seq":"x","a":[{"keys":[1,{}]},[]]},"value":"1","x":[],"y":null,"z":true}', 200, OK },
-  { "fields of other routes are ignored", "PUT /kv/a",
-    '{"key":1,"keys":{},"entries":"x","expected":[],"value":"1"}', 200, OK },
+  { "a field of another route", "PUT /kv/a", '{"keys":{},"value":"1"}', 400, bad("keys: " .. NOT_HERE) },
   { "mode=sync", "PUT /kv/a?mode=sync", '{"value":"1"}', 200, OK },
   { "mode=async", "PUT /kv/a?mode=async", '{"value":"1"}', 202, ACCEPTED },
   { "an invalid write with mode=async", "PUT /kv/a?mode=async", "{}", 400,
@@ -492,7 +492,8 @@ groups["PUT"] = {
   { "no value", "PUT /kv/a", '{"client_id":"c","seq":1}', 400,
     bad "value: missing, expected a string (or value_base64)" },
   { "a number for a value", "PUT /kv/a", '{"value":1}', 400, bad "value: expected a string, got a number" },
-  { "null for a value", "PUT /kv/a", '{"value":null}', 400, bad "value: expected a string, got null" },
+  { "null for a value", "PUT /kv/a", '{"value":null}', 400,
+    bad "value: missing, expected a string (or value_base64)" },
   { "a boolean for a value", "PUT /kv/a", '{"value":true}', 400, bad "value: expected a string, got a boolean" },
   { "an object for a value", "PUT /kv/a", '{"value":{}}', 400, bad "value: expected a string, got an object" },
   { "an array for a value", "PUT /kv/a", '{"value":["1"]}', 400, bad "value: expected a string, got an array" },
@@ -561,8 +562,7 @@ groups["client_id and seq"] = {
   { "a seq with an exponent", "PUT /kv/a", '{"client_id":"c","seq":1e3,"value":"1"}', 400, bad(BAD_SEQ) },
   { "a seq in a string", "PUT /kv/a", '{"client_id":"c","seq":"1","value":"1"}', 400,
     bad "seq: expected a number, got a string" },
-  { "a null seq", "PUT /kv/a", '{"client_id":"c","seq":null,"value":"1"}', 400,
-    bad "seq: expected a number, got null" },
+  { "a null seq", "PUT /kv/a", '{"client_id":"c","seq":null,"value":"1"}', 200, OK },
   { "a seq without a client_id", "PUT /kv/a", '{"seq":1,"value":"1"}', 200, OK },
   { "a client_id without a seq", "PUT /kv/a", '{"client_id":"c","value":"1"}', 200, OK },
   { "a number for client_id", "PUT /kv/a", '{"client_id":1,"seq":1,"value":"1"}', 400,
@@ -648,7 +648,7 @@ groups["DELETE"] = {
   { "a raw value", "DELETE /kv/a", "{}", 400,
     bad "Content-Type: a DELETE takes no raw value; expected a JSON object or no body", nil, { RAW } },
   { "an empty raw value", "DELETE /kv/a", "", 200, deleted(1), nil, { RAW }, given = A_IS_1 },
-  { "a value in the body is ignored", "DELETE /kv/a", '{"value":1}', 200, deleted(0) },
+  { "a value in the body", "DELETE /kv/a", '{"value":1}', 400, bad("value: " .. NOT_HERE) },
   { "mode=async", "DELETE /kv/a?mode=async", false, 202, ACCEPTED },
 }
 
@@ -676,7 +676,7 @@ groups["GET /kv"] = {
   { "keys_only", "GET /kv?keys_only=true&limit=2", false, 200, entries(entry "a" .. "," .. entry "b", "b"),
     { ["cache-control"] = "no-store" }, given = ABC },
   { "keys_only=false", "GET /kv?limit=1&keys_only=false", false, 200, entries(A, "a"), given = ABC },
-  { "keys_only=1", "GET /kv?keys_only=1", false, 400, bad "keys_only: expected true or false" },
+  { "keys_only=2", "GET /kv?keys_only=2", false, 400, bad "keys_only: expected true or false" },
   { "the largest limit", "GET /kv?limit=10000", false, 200, entries(table.concat({ A, B, BC, C }, ",")), given = ABC },
   { "limit 0", "GET /kv?limit=0", false, 400, bad(BAD_LIMIT) },
   { "a limit that is too large", "GET /kv?limit=10001", false, 400, bad(BAD_LIMIT) },

@@ -241,7 +241,7 @@ describe("an access token", function()
     local admin <const> = "X-Token: " .. console:create_token({ id = "ops", admin = true }).secret
     for seq, row in ipairs {
       { "POST /tokens", ',"id":"app","admin":true' }, { "POST /tokens/app/rotate", "" },
-      { "DELETE /tokens/app", ',"remove_others":true' },
+      { "DELETE /tokens/app", "" },
     } do
       local body <const> = ('{"client_id":"c","seq":%d%s}'):format(seq, row[2])
       local request <const> = http.request(row[1], body, { admin })

@@ -1,9 +1,9 @@
 /* Types and functions that the files of httpapi share. Only the loop thread may use them.
  *
  * httpapi.c makes a struct request from a message, and does everything that the row of its route declares
- * (routes/table.c): it waits for a state that is new enough, checks the token, decodes the body and the parameters, and
- * checks the right to read. Then the route's function responds at once with one of the api_write_* functions, or begins
- * a struct call, which keeps the exchange until the response is known.
+ * (routes/table.c): it waits for a state that is new enough, checks the token and the input that the row does not name,
+ * decodes the body and the parameters, and checks the right to read. Then the route's function responds at once with
+ * one of the api_write_* functions, or begins a struct call, which keeps the exchange until the response is known.
  *
  * Every callback can use the scratch buffers of struct httpapi. Their content is lost when the callback returns. */
 #ifndef KV_HTTPAPI_API_H
@@ -13,6 +13,7 @@
 #include "kvsm/kvmap.h"
 #include "tls/secret.h"
 #include "types/command.h"
+#include "types/json_object.h"
 #include "types/tokens.h"
 
 enum body_field {
@@ -30,6 +31,7 @@ enum body_field {
   BODY_ADDRESS,
   BODY_ROLE,
   BODY_TTL_MS,
+  BODY_TTL,
   BODY_LEASE,
   BODY_GRANTS,
   BODY_ADMIN,
@@ -39,7 +41,8 @@ enum body_field {
 };
 #define BODY_BIT(field) (1u << (field))
 enum { BODY_CLIENT = BODY_BIT(BODY_CLIENT_ID) | BODY_BIT(BODY_SEQ) };
-enum { BODY_EXPIRY = BODY_BIT(BODY_TTL_MS) | BODY_BIT(BODY_LEASE) };
+enum { BODY_TTLS = BODY_BIT(BODY_TTL_MS) | BODY_BIT(BODY_TTL) };
+enum { BODY_EXPIRY = BODY_TTLS | BODY_BIT(BODY_LEASE) };
 
 /* A decoded request body. The views point into `text`. */
 struct body {
@@ -61,7 +64,8 @@ struct body {
   } txn[TXN_PARTS];        /* `if`, `then` and `else`, which can be in any order in the body */
   bool is_leased;          /* `items` has the encoding of OP_BATCH_PUT_LEASED */
   bool has_leases;         /* an operation of the transaction has a lease or a TTL */
-  uint64_t ttl_ms;
+  uint64_t ttl_ms; /* from `ttl_ms` or `ttl`, in the body or the URL; `present` has BODY_TTL_MS for all of them */
+  struct bytes ttl;
   uint64_t lease;
   struct bytes entry_key;
   struct bytes entry_value;
@@ -102,6 +106,8 @@ enum trusted {
 enum param {
   PARAM_PATH_LEASE,
   PARAM_TTL,
+  PARAM_TTL_MS,
+  PARAM_LEASE,
   PARAM_PATH_KEY,
   PARAM_WATCHED_KEY,
   PARAM_WATCHED_PREFIX,
@@ -122,12 +128,14 @@ enum param {
   PARAM_READ,
   PARAM_MIN_INDEX,
   PARAM_RAW,
+  PARAM_REDIRECTED,
   PARAM_FORWARD,
   PARAMS
 };
 #define PARAM(name) (1u << PARAM_##name)
 enum { PARAMS_READ = PARAM(READ) | PARAM(MIN_INDEX) };
 enum { PARAMS_CLIENT = PARAM(CLIENT_ID) | PARAM(SEQ) | PARAM(IDEMPOTENCY_KEY) };
+enum { PARAMS_HEADERS = PARAMS_CLIENT | PARAM(IF_MATCH) | PARAM(IF_NONE_MATCH) | PARAM(LAST_EVENT_ID) };
 
 /* The values of the parameters. */
 struct params {
@@ -150,7 +158,7 @@ struct params {
 };
 
 enum body_form {
-  FORM_NONE, /* the body is not read */
+  FORM_NONE, /* the route takes no body */
   FORM_JSON,
   FORM_JSON_OR_EMPTY,
   FORM_JSON_OR_RAW, /* a raw body is the field `value` */
@@ -169,7 +177,7 @@ struct request {
   struct bytes secret;
   const struct token *token; /* the identity (access/access.h); NULL: none */
   struct params params;
-  struct body *body; /* NULL with FORM_NONE */
+  struct body *body; /* NULL with FORM_NONE, unless the client has sent a body */
 };
 
 typedef void api_route(struct request *request);
@@ -184,16 +192,20 @@ struct route {
   enum access access;
   enum trusted trusts;
   api_route *handle;
+  const char *function_name;
   const char *summary;
   uint32_t params;   /* PARAM of each parameter */
   uint32_t unlisted; /* further parameters that are checked, but that GET /openapi.json does not offer */
   enum body_form body;
   uint32_t required; /* BODY_BIT of the fields that a JSON body must contain */
   uint32_t optional;
-  /* If set, a TTL or a lease for the whole request is refused with this advice. Otherwise the keys would be
-   * permanent. */
-  const char *instead_of_ttl;
-  const char *answer; /* the media type of the response, or the fields of its JSON object (see openapi.c) */
+  const char *instead_of_ttl; /* the advice for a client that sends a TTL or a lease, which the route does not take */
+  const char *answer;         /* the media type of the response, or the fields of its JSON object (see openapi.c) */
+  /* Further statuses, response headers and media types, separated by spaces. openapi.c derives the usual ones. */
+  const char *sends;
+  /* The route belongs to the API of another system. Its function checks the input and reads the body itself, and
+   * GET /openapi.json leaves it out. */
+  bool is_foreign;
 };
 
 /* Returns whether only the leader can execute a route. Other nodes forward the request or redirect the client. */
@@ -203,6 +215,13 @@ static inline bool route_writes(const struct route *route) {
 
 extern const struct route api_routes[];
 extern const size_t api_routes_count;
+
+/* An object that route.answer refers to by name. The last element of api_schemas has no name. */
+struct api_schema {
+  const char *name;
+  const char *fields;
+};
+extern const struct api_schema api_schemas[];
 
 struct filters;
 struct access_list;
@@ -234,6 +253,8 @@ struct httpapi {
   /* The line with CLUSTER_HEADER is formatted only when the id of the cluster changes. */
   uint64_t cluster; /* the id in `cluster_line` */
   char cluster_line[sizeof CLUSTER_HEADER ": 0123456789abcdef\r\n"];
+
+  struct buffer openapi; /* the response to GET /openapi.json; empty until the first request */
 
   /* Scratch buffers: */
   struct body body;
@@ -298,7 +319,8 @@ struct call *call_begin_write(const struct request *request);
 /* Checks the client's rights for the keys of a command, adds the client's token to the command, and passes the command
  * to DistributedKV. */
 void call_write(struct call *call, const struct request *request, struct command *command);
-/* Adds the condition and the client of a request to a command, and writes the command in a new call. */
+/* Adds the condition and the client of a request to a command, and writes the command in a new call. A conditional
+ * write is synchronous unless the request itself says otherwise. */
 void call_write_command(const struct request *request, struct command *command);
 /* Handles the status that DistributedKV returned for a write. If the write was refused or is asynchronous, responds and
  * ends the call. */
@@ -315,17 +337,35 @@ void body_deinit(struct body *body);
 void body_decode(struct request *request, void (*then)(struct request *request));
 /* Checks the fields `ttl_ms` and `lease`. If one is invalid, refuses the request and returns false. */
 bool body_check_expiry(const struct request *request);
-/* Appends the JSON schema of a body with these fields (BODY_BIT). */
-void body_write_schema(uint32_t required, uint32_t optional, struct buffer *out);
+/* Returns the fields that the JSON body of a route can have. */
+struct json_shape body_shape(const struct route *route);
+extern const struct json_shape body_all_fields; /* the fields of all routes */
+
+/* ---- input.c ---- */
+
+enum { INPUT_SHOWN_BYTES = 3 * NAME_BYTES_MAX + 1 };
+
+/* Checks the query and the headers for input that the route does not take. Can refuse the request, like params_read. */
+bool input_check(const struct request *request);
+/* Checks the charset of a JSON body. Can refuse the request. */
+bool input_check_charset(const struct request *request);
+/* Decides on a name that the route does not take in this place. `shape` is the object that has the field; NULL: the
+ * name is outside of the body. Either lists the name as ignored, or returns false and says in *why what is wrong. */
+bool input_judge(const struct request *request, const struct json_shape *shape, struct bytes name, struct error *why);
+/* Lists a name in the header X-Ignored of the response. */
+void input_ignore(const struct request *request, struct bytes name);
+/* Formats a client's name so that it is safe in a header and in a message. */
+void input_show(struct bytes name, char out[INPUT_SHOWN_BYTES]);
 
 /* ---- params.c ---- */
 
 struct param_row {
   const char *name; /* NULL: the parameter is in the path. The name of a header begins with a capital letter. */
-  const char *type; /* the type in GET /openapi.json */
-  /* Reads and checks the value. NULL: the function of the row before reads this parameter, too. */
+  const char *type; /* the type in GET /openapi.json; see openapi.c */
+  /* Reads and checks the value. NULL: the function of an earlier row reads this parameter, too, or the route does. */
   bool (*read)(struct request *request);
   const char *help;
+  bool is_required;
 };
 extern const struct param_row param_rows[PARAMS];
 
@@ -333,7 +373,7 @@ extern const struct param_row param_rows[PARAMS];
  * into request->body. If a parameter is invalid, refuses the request and returns false. */
 bool params_read(struct request *request, uint32_t wanted);
 /* Sets *raw to whether the body is the value itself, without JSON. Can refuse the request, like params_read. */
-bool params_body_is_raw(const struct request *request, bool *raw);
+bool params_body_is_raw(struct request *request, bool *raw);
 /* Appends the lists of ETags in all headers with this name. */
 void params_etags(const struct http_message *request, const char *name, struct buffer *out);
 /* Returns whether a list of ETags contains the ETag of this version, or is "*". `accepts_weak` selects the weak

@@ -1,4 +1,4 @@
-/* Decodes the body of a request, and describes its fields for GET /openapi.json. */
+/* Decodes the body of a request. */
 #include "base/check.h"
 #include "httpapi/access/access.h"
 #include "types/json_object.h"
@@ -11,8 +11,10 @@
 struct decoder {
   struct json_object object; /* the reader, whose target is a struct body; must be the first member */
   struct json_shape shape;
+  const struct request *request;
   const struct config *config;
   enum err_code code;
+  bool refuses_name; /* the error is about a field that the route does not take */
 };
 
 static const char *refuse_size(struct json_object *object, const char *name, size_t bytes, uint64_t max,
@@ -74,10 +76,31 @@ static void allow_leases(struct body *body) {
   body->is_leased = true;
 }
 
-/* Encodes the field `ttl_ms` or `lease` of an entry or operation in *lease, as command_append_leased_item expects. */
-static const char *read_lease(struct json_object *object, bool has_ttl, bool has_lease, uint64_t *lease) {
+#define A_DURATION "a duration such as \"60s\" or \"24h\" (or ttl_ms with a number)"
+
+static const char *parse_ttl(struct json_object *object, const char *name, struct bytes text, uint64_t *ms) {
+  return duration_parse_ms(text, INT64_MAX, ms) ? NULL : json_object_refuse(object, name, "expected " A_DURATION);
+}
+
+static const char *read_ttl(struct json_object *object, const char *name, struct bytes text) {
+  return parse_ttl(object, name, text, &((struct body *)object->target)->ttl_ms);
+}
+
+static const char *read_entry_ttl(struct json_object *object, const char *name, struct bytes text) {
+  return parse_ttl(object, name, text, &((struct body *)object->target)->entry_ttl_ms);
+}
+
+/* The fields that an entry and an operation have in common. */
+enum { ITEM_KEY, ITEM_VALUE, ITEM_TTL_MS, ITEM_TTL, ITEM_LEASE, ITEM_FIELDS };
+enum { ITEM_TTLS = JSON_BIT(ITEM_TTL_MS) | JSON_BIT(ITEM_TTL), ITEM_EXPIRY = ITEM_TTLS | JSON_BIT(ITEM_LEASE) };
+
+/* Encodes the TTL or the lease of an entry or operation in *lease, as command_append_leased_item expects. */
+static const char *read_lease(struct json_object *object, uint32_t present, uint64_t *lease) {
   const struct body *body = object->target;
+  bool has_ttl = (present & ITEM_TTLS) != 0, has_lease = (present & JSON_BIT(ITEM_LEASE)) != 0;
   *lease = 0;
+  if ((present & ITEM_TTLS) == ITEM_TTLS)
+    return json_object_refuse(object, "ttl", "ttl and ttl_ms are mutually exclusive");
   if (has_ttl && has_lease) return json_object_refuse(object, "lease", "lease and ttl_ms are mutually exclusive");
   if (has_ttl && (body->entry_ttl_ms < LEASE_TTL_MS_MIN || body->entry_ttl_ms > LEASE_TTL_MS_MAX))
     return json_object_refuse(object, "ttl_ms", "%s", ttl_is_wrong);
@@ -87,13 +110,10 @@ static const char *read_lease(struct json_object *object, bool has_ttl, bool has
   return NULL;
 }
 
-enum { ENTRY_KEY, ENTRY_VALUE, ENTRY_TTL_MS, ENTRY_LEASE, ENTRY_FIELDS };
-
 static const char *add_entry(struct json_object *object, uint32_t present) {
   struct body *body = object->target;
   uint64_t lease;
-  const char *message =
-      read_lease(object, (present & JSON_BIT(ENTRY_TTL_MS)) != 0, (present & JSON_BIT(ENTRY_LEASE)) != 0, &lease);
+  const char *message = read_lease(object, present, &lease);
   if (message != NULL) return message;
   if (lease != 0 && !body->is_leased) allow_leases(body);
   return add_item(object, OP_BATCH_PUT, lease, body->entry_key, body->entry_value);
@@ -144,14 +164,13 @@ static bool add_written(struct body_txn *part, struct bytes key) {
   return true;
 }
 
-enum { DO_PUT, DO_DELETE, DO_GET, DO_VALUE, DO_TTL_MS, DO_LEASE, DO_FIELDS };
+enum { DO_PUT = ITEM_KEY, DO_DELETE = ITEM_FIELDS, DO_GET, DO_FIELDS };
 
 static const char *add_operation(struct json_object *object, uint32_t present, enum txn_part part) {
   struct body *body = object->target;
   struct txn_item item = {.part = part, .key = body->entry_key};
-  bool has_ttl = (present & JSON_BIT(DO_TTL_MS)) != 0, has_lease = (present & JSON_BIT(DO_LEASE)) != 0;
-  switch (present & ~(JSON_BIT(DO_TTL_MS) | JSON_BIT(DO_LEASE))) {
-  case JSON_BIT(DO_PUT) | JSON_BIT(DO_VALUE):
+  switch (present & ~(uint32_t)ITEM_EXPIRY) {
+  case JSON_BIT(DO_PUT) | JSON_BIT(ITEM_VALUE):
     item.op = TXN_PUT;
     item.value = body->entry_value;
     break;
@@ -164,9 +183,10 @@ static const char *add_operation(struct json_object *object, uint32_t present, e
   default:
     return json_object_refuse(object, NULL, "expected exactly one operation: put (with a value), delete or get");
   }
-  if (item.op != TXN_PUT && (has_ttl || has_lease))
-    return json_object_refuse(object, has_ttl ? "ttl_ms" : "lease", "only a put can have this field");
-  const char *message = read_lease(object, has_ttl, has_lease, &item.lease);
+  if (item.op != TXN_PUT && (present & ITEM_EXPIRY) != 0)
+    return json_object_refuse(object, (present & ITEM_TTLS) != 0 ? "ttl_ms" : "lease",
+                              "only a put can have this field");
+  const char *message = read_lease(object, present, &item.lease);
   if (message != NULL) return message;
   if (item.lease != 0) body->has_leases = true;
   if (item.op != TXN_GET && !add_written(&body->txn[part], item.key))
@@ -214,13 +234,17 @@ static const struct json_field condition_fields[IF_FIELDS] = {
 };
 static const struct json_shape condition_shape = {condition_fields, IF_FIELDS, JSON_BIT(IF_KEY), .end = add_condition};
 
+#define ITEM_VALUE_AND_EXPIRY                                                                                          \
+  [ITEM_VALUE] = {"value", JSON_STRING, AT(entry_value), check_value, .base64_name = "value_base64"},                  \
+  [ITEM_TTL_MS] = {"ttl_ms", JSON_NUMBER, AT(entry_ttl_ms), .max = INT64_MAX},                                         \
+  [ITEM_TTL] = {"ttl", JSON_STRING, AT(ttl), read_entry_ttl, .expected = A_DURATION},                                  \
+  [ITEM_LEASE] = {"lease", JSON_NUMBER, AT(entry_lease), .max = INT64_MAX}
+
 static const struct json_field operation_fields[DO_FIELDS] = {
     [DO_PUT] = {"put", JSON_STRING, AT(entry_key), check_batch_key},
     [DO_DELETE] = {"delete", JSON_STRING, AT(entry_key), check_batch_key},
     [DO_GET] = {"get", JSON_STRING, AT(entry_key), check_batch_key},
-    [DO_VALUE] = {"value", JSON_STRING, AT(entry_value), check_value, .base64_name = "value_base64"},
-    [DO_TTL_MS] = {"ttl_ms", JSON_NUMBER, AT(entry_ttl_ms), .max = INT64_MAX},
-    [DO_LEASE] = {"lease", JSON_NUMBER, AT(entry_lease), .max = INT64_MAX},
+    ITEM_VALUE_AND_EXPIRY,
 };
 static const struct json_shape then_shape = {operation_fields, DO_FIELDS, .end = add_then};
 static const struct json_shape else_shape = {operation_fields, DO_FIELDS, .end = add_else};
@@ -228,13 +252,11 @@ static const struct json_shape else_shape = {operation_fields, DO_FIELDS, .end =
 /* ---- the table ---- */
 
 static const struct json_field entry_fields[] = {
-    [ENTRY_KEY] = {"key", JSON_STRING, AT(entry_key), check_batch_key},
-    [ENTRY_VALUE] = {"value", JSON_STRING, AT(entry_value), check_value, .base64_name = "value_base64"},
-    [ENTRY_TTL_MS] = {"ttl_ms", JSON_NUMBER, AT(entry_ttl_ms), .max = INT64_MAX},
-    [ENTRY_LEASE] = {"lease", JSON_NUMBER, AT(entry_lease), .max = INT64_MAX},
+    [ITEM_KEY] = {"key", JSON_STRING, AT(entry_key), check_batch_key},
+    ITEM_VALUE_AND_EXPIRY,
 };
-static const struct json_shape entry_shape = {
-    entry_fields, ENTRY_FIELDS, .required = JSON_BIT(ENTRY_KEY) | JSON_BIT(ENTRY_VALUE), .end = add_entry};
+static const struct json_shape entry_shape = {entry_fields, ITEM_FIELDS,
+                                              .required = JSON_BIT(ITEM_KEY) | JSON_BIT(ITEM_VALUE), .end = add_entry};
 
 static const struct json_field fields[BODY_FIELDS] = {
     [BODY_CLIENT_ID] = {"client_id", JSON_STRING, AT(client_id)},
@@ -251,6 +273,7 @@ static const struct json_field fields[BODY_FIELDS] = {
     [BODY_ADDRESS] = {"address", JSON_STRING, AT(address)},
     [BODY_ROLE] = {"role", JSON_STRING, AT(role)},
     [BODY_TTL_MS] = {"ttl_ms", JSON_NUMBER, AT(ttl_ms), .max = INT64_MAX},
+    [BODY_TTL] = {"ttl", JSON_STRING, AT(ttl), read_ttl, .expected = A_DURATION},
     [BODY_LEASE] = {"lease", JSON_NUMBER, AT(lease), .max = INT64_MAX},
     [BODY_GRANTS] = {"grants", JSON_OBJECT, .inside = &grants_shape},
     [BODY_ADMIN] = {"admin", JSON_BOOLEAN, AT(admin)},
@@ -258,61 +281,50 @@ static const struct json_field fields[BODY_FIELDS] = {
     [BODY_REMOVE_OTHERS] = {"remove_others", JSON_BOOLEAN, AT(remove_others)},
 };
 
-/* ---- the schema of a body ---- */
+const struct json_shape body_all_fields = {fields, BODY_FIELDS, .required = 0};
 
-static void write_shape(const struct json_shape *shape, struct buffer *out);
-
-static void write_field(const struct json_field *field, struct buffer *out) {
-  static const char *const types[] = {[JSON_BOOLEAN] = "{\"type\":\"boolean\"}",
-                                      [JSON_NUMBER] = "{\"type\":\"integer\",\"minimum\":0}",
-                                      [JSON_STRING] = "{\"type\":\"string\"}"};
-  if (field->kind == JSON_OBJECT) {
-    write_shape(field->inside, out);
-  } else if (field->kind == JSON_ARRAY) {
-    buffer_append_text(out, "{\"type\":\"array\",\"items\":");
-    if (field->inside != NULL)
-      write_shape(field->inside, out);
-    else
-      buffer_append_text(out, types[JSON_STRING]);
-    buffer_append_byte(out, '}');
-  } else {
-    buffer_append_text(out, types[field->kind]);
-  }
+struct json_shape body_shape(const struct route *route) {
+  return (struct json_shape){fields, BODY_FIELDS, route->required, .ignored = ~(route->required | route->optional)};
 }
 
-/* Appends the schema of an object. A field that has a Base64 variant is not listed as required, because the client can
- * send the variant instead. */
-static void write_shape(const struct json_shape *shape, struct buffer *out) {
-  const char *before = "";
-  if (shape->fields[0].name == NULL) { /* any names */
-    buffer_append_text(out, "{\"type\":\"object\",\"additionalProperties\":");
-    write_field(&shape->fields[0], out);
-    buffer_append_byte(out, '}');
-    return;
-  }
-  buffer_append_text(out, "{\"type\":\"object\",\"properties\":{");
-  for (size_t i = 0; i < shape->fields_count; i++) {
-    const struct json_field *field = &shape->fields[i];
-    if ((shape->ignored & JSON_BIT(i)) != 0) continue;
-    buffer_append_format(out, "%s\"%s\":", before, field->name);
-    write_field(field, out);
-    if (field->base64_name != NULL)
-      buffer_append_format(out, ",\"%s\":{\"type\":\"string\",\"contentEncoding\":\"base64\"}", field->base64_name);
-    before = ",";
-  }
-  buffer_append_text(out, "},\"required\":[");
-  before = "";
-  for (size_t i = 0; i < shape->fields_count; i++) {
-    if ((shape->required & JSON_BIT(i)) == 0 || shape->fields[i].base64_name != NULL) continue;
-    buffer_append_format(out, "%s\"%s\"", before, shape->fields[i].name);
-    before = ",";
-  }
-  buffer_append_text(out, "]}");
+/* ---- fields that the route does not take ---- */
+
+/* Returns whether a field only repeats the parameter in the path, as "key":"a" does in PUT /kv/a. */
+static bool repeats_path(const struct request *request, struct bytes name, struct bytes text) {
+  const struct route *route = request->route;
+  struct buffer *decoded = &request->api->value;
+  if (!route->has_parameter) return false;
+  const char *own = route->path + route->path_bytes + 1;
+  buffer_clear(decoded);
+  return bytes_equal(name, bytes_make(own, strcspn(own, "}"))) && http_percent_decode(request->params.path, decoded) &&
+         bytes_equal(text, buffer_view(decoded));
 }
 
-void body_write_schema(uint32_t required, uint32_t optional, struct buffer *out) {
-  struct json_shape shape = {fields, BODY_FIELDS, required, .ignored = ~(required | optional)};
-  write_shape(&shape, out);
+/* A condition has no harmless fields: with one part ignored, it could be true where the client expects false. */
+static void explain_condition(struct bytes name, struct error *why) {
+  const char *names[IF_FIELDS];
+  for (size_t i = 0; i < IF_FIELDS; i++)
+    names[i] = condition_fields[i].name;
+  const char *near = name_nearest(name, names, IF_FIELDS);
+  if (near != NULL)
+    error_set(why, STATUS_INVALID, "unknown field (did you mean %s?)", near);
+  else
+    error_set(why, STATUS_INVALID,
+              "unknown field; a condition has a key, and one of exists, value, modified and created");
+}
+
+static const char *on_unknown(struct json_object *object, const struct json_shape *shape, struct bytes name,
+                              struct bytes text) {
+  struct decoder *decoder = (struct decoder *)(void *)object;
+  char shown[INPUT_SHOWN_BYTES];
+  struct error why;
+  if (shape == &condition_shape)
+    explain_condition(name, &why);
+  else if (repeats_path(decoder->request, name, text) || input_judge(decoder->request, shape, name, &why))
+    return NULL;
+  decoder->refuses_name = true;
+  input_show(name, shown);
+  return json_object_refuse(object, shown, "%s", why.text);
 }
 
 /* ---- bodies ---- */
@@ -357,23 +369,20 @@ static void body_clear(struct body *body) {
 
 static void begin_decoding(struct decoder *decoder, const struct request *request) {
   struct body *body = request->body;
-  uint32_t required = request->route->required, optional = request->route->optional;
-  if (request->route->instead_of_ttl != NULL) optional |= BODY_EXPIRY;
-  decoder->shape = (struct json_shape){fields, BODY_FIELDS, required, .ignored = ~(required | optional)};
+  decoder->shape = body_shape(request->route);
+  decoder->request = request;
   decoder->config = request->api->config;
   decoder->code = ERR_BAD_REQUEST;
+  decoder->refuses_name = false;
   json_object_init(&decoder->object, &decoder->shape, body, &body->text, request->http->body.len);
+  decoder->object.skips_null = true;
+  decoder->object.unknown = on_unknown;
 }
 
-static bool check_no_expiry(const struct request *request) {
-  const char *advice = request->route->instead_of_ttl;
-  uint32_t present = request->body->present;
-  struct bytes ttl;
-  if (advice == NULL) return true;
-  bool in_query = http_query_find(request->http->query, "ttl", &ttl);
-  if (!in_query && (present & BODY_EXPIRY) == 0) return true;
-  const char *field = (present & BODY_BIT(BODY_LEASE)) != 0 ? "lease" : "ttl_ms";
-  return request_refuse(request, ERR_BAD_REQUEST, "%s: not supported here; %s", in_query ? "ttl" : field, advice);
+/* Windows tools save text as UTF-16. Without a byte order mark, such a text has a NUL beside its first character. */
+static bool is_utf16(struct bytes text) {
+  uint64_t first = text.len >= 2 ? le_load(text.data, 2) : 0;
+  return first == 0xFEFF || first == 0xFFFE || first == '{' || first == '{' << 8;
 }
 
 /* Ends decoding. Sets `body->present`. After an error, refuses the request. `why` is the error of the JSON reader; it
@@ -382,12 +391,23 @@ static bool end_decoding(struct decoder *decoder, const struct error *why, const
   const struct json_object *object = &decoder->object;
   struct body *body = object->target;
   body->present = object->present;
+  if (request->route->body == FORM_NONE && !decoder->refuses_name) {
+    if (why->text[0] != '\0') input_ignore(request, bytes_of("body"));
+    return true;
+  }
   if (object->message[0] != '\0') return request_refuse(request, decoder->code, "%s", object->message);
-  if (why->text[0] == '\0') return check_no_expiry(request);
+  if (why->text[0] == '\0') {
+    if ((body->present & BODY_TTLS) == BODY_TTLS)
+      return request_refuse(request, ERR_BAD_REQUEST, "ttl: ttl and ttl_ms are mutually exclusive");
+    if ((body->present & BODY_TTLS) != 0) body->present |= BODY_BIT(BODY_TTL_MS);
+    return true;
+  }
   /* A body that is not a JSON object at all is usually a plain value (`curl -T photo.jpg`), so the message says how to
    * store such a value. */
-  bool is_no_json = object->depth == 0 && object->present == 0 && decoder->shape.required == BODY_BIT(BODY_VALUE);
-  return request_refuse(request, ERR_BAD_REQUEST, "body: %s%s", why->text,
+  bool is_wide = is_utf16(request->http->body);
+  bool is_no_json = (object->depth == 0 || is_wide) && object->present == 0 && request->route->body == FORM_JSON_OR_RAW;
+  return request_refuse(request, ERR_BAD_REQUEST, "body: %s%s",
+                        is_wide ? "the text is UTF-16; save it as UTF-8" : why->text,
                         is_no_json ? "; to store the body as it is, send Content-Type: application/octet-stream" : "");
 }
 
@@ -407,9 +427,10 @@ static void decode_step(void *context, const struct http_message *message) {
     http_exchange_yield(request->exchange, decode_step, large);
     return;
   }
-  if (message == NULL) error_set(&why, STATUS_CLOSED, "the connection is closed");
   request->api->metrics.requests_in_flight--;
-  if (end_decoding(&large->decoder, &why, request)) {
+  if (message == NULL) {
+    request_refuse(request, ERR_BAD_REQUEST, "body: the connection is closed");
+  } else if (end_decoding(&large->decoder, &why, request)) {
     access_identify(request); /* the token may have expired or been removed meanwhile */
     large->then(request);
   }
@@ -418,8 +439,14 @@ static void decode_step(void *context, const struct http_message *message) {
   free(large);
 }
 
-static void decode_json(struct request *request, void (*then)(struct request *request)) {
-  struct bytes json = request->http->body;
+/* Returns the JSON text of a body: without a byte order mark (RFC 8259, section 8.1), and empty if the body has only a
+ * line end. */
+static struct bytes json_text(struct bytes sent) {
+  if (sent.len >= 3 && memcmp(sent.data, "\xef\xbb\xbf", 3) == 0) sent = bytes_make(sent.data + 3, sent.len - 3);
+  return bytes_equal(sent, bytes_of("\n")) || bytes_equal(sent, bytes_of("\r\n")) ? bytes_make(NULL, 0) : sent;
+}
+
+static void decode_json(struct request *request, struct bytes json, void (*then)(struct request *request)) {
   struct decoder decoder;
   struct error why = {""};
   if (json.len > HTTP_STEP_BYTES) {
@@ -447,14 +474,15 @@ void body_decode(struct request *request, void (*then)(struct request *request))
   uint64_t max = request->api->config->value_bytes_max;
   bool raw = false;
   if ((form == FORM_JSON_OR_RAW || form == FORM_DELETION) && !params_body_is_raw(request, &raw)) return;
-  if (form != FORM_NONE) {
+  struct bytes json = form == FORM_NONE && request->route->is_foreign ? bytes_make(NULL, 0) : json_text(sent);
+  if (form != FORM_NONE || json.len > 0) {
     request->body = &request->api->body;
     body_clear(request->body);
   }
-  if (form == FORM_NONE || (sent.len == 0 && (form == FORM_JSON_OR_EMPTY || form == FORM_DELETION))) {
+  if (json.len == 0 && form != FORM_JSON && form != FORM_JSON_OR_RAW) {
     then(request);
   } else if (!raw) {
-    decode_json(request, then);
+    if (form == FORM_NONE || input_check_charset(request)) decode_json(request, json, then);
   } else if (form == FORM_DELETION) {
     request_refuse(request, ERR_BAD_REQUEST,
                    "Content-Type: a DELETE takes no raw value; expected a JSON object or no body");

@@ -173,12 +173,25 @@ void call_write(struct call *call, const struct request *request, struct command
   call_proposed(call, status, why);
 }
 
+/* Returns whether the client must learn the outcome of a command before it acts. It would take a 202 for success, and
+ * for example believe that it holds a lock. A renewal has the condition that its lease still exists. */
+static bool is_conditional(const struct request *request, const struct command *command) {
+  return command->condition.type != CONDITION_NONE || command->op == OP_CAS || command->op == OP_RENEW ||
+         request->body->txn[TXN_IF].count > 0;
+}
+
 void call_write_command(const struct request *request, struct command *command) {
   command->condition = request->params.condition;
   command->client_id = request->body->client_id;
   command->seq = request->body->seq;
   command->fingerprint = params_fingerprint(request, command);
-  call_write(call_begin_write(request), request, command);
+  struct call *call = call_begin_write(request);
+  bool is_async_by_default = call->request.mode == WRITE_MODE_ASYNC && (request->params.present & PARAM(MODE)) == 0;
+  if (is_async_by_default && is_conditional(request, command)) {
+    call->request.mode = WRITE_MODE_SYNC;
+    set_deadline(call);
+  }
+  call_write(call, request, command);
 }
 
 void call_proposed(struct call *call, enum status status, const char *why) {

@@ -181,7 +181,8 @@ static void admit(struct request *request) {
   if ((request->route->params & PARAM(LAST_EVENT_ID)) != 0) events_note_client(request->http, request->exchange);
   if (!trust_admit(request) || !access_check_route(request) || !params_read(request, PARAM(FORWARD))) return;
   if (!api_is_for_leader(api, request->route)) {
-    if (split_path(request) && params_read(request, PARAM(PATH_LEASE))) body_decode(request, run_route);
+    if (split_path(request) && input_check(request) && params_read(request, PARAM(PATH_LEASE)))
+      body_decode(request, run_route);
   } else if (!request->params.forwards ||
              !api->options.forward(api->options.context, NULL, request->http, request->exchange)) {
     call_proposed(call_begin_write(request), STATUS_NOT_LEADER, NULL);
@@ -305,6 +306,7 @@ void httpapi_destroy(struct httpapi *api) {
   access_destroy(api->access);
   trust_destroy(api->trust);
   body_deinit(&api->body);
+  buffer_deinit(&api->openapi);
   buffer_deinit(&api->key);
   buffer_deinit(&api->after);
   buffer_deinit(&api->value);

@@ -1,5 +1,6 @@
 /* Decodes the input outside of the body: the query, the headers, and the parameter in the path. */
 #include "base/encoding.h"
+#include "base/words.h"
 #include "http/negotiation.h"
 #include "httpapi/access/access.h"
 #include "httpapi/events.h"
@@ -27,8 +28,7 @@ static bool expected(const struct request *request, enum param param, const char
 static bool read_bool(struct request *request, enum param param, bool *value) {
   struct bytes raw;
   if (!find(request, param, &raw)) return true;
-  *value = bytes_equal(raw, bytes_of("true"));
-  return *value || bytes_equal(raw, bytes_of("false")) || expected(request, param, "true or false");
+  return boolean_parse(raw, value) || expected(request, param, "true or false");
 }
 
 static bool parse_number(const struct request *request, enum param param, struct bytes raw, uint64_t min, uint64_t max,
@@ -56,23 +56,11 @@ static bool read_text(struct request *request, enum param param, struct buffer *
          expected(request, param, "UTF-8 without NUL");
 }
 
-/* Reads a time such as 500ms, 30s or 2m. */
-static bool read_time_ms(struct bytes text, uint64_t max_ms, uint64_t *out) {
-  static const struct {
-    const char *name;
-    uint64_t ms;
-  } units[] = {{"ms", 1}, {"s", 1000}, {"m", 60000}};
-  size_t digits = 0;
-  while (digits < text.len && text.data[digits] >= '0' && text.data[digits] <= '9')
-    digits++;
-  for (size_t i = 0; i < sizeof units / sizeof *units; i++) {
-    uint64_t count;
-    if (!bytes_equal(bytes_make(text.data + digits, text.len - digits), bytes_of(units[i].name))) continue;
-    if (!json_number_u64(bytes_make(text.data, digits), max_ms / units[i].ms, &count)) return false;
-    *out = count * units[i].ms;
-    return true;
-  }
-  return false;
+/* A duration can be percent-encoded, because of the unit µs. */
+static bool parse_duration(const struct request *request, struct bytes raw, uint64_t max_ms, uint64_t *ms) {
+  struct buffer *text = &request->api->value;
+  buffer_clear(text);
+  return http_query_decode(raw, text) && duration_parse_ms(buffer_view(text), max_ms, ms);
 }
 
 /* Finds a header that must not occur twice. Leaves `value` unchanged if the header is absent. */
@@ -152,10 +140,9 @@ static bool read_min_index(struct request *request) {
 }
 
 static bool read_raw(struct request *request) {
-  struct bytes raw;
-  if (!route_writes(request->route))
-    request->params.raw = find(request, PARAM_RAW, &raw) || http_prefers(request->http, "Accept", API_RAW, API_JSON);
-  return true;
+  if (route_writes(request->route)) return true;
+  request->params.raw = http_prefers(request->http, "Accept", API_RAW, API_JSON);
+  return read_bool(request, PARAM_RAW, &request->params.raw);
 }
 
 static bool read_watched(struct request *request) {
@@ -172,15 +159,20 @@ static bool read_after_index(struct request *request) {
   struct params *params = &request->params;
   struct bytes raw;
   params->is_stream = events_are_preferred(request->http);
-  if (!params->is_stream || !http_header_find(request->http, "Last-Event-ID", &raw))
+  bool has_header;
+  if (!find_single(request, "Last-Event-ID", &raw, &has_header)) return false;
+  /* An EventSource that reconnects keeps its first URL, so the header has priority. */
+  if (!params->is_stream || !has_header) {
+    if (has_header) input_ignore(request, bytes_of("Last-Event-ID"));
     return read_number(request, PARAM_AFTER_INDEX, 0, UINT64_MAX, &params->after_index);
+  }
   params->present |= PARAM(AFTER_INDEX);
   return parse_number(request, PARAM_AFTER_INDEX, raw, 0, UINT64_MAX, &params->after_index);
 }
 
 static bool read_wait(struct request *request) {
   struct bytes raw;
-  return !find(request, PARAM_WAIT, &raw) || read_time_ms(raw, WATCH_MS_MAX, &request->params.wait_ms) ||
+  return !find(request, PARAM_WAIT, &raw) || parse_duration(request, raw, WATCH_MS_MAX, &request->params.wait_ms) ||
          expected(request, PARAM_WAIT, "a time such as 500ms, 30s or 2m, at most 10m");
 }
 
@@ -202,21 +194,36 @@ static bool read_mode(struct request *request) {
          expected(request, PARAM_MODE, "\"sync\" or \"async\"");
 }
 
-static bool read_ttl(struct request *request) {
+/* Reads `ttl`, `ttl_ms` and `lease` into the body, where a raw value has no room for them. */
+static bool read_expiry(struct request *request) {
   struct body *body = request->body;
   struct bytes raw;
-  if (!find(request, PARAM_TTL, &raw)) return true;
-  if ((body->present & BODY_EXPIRY) != 0)
-    return request_refuse(request, ERR_BAD_REQUEST, "ttl: the body also has a ttl_ms or lease; send only one of them");
-  body->present |= BODY_BIT(BODY_TTL_MS);
-  return read_time_ms(raw, INT64_MAX, &body->ttl_ms) || expected(request, PARAM_TTL, "a time such as 500ms, 30s or 2m");
+  for (enum param param = PARAM_TTL; param <= PARAM_LEASE; param++) {
+    if ((request->route->params & 1u << param) == 0 || !find(request, param, &raw)) continue;
+    if ((body->present & BODY_EXPIRY) != 0)
+      return request_refuse(request, ERR_BAD_REQUEST, "%s: the %s also has a ttl_ms or lease; send only one of them",
+                            param_rows[param].name,
+                            (request->params.present & ((1u << param) - PARAM(TTL))) != 0 ? "URL" : "body");
+    body->present |= BODY_BIT(param == PARAM_LEASE ? BODY_LEASE : BODY_TTL_MS);
+    if (param != PARAM_TTL) {
+      if (!parse_number(request, param, raw, 0, INT64_MAX, param == PARAM_LEASE ? &body->lease : &body->ttl_ms))
+        return false;
+    } else if (!parse_duration(request, raw, INT64_MAX, &body->ttl_ms)) {
+      return expected(request, param, "a time such as 500ms, 30s or 2m");
+    }
+  }
+  return true;
 }
 
-bool params_body_is_raw(const struct request *request, bool *raw) {
+bool params_body_is_raw(struct request *request, bool *raw) {
   struct bytes type;
-  if (!find_single(request, "Content-Type", &type, raw)) return false;
-  *raw = (*raw && http_media_type_is(type, API_RAW)) || http_query_find(request->http->query, "raw", &type);
-  return true;
+  bool has_type;
+  if (!find_single(request, "Content-Type", &type, &has_type)) return false;
+  bool has_raw_type = has_type && http_media_type_is(type, API_RAW);
+  *raw = has_raw_type;
+  if (!read_bool(request, PARAM_RAW, raw)) return false;
+  return *raw || !has_raw_type ||
+         request_refuse(request, ERR_BAD_REQUEST, "raw: false contradicts the Content-Type " API_RAW);
 }
 
 /* Idempotency-Key serves as a client_id for a single request. */
@@ -341,34 +348,37 @@ static bool read_condition(struct request *request) {
 /* ---- the table ---- */
 
 const struct param_row param_rows[PARAMS] = {
-    [PARAM_PATH_LEASE] = {NULL, "string", read_path_lease, NULL},
-    [PARAM_TTL] = {"ttl", "string", read_ttl, "Deletes the key after this time, such as 60s"},
-    [PARAM_PATH_KEY] = {NULL, "string", read_path_key, NULL},
-    [PARAM_WATCHED_KEY] = {"key", "string", read_watched, "Watches only this key"},
-    [PARAM_WATCHED_PREFIX] = {"prefix", "string", NULL, "Selects the keys that begin with this text"},
-    [PARAM_DELETED_PREFIX] = {"prefix", "string", read_deleted_prefix, "Selects the keys that begin with this text"},
-    [PARAM_PREFIX] = {"prefix", "string", read_prefix, "Selects the keys that begin with this text"},
-    [PARAM_AFTER] = {"after", "string", read_after, "Continues after this key"},
-    [PARAM_LIMIT] = {"limit", "integer", read_limit, "The maximum number of keys"},
-    [PARAM_KEYS_ONLY] = {"keys_only", "boolean", read_keys_only, "Leaves out the values"},
-    [PARAM_AFTER_INDEX] = {"after", "string", read_after_index, "Continues after this log index"},
-    [PARAM_LAST_EVENT_ID] = {"Last-Event-ID", "string", NULL, "For server-sent events: continues after this log index"},
-    [PARAM_WAIT] = {"wait", "string", read_wait, "How long to wait for a change, such as 30s"},
-    [PARAM_MODE] = {"mode", "string", read_mode,
+    [PARAM_PATH_LEASE] = {NULL, "#", read_path_lease, "The number of the lease", true},
+    [PARAM_TTL] = {"ttl", "", read_expiry, "The time to live, such as 60s or 24h"},
+    [PARAM_TTL_MS] = {"ttl_ms", "#", NULL, "The time to live, in milliseconds"},
+    [PARAM_LEASE] = {"lease", "#", NULL, "Attaches the key to this lease"},
+    [PARAM_PATH_KEY] = {NULL, "", read_path_key, "The key", true},
+    [PARAM_WATCHED_KEY] = {"key", "", read_watched, "Watches only this key"},
+    [PARAM_WATCHED_PREFIX] = {"prefix", "", NULL, "Selects the keys that begin with this text"},
+    [PARAM_DELETED_PREFIX] = {"prefix", "", read_deleted_prefix, "Selects the keys that begin with this text", true},
+    [PARAM_PREFIX] = {"prefix", "", read_prefix, "Selects the keys that begin with this text"},
+    [PARAM_AFTER] = {"after", "", read_after, "Continues after this key"},
+    [PARAM_LIMIT] = {"limit", "#", read_limit, "The maximum number of keys"},
+    [PARAM_KEYS_ONLY] = {"keys_only", "?", read_keys_only, "Leaves out the values"},
+    [PARAM_AFTER_INDEX] = {"after", "#", read_after_index, "Continues after this log index"},
+    [PARAM_LAST_EVENT_ID] = {"Last-Event-ID", "", NULL, "For server-sent events: continues after this log index"},
+    [PARAM_WAIT] = {"wait", "", read_wait, "How long to wait for a change, such as 30s"},
+    [PARAM_MODE] = {"mode", "=sync,async", read_mode,
                     "sync or async; with async, the node responds before the write is durable"},
-    [PARAM_CLIENT_ID] = {"X-Client-Id", "string", read_client, "The client_id of a write, if the body has none"},
-    [PARAM_SEQ] = {"X-Seq", "integer", NULL, "The sequence number (seq) of a write, if the body has none"},
-    [PARAM_IDEMPOTENCY_KEY] = {"Idempotency-Key", "string", NULL,
+    [PARAM_CLIENT_ID] = {"X-Client-Id", "", read_client, "The client_id of a write, if the body has none"},
+    [PARAM_SEQ] = {"X-Seq", "#", NULL, "The sequence number (seq) of a write, if the body has none"},
+    [PARAM_IDEMPOTENCY_KEY] = {"Idempotency-Key", "", NULL,
                                "A random string that identifies a write; send the same string with each retry"},
-    [PARAM_IF_MATCH] = {"If-Match", "string", read_condition,
+    [PARAM_IF_MATCH] = {"If-Match", "", read_condition,
                         "The request fails if the key has a different version; see ETag"},
     [PARAM_IF_NONE_MATCH] =
-        {"If-None-Match", "string", NULL,
+        {"If-None-Match", "", NULL,
          "A read gets 304 if the key still has this version. A write accepts only *, and then fails if the key exists"},
-    [PARAM_READ] = {"read", "string", read_policy, "readindex (linearizable) or stale"},
-    [PARAM_MIN_INDEX] = {"min_index", "integer", read_min_index, "Waits until the node has applied this log index"},
-    [PARAM_RAW] = {"raw", "boolean", read_raw, "The body is the value itself, without JSON"},
-    [PARAM_FORWARD] = {"forward", "boolean", read_forward,
+    [PARAM_READ] = {"read", "=readindex,stale", read_policy, "readindex (linearizable) or stale"},
+    [PARAM_MIN_INDEX] = {"min_index", "#", read_min_index, "Waits until the node has applied this log index"},
+    [PARAM_RAW] = {"raw", "?", read_raw, "The body is the value itself, without JSON"},
+    [PARAM_REDIRECTED] = {"redirected", "?", NULL, "Another member has redirected the request"},
+    [PARAM_FORWARD] = {"forward", "?", read_forward,
                        "Forwards the request to the member that can answer it, instead of redirecting the client"},
 };
 

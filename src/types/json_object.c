@@ -72,8 +72,10 @@ static const char *begin_field(struct json_object *object, enum json_kind kind) 
   struct json_level *level = innermost(object);
   uint32_t bit = JSON_BIT(field - level->shape->fields);
   bool is_base64 = object->name == field->base64_name;
-  if (kind != field->kind && !(field->nullable && kind == JSON_NULL))
-    return refuse_kind(object, object->name, is_base64 ? "a string of base64" : json_kind_name(field->kind), kind);
+  if (kind != field->kind && !(field->nullable && kind == JSON_NULL)) {
+    const char *expected = field->expected != NULL ? field->expected : json_kind_name(field->kind);
+    return refuse_kind(object, object->name, is_base64 ? "a string of base64" : expected, kind);
+  }
   if ((level->present & bit) != 0 && field->name != NULL) {
     const char *other_name = is_base64 ? field->name : field->base64_name;
     /* Only a large object can have a duplicate name here. In a small object, the reader refuses it earlier. */
@@ -115,12 +117,19 @@ static const char *take_item(struct json_object *object, enum json_kind kind, st
   return message;
 }
 
+static const char *report_unknown(struct json_object *object, struct bytes text) {
+  if (object->unknown == NULL) return NULL;
+  return object->unknown(object, innermost(object)->shape, bytes_make(object->unknown_name, object->unknown_bytes),
+                         text);
+}
+
 static const char *on_scalar(void *context, enum json_kind kind, struct bytes text) {
   struct json_object *object = context;
   if (object->skipping > 0) return NULL;
   if (object->depth == 0) return refuse_kind(object, NULL, json_kind_name(JSON_OBJECT), kind);
   if (innermost(object)->shape == NULL) return take_item(object, kind, text);
-  if (object->field == NULL) return NULL;
+  if (kind == JSON_NULL && object->skips_null) return NULL;
+  if (object->field == NULL) return report_unknown(object, text);
   const char *message = begin_field(object, kind);
   if (message != NULL) return message;
   if (kind == JSON_STRING) return take_string(object, text);
@@ -144,10 +153,8 @@ static const char *on_begin(void *context, enum json_kind kind) {
     return NULL;
   }
   const struct json_level *level = innermost(object);
-  if (object->skipping > 0 || (level->shape != NULL && field == NULL)) {
-    object->skipping++;
-    return NULL;
-  }
+  if (object->skipping > 0 || (level->shape != NULL && field == NULL))
+    return object->skipping++ == 0 ? report_unknown(object, bytes_make(NULL, 0)) : NULL;
   if (level->shape == NULL) {
     const struct json_shape *items = level->field->inside;
     if (items == NULL || kind != JSON_OBJECT)
@@ -183,6 +190,10 @@ static const char *on_field(void *context, struct bytes name) {
     object->name = is_base64 ? field->base64_name : field->name;
     break;
   }
+  if (object->field == NULL) {
+    object->unknown_bytes = name.len < NAME_BYTES_MAX ? name.len : NAME_BYTES_MAX;
+    memcpy(object->unknown_name, name.data, object->unknown_bytes);
+  }
   return NULL;
 }
 
@@ -212,6 +223,8 @@ const struct json_events json_object_events = {on_scalar, on_begin, on_field, on
 void json_object_init(struct json_object *object, const struct json_shape *shape, void *target, struct buffer *text,
                       size_t json_bytes) {
   object->target = target;
+  object->skips_null = false;
+  object->unknown = NULL;
   object->present = 0;
   object->message[0] = '\0';
   object->depth = 0;

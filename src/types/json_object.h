@@ -8,11 +8,12 @@
  *   json_object_init(&object, &shape, &pair, &text, json.len);
  *   json_read(json, &json_object_events, &object, &err);
  *
- * Fields that are in no table are ignored. Error messages begin with the path of the field: "entries[2].cmd.key: must
- * not be empty". Any thread may call these functions. */
+ * Fields that are in no table are skipped; json_object.unknown can learn of them. Error messages begin with the path of
+ * the field: "entries[2].cmd.key: must not be empty". Any thread may call these functions. */
 #ifndef KV_TYPES_JSON_OBJECT_H
 #define KV_TYPES_JSON_OBJECT_H
 
+#include "base/words.h"
 #include "types/json.h"
 
 #define JSON_BIT(field) (1u << (field)) /* the bit for a field; `field` is the field's index in its table */
@@ -36,6 +37,7 @@ struct json_field {
   const char *base64_name;
   const struct json_shape *inside; /* fields of an object, or of the objects in an array; NULL: an array of strings */
   bool nullable;                   /* null is accepted; an array that is null counts as absent */
+  const char *expected;            /* describes the value in the message about a wrong type; NULL: the name of `kind` */
 };
 
 struct json_shape {
@@ -49,9 +51,15 @@ struct json_shape {
 
 enum { JSON_LEVELS_MAX = 8, JSON_MESSAGE_BYTES_MAX = 256 };
 
-/* The state while an object is read. The caller may read `target`, `present`, `message` and `depth`. */
+/* The state while an object is read. The caller may read `target`, `present`, `message` and `depth`. After
+ * json_object_init, it may set `skips_null` and `unknown`. */
 struct json_object {
   void *target;
+  bool skips_null; /* every field whose value is null counts as absent */
+  /* Called at the value of a field that `shape` does not have. `name` is cut to NAME_BYTES_MAX; `text` is the text of a
+   * scalar. Returns NULL to skip the field, or an error message. */
+  const char *(*unknown)(struct json_object *object, const struct json_shape *shape, struct bytes name,
+                         struct bytes text);
   uint32_t present;                     /* JSON_BIT of each field that the outermost object had */
   char message[JSON_MESSAGE_BYTES_MAX]; /* the error message; "" if there is none */
   unsigned depth;
@@ -67,6 +75,8 @@ struct json_object {
   const struct json_field *field; /* the field whose value comes next; NULL: the value is ignored */
   const char *name;               /* the name of that field in the JSON text */
   const struct json_shape *shape;
+  size_t unknown_bytes;
+  uint8_t unknown_name[NAME_BYTES_MAX]; /* if `field` is NULL: the name of the field whose value comes next */
 };
 
 extern const struct json_events json_object_events;

@@ -7,7 +7,10 @@
 
 void route_lease_grant(struct request *request) {
   struct command command = {.op = OP_LEASE, .ttl_ms = request->body->ttl_ms};
-  call_write_command(request, &command);
+  if (command.ttl_ms == 0)
+    request_refuse(request, ERR_BAD_REQUEST, "ttl_ms: missing, expected a number");
+  else
+    call_write_command(request, &command);
 }
 
 void route_lease_renew(struct request *request) {

@@ -3,6 +3,8 @@
  * If several rows match a path, the first one with the right method applies. A route for GET also serves HEAD. A row
  * with a path parameter, such as {key}, matches every path that begins with the text before the parameter.
  *
+ * A route takes only the parameters and fields that its row names. ../input.c decides on all other input.
+ *
  * The column `trusts` also decides which requests a follower passes to the leader (route_writes), and which requests of
  * a connection run concurrently (http/connection.h). */
 #include "httpapi/routes/routes.h"
@@ -10,75 +12,78 @@
 #define ROUTE(verb, start, parameter, right, state, function, text)                                                    \
   .method = HTTP_METHOD_##verb, .method_name = #verb, .path = start parameter, .path_bytes = sizeof start - 1,         \
   .has_parameter = sizeof parameter > 1, .access = ACCESS_##right, .trusts = TRUSTS_##state, .handle = function,       \
-  .summary = text
+  .function_name = #function, .summary = text
 #define BODY(field) BODY_BIT(BODY_##field)
 #define LEASE       "lease# ttl_ms#"
 #define HEALTH      "id role term# leader_id"
+#define VALUE       "~value ~value_base64 created# modified# ~lease# ~expires_in_ms#"
+#define SECRET      "~id ~secret" /* the response to a retry has neither */
+#define OUTCOME     "~deleted# ~more? ~lease# ~ttl_ms# ~expires_in_ms# ~succeeded? ~index# ~results:OperationResult[]|"
+#define FAILURE     "~leader_hint:LeaderHint ~condition# ~modified#"
+#define PAGE        "Content-Encoding X-Content-Type-Options Referrer-Policy Content-Security-Policy"
 
 enum {
   CONDITIONS = PARAM(IF_MATCH) | PARAM(IF_NONE_MATCH),
   CHANGES = PARAMS_CLIENT | PARAM(FORWARD),
   WRITES = CHANGES | PARAM(MODE),
+  TTLS = PARAM(TTL) | PARAM(TTL_MS),
   PAGES = PARAM(AFTER) | PARAM(LIMIT)
 };
 
 const struct route api_routes[] = {
     {ROUTE(GET, "/kv/", "{key}", KEYS, POLICY, route_kv_get, "Reads a key"),
-     .params = PARAM(PATH_KEY) | PARAMS_READ | PARAM(RAW) | CONDITIONS,
-     .answer = "value value_base64 created# modified# lease# expires_in_ms#"},
+     .params = PARAM(PATH_KEY) | PARAMS_READ | PARAM(RAW) | CONDITIONS, .answer = VALUE, .sends = "304 ETag " API_RAW},
     {ROUTE(PUT, "/kv/", "{key}", KEYS, LOG, route_kv_put, "Writes a key"),
-     .params = PARAM(PATH_KEY) | WRITES | CONDITIONS | PARAM(RAW) | PARAM(TTL), .body = FORM_JSON_OR_RAW,
-     .required = BODY(VALUE), .optional = BODY_CLIENT | BODY_EXPIRY, .answer = "lease# expires_in_ms#"},
+     .params = PARAM(PATH_KEY) | WRITES | CONDITIONS | PARAM(RAW) | TTLS | PARAM(LEASE), .body = FORM_JSON_OR_RAW,
+     .required = BODY(VALUE), .optional = BODY_CLIENT | BODY_EXPIRY, .answer = "~lease# ~expires_in_ms#",
+     .sends = "ETag"},
     {ROUTE(DELETE, "/kv/", "{key}", KEYS, LOG, route_kv_delete, "Deletes a key"),
      .params = PARAM(PATH_KEY) | WRITES | CONDITIONS, .body = FORM_DELETION, .optional = BODY_CLIENT,
      .answer = "deleted#"},
     {ROUTE(POST, "/kv/cas", "", KEYS, LOG, route_kv_cas, "Writes a key if it has the expected value"), .params = WRITES,
      .unlisted = CONDITIONS, .body = FORM_JSON, .required = BODY(KEY) | BODY(VALUE) | BODY(EXPECTED),
-     .optional = BODY_CLIENT, .instead_of_ttl = "use PUT with If-Match, or POST /txn"},
+     .optional = BODY_CLIENT, .instead_of_ttl = "use PUT with If-Match, or POST /txn", .sends = "ETag"},
     {ROUTE(POST, "/kv/mget", "", KEYS, POLICY, route_kv_mget, "Reads several keys"), .params = PARAMS_READ,
-     .body = FORM_JSON, .required = BODY(KEYS), .answer = "values{} values_base64{}"},
+     .body = FORM_JSON, .required = BODY(KEYS), .answer = "values{} ~values_base64{}"},
     {ROUTE(POST, "/kv/mput", "", KEYS, LOG, route_kv_mput, "Writes several keys, or none"), .params = WRITES,
      .unlisted = CONDITIONS, .body = FORM_JSON, .required = BODY(ENTRIES), .optional = BODY_CLIENT,
      .instead_of_ttl = "set ttl_ms or lease in each entry"},
     {ROUTE(POST, "/kv/mdelete", "", KEYS, LOG, route_kv_mdelete, "Deletes several keys, or none"), .params = WRITES,
      .unlisted = CONDITIONS, .body = FORM_JSON, .required = BODY(KEYS), .optional = BODY_CLIENT, .answer = "deleted#"},
     {ROUTE(GET, "/kv", "", KEYS, POLICY, route_kv_scan, "Lists keys in byte order"),
-     .params = PARAM(PREFIX) | PAGES | PARAM(KEYS_ONLY) | PARAMS_READ, .answer = "entries[] next"},
+     .params = PARAM(PREFIX) | PAGES | PARAM(KEYS_ONLY) | PARAMS_READ, .answer = "entries:Entry[] next"},
     {ROUTE(DELETE, "/kv", "", KEYS, LOG, route_kv_delete_prefix, "Deletes the keys that have a prefix"),
-     .params = PARAM(DELETED_PREFIX) | PARAM(LIMIT) | WRITES, .unlisted = PARAM(AFTER) | PARAM(KEYS_ONLY) | CONDITIONS,
-     .body = FORM_DELETION, .optional = BODY_CLIENT, .answer = "deleted# more?"},
+     .params = PARAM(DELETED_PREFIX) | PARAM(LIMIT) | WRITES, .unlisted = CONDITIONS, .body = FORM_DELETION,
+     .optional = BODY_CLIENT, .answer = "deleted# more?"},
     {ROUTE(POST, "/txn", "", KEYS, LOG, route_txn, "Writes and reads several keys if conditions are true"),
      .params = WRITES, .unlisted = CONDITIONS, .body = FORM_JSON,
      .optional = BODY_CLIENT | BODY(IF) | BODY(THEN) | BODY(ELSE), .instead_of_ttl = "set ttl_ms or lease in each put",
-     .answer = "succeeded? index# results[]"},
+     .answer = "succeeded? index# results:OperationResult[]|"},
     {ROUTE(GET, "/watch", "", KEYS, ANY, route_watch, "Waits for changes of a key, or of all keys with a prefix"),
-     .params = PARAM(WATCHED_KEY) | PARAM(WATCHED_PREFIX) | PARAM(AFTER_INDEX) | PARAM(LAST_EVENT_ID) | PARAM(WAIT),
-     .unlisted = PARAMS_READ, .answer = "events[] index#"},
-    {ROUTE(POST, "/leases", "", KEYS, LOG, route_lease_grant, "Grants a lease"), .params = WRITES,
-     .unlisted = CONDITIONS, .body = FORM_JSON, .required = BODY(TTL_MS), .optional = BODY_CLIENT, .answer = LEASE},
+     .params = PARAM(WATCHED_KEY) | PARAM(WATCHED_PREFIX) | PARAM(AFTER_INDEX) | PARAM(LAST_EVENT_ID) | PARAM(WAIT) |
+               PARAMS_READ,
+     .answer = "events:Event[] index#", .sends = "410 X-Accel-Buffering text/event-stream"},
+    {ROUTE(POST, "/leases", "", KEYS, LOG, route_lease_grant, "Grants a lease"), .params = WRITES | TTLS,
+     .unlisted = CONDITIONS, .body = FORM_JSON_OR_EMPTY, .optional = BODY_CLIENT | BODY_TTLS, .answer = LEASE},
     {ROUTE(POST, "/leases/", "{lease}/renew", KEYS, LOG, route_lease_renew, "Renews a lease"),
      .params = PARAM(PATH_LEASE) | WRITES, .unlisted = CONDITIONS, .body = FORM_JSON_OR_EMPTY, .optional = BODY_CLIENT,
-     .answer = LEASE},
+     .instead_of_ttl = "a lease keeps the TTL with which it was granted", .answer = LEASE},
     {ROUTE(GET, "/leases/", "{lease}", KEYS, WHOLE, route_lease_get, "Shows a lease and its keys"),
-     .params = PARAM(PATH_LEASE) | PAGES | PARAMS_READ, .unlisted = PARAM(PREFIX) | PARAM(KEYS_ONLY),
-     .answer = LEASE " expires_in_ms# keys_count# keys[] next"},
+     .params = PARAM(PATH_LEASE) | PAGES | PARAMS_READ, .answer = LEASE " expires_in_ms# keys_count# keys[] next"},
     {ROUTE(DELETE, "/leases/", "{lease}", KEYS, LOG, route_lease_release, "Ends a lease, and deletes its keys"),
      .params = PARAM(PATH_LEASE) | WRITES, .unlisted = CONDITIONS, .body = FORM_JSON_OR_EMPTY, .optional = BODY_CLIENT,
      .answer = "deleted#"},
     {ROUTE(GET, "/ops/", "{op_id}", TOKEN, ANY, route_ops_get, "Shows the result of an asynchronous write"),
-     .params = PARAM(FORWARD), .answer = "op_id ready? result{}"},
+     .params = PARAM(FORWARD), .unlisted = PARAM(REDIRECTED), .answer = ":AsyncWrite",
+     .sends = "307 504 X-Raft-Index X-Replay"},
     {ROUTE(GET, "/healthz", "", OPEN, ANY, route_healthz, "Shows whether the node is running"), .answer = HEALTH},
     {ROUTE(GET, "/livez", "", OPEN, ANY, route_healthz, "Shows whether the node is running"), .answer = HEALTH},
     {ROUTE(GET, "/readyz", "", OPEN, ANY, route_readyz, "Shows whether the node can serve requests"), .answer = HEALTH},
-    {ROUTE(GET, "/status", "", TOKEN, ANY, route_status, "Shows the state of the node"),
-     .answer =
-         HEALTH " voted_for leader_hint{} commit_index# first_index# last_index# last_term# snapshot_index# "
-                "snapshot_term# last_applied# state_digest keys_digest digest_version# keys# clients# leases# "
-                "leases_late_ms# watchers# watch_events# watch_first_index# peers{} read_policy uptime_ms# version"},
+    {ROUTE(GET, "/status", "", TOKEN, ANY, route_status, "Shows the state of the node"), .answer = ":Status"},
     {ROUTE(GET, "/metrics", "", TOKEN, ANY, route_metrics, "Returns the metrics for Prometheus"),
      .answer = "text/plain"},
     {ROUTE(GET, "/cluster", "", TOKEN, ANY, route_cluster_get, "Lists the members of the cluster"),
-     .answer = "cluster index# leader_id members[]"},
+     .answer = "cluster index# leader_id members:Member[]", .sends = "504"},
     {ROUTE(POST, "/cluster/members", "", JOIN, LEADER, route_member_add, "Adds a member"), .params = CHANGES,
      .body = FORM_JSON, .required = BODY(ID) | BODY(ADDRESS), .optional = BODY_CLIENT | BODY(ROLE)},
     {ROUTE(PUT, "/cluster/members/", "{id}", ADMIN, LEADER, route_member_update, "Changes a member"), .params = CHANGES,
@@ -87,27 +92,53 @@ const struct route api_routes[] = {
      .params = CHANGES, .body = FORM_DELETION, .optional = BODY_CLIENT},
     {ROUTE(POST, "/cluster/leader", "", ADMIN, LEADER, route_cluster_leader, "Transfers the leadership"),
      .params = PARAM(FORWARD), .body = FORM_JSON, .required = BODY(ID)},
-    {ROUTE(POST, "/snapshot", "", ADMIN, ANY, route_snapshot, "Takes a snapshot of this node now")},
+    {ROUTE(POST, "/snapshot", "", ADMIN, ANY, route_snapshot, "Takes a snapshot of this node now"),
+     .sends = "507 X-Raft-Index"},
     {ROUTE(GET, "/backup", "", ADMIN, COPY, route_backup, "Returns all data as a file"), .params = PARAMS_READ,
-     .answer = "application/x-ndjson"},
+     .answer = "application/x-ndjson", .sends = "Content-Disposition X-Stale"},
     {ROUTE(GET, "/tokens", "", ADMIN, COPY, route_tokens_get, "Lists the access tokens"), .params = PARAMS_READ,
-     .answer = "tokens[]"},
+     .answer = "tokens:Token[]"},
     {ROUTE(POST, "/tokens", "", ADMIN, LEADER, route_token_create, "Creates an access token"), .params = CHANGES,
      .body = FORM_JSON, .required = BODY(ID),
      .optional = BODY_CLIENT | BODY(GRANTS) | BODY(ADMIN) | BODY(EXPIRES_IN_MS) | BODY(REMOVE_OTHERS),
-     .answer = "id secret"},
+     .instead_of_ttl = "use expires_in_ms", .answer = SECRET},
     {ROUTE(POST, "/tokens/", "{id}/rotate", ADMIN, LEADER, route_token_rotate, "Creates a new secret for a token"),
      .params = CHANGES, .body = FORM_JSON_OR_EMPTY, .optional = BODY_CLIENT | BODY(EXPIRES_IN_MS),
-     .answer = "id secret"},
+     .instead_of_ttl = "use expires_in_ms", .answer = SECRET},
     {ROUTE(DELETE, "/tokens/", "{id}", ADMIN, LEADER, route_token_remove, "Removes an access token"), .params = CHANGES,
      .body = FORM_DELETION, .optional = BODY_CLIENT},
-    {ROUTE(GET, "/session", "", TOKEN, ANY, route_session_get, "Shows the token of the client"), .answer = "token{}"},
-    {ROUTE(POST, "/session", "", TOKEN, ANY, route_session_begin, "Stores the token in a cookie for the web page")},
-    {ROUTE(DELETE, "/session", "", OPEN, ANY, route_session_end, "Deletes the session cookie")},
+    {ROUTE(GET, "/session", "", TOKEN, ANY, route_session_get, "Shows the token of the client"),
+     .answer = "token:Token"},
+    {ROUTE(POST, "/session", "", TOKEN, ANY, route_session_begin, "Stores the token in a cookie for the web page"),
+     .sends = "Set-Cookie"},
+    {ROUTE(DELETE, "/session", "", OPEN, ANY, route_session_end, "Deletes the session cookie"), .sends = "Set-Cookie"},
     {ROUTE(GET, "/", "", OPEN, ANY, route_ui, "Redirects to the web page"), .answer = "text/html"},
     {ROUTE(GET, "/ui", "", OPEN, ANY, route_ui, "Redirects to the web page"), .answer = "text/html"},
-    {ROUTE(GET, "/ui/", "{file}", OPEN, ANY, route_ui, "Returns a file of the web page"), .answer = "text/html"},
-    {ROUTE(GET, "/openapi.json", "", OPEN, ANY, route_openapi, "Returns this description"),
-     .answer = "application/json"},
+    {ROUTE(GET, "/ui/", "{file}", OPEN, ANY, route_ui, "Returns a file of the web page"), .answer = "text/html",
+     .sends = PAGE " text/css text/javascript image/svg+xml"},
+    {ROUTE(GET, "/openapi.json", "", OPEN, ANY, route_openapi, "Returns this description"), .answer = ":OpenApi"},
 };
 const size_t api_routes_count = sizeof api_routes / sizeof *api_routes;
+
+const struct api_schema api_schemas[] = {
+    {"Error", "ok? err_code err_msg " FAILURE " ~first_index# ~reason ~behind#"},
+    {"LeaderHint", "leader_id leader_addr"},
+    /* A 202 has none of the OUTCOME. But generators unite the types of 200 and 202, and a client can use a field of
+     * the union only if both types name it. */
+    {"Accepted", "ok? op_id " OUTCOME},
+    {"AsyncWrite", "op_id ready? ~result:WriteResult"},
+    {"WriteResult", "ok? ~err_code ~err_msg " FAILURE " " OUTCOME},
+    {"OperationResult", "~value| ~value_base64 ~omitted? ~modified# ~lease# ~expires_in_ms# ~deleted#"},
+    {"Entry", "key " VALUE},
+    {"Event", "index# changes:Change[]"},
+    {"Change", "op=put,delete key ~value ~value_base64 ~created# ~modified# ~reason=deleted,expired"},
+    {"Status", "id role term# voted_for leader_hint:LeaderHint commit_index# first_index# last_index# last_term# "
+               "snapshot_index# snapshot_term# last_applied# ~state_digest ~keys_digest digest_version# keys# clients# "
+               "leases# leases_late_ms# watchers# watch_events# watch_first_index# peers:Peer{} read_policy uptime_ms# "
+               "version"},
+    {"Peer", "match_index# next_index# inflight# last_contact_ms#"},
+    {"Member", "id address role=voter,learner,reader number version match_index#| last_contact_ms#| reachable?|"},
+    {"Token", "id grants=r,w,rw{} admin? ~expires_in_ms# ~old_secret_expires_in_ms#"},
+    {"OpenApi", "openapi"},
+    {NULL, NULL},
+};

@@ -61,8 +61,6 @@ void route_txn(struct request *request) {
  * members redirect the client there. A request is redirected only once: otherwise two members with wrong addresses in
  * --peers could redirect it in an endless loop. */
 
-static const char redirected[] = "redirected"; /* a query parameter that marks a redirected request */
-
 static const char *why_not_found(enum op_found found) {
   switch (found) {
   case OP_EXPIRED:
@@ -99,6 +97,7 @@ static void write_operation(struct httpapi *api, struct http_exchange *exchange,
 static void send_to_owner(struct httpapi *api, const struct http_message *request, struct http_exchange *exchange,
                           const struct op_id *id, bool forwards) {
   const struct member *owner = members_find(dkv_members(api->dkv), id->node);
+  const char *redirected = param_rows[PARAM_REDIRECTED].name;
   struct buffer *location = &api->value;
   struct bytes mark;
   if (owner == NULL) {

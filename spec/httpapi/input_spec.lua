@@ -1,0 +1,338 @@
+-- Tests that no part of a request is lost without a word (src/httpapi/input.c).
+local http = require "spec.support.http"
+local json = require "kvserver.json"
+local nodes = require "spec.support.nodes"
+local openapi = require "spec.support.openapi"
+
+local function message_of(response) return (json.decode(response.body) or {}).err_msg or "" end
+
+describe("every name of the API, in every place of every route,", function()
+  local node, connection, api
+  local lease, other_lease, first_index
+  local clients = 0
+  lazy_setup(function()
+    node = http.node()
+    connection, api = node:connect(), openapi.load(node)
+    other_lease = json.decode(node:ask("POST /leases?ttl=1h").body).lease
+  end)
+  lazy_teardown(function()
+    connection:__close()
+    node:__close()
+  end)
+
+  local function ask(line, body, headers)
+    connection:send(http.request(line, body, headers))
+    return connection:receive()
+  end
+
+  -- Creates the state that the requests expect.
+  local function reset()
+    first_index = ask("DELETE /kv?prefix=").headers["x-raft-index"]
+    lease = json.decode(ask("POST /leases?ttl=1h").body).lease
+    ask("POST /kv/mput", json.encode { entries = {
+      { key = "a", value = "1" }, { key = "a/1", value = "2", lease = lease },
+      { key = "a/2", value = "", lease = lease }, { key = "b", value = "3" },
+    } })
+    ask("POST /tokens", '{"id":"t","admin":true,"remove_others":true}')
+  end
+
+  -- Returns a valid request for a route. Its body has the required fields, and those in `more`.
+  local function usual(operation)
+    local values <const> = { key = "a", value = "7", expected = "1", keys = { "a" }, id = "new",
+      address = "127.0.0.1:1", entries = { { key = "a", value = "7" } } }
+    local more <const> = {
+      ["PUT /kv/{key}"] = { value = "7" }, ["POST /kv/cas"] = { value = "7", expected = "1" },
+      ["POST /leases"] = { ttl_ms = 60000 }, ["POST /tokens"] = { grants = { a = "r" } },
+      ["POST /cluster/members"] = { id = "n1" }, ["PUT /cluster/members/{id}"] = { role = "voter" },
+      ["POST /txn"] = { ["if"] = { { key = "a", exists = true } }, ["then"] = { { put = "a", value = "7" } } },
+    }
+    local queries <const> = { ["DELETE /kv"] = { prefix = "a" },
+      ["GET /watch"] = { key = "a", after = first_index, wait = "0s" } }
+    local body <const> = more[operation.name] or {}
+    for _, name in ipairs(operation.body and operation.body.required or {}) do
+      body[name] = body[name] or values[name]
+    end
+    local path <const> = operation.path:gsub("{(.-)}", { key = "a", lease = lease, id = "t", op_id = "x", file = "" })
+    return { line = operation.method .. " " .. path, query = queries[operation.name] or {}, header = {}, body = body }
+  end
+
+  local function send(request)
+    local query <const>, headers = {}, {}
+    for name, value in pairs(request.query) do
+      query[#query + 1] = name .. "=" .. (type(value) == "table" and "x" or tostring(value))
+    end
+    for name, value in pairs(request.header) do headers[#headers + 1] = name .. ": " .. tostring(value) end
+    local body <const> = next(request.body) and json.encode(request.body)
+    return ask(request.line .. "?" .. table.concat(query, "&"), body, headers)
+  end
+
+  -- Returns a valid value that differs from the one in the usual request.
+  local function value_of(name)
+    clients = clients + 1
+    if name == "exists" then return false end
+    return ({
+      key = "a/9", prefix = "a/", after = "a/1", limit = 1, keys = { "b" }, entries = { { key = "b", value = "8" } },
+      ttl = "2h", ttl_ms = 70000, expires_in_ms = 70000, lease = other_lease, mode = "async", read = "stale",
+      min_index = 1, wait = "1ms",
+      seq = 1, ["X-Seq"] = 1, ["Last-Event-ID"] = 1, ["If-Match"] = '"1"', ["If-None-Match"] = "*",
+      ["if"] = { { key = "a", exists = false } }, ["then"] = { { delete = "b" } }, ["else"] = { { delete = "b" } },
+      modified = 1, created = 1, grants = { b = "w" }, role = "reader", address = "127.0.0.1:2",
+      raw = true, keys_only = true, forward = true, admin = true, remove_others = true, dry_run = true,
+    })[name] or "v" .. clients
+  end
+
+  -- Returns the places of a route. `of` returns the table of a request that gets a name; `schema` describes the place.
+  local function places_of(operation)
+    local places <const> = {}
+    for _, place in ipairs { "query", "header", "body" } do
+      local schema <const> = place == "body" and operation.body or { properties = {} }
+      for _, parameter in ipairs(operation.parameters) do
+        if parameter["in"] == place then schema.properties[parameter.name] = parameter.schema end
+      end
+      places[#places + 1] = { name = place, schema = schema, of = function(request) return request[place] end }
+    end
+    for field in pairs(usual(operation).body) do
+      local items <const> = operation.body.properties[field].items
+      if items and items.properties then
+        places[#places + 1] = { name = field, schema = items, of = function(request) return request.body[field][1] end }
+      end
+    end
+    return places
+  end
+
+  local PARTNERS <const> = { client_id = "seq", seq = "client_id", ["X-Client-Id"] = "X-Seq",
+    ["X-Seq"] = "X-Client-Id" }
+
+  local function request_with(operation, place, name, value)
+    local request <const> = usual(operation)
+    if not name then return request end
+    place.of(request)[name] = value or value_of(name)
+    if place.schema.properties[PARTNERS[name]] then
+      place.of(request)[PARTNERS[name]] = value_of(PARTNERS[name])
+    end
+    if name == "else" and request.body["if"] then request.body["if"][1].exists = false end
+    return request
+  end
+
+  local VARYING <const> = { created = "C", modified = "M", index = "I", lease = "L", expires_in_ms = "E",
+    secret = "S", old_secret_expires_in_ms = "O", op_id = "A" }
+
+  -- Sends a request twice in a new state. Returns all that a client can see afterwards, without indices and times.
+  local function observe(operation, place, name)
+    reset()
+    local request <const>, seen = request_with(operation, place, name), {}
+    for i, response in ipairs { send(request), send(request), ask "GET /kv", ask "GET /tokens" } do
+      if i <= 2 then api:check(operation, response) end
+      local body <const> = response.body:gsub('"([%l_]+)":"?[%w_-]+', VARYING)
+      seen[i] = ("%d %s %s"):format(response.status, response.headers["x-replay"], body)
+    end
+    return table.concat(seen, "\n")
+  end
+
+  -- The effect of these names and routes needs several nodes or time, and has specs of its own. Here, the node must
+  -- show that it reads them: it refuses an invalid value.
+  local function needs_cluster(operation, name)
+    return operation.path:find "^/cluster" or ({ read = true, min_index = true, forward = true, wait = true })[name]
+  end
+
+  local function is_refused(response, name)
+    return response.status == 400 and message_of(response):find(name, 1, true) ~= nil
+  end
+
+  it("takes effect, is refused, or is listed in X-Ignored", function()
+    reset()
+    local names <const>, headers = { dry_run = true, if_match = true, note = true }, {}
+    for _, operation in ipairs(api.operations) do
+      for _, place in ipairs(places_of(operation)) do
+        for name in pairs(place.schema.properties) do (place.name == "header" and headers or names)[name] = true end
+      end
+    end
+    headers["X-Cluster"] = nil -- see cluster_id_spec.lua
+    for name in pairs(headers) do names[name] = true end
+
+    local counts <const> = { effect = 0, refused = 0, listed = 0 }
+    local function fate_of(operation, place, name, plain)
+      local is_taken <const> = place.schema.properties[name]
+      if is_taken and not needs_cluster(operation, name) then reset() end
+      local response <const> = send(request_with(operation, place, name))
+      if is_refused(response, name) or is_taken and response.status == 400 then return "refused" end
+      if response.headers["x-ignored"] == name then return "listed" end
+      if not is_taken then return nil end
+      if not needs_cluster(operation, name) then return observe(operation, place, name) ~= plain and "effect" end
+      local invalid <const> = place.name == "body" and { 1 } or name:find "Id" and ("x"):rep(300) or "-"
+      return send(request_with(operation, place, name, invalid)).status == 400 and "effect"
+    end
+    local lost <const> = {}
+    for _, operation in ipairs(api.operations) do
+      local plain <const> = observe(operation)
+      assert.is_nil(plain:find "^400", operation.name .. plain)
+      if #operation.parameters > 4 and not operation.path:find "^/cluster" then
+        assert.equal(plain, observe(operation), "a difference shows an effect only if the observation is repeatable")
+      end
+      for _, place in ipairs(places_of(operation)) do
+        for name in pairs(place.name == "header" and headers or names) do
+          local fate <const> = fate_of(operation, place, name, plain)
+          if fate then counts[fate] = counts[fate] + 1 end
+          if not fate then lost[#lost + 1] = ("%s: %s in %s"):format(operation.name, name, place.name) end
+        end
+      end
+    end
+    assert.equal("", table.concat(lost, "\n"))
+    assert(counts.effect > 100 and counts.refused > 1000 and counts.listed > 100, json.encode(counts))
+  end)
+end)
+
+describe("the input of a request", function()
+  local node
+  before_each(function()
+    node = http.node()
+    node:put("k", "mine")
+  end)
+  after_each(function() node:__close() end)
+
+  local VALUE <const> = '{"value":"theirs"}'
+  local function put_with(field) return '{"value":"theirs",' .. field .. "}" end
+  local function txn_with(field) return '{"then":[{"put":"k","value":"theirs"}],' .. field .. "}" end
+  local function utf16(text) return (text:gsub(".", "%0\0")) end
+
+  -- A row is { request line, body, a part of the message, a header, the status if it is not 400 }.
+  local function refuses(rows)
+    for _, row in ipairs(rows) do
+      local response <const> = node:ask(row[1], row[2] or nil, { row[4] })
+      assert.equal(row[5] or 400, response.status, row[1] .. " " .. tostring(row[2]))
+      assert.matches(row[3], message_of(response), 1, true)
+    end
+    assert.equal("mine", node:ask("GET /kv/k?raw").body)
+  end
+
+  it("is refused with a suggestion if it nearly names a guard or a limit of a write", function()
+    refuses {
+      { "POST /txn", txn_with '"iff":[]', "iff: unknown field (did you mean if?)" },
+      { "POST /txn", txn_with '"If":[]', "did you mean if?" }, { "POST /txn", txn_with '"fi":[]', "did you mean if?" },
+      { "POST /txn", txn_with '"compare":[]', "did you mean if?" },
+      { "POST /txn", txn_with '"failure":[]', "did you mean else?" },
+      { "PUT /kv/k", put_with '"tll":5', "did you mean ttl?" },
+      { "PUT /kv/k", put_with '"ttlMs":5000', "did you mean ttl_ms?" },
+      { "PUT /kv/k", put_with '"ttl_seconds":5', "did you mean ttl_ms?" },
+      { "PUT /kv/k", put_with '"leaseId":5', "did you mean lease?" },
+      { "PUT /kv/k?raw&tll=5s", "x", "did you mean ttl= in the URL?" },
+      { "PUT /kv/k?raw&%74tl=5s", "x", "did you mean ttl= in the URL?" },
+      { "PUT /kv/k?raw&if_mach=5", "x", "did you mean the header If-Match?" },
+      { "PUT /kv/k?raw", "x", "did you mean the header If-None-Match?", "If_None_Match: *" },
+      { "PUT /kv/k?raw", "x", "did you mean ttl= in the URL?", "X-TTL: 5" },
+      { "DELETE /kv?prefix=&limt=1", false, "did you mean limit= in the URL?" },
+      { "POST /kv/mput", '{"entries":[{"key":"k","value":"","leas":1}]}', "entries[0].leas: unknown field (did you" },
+      { "POST /tokens", '{"id":"a","admin":true,"expires_in":5}', "did you mean expires_in_ms?" },
+    }
+  end)
+
+  it("is refused if a condition has any unknown field", function()
+    refuses {
+      { "POST /txn", txn_with '"if":[{"key":"k","exists":true,"modifed":1}]', "if[0].modifed: unknown field (did you" },
+      { "POST /txn", txn_with '"if":[{"key":"k","exists":true,"not":{}}]', "if[0].not: unknown field; a condition" },
+    }
+  end)
+
+  it("is refused if the route cannot honour it, or if its meaning is not certain", function()
+    refuses {
+      { "PUT /kv/k", put_with '"expected":"x"', "POST /kv/cas" }, { "PUT /kv/k?dry_run=1", VALUE, "would be executed" },
+      { "PUT /kv/k", put_with '"key":"other"', "key: not supported" },
+      { "PUT /kv/k", put_with '"ttl":60', 'ttl: expected a duration such as "60s"' },
+      { "PUT /kv/k", put_with '"ttl":"1m","ttl_ms":600', "mutually exclusive" },
+      { "PUT /kv/k?ttl=1m&lease=5", VALUE, "send only one" }, { "PUT /kv/k?ttl=1m&ttl=2m", VALUE, "sent twice" },
+      { "PUT /kv/k?x-cluster=1", VALUE, "the header X-Cluster" },
+      { "PUT /kv/k?client_id=c", VALUE, "the field client_id of the body" },
+      { "PUT /kv/k?raw=false", VALUE, "contradicts", "Content-Type: application/octet-stream" },
+      { "DELETE /kv?prefix=&after=k", false, "after: not supported" },
+      { "DELETE /kv/k", false, "use If-Match", "If-Unmodified-Since: Thu, 01 Jan 1970 00:00:00 GMT" },
+      { "POST /txn", '{"then":[{"delete":"k","modified":1}]}', "then[0].modified: not supported" },
+      { "GET /kv", '{"prefix":"a"}', "did you mean prefix= in the URL?" },
+    }
+  end)
+
+  it("is refused if its body is not plain and whole", function()
+    refuses {
+      { "PUT /kv/k?raw", "6789", "Content-Range", "Content-Range: bytes 6-9/10" },
+      { "PUT /kv/k?raw", "x", "Content-Encoding", "Content-Encoding: gzip", 415 },
+      { "PUT /kv/k?raw", "eA==", "Content-Transfer-Encoding", "Content-Transfer-Encoding: base64", 415 },
+      { "PUT /kv/k?raw", "--b--", "multipart", "Content-Type: multipart/form-data; boundary=b", 415 },
+      { "PUT /kv/k", VALUE, "charset", "Content-Type: application/json; charset=utf-16", 415 },
+      { "PUT /kv/k", '{"value":"\xc3\xa4"}', "charset", "Content-Type: text/plain; charset=ISO-8859-1", 415 },
+      { "PUT /kv/k", "\xff\xfe" .. utf16(VALUE), "UTF-16" }, { "POST /txn", utf16 "{}", "UTF-16" },
+      { "POST /txn", "\xfe\xff\0{\0}", "UTF-16" },
+    }
+  end)
+
+  it("means the same with a byte order mark, CRLF, null fields, or a label that changes nothing", function()
+    for i, row in ipairs {
+      { '\xef\xbb\xbf{\r\n"value":"%d"\r\n}\r\n' }, { '{"key":"k","value":"%d"}' },
+      { '\xef\xbb\xbf{"value":"%d"' .. (" "):rep(100000) .. "}" },
+      { '{"value":"%d","value_base64":null,"ttl_ms":null,"seq":null,"expected":null,"note":null}' },
+      { '{"value":"%d"}', "Content-Encoding: identity" }, { '{"value":"%d"}', 'Content-Type: a/b; Charset="UTF-8"' },
+      { '{"value":"%d"}', "Content-Type: text/plain; charset=ISO-8859-1" },
+    } do
+      local response <const> = node:ask("PUT /kv/k?raw=False&raw=False", row[1]:format(i), { row[2] })
+      assert.same({ '{"ok":true}' }, { response.body, response.headers["x-ignored"] })
+      assert.equal(tostring(i), node:ask("GET /kv/k?raw=1").body)
+    end
+    assert.equal("7", json.decode(node:ask("GET /kv/k?raw=0").body).value)
+    assert.equal(200, node:ask("DELETE /kv/k", "\r\n").status)
+  end)
+
+  it("can have a TTL in either spelling and in any place", function()
+    for _, row in ipairs {
+      { "PUT /kv/k?raw&ttl=1h30m", "" }, { "PUT /kv/k?raw&ttl_ms=5400000", "" },
+      { "PUT /kv/k", put_with '"ttl":"1.5h"' },
+      { "POST /kv/mput", '{"entries":[{"key":"k","value":"","ttl":"90m"}]}' },
+      { "POST /txn", '{"then":[{"put":"k","value":"","ttl":"5400s"}]}' },
+    } do
+      node:put("k", "")
+      node:ask(row[1], row[2])
+      local lease <const> = json.decode(node:ask("GET /kv/k").body).lease
+      assert.equal(5400000, json.decode(node:ask("GET /leases/" .. lease).body).ttl_ms)
+    end
+  end)
+
+  it("is listed in X-Ignored if it is unknown: each name once, as plain text, in a line of limited length", function()
+    local function ignored(line, body)
+      local response <const> = node:ask(line, body)
+      assert.equal(200, response.status, response.body)
+      return response.headers["x-ignored"]
+    end
+    assert.equal("_, pretty, note, tag", ignored("POST /kv/mput?_=1&&pretty&_=2",
+      '{"note":{"ttl":1},"entries":[{"key":"a","value":"","tag":1},{"key":"b","value":"","tag":[]}]}'))
+    assert.equal('a%0D%0Ab%3A%2C, ""', ignored("PUT /kv/k", put_with '"a\\r\\nb:,":1,"":1'))
+    assert.equal("prefx, forward, body", ignored("GET /kv?prefx=a&forward=true", "no JSON"))
+    assert.equal("x", ignored "GET /backup?x")
+    local fields <const> = {}
+    for i = 1, 5000 do fields[i] = ('"field%d":1'):format(i) end
+    local line <const> = ignored("PUT /kv/k", put_with(table.concat(fields, ",")))
+    assert.matches("^field1, field2, .*%d, %.%.%.$", line)
+    assert(#line < 1500)
+  end)
+
+  it("has the same fate if a follower forwards the request", function()
+    local c <close> = nodes.cluster()
+    local _, followers = c:wait_leader()
+    assert.equal("x, y", c:ask(followers[1], "PUT /kv/k?forward=true&x", put_with '"y":1').headers["x-ignored"])
+    assert.equal("x", c:ask(followers[1], "GET /cluster?x").headers["x-ignored"])
+    assert.equal(400, c:ask(followers[1], "PUT /kv/k?forward=true&tll=1s", VALUE).status)
+    assert.equal(415, c:ask(followers[1], "PUT /kv/k?forward=true", VALUE, { "Content-Encoding: br" }).status)
+    assert.matches("/kv/k%?tll=1s$", c:ask(followers[1], "PUT /kv/k?tll=1s", VALUE).headers.location)
+  end)
+end)
+
+describe("a conditional write under --write-mode async", function()
+  it("is synchronous unless the request asks for async", function()
+    local node <close> = http.node { write_mode = "async" }
+    for _, row in ipairs {
+      { 412, "PUT /kv/a?raw", "1", 'If-Match: "1"' }, { 412, "DELETE /kv/a?", nil, "If-Match: *" },
+      { 409, "POST /kv/cas?", '{"key":"a","expected":"x","value":""}' },
+      { 409, "POST /txn?", '{"if":[{"key":"a","exists":true}]}' }, { 404, "POST /leases/1/renew?" },
+      { 202, "POST /txn?", '{"then":[{"delete":"a"}]}' },
+    } do
+      assert.equal(row[1], node:ask(row[2], row[3], { row[4] }).status, row[2])
+      assert.equal(202, node:ask(row[2] .. "&mode=async", row[3], { row[4] }).status, row[2])
+    end
+  end)
+end)
