@@ -146,7 +146,7 @@ FUZZ_TARGETS := $(patsubst spec/fuzz/%.c,$(BUILD)/%,$(sort $(wildcard spec/fuzz/
 .PHONY: all program native run test specs check mutants torture scenarios reference fuzz fuzz-now bench install clean
 .PHONY: help requirements FORCE
 .PHONY: lint lint-clang lint-format lint-includes lint-purity lint-words lint-lua lint-js lint-tidy
-.PHONY: deps deps-lint deps-fuzz deps-bench deps-ui test-ui ui-pictures deps-proxies test-proxies
+.PHONY: deps deps-lint deps-fuzz deps-bench deps-ui test-ui test-openapi ui-pictures deps-proxies test-proxies
 all: program native $(DOCUMENTS)
 program: $(BUILD)/kvserver
 
@@ -275,6 +275,10 @@ test-ui: deps-ui
 test-proxies: deps-proxies
 	+@$(AGAIN) all
 	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-proxies.xml ARGS="spec/proxies/through_proxies.lua $(ARGS)"
+
+test-openapi:
+	+@$(AGAIN) all
+	@spec/httpapi/typescript/run.sh $(BUILD)/kvserver $(BUILD)/typescript
 
 ui-pictures: deps-ui
 	+@$(AGAIN) all
@@ -420,6 +424,7 @@ make run          build the program and run three nodes on 127.0.0.1:7001 to 700
 make test         build the program, run the specs, and write build/specs.xml   ARGS="spec/kvsm ..."
 make test-ui      click on the web pages in a real browser   ARGS="spec/ui/cluster_browser.lua ..."
 make test-proxies use a node through nginx and Varnish, and from a real browser
+make test-openapi generate a TypeScript client from /openapi.json and run it; needs npm
 make ui-pictures  take the pictures of the web pages for the documents
 make lint         check the warnings, the format and the include rules, run clang-tidy and luacheck
 make check        make lint, then make test three times: normally, with SAN=address, with SAN=thread
