@@ -7,12 +7,13 @@ local openapi = require "spec.support.openapi"
 local function message_of(response) return (json.decode(response.body) or {}).err_msg or "" end
 
 describe("every name of the API, in every place of every route,", function()
-  local node, connection, api
+  local node, connection, api, address
   local lease, other_lease, first_index
   local clients = 0
   lazy_setup(function()
     node = http.node()
     connection, api = node:connect(), openapi.load(node)
+    address = "127.0.0.1:" .. node.server:port() -- the leader connects to the address of a new member
     other_lease = json.decode(node:ask("POST /leases?ttl=1h").body).lease
   end)
   lazy_teardown(function()
@@ -39,7 +40,7 @@ describe("every name of the API, in every place of every route,", function()
   -- Returns a valid request for a route. Its body has the required fields, and those in `more`.
   local function usual(operation)
     local values <const> = { key = "a", value = "7", expected = "1", keys = { "a" }, id = "new",
-      address = "127.0.0.1:1", entries = { { key = "a", value = "7" } } }
+      address = address, entries = { { key = "a", value = "7" } } }
     local more <const> = {
       ["PUT /kv/{key}"] = { value = "7" }, ["POST /kv/cas"] = { value = "7", expected = "1" },
       ["POST /leases"] = { ttl_ms = 60000 }, ["POST /tokens"] = { grants = { a = "r" } },
@@ -76,7 +77,7 @@ describe("every name of the API, in every place of every route,", function()
       min_index = 1, wait = "1ms",
       seq = 1, ["X-Seq"] = 1, ["Last-Event-ID"] = 1, ["If-Match"] = '"1"', ["If-None-Match"] = "*",
       ["if"] = { { key = "a", exists = false } }, ["then"] = { { delete = "b" } }, ["else"] = { { delete = "b" } },
-      modified = 1, created = 1, grants = { b = "w" }, role = "reader", address = "127.0.0.1:2",
+      modified = 1, created = 1, grants = { b = "w" }, role = "reader", address = address,
       raw = true, keys_only = true, forward = true, admin = true, remove_others = true, dry_run = true,
     })[name] or "v" .. clients
   end
