@@ -37,7 +37,8 @@ LIBRARIES := liblua5.4-dev:lua5.4,lua-5.4,lua54 lua-luv-dev:lua5.4-luv,libluv lu
 comma := ,
 package_of = $(firstword $(subst :, ,$(1)))
 names_of = $(subst $(comma), ,$(lastword $(subst :, ,$(1))))
-PACKAGES := gcc libc6-dev pkgconf $(foreach library,$(LIBRARIES),$(call package_of,$(library))) lua-argparse
+PACKAGES := gcc libc6-dev pkgconf $(foreach library,$(LIBRARIES),$(call package_of,$(library))) lua-argparse \
+            lua-luassert
 TEST_PACKAGES := curl lua-busted lua5.4 jq openssl python3-requests
 LINT_PACKAGES := clang clang-format clang-tidy lua-check
 FUZZ_PACKAGES := clang libclang-rt-dev
@@ -74,19 +75,23 @@ FOUND := $(strip $(foreach library,$(LIBRARIES),$(call found,$(library))))
 pkg_config = $(if $(FOUND),$(shell $(PKG_CONFIG) $(1) $(FOUND)))
 LLHTTP_SOURCES := $(if $(filter libllhttp,$(FOUND)),,$(wildcard $(patsubst %,/usr/share/llhttp/%.c,api http llhttp)))
 ARGPARSE ?= $(firstword $(wildcard /usr/local/share/lua/5.4/argparse.lua /usr/share/lua/5.4/argparse.lua))
+# The folder of Lua modules that has luassert, and the module say, which luassert needs.
+LUASSERT_DIR ?= $(patsubst %/luassert,%,$(firstword $(wildcard /usr/local/share/lua/5.4/luassert \
+                  /usr/share/lua/5.4/luassert)))
+LUASSERT := $(sort $(wildcard $(addprefix $(LUASSERT_DIR)/,luassert/*.lua luassert/*/*.lua say.lua say/init.lua)))
 
 # What the build needs and has not found, in the notation of LIBRARIES.
 MISSING := $(if $(shell command -v $(firstword $(CC))),,$(if $(filter clang%,$(CC)),clang,gcc):$(firstword $(CC))) \
            $(if $(shell command -v $(firstword $(PKG_CONFIG))),,pkgconf:pkg-config) \
            $(foreach library,$(filter-out $(if $(LLHTTP_SOURCES),%:libllhttp),$(LIBRARIES)), \
              $(if $(call found,$(library)),,$(library))) \
-           $(if $(wildcard $(ARGPARSE)),,lua-argparse:argparse.lua)
+           $(if $(wildcard $(ARGPARSE)),,lua-argparse:argparse.lua) $(if $(LUASSERT),,lua-luassert:luassert)
 MISSING_PACKAGES := $(foreach one,$(MISSING),$(call package_of,$(one)))
 define MISSING_TEXT
 The build needs packages that are missing. On Debian, install them with this command, then run make again:
   sudo apt-get update && sudo apt-get install -y --no-install-recommends $(MISSING_PACKAGES)
 On another system, install what provides: $(foreach one,$(MISSING),$(firstword $(call names_of,$(one))))
-For files in unusual places, set PKG_CONFIG_PATH (libraries) or ARGPARSE (the path of argparse.lua).
+For files in unusual places, set PKG_CONFIG_PATH (libraries), ARGPARSE (the path of argparse.lua) or LUASSERT_DIR.
 endef
 
 # ---- flags ----
@@ -126,8 +131,9 @@ LIBS := $(patsubst -llua5.4-cjson,-l:liblua5.4-cjson.a,$(call pkg_config,--libs)
 SOURCES := $(sort $(wildcard src/*.c src/*/*.c src/*/*/*.c)) $(if $(filter thread,$(SAN)),spec/support/tsan_syscall.c)
 OBJECTS := $(SOURCES:%.c=$(BUILD)/%.o)
 LLHTTP_OBJECTS := $(LLHTTP_SOURCES:/usr/share/llhttp/%.c=$(BUILD)/llhttp/%.o)
-# Lua modules that are embedded in the program: those of kvserver, the admin scripts, and argparse.
-LUA_FILES := $(sort $(shell find lua/kvserver lua/admin lua/lessons -name '*.lua')) $(wildcard $(ARGPARSE))
+# Lua modules that are embedded in the program: those of kvserver, the admin scripts, argparse and luassert.
+LUA_FILES := $(sort $(shell find lua/kvserver lua/admin lua/lessons -name '*.lua')) $(wildcard $(ARGPARSE)) $(LUASSERT)
+LUA_NAMES := s\#^$(ARGPARSE)\#argparse\#; s\#^$(LUASSERT_DIR)/\#\#; s\#^lua/\#\#
 # The files of the web pages, which are embedded in the program, too.
 UI_FILES := $(sort $(wildcard src/ui/*.html src/ui/*.css src/ui/*.js src/ui/*.svg))
 EMBEDDED := $(BUILD)/lua_modules.o $(BUILD)/ui_files.o
@@ -211,7 +217,7 @@ endef
 
 # src/script/bindings/preload.c reads the table embedded_lua_modules.
 $(BUILD)/lua_modules.S: $(LUA_FILES) Makefile $(BUILD)/embedded.stamp
-	$(call embed,embedded_lua_modules,$(LUA_FILES),s#^$(ARGPARSE)#argparse#; s#^lua/##; s#\.lua$$##; s#/init$$##; s#/#.#g)
+	$(call embed,embedded_lua_modules,$(LUA_FILES),$(LUA_NAMES); s#\.lua$$##; s#/init$$##; s#/#.#g)
 
 # src/ui/ui.c reads the table embedded_ui_files.
 $(BUILD)/ui_files.S: $(UI_FILES:%=$(BUILD)/%.gz) Makefile $(BUILD)/embedded.stamp
