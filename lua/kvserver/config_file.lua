@@ -6,6 +6,7 @@
 -- The optional field `nodes` maps node ids to per-node options, which override the common options.
 -- Paths are relative to the working directory.
 local config = require "kvserver.config"
+local mistake = require "kvserver.mistake"
 local options = require "kvserver.options"
 local program = require "kvserver.program"
 local script_file = require "kvserver.script_file"
@@ -57,7 +58,7 @@ local function environment()
     assert = assert_with_line, error = error, ipairs = ipairs, next = next, pairs = pairs, select = select,
     tonumber = tonumber, tostring = tostring, type = type,
     math = library "math", string = library "string", table = library "table", utf8 = library "utf8",
-    os = strict({ getenv = os.getenv }, "os."),
+    os = strict({ getenv = require("kvserver.environment").get }, "os."),
   }, "")
 end
 
@@ -256,9 +257,7 @@ end
 
 local function unknown_key(name, key, is_node)
   if type(key) ~= "string" then return problem_at(config.join(name, key), "expected options, as name = value") end
-  local near <const> = config.nearest(key, known_keys(is_node))
-  return problem_at(config.join(name, key), "unknown option%s",
-    near and (" (did you mean %s?)"):format(near) or "")
+  return problem_at(config.join(name, key), "unknown option%s", mistake.suggestion(key, known_keys(is_node)))
 end
 
 local function check_key(name, key, is_node)

@@ -2,6 +2,7 @@
 local admin = require "kvserver.admin"
 local certificates = require "kvserver.certificates"
 local configuration = require "kvserver.config"
+local environment = require "kvserver.environment"
 local join = require "kvserver.join"
 local log = require "kvserver.log"
 local options = require "kvserver.options"
@@ -103,8 +104,8 @@ end
 -- Reports the state of the process to a service manager such as systemd: see sd_notify(3). Returns false if the
 -- manager's socket buffer is full. In this case, the caller must retry.
 local function notify(state)
-  local address <const> = os.getenv "NOTIFY_SOCKET"
-  if not address or address == "" then return true end
+  local address <const> = environment.get "NOTIFY_SOCKET"
+  if not address then return true end
   local sent <const>, why = unixsocket.send(address, state)
   if sent == nil then log.write("warn", "notify", "not_sent", { state = state, why = why }) end
   return sent ~= false
