@@ -30,6 +30,8 @@
 --   or another error).
 local arguments = require "kvserver.arguments"
 local client = require "kvserver.client"
+local endpoint = require "kvserver.endpoint"
+local mistake = require "kvserver.mistake"
 local options = require "kvserver.options"
 local program = require "kvserver.program"
 local task = require "kvserver.task"
@@ -46,36 +48,28 @@ local TTL_MS_MIN <const> = 500 -- as in the HTTP API
 local SIGNALS <const> = { "sighup", "sigint", "sigquit", "sigterm", "sigusr1", "sigusr2" }
 local SENT_BY_TERMINAL <const> = { sigint = true, sigquit = true }
 
-local function duration(text)
-  local ok <const> = pcall(texts.ms, text)
-  if ok then return text end
-  return nil, "a duration such as 30s or 2m"
-end
-
 local function ttl(text)
-  if duration(text) and texts.ms(text) >= TTL_MS_MIN then return text end
+  if options.duration(text) and texts.ms(text) >= TTL_MS_MIN then return text end
   return nil, "a duration of at least 500ms, such as 30s or 2m"
 end
 
 local function endpoints(text)
-  for address in text:gmatch "[^,]*" do
-    if not options.address(address) then return nil, "HOST:PORT,..." end
-  end
-  return text
+  local list <const>, expected = endpoint.parse_list(text)
+  return list and text, expected
 end
 
 local ROWS <const> = {
   { flag = "--ttl", key = "ttl", argument = "DURATION", parse = ttl,
     help = "If this machine fails, another machine can get the lock after this time (default: 10s)" },
-  { flag = "--wait", key = "wait", argument = "DURATION", parse = duration,
+  { flag = "--wait", key = "wait", argument = "DURATION", parse = options.duration,
     help = "Give up if the lock is not free after this time (default: wait until it is free). If no node responds at "
       .. "the start, give up after about 5s, or after this time if it is longer" },
-  { flag = "--endpoints", key = "endpoints", argument = "HOST:PORT,...", parse = endpoints,
+  { flag = "--endpoints", key = "endpoints", argument = "HOST:PORT,...", parse = endpoints, is_list = true,
     environment = "KVSERVER_ENDPOINTS",
-    help = "One or more nodes of the cluster (default: 127.0.0.1:7000)" },
+    help = "One or more nodes of the cluster, each as HOST:PORT or as a URL (default: 127.0.0.1:7000)" },
   { flag = "--ca", key = "ca", argument = "FILE", environment = "KVSERVER_CA",
     help = "Use TLS, and trust the certificate authorities in this PEM file" },
-  { flag = "--kill-after", key = "kill_after", argument = "DURATION", parse = duration,
+  { flag = "--kill-after", key = "kill_after", argument = "DURATION", parse = options.duration,
     help = "Time between SIGTERM and SIGKILL (default: 5s). SIGKILL comes earlier if the lease can end: if renewals "
       .. "fail, the command gets at most a third of the TTL" },
   { flag = "--help", key = "help", help = "Print this text and exit" },
@@ -90,19 +84,20 @@ local function read(list)
   local help <const> = arguments.help(ROWS, "kvserver lock.lua [OPTIONS] NAME -- COMMAND [ARG...]",
     "Runs a command while holding the lock NAME, so that only one such command runs at a time in the whole cluster. "
     .. "The environment variable KVSERVER_LOCK_TOKEN contains a fencing token, which increases with each new holder.")
-  local words_at = 1
-  while list[words_at] and list[words_at]:find "^%-" do
-    words_at = select(3, arguments.read_option(ROWS, list, words_at)) or #list + 1
-  end
-  local given <const>, why = arguments.read(ROWS, table.move(list, 1, words_at - 1, 1, {}))
+  local given <const>, why = arguments.read(ROWS, list, function(so_far) return so_far.words[1] ~= nil end)
   if not given then arguments.fail(why, help) end
   if given.help then
     print(help)
     os.exit(0, true)
   end
-  local command_at <const> = list[words_at + 1] == "--" and words_at + 2 or words_at + 1
-  if not list[command_at] then arguments.fail("expected the name of a lock and a command", help) end
-  return given, list[words_at], table.move(list, command_at, #list, 1, {})
+  local name <const>, command <const> = table.remove(given.words, 1), given.words
+  if command[1] == "--" then
+    table.remove(command, 1)
+  elseif command[1] and command[1]:find "^%-" then
+    arguments.fail(command[1] .. ": expected a command; the options precede the name of the lock", help)
+  end
+  if not command[1] or name == "" then arguments.fail("expected the name of a lock and a command", help) end
+  return given, name, command
 end
 
 -- Forwards signals to the command. While no command runs, a signal ends this process. If stdin is a terminal, SIGINT
@@ -158,7 +153,9 @@ local function on_lost(why)
 end
 
 forward_signals(running)
-local c <close> = client.connect(given.endpoints or ENDPOINTS, { ca = given.ca })
+local is_valid <const>, connected <const> = pcall(client.connect, given.endpoints or ENDPOINTS, { ca = given.ca })
+if not is_valid then arguments.fail(mistake.text_of(connected) or connected, "Try kvserver lock.lua --help.") end
+local c <close> = connected
 lock, kind, text = c:lock(name, {
   ttl = given.ttl or TTL, wait = given.wait, value = ("%s, process %d"):format(uv.os_gethostname(), uv.os_getpid()),
   notice = notice_ms .. "ms", on_renewed = update_limits, on_lost = on_lost,

@@ -14,6 +14,7 @@ local commands = require "kvserver.admin_commands"
 local json = require "kvserver.json"
 local lines = require "kvserver.lines"
 local log = require "kvserver.log"
+local mistake = require "kvserver.mistake"
 local task = require "kvserver.task"
 local unixsocket = require "kvserver.unixsocket"
 local uv = require "luv"
@@ -34,6 +35,9 @@ local function answer(context, line)
   local request <const>, why = json.decode(line)
   if request == nil then return refusal("request: " .. why) end
   if type(request) ~= "table" then return refusal "request: expected an object" end
+  for name in next, request do
+    if name ~= "do" and name ~= "args" then return refusal(mistake.unknown("field", name, { "do", "args" })) end
+  end
   context.afterwards = nil
   local ok <const>, text = pcall(function()
     return json.encode { ok = true, result = commands.run(context, request["do"], request.args) }

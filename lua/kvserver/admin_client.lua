@@ -5,6 +5,7 @@
 --     print(assert(node:call("status")).role)
 --     assert(node:call("fault.link", "n2", { cut = true }))
 local json = require "kvserver.json"
+local signature = require "kvserver.signature"
 local task = require "kvserver.task"
 local unixsocket = require "kvserver.unixsocket"
 local uv = require "luv"
@@ -133,5 +134,9 @@ function Client:close()
 end
 
 Client.__close = Client.close
+
+signature.functions(M, "admin_client.", {
+  connect = { signature.required("path", "string"), signature.optional("timeout_ms", "number") },
+})
 
 return M

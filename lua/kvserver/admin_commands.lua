@@ -5,7 +5,8 @@
 -- To add a command, add a row:
 --
 --     name       "raft.log"
---     arguments  the parameter list for the help: "[from [, to]]"
+--     takes      the signature of the command (kvserver.signature). The field `arguments` is derived from it, and has
+--                the parameter list for the help: "[from [, to]]"
 --     summary    one line
 --     help       details, in sentences
 --     returns    the result of a call in the console
@@ -18,17 +19,22 @@
 --     shows      true: the command shows results while it runs, so it also gets the session of the console
 --     run        function(context, ...) -> result; raises errors as strings. If a row has no `run`, the console runs
 --                the command itself (kvserver.console.commands)
+local bindings = require "kvserver.bindings"
+local client = require "kvserver.client_signatures"
 local config_check = require "kvserver.config"
 local files = require "kvserver.files"
 local json = require "kvserver.json"
 local log = require "kvserver.log"
+local mistake = require "kvserver.mistake"
 local options = require "kvserver.options"
 local program = require "kvserver.program"
 local released = require "kvserver.released"
+local signature = require "kvserver.signature"
 local task = require "kvserver.task"
 local texts = require "kvserver.texts"
 local uv = require "luv"
 local version = require "kvserver.version"
+local watches = require "kvserver.watch"
 
 local M = {}
 
@@ -76,19 +82,16 @@ end
 
 local DAY_MS <const> = 24 * 3600 * 1000
 
-local function duration(text)
-  local ok <const>, ms = pcall(texts.ms, text)
-  if ok and ms > 0 and ms <= DAY_MS then return math.ceil(ms) end
-  error(('for_: expected a duration such as "30s" or "5m", up to "24h", got "%s"'):format(tostring(text)), 0)
-end
-
+-- Splits the options of a command. Returns the options except `for_`, and `for_` in milliseconds.
 local function take_duration(given)
-  if given == nil then return nil end
-  if type(given) ~= "table" then error("expected a table such as { for_ = '1m' }", 0) end
-  local rest <const> = {}
+  if not given then return nil end
+  local rest <const>, ms <const> = {}, given.for_ and math.ceil(texts.ms(given.for_)) or nil
+  if ms and (ms == 0 or ms > DAY_MS) then
+    error(('for_: expected more than "0s" and at most "24h", got "%s"'):format(given.for_), 0)
+  end
   for name, value in pairs(given) do rest[name] = value end
   rest.for_ = nil
-  return rest, given.for_ and duration(given.for_)
+  return rest, ms
 end
 
 -- ---- the node and its cluster ----
@@ -126,7 +129,8 @@ local function ping(context)
   }
 end
 
-local function status(context)
+local function status(context, which)
+  if which then error("status: only the console can ask all members; use GET /status at each of them", 0) end
   local node <const>, data = context.node, context.config.data
   local now <const>, stats, fsync = node:status(), node:stats(), node:durations().fsync
   local result <const> = {
@@ -170,7 +174,7 @@ local function attach(context, user, pid)
   local about <const>, rows = ping(context), {}
   for i, row in ipairs(M.rows) do
     rows[i] = {}
-    for name, value in pairs(row) do rows[i][name] = name ~= "run" and value or nil end
+    for name, value in pairs(row) do rows[i][name] = name ~= "run" and name ~= "takes" and value or nil end
   end
   about.commands = rows
   about.access = access_of(context)
@@ -189,11 +193,12 @@ local function who(context)
   return rows
 end
 
-local CLIENTS_MAX <const> = 1000
+--- The maximum number of records that the command `sessions` returns.
+M.CLIENTS_MAX = 1000
 
 local function sessions(context, prefix)
-  local clients <const> = context.node:clients(prefix, CLIENTS_MAX)
-  for _, client in ipairs(clients) do client.last_seq = tostring(client.last_seq) end
+  local clients <const> = context.node:clients(prefix, M.CLIENTS_MAX)
+  for _, one in ipairs(clients) do one.last_seq = tostring(one.last_seq) end
   return json.array(clients)
 end
 
@@ -292,8 +297,7 @@ local function config_set(context, name, value)
   local row <const> = options.by_key[name]
   local live <const> = config_check.sorted_keys(LIVE)
   if not row then
-    local near <const> = config_check.nearest(tostring(name), live)
-    error(("%s: unknown option%s"):format(tostring(name), near and (" (did you mean %s?)"):format(near) or ""), 0)
+    error(mistake.unknown("option", name, config_check.sorted_keys(options.by_key)), 0)
   elseif not LIVE[name] then
     error(("%s: needs a restart; only %s can change while the node runs"):format(name, table.concat(live, ", ")), 0)
   end
@@ -313,8 +317,22 @@ local function log_level(context, level, how)
   return { old = set.old, new = set.new, for_ms = for_ms }
 end
 
+--- Selects lines of the log, for the command log.tail.
+-- @tparam {string,...} lines
+-- @tparam ?string pattern a Lua pattern that the lines must match
+-- @tparam ?integer count the maximum number of lines; the newest ones are selected
+-- @treturn {string,...}
+function M.tail(lines, pattern, count)
+  local found <const> = {}
+  for _, line in ipairs(lines) do
+    if not pattern or line:find(pattern) then found[#found + 1] = line end
+  end
+  return table.move(found, count and math.max(1, #found - count + 1) or 1, #found, 1, {})
+end
+
 local function log_tail(_, how)
-  return json.array(log.recent(how and how.lines))
+  how = how or {}
+  return json.array(M.tail(log.recent(), how.grep, how.lines))
 end
 
 -- ---- faults ----
@@ -403,230 +421,261 @@ end
 local ENDS <const> = "The option for_ sets how long the fault lasts (default: one minute). fault.heal() ends "
   .. "the fault earlier."
 
+local CONDITIONS <const> = "if_match: the command fails unless the key has this version (`modified` in kv.scan), or "
+  .. "with '*' unless it exists. if_none_match='*': the command fails if the key exists."
 local DRY_RUN <const> = "With dry_run, the command only shows the members after the change."
 local MEMBER_COLUMNS <const> = {
   "id", "address", "role", "number", "version", "match_index", "last_contact_ms", "reachable", "note",
 }
 
+local optional <const>, required <const>, with <const> = signature.optional, signature.required, signature.options
+local KEY <const>, VALUE <const> = required("key", "string"), required("value", "string")
+local ID <const>, PEER <const> = required("id", "string"), required("peer", "string")
+local LEASE <const> = required("lease", "count")
+local FOR <const> = { for_ = "duration" }
+local MEMBER_CHANGE <const> = { role = { choices = { "voter", "reader" } }, dry_run = "boolean" }
+
+local function prefix_or(...)
+  return optional("prefix", { any_of = { "string", with(...).kind } })
+end
+
 M.rows = {
-  { name = "help", arguments = "['command']", example = "help('kv.put')", completes = "command",
+  { name = "help", takes = { optional("command", "string") }, example = "help('kv.put')", completes = "command",
     prints = true, summary = "Lists all commands, or explains one of them", returns = "nothing",
     help = "With the name of a group, as in help('raft'), the command explains all commands of the group." },
-  { name = "apropos", arguments = "'word'", example = "apropos('snapshot')", columns = { "command", "summary" },
+  { name = "apropos", takes = { required("word", "string") },
+    example = "apropos('snapshot')", columns = { "command", "summary" },
     summary = "Finds commands whose help contains a word", returns = "a list of records",
     help = "The search is case-insensitive." },
 
-  { name = "status", arguments = "['all']", run = status, example = "status()", columns = STATUS_COLUMNS,
+  { name = "status", takes = { optional("which", { choices = { "all" } }) },
+    run = status, example = "status()", columns = STATUS_COLUMNS,
     summary = "Shows the state of this node, or of all nodes",
     returns = "a record; with 'all' a list of records, one per member",
     help = "lag: the number of committed entries that are not applied yet. With 'all', the console asks every member "
       .. "over HTTP, with a timeout of one second. response: ok, or why the member did not respond. trails_leader_by: "
       .. "the number of entries of the leader's log that a member lacks. The command works without a leader." },
-  { name = "health", arguments = "", run = health, example = "health()",
+  { name = "health", takes = {}, run = health, example = "health()",
     columns = { "ready", "reason", "behind", "next_action" },
     summary = "Shows whether this node is ready to serve, as GET /readyz does",
     returns = "a record with the field ready; if ready is false, also the reason, the number of missing entries, "
       .. "and what to do",
     help = "The command works without a leader." },
-  { name = "ping", arguments = "", run = ping, example = "ping()",
+  { name = "ping", takes = {}, run = ping, example = "ping()",
     columns = { "id", "role", "term", "leader_id", "cluster", "members", "address", "pid", "version" },
     summary = "Shows the id, role and address of this node", returns = "a record",
     help = "cluster: the ids of all members." },
-  { name = "who", arguments = "", run = who, example = "who()", columns = { "user", "pid", "since_ms" },
+  { name = "who", takes = {}, run = who, example = "who()", columns = { "user", "pid", "since_ms" },
     summary = "Lists the consoles that are attached to this node", returns = "a list of records",
     help = "Each console sends its user and pid; the node does not check them." },
 
-  { name = "kv.get", arguments = "key", example = "kv.get('greeting')", summary = "Reads the value of a key",
+  { name = "kv.get", takes = { KEY, with(client.READ) },
+    example = "kv.get('greeting')", summary = "Reads the value of a key",
     returns = "the value; nil if the key does not exist",
-    help = "The read is linearizable, even if the node was started with --read-policy stale." },
-  { name = "kv.put", arguments = "key, value [, {ttl='10s', lease=}]", writes = true,
+    help = "The read is linearizable, even if the node was started with --read-policy stale. With "
+      .. "read='stale', the node answers from its own state, after it has applied min_index." },
+  { name = "kv.put", takes = { KEY, VALUE, with(client.CONDITIONS, client.EXPIRY) }, writes = true,
     example = "kv.put('greeting', 'hello')",
     columns = { "index", "lease" }, summary = "Sets a key",
     returns = "a record: index is the position in the log; lease is set only if the key expires",
-    help = "When the command returns, the write is on disk at a majority. After a timeout or a closed connection, the "
-      .. "outcome is unknown." },
-  { name = "kv.delete", arguments = "key", writes = true, example = "kv.delete('greeting')",
+    help = "ttl (such as '10s'), ttl_ms or lease: the key expires. " .. CONDITIONS .. " When the command returns, the "
+      .. "write is on disk at a majority. After a timeout or a closed connection, the outcome is unknown." },
+  { name = "kv.delete", takes = { KEY, with(client.CONDITIONS) }, writes = true, example = "kv.delete('greeting')",
     columns = { "deleted", "index" }, summary = "Deletes a key",
     returns = "a record: deleted is 0 or 1; index is the position in the log",
-    help = "Deleting a missing key is not an error." },
-  { name = "kv.cas", arguments = "key, expected, value", writes = true, example = "kv.cas('greeting', '', 'hello')",
+    help = "Deleting a missing key is not an error. " .. CONDITIONS },
+  { name = "kv.cas", takes = { KEY, required("expected", "string"), VALUE },
+    writes = true, example = "kv.cas('greeting', '', 'hello')",
     summary = "Sets a key if it has the expected value", returns = "true; false if the key has a different value",
     help = "A missing key counts as the empty string." },
-  { name = "kv.txn", arguments = "conditions, operations [, otherwise]", writes = true,
+  { name = "kv.txn",
+    takes = {
+      optional("conditions", client.IF), optional("operations", client.THEN), optional("otherwise", client.THEN),
+    }, writes = true,
     example = "kv.txn({{key='a', exists=true}}, {{get='a'}, {delete='a'}, {put='b', value='1'}})",
     summary = "Atomically writes and reads several keys if conditions are true",
     returns = "whether all conditions are true, and the results of the executed operations",
     help = "otherwise: the operations to execute if a condition is false. A condition has a key and one of the "
       .. "fields exists, value, modified and created, as in POST /txn." },
-  { name = "kv.scan", arguments = "[prefix | {prefix=, after=, limit=, keys_only=}]",
+  { name = "kv.scan",
+    takes = { prefix_or(client.READ, { prefix = "word", after = "word", limit = "index", keys_only = "boolean" }) },
     example = "kv.scan('greet')", columns = { "key", "value", "created", "modified" },
     summary = "Lists keys and values in byte order",
     returns = "a list of records. If there are more keys, also the last key: pass it as after= in the next call",
-    help = "limit is 100 by default, and 10000 at most. created and modified: the log indices at which the key was "
-      .. "created and last written." },
-  { name = "kv.count", arguments = "[prefix]", example = "kv.count()", summary = "Counts keys", returns = "a number",
+    help = "limit is 100 by default, and 10000 at most. If the list is cut, the console says so on standard error. "
+      .. "created and modified: the log indices at which the key was created and last written." },
+  { name = "kv.count", takes = { optional("prefix", "string") },
+    example = "kv.count()", summary = "Counts keys", returns = "a number",
     help = "With a prefix, the command reads all keys with this prefix, page by page. The result may include keys that "
       .. "are written or deleted during the command." },
-  { name = "kv.watch", arguments = "[prefix | {key=, prefix=, after=, for_='1m'}]", shows = true,
+  { name = "kv.watch", takes = { prefix_or(watches.FIELDS, FOR) }, shows = true,
     example = "kv.watch { prefix = 'greet', for_ = '10ms' }", summary = "Shows the changes of keys as they happen",
     returns = "nothing",
     help = "The command runs until Ctrl-C, or until the duration for_ is over. after: show the changes after this "
       .. "log index (default: only new changes). If this node fails, the command continues at another node." },
-  { name = "lease.grant", arguments = "ttl", writes = true, example = "lease.grant('1m')",
+  { name = "lease.grant", takes = { required("ttl", "duration") }, writes = true, example = "lease.grant('1m')",
     columns = { "lease", "ttl_ms" }, summary = "Creates a lease",
     returns = "a record with the number of the lease and its TTL",
     help = "kv.put(key, value, {lease=}) adds keys to the lease. These keys are deleted when the lease ends." },
-  { name = "lease.get", arguments = "lease", example = "lease.get(1)",
+  { name = "lease.get", takes = { LEASE }, example = "lease.get(1)",
     columns = { "lease", "ttl_ms", "expires_in_ms", "keys_count", "keys" }, summary = "Shows a lease",
     returns = "a record; nil if the lease does not exist",
     help = "keys: the first 100 keys of the lease. keys_count: the total number of its keys." },
-  { name = "lease.renew", arguments = "lease", writes = true, example = "lease.renew(lease.grant('1m').lease)",
+  { name = "lease.renew", takes = { LEASE }, writes = true, example = "lease.renew(lease.grant('1m').lease)",
     columns = { "lease", "ttl_ms" }, summary = "Renews a lease for its whole TTL",
     returns = "a record with the number of the lease and its TTL",
     help = "The command fails if the lease has already ended." },
-  { name = "lease.release", arguments = "lease", writes = true, example = "lease.release(lease.grant('1m').lease)",
+  { name = "lease.release", takes = { LEASE }, writes = true, example = "lease.release(lease.grant('1m').lease)",
     columns = { "deleted" }, summary = "Ends a lease and deletes its keys",
     returns = "a record with the number of deleted keys", help = "" },
-  { name = "ops.get", arguments = "id", example = "ops.get('n1-6f1d0c2b9a3e4857-1')",
+  { name = "ops.get", takes = { ID }, example = "ops.get('n1-6f1d0c2b9a3e4857-1')",
     summary = "Shows the result of an asynchronous write", returns = "a record; nil if the id is unknown or expired",
     help = "ready: whether the result is known. The command sends GET /ops/{id}." },
-  { name = "sessions", arguments = "[prefix]", run = sessions, example = "sessions()",
+  { name = "sessions", takes = { optional("prefix", "word") }, run = sessions, example = "sessions()",
     columns = { "client_id", "last_seq", "last_index", "reply", "deleted" },
     summary = "Lists the last write of each client, which the cluster stores so that a retry is not applied twice",
     returns = "a list of at most 1000 records",
     help = "The list is sorted by client_id. reply: the result of the write with the sequence number last_seq. A "
       .. "retry of this write gets the same result." },
 
-  { name = "cluster", arguments = "", example = "cluster()", columns = MEMBER_COLUMNS,
+  { name = "cluster", takes = {}, example = "cluster()", columns = MEMBER_COLUMNS,
     summary = "Lists the members of the cluster", returns = "a list of records",
     help = "role: voters elect the leader and acknowledge writes. A learner becomes a voter when it has caught up. A "
       .. "reader never votes. number: the number that identifies the data directory of the member." },
-  { name = "cluster.add", arguments = "id, address [, {role='reader', dry_run=true}]", writes = true,
+  { name = "cluster.add", takes = { ID, required("address", "string"), with(MEMBER_CHANGE) }, writes = true,
     example = "cluster.add('n4', '10.0.0.4:7000', { dry_run = true })", columns = MEMBER_COLUMNS,
     summary = "Adds a member", returns = "the members after the change",
     help = "Start the new node with --join before you call this command. Unless it is a reader, the node becomes a "
       .. "voter when it has caught up. " .. DRY_RUN },
-  { name = "cluster.set", arguments = "id, {address=, role=, dry_run=}", writes = true, completes = "node",
+  { name = "cluster.set", takes = { ID, with(MEMBER_CHANGE, { address = "string" }) },
+    writes = true, completes = "node",
     example = "cluster.set('n2', { role = 'reader', dry_run = true })", columns = MEMBER_COLUMNS,
     summary = "Changes the address or the role of a member", returns = "the members after the change",
     help = "role: 'voter' or 'reader'. " .. DRY_RUN },
-  { name = "cluster.remove", arguments = "id [, {dry_run=true}]", writes = true, completes = "node",
+  { name = "cluster.remove", takes = { ID, with { dry_run = "boolean" } }, writes = true, completes = "node",
     example = "cluster.remove('n2', { dry_run = true })", columns = MEMBER_COLUMNS,
     summary = "Removes a member", returns = "the members after the change",
     help = "The leader refuses the change if it cannot reach a majority of the remaining voters. " .. DRY_RUN },
 
-  { name = "token.list", arguments = "", example = "token.list()",
+  { name = "token.list", takes = {}, example = "token.list()",
     columns = { "id", "grants", "admin", "expires_in_ms", "old_secret_expires_in_ms" },
     summary = "Lists the access tokens", returns = "a list of records, without secrets",
     help = "A node started with --tokens refuses requests without a token." },
-  { name = "token.create", arguments = "id, {grants=, admin=, expires_in_ms=}", writes = true,
+  { name = "token.create", takes = { ID, with(client.TOKEN) }, writes = true,
     example = "token.create('app', { grants = { ['app/'] = 'rw', ['conf/'] = 'r' } })", columns = { "id", "secret" },
     summary = "Creates an access token",
     returns = "a record with the id and the secret of the token; the secret is shown only once",
     help = "grants: a table that maps a prefix to the rights (r, w or rw) for all keys with this prefix. The prefix "
       .. "'' means all keys. admin=true: all rights, also for members, tokens and backups." },
-  { name = "token.rotate", arguments = "id [, {expires_in_ms=}]", writes = true, example = "token.rotate('app')",
+  { name = "token.rotate", takes = { ID, with { expires_in_ms = "integer" } },
+    writes = true, example = "token.rotate('app')",
     columns = { "id", "secret" }, summary = "Creates a new secret for a token",
     returns = "a record with the id and the new secret", help = "The old secret is valid for another hour." },
-  { name = "token.remove", arguments = "id", writes = true, example = "token.remove('app')",
+  { name = "token.remove", takes = { ID }, writes = true, example = "token.remove('app')",
     summary = "Removes an access token", returns = "the remaining tokens", help = "Its secrets become invalid." },
-  { name = "token.reset", arguments = "id", writes = true, example = "token.reset('ops')",
+  { name = "token.reset", takes = { ID }, writes = true, example = "token.reset('ops')",
     columns = { "id", "secret" }, summary = "Creates an admin token, and removes all other tokens",
     returns = "a record with the id and the secret of the only remaining token",
     help = "Use this command after the secret of an admin token has leaked. All old secrets become invalid at once." },
 
-  { name = "raft.peers", arguments = "", run = raft_peers, example = "raft.peers()",
+  { name = "raft.peers", takes = {}, run = raft_peers, example = "raft.peers()",
     columns = { "id", "address", "role", "match_index", "next_index", "inflight", "last_contact_ms",
       "trails_leader_by" },
     summary = "Lists the members of the cluster, and how much of the leader's log each has",
     returns = "a list of records",
     help = "Only the leader knows the progress of the members. At other nodes, match_index and the following "
       .. "columns are empty." },
-  { name = "raft.log", arguments = "[from [, to]]", run = raft_log, example = "raft.log(1, 10)",
+  { name = "raft.log", takes = { optional("from", "index"), optional("to", "index") },
+    run = raft_log, example = "raft.log(1, 10)",
     columns = { "index", "term", "op", "key", "value", "expected", "entries", "keys", "cluster", "members", "client_id",
       "seq" },
     summary = "Shows entries of this node's log", returns = "a list of at most 1000 records",
     help = "Without from, the command shows the last 20 entries. The node removes old entries from its log after a "
       .. "snapshot." },
-  { name = "raft.timers", arguments = "", run = raft_timers, example = "raft.timers()",
+  { name = "raft.timers", takes = {}, run = raft_timers, example = "raft.timers()",
     columns = { "heartbeat_ms", "election_ms", "leader_silent_ms", "campaign_in_ms" },
     summary = "Shows the timing of heartbeats and elections", returns = "a record",
     help = "leader_silent_ms: time since the last message of the leader. campaign_in_ms: time until this node starts "
       .. "an election if the leader stays silent. Both are 0 at the leader." },
-  { name = "raft.votes", arguments = "", run = raft_votes, example = "raft.votes()",
+  { name = "raft.votes", takes = {}, run = raft_votes, example = "raft.votes()",
     columns = { "term", "role", "voted_for", "granted", "needed" },
     summary = "Shows the votes that this node has cast and received in the current term", returns = "a record",
     help = "granted: the members that voted for this node. needed: the number of votes required to win an election." },
-  { name = "raft.snapshot", arguments = "", writes = true, run = raft_snapshot, example = "raft.snapshot()",
+  { name = "raft.snapshot", takes = {}, writes = true, run = raft_snapshot, example = "raft.snapshot()",
     columns = { "snapshot_index" }, summary = "Takes a snapshot of this node's state now",
     returns = "a record with the last index that the snapshot covers",
     help = "The console waits until the snapshot is on disk." },
-  { name = "raft.transfer", arguments = "id", writes = true, run = raft_transfer, example = "raft.transfer('n2')",
+  { name = "raft.transfer", takes = { ID }, writes = true, run = raft_transfer, example = "raft.transfer('n2')",
     completes = "node", columns = { "leader_id", "term" }, summary = "Transfers the leadership to another member",
     returns = "a record with the new leader and its term",
     help = "The command works only at the leader. The console waits up to five seconds for the other member to "
       .. "become the leader." },
 
-  { name = "config", arguments = "", run = config_show, example = "config()",
+  { name = "config", takes = {}, run = config_show, example = "config()",
     columns = { "name", "value", "live", "default" }, summary = "Lists the options of this node",
     returns = "a list of records", help = "live: config.set can change the option while the node runs." },
-  { name = "config.set", arguments = "name, value", writes = true, run = config_set, completes = "option",
+  { name = "config.set", takes = { required("name", "string"), required("value", "any") },
+    writes = true, run = config_set, completes = "option",
     example = "config.set('log_level', 'warn')", columns = { "name", "old", "new", "survives_restart" },
     summary = "Changes an option while the node runs", returns = "a record with the old and the new value",
     help = "The change is lost when the node restarts, because the configuration file stays the same." },
-  { name = "log.level", arguments = "level [, {for_='5m'}]", writes = true, run = log_level, completes = "level",
+  { name = "log.level", takes = { required("level", "string"), with(FOR) },
+    writes = true, run = log_level, completes = "level",
     example = "log.level('debug', { for_ = '5m' })", columns = { "old", "new", "for_ms" },
     summary = "Sets the log level", returns = "a record with the old and the new level",
     help = "With for_, the node restores the old level after this time. Levels: debug, info, warn, error." },
-  { name = "log.tail", arguments = "[{grep=, lines=20}]", run = log_tail, example = "log.tail { lines = 5 }",
+  { name = "log.tail", takes = { with { grep = "pattern", lines = "count" } },
+    run = log_tail, example = "log.tail { lines = 5 }",
     prints = true, summary = "Prints the newest lines of the log", returns = "nothing",
-    help = "grep is a Lua pattern. The node keeps about a thousand lines in memory." },
+    help = "grep is a Lua pattern. lines is 20 by default. The node keeps about a thousand lines in memory." },
 
-  { name = "fault.link", arguments = "peer, {cut=, delay_ms=, jitter_ms=, drop=, dup=, reorder=, for_='1m'}",
+  { name = "fault.link", takes = { PEER, with(bindings.LINK_FAULTS, FOR) },
     writes = true, faults = true, run = fault_link, completes = "node", columns = FAULT_COLUMNS,
     example = "fault.link('n2', { cut = true, for_ = '1s' })", returns = "a record with the fault and its duration",
     summary = "Delays, drops, duplicates or reorders the messages from this node to another member",
     help = "drop, dup and reorder are probabilities from 0 to 1. " .. ENDS },
-  { name = "fault.drop_next", arguments = "peer [, type [, count [, {for_='1m'}]]]", writes = true, faults = true,
+  { name = "fault.drop_next",
+    takes = { PEER, optional("type", { choices = bindings.MESSAGE_TYPES }), optional("count", "count"), with(FOR) },
+    writes = true, faults = true,
     run = fault_drop_next, completes = "node", columns = FAULT_COLUMNS,
     example = "fault.drop_next('n2', 'append', 1, { for_ = '1s' })",
     returns = "a record with the fault and its duration",
     summary = "Drops the next messages from this node to another member",
     help = "type: append, vote_reply, install, ..., or any (default). count: the number of messages (default: 1). "
       .. ENDS },
-  { name = "fault.hold", arguments = "peer [, {for_='1m'}]", writes = true, faults = true, run = fault_hold,
+  { name = "fault.hold", takes = { PEER, with(FOR) }, writes = true, faults = true, run = fault_hold,
     completes = "node", columns = FAULT_COLUMNS, example = "fault.hold('n2', { for_ = '1s' })",
     returns = "a record with the fault and its duration",
     summary = "Holds back the messages from this node to another member", help = ENDS },
-  { name = "fault.release", arguments = "peer", writes = true, faults = true, run = fault_release, completes = "node",
+  { name = "fault.release", takes = { PEER }, writes = true, faults = true, run = fault_release, completes = "node",
     example = "fault.release('n2')", returns = "true", summary = "Delivers the messages that fault.hold held back",
     help = "" },
-  { name = "fault.disk", arguments = "{full=, slow_ms=, fail_sync=, torn_next=, for_='1m'}", writes = true,
+  { name = "fault.disk", takes = { required("options", with(bindings.DISK_FAULTS, FOR).kind) }, writes = true,
     faults = true, run = fault_disk, columns = FAULT_COLUMNS, example = "fault.disk { slow_ms = 1, for_ = '1s' }",
     returns = "a record with the fault and its duration", summary = "Makes the disk of this node full, slow or faulty",
     help = "slow_ms: the delay of each sync. fail_sync: the syncs fail, so the node exits. torn_next: a part of the "
       .. "last write survives fault.lose_power(). " .. ENDS },
-  { name = "fault.get", arguments = "", faults = true, run = function(context) return context.node:faults() end,
+  { name = "fault.get", takes = {}, faults = true, run = function(context) return context.node:faults() end,
     example = "fault.get()", summary = "Shows the faults of this node, and how often each took effect",
     returns = "a record", help = "" },
-  { name = "fault.heal", arguments = "", writes = true, faults = true, run = fault_heal, example = "fault.heal()",
+  { name = "fault.heal", takes = {}, writes = true, faults = true, run = fault_heal, example = "fault.heal()",
     summary = "Ends all faults now", returns = "the number of faults that were active", help = "" },
-  { name = "fault.lose_power", arguments = "", writes = true, faults = true, run = fault_lose_power,
+  { name = "fault.lose_power", takes = {}, writes = true, faults = true, run = fault_lose_power,
     example = "fault.lose_power()", summary = "Simulates a power cut of this node", returns = "never",
     help = "All changes that were not synced to disk are undone, and the process kills itself." },
 
-  { name = "node.restart", arguments = "", writes = true, run = node_restart, example = "node.restart()",
+  { name = "node.restart", takes = {}, writes = true, run = node_restart, example = "node.restart()",
     summary = "Stops this node cleanly and starts it again", returns = "true, before the node stops",
     help = "The node keeps its process id, arguments and environment. If the program file was replaced, the new "
       .. "program runs." },
-  { name = "node.stop", arguments = "", writes = true, run = node_stop, example = "node.stop()",
+  { name = "node.stop", takes = {}, writes = true, run = node_stop, example = "node.stop()",
     summary = "Stops this node cleanly, as SIGTERM does", returns = "true, before the node stops",
     help = "A leader first transfers its leadership. The node waits up to 1.5 seconds in total for the transfer and "
       .. "the requests in flight." },
 }
 
 M.by_name = {}
-for _, row in ipairs(M.rows) do M.by_name[row.name] = row end
+for _, row in ipairs(M.rows) do M.by_name[row.name], row.arguments = row, signature.text(row.takes) end
 
 -- ---- running commands ----
 
@@ -634,7 +683,7 @@ for _, row in ipairs(M.rows) do M.by_name[row.name] = row end
 -- @param why an error value
 -- @treturn string
 function M.reason(why)
-  local text <const> = tostring(why):gsub("^[^%s:]+%.lua:%d+: ", "")
+  local text <const> = mistake.text_of(why) or tostring(why):gsub("^[^%s:]+%.lua:%d+: ", "")
   return text:match "^bad argument #%d+ to '.-' %((.*)%)$" or text
 end
 
@@ -643,27 +692,41 @@ local function log_command(context, fields)
   if not fields.why then log.write("warn", "admin", "command", fields) end
 end
 
+-- In JSON, null means that an argument or an option is absent.
+local function without_nulls(value)
+  if value == json.null then return nil end
+  if type(value) ~= "table" then return value end
+  local copy <const> = {}
+  for name, item in next, value do
+    if item ~= json.null then copy[name] = item end
+  end
+  return copy
+end
+
 --- Runs a command. Raises an error if the command fails.
 -- @param context the result of M.context. The field `connection` is the connection of the request
 -- @param name the name of the command
 -- @tparam ?table list the arguments, decoded from JSON
 -- @return a value that can be written as JSON
 function M.run(context, name, list)
+  if list == json.null then list = nil end
+  if list ~= nil and (type(list) ~= "table" or #list == 0 and next(list)) then error("args: expected an array", 0) end
   if name == "attach" then return attach(context, table.unpack(list or {})) end
   if type(name) ~= "string" then error("do: expected the name of a command", 0) end
   local former <const> = released.admin_commands[name]
   if former then return former(function(...) return M.run(context, ...) end, list) end
   local row <const> = M.by_name[released.command_name(name)]
-  if not row then error(("do: unknown command %q"):format(name), 0) end
+  if not row then
+    error(("do: unknown command %q%s"):format(name, mistake.suggestion(name, config_check.sorted_keys(M.by_name))), 0)
+  end
   if not row.run then error(row.name .. ": only the console has this command; use the HTTP API", 0) end
   if row.faults and not context.config.enable_faults then
     error("faults are not enabled: the node was started without --enable-faults", 0)
   end
-  if list ~= nil and type(list) ~= "table" then error("args: expected an array", 0) end
   local arguments <const> = { n = #(list or {}) }
-  for i, value in ipairs(list or {}) do
-    if value ~= json.null then arguments[i] = value end
-  end
+  for i, value in ipairs(list or {}) do arguments[i] = without_nulls(value) end
+  local problem <const> = signature.problem(row.takes, table.unpack(arguments, 1, arguments.n))
+  if problem then error(problem, 0) end
   if not row.writes then return row.run(context, table.unpack(arguments, 1, arguments.n)) end
   -- The command is logged before it runs, because it may end the process.
   local connection <const> = context.connection

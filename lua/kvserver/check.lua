@@ -6,10 +6,13 @@
 local histories = require "kvserver.scenario.history"
 local linear = require "kvserver.linear"
 local execution = require "kvserver.scenario.execution"
+local signature = require "kvserver.signature"
 local texts = require "kvserver.texts"
+local verbs = require "kvserver.scenario.verbs"
 
 local M = {}
 
+local MAX_GAP <const> = "2s"
 local SAME_STATE_WITHIN <const> = "30s"
 
 local function fail(text, ...)
@@ -377,12 +380,14 @@ end
 -- @treturn number the longest gap in milliseconds
 function M.availability(history, options)
   local run <const> = execution.current()
-  local limit <const> = texts.ms(options.max_gap) + (run and run.cluster.slack_ms or 0)
+  options = options or {}
+  local max_gap <const> = options.max_gap or MAX_GAP
+  local limit <const> = texts.ms(max_gap) + (run and run.cluster.slack_ms or 0)
   local longest, at = histories.longest_gap(history, options.kind)
   if not longest then fail "availability: expected a history with at least two responses" end
   if longest > limit then
     fail("no client received a response for %.0f ms, from %.1f ms on; expected at most %s between two responses",
-      longest, at, options.max_gap)
+      longest, at, max_gap)
   end
   passed("the longest time without a response was %.0f ms", longest)
   return longest
@@ -505,5 +510,7 @@ function M.raft(cluster)
     return true
   end
 end
+
+signature.functions(M, "check.", verbs.check)
 
 return M

@@ -28,20 +28,61 @@ local function help_text()
     .. "be used, or the cluster refused the node, 130 interrupted.")
 end
 
---- Reads the options before the name of the script. The arguments after the name belong to the script.
--- @tparam table list the arguments
--- @treturn table key -> checked value
--- @treturn ?integer index of the script in the list
-function M.read(list)
-  local given, i = {}, 1
-  while i <= #list and list[i]:match("^%-.") do -- a lone "-" means that the script is read from stdin
-    local row, value, following = arguments.read_option(options.rows, list, i)
-    if not row then usage_error(value) end
-    if row.key == "console" then usage_error("--console: must be the first argument") end
-    given[row.key], i = value, following
-    if row.key == "script" then return given, i - 1 end
+local function mode_of(given)
+  for _, mode in ipairs(options.modes) do
+    if given[mode.key] then return mode end
   end
-  return given, i <= #list and i or nil
+  return options.node_mode
+end
+
+-- Returns whether the further arguments belong to a script. The first word names a script, unless a mode takes it.
+local function has_script(given)
+  return given.script ~= nil or given.words[1] ~= nil and mode_of(given) == options.node_mode
+end
+
+-- Returns the message for an option that belongs to the console or to a scenario; nil for other options.
+local function misplaced(flag)
+  if arguments.find(require("kvserver.console.options").rows, flag) then
+    return flag .. ": this is an option of the console; write --console as the first argument"
+  elseif arguments.find(require("kvserver.scenario.runner").options, flag) then
+    return flag .. ": this is an option of a scenario; write it after the name of the file"
+  end
+end
+
+local function why_unused(row, mode, given)
+  if mode.key == "script" then
+    return ("%s: has no effect on a script (%s); the script's options follow its name"):format(row.flag, given.script)
+  elseif mode.key then
+    return ("%s: cannot be used with %s"):format(row.flag, options.by_key[mode.key].flag)
+  end
+  for _, other in ipairs(options.modes) do
+    if options.is_used(other, row.key) then
+      return ("%s: expected together with %s"):format(row.flag, options.by_key[other.key].flag)
+    end
+  end
+end
+
+--- Reads the command line, and refuses everything that the chosen mode (options.modes) would not use.
+-- @tparam {string,...} list the arguments
+-- @treturn ?table key -> checked value; or nil and a message
+-- @treturn {string,...} the positional arguments of the mode
+-- @treturn ?integer the index of the script in the list. The arguments after it belong to the script
+function M.read(list)
+  local given <const>, why, flag = arguments.read(options.rows, list, has_script)
+  if not given then return nil, flag and misplaced(flag) or why end
+  if given.console then return nil, "--console: must be the first argument" end
+  local is_script <const>, words <const> = has_script(given), given.words
+  given.words = nil
+  if given.help or given.version then return given, words end
+  if is_script then given.script = given.script or table.remove(words, 1) end
+  local mode <const> = mode_of(given)
+  for _, row in ipairs(options.rows) do
+    if given[row.key] and not options.is_used(mode, row.key) then return nil, why_unused(row, mode, given) end
+  end
+  if is_script then return given, {}, #list - #words end
+  if list[#list] == "--" then return nil, "--: expected the name of a script after it" end
+  if #words <= mode.words_max then return given, words end
+  return nil, ("%s: %s takes no further argument"):format(words[mode.words_max + 1], options.by_key[mode.key].flag)
 end
 
 -- Sets the global `arg` as `lua` does: the script has index 0, and the arguments before it have negative indices.
@@ -77,6 +118,14 @@ local function merge_file(given)
   if not given.config then return given end
   local file <const>, problem = config_file.load(given.config, given)
   if not file then usage_error(problem) end
+  local unused <const> = {}
+  for _, key in ipairs(config.sorted_keys(file)) do
+    if options.by_key[key] and not options.is_used(mode_of(given), key) then unused[#unused + 1] = key end
+  end
+  if unused[1] then
+    arguments.warn(("%s: these options have no effect on a script: %s"):format(given.config,
+      table.concat(unused, ", ")))
+  end
   return config.merge(file, given)
 end
 
@@ -104,19 +153,15 @@ function M.main(name, ...)
     program.outlive_terminal(false)
     return require("kvserver.console").run(for_console)
   end
-  local given, script_index = M.read(list)
+  local given <const>, words <const>, script_index <const> = M.read(list)
+  if not given then usage_error(words) end
   program.outlive_terminal(not (script_index or given.inspect or given.restore or given.pki or given.lab))
   if given.inspect or given.restore then program.end_on_interrupt() end
   if given.help then return print(help_text()) end
   if given.version then return print("kvserver " .. version) end
-  for _, key in ipairs { "json", "records" } do
-    if given[key] and not given.inspect then usage_error(("--%s: expected together with --inspect"):format(key)) end
-  end
-  if given.pki then
-    return require("kvserver.pki").run(given.pki, { table.unpack(list, script_index or #list + 1) })
-  end
+  if given.pki then return require("kvserver.pki").run(given.pki, words) end
   if given.inspect then return require("kvserver.inspect").run(given) end
-  if given.lab then return require("kvserver.lab").run(script_index and list[script_index], given.seed) end
+  if given.lab then return require("kvserver.lab").run(words[1], given.seed) end
   local complete, problem = config.complete(merge_file(given))
   if not complete then usage_error(problem) end
   if given.print_config then return io.stdout:write(config_file.text(complete)) end
@@ -125,9 +170,11 @@ function M.main(name, ...)
   if complete.script_memory_bytes > 0 then program.set_memory_max(complete.script_memory_bytes) end
   if complete.seed then math.randomseed(complete.seed) end
   if script_index then
-    local script = given.script or list[script_index]
-    return run_script(name, list, script_index, script)
+    arguments.process_seed = given.seed
+    return run_script(name, list, script_index, given.script)
   end
+  local _, bad_token <const> = require("kvserver.client").default_token()
+  if complete.join and bad_token then usage_error(bad_token) end
   require("kvserver.backup").refuse_format_1(complete)
   local reachable <const>, why = config.check_reachable(complete)
   if not reachable then

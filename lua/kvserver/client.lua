@@ -32,7 +32,9 @@
 --   if_match, if_none_match  conditions for put and delete: the `modified` of an earlier response, or "*". If the
 --                            condition is false, `err_code` is "condition_failed". With `if_none_match`, a get of an
 --                            unchanged key returns the status 304
---   ttl_ms, lease            for put: the key is deleted after this time, or when this lease ends
+--   ttl_ms, ttl, lease       for put: the key is deleted after this time (ttl: such as "30s"), or when this lease ends
+--
+-- An option that the operation does not use raises an error. kvserver.client_signatures lists the options of each one.
 --
 -- With several addresses and `retry_ms`, a client keeps working when nodes fail:
 --
@@ -42,10 +44,15 @@
 -- timeout or a closed connection, the client retries a request only if it is a read or a write that has a client_id.
 -- The cluster applies such a write only once. If the client gives up, and any attempt may have applied the write, it
 -- returns the error of the last such attempt. kvserver.errors lists the errors after which the client retries.
+local endpoint = require "kvserver.endpoint"
+local environment = require "kvserver.environment"
 local errors = require "kvserver.errors"
 local httpclient = require "kvserver.httpclient"
 local json = require "kvserver.json"
 local locks = require "kvserver.lock"
+local mistake = require "kvserver.mistake"
+local signature = require "kvserver.signature"
+local signatures = require "kvserver.client_signatures"
 local task = require "kvserver.task"
 local texts = require "kvserver.texts"
 local tls = require "kvserver.tls"
@@ -70,17 +77,15 @@ local READ_OPTIONS <const> = { "read", "min_index" }
 local Client = {}
 Client.__index = Client
 
--- Splits "http://HOST:PORT/path" into HOST, PORT and the rest. The scheme is optional. An IPv6 address needs brackets.
+-- Splits "http://HOST:PORT/path" into HOST, PORT and the rest. Returns nothing for an invalid URL.
 local function split_url(url)
-  local authority, rest = url:gsub("^https?://", ""):match("^([^/?]*)(.*)$")
-  local host, port = authority:match("^%[(.+)%]:(%d+)$")
-  if not host then host, port = authority:match("^([^:]+):(%d+)$") end
-  return host, math.tointeger(port), rest
+  local found <const>, rest <const> = endpoint.split(url)
+  if found then return found.host, found.port, rest end
 end
 
 local function trust(options)
   local trusted <const>, _, why = tls.trust(options)
-  return trusted, why
+  return trusted or mistake.raise(why)
 end
 
 -- The clock for retries, kvserver.lock and kvserver.watch. Uses hrtime, because the clock of the event loop stands
@@ -96,14 +101,27 @@ local function random_id()
 end
 
 local function read_targets(target)
-  if type(target) == "table" then return { { host = target.host or "127.0.0.1", port = target.port } } end
-  local targets <const> = {}
-  for url in target:gmatch "[^,]+" do
-    local host <const>, port <const> = split_url(url)
-    if not host or not port then return {} end
-    targets[#targets + 1] = { host = host, port = port }
+  if type(target) == "table" then
+    return target.port and { { host = target.host or "127.0.0.1", port = target.port } }
   end
-  return targets
+  return (endpoint.parse_list(target))
+end
+
+--- Returns the secret in the environment variable KVSERVER_TOKEN.
+-- @treturn ?string nil if the variable is not set; or nil and a message if the value cannot be a secret
+function M.default_token()
+  local token <const> = environment.get "KVSERVER_TOKEN"
+  if token and token:find "%c" then return nil, "KVSERVER_TOKEN: expected one line without control characters" end
+  return token
+end
+
+local function token_of(options)
+  if options.token and options.token:find "%c" then
+    mistake.raise "client.connect: token: expected no line break or other control character"
+  end
+  if options.token ~= nil then return options.token or nil end
+  local token <const>, why = M.default_token()
+  return why and mistake.raise(why) or token
 end
 
 --- Creates a client. The client connects when it sends its first request.
@@ -125,11 +143,14 @@ end
 function M.connect(target, options)
   options = options or {}
   local targets <const> = read_targets(target)
-  if not targets[1] or not targets[1].port then
-    error("connect: expected http://HOST:PORT, got " .. tostring(target), 2)
+  if not targets then
+    mistake.raise("client.connect: expected http://HOST:PORT or HOST:PORT, got " .. tostring(target))
   end
-  if type(target) == "string" and target:find "https:" and not options.ca then
-    error("connect: expected the option `ca` with https://", 2)
+  if type(target) == "string" and target:lower():find "https:" and not options.ca then
+    mistake.raise "client.connect: expected the option `ca` with https://"
+  end
+  if (options.cert or options.key) and not options.ca then
+    mistake.raise "client.connect: expected the option `ca` with `cert` and `key`"
   end
   return setmetatable({
     host = targets[1].host, -- `host` and `port` are the address of the node that gets the next request
@@ -145,9 +166,9 @@ function M.connect(target, options)
     open = options.open or httpclient.open,
     max_body = options.max_body,
     follow = options.follow,
-    tls = options.ca and assert(trust(options)),
+    tls = options.ca and trust(options),
     members = options.members or {},
-    token = options.token == nil and os.getenv "KVSERVER_TOKEN" or options.token or nil,
+    token = token_of(options),
     user = options.user,
     connections = {}, -- "HOST PORT NUMBER" -> kvserver.httpclient
     watches = {}, -- the set of connection numbers that watches are using
@@ -334,7 +355,7 @@ local function query(options, names)
   local parts = {}
   for _, name in ipairs(names) do
     local value = options and options[name]
-    if value ~= nil then parts[#parts + 1] = name .. "=" .. httpclient.percent_encode(tostring(value)) end
+    if value then parts[#parts + 1] = name .. "=" .. httpclient.percent_encode(tostring(value)) end
   end
   return #parts > 0 and "?" .. table.concat(parts, "&") or ""
 end
@@ -379,8 +400,17 @@ function Client:get(key, options)
   return json.restore_bytes(result)
 end
 
+--- Returns the TTL in the options of a put, which have either `ttl` or `ttl_ms`.
+-- @tparam table options
+-- @treturn ?integer milliseconds
+function M.ttl_ms(options)
+  if options.ttl and options.ttl_ms then mistake.raise "ttl and ttl_ms: expected only one of them" end
+  return options.ttl and math.ceil(texts.ms(options.ttl)) or options.ttl_ms or nil
+end
+
 function Client:put(key, value, options)
-  local body <const> = { value = value, ttl_ms = options and options.ttl_ms, lease = options and options.lease }
+  options = options or {}
+  local body <const> = { value = value, ttl_ms = M.ttl_ms(options), lease = options.lease or nil }
   return write(self, "PUT", path_of(key), body, options)
 end
 
@@ -587,21 +617,27 @@ function Client:cluster(options)
   return call(self, "GET", "/cluster", nil, options)
 end
 
+-- Returns the body of a request that adds or changes a member. The API expects HOST:PORT, so a URL is converted.
+local function member_body(member)
+  local found <const> = endpoint.parse(member.address)
+  return { id = member.id, address = found and found.address or member.address or nil, role = member.role or nil }
+end
+
 --- Adds a member. The node responds when the new member belongs to the cluster.
--- @tparam table member id, address ("HOST:PORT"), role ("voter" or "reader"; default: voter)
+-- @tparam table member id, address (HOST:PORT or a URL), role ("voter" or "reader"; default: voter)
 function Client:add_member(member, options)
-  return call(self, "POST", "/cluster/members", member, options)
+  return call(self, "POST", "/cluster/members", member_body(member), options)
 end
 
 --- Changes the address or the role of a member.
 -- @tparam string id
 -- @tparam table change address, role
 function Client:update_member(id, change, options)
-  return call(self, "PUT", "/cluster/members/" .. id, change, options)
+  return call(self, "PUT", "/cluster/members/" .. httpclient.percent_encode(id), member_body(change), options)
 end
 
 function Client:remove_member(id, options)
-  return call(self, "DELETE", "/cluster/members/" .. id, nil, options)
+  return call(self, "DELETE", "/cluster/members/" .. httpclient.percent_encode(id), nil, options)
 end
 
 --- Transfers the leadership to another member.
@@ -657,5 +693,8 @@ function Client:close()
 end
 
 Client.__close = Client.close
+
+signature.functions(M, "client.", signatures.functions)
+signature.methods(Client, "Client:", signatures.methods)
 
 return M

@@ -9,7 +9,10 @@
 --     c:wait_leader()
 --     c:restart(leader)
 local client = require "kvserver.client"
+local client_signatures = require "kvserver.client_signatures"
+local mistake = require "kvserver.mistake"
 local process = require "kvserver.process"
+local signature = require "kvserver.signature"
 local task = require "kvserver.task"
 local uv = require "luv"
 
@@ -36,6 +39,14 @@ function M.own_host()
   return ("127.%d.%d.%d"):format(64 + clusters_count % 128, pid // 250 % 256, 1 + pid % 250)
 end
 
+local function address_of(self, id)
+  return self.addresses[id] or mistake.raise(mistake.unknown("node", id, self.ids))
+end
+
+local function process_of(self, id)
+  return self.processes[id] or address_of(self, id) and mistake.raise(id .. " is not running")
+end
+
 local function arguments(self, id)
   local list = { self.program and self.program(id) or process.self(), "--id", id }
   if self.founders[id] then
@@ -44,7 +55,7 @@ local function arguments(self, id)
     table.sort(peers)
     table.move({ "--peers", table.concat(peers, ",") }, 1, 2, #list + 1, list)
   else
-    table.move({ "--listen", self.addresses[id], "--join", self.founders[self.ids[1]] }, 1, 4, #list + 1, list)
+    table.move({ "--listen", address_of(self, id), "--join", self.founders[self.ids[1]] }, 1, 4, #list + 1, list)
   end
   if self.data then table.move({ "--data", self.data .. "/" .. id }, 1, 2, #list + 1, list) end
   local options <const> = type(self.options) == "function" and self.options(id) or self.options
@@ -63,7 +74,7 @@ end
 
 local function make_directory(path)
   local made, why, code = uv.fs_mkdir(path, DIRECTORY_MODE)
-  if not made and code ~= "EEXIST" then error(why, 0) end
+  if not made and code ~= "EEXIST" then mistake.raise("cluster.start: data: " .. why) end
 end
 
 --- Starts the founding members of a new cluster, and waits until they are ready.
@@ -132,7 +143,7 @@ end
 
 --- Waits until a member is ready to accept requests. Call `spawn` first.
 function Cluster:wait_ready(id)
-  self.processes[id]:wait_line("ready on https?://", START_MS)
+  process_of(self, id):wait_line("ready on https?://", START_MS)
 end
 
 --- Restarts a member after `kill` or `stop`, and waits until it is ready.
@@ -143,7 +154,7 @@ end
 
 --- Kills a member with SIGKILL.
 function Cluster:kill(id)
-  local child = self.processes[id]
+  local child = process_of(self, id)
   self.processes[id] = nil
   child:kill()
   assert(child:wait(STOP_MS))
@@ -162,7 +173,7 @@ end
 function Cluster:stop(...)
   local children, results = {}, {}
   for i, id in ipairs { ... } do
-    children[i] = self.processes[id]
+    children[i] = process_of(self, id)
     self.processes[id] = nil
     children[i]:kill("sigterm")
   end
@@ -172,16 +183,16 @@ end
 
 --- Pauses a member with SIGSTOP until `resume` is called.
 function Cluster:pause(id)
-  self.processes[id]:kill("sigstop")
+  process_of(self, id):kill("sigstop")
 end
 
 function Cluster:resume(id)
-  self.processes[id]:kill("sigcont")
+  process_of(self, id):kill("sigcont")
 end
 
 --- Returns the URL of a member.
 function Cluster:url(id)
-  return (self.access.ca and "https://" or "http://") .. self.addresses[id]
+  return (self.access.ca and "https://" or "http://") .. address_of(self, id)
 end
 
 --- Creates a client that connects to one member. `options` is passed to kvserver.client.connect.
@@ -241,5 +252,23 @@ function Cluster:close()
 end
 
 Cluster.__close = Cluster.close
+
+local MEMBERS <const> = { min = 1, max = 16 }
+-- The term is accepted and unused, so that the results of `leader` and `wait_leader` can be passed as they are.
+local MEMBER <const> = { signature.required("id", "string"), signature.optional("term", "integer") }
+
+signature.functions(M, "cluster.", {
+  start = { signature.options {
+    size = MEMBERS, founders = MEMBERS, host = "string", first_port = { min = 1, max = 65535 }, data = "string",
+    options = { any_of = { { items = "word" }, "function" } }, program = "function", env = "function",
+    show_log = "boolean", logs = "string", access = client_signatures.CONNECT.kind, idle = "boolean",
+  } },
+})
+signature.methods(Cluster, "Cluster:", {
+  command = MEMBER, log_path = MEMBER, spawn = MEMBER, wait_ready = MEMBER, restart = MEMBER, kill = MEMBER,
+  wipe = MEMBER, pause = MEMBER, resume = MEMBER, url = MEMBER, status = MEMBER, leader = {},
+  client = { signature.required("id", "string"), client_signatures.CONNECT },
+  wait_leader = { signature.optional("timeout_ms", "number") },
+})
 
 return M

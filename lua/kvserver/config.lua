@@ -2,9 +2,10 @@
 -- kvserver.config_file reads the file.
 --
 --     local config = assert(require("kvserver.config").complete({ listen = "127.0.0.1:0" }))
+local endpoint = require "kvserver.endpoint"
+local mistake = require "kvserver.mistake"
 local options = require "kvserver.options"
 local texts = require "kvserver.texts"
-local types = require "kvserver.types"
 
 local M = {}
 
@@ -24,14 +25,6 @@ function M.quote(value)
   end
   if value ~= value then return "nan" end
   return (kind == "number" or kind == "boolean" or kind == "nil") and tostring(value) or "a " .. kind
-end
-
---- Returns the known name that is most similar to a misspelled name; nil if no known name is similar.
--- @tparam string name the misspelled name
--- @tparam {string,...} names the known names
--- @treturn ?string
-function M.nearest(name, names)
-  return types.nearest(name, names)
 end
 
 --- Returns the keys of a table, sorted as text.
@@ -69,6 +62,27 @@ end
 
 local function port_of(address)
   return address:match(":(%d+)$")
+end
+
+-- Converts the URLs among the addresses of members to HOST:PORT. Members use TLS if they have certificates, so a node
+-- without a certificate cannot follow an https URL.
+local function convert_urls(config)
+  local problem
+  local function convert(flag, text)
+    local found <const> = endpoint.parse(text)
+    if found.scheme == "https" and not config.tls_ca then
+      problem = problem or ("%s: %s needs --tls-cert, --tls-key and --tls-ca"):format(flag, text)
+    end
+    return found.address
+  end
+  config.advertise = config.advertise and convert("--advertise", config.advertise)
+  config.join = config.join and config.join:gsub("[^,]+", function(text) return convert("--join", text) end)
+  if config.peers then
+    local peers <const> = {}
+    for _, id in ipairs(M.sorted_keys(config.peers)) do peers[id] = convert("--peers", config.peers[id]) end
+    config.peers = peers
+  end
+  return not problem or nil, problem
 end
 
 -- Checks that --join is consistent with the other options. A joining node sends its address to the cluster, so other
@@ -185,6 +199,8 @@ function M.complete(given)
       config[row.key] = row.default
     end
   end
+  local converted <const>, why <const> = convert_urls(config)
+  if not converted then return nil, why end
   -- The default of --listen is the node's own address in --peers.
   if given.listen == nil and config.peers and config.peers[config.id] then config.listen = config.peers[config.id] end
   for _, check in ipairs {
@@ -240,20 +256,19 @@ function M.node(given)
   local config = { data = "" }
   for key, value in next, given do
     local row <const> = options.of_node[key]
-    if not row then
-      local near <const> = type(key) == "string" and M.nearest(key, M.sorted_keys(options.of_node))
-      error(("%s: unknown option%s"):format(tostring(key), near and (" (did you mean %s?)"):format(near) or ""), 0)
-    end
+    if not row then mistake.raise(mistake.unknown("option", key, M.sorted_keys(options.of_node))) end
     local checked <const>, why = M.check(row, value, key)
-    if checked == nil then error(why, 0) end
+    if checked == nil then mistake.raise(why) end
     config[key] = checked
   end
   for key, row in next, options.of_node do
     if config[key] == nil then config[key] = row.default end
   end
-  for _, check in ipairs { check_join, check_timing, check_fixed_leader, check_tls, check_command_level } do
+  for _, check in ipairs {
+    convert_urls, check_join, check_timing, check_fixed_leader, check_tls, check_command_level,
+  } do
     local ok, why = check(config)
-    if not ok then error(why, 0) end
+    if not ok then mistake.raise(why) end
   end
   config.peers = config.peers or { [config.id] = config.advertise or config.listen }
   config.advertise = config.advertise or config.peers[config.id] or config.listen

@@ -14,6 +14,7 @@ local types = require "kvserver.types"
 local M = {}
 
 local DEPTH_MAX <const> = 32
+local SPARSE_LENGTH_MAX <const> = 10 -- as in lua-cjson, a longer array must be at least half full
 
 cjson.decode_invalid_numbers(false)
 cjson.decode_max_depth(DEPTH_MAX)
@@ -69,29 +70,45 @@ end
 
 local append
 
+-- Returns the length of the array that holds all entries of a table; nil if the table needs an object.
+local function array_length(value)
+  local count, length = 0, 0
+  for key in next, value do
+    if math.type(key) ~= "integer" or key < 1 then return nil end
+    count, length = count + 1, key > length and key or length
+  end
+  if count == 0 then return getmetatable(value) == ARRAY and 0 or nil end
+  return (length <= SPARSE_LENGTH_MAX or length <= 2 * count) and length or nil
+end
+
 local function append_table(parts, value, depth)
   if depth == DEPTH_MAX then
     error(("json: expected at most %d nested tables; perhaps a table contains itself"):format(DEPTH_MAX), 0)
   end
-  if #value > 0 or getmetatable(value) == ARRAY then
-    for i, item in ipairs(value) do
+  local length <const> = array_length(value)
+  if length then
+    for i = 1, length do
       parts[#parts + 1] = i == 1 and "[" or ","
-      append(parts, item, depth + 1)
+      append(parts, value[i], depth + 1)
     end
-    parts[#parts + 1] = #value > 0 and "]" or "[]"
+    parts[#parts + 1] = length > 0 and "]" or "[]"
     return
   end
-  local names <const> = {}
-  for name in next, value do names[#names + 1] = name end
-  table.sort(names)
-  parts[#parts + 1] = "{"
-  for i, name in ipairs(names) do
-    local item = value[name]
+  local names <const>, items <const> = {}, {}
+  for key, item in next, value do
+    local name = type(key) == "number" and number_text(key) or key
+    if type(name) ~= "string" then error("json: expected a string or a number as a key, got a " .. type(key), 0) end
     if type(item) == "string" and not types.utf8_valid(item) then
       name, item = name .. "_base64", types.base64_encode(item)
     end
+    if items[name] ~= nil then error(("json: two fields of a table have the name %s"):format(name), 0) end
+    names[#names + 1], items[name] = name, item
+  end
+  table.sort(names)
+  parts[#parts + 1] = "{"
+  for i, name in ipairs(names) do
     parts[#parts + 1] = (i > 1 and "," or "") .. string_text(name) .. ":"
-    append(parts, item, depth + 1)
+    append(parts, items[name], depth + 1)
   end
   parts[#parts + 1] = "}"
 end
@@ -104,8 +121,8 @@ function append(parts, value, depth)
 end
 
 --- Writes a value as JSON. Raises an error for a value that JSON cannot represent.
--- @param value the value to write. A non-empty list, or a table marked by M.array, becomes an array. Every other table
--- becomes an object, and must have strings as keys
+-- @param value the value to write. A non-empty list, or a table marked by M.array, becomes an array; a gap in a list
+-- becomes null. Every other table becomes an object, in which numeric keys become strings
 -- @treturn string one line, without a line end
 function M.encode(value)
   local parts <const> = {}

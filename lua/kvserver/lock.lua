@@ -17,6 +17,7 @@
 -- { key = lock.name, created = lock.token }.
 --
 -- kvserver.client and the clients of scenarios use this module.
+local signature = require "kvserver.signature"
 local texts = require "kvserver.texts"
 local watch = require "kvserver.watch"
 
@@ -32,6 +33,12 @@ local ACQUIRE_MS <const> = 10000 -- temporary errors are retried for this time o
 local CHECK_MS <const> = 1000 -- the holder reads the key at this interval
 local WAITER_CHECK_MS <const> = 3000 -- a waiting client reads the key at this interval, in case its node lags behind
 local PAUSE_MS <const> = 200 -- pause after an error that the client does not retry by itself
+
+--- The options of a lock (see M.acquire), for the signatures of the clients.
+M.OPTIONS = signature.options {
+  ttl = "duration", wait = "duration", notice = "duration", value = "string", on_lost = "function",
+  on_renewed = "function",
+}
 
 local Lock = {}
 Lock.__index = Lock

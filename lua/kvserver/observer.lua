@@ -6,6 +6,9 @@
 --
 -- The module reads the status of all nodes at intervals of 30 ms or more. It misses events that begin and end between
 -- two reads.
+local signature = require "kvserver.signature"
+local verbs = require "kvserver.scenario.verbs"
+
 local M = {}
 
 local READ_MS <const> = 30 -- the shortest time between two reads of the status
@@ -108,5 +111,7 @@ function M.outcomes(history)
   end
   return outcomes
 end
+
+signature.functions(M, "observer.", verbs.observer)
 
 return M

@@ -11,7 +11,9 @@
 --   help        one or more sentences
 --   completes   what the value is, for completion in the shell: "file", "lua" (a Lua file) or "directory"
 --   flag_only   true: the option is not allowed in a configuration file
+--   is_list     true: the value is a list, so a repeated option adds to it
 --   of_process  true: the option concerns the process, so kvserver.server does not accept it
+local endpoint = require "kvserver.endpoint"
 local types = require "kvserver.types"
 
 local M = {}
@@ -36,6 +38,29 @@ function M.integer(min, max)
     if not number or number < min or number > max then return nil, expected end
     return number
   end
+end
+
+-- Returns a parser for a time in a range: an integer of the unit, or a duration such as "1.5s".
+local function time(unit_ms, min, max)
+  local parse_integer <const> = M.integer(min, max)
+  return function(value)
+    local ms <const> = type(value) == "string" and types.duration_ms(value)
+    return parse_integer(ms and ms / unit_ms or value)
+  end
+end
+
+--- Parses a duration such as "1m30s". Returns the text, or nil and what was expected.
+function M.duration(value)
+  if type(value) ~= "string" or not types.duration_ms(value) then return nil, "a duration such as 30s or 5m" end
+  return value
+end
+
+--- Parses a time of up to a day: a number of seconds, or a duration. Returns the seconds, or nil and what was expected.
+function M.seconds(value)
+  local ms <const> = types.duration_ms(value)
+  local number <const> = tonumber(value) or ms and ms / 1000
+  if number and number > 0 and number <= DAY_SECONDS then return number end
+  return nil, ("more than 0 and at most %d seconds"):format(DAY_SECONDS)
 end
 
 --- Returns a parser that accepts only the given strings.
@@ -95,21 +120,17 @@ local function members_of(items)
   return members
 end
 
--- Splits a text at its commas.
+-- Splits a text at its commas, and removes the white space around them.
 local function items_of(value)
   local items = {}
-  for item in (value .. ","):gmatch("([^,]*),") do items[#items + 1] = item end
+  for item in (value .. ","):gmatch("%s*([^,]-)%s*,") do items[#items + 1] = item end
   return items
 end
 
 --- Parses a HOST:PORT. An IPv6 address must be in brackets. Returns the text, or nil and what was expected.
 function M.address(value)
-  local host, port = tostring(value):match("^(.+):(%d+)$")
-  port = tonumber(port)
-  local legal = host and (host:match("^%[[%x:.]+%]$") or not host:find("[%s%c:%[%]]"))
-  if type(value) ~= "string" or not legal or #host > 255 or #tostring(port) > 5 or port > 65535 then
-    return nil, "HOST:PORT"
-  end
+  local found <const> = endpoint.parse(value)
+  if not found or found.scheme then return nil, "HOST:PORT" end
   return value
 end
 
@@ -130,10 +151,12 @@ function M.is_loopback(address)
   return host:match "^127%.[%d.]+$" ~= nil or host == "[::1]" or host == "localhost"
 end
 
--- Parses the HOST:PORT to which other nodes connect.
+-- Parses the endpoint to which other nodes connect. kvserver.config converts a URL to HOST:PORT.
 local function reachable(value)
-  local expected <const> = "HOST:PORT that other nodes can connect to"
-  if not M.address(value) or M.is_wildcard(value) or tonumber(value:match("%d+$")) == 0 then return nil, expected end
+  local found <const> = endpoint.parse(value)
+  if not found or M.is_wildcard(found.address) or found.port == 0 then
+    return nil, "HOST:PORT that other nodes can connect to"
+  end
   return value
 end
 
@@ -167,7 +190,7 @@ local function peers(value)
   if size(list) > MEMBERS_MAX then return nil, ("at most %d members"):format(MEMBERS_MAX), nil, size(list) end
   for id, address in next, list do
     if not node_id(id) then return nil, "node ids (1 to 63 characters: a-z A-Z 0-9 . _ -) as keys", nil, id end
-    if not M.address(address) then return nil, "HOST:PORT", id, address end
+    if not endpoint.parse(address) then return nil, "HOST:PORT", id, address end
   end
   return list
 end
@@ -185,10 +208,11 @@ local function host_names(value)
     list = table.concat(value, ",")
   end
   if type(list) ~= "string" or #list > HOST_NAMES_BYTES_MAX then return nil, expected end
-  for _, name in ipairs(items_of(list)) do
+  local names <const> = items_of(list)
+  for _, name in ipairs(names) do
     if not name:match("^[%w._-]+$") and not name:match("^%[[%x:.]+%]$") then return nil, expected end
   end
-  return list
+  return table.concat(names, ",")
 end
 
 -- Parses --election-ms: "MIN-MAX" in milliseconds. Returns the text.
@@ -215,14 +239,14 @@ M.rows = {
   { name = "advertise", argument = "HOST:PORT", parse = reachable,
     help = "Address to which the other members connect (default: the address of this node in --peers, otherwise "
       .. "--listen). To change the address, restart the node, which then sends the new address to the cluster" },
-  { name = "peers", argument = "ID=HOST:PORT,...", parse = peers,
+  { name = "peers", argument = "ID=HOST:PORT,...", parse = peers, is_list = true,
     help = "The initial members of a new cluster, including this node, in any order (default: only this node). To "
       .. "create the cluster, start all of these members" },
-  { name = "join", argument = "HOST:PORT,...", parse = join,
+  { name = "join", argument = "HOST:PORT,...", parse = join, is_list = true,
     help = "Join a running cluster through the members at these addresses. Has no effect if the node already belongs "
       .. "to a cluster with other members. A node that is alone in its cluster stops if these members belong to "
       .. "another cluster. Cannot be used together with --peers" },
-  { name = "host-names", argument = "NAME,...", parse = host_names,
+  { name = "host-names", argument = "NAME,...", parse = host_names, is_list = true,
     help = "Additional host names of this node. The node refuses a request if the name in the Host header contains a "
       .. "dot and is unknown" },
   { name = "tls-cert", argument = "FILE", parse = path, completes = "file",
@@ -240,7 +264,7 @@ M.rows = {
   { name = "insecure", of_process = true, parse = flag, default = false,
     help = "Serve other machines without requiring encryption or tokens. Unless --listen is a loopback address, a "
       .. "node needs either this option or both --tls-required and --tokens" },
-  { name = "heartbeat-ms", argument = "MS", parse = M.integer(1, ELECTION_MS_MAX), default = 50,
+  { name = "heartbeat-ms", argument = "MS", parse = time(1, 1, ELECTION_MS_MAX), default = 50,
     help = "Time between two heartbeats of the leader" },
   { name = "election-ms", argument = "MIN-MAX", parse = election_range, default = "300-600",
     help = "Range of the election timeout, which is chosen at random. A follower that gets no message from the leader "
@@ -271,7 +295,7 @@ M.rows = {
   { name = "forward-writes", parse = flag, default = false,
     help = "As a follower, forward writes to the leader and return its response, instead of redirecting the client. A "
       .. "request can override this with ?forward=true or ?forward=false" },
-  { name = "async-result-ttl", argument = "SECONDS", parse = M.integer(1, DAY_SECONDS), default = 60,
+  { name = "async-result-ttl", argument = "SECONDS", parse = time(1000, 1, DAY_SECONDS), default = 60,
     help = "Time for which the node keeps the result of an asynchronous write" },
   { name = "max-body-bytes", argument = "N", parse = M.integer(1, 67108864), default = 8 * MIB,
     help = "Maximum size of a request body" },
@@ -283,10 +307,10 @@ M.rows = {
     help = "Maximum number of client connections. At this limit, the node makes room for a new connection by closing "
       .. "an idle one. The idle connection must belong to a client with more connections than the new client. If "
       .. "there is none, the new connection gets status 503" },
-  { name = "request-timeout-ms", argument = "MS", parse = M.integer(1, 3600000), default = 5000,
+  { name = "request-timeout-ms", argument = "MS", parse = time(1, 1, 3600000), default = 5000,
     help = "Timeout for receiving a request, and separately for responding to it. A large body gets more time as "
       .. "long as it arrives at 16 kB/s or faster" },
-  { name = "idle-timeout-ms", argument = "MS", parse = M.integer(1, 3600000), default = 60000,
+  { name = "idle-timeout-ms", argument = "MS", parse = time(1, 1, 3600000), default = 60000,
     help = "Close a connection after this time without a request, or if the client does not read a response in this "
       .. "time" },
   { name = "connections-bytes", argument = "N", parse = M.integer(MIB, math.maxinteger), default = 128 * MIB,
@@ -344,6 +368,32 @@ for _, row in ipairs(M.rows) do
   if not row.flag_only and not row.of_process then M.of_node[row.key] = row end
 end
 M.of_node.async_ops_max = { parse = M.integer(1, 1000000), default = 1000000 } -- an option for specs only
+
+--- The modes of the program. The option `key` selects a mode; without such an option, the program runs a node.
+--
+--   takes      the keys of the other options that this mode uses
+--   of_node    true: the mode also uses all options of a node
+--   words_max  the number of positional arguments. Those after the name of a script belong to the script
+M.modes = {
+  { key = "script", takes = { "config", "seed", "log_level", "log_format", "script_memory_bytes" }, words_max = 0 },
+  { key = "inspect", takes = { "json", "records" }, words_max = 0 },
+  { key = "restore", takes = { "config" }, of_node = true, words_max = 0 },
+  { key = "pki", takes = {}, words_max = math.huge },
+  { key = "lab", takes = { "seed" }, words_max = 1 },
+  { key = "print_config", takes = { "config" }, of_node = true, words_max = 0 },
+}
+M.node_mode = { takes = { "config" }, of_node = true, words_max = 0 }
+
+--- Returns whether a mode uses an option.
+-- @tparam table mode an item of M.modes, or M.node_mode
+-- @tparam string key the key of the option
+-- @treturn boolean
+function M.is_used(mode, key)
+  for _, taken in ipairs(mode.takes) do
+    if key == taken then return true end
+  end
+  return key == mode.key or mode.of_node == true and not M.by_key[key].flag_only
+end
 
 --- Returns the help text of an option, followed by its environment variable or its default value.
 -- @tparam table row a row of M.rows, or of another table of options that kvserver.arguments accepts

@@ -10,7 +10,9 @@
 -- A child is killed when its handle is closed. If this program ends without closing the handle, for example after a
 -- SIGKILL, the children keep running. Only children that run the same kvserver program end with their parent.
 local loop = require "kvserver.loop"
+local mistake = require "kvserver.mistake"
 local program = require "kvserver.program"
+local signature = require "kvserver.signature"
 local task = require "kvserver.task"
 local uv = require "luv"
 
@@ -73,7 +75,7 @@ local function open_stderr(wanted)
   if wanted == "inherit" then return STDERR end
   if wanted then
     local fd <const>, why = uv.fs_open(wanted.path, "a", LOG_MODE)
-    return fd or error(why, 3), nil, fd
+    return fd or mistake.raise(why), nil, fd
   end
   local pipe <const> = uv.new_pipe(false)
   return pipe, pipe
@@ -90,6 +92,7 @@ end
 -- @tparam boolean spec.detached true: Ctrl-C in the terminal does not end the child
 -- @return the handle of the child, a `<close>` value
 function M.spawn(spec)
+  if not spec.args[1] then mistake.raise "args: expected a program and its arguments, got an empty list" end
   local stderr, stderr_pipe, stderr_file = open_stderr(spec.stderr)
   local stdin, stdout = uv.new_pipe(false), uv.new_pipe(false)
   local self = setmetatable({
@@ -110,7 +113,7 @@ function M.spawn(spec)
   if stderr_file then uv.fs_close(stderr_file) end
   if not handle then
     for _, pipe in pairs { stdin, stdout, stderr_pipe } do pipe:close() end
-    error(("%s: %s"):format(spec.args[1], pid), 2)
+    mistake.raise(("%s: %s"):format(spec.args[1], pid))
   end
   self.handle, self.pid = handle, pid
   collect(self, stdout, "stdout")
@@ -186,12 +189,33 @@ end
 -- @tparam table spec the options of M.spawn, and `timeout_ms`
 -- @treturn table code, signal, stdout, stderr
 function M.run(spec)
-  local child <close> = M.spawn(spec)
+  local child <close> = M.spawn {
+    args = spec.args, stdin = spec.stdin, env = spec.env, cwd = spec.cwd, stderr = spec.stderr,
+    detached = spec.detached,
+  }
   local result, why = child:wait(spec.timeout_ms)
   if not result then
     error(("%s: %s\nstdout: %s\nstderr: %s"):format(table.concat(spec.args, " "), why, child.stdout, child.stderr), 2)
   end
   return result
 end
+
+local SPAWN <const> = {
+  args = { items = "word" }, stdin = "string", env = { values = { any_of = { "word", "boolean" } } }, cwd = "string",
+  stderr = { any_of = { { choices = { "inherit" } }, { fields = { path = "string" }, needs = { "path" } } } },
+  detached = "boolean",
+}
+local RUN <const> = signature.options(SPAWN, { timeout_ms = "number" }).kind.fields
+local TIMEOUT <const> = signature.optional("timeout_ms", "number")
+
+signature.functions(M, "process.", {
+  spawn = { signature.required("spec", { fields = SPAWN, needs = { "args" } }) },
+  run = { signature.required("spec", { fields = RUN, needs = { "args" } }) },
+})
+signature.methods(Process, "Process:", {
+  kill = { signature.optional("signal", "word") },
+  wait = { TIMEOUT },
+  wait_line = { signature.required("pattern", "pattern"), TIMEOUT },
+})
 
 return M

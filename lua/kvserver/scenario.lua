@@ -13,29 +13,26 @@
 local client = require "kvserver.scenario.client"
 local cluster = require "kvserver.scenario.cluster"
 local load = require "kvserver.scenario.load"
+local mistake = require "kvserver.mistake"
 local nemesis = require "kvserver.scenario.nemesis"
 local execution = require "kvserver.scenario.execution"
+local signature = require "kvserver.signature"
 local task = require "kvserver.task"
 local texts = require "kvserver.texts"
+local verbs = require "kvserver.scenario.verbs"
 
 local M = {}
 
-local KNOWN_OPTIONS <const> = {
-  nodes = true, founders = true, first_program = true, at_once = true, task = true, text = true,
-  config = true, timeout = true, needs = true, worlds = true, sim = true,
-}
-
 M.list = {} -- the declared scenarios: {{name=, options=, f=}, ...}
 
--- If luassert is installed, scenarios can use its assertions, as specs do.
-local has_luassert, luassert = pcall(require, "luassert")
-if has_luassert then _G.assert = luassert end
+-- Scenarios use the assertions of luassert, as specs do. The program contains this library.
+_G.assert = require "luassert"
 
 local Cluster = cluster.Cluster
 Cluster.client, Cluster.load, Cluster.nemesis, Cluster.calm = client.new, load.start, nemesis.start, nemesis.calm
 
 local function current()
-  return execution.current() or error("this function works only inside a scenario", 3)
+  return execution.current() or mistake.raise "this function works only inside a scenario"
 end
 
 local last_cluster -- the last result of kv.cluster
@@ -74,13 +71,6 @@ end
 -- @tparam function options.sim seed -> the configuration of a simulated world, which replaces `nodes` and `config`
 -- @tparam function f runs the scenario; its argument is the cluster
 function M.scenario(name, options, f)
-  if type(name) ~= "string" or type(options) ~= "table" or type(f) ~= "function" then
-    error("kv.scenario: expected a name, a table of options and a function", 2)
-  end
-  for key in pairs(options) do
-    if not KNOWN_OPTIONS[key] then error(("kv.scenario: unknown option %s"):format(tostring(key)), 2) end
-  end
-  texts.ms(options.timeout, "1s") -- raises an error if the timeout is not a duration
   M.list[#M.list + 1] = { name = name, options = options, f = f }
 end
 
@@ -99,7 +89,7 @@ function M.by_hand(name, seed, f)
       return
     end
   end
-  error(("kv.by_hand: the file declares no scenario with the name %q"):format(name), 2)
+  mistake.raise(("kv.by_hand: the file declares no scenario with the name %q"):format(name))
 end
 
 --- Runs the declared scenarios. Returns the exit code.
@@ -220,5 +210,8 @@ end
 function M.sometimes(name, f)
   current():watch("sometimes", name, f)
 end
+
+signature.functions(M, "kv.", verbs.kv)
+signature.methods(Cluster, "c:", verbs.cluster)
 
 return M

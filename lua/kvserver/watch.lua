@@ -9,6 +9,7 @@
 --
 -- kvserver.client and the clients of scenarios use this module.
 local errors = require "kvserver.errors"
+local signature = require "kvserver.signature"
 local texts = require "kvserver.texts"
 
 local M = {}
@@ -16,6 +17,9 @@ local M = {}
 -- A node waits at most this long for changes before it responds. The time is short, because until then a node that
 -- waits cannot be distinguished from one that hangs.
 local LONG_POLL_MS <const> = 2000
+
+--- The fields of the argument `what` of M.open: name -> kind (see kvserver.signature).
+M.FIELDS = { key = "word", prefix = "word", after = "index" }
 
 local Watch = {}
 Watch.__index = Watch
@@ -73,6 +77,8 @@ function Watch:close()
   self.why = self.why or "closed"
   if self.client.close then self.client:close() end
 end
+
+signature.methods(Watch, "watch:", { next = { signature.optional("within", "duration") } })
 
 Watch.__close = Watch.close
 

@@ -137,7 +137,7 @@ describe("commands of the console", function()
       { op = "put", key = "w1", value = "a" }, { op = "put", key = "w2", value = "b" },
       { op = "delete", key = "w1", reason = "deleted" },
     }, other.shown)
-    assert.matches('kv.put: expected a duration such as "30s"', c:fail "kv.put('a', 'b', { ttl = 5 })", 1, true)
+    assert.matches('kv.put: ttl: expected a duration', c:fail "kv.put('a', 'b', { ttl = 5 })", 1, true)
   end)
 
   it("scan and count keys", function()
@@ -150,7 +150,7 @@ describe("commands of the console", function()
     assert.equal("s3", after)
     assert.equal(7, other:run "kv.count('s')")
     assert.equal(c:run "status().keys", other:run "kv.count()")
-    assert.matches("kv.scan: limt: expected prefix, after, limit or keys_only", c:fail "kv.scan { limt = 1 }", 1, true)
+    assert.matches("kv.scan: limt: unknown option (did you mean limit?)", c:fail "kv.scan { limt = 1 }", 1, true)
   end)
 
   it("show the state of this node, and of all nodes", function()
@@ -197,15 +197,15 @@ describe("commands of the console", function()
       { c, "raft.transfer('n9')", "console:1: raft.transfer: expected the id of a voter" },
       { c, "raft.transfer('n1')", "console:1: raft.transfer: this node is already the leader" },
       { c, "raft.log(0)", "console:1: raft.log: expected 1 or more" },
-      { c, "kv.get()", "console:1: kv.get: argument 1: expected a string, got nil" },
+      { c, "kv.get()", "console:1: kv.get: key: expected a string, got nil" },
       { c, "config.set('log_leve', 'warn')",
         "console:1: config.set: log_leve: unknown option (did you mean log_level?)" },
       { c, "config.set('log_level', 'loud')",
         'console:1: config.set: log_level: expected one of debug, info, warn, error, got "loud"' },
       { c, "log.level('debug', { for_ = 'ever' })",
-        'console:1: log.level: for_: expected a duration such as "30s" or "5m", up to "24h", got "ever"' },
+        'console:1: log.level: for_: expected a duration such as "80ms", "30s" or "5m", got "ever"' },
       { c, "help('kv.gte')", "console:1: help: kv.gte: unknown command (did you mean kv.get?)" },
-      { c, "status('some')", 'console:1: status: argument 1: expected "all", got some' },
+      { c, "status('some')", 'console:1: status: which: expected "all", got "some"' },
       { c, "fault.hold('n1')", 'console:1: fault.hold: expected another member of the cluster, got "n1"' },
     }
     for _, case in ipairs(cases) do assert.equal(case[3], case[1]:fail(case[2])) end

@@ -169,9 +169,9 @@ describe("kvserver --console", function()
     local hint <const> = "Try kvserver --console --help.\n"
     assert_output({ code = 2, stderr = "kvserver: --keep-gong: unknown option "
       .. "(did you mean --keep-going?)\n" .. hint }, console { data, "--keep-gong" })
-    local result <const> = console { "127.0.0.1:7000" }
+    local result <const> = console { "ftp://h:7000" }
     assert.equal(2, result.code)
-    assert.matches("for a node on another machine, TARGET is a URL", result.stderr, 1, true)
+    assert.matches("expected a URL such as https://HOST:PORT", result.stderr, 1, true)
     assert.equal(2, console({ ("x"):rep(108) }).code)
     assert.equal(2, child.run({ "--memory", "--console", data }).code)
   end)

@@ -9,7 +9,10 @@ local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
 local function read(list, environment)
-  return options.read(list, function(name) return (environment or {})[name] end)
+  for name, value in pairs(environment or {}) do uv.os_setenv(name, value) end
+  local given <const>, why = options.read(list)
+  for name in pairs(environment or {}) do uv.os_unsetenv(name) end
+  return given, why
 end
 
 describe("the arguments of the console", function()
@@ -36,7 +39,8 @@ describe("the arguments of the console", function()
       { { "--tmeout", "3" }, "--tmeout: unknown option (did you mean --timeout?)" },
       { { "-z" }, "-z: unknown option" },
       { { "-e" }, "-e: expected CODE" },
-      { { "-o", "jsn" }, '-o: expected one of ' .. table.concat(options.formats, ", ") .. ', got "jsn"' },
+      { { "-o", "jsn" }, '-o: expected one of ' .. table.concat(options.formats, ", ") .. ', got "jsn"'
+        .. " (did you mean json?)" },
       { { "--timeout", "0" }, '--timeout: expected more than 0 and at most 86400 seconds, got "0"' },
       { { "--rw=yes" }, '--rw: takes no value, got "yes"' },
       { {}, 'KVSERVER_TIMEOUT: expected more than 0 and at most 86400 seconds, got "soon"',
@@ -155,7 +159,7 @@ describe("the target of a console", function()
     dir:write("file", "")
     local long <const> = dir.path .. "/" .. ("x"):rep(100)
     local cases <const> = {
-      { "10.0.0.1:7000", "for a node on another machine, TARGET is a URL such as https://10.0.0.1:7000", 2 },
+      { "http://h:7000/kv", "expected a URL such as https://HOST:PORT, without a path", 2 },
       { dir.path .. "/none", "expected an existing data directory or socket", 3 },
       { dir.path, "no node runs there", 3 },
       { dir.path .. "/file", "not a socket", 2 },

@@ -322,11 +322,11 @@ end)
 
 describe("an invalid disk fault", function()
   for _, case in ipairs {
-    { { ful = true }, "ful: expected full, slow_ms, fail_sync or torn_next" },
-    { { full = 1 }, "full: expected true or false, got number" },
+    { { ful = true }, "ful: unknown option (did you mean full?)" },
+    { { full = 1 }, "full: expected true or false, got 1" },
     { { slow_ms = -1 }, "slow_ms: expected an integer from 0 to 60000" },
     { { slow_ms = 60001 }, "slow_ms: expected an integer from 0 to 60000" },
-    { { true }, "expected a table of named fields" },
+    { { true }, "a value without a name" },
   } do
     it(("is refused with the message '%s'"):format(case[2]), function()
       local w <close> = world()

@@ -233,7 +233,7 @@ describe("the admin socket", function()
     assert.is_table(w.client:call("fault.hold", "n2"))
     local link = w.client:call("fault.get").links.n2
     assert.same({ true, 0.25, true, 3 }, { link.cut, link.drop, link.held, link.drop_next.any })
-    assert.same({ nil, "delay: expected cut, delay_ms, jitter_ms, drop, dup or reorder" },
+    assert.same({ nil, "delay: unknown option (did you mean delay_ms?)" },
       { w.client:call("fault.link", "n2", { delay = 1 }) })
     assert.same({ nil, 'expected another member of the cluster, got "n3"' }, { w.client:call("fault.hold", "n3") })
     assert.is_true(w.client:call("fault.release", "n2"))

@@ -27,7 +27,7 @@ describe("a usage error", function()
     { { "--quux" }, "--quux: unknown option" },
     { { "--max_key_bytes", "1" }, "--max_key_bytes: unknown option (did you mean --max-key-bytes?)" },
     { { "-l" }, "-l: unknown option" },
-    { { "--" }, "--: unknown option" },
+    { { "--" }, "--: expected the name of a script" },
     { { "--listen" }, "--listen: expected HOST:PORT" },
     { { "--listen", "7000" }, '--listen: expected HOST:PORT, got "7000"' },
     { { "--listen", "a:65536" }, '--listen: expected HOST:PORT, got "a:65536"' },
@@ -62,7 +62,7 @@ describe("a usage error", function()
     { { "--segment-bytes", "4095" }, '--segment-bytes: expected an integer from 4096 to 1073741824, got "4095"' },
     { { "--segment-bytes", "1073741825" }, "--segment-bytes: expected an integer from 4096 to 1073741824" },
     { { "--snapshot-threshold", "-1" }, '--snapshot-threshold: expected an integer from 0 to' },
-    { { "--memory=yes" }, '--memory: takes no value, got "yes"' },
+    { { "--memory=yes" }, '--memory: expected no value, true or false, got "yes"' },
     { { "--config", "/nowhere/c.lua" }, "/nowhere/c.lua" },
     { { "--script" }, "--script: expected FILE" },
   }

@@ -394,7 +394,7 @@ describe("the Lua client, in real time,", function()
     end
     local six = client.connect("http://[::1]:7000")
     assert.same({ "::1", 7000 }, { six.host, six.port })
-    for _, target in ipairs { "", "nowhere", "http://a", "ftp://a:1", "a:1,b", {} } do
+    for _, target in ipairs { "", "nowhere", "http://a:1/kv", "ftp://a:1", "a:1,b", {} } do
       assert.error_matches(function() client.connect(target) end, "expected http://HOST:PORT")
     end
     assert.error_matches(function() client.connect "https://a:1" end, "expected the option `ca` with https://")

@@ -102,12 +102,3 @@ describe("config.merge", function()
     for _, row in ipairs(rows) do assert.same(row[3], config.merge(row[1], row[2])) end
   end)
 end)
-
-describe("config.nearest", function()
-  it("returns a name that differs in a few letters, or nil if no name is similar", function()
-    local names = { "listen", "log-level", "peers" }
-    assert.are.equal("listen", config.nearest("lisetn", names))
-    assert.are.equal("log-level", config.nearest("loglevel", names))
-    assert.is_nil(config.nearest("snapshot", names))
-  end)
-end)

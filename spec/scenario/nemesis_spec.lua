@@ -76,7 +76,7 @@ describe("a nemesis", function()
   it("rejects unknown kinds of faults", function()
     run(1, 3, function(c)
       local function flood() c:nemesis { flood = {} } end
-      assert.error_matches(flood, "expected kill, partition, pause, disk or mixed, got flood")
+      assert.error_matches(flood, "flood: unknown option; expected disk, kill, mixed, partition, pause")
     end)
   end)
 end)

@@ -97,8 +97,8 @@ describe("the leaders of a simulated world", function()
   end)
 
   it("are listed only for the last 1000 elections", function()
-    local world <close> = sim.world { nodes = 1, seed = 1, heartbeat_ms = 2, election_min_ms = 4, election_max_ms = 6,
-      segment_bytes = 4096, snapshot_threshold = 1, snapshot_tail = 1 }
+    local world <close> = sim.world { nodes = 1, seed = 1, segment_bytes = 4096, snapshot_threshold = 1,
+      snapshot_tail = 1 }
     for _ = 1, 1010 do
       assert(world:run(1000, function() return world:leader() ~= nil end))
       world:run(5) -- waits until the node's vote is on disk

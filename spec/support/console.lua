@@ -53,7 +53,7 @@ Console.__close = Console.close
 -- @return the console, a `<close>` value with `printed` (a list of texts) and `node` (see kvserver.console.node)
 function M.attach(path, settings)
   local self <const> = setmetatable({ rw = settings and settings.rw, printed = {}, shown = {}, waited_ms = 0,
-    style = { format = "json" } }, Console)
+    cuts = {}, style = { format = "json" } }, Console)
   self.node = assert(console_node.attach(path))
   self.environment = setmetatable(commands.of(self.node, self), { __index = _G })
   return self

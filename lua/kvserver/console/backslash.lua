@@ -1,6 +1,7 @@
 --- The commands of the console itself, such as \o and \watch: lines that begin with a backslash or a question mark.
-local config = require "kvserver.config"
+local mistake = require "kvserver.mistake"
 local options = require "kvserver.console.options"
+local parse_seconds = require("kvserver.options").seconds
 local sessions = require "kvserver.console.session"
 local statement = require "kvserver.console.statement"
 local task = require "kvserver.task"
@@ -8,7 +9,6 @@ local task = require "kvserver.task"
 local M = {}
 
 local CELL_MIN <const> = 4
-local WATCH_S_MAX <const> = 86400
 
 local function note(text)
   sessions.write(io.stderr, text .. "\n")
@@ -23,9 +23,8 @@ local function set_format(session, text)
       return
     end
   end
-  local near <const> = config.nearest(text, options.formats)
   error(("\\o: expected one of %s%s"):format(table.concat(options.formats, ", "),
-    near and (" (did you mean %s?)"):format(near) or ""), 0)
+    mistake.suggestion(text, options.formats)), 0)
 end
 
 local function set_expanded(session)
@@ -65,8 +64,8 @@ end
 -- Repeats a statement until it fails or the user presses Ctrl-C.
 local function watch(session, text)
   local number <const>, code = text:match "^(%S*)%s*(.*)$"
-  local seconds <const> = number == "" and 2 or tonumber(number)
-  if not seconds or seconds <= 0 or seconds > WATCH_S_MAX then
+  local seconds <const> = number == "" and 2 or parse_seconds(number)
+  if not seconds then
     error("\\watch: expected a number of seconds, optionally followed by a statement", 0)
   end
   code = code ~= "" and code or session.latest or error("\\watch: there is no earlier statement to repeat", 0)
@@ -122,8 +121,7 @@ local function find(line)
     if row.name == name then return row, rest end
     names[i] = row.name
   end
-  local near <const> = config.nearest(name, names)
-  error(("%s: unknown command%s"):format(name, near and (" (did you mean %s?)"):format(near) or ""), 0)
+  error(mistake.unknown("command", name, names), 0)
 end
 
 --- Runs a line that the user has typed: a command of M.rows, or a Lua statement.
@@ -139,6 +137,7 @@ function M.run(session, text, name, line)
   end
   local ok <const>, outcome = pcall(function()
     local row <const>, rest = find(text:match "^%s*(.-)%s*$")
+    if rest ~= "" and not row.argument then error(("%s: expected no argument, got %s"):format(row.name, rest), 0) end
     return row.run(session, rest)
   end)
   if ok then return outcome or "done" end

@@ -6,9 +6,12 @@
 -- The console gets the table of commands from the node (kvserver.admin_commands). By default, a command sends one
 -- request to the admin socket. The commands in the table `own` are implemented in the console instead. Many of them use
 -- the HTTP API, which reads and writes keys without using the Lua VM of the node.
+local admin_commands = require "kvserver.admin_commands"
 local client = require "kvserver.client"
-local config = require "kvserver.config"
+local mistake = require "kvserver.mistake"
 local released = require "kvserver.released"
+local render = require "kvserver.console.render"
+local signature = require "kvserver.signature"
 local task = require "kvserver.task"
 local texts = require "kvserver.texts"
 local uv = require "luv"
@@ -19,7 +22,7 @@ local M = {}
 M.READ_ONLY = "this console is read-only: start it with --rw, or type \\rw, to allow writes"
 local STATUS_TIMEOUT_MS <const> = 1000 -- timeout of a status request to a member
 local SNAPSHOT_MS <const>, TRANSFER_MS <const>, POLL_MS <const> = 30000, 5000, 20
-local COUNT_PAGE <const>, LOG_ENTRIES_MAX <const> = 1000, 1000
+local COUNT_PAGE <const>, LOG_ENTRIES_MAX <const>, TAIL_LINES <const> = 1000, 1000, 20
 -- Request options that make writes synchronous and reads linearizable, regardless of the node's defaults.
 local SYNC <const>, LINEARIZABLE <const> = { mode = "sync" }, { read = "readindex" }
 
@@ -33,14 +36,13 @@ local function expect(result, why, text)
   return result
 end
 
-local function check_text(position, value)
-  if type(value) == "string" then return value end
-  error(("argument %d: expected a string, got %s"):format(position, value == nil and "nil" or tostring(value)), 0)
-end
-
-local function to_ms(text)
-  local ok <const>, ms = pcall(texts.ms, text)
-  return ok and math.ceil(ms) or error(('expected a duration such as "30s" or "5m", got %s'):format(tostring(text)), 0)
+-- Returns the options of a request: the defaults, overridden by the options of the user.
+local function merged(defaults, given)
+  local all <const> = {}
+  for _, options in ipairs { defaults, given or {} } do
+    for name, value in pairs(options) do all[name] = value or all[name] end
+  end
+  return all
 end
 
 local function wait_status(node, what, timeout_ms, condition)
@@ -53,8 +55,8 @@ local function wait_status(node, what, timeout_ms, condition)
   error(("%s after %d s"):format(what, timeout_ms // 1000), 0)
 end
 
--- The commands that the console runs itself. Each function receives the node and the arguments of the command. It
--- raises errors as strings.
+-- The commands that the console runs itself. Each function receives the node and the checked arguments of the command.
+-- It raises errors as strings.
 local own <const> = {}
 
 -- ---- help ----
@@ -72,7 +74,7 @@ function own.help(node, name)
     if name == nil then
       local use <const> = ("%s(%s)"):format(row.name, row.arguments)
       lines[#lines + 1] = ("%-34s%s"):format(#use < 34 and use or row.name .. "(...)", row.summary)
-    elseif row.name == name or row.name:sub(1, #tostring(name) + 1) == tostring(name) .. "." then
+    elseif row.name == name or row.name:sub(1, #name + 1) == name .. "." then
       lines[#lines + 1] = help_of(row)
     end
   end
@@ -83,15 +85,14 @@ function own.help(node, name)
   if #lines > 0 then return table.concat(lines, name and "\n\n" or "\n") end
   local names <const> = {}
   for i, row in ipairs(node.commands) do names[i] = row.name end
-  local near <const> = config.nearest(tostring(name), names)
-  error(("%s: unknown command%s"):format(tostring(name), near and (" (did you mean %s?)"):format(near) or ""), 0)
+  error(mistake.unknown("command", name, names), 0)
 end
 
 function own.apropos(node, word)
   local found <const> = {}
   for _, row in ipairs(node.commands) do
     local text <const> = (row.name .. " " .. row.summary .. " " .. row.help):lower()
-    if text:find(check_text(1, word):lower(), 1, true) then
+    if text:find(word:lower(), 1, true) then
       found[#found + 1] = { command = row.name, summary = row.summary }
     end
   end
@@ -100,26 +101,24 @@ end
 
 -- ---- keys and values, over HTTP ----
 
-own["kv.get"] = function(node, key)
-  local reply <const>, kind, text = node:http():get(check_text(1, key), LINEARIZABLE)
+own["kv.get"] = function(node, key, options)
+  local reply <const>, kind, text = node:http():get(key, merged(LINEARIZABLE, options))
   if reply and reply.err_code == "not_found" then return nil end
   return expect(reply, kind, text).value
 end
 
-own["kv.put"] = function(node, key, value, how)
-  local options <const> = { mode = "sync", lease = how and how.lease, ttl_ms = how and how.ttl and to_ms(how.ttl) }
-  local reply <const> = expect(node:http():put(check_text(1, key), check_text(2, value), options))
+own["kv.put"] = function(node, key, value, options)
+  local reply <const> = expect(node:http():put(key, value, merged(SYNC, options)))
   return { index = reply.index, lease = reply.lease }
 end
 
-own["kv.delete"] = function(node, key)
-  local reply <const> = expect(node:http():delete(check_text(1, key), SYNC))
+own["kv.delete"] = function(node, key, options)
+  local reply <const> = expect(node:http():delete(key, merged(SYNC, options)))
   return { deleted = reply.deleted, index = reply.index }
 end
 
 own["kv.cas"] = function(node, key, expected, value)
-  local reply <const>, kind, text = node:http():cas(check_text(1, key), check_text(2, expected), check_text(3, value),
-    SYNC)
+  local reply <const>, kind, text = node:http():cas(key, expected, value, SYNC)
   if reply and reply.err_code == "cas_failed" then return false end
   return expect(reply, kind, text).ok
 end
@@ -132,16 +131,9 @@ own["kv.txn"] = function(node, conditions, operations, otherwise)
   return reply.succeeded, reply.results
 end
 
-local SCAN_FIELDS <const> = { prefix = true, after = true, limit = true, keys_only = true }
-
 own["kv.scan"] = function(node, what)
-  what = type(what) == "string" and { prefix = what } or what or {}
-  local request <const> = { read = LINEARIZABLE.read }
-  for name, value in pairs(what) do
-    if not SCAN_FIELDS[name] then error(tostring(name) .. ": expected prefix, after, limit or keys_only", 0) end
-    request[name] = value
-  end
-  local reply <const> = expect(node:http():scan(request))
+  what = type(what) == "string" and { prefix = what } or what
+  local reply <const> = expect(node:http():scan(merged(LINEARIZABLE, what)))
   if reply.next == "" then return reply.entries end
   return reply.entries, reply.next
 end
@@ -154,24 +146,21 @@ own["kv.count"] = function(node, prefix)
   local count, after = 0, nil
   repeat
     local page <const> = expect(node:http():scan {
-      prefix = check_text(1, prefix), after = after, limit = COUNT_PAGE, keys_only = true, read = LINEARIZABLE.read,
+      prefix = prefix, after = after, limit = COUNT_PAGE, keys_only = true, read = LINEARIZABLE.read,
     })
     count, after = count + #page.entries, page.next
   until after == ""
   return count
 end
 
-local WATCH_FIELDS <const> = { key = true, prefix = true, after = true, for_ = true }
-
 -- Shows changes as they happen. On a terminal, each change is a line of text. Without a terminal, or if the user has
 -- chosen a format, each change is shown as a record.
 own["kv.watch"] = function(node, session, what)
-  what = type(what) == "string" and { prefix = what } or what or { prefix = "" }
-  for name in pairs(what) do
-    if not WATCH_FIELDS[name] then error(tostring(name) .. ": expected key, prefix, after or for_", 0) end
-  end
-  local changes <close> = expect(node:http():watch(what))
-  local deadline_ms <const> = task.now_ms() + (what.for_ and to_ms(what.for_) or math.huge)
+  what = type(what) == "string" and { prefix = what } or what or {}
+  local changes <close> = expect(node:http():watch {
+    key = what.key, prefix = what.prefix or not what.key and "" or nil, after = what.after,
+  })
+  local deadline_ms <const> = task.now_ms() + (what.for_ and math.ceil(texts.ms(what.for_)) or math.huge)
   while true do
     local left_ms <const> = deadline_ms - task.now_ms()
     local event <const>, why = changes:next(left_ms < math.huge and ("%dms"):format(math.max(0, left_ms)) or nil)
@@ -191,16 +180,12 @@ own["kv.watch"] = function(node, session, what)
 end
 
 own["lease.grant"] = function(node, ttl)
-  local reply <const> = expect(node:http():grant_lease(to_ms(ttl), SYNC))
+  local reply <const> = expect(node:http():grant_lease(math.ceil(texts.ms(ttl)), SYNC))
   return { lease = reply.lease, ttl_ms = reply.ttl_ms }
 end
 
-local function check_lease(lease)
-  return math.type(lease) == "integer" and lease or error("argument 1: expected the number of a lease", 0)
-end
-
 own["lease.get"] = function(node, lease)
-  local reply <const>, kind, text = node:http():lease(check_lease(lease), LINEARIZABLE)
+  local reply <const>, kind, text = node:http():lease(lease, LINEARIZABLE)
   if reply and reply.err_code == "lease_not_found" then return nil end
   expect(reply, kind, text)
   return {
@@ -210,16 +195,16 @@ own["lease.get"] = function(node, lease)
 end
 
 own["lease.renew"] = function(node, lease)
-  local reply <const> = expect(node:http():renew_lease(check_lease(lease), SYNC))
+  local reply <const> = expect(node:http():renew_lease(lease, SYNC))
   return { lease = reply.lease, ttl_ms = reply.ttl_ms }
 end
 
 own["lease.release"] = function(node, lease)
-  return { deleted = expect(node:http():release_lease(check_lease(lease), SYNC)).deleted }
+  return { deleted = expect(node:http():release_lease(lease, SYNC)).deleted }
 end
 
 own["ops.get"] = function(node, id)
-  local reply <const>, kind, text = node:http():operation(check_text(1, id))
+  local reply <const>, kind, text = node:http():operation(id)
   if reply and reply.err_code == "not_found" then return nil end
   expect(reply, kind, text)
   return { op_id = reply.op_id, ready = reply.ready, result = reply.result }
@@ -245,8 +230,7 @@ local function ask_member(node, member)
 end
 
 function own.status(node, which)
-  if which == nil then return expect(node:call "status") end
-  if which ~= "all" then error(('argument 1: expected "all", got %s'):format(tostring(which)), 0) end
+  if not which then return expect(node:call "status") end
   local rows <const>, leader = {}, nil
   for i, member in ipairs(expect(node:call "raft.peers")) do rows[i] = task.spawn(ask_member, node, member) end
   for i, asked in ipairs(rows) do
@@ -279,7 +263,7 @@ own["raft.snapshot"] = function(node)
 end
 
 own["raft.transfer"] = function(node, id)
-  expect(node:call("raft.transfer", check_text(1, id)))
+  expect(node:call("raft.transfer", id))
   local status <const> = wait_status(node, id .. " does not lead", TRANSFER_MS, function(status)
     return status.leader_id == id
   end)
@@ -326,40 +310,24 @@ local function change_members(node, id, change, dry_run, request)
   return after
 end
 
-local function take_options(given, names)
-  local rest <const>, dry_run = {}, false
-  for name, value in pairs(given or {}) do
-    if name == "dry_run" then
-      dry_run = value == true
-    elseif names[name] then
-      rest[name] = value
-    else
-      error(("%s: unknown option; help('cluster') lists the options"):format(tostring(name)), 0)
-    end
-  end
-  return rest, dry_run
-end
-
 function own.cluster(node)
   return expect(node:http():cluster()).members
 end
 
 own["cluster.add"] = function(node, id, address, options)
-  local member <const>, dry_run = take_options(options, { role = true })
-  member.id, member.address = check_text(1, id), check_text(2, address)
-  return change_members(node, id, member, dry_run, function(http) return http:add_member(member) end)
+  options = options or {}
+  local member <const> = { id = id, address = address, role = options.role }
+  return change_members(node, id, member, options.dry_run, function(http) return http:add_member(member) end)
 end
 
 own["cluster.set"] = function(node, id, options)
-  local change <const>, dry_run = take_options(options, { role = true, address = true })
-  return change_members(node, check_text(1, id), change, dry_run, function(http)
-    return http:update_member(id, change)
-  end)
+  options = options or {}
+  local change <const> = { address = options.address, role = options.role }
+  return change_members(node, id, change, options.dry_run, function(http) return http:update_member(id, change) end)
 end
 
 own["cluster.remove"] = function(node, id, options)
-  local _ <const>, dry_run = take_options(options, {})
-  return change_members(node, check_text(1, id), nil, dry_run, function(http) return http:remove_member(id) end)
+  return change_members(node, id, nil, options and options.dry_run, function(http) return http:remove_member(id) end)
 end
 
 -- ---- tokens ----
@@ -374,37 +342,61 @@ local function secret_of(reply, kind, text)
 end
 
 own["token.create"] = function(node, id, what)
-  local token <const> = { id = check_text(1, id) }
-  for name, value in pairs(what or {}) do token[name] = value end
-  return secret_of(node:http():create_token(token))
+  return secret_of(node:http():create_token(merged({ id = id }, what)))
 end
 
 own["token.reset"] = function(node, id)
-  return secret_of(node:http():create_token { id = check_text(1, id), admin = true, remove_others = true })
+  return secret_of(node:http():create_token { id = id, admin = true, remove_others = true })
 end
 
 own["token.rotate"] = function(node, id, what)
-  return secret_of(node:http():rotate_token(check_text(1, id), what))
+  return secret_of(node:http():rotate_token(id, what))
 end
 
 own["token.remove"] = function(node, id)
-  expect(node:http():remove_token(check_text(1, id)))
+  expect(node:http():remove_token(id))
   return expect(node:http():tokens()).tokens
 end
 
 own["log.tail"] = function(node, what)
   what = what or {}
-  local lines <const>, found = expect(node:call "log.tail"), {}
-  for _, line in ipairs(lines) do
-    if not what.grep or line:find(what.grep) then found[#found + 1] = line end
-  end
-  return table.concat(found, "\n", math.max(1, #found - (what.lines or 20) + 1))
+  return table.concat(admin_commands.tail(expect(node:call "log.tail"), what.grep, what.lines or TAIL_LINES), "\n")
+end
+
+-- ---- listings that can be cut ----
+
+-- Each function receives the packed results of a command, and its arguments. It returns a name for the listing and, if
+-- the listing is cut, a note for the user. The next page of a listing has the same name, and so replaces the note.
+local cuts <const> = {}
+
+cuts["kv.scan"] = function(results, what)
+  local prefix <const> = type(what) == "table" and what.prefix or type(what) == "string" and what or ""
+  local after <const> = results[2]
+  return prefix, after and ("the list is cut after %d keys; raise limit, or continue with kv.scan { prefix = %s, "
+    .. "after = %s }"):format(#results[1], render.lua_string(tostring(prefix)), render.lua_string(after))
+end
+
+cuts["lease.get"] = function(results, number)
+  local lease <const> = results[1]
+  return number, lease and lease.keys_count > #lease.keys
+    and ("the list has only the first %d of %d keys"):format(#lease.keys, lease.keys_count)
+end
+
+cuts["raft.log"] = function(results, _, to)
+  local last <const> = results[1][LOG_ENTRIES_MAX]
+  return "", last and last.index ~= tonumber(to)
+    and ("the list is cut after %d entries; continue with raft.log(%d)"):format(LOG_ENTRIES_MAX, last.index + 1)
+end
+
+function cuts.sessions(results, prefix)
+  return prefix or "", #results[1] >= admin_commands.CLIENTS_MAX
+    and ("the list is cut after %d clients; give a longer prefix"):format(admin_commands.CLIENTS_MAX)
 end
 
 -- ---- functions ----
 
 local function reason(why)
-  local text <const> = tostring(why):gsub("^[^%s:]*lua/kvserver/[^%s:]+%.lua:%d+: ", "")
+  local text <const> = mistake.text_of(why) or tostring(why):gsub("^[^%s:]*lua/kvserver/[^%s:]+%.lua:%d+: ", "")
   return text:match "^bad argument #%d+ to '.-' %((.*)%)$" or text
 end
 
@@ -417,9 +409,16 @@ end
 -- Returns a function that runs a command. The function raises errors with the source position of its caller.
 local function bind(node, session, row)
   local run <const> = own[row.name] or function(_, ...) return expect(node:call(row.name, ...)) end
+  local known <const> = admin_commands.by_name[row.name] -- nil for a command of a newer node, which checks it
   local function act(...)
+    local problem <const> = known and signature.problem(known.takes, ...)
+    if problem then error(problem, 0) end
     if row.shows then return run(node, session, ...) end
-    return run(node, ...)
+    if not cuts[row.name] then return run(node, ...) end
+    local results <const> = table.pack(run(node, ...))
+    local name <const>, note <const> = cuts[row.name](results, ...)
+    session.cuts[row.name .. " " .. name] = note and { note = row.name .. ": " .. note, results = results } or nil
+    return table.unpack(results, 1, results.n)
   end
   local function finish(start_ns, ok, result, ...)
     session.waited_ms = session.waited_ms + (uv.hrtime() - start_ns) / 1e6
@@ -439,6 +438,7 @@ end
 -- @tparam table session the session of the console. This module uses these fields:
 --   - `rw`: true if commands that write are allowed
 --   - `waited_ms`: each command adds its duration to this field
+--   - `cuts`: a command adds { note =, results = } to this table if it returns an incomplete list
 --   - `print`, `show`, `style`: for output
 -- @treturn table name -> function. A command such as "raft.log" is the function `log` in the table `raft`
 function M.of(node, session)

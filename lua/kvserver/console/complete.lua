@@ -8,6 +8,7 @@ local node_options = require "kvserver.options"
 local options = require "kvserver.console.options"
 local texts = require "kvserver.texts"
 local uv = require "luv"
+local variables = require "kvserver.environment"
 
 local M = {}
 
@@ -25,7 +26,7 @@ local function paths(text)
   if not quote or not path:find "^~?%.?%.?/" then return nil end
   if select(2, text:gsub(quote, "")) % 2 == 0 then return nil end -- the quote closes a string, so "/" is a division
   local folder <const>, word = path:match "^(.*/)([^/]*)$"
-  local real <const>, found = folder:gsub("^~/", (os.getenv "HOME" or "") .. "/", 1), {}
+  local real <const>, found = folder:gsub("^~/", (variables.get "HOME" or "") .. "/", 1), {}
   for _, name in ipairs(files.names(real)) do
     local needs_no_escapes <const> = texts.terminal(name) == name and not name:find "[\"'\\]"
     if needs_no_escapes and (word ~= "" or name:sub(1, 1) ~= ".") then

@@ -1,12 +1,13 @@
 --- The connection of a console to a node on the same machine, through the node's admin socket and HTTP port. If the
--- target is a URL, `attach` uses kvserver.console.remote instead.
+-- target is an endpoint, `attach` uses kvserver.console.remote instead.
 --
 --     local node <close> = assert(console_node.attach "n1.data/admin.sock")
 --     print(node.about.id, node:call("health").ready, node:http():get("a").value)
 local admin_client = require "kvserver.admin_client"
 local client = require "kvserver.client"
+local endpoint = require "kvserver.endpoint"
+local environment = require "kvserver.environment"
 local files = require "kvserver.files"
-local options = require "kvserver.options"
 local remote = require "kvserver.console.remote"
 local texts = require "kvserver.texts"
 local uv = require "luv"
@@ -18,7 +19,7 @@ local ATTACH_MS <const> = 5000
 -- Returns the name of the user who runs the console. Replaces special characters, so the name is valid in an HTTP
 -- header.
 local function user_name()
-  local name <const> = os.getenv "SUDO_USER" or os.getenv "USER" or (uv.os_get_passwd() or {}).username
+  local name <const> = environment.get "SUDO_USER" or environment.get "USER" or (uv.os_get_passwd() or {}).username
   return (tostring(name or uv.getuid()):gsub("[^%w._@-]", "_"))
 end
 
@@ -51,14 +52,14 @@ function Node:connect(timeout_ms)
   admin.timeout_ms = nil -- no timeout: the user can cancel with Ctrl-C
   self.admin, self.commands, self.about = admin, about.commands, {}
   self.access = about.access or {}
-  self.access.token = os.getenv "KVSERVER_TOKEN" or not self.access.ca and self.access.token
+  self.access.token = client.default_token() or not self.access.ca and self.access.token
   self.access.user = user_name()
   learn(self, about)
   return true
 end
 
 --- Connects to a node.
--- @tparam string path the path of the admin socket, or the URL of the node
+-- @tparam string path the path of the admin socket, or the endpoint of the node (kvserver.endpoint)
 -- @tparam[opt=5000] number timeout_ms
 -- @tparam[opt] string ca the file with the certificate authorities for https (see kvserver.console.remote)
 -- @return the node; or nil and an error message. The node is a `<close>` value with these fields:
@@ -67,7 +68,7 @@ end
 --   - `path`: the argument `path`
 --   - `access`: options for kvserver.client that grant full access
 function M.attach(path, timeout_ms, ca)
-  if remote.is_url(path) then return remote.attach(path, timeout_ms, ca) end
+  if not uv.fs_stat(path) and endpoint.parse(path) then return remote.attach(path, timeout_ms, ca) end
   local self <const> = setmetatable({ path = path }, Node)
   local ok <const>, why = self:connect(timeout_ms)
   if ok then return self end
@@ -171,7 +172,7 @@ local function find_node()
   local found <const> = M.nodes()
   if #found == 1 then
     local path <const> = found[1].path
-    if not os.getenv "KVSERVER_TOKEN" or (uv.fs_stat(path) or {}).uid == uv.getuid() then return path end
+    if not client.default_token() or (uv.fs_stat(path) or {}).uid == uv.getuid() then return path end
     return nil, ("the only running node belongs to another user, who would get your KVSERVER_TOKEN; if you trust this "
       .. "node, run: kvserver --console %s"):format(texts.terminal(path)), EXIT_USAGE
   end
@@ -186,23 +187,23 @@ local function find_node()
   return nil, table.concat(lines, "\n"), EXIT_USAGE
 end
 
---- Returns the path of the admin socket for the command-line argument TARGET. A URL is returned unchanged.
--- @tparam ?string target a data directory, the path of a socket, or a URL. Default: the node that uses ./kvdata, or the
--- only node on this machine
+--- Returns the path of the admin socket for the command-line argument TARGET. An endpoint is returned unchanged.
+-- @tparam ?string target a data directory, the path of a socket, or an endpoint. Default: the node that uses
+-- ./kvdata, or the only node on this machine
 -- @treturn ?string the path; or nil, an error message, and the exit code
 function M.resolve(target)
   if not target then return find_node() end
-  if remote.is_url(target) then return target end
   local kind <const> = kind_of(target)
+  if not kind and endpoint.parse(target) then return target end
+  if not kind and target:find "://" then
+    return nil, target .. ": expected a URL such as https://HOST:PORT, without a path", EXIT_USAGE
+  end
   local path <const> = kind == "directory" and target:gsub("/+$", "") .. "/admin.sock" or target
   if #path > PATH_BYTES_MAX then
     return nil, ("%s: expected a path of up to %d bytes, the limit for Unix sockets, got %d bytes; use a relative path")
       :format(path, PATH_BYTES_MAX, #path), EXIT_USAGE
   elseif kind == "directory" and kind_of(path) ~= "socket" then
     return nil, ("%s: no node runs there (there is no %s)"):format(target, path), EXIT_NO_NODE
-  elseif not kind and options.address(target) then
-    return nil, ("%s: for a node on another machine, TARGET is a URL such as https://%s"):format(target, target),
-      EXIT_USAGE
   elseif not kind then
     return nil, target .. ": expected an existing data directory or socket", EXIT_NO_NODE
   elseif kind ~= "directory" and kind ~= "socket" then

@@ -7,6 +7,7 @@
 local admin_commands = require "kvserver.admin_commands"
 local client = require "kvserver.client"
 local json = require "kvserver.json"
+local mistake = require "kvserver.mistake"
 local texts = require "kvserver.texts"
 
 local M = {}
@@ -121,20 +122,13 @@ end
 
 Remote.__close = Remote.close
 
---- Returns whether a TARGET of the console is a URL.
--- @tparam string target
--- @treturn boolean
-function M.is_url(target)
-  return target:find "^https?://" ~= nil
-end
-
 --- Connects to a node.
--- @tparam string url "https://HOST:PORT" or "http://HOST:PORT"
+-- @tparam string url a URL, or HOST:PORT; with `ca`, the connection uses TLS
 -- @tparam[opt=5000] number timeout_ms the timeout of each request
 -- @tparam[opt] string ca the path of a PEM file with the certificate authorities that the console trusts for https
 -- @return the node, a `<close>` value (see `attach` in kvserver.console.node); or nil and an error message
 function M.attach(url, timeout_ms, ca)
-  if url:find "^https" and not ca then
+  if url:lower():find "^https:" and not ca then
     return nil, url .. ": expected --ca for a TLS connection; give the path of the cluster's ca.pem"
   end
   local self <const> = setmetatable({
@@ -144,7 +138,7 @@ function M.attach(url, timeout_ms, ca)
     if calls[row.name] or not row.run then self.commands[#self.commands + 1] = row end
   end
   local is_valid <const>, problem = pcall(self.http, self)
-  if not is_valid then return nil, ("%s: %s"):format(url, tostring(problem)) end
+  if not is_valid then return nil, ("%s: %s"):format(url, mistake.text_of(problem) or tostring(problem)) end
   local ok <const>, why = self:connect()
   if ok then return self end
   self:close()

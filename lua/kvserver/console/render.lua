@@ -248,12 +248,19 @@ end
 
 -- ---- CSV (RFC 4180, but lines end in LF) ----
 
+-- Returns whether a spreadsheet would run a text as a formula. A number with a sign is harmless.
+local function is_formula(text)
+  return (text:find "^%s*[=+%-@]" or text:find "^[\t\r]") and not text:find "^[+-]?%d+%.?%d*$"
+end
+
+-- An apostrophe before a formula keeps it text. Some spreadsheets also split at semicolons and tabs outside quotes.
 local function csv_line(values, count)
   local cells <const> = {}
   for i = 1, count do
     local value <const> = values[i]
-    local text <const> = (value == nil or value == json.null) and "" or formats.raw(value)
-    cells[i] = text:find '[",\r\n]' and '"' .. text:gsub('"', '""') .. '"' or text
+    local text = (value == nil or value == json.null) and "" or formats.raw(value)
+    if type(value) == "string" and is_formula(text) then text = "'" .. text end
+    cells[i] = text:find '[",;\t\r\n]' and '"' .. text:gsub('"', '""') .. '"' or text
   end
   return table.concat(cells, ",")
 end
@@ -316,7 +323,10 @@ end
 local LUA_COLUMNS <const> = 100
 local LUA_ESCAPES <const> = { ['"'] = '\\"', ["\\"] = "\\\\", ["\n"] = "\\n", ["\t"] = "\\t", ["\r"] = "\\r" }
 
-local function lua_string(text)
+--- Returns a string as Lua code on one line.
+-- @tparam string text
+-- @treturn string
+function M.lua_string(text)
   return ('"%s"'):format(text:gsub(utf8.len(text) and '[%c"\\]' or '[%c"\\\x80-\xff]', function(byte)
     return LUA_ESCAPES[byte] or ("\\x%02x"):format(byte:byte())
   end))
@@ -325,7 +335,7 @@ end
 function formats.lua(view, _, indent)
   indent = indent or ""
   if view == json.null then return "nil" end
-  if type(view) == "string" then return lua_string(view) end
+  if type(view) == "string" then return M.lua_string(view) end
   -- Writes a float with 14 digits if that loses no precision. Otherwise uses %q, which also writes inf as valid Lua.
   if math.type(view) == "float" then
     local short <const> = ("%.14g"):format(view)

@@ -7,11 +7,13 @@
 -- A statement runs as a task, so the event loop continues, and Ctrl-C can cancel the statement. Results go to standard
 -- output, everything else to standard error.
 local commands = require "kvserver.console.commands"
+local config = require "kvserver.config"
 local console_node = require "kvserver.console.node"
 local json = require "kvserver.json"
 local loop = require "kvserver.loop"
 local render = require "kvserver.console.render"
 local script_file = require "kvserver.script_file"
+local signature = require "kvserver.signature"
 local statement = require "kvserver.console.statement"
 local task = require "kvserver.task"
 local texts = require "kvserver.texts"
@@ -61,6 +63,15 @@ function Session:show(value)
   if left_out > 0 then self:complain { message = ("(%d more items were left out)"):format(left_out) } end
 end
 
+-- Shows the packed results of a call. The position at which a cut list continues is in the note about the cut, so it
+-- is not shown as a second result, which would break JSON or CSV.
+local function show_all(self, values)
+  for _, cut in pairs(self.cuts) do
+    if values.n == 2 and values[1] == cut.results[1] and values[2] == cut.results[2] then values.n = 1 end
+  end
+  for i = 1, values.n do self:show(values[i]) end
+end
+
 --- Prints an error.
 -- @tparam table failure `message`; optional: `kind`, `traceback`, `hint`
 function Session:complain(failure)
@@ -106,8 +117,9 @@ local function perform(self, chunk, ...)
   local took_ms <const> = (uv.hrtime() - start_ns) / 1e6
   if values then
     if values.n > 0 and values[1] ~= nil then self.environment._ = values[1] end
-    for i = 1, values.n do self:show(values[i]) end
+    show_all(self, values)
   end
+  for _, name in ipairs(config.sorted_keys(self.cuts)) do self:complain { message = self.cuts[name].note } end
   if self.timing then
     M.write(io.stderr, ("(%.1f ms, %.1f ms of it waiting for nodes)\n"):format(took_ms, self.waited_ms))
   end
@@ -117,7 +129,7 @@ end
 -- Runs a chunk until it ends, is cancelled or reaches the timeout. If the chunk fails, prints the error and a hint.
 -- `code` is the source text of the chunk, from which the hint is derived. Returns the outcome (see `evaluate`).
 local function run(self, code, chunk, ...)
-  self.cancelled, self.waited_ms = false, 0
+  self.cancelled, self.waited_ms, self.cuts = false, 0, {}
   local running <const>, timed_out = task.spawn(perform, self, chunk, ...), false
   self.running = running
   local timer <const> = self.timeout_s and task.spawn(function()
@@ -189,9 +201,10 @@ function Session:confirm(question)
 end
 
 local function connect(self, name)
+  local ca <const> = self.ca or self.node.access.ca
   local path, why = console_node.resolve(name)
   local node
-  if path then node, why = console_node.attach(path, nil, self.node.access.ca) end
+  if path then node, why = console_node.attach(path, nil, ca) end
   if not node then error("connect: " .. why, 3) end
   local functions <const> = commands.of(node, self)
   functions.about, functions.close = node.about, function() node:close() end
@@ -206,12 +219,14 @@ local function make_environment(self, words)
     for i = 1, parts.n do parts[i] = tostring(parts[i]) end
     self:print(table.concat(parts, "\t"))
   end
-  function environment.show(...)
-    for i = 1, select("#", ...) do self:show((select(i, ...))) end
-  end
+  function environment.show(...) show_all(self, table.pack(...)) end
   function environment.confirm(question) return (self:confirm(question)) end
   function environment.connect(name) return (connect(self, name)) end
   environment.nodes = console_node.nodes
+  signature.functions(environment, "", {
+    confirm = { signature.required("question", "string") }, connect = { signature.optional("target", "string") },
+    nodes = {},
+  })
   return setmetatable(environment, { __index = _G })
 end
 
@@ -226,6 +241,7 @@ end
 -- @tparam number settings.timeout_s the timeout of each statement
 -- @tparam boolean settings.rw true: commands that write are allowed
 -- @tparam boolean settings.yes true: `confirm` asks no questions
+-- @tparam string settings.ca the file with the certificate authorities, for `connect`
 -- @tparam table settings.words the global `arg`
 -- @return the session. The caller can change these fields:
 --   - `style` (see kvserver.console.render), `timing` and `rw`
@@ -235,6 +251,7 @@ function M.new(node, settings)
   local self <const> = setmetatable({
     node = node, timeout_s = settings.timeout_s, rw = settings.rw or false, yes = settings.yes or false,
     stderr_terminal = settings.stderr_terminal or false, timing = false, prompting = false, waited_ms = 0,
+    cuts = {}, ca = settings.ca,
     style = {
       format = settings.format or "auto", terminal = settings.terminal or false, colour = settings.colour or false,
       columns = settings.columns, thousands = settings.terminal or false,

@@ -2,7 +2,7 @@
 --
 --     statement.state "for i = 1, 3 do"                                 --> "incomplete"
 --     statement.run(statement.compile("1 + 1", "=console", 1, _G))      --> { n = 1, 2 }
-local config = require "kvserver.config"
+local types = require "kvserver.types"
 
 local M = {}
 
@@ -127,10 +127,10 @@ function M.hint(message, code, environment)
   local kind <const>, name = message:match "attempt to %a+ a nil value %((%a+) '([^']+)'%)"
   local near
   if kind == "global" then
-    near = config.nearest(name, names_of(environment))
+    near = types.nearest(name, names_of(environment))
   elseif kind then -- the message names only the field, so the name of its table must be found in the code
     for owner in code:gmatch("([%a_][%w_]*)%s*[.:]%s*" .. name:gsub("%W", "%%%0") .. "%f[^%w_]") do
-      local field <const> = config.nearest(name, names_of(environment[owner]))
+      local field <const> = types.nearest(name, names_of(environment[owner]))
       near = near or field and owner .. "." .. field
     end
   end

@@ -3,6 +3,7 @@
 local backslash = require "kvserver.console.backslash"
 local complete = require "kvserver.console.complete"
 local editline = require "kvserver.editline"
+local environment = require "kvserver.environment"
 local history = require "kvserver.console.history"
 local lines = require "kvserver.lines"
 local script_file = require "kvserver.script_file"
@@ -94,13 +95,13 @@ end
 -- Shows a text with the program in $PAGER (default: less). If the text fits on the terminal, or if there is no pager,
 -- shows nothing and returns false.
 local function page(text)
-  local program <const>, _, rows = os.getenv "PAGER" or "less -FRX", editline.size()
-  if program == "" or program == "cat" or select(2, text:gsub("\n", "")) < (rows or math.huge) then return false end
-  local environment <const>, ended <const>, input <const> = {}, task.event(), uv.new_pipe(false)
-  for name, value in pairs(uv.os_environ()) do environment[#environment + 1] = name .. "=" .. value end
+  local program <const>, _, rows = environment.get "PAGER" or "less -FRX", editline.size()
+  if program == "cat" or select(2, text:gsub("\n", "")) < (rows or math.huge) then return false end
+  local variables <const>, ended <const>, input <const> = {}, task.event(), uv.new_pipe(false)
+  for name, value in pairs(uv.os_environ()) do variables[#variables + 1] = name .. "=" .. value end
   local pager
   pager = uv.spawn("/bin/sh", {
-    args = { "-c", program }, stdio = { input, STDOUT, STDERR }, env = environment,
+    args = { "-c", program }, stdio = { input, STDOUT, STDERR }, env = variables,
   }, function(code)
     pager:close()
     ended:set(code)
@@ -123,7 +124,7 @@ local function open_editor(self)
 end
 
 local function run_startup(self)
-  local text <const>, why, step = script_file.read((os.getenv "HOME" or "") .. "/.kvserverrc.lua")
+  local text <const>, why, step = script_file.read((environment.get "HOME" or "") .. "/.kvserverrc.lua")
   if text then return self.session:evaluate(script_file.without_shebang(text), "=.kvserverrc.lua", 1) end
   if step ~= "open" then self.session:complain { kind = "syntax", message = why } end
 end
@@ -138,7 +139,7 @@ end
 -- @param session the session of the console (see kvserver.console.session)
 -- @tparam[opt=false] boolean no_startup true: does not run the start-up file
 function M.run(session, no_startup)
-  local self <const>, home <const> = { session = session }, os.getenv "HOME"
+  local self <const>, home <const> = { session = session }, environment.get "HOME"
   session.prompting = true
   self.editor = open_editor(self)
   self.tell = self.editor and function(text) self.editor:print(text) end or note

@@ -2,7 +2,11 @@
 -- the cluster.
 local errors = require "kvserver.errors"
 local locks = require "kvserver.lock"
+local mistake = require "kvserver.mistake"
+local signature = require "kvserver.signature"
 local texts = require "kvserver.texts"
+local ttl_ms_of = require("kvserver.client").ttl_ms
+local verbs = require "kvserver.scenario.verbs"
 local watches = require "kvserver.watch"
 
 local M = {}
@@ -15,8 +19,6 @@ local ATTEMPT_MS <const> = 1000 -- timeout of the first attempt, if retries are 
 local RETRY_DELAY_MS <const> = 20
 local OUTCOME_WITHIN <const> = "10s"
 local DELETE_LIMIT <const> = 10000 -- default maximum number of keys for delete_prefix, as in the HTTP API
-local MODES <const> = { sync = true, async = true }
-local RETRY <const> = { none = true, same_seq = true }
 
 --- Creates a client, which records its operations on keys in the history of the cluster.
 -- @verb c:client{id=, via=, read=, timeout="5s", retry="same_seq", record=true, token=}
@@ -35,7 +37,6 @@ local RETRY <const> = { none = true, same_seq = true }
 function M.new(cluster, options)
   options = options or {}
   local retry <const> = options.retry or "same_seq"
-  if not RETRY[retry] then error('retry: expected "same_seq" or "none", got ' .. tostring(retry), 3) end
   cluster.clients_count = (cluster.clients_count or 0) + 1
   local name <const> = options.id or "c" .. cluster.clients_count
   return setmetatable({
@@ -167,6 +168,7 @@ local function run(self, request, ops, see)
 end
 
 local function ask_unrecorded(self, request, options)
+  request.mode = options and options.mode
   request.retry_ms, request.timeout_ms = options and options.retry_ms, options and options.timeout_ms
   local outcome <const>, response, attempts, node, detail = ask(self, request)
   return result_of(outcome, response, node, attempts, detail)
@@ -190,7 +192,6 @@ end
 
 local function write(self, request, ops, see, options)
   local mode <const> = options and options.mode or "sync"
-  if not MODES[mode] then error('mode: expected "sync" or "async", got ' .. tostring(mode), 3) end
   if not self.is_recorded then self.sent = {} end
   if request.seq then self.sent[request.seq] = { request = request, ops = ops, see = see } end
   request.mode = mode
@@ -241,7 +242,7 @@ end
 
 --- Writes a key. With {mode="async"}, a write returns as soon as the leader has accepted it. Call client:outcome to get
 -- the outcome, which is unknown until then.
--- @verb client:put(key, value, {mode="sync", if_match=, if_none_match=, ttl_ms=, lease=})
+-- @verb client:put(key, value, {mode="sync", if_match=, if_none_match=, ttl_ms=, ttl=, lease=})
 -- @tparam string key
 -- @tparam string value
 -- @tparam[opt] table options
@@ -250,15 +251,17 @@ end
 -- "condition_failed"
 -- @tparam string options.if_none_match "*": write only if the key does not exist
 -- @tparam integer options.ttl_ms the key is deleted after this time
+-- @tparam string options.ttl the same time as a duration, such as "2s"
 -- @tparam integer options.lease the key is deleted when this lease ends
 function Client:put(key, value, options)
   options = options or {}
+  local ttl_ms <const> = ttl_ms_of(options)
   local request <const> = write_request(self, {
-    op = "put", key = key, value = value, ttl_ms = options.ttl_ms, lease = options.lease,
+    op = "put", key = key, value = value, ttl_ms = ttl_ms, lease = options.lease,
   })
   local op = begin(self, "put", key, {
     value = value, seq = request.seq, condition = add_condition(request, options),
-    expires = (options.ttl_ms or options.lease) and true or nil,
+    expires = (ttl_ms or options.lease) and true or nil,
   })
   return write(self, request, { op }, write_recorder(op), options)
 end
@@ -303,7 +306,8 @@ end
 function Client:mput(entries, options)
   local request <const> = write_request(self, { op = "mput", entries = entries })
   local ops = begin_batch(self, "put", entries, function(entry)
-    return entry.key, { value = entry.value, seq = request.seq }
+    local expires <const> = (entry.ttl_ms or entry.lease) and true or nil
+    return entry.key, { value = entry.value, seq = request.seq, expires = expires }
   end)
   return write(self, request, ops, function(response)
     for _, op in ipairs(ops) do op.modified = not response.replay and response.index or nil end
@@ -432,7 +436,7 @@ function Client:changes(options)
 end
 
 local function create_session(self)
-  local session <const> = M.new(self.cluster, { via = self.via })
+  local session <const> = M.new(self.cluster, { via = self.via, token = self.token })
   session.is_session = true
   return session
 end
@@ -496,7 +500,7 @@ end
 -- no longer has one), "pending", "connect" or "closed"
 function Client:outcome(written, options)
   local entry <const> = self.accepted[written]
-    or error("client:outcome: expected the result of an asynchronous write", 2)
+    or mistake.raise "client:outcome: expected the result of an asynchronous write"
   local deadline <const> = self.world:now() + texts.ms(options and options.within, OUTCOME_WITHIN)
   local response, why = await_outcome(self, written, deadline)
   local outcome <const> = judge(entry, response)
@@ -517,7 +521,8 @@ end
 -- write. "older" means that the cluster had already applied a later write of this client, and the response belongs to
 -- that later write
 function Client:again(seq)
-  local sent <const> = self.sent[seq or self.seq] or error("client:again: expected the seq of an earlier write", 2)
+  local sent <const> = self.sent[seq or self.seq]
+    or mistake.raise "client:again: expected the seq of an earlier write"
   local outcome, response, attempts, node, detail = ask(self, sent.request)
   local is_its_response <const> = outcome == "ok" and response.replay ~= "older"
   if sent.ops[1].outcome ~= "ok" and (is_its_response or outcome == "unknown") then
@@ -526,5 +531,7 @@ function Client:again(seq)
   end
   return result_of(outcome, response, node, attempts, detail)
 end
+
+signature.methods(Client, "client:", verbs.client)
 
 return M

@@ -1,5 +1,7 @@
 --- The cluster of a scenario: its nodes, its network, and functions that wait for a state of the cluster.
+local config = require "kvserver.config"
 local history = require "kvserver.scenario.history"
+local mistake = require "kvserver.mistake"
 local net = require "kvserver.scenario.net"
 local node = require "kvserver.scenario.node"
 local texts = require "kvserver.texts"
@@ -21,6 +23,9 @@ local CONVERGED_WITHIN <const> = "30s"
 -- prints a line; it takes the same arguments as string.format)
 -- @return the cluster
 function M.new(spec)
+  if spec.founders and spec.founders > (spec.nodes or 3) then
+    mistake.raise(("founders: expected at most the %d nodes, got %d"):format(spec.nodes or 3, spec.founders))
+  end
   local world = worlds.open(spec.world or "sim", {
     nodes = spec.nodes or 3, founders = spec.founders, first_program = spec.first_program,
     seed = spec.seed or 1, config = spec.config,
@@ -80,7 +85,7 @@ function Cluster:start(options)
   for _, member in ipairs(self.list) do
     if member.is_member and member:state() == "down" then member:start() end
   end
-  if not options or options.wait ~= false then self:wait_ready(options) end
+  if not options or options.wait ~= false then self:wait_ready { within = options and options.within } end
 end
 
 --- Stops all running nodes cleanly.
@@ -98,13 +103,15 @@ function Cluster:destroy()
   self.world:close()
 end
 
-Cluster.__close = Cluster.destroy
+function Cluster:__close()
+  self:destroy()
+end
 
 --- Returns the node with this id ("n2") or number (2).
 -- @verb c:node(id)
 function Cluster:node(id)
   return self.by_id[id] or self.list[id]
-    or error("c:node: expected the id or the number of a node, got " .. tostring(id), 2)
+    or mistake.raise("c:node: expected the id or the number of a node, got " .. tostring(id))
 end
 
 --- Returns a list of all nodes, sorted by number.
@@ -118,7 +125,11 @@ end
 -- @treturn {node,...}
 function Cluster:others(...)
   local left_out, rest = {}, {}
-  for _, member in ipairs { ... } do left_out[member.id or member] = true end
+  for _, member in ipairs { ... } do
+    local id <const> = type(member) == "table" and member.id or member
+    if not self.by_id[id] then mistake.raise("c:others: expected nodes or their ids, got " .. config.quote(member)) end
+    left_out[id] = true
+  end
   for _, member in ipairs(self.list) do
     if not left_out[member.id] then rest[#rest + 1] = member end
   end

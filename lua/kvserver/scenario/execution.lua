@@ -2,6 +2,7 @@
 -- at a time. Functions such as kv.sleep and kv.mark refer to this run.
 local cluster = require "kvserver.scenario.cluster"
 local history = require "kvserver.scenario.history"
+local mistake = require "kvserver.mistake"
 local sandbox = require "kvserver.scenario.sandbox"
 local texts = require "kvserver.texts"
 
@@ -70,6 +71,7 @@ end
 -- Implements kv.duration.
 function Run:duration(default)
   if not self.for_time then return default end
+  self.has_used_for = true
   self.deadline = self.deadline + math.max(0, texts.ms(self.for_time) - texts.ms(default))
   return self.for_time
 end
@@ -101,7 +103,7 @@ local function judge(self, ok, why, trace)
   if type(why) == "table" and why.skipped then return "skipped", why.skipped end
   if type(why) == "table" and why.failed then return "fail", why.failed end
   local text <const> = type(why) == "table" and tostring(why.message or why.why or why) or tostring(why)
-  return "fail", trace and text .. "\n" .. trace or text
+  return "fail", trace and not mistake.text_of(text) and text .. "\n" .. trace or text
 end
 
 local function undo(self)
@@ -200,6 +202,9 @@ function M.run(name, options, f, how)
     trace = done[3]
     if not done[1] then error(done[2], 0) end
   end)
+  if ok and how.for_time and not self.has_used_for then
+    self:log "--for has no effect, because this scenario does not call kv.duration"
+  end
   sandbox.leave()
   result.verdict, result.why = judge(self, ok, why, trace)
   result.why = result.why and texts.printable(tostring(result.why))

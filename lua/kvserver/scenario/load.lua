@@ -1,7 +1,10 @@
 --- The load of a scenario: clients that read and write a few keys until the scenario stops them.
 local client = require "kvserver.scenario.client"
+local mistake = require "kvserver.mistake"
+local signature = require "kvserver.signature"
 local sim = require "kvserver.sim"
 local texts = require "kvserver.texts"
+local verbs = require "kvserver.scenario.verbs"
 
 local M = {}
 
@@ -30,15 +33,9 @@ local function draw_kind(random, mix)
 end
 
 local function check_mix(mix)
-  local known, sum = {}, 0
-  for _, kind in ipairs(KINDS) do known[kind] = true end
-  for kind, weight in pairs(mix) do
-    if not known[kind] then
-      error(("mix: expected one of %s, got %s"):format(table.concat(KINDS, ", "), tostring(kind)), 3)
-    end
-    sum = sum + weight
-  end
-  if sum <= 0 then error("mix: expected frequencies with a sum above 0", 3) end
+  local sum = 0
+  for _, kind in ipairs(KINDS) do sum = sum + (mix[kind] or 0) end
+  if sum == 0 then mistake.raise "c:load: mix: expected frequencies with a sum above 0" end
 end
 
 -- One client of the load. `known` maps each key to the last value that this client saw. The next cas of the key expects
@@ -250,5 +247,7 @@ function Load:stats()
   stats.per_s = self.operations * 1000 / math.max(1, (self.stopped or self.cluster.world:now()) - self.from)
   return stats
 end
+
+signature.methods(Load, "load:", verbs.load)
 
 return M

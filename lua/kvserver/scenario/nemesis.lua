@@ -3,8 +3,10 @@
 -- The table `faults` has a function for each fault. Such a function causes the fault, and returns:
 --   * a function that ends the fault; or nil if the fault is not possible at the moment, or ends by itself
 --   * the affected node, if the fault makes a node unavailable
+local signature = require "kvserver.signature"
 local sim = require "kvserver.sim"
 local texts = require "kvserver.texts"
+local verbs = require "kvserver.scenario.verbs"
 
 local M = {}
 
@@ -483,11 +485,6 @@ function M.start(cluster, spec)
     cluster = cluster, disturbed = {}, counts = {}, tasks = {}, sleepers = {},
     random = sim.prng(cluster.world.seed + 7),
   }, Nemesis)
-  for kind in pairs(spec) do
-    if not KINDS[kind] and kind ~= "mixed" then
-      error("c:nemesis: expected kill, partition, pause, disk or mixed, got " .. tostring(kind), 2)
-    end
-  end
   if spec.mixed and cluster:can(NEEDS.mixed) then
     local config <const> = cluster.world.config
     self.is_mixed, self.sim, self.net, self.has_connections = true, cluster.world.inner, config.net or {},
@@ -563,5 +560,7 @@ function M.calm(cluster, options)
   end
   cluster:wait_converged { within = options and options.within or CALM_WITHIN }
 end
+
+signature.methods(Nemesis, "nemesis:", verbs.nemesis)
 
 return M

@@ -1,6 +1,8 @@
 --- The network between the nodes of a scenario, with functions that cause faults. Clients are not affected. Except for
 -- drop_next and delay_next, a fault lasts until heal(), or until the end of the scenario.
+local signature = require "kvserver.signature"
 local texts = require "kvserver.texts"
+local verbs = require "kvserver.scenario.verbs"
 
 local M = {}
 
@@ -15,6 +17,11 @@ local function names(nodes)
   local list = {}
   for i, node in ipairs(nodes) do list[i] = node.id end
   return table.concat(list, " ")
+end
+
+-- Returns the type of the messages that a fault affects; nil for all types.
+local function type_of(which)
+  return which.type ~= "any" and which.type or nil
 end
 
 local function cut(self, from, to)
@@ -78,8 +85,8 @@ end
 -- @tparam table which from, to (nodes), type ("append", "vote", "install", ...; default: any)
 function Net:drop_next(which)
   self.cluster:need "net.drop_next"
-  self.world:drop_next(which.from.id, which.to.id, which.type)
-  self.cluster.log("the next %s from %s to %s is lost", which.type or "message", which.from.id, which.to.id)
+  self.world:drop_next(which.from.id, which.to.id, type_of(which))
+  self.cluster.log("the next %s from %s to %s is lost", type_of(which) or "message", which.from.id, which.to.id)
 end
 
 --- Delays the next message from one node to another (only in sim). Later messages on the same connection queue behind
@@ -88,9 +95,9 @@ end
 -- @tparam table which from, to (nodes), by (a duration), type (as in c.net:drop_next)
 function Net:delay_next(which)
   self.cluster:need "net.delay_next"
-  self.world:delay_next(which.from.id, which.to.id, texts.ms(which.by), which.type)
-  self.cluster.log("the next %s from %s to %s is delayed by %s", which.type or "message", which.from.id, which.to.id,
-    which.by)
+  self.world:delay_next(which.from.id, which.to.id, texts.ms(which.by), type_of(which))
+  self.cluster.log("the next %s from %s to %s is delayed by %s", type_of(which) or "message", which.from.id,
+    which.to.id, which.by)
 end
 
 --- Holds back the messages from one node to another, until c.net:release() or heal().
@@ -100,7 +107,7 @@ function Net:hold(which)
   self.cluster:need "net.hold"
   self.held = self.held or {}
   self.held[#self.held + 1] = which
-  self.world:hold(which.from.id, which.to.id, which.type)
+  self.world:hold(which.from.id, which.to.id, type_of(which))
   self.cluster.log("messages from %s to %s are held back", which.from.id, which.to.id)
 end
 
@@ -126,5 +133,7 @@ function Net:heal()
   self.touched, self.is_cut = {}, nil
   self.cluster.log "the network works again"
 end
+
+signature.methods(Net, "c.net:", verbs.net)
 
 return M

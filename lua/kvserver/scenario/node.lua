@@ -1,5 +1,8 @@
 --- A node of a scenario's cluster, with its disk and its clock.
+local mistake = require "kvserver.mistake"
+local signature = require "kvserver.signature"
 local texts = require "kvserver.texts"
+local verbs = require "kvserver.scenario.verbs"
 
 local M = {}
 
@@ -10,6 +13,7 @@ local ROLE_WITHIN <const> = "10s"
 local SNAPSHOT_WITHIN <const> = "30s"
 local JOIN_WITHIN <const> = "30s"
 local CHANGE_MS <const> = 2000
+local CLOCK_RATE_MIN <const>, CLOCK_RATE_MAX <const> = 0.5, 2
 
 function Node:__tostring()
   return self.id
@@ -107,9 +111,9 @@ end
 -- @verb n:wipe()
 function Node:wipe()
   self.cluster:need "wipe"
-  if self:state() ~= "down" then error(self.id .. ":wipe(): expected a node that is down", 2) end
+  if self:state() ~= "down" then mistake.raise(self.id .. ":wipe(): expected a node that is down") end
   if not survives_loss(self) or self.world:wipe(self.id) == false then
-    error(self.id .. ":wipe(): expected a majority of the voters to be ready without this node", 2)
+    mistake.raise(self.id .. ":wipe(): expected a majority of the voters to be ready without this node")
   end
   self.wiped = (self.wiped or 0) + 1
   self.cluster.log("the data of %s is deleted", self.id)
@@ -120,7 +124,7 @@ end
 function Node:swap_disk(other)
   self.cluster:need "swap_disk"
   for _, node in ipairs { self, other } do
-    if node:state() ~= "down" then error(node.id .. ":swap_disk(): expected a node that is down", 2) end
+    if node:state() ~= "down" then mistake.raise(node.id .. ":swap_disk(): expected a node that is down") end
     node.wiped = (node.wiped or 0) + 1
   end
   self.world:swap_disk(self.id, other.world, other.id)
@@ -362,6 +366,9 @@ M.Clock = Clock
 -- @verb n.clock:rate(0.5)
 -- @tparam number rate the speed of the clock, from 0.5 (half the speed) to 2; 1 is the normal speed
 function Clock:rate(rate)
+  if not (rate >= CLOCK_RATE_MIN and rate <= CLOCK_RATE_MAX) then
+    mistake.raise(("n.clock: expected a rate from %g to %g, got %g"):format(CLOCK_RATE_MIN, CLOCK_RATE_MAX, rate))
+  end
   self.node.cluster:need "clock"
   self.node.cluster.log("the clock of %s runs at %g times the normal speed", self.node.id, rate)
   self.node.world:clock(self.node.id, rate)
@@ -372,5 +379,9 @@ end
 function Clock:drift(ppm)
   self:rate(1 + ppm / 1e6)
 end
+
+signature.methods(Node, "n:", verbs.node)
+signature.methods(Disk, "n.disk:", verbs.disk)
+signature.methods(Clock, "n.clock:", verbs.clock)
 
 return M

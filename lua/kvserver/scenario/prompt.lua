@@ -4,6 +4,7 @@
 --   step(n)     runs n events (default: 1) and prints them
 --   trace(n)    prints the last n events (default: 20)
 --   quit        ends the prompt and the scenario, as Ctrl-D does
+local mistake = require "kvserver.mistake"
 local script_file = require "kvserver.script_file"
 local statement = require "kvserver.console.statement"
 local uv = require "luv"
@@ -63,7 +64,8 @@ end
 
 local function evaluate(chunk)
   local results = table.pack(xpcall(chunk, function(why)
-    return type(why) == "table" and (why.failed or why.skipped) or debug.traceback(why, 2)
+    return type(why) == "table" and (why.failed or why.skipped) or mistake.text_of(why)
+      or debug.traceback(why, 2)
   end))
   for i = 2, results.n do print(show(results[i], 0)) end
 end

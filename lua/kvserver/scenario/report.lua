@@ -14,6 +14,7 @@
 local files = require "kvserver.files"
 local histories = require "kvserver.scenario.history"
 local json = require "kvserver.json"
+local mistake = require "kvserver.mistake"
 local released = require "kvserver.released"
 local types = require "kvserver.types"
 local ui = require "kvserver.ui"
@@ -30,7 +31,7 @@ end
 
 local function make_directory(path)
   local ok, why = files.make_directory(path)
-  if not ok then error(("--report: %s"):format(why), 0) end
+  if not ok then mistake.raise("--report: " .. why) end
 end
 
 local function link_latest(parent, name)
@@ -64,8 +65,11 @@ function M.open(options, scenario, seed)
 end
 
 local function write_file(path, text)
-  local file <close> = assert(io.open(path, "w"))
-  file:write(text)
+  local file <close>, why = io.open(path, "w")
+  if not file then mistake.raise("cannot write a report: " .. why) end
+  local ok, problem = file:write(text)
+  if ok then ok, problem = file:flush() end
+  if not ok then mistake.raise(("cannot write a report: %s: %s"):format(path, problem)) end
 end
 
 local function write_lines(path, lines)

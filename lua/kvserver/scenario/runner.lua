@@ -12,6 +12,7 @@ local worlds = require "kvserver.world"
 local M = {}
 
 local USAGE <const> = "kvserver --script FILE [OPTIONS]"
+local JOBS_MAX <const> = 1024
 
 --- Parses a range of seeds, "A..B". Returns a table with first and last; or nil and what was expected.
 function M.range(text)
@@ -19,11 +20,6 @@ function M.range(text)
   first, last = math.tointeger(tonumber(first)), math.tointeger(tonumber(last))
   if not first or not last or first > last then return nil, "A..B" end
   return { first = first, last = last }
-end
-
-local function duration_text(text)
-  if not pcall(texts.ms, text) then return nil, "a duration such as 30s or 5m" end
-  return text
 end
 
 local number <const> = options_table.integer(0, math.maxinteger)
@@ -36,14 +32,14 @@ M.options = {
     help = "Seed of all random choices (default: random, and printed)" },
   { flag = "--seeds", argument = "A..B", parse = M.range,
     help = "Run each scenario with these seeds, until a seed fails; only in sim" },
-  { flag = "--jobs", argument = "N", parse = number,
+  { flag = "--jobs", argument = "N", parse = options_table.integer(1, JOBS_MAX),
     help = "Number of seeds to run in parallel (default: one per processor)" },
   { flag = "--only", argument = "PATTERN", help = "Run only the scenarios whose name matches this Lua pattern" },
   { flag = "--until", argument = "EVENT", parse = number,
     help = "Stop before the event with this number, and open a Lua prompt; only in sim" },
-  { flag = "--for", argument = "DURATION", parse = duration_text,
+  { flag = "--for", argument = "DURATION", parse = options_table.duration,
     help = "Duration, such as 5m, for scenarios that call kv.duration" },
-  { flag = "--slack", argument = "DURATION", parse = duration_text,
+  { flag = "--slack", argument = "DURATION", parse = options_table.duration,
     help = "Add this time to each `within` of a wait for the cluster, and to each `max_gap`; for a busy machine" },
   { flag = "--report", argument = "DIR", completes = "directory",
     help = "Write a report with history, events and logs to DIR" },
@@ -67,6 +63,8 @@ local function read(list)
   end
   if options.seed and options.seeds then usage "--seed and --seeds: expected only one of them" end
   if options["until"] and not options.seed then usage "--until: expected together with --seed" end
+  if options.worker and not options.seeds then usage "--worker: expected together with --seeds" end
+  if options.jobs and not options.seeds then arguments.warn "--jobs: has no effect without --seeds" end
   return options
 end
 
@@ -170,6 +168,10 @@ function M.run(list, given)
   options.file, options.alone = arg and arg[0] or "FILE", #list == 1
   local chosen <const> = choose(list, options.only)
   if options.worker then return campaign.work(chosen, options, run_once) end
+  if options.junit then -- a wrong path must not be noticed only after a long run
+    local file <close>, why = io.open(options.junit, "a")
+    if not file then usage("--junit: " .. why) end
+  end
   local results = {}
   for i, scenario in ipairs(chosen) do
     if options.seeds then

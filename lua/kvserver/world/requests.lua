@@ -61,7 +61,7 @@ function verbs.put(c, op, options)
 end
 
 function verbs.delete(c, op, options)
-  options.if_match = op.if_match
+  options.if_match, options.if_none_match = op.if_match, op.if_none_match
   return c:delete(op.key, options)
 end
 
@@ -91,7 +91,7 @@ function verbs.delete_prefix(c, op, options)
 end
 
 function verbs.txn(c, op, options)
-  return c:txn(op, options)
+  return c:txn({ ["if"] = op["if"], ["then"] = op["then"], ["else"] = op["else"] }, options)
 end
 
 function verbs.lease(c, op, options)
@@ -136,7 +136,7 @@ local NO_RESPONSE <const> = { connect = true, timeout = true, closed = true }
 -- @tparam table op the field `op` is the name of the request. The other fields are its arguments:
 --
 --   * get, put, cas, delete, mget, mput, mdelete, txn: the fields of the HTTP API, and client_id, seq, mode, read and
---     min_index. put also takes if_match and if_none_match. delete also takes if_match
+--     min_index. put and delete also take if_match and if_none_match
 --   * any request: token (the secret of an access token; false: none)
 --   * create_token: body
 --   * delete_prefix: prefix, limit

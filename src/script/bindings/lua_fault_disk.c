@@ -5,17 +5,6 @@
 
 #include "script/bindings/lua_values.h"
 
-const char *lua_fault_field(lua_State *L) {
-  if (lua_type(L, -2) != LUA_TSTRING)
-    luaL_error(L, "expected a table of named fields, but a key is a %s", luaL_typename(L, -2));
-  return lua_tostring(L, -2);
-}
-
-bool lua_fault_boolean(lua_State *L, const char *field) {
-  if (!lua_isboolean(L, -1)) luaL_error(L, "%s: expected true or false, got %s", field, luaL_typename(L, -1));
-  return lua_toboolean(L, -1);
-}
-
 uint32_t lua_fault_ms(lua_State *L, const char *field, uint32_t most) {
   int is_integer;
   lua_Integer value = lua_tointegerx(L, -1, &is_integer);
@@ -26,22 +15,20 @@ uint32_t lua_fault_ms(lua_State *L, const char *field, uint32_t most) {
 
 static void read_field(lua_State *L, const char *field, struct fault_disk_state *state) {
   if (strcmp(field, "full") == 0)
-    state->full = lua_fault_boolean(L, field);
+    state->full = lua_toboolean(L, -1);
   else if (strcmp(field, "slow_ms") == 0)
     state->slow_ms = lua_fault_ms(L, field, FAULT_SLOW_MS_MAX);
   else if (strcmp(field, "fail_sync") == 0)
-    state->fail_sync = lua_fault_boolean(L, field);
+    state->fail_sync = lua_toboolean(L, -1);
   else if (strcmp(field, "torn_next") == 0)
-    state->torn_next = lua_fault_boolean(L, field);
-  else
-    luaL_error(L, "%s: expected full, slow_ms, fail_sync or torn_next", field);
+    state->torn_next = lua_toboolean(L, -1);
 }
 
 struct fault_disk_state lua_fault_disk_check(lua_State *L, int arg) {
   struct fault_disk_state state = {.full = false};
-  luaL_checktype(L, arg, LUA_TTABLE);
+  lua_check_signature(L, arg, "node:fault_disk");
   for (lua_pushnil(L); lua_next(L, arg) != 0; lua_pop(L, 1))
-    read_field(L, lua_fault_field(L), &state);
+    read_field(L, lua_tostring(L, -2), &state);
   return state;
 }
 

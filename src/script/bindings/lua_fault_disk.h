@@ -18,11 +18,7 @@ int lua_fault_disk_lose(lua_State *L, struct fault_disk *disk);
  *   - the counters `unsynced`, `refused_full`, `slow_syncs` and `failed_syncs`. */
 void lua_fault_disk_push(lua_State *L, struct fault_disk *disk);
 
-/* These functions read one field of a table of faults. Call them inside a lua_next loop, with the key and the value at
- * the top of the stack. lua_fault_field returns the key, and the other functions return the value. An invalid value
- * raises an error that names the field. */
-const char *lua_fault_field(lua_State *L);
-bool lua_fault_boolean(lua_State *L, const char *field);
+/* Returns the milliseconds at the top of the stack. An invalid value raises an error that names the field. */
 uint32_t lua_fault_ms(lua_State *L, const char *field, uint32_t most);
 
 #endif

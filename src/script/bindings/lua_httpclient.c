@@ -179,7 +179,7 @@ static struct bytes header_lines(lua_State *L) {
 }
 
 void lua_http_read_request(lua_State *L, struct lua_http_request *request) {
-  luaL_checktype(L, 2, LUA_TTABLE);
+  lua_check_signature(L, 2, "httpclient:request");
   luaL_checkstack(L, 16, NULL);
   request->method = (const char *)string_field(L, "method", "GET").data;
   request->target = string_field(L, "target", NULL);
@@ -242,7 +242,7 @@ static int client_close(lua_State *L) {
  * comes from kvserver.tls; without it, connections are not encrypted. The server's certificate must be issued for the
  * node id in `member`, or for `host` if `member` is absent. */
 static int httpclient_open(lua_State *L) {
-  luaL_checktype(L, 1, LUA_TTABLE);
+  lua_check_signature(L, 1, "httpclient.open");
   lua_getfield(L, 1, "host");
   const char *host = luaL_optstring(L, -1, "127.0.0.1");
   luaL_argcheck(L, strlen(host) < 256, 1, "host: expected at most 255 bytes");

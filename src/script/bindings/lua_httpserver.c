@@ -172,7 +172,7 @@ static int exchange_free(lua_State *L) {
 
 static int open_server(lua_State *L) {
   static const char host[] = "127.0.0.1";
-  luaL_checktype(L, 1, LUA_TTABLE);
+  lua_check_signature(L, 1, "httpserver.open");
   lua_getfield(L, 1, "port");
   lua_Integer port = luaL_optinteger(L, -1, 0);
   luaL_argcheck(L, port >= 0 && port <= UINT16_MAX, 1, "port: expected 0 to 65535");

@@ -64,35 +64,30 @@ static const char *check_peer(lua_State *L) {
   return id;
 }
 
-static uint32_t read_chance(lua_State *L, const char *name) {
-  int is_number;
-  lua_Number value = lua_tonumberx(L, -1, &is_number);
-  if (!is_number || !(value >= 0 && value <= 1)) luaL_error(L, "%s: expected a number from 0 to 1", name);
-  return (uint32_t)(value * FAULT_MILLION + 0.5);
+static uint32_t read_chance(lua_State *L) {
+  return (uint32_t)(lua_tonumber(L, -1) * FAULT_MILLION + 0.5);
 }
 
 static void read_link_field(lua_State *L, const char *name, struct fault_link *link) {
   if (strcmp(name, "cut") == 0)
-    link->cut = lua_fault_boolean(L, name);
+    link->cut = lua_toboolean(L, -1);
   else if (strcmp(name, "delay_ms") == 0)
     link->delay_ms = lua_fault_ms(L, name, FAULT_DELAY_MS_MAX);
   else if (strcmp(name, "jitter_ms") == 0)
     link->jitter_ms = lua_fault_ms(L, name, FAULT_DELAY_MS_MAX);
   else if (strcmp(name, "drop") == 0)
-    link->drop_ppm = read_chance(L, name);
+    link->drop_ppm = read_chance(L);
   else if (strcmp(name, "dup") == 0)
-    link->dup_ppm = read_chance(L, name);
+    link->dup_ppm = read_chance(L);
   else if (strcmp(name, "reorder") == 0)
-    link->reorder_ppm = read_chance(L, name);
-  else
-    luaL_error(L, "%s: expected cut, delay_ms, jitter_ms, drop, dup or reorder", name);
+    link->reorder_ppm = read_chance(L);
 }
 
 static struct fault_link check_link(lua_State *L, int table) {
   struct fault_link link = {.cut = false};
-  luaL_checktype(L, table, LUA_TTABLE);
+  lua_check_signature(L, table, "node:fault_link");
   for (lua_pushnil(L); lua_next(L, table) != 0; lua_pop(L, 1))
-    read_link_field(L, lua_fault_field(L), &link);
+    read_link_field(L, lua_tostring(L, -2), &link);
   return link;
 }
 

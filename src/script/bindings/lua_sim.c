@@ -97,6 +97,7 @@ uint32_t lua_sim_field_ppm(lua_State *L, int table, const char *field, uint32_t 
 }
 
 void lua_sim_read_net(lua_State *L, int table, struct sim_net *net) {
+  lua_check_signature(L, table, "world:net");
   *net = (struct sim_net){.delay_us = lua_sim_field_u32(L, table, "delay_us", net->delay_us),
                           .jitter_us = lua_sim_field_u32(L, table, "jitter_us", net->jitter_us),
                           .tail_us = lua_sim_field_u32(L, table, "tail_us", net->tail_us),
@@ -154,7 +155,7 @@ static void read_sizes(lua_State *L, struct sim_config *config) {
 }
 
 static void read_config(lua_State *L, struct sim_config *config) {
-  luaL_checktype(L, 1, LUA_TTABLE);
+  lua_check_signature(L, 1, "sim.world");
   uint32_t nodes = lua_sim_field_u32(L, 1, "nodes", 3);
   luaL_argcheck(L, nodes >= 1 && nodes <= SIM_NODES_MAX, 1, "nodes: expected 1 to 7");
   config->nodes_count = (uint8_t)nodes;

@@ -61,7 +61,7 @@ static void check_load(lua_State *L, const struct sim_load_options *options) {
 
 static int world_load(lua_State *L) {
   struct sim_world *world = lua_sim_check(L);
-  luaL_checktype(L, 2, LUA_TTABLE);
+  lua_check_signature(L, 2, "world:load");
   struct sim_load_options options = sim_load_default();
   options.clients_count = lua_sim_field_u32(L, 2, "clients", options.clients_count);
   options.nameless_count = lua_sim_field_u32(L, 2, "nameless", options.nameless_count);

@@ -189,7 +189,7 @@ static int world_fail_disk(lua_State *L) {
   uint8_t node = lua_sim_check_node(L, 2);
   struct simdisk_fault fault = {.call = SIMDISK_CALLS, .status = STATUS_IO};
   if (!lua_isnoneornil(L, 3)) {
-    luaL_checktype(L, 3, LUA_TTABLE);
+    lua_check_signature(L, 3, "world:fail_disk");
     read_fault(L, 3, &fault);
   }
   return push_happened(L, sim_world_fail_disk(world, node, &fault));

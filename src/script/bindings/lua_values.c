@@ -34,6 +34,19 @@ void lua_register_type(lua_State *L, const char *type, const luaL_Reg *methods) 
   lua_pop(L, 1);
 }
 
+void lua_check_signature(lua_State *L, int arg, const char *name) {
+  luaL_checktype(L, arg, LUA_TTABLE);
+  lua_pushvalue(L, arg);
+  lua_getglobal(L, "require");
+  lua_pushliteral(L, "kvserver.bindings");
+  lua_call(L, 1, 1);
+  lua_getfield(L, -1, "checkers");
+  lua_getfield(L, -1, name);
+  lua_pushvalue(L, -4);
+  lua_call(L, 1, 0);
+  lua_pop(L, 3);
+}
+
 uint64_t lua_check_natural(lua_State *L, int arg) {
   lua_Integer number = luaL_checkinteger(L, arg);
   luaL_argcheck(L, number >= 0, arg, "expected 0 or more");

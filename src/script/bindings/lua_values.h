@@ -19,6 +19,9 @@ void lua_set_hex(lua_State *L, const char *field, uint64_t number); /* stores `n
 /* Registers a userdata type with these methods and metamethods, unless it is registered already. */
 void lua_register_type(lua_State *L, const char *type, const luaL_Reg *methods);
 
+/* Raises an error unless the table of options at `arg` fits the signature `name` in lua/kvserver/bindings.lua. */
+void lua_check_signature(lua_State *L, int arg, const char *name);
+
 /* Returns the integer at `arg`. Raises an error if it is negative. */
 uint64_t lua_check_natural(lua_State *L, int arg);
 struct bytes lua_check_bytes(lua_State *L, int arg); /* returns the string argument `arg`, borrowed */

@@ -1,12 +1,13 @@
 /* The modules that `require` finds without the file system: C modules, luv on the VM's loop, and the Lua modules that
  * are embedded in the program. If KVSERVER_LUA=DIR is set, `require` searches the directory DIR before it uses an
  * embedded module. package.path and package.cpath have the defaults of Debian. */
+#include "base/environment.h"
 #include "script/bindings/bindings.h"
+#include "script/bindings/lua_values.h"
 #include "script/vm/luv_bridge.h"
 #include "script/vm/vm.h"
 
 #include <lauxlib.h>
-#include <stdlib.h>
 #include <string.h>
 
 /* The Lua modules that the build embeds in the program (lua_modules.S in the Makefile). The last row has a NULL
@@ -18,7 +19,30 @@ struct embedded_lua_module {
 };
 extern const struct embedded_lua_module embedded_lua_modules[];
 
+/* Pushes the value of a variable (base/environment.h) and returns it. Pushes nil and returns NULL if it is empty. */
+static const char *push_variable(lua_State *L, const char *name) {
+  struct bytes value = environment_get(name);
+  if (value.len > 0)
+    lua_push_bytes(L, value);
+  else
+    lua_pushnil(L);
+  return lua_tostring(L, -1);
+}
+
+static int get_variable(lua_State *L) {
+  push_variable(L, luaL_checkstring(L, 1));
+  return 1;
+}
+
+/* kvserver.environment has one function: get(name) -> the trimmed value of a variable; nil if it is unset or empty. */
+static int open_environment(lua_State *L) {
+  static const luaL_Reg functions[] = {{"get", get_variable}, {NULL, NULL}};
+  luaL_newlib(L, functions);
+  return 1;
+}
+
 static const luaL_Reg bindings[] = {{"kvserver.loop", luaopen_kvserver_loop},
+                                    {"kvserver.environment", open_environment},
                                     {"kvserver.log", luaopen_kvserver_log},
                                     {"cjson", luaopen_cjson},
                                     {"cjson.safe", luaopen_cjson_safe},
@@ -60,7 +84,7 @@ static int search(lua_State *L) {
     lua_pushfstring(L, "no module '%s' inside the program", name);
     return 1;
   }
-  const char *override = getenv("KVSERVER_LUA");
+  const char *override = push_variable(L, "KVSERVER_LUA");
   const char *path = push_path(L, override != NULL ? override : "lua", name);
   int status = LUA_ERRFILE;
   if (override != NULL) status = luaL_loadfile(L, path);

@@ -1,6 +1,7 @@
 #include "script/terminal/line_editor.h"
 
 #include "base/check.h"
+#include "base/environment.h"
 #include "base/encoding.h"
 #include "script/terminal/terminal_guard.h"
 
@@ -405,8 +406,8 @@ struct line_editor *line_editor_create(const struct line_editor_host *host) {
   struct line_editor *editor = xcalloc(1, sizeof *editor);
   editor->host = host;
   editor->el = el;
-  const char *terminal = getenv("TERM");
-  editor->color = terminal != NULL && strcmp(terminal, "dumb") != 0;
+  struct bytes terminal = environment_get("TERM");
+  editor->color = terminal.len > 0 && !bytes_equal(terminal, bytes_of("dumb"));
   buffer_init(&editor->input);
   editor->history = history_winit();
   CHECK(editor->history != NULL);

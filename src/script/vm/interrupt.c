@@ -1,6 +1,7 @@
 #include "script/vm/interrupt.h"
 
 #include "base/check.h"
+#include "base/environment.h"
 #include "script/vm/task.h"
 
 #include <poll.h>
@@ -138,9 +139,9 @@ bool interrupt_pending(void) {
 }
 
 void parent_follow(void) {
-  const char *wanted = getenv("KVSERVER_PARENT_PID");
-  if (wanted == NULL) return;
-  long parent = strtol(wanted, NULL, 10);
+  struct bytes wanted = environment_get("KVSERVER_PARENT_PID");
+  if (wanted.len == 0) return;
+  long parent = strtol((const char *)wanted.data, NULL, 10);
   unsetenv("KVSERVER_PARENT_PID"); /* child processes must not inherit this variable */
   if (prctl(PR_SET_PDEATHSIG, SIGKILL) != 0) return;
   if (getppid() != parent) _exit(1); /* the parent died before prctl */

@@ -247,7 +247,7 @@ static void end(struct task *task, enum task_phase phase) {
 static int record_traceback(lua_State *L) {
   struct task *task = lua_touserdata(L, 1);
   lua_rawgetp(L, LUA_REGISTRYINDEX, task);
-  luaL_traceback(L, task->co, script_error_text(L, 2), 0);
+  script_push_traceback(L, task->co, 2, 0);
   lua_setiuservalue(L, 3, SLOT_TRACEBACK);
   return 0;
 }

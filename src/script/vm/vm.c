@@ -30,8 +30,13 @@ const char *script_error_text(lua_State *L, int index) {
   return lua_pushfstring(L, "(error object is a %s value)", luaL_typename(L, index));
 }
 
+void script_push_traceback(lua_State *L, lua_State *thread, int index, int level) {
+  bool is_mistake = lua_getfield(L, LUA_REGISTRYINDEX, "kvserver.mistake") == LUA_TSTRING && lua_rawequal(L, -1, index);
+  if (!is_mistake) luaL_traceback(L, thread, script_error_text(L, index), level);
+}
+
 static int add_traceback(lua_State *L) {
-  luaL_traceback(L, L, script_error_text(L, 1), 1);
+  script_push_traceback(L, L, 1, 1);
   return 1;
 }
 

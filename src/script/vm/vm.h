@@ -56,6 +56,10 @@ void script_report(struct script_vm *vm);
 /* Converts any error value to a string, as the `lua` program does. Pushes and returns the string. */
 const char *script_error_text(lua_State *L, int index);
 
+/* Leaves the text of the error at the absolute `index` on top of the stack, followed by the traceback of `thread` from
+ * `level` on. A mistake of the user (lua/kvserver/mistake.lua) gets no traceback. */
+void script_push_traceback(lua_State *L, lua_State *thread, int index, int level);
+
 /* Ends the program after this turn. If this function is called several times, the first exit code is used. */
 void script_request_exit(struct script_vm *vm, int code);
 /* Closes everything and ends the process. Must not be called inside a turn of the loop. */

@@ -1,0 +1,51 @@
+--- Reads endpoints. An endpoint is the address of a node: HOST:PORT, or a URL without a path.
+--
+--     endpoint.parse "https://kv.example.com/"
+--     --> { scheme = "https", host = "kv.example.com", port = 443, address = "kv.example.com:443" }
+local M = {}
+
+local DEFAULT_PORTS <const> = { http = "80", https = "443" }
+local HOST_BYTES_MAX <const> = 255
+local PORT_MAX <const> = 65535
+
+--- Splits a URL, or HOST:PORT with a path. An IPv6 address must be in brackets.
+-- @param text
+-- @treturn ?table `scheme` (nil if there is none), `host` (without brackets), `port` and `address` (HOST:PORT); nil if
+-- the text is invalid
+-- @treturn ?string the path and the query
+function M.split(text)
+  if type(text) ~= "string" then return nil end
+  local scheme, after = text:match "^(%a+)://(.*)$"
+  scheme = scheme and scheme:lower()
+  if scheme and not DEFAULT_PORTS[scheme] then return nil end
+  local authority <const>, rest <const> = (after or text):match "^([^/?#]*)(.*)$"
+  local name, digits = authority:match "^(.+):(%d+)$"
+  if not name then name, digits = authority, DEFAULT_PORTS[scheme] end
+  local host <const> = name:match "^%[([%x.]*:[%x:.]+)%]$" or name:match "^[^%s%c:@,%[%]]+$"
+  local port <const> = digits and math.tointeger(tonumber(digits))
+  if not host or #host > HOST_BYTES_MAX or not port or port > PORT_MAX then return nil end
+  return { scheme = scheme, host = host, port = port, address = name .. ":" .. digits }, rest
+end
+
+--- Parses one endpoint.
+-- @param text
+-- @treturn ?table as M.split; nil if the text is not an endpoint
+function M.parse(text)
+  local found <const>, rest <const> = M.split(text)
+  return (rest == "" or rest == "/" and found.scheme) and found or nil
+end
+
+--- Parses endpoints that are separated by commas. Clients connect to them, so the port must not be 0.
+-- @tparam string text
+-- @treturn ?table a list of the results of M.parse; or nil and what was expected
+function M.parse_list(text)
+  local list <const> = {}
+  for item in (text .. ","):gmatch "%s*([^,]-)%s*," do
+    local found <const> = M.parse(item)
+    if not found or found.port == 0 then return nil, "HOST:PORT or a URL such as http://HOST:PORT" end
+    list[#list + 1] = found
+  end
+  return list
+end
+
+return M
