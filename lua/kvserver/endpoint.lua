@@ -7,6 +7,7 @@ local M = {}
 local DEFAULT_PORTS <const> = { http = "80", https = "443" }
 local HOST_BYTES_MAX <const> = 255
 local PORT_MAX <const> = 65535
+local EXPECTED <const> = "HOST:PORT or a URL such as http://HOST:PORT"
 
 --- Splits a URL, or HOST:PORT with a path. An IPv6 address must be in brackets.
 -- @param text
@@ -40,11 +41,12 @@ end
 -- @treturn ?table a list of the results of M.parse; or nil and what was expected
 function M.parse_list(text)
   local list <const> = {}
-  for item in (text .. ","):gmatch "%s*([^,]-)%s*," do
-    local found <const> = M.parse(item)
-    if not found or found.port == 0 then return nil, "HOST:PORT or a URL such as http://HOST:PORT" end
+  for item in text:gmatch "[^,]+" do
+    local found <const> = M.parse(item:match "^%s*(.-)%s*$")
+    if not found or found.port == 0 then return nil, EXPECTED end
     list[#list + 1] = found
   end
+  if #list == 0 then return nil, EXPECTED end
   return list
 end
 

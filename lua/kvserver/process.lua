@@ -90,6 +90,7 @@ end
 -- @tparam string|table spec.stderr "inherit" uses the stderr of this process, and {path =} appends to a file. By
 -- default, the output is collected
 -- @tparam boolean spec.detached true: Ctrl-C in the terminal does not end the child
+-- @tparam number spec.timeout_ms the default timeout of `wait` and `wait_line` (default: 30000)
 -- @return the handle of the child, a `<close>` value
 function M.spawn(spec)
   if not spec.args[1] then mistake.raise "args: expected a program and its arguments, got an empty list" end
@@ -97,7 +98,7 @@ function M.spawn(spec)
   local stdin, stdout = uv.new_pipe(false), uv.new_pipe(false)
   local self = setmetatable({
     open_pipes = stderr_pipe and 2 or 1, stderr = "", ended = task.event(),
-    waiters = setmetatable({}, { __mode = "k" }),
+    waiters = setmetatable({}, { __mode = "k" }), timeout_ms = spec.timeout_ms or TIMEOUT_MS_DEFAULT,
   }, Process)
   local handle, pid = uv.spawn(spec.args[1], {
     args = table.pack(table.unpack(spec.args, 2)),
@@ -153,7 +154,7 @@ end
 -- @tparam[opt] number timeout_ms
 -- @treturn ?table code, signal, stdout, stderr; or nil and "timeout"
 function Process:wait(timeout_ms)
-  if not self.ended:wait(timeout_ms or TIMEOUT_MS_DEFAULT) then return nil, "timeout" end
+  if not self.ended:wait(timeout_ms or self.timeout_ms) then return nil, "timeout" end
   return {
     code = self.exit_status.code, signal = self.exit_status.signal, stdout = self.stdout, stderr = self.stderr,
   }
@@ -164,7 +165,7 @@ end
 -- @tparam[opt] number timeout_ms
 -- @return the results of string.match
 function Process:wait_line(pattern, timeout_ms)
-  local deadline_ms <const> = task.now_ms() + (timeout_ms or TIMEOUT_MS_DEFAULT)
+  local deadline_ms <const> = task.now_ms() + (timeout_ms or self.timeout_ms)
   while true do
     local found = table.pack(self.stdout:match(pattern))
     if found[1] then return table.unpack(found, 1, found.n) end
@@ -186,32 +187,26 @@ function Process:__close()
 end
 
 --- Runs a program, and waits until it exits. After a timeout, kills the program and raises an error.
--- @tparam table spec the options of M.spawn, and `timeout_ms`
+-- @tparam table spec the options of M.spawn
 -- @treturn table code, signal, stdout, stderr
 function M.run(spec)
-  local child <close> = M.spawn {
-    args = spec.args, stdin = spec.stdin, env = spec.env, cwd = spec.cwd, stderr = spec.stderr,
-    detached = spec.detached,
-  }
-  local result, why = child:wait(spec.timeout_ms)
+  local child <close> = M.spawn(spec)
+  local result, why = child:wait()
   if not result then
     error(("%s: %s\nstdout: %s\nstderr: %s"):format(table.concat(spec.args, " "), why, child.stdout, child.stderr), 2)
   end
   return result
 end
 
-local SPAWN <const> = {
+local FIELDS <const> = {
   args = { items = "word" }, stdin = "string", env = { values = { any_of = { "word", "boolean" } } }, cwd = "string",
   stderr = { any_of = { { choices = { "inherit" } }, { fields = { path = "string" }, needs = { "path" } } } },
-  detached = "boolean",
+  detached = "boolean", timeout_ms = "number",
 }
-local RUN <const> = signature.options(SPAWN, { timeout_ms = "number" }).kind.fields
+local SPEC <const> = signature.required("spec", { fields = FIELDS, needs = { "args" } })
 local TIMEOUT <const> = signature.optional("timeout_ms", "number")
 
-signature.functions(M, "process.", {
-  spawn = { signature.required("spec", { fields = SPAWN, needs = { "args" } }) },
-  run = { signature.required("spec", { fields = RUN, needs = { "args" } }) },
-})
+signature.functions(M, "process.", { spawn = { SPEC }, run = { SPEC } })
 signature.methods(Process, "Process:", {
   kill = { signature.optional("signal", "word") },
   wait = { TIMEOUT },

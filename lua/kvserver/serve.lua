@@ -155,7 +155,7 @@ function M.restart_path()
   local resolved <const>, path = program.path(), program.started_as()
   if not path or path:find "^/proc/" or path:find "^/dev/fd/" then return resolved end -- these name the old file
   if not path:find "^/" then
-    local logical <const> = os.getenv "PWD" -- the shell keeps the links in this variable
+    local logical <const> = environment.get "PWD" -- the shell keeps the links in this variable
     local directory <const> = logical and logical:find "^/" and is_same_file(logical, ".") and logical or uv.cwd()
     path = directory and directory:gsub("/$", "") .. "/" .. path:gsub("^%./", "")
   end

@@ -73,9 +73,6 @@ local SIMPLE <const> = {
   history = { expected = "a history, such as c.history or load.history", accepts = function(value)
     return type(value) == "table" and value.history == nil -- a check of the load itself would find no operations
   end },
-  cluster = { expected = "the cluster of a scenario", accepts = function(value)
-    return type(value) == "table" and value.by_id ~= nil
-  end },
 }
 
 -- ---- checking a value ----

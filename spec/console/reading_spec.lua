@@ -42,7 +42,7 @@ describe("the arguments of the console", function()
       { { "-o", "jsn" }, '-o: expected one of ' .. table.concat(options.formats, ", ") .. ', got "jsn"'
         .. " (did you mean json?)" },
       { { "--timeout", "0" }, '--timeout: expected more than 0 and at most 86400 seconds, got "0"' },
-      { { "--rw=yes" }, '--rw: takes no value, got "yes"' },
+      { { "--rw=yes" }, '--rw: expected no value, true or false, got "yes"' },
       { {}, 'KVSERVER_TIMEOUT: expected more than 0 and at most 86400 seconds, got "soon"',
         { KVSERVER_TIMEOUT = "soon" } },
     }

@@ -131,7 +131,7 @@ describe("the admin socket", function()
     { "a command with the name of a metamethod", '{"do":"__index"}', 'do: unknown command "__index"' },
     { "arguments that are not an array", '{"do":"ping","args":7}', "args: expected an array" },
     { "a command of the console", '{"do":"kv.get","args":["a"]}', "kv.get: only the console has this command" },
-    { "an argument of the wrong type", '{"do":"raft.log","args":["x"]}', "number expected, got string" },
+    { "an argument of the wrong type", '{"do":"raft.log","args":["x"]}', 'from: expected an integer of 0 or more, got "x"' },
     { "an unknown log level", '{"do":"log.level","args":["loud"]}',
       'log_level: expected one of debug, info, warn, error, got "loud"' },
     { "fault.link without --enable-faults", '{"do":"fault.link","args":["n2"]}',

@@ -23,7 +23,6 @@ local UNKNOWN <const> = "xyzzy_plugh"
 local SAMPLES <const> = {
   any = "a", boolean = true, string = "a", table = { A = "b" }, number = 7, integer = 7, ["function"] = print, word = 7,
   count = 7, index = 7, fraction = 0.5, duration = "7s", pattern = "a", node = { id = "n1", disk = {} }, history = {},
-  cluster = { by_id = {} },
 }
 
 -- Returns a valid value of a kind, with only the required fields.
@@ -78,7 +77,7 @@ local function assert_refuses(name, parameters, attempt, ignores_surplus)
   each_option_table(parameters, function(fields, make)
     expect(UNKNOWN .. ": unknown option", make(UNKNOWN, 1))
     for field in pairs(fields) do
-      local misspelled <const> = field:sub(1, 1) .. field
+      local misspelled <const> = field .. "q"
       expect(("%s: unknown option (did you mean %s?)"):format(misspelled, field), make(misspelled, 1))
     end
   end)
@@ -155,7 +154,7 @@ describe("each declared function", function()
   it("has only options that the code reads", function()
     local source <const> = source_of("lua/kvserver", "%.lua$"):gsub('require "[%w_.]+"', "")
     local read <const> = {}
-    for name in source:gmatch "[%w_%)]%.([%l_]+)" do read[name] = true end
+    for name in source:gmatch "%.([%l_]+)" do read[name] = true end
     for name in source:gmatch '"([%l_]+)"' do read[name] = true end
     for name in (source_of("src/script/bindings", "%.c$") .. source_of("src/httpapi", "^body.*%.c$"))
       :gmatch '"([%l%d_]+)"' do

@@ -156,7 +156,7 @@ describe("the runner of scenarios", function()
       require("kvserver.scenario").scenario("x", { node = 3 }, function() end)
     ]]
     assert.equal(1, result.code)
-    has(result.stderr, "stdin:1: kv.scenario: unknown option node")
+    has(result.stderr, "stdin:1: kv.scenario: node: unknown option (did you mean nodes?)")
     for _, given in ipairs { '"x", function() end', '"x", "y", function() end', '"x", {}', '{}, {}, print' } do
       has(child.run_script(('require("kvserver.scenario").scenario(%s)'):format(given)).stderr,
         "stdin:1: kv.scenario: expected a name, a table of options and a function")

@@ -177,10 +177,10 @@ local HISTORY <const> = required("history", "history")
 M.check = {
   linearizable = { HISTORY }, exactly_once = { HISTORY }, no_acked_write_lost = { HISTORY }, watches = { HISTORY },
   availability = { HISTORY, options { max_gap = "duration", kind = one_of("put", "get", "cas", "delete") } },
-  same_state = { required("c", "cluster"), options(WITHIN) },
-  raft = { required("c", "cluster") },
+  same_state = { required("c", "table"), options(WITHIN) },
+  raft = { required("c", "table") },
 }
 
-M.observer = { watch = { required("c", "cluster") }, retried = { HISTORY }, outcomes = { HISTORY } }
+M.observer = { watch = { required("c", "table") }, retried = { HISTORY }, outcomes = { HISTORY } }
 
 return M
