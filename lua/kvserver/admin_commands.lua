@@ -542,12 +542,12 @@ M.rows = {
     summary = "Lists the members of the cluster", returns = "a list of records",
     help = "role: voters elect the leader and acknowledge writes. A learner becomes a voter when it has caught up. A "
       .. "reader never votes. number: the number that identifies the data directory of the member." },
-  { name = "cluster.add", takes = { ID, required("address", "string"), with(MEMBER_CHANGE) }, writes = true,
+  { name = "cluster.add", takes = { ID, required("address", "endpoint"), with(MEMBER_CHANGE) }, writes = true,
     example = "cluster.add('n4', '10.0.0.4:7000', { dry_run = true })", columns = MEMBER_COLUMNS,
     summary = "Adds a member", returns = "the members after the change",
     help = "Start the new node with --join before you call this command. Unless it is a reader, the node becomes a "
       .. "voter when it has caught up. " .. DRY_RUN },
-  { name = "cluster.set", takes = { ID, with(MEMBER_CHANGE, { address = "string" }) },
+  { name = "cluster.set", takes = { ID, with(MEMBER_CHANGE, { address = "endpoint" }) },
     writes = true, completes = "node",
     example = "cluster.set('n2', { role = 'reader', dry_run = true })", columns = MEMBER_COLUMNS,
     summary = "Changes the address or the role of a member", returns = "the members after the change",

@@ -48,6 +48,7 @@ local SIGNATURES <const> = {
     method = "string", target = "word", body = "word", headers = "table", timeout_ms = "integer",
   }, "target"),
   ["httpserver.open"] = takes { port = "integer" },
+  ["server.start"] = { required("options", "table") }, -- kvserver.config checks the options of a node
   ["node:fault_link"] = takes(M.LINK_FAULTS),
   ["node:fault_disk"] = takes(M.DISK_FAULTS),
   ["sim.world"] = takes(WORLD),

@@ -11,6 +11,7 @@ local version = require "kvserver.version"
 local M = {}
 
 local EXIT_USAGE <const> = 2
+local SCRIPT_MEMORY_BYTES_MIN <const> = 1 << 20
 local CONSOLE_FLAG <const> = "--console"
 
 local function usage_error(message)
@@ -167,7 +168,13 @@ function M.main(name, ...)
   if given.print_config then return io.stdout:write(config_file.text(complete)) end
   if given.restore then return require("kvserver.backup").restore(complete, given.restore) end
   log.configure(complete.log_level, complete.log_format)
-  if complete.script_memory_bytes > 0 then program.set_memory_max(complete.script_memory_bytes) end
+  if complete.script_memory_bytes > 0 then
+    if complete.script_memory_bytes < SCRIPT_MEMORY_BYTES_MIN then
+      usage_error(("--script-memory-bytes: expected 0, or at least %d for the Lua code of kvserver itself, got %d")
+        :format(SCRIPT_MEMORY_BYTES_MIN, complete.script_memory_bytes))
+    end
+    program.set_memory_max(complete.script_memory_bytes)
+  end
   if complete.seed then math.randomseed(complete.seed) end
   if script_index then
     arguments.process_seed = given.seed

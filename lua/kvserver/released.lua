@@ -75,6 +75,24 @@ function M.eval(commands)
   end
 end
 
+-- ---- simulated worlds ----
+
+--- Moves the former fields for the timing of nodes into the field `options`.
+-- @tparam table config the configuration of a simulated world; it is modified in place
+-- @treturn table config
+function M.sim_config(config)
+  local timing <const> = { heartbeat_ms = config.heartbeat_ms, async_result_ttl = config.async_result_ttl }
+  if config.election_min_ms or config.election_max_ms then
+    timing.election_ms = ("%d-%d"):format(config.election_min_ms or 300, config.election_max_ms or 600)
+  end
+  config.heartbeat_ms, config.async_result_ttl, config.election_min_ms, config.election_max_ms = nil, nil, nil, nil
+  for name, value in next, timing do
+    config.options = config.options or {}
+    config.options[name] = value
+  end
+  return config
+end
+
 -- ---- reports of scenarios ----
 
 local function former_fields(record)

@@ -21,6 +21,7 @@
 --
 -- An optional parameter or field can be false, so that callers can write `lease = has_lease and lease`.
 local config = require "kvserver.config"
+local endpoint = require "kvserver.endpoint"
 local mistake = require "kvserver.mistake"
 local types = require "kvserver.types"
 
@@ -29,6 +30,7 @@ local M = {}
 -- The sandbox of scenarios replaces `next` with a slower function, whose order is not needed here.
 local next <const>, select <const>, type <const> = next, select, type
 
+local DELAY_MS_MAX <const> = 60000
 local NAMES_LISTED_MAX <const> = 16 -- if no option is similar, the message lists the options unless there are more
 
 local function is_integer(value)
@@ -64,6 +66,10 @@ local SIMPLE <const> = {
   duration = { expected = 'a duration such as "80ms", "30s" or "5m"', accepts = function(value)
     return type(value) == "string" and types.duration_ms(value) ~= nil
   end },
+  delay = { expected = 'a duration of up to "60s", such as "80ms"', accepts = function(value) -- of an injected fault
+    return type(value) == "string" and (types.duration_ms(value) or math.huge) <= DELAY_MS_MAX
+  end },
+  endpoint = { expected = "HOST:PORT or a URL", accepts = endpoint.parse },
   pattern = { expected = "a Lua pattern", accepts = function(value)
     return type(value) == "string" and pcall(string.find, "", value) and pcall(string.find, value, value)
   end },
@@ -174,7 +180,7 @@ function M.problem(parameters, ...)
     if value or not parameter.is_optional then
       local problem <const>, path <const> = problem_of(parameter.kind, value)
       if problem then
-        local name = path and type(path[1]) == "string" and "" or parameter.name
+        local name = path and type(path[1]) == "string" and not parameter.kind.items and "" or parameter.name
         for _, key in ipairs(path or {}) do name = config.join(name, key) end
         return name .. ": " .. problem
       end

@@ -23,6 +23,7 @@ local UNKNOWN <const> = "xyzzy_plugh"
 local SAMPLES <const> = {
   any = "a", boolean = true, string = "a", table = { A = "b" }, number = 7, integer = 7, ["function"] = print, word = 7,
   count = 7, index = 7, fraction = 0.5, duration = "7s", pattern = "a", node = { id = "n1", disk = {} }, history = {},
+  delay = "7s", endpoint = "h:1",
 }
 
 -- Returns a valid value of a kind, with only the required fields.
@@ -117,6 +118,7 @@ describe("each declared function", function()
       cluster = require "kvserver.cluster", Cluster = cluster, admin_client = admin_client,
     }
     local in_c <const> = {
+      ["server.start"] = server.start,
       ["httpclient.open"] = httpclient.open, ["httpserver.open"] = require("kvserver.httpserver").open,
       ["httpclient:request"] = function(given) return http:request(given) end,
       ["node:fault_link"] = function(given) return durable:fault_link("n1", given) end,

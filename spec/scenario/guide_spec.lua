@@ -54,8 +54,9 @@ describe("scenarios/README.md", function()
   end)
 
   it("names all options of the runner", function()
-    local refused <const> = process.run { args = { process.self(), "--script", "scenarios/redirect.lua", "--help" } }
-    local usage <const> = refused.stderr
+    local help <const> = process.run { args = { process.self(), "--script", "scenarios/redirect.lua", "--help" } }
+    local usage <const> = help.stdout
+    assert.matches("--seeds", usage, 1, true)
     local section <const> = read_guide():match "\n## Options\n(.-)\n## "
     for option in usage:gmatch "%-%-(%l+)" do
       if option ~= "script" and option ~= "help" then
@@ -72,7 +73,9 @@ describe("scenarios/README.md", function()
     })
     for i, name in ipairs(worlds.names) do clusters[i] = kv.cluster { world = name, nodes = 1 } end
     local checked = 0
-    for feature, cells in pairs(features()) do
+    local rows <const> = features()
+    rows["check.raft"] = nil -- this row describes a check, not a feature
+    for feature, cells in pairs(rows) do
       for i, c in ipairs(clusters) do
         local says <const> = cells[i + 1]:find "^yes" or cells[i + 1]:find("`" .. feature .. "`", 1, true)
         assert.equal(says ~= nil, (c:can(feature)), ("%s in %s"):format(feature, worlds.names[i]))

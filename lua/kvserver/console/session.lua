@@ -11,6 +11,7 @@ local config = require "kvserver.config"
 local console_node = require "kvserver.console.node"
 local json = require "kvserver.json"
 local loop = require "kvserver.loop"
+local mistake = require "kvserver.mistake"
 local render = require "kvserver.console.render"
 local script_file = require "kvserver.script_file"
 local signature = require "kvserver.signature"
@@ -205,7 +206,7 @@ local function connect(self, name)
   local path, why = console_node.resolve(name)
   local node
   if path then node, why = console_node.attach(path, nil, ca) end
-  if not node then error("connect: " .. why, 3) end
+  if not node then mistake.raise("connect: " .. why) end
   local functions <const> = commands.of(node, self)
   functions.about, functions.close = node.about, function() node:close() end
   return setmetatable(functions, { __close = functions.close })

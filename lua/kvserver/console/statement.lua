@@ -2,6 +2,7 @@
 --
 --     statement.state "for i = 1, 3 do"                                 --> "incomplete"
 --     statement.run(statement.compile("1 + 1", "=console", 1, _G))      --> { n = 1, 2 }
+local mistake = require "kvserver.mistake"
 local types = require "kvserver.types"
 
 local M = {}
@@ -92,7 +93,7 @@ local function describe(problem)
   local ok <const>, text = pcall(tostring, problem)
   return {
     kind = "runtime", message = ok and text or ("(error object is a %s value)"):format(type(problem)),
-    traceback = traceback(),
+    traceback = not mistake.text_of(problem) and traceback() or nil,
   }
 end
 

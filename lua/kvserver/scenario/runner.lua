@@ -35,7 +35,7 @@ M.options = {
   { flag = "--jobs", argument = "N", parse = options_table.integer(1, JOBS_MAX),
     help = "Number of seeds to run in parallel (default: one per processor)" },
   { flag = "--only", argument = "PATTERN", help = "Run only the scenarios whose name matches this Lua pattern" },
-  { flag = "--until", argument = "EVENT", parse = number,
+  { flag = "--until", argument = "EVENT", parse = options_table.integer(1, math.maxinteger),
     help = "Stop before the event with this number, and open a Lua prompt; only in sim" },
   { flag = "--for", argument = "DURATION", parse = options_table.duration,
     help = "Duration, such as 5m, for scenarios that call kv.duration" },
@@ -140,7 +140,9 @@ local function run_and_print(scenario, options, seed)
   print_verdict(result, result.wall_ms)
   if result.verdict == "fail" or result.verdict == "undecided" then
     print("  run again: " .. result.replay)
-    if result.events then print(("  add --until %d to stop just before the end"):format(result.events)) end
+    if result.events and result.events > 0 then
+      print(("  add --until %d to stop just before the end"):format(result.events))
+    end
   end
   local aim <const> = options["until"]
   if aim and result.events and result.events < aim - 1 then print(("  the run ended before event %d"):format(aim)) end

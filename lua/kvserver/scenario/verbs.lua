@@ -85,7 +85,7 @@ M.cluster = {
     kill = fault { keep = "boolean" },
     partition = fault { kinds = { items = one_of("isolate", "oneway", "halves", "flaky") } },
     pause = fault {},
-    disk = fault { kinds = { items = one_of("slow", "full") }, by = "duration" },
+    disk = fault { kinds = { items = one_of("slow", "full") }, by = "delay" },
     mixed = { fields = { every = "duration" } },
   } }) },
 }
@@ -104,7 +104,7 @@ M.node = {
   leave = { options(WITHIN) },
   http = client.methods.http,
   log = { required("pattern", "pattern") },
-  raft_log = { optional("from", "integer"), optional("to", "integer") },
+  raft_log = { optional("from", { min = 1, max = math.maxinteger }), optional("to", "count") },
   wait_role = { required("role", one_of("leader", "follower", "candidate")), options(WITHIN) },
   wait_snapshot = { options(WITHIN, { after = "count" }) },
   wait_death = { options(WITHIN) },
@@ -113,7 +113,7 @@ M.node = {
 
 M.disk = {
   full = {}, fail_fsync = {}, torn_next = {}, restore = {},
-  slow = { required("by", "duration") },
+  slow = { required("by", "delay") },
   flip = { options { file = "pattern" } },
 }
 
@@ -130,11 +130,11 @@ M.net = {
   isolate = { required("node", "node"), TERM },
   oneway = { FROM, TO, TERM },
   link = { FROM, TO, required("options", { fields = {
-    delay = "duration", jitter = "duration", drop = "fraction", dup = "fraction", reorder = "fraction",
+    delay = "delay", jitter = "delay", drop = "fraction", dup = "fraction", reorder = "fraction",
   } }) },
   drop_next = { WHICH }, hold = { WHICH },
   delay_next = {
-    required("which", { fields = options(MESSAGE, { by = "duration" }).kind.fields, needs = { "from", "to", "by" } }),
+    required("which", { fields = options(MESSAGE, { by = "delay" }).kind.fields, needs = { "from", "to", "by" } }),
   },
   release = {}, heal = {},
 }

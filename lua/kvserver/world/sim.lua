@@ -2,7 +2,9 @@
 -- the functions of all worlds.
 local client = require "kvserver.client"
 local json = require "kvserver.json"
+local mistake = require "kvserver.mistake"
 local options = require "kvserver.options"
+local released = require "kvserver.released"
 local requests = require "kvserver.world.requests"
 local sim = require "kvserver.sim"
 local virtual = require "kvserver.world.virtual"
@@ -15,6 +17,7 @@ World.__index = World
 
 local NET <const> = { delay = "delay_us", jitter = "jitter_us", drop = "loss", dup = "duplicate", reorder = "reorder" }
 local US_PER_MS <const> = 1000
+local NODES_MAX <const> = 7
 local POLL_MS <const> = 1
 local TRACE_RECORDS <const> = 4096
 local STOP_TIMEOUT_MS <const> = 2000 -- the time after which a real node exits, whatever it is doing
@@ -40,7 +43,10 @@ local function world_config(spec)
     if key == "segment_bytes" or key == "command_level" then
       config[key] = value
     elseif key == "fixed_leader" then
-      config.fixed_leader = tonumber(value:match "%d+")
+      config.fixed_leader = tonumber(value:match "^n(%d+)$")
+      if not config.fixed_leader or config.fixed_leader < 1 or config.fixed_leader > spec.nodes then
+        mistake.raise(("config.fixed_leader: expected one of n1 to n%d, got %s"):format(spec.nodes, value))
+      end
     elseif options.of_node[key] and not IGNORED[key] then
       config.options[key] = value
     end
@@ -72,7 +78,10 @@ end
 -- @tparam table spec the argument of kvserver.world.open
 -- @return the world
 function M.open(spec)
-  local config <const> = spec.sim or world_config(spec)
+  if spec.nodes > NODES_MAX then
+    mistake.raise(("nodes: expected at most %d in the world sim, got %d"):format(NODES_MAX, spec.nodes))
+  end
+  local config <const> = spec.sim and released.sim_config(spec.sim) or world_config(spec)
   local self = setmetatable({
     name = "sim", virtual = true, seed = spec.seed, ids = {}, numbers = {}, torn = {}, starts = {}, stops = {},
     config = config, inner = sim.world(config), is_recorded = spec.record, responses = {}, poll_ms = POLL_MS,

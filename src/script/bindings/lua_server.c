@@ -229,8 +229,8 @@ static int open_and_wait(lua_State *L, const struct config *config) {
  * reason). Blocks the calling task while the data directory is read or the host name is looked up. Upvalue 1 is the
  * version of the program. */
 static int start(lua_State *L) {
-  luaL_checktype(L, 1, LUA_TTABLE);
   lua_settop(L, 1);
+  lua_check_signature(L, 1, "server.start");
   struct config config = {.id = ""};
   lua_node_config_read(L, 1, &config);
   snprintf(config.version, sizeof config.version, "%s", lua_tostring(L, lua_upvalueindex(1)));

@@ -35,8 +35,10 @@ void lua_register_type(lua_State *L, const char *type, const luaL_Reg *methods) 
 }
 
 void lua_check_signature(lua_State *L, int arg, const char *name) {
-  luaL_checktype(L, arg, LUA_TTABLE);
-  lua_pushvalue(L, arg);
+  if (lua_isnone(L, arg))
+    lua_pushnil(L);
+  else
+    lua_pushvalue(L, arg);
   lua_getglobal(L, "require");
   lua_pushliteral(L, "kvserver.bindings");
   lua_call(L, 1, 1);
