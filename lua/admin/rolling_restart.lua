@@ -10,6 +10,7 @@
 -- During the restarts, a client keeps writing to a key of its own, and deletes this key at the end. The script reports
 -- the longest time without an acknowledged write, and how many writes failed.
 local client = require "kvserver.client"
+local mistake = require "kvserver.mistake"
 local task = require "kvserver.task"
 local uv = require "luv"
 
@@ -201,7 +202,9 @@ end
 
 -- ---- the script ----
 
-if not about then fail "rolling_restart.lua needs a console: kvserver --console TARGET -f rolling_restart.lua" end
+if not about then
+  mistake.raise "rolling_restart.lua needs a console: kvserver --console TARGET -f rolling_restart.lua"
+end
 local members <const>, cluster <const> = members_of { raft = raft }
 local attached <const> = attach_all(#arg > 0 and arg or find_all(members, cluster), cluster)
 local first_leader <const> = wait_healthy(attached, { status = status })
