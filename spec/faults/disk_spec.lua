@@ -324,7 +324,7 @@ describe("an invalid disk fault", function()
   for _, case in ipairs {
     { { ful = true }, "ful: unknown option (did you mean full?)" },
     { { full = 1 }, "full: expected true or false, got 1" },
-    { { slow_ms = -1 }, "slow_ms: expected an integer from 0 to 60000" },
+    { { slow_ms = -1 }, "slow_ms: expected an integer of 0 or more" },
     { { slow_ms = 60001 }, "slow_ms: expected an integer from 0 to 60000" },
     { { true }, "a value without a name" },
   } do

@@ -75,6 +75,7 @@ describe("scenarios/README.md", function()
     local checked = 0
     local rows <const> = features()
     rows["check.raft"] = nil -- this row describes a check, not a feature
+    for _, other in ipairs { "disk.full", "disk.slow", "disk.flip" } do rows[other] = rows[ONE_OF["disk.*"]] end
     for feature, cells in pairs(rows) do
       for i, c in ipairs(clusters) do
         local says <const> = cells[i + 1]:find "^yes" or cells[i + 1]:find("`" .. feature .. "`", 1, true)

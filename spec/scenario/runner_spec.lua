@@ -157,9 +157,12 @@ describe("the runner of scenarios", function()
     ]]
     assert.equal(1, result.code)
     has(result.stderr, "stdin:1: kv.scenario: node: unknown option (did you mean nodes?)")
-    for _, given in ipairs { '"x", function() end', '"x", "y", function() end', '"x", {}', '{}, {}, print' } do
+    for given, why in pairs {
+      ['"x", function() end'] = "options: expected a table", ['"x", "y", function() end'] = "options: expected a table",
+      ['"x", {}'] = "f: expected a function", ["{}, {}, print"] = "name: expected a string",
+    } do
       has(child.run_script(('require("kvserver.scenario").scenario(%s)'):format(given)).stderr,
-        "stdin:1: kv.scenario: expected a name, a table of options and a function")
+        "stdin:1: kv.scenario: " .. why)
     end
   end)
 end)

@@ -1,8 +1,8 @@
 #include "script/terminal/line_editor.h"
 
 #include "base/check.h"
-#include "base/environment.h"
 #include "base/encoding.h"
+#include "base/environment.h"
 #include "script/terminal/terminal_guard.h"
 
 #include <histedit.h>
