@@ -23,6 +23,7 @@ local function features()
   for row in section:gmatch "\n(| `[^\n]+)" do
     local cells = {}
     for cell in row:gmatch "| ([^|]+) " do cells[#cells + 1] = cell end
+    cells[1] = cells[1]:gsub(" except `[%l_.]+`$", "")
     local names <const> = cells[1]:gsub("`[%l_.*]+`,? ?", "") == "" and cells[1] or ""
     for name in names:gmatch "`([%l_.*]+)`" do list[ONE_OF[name] or name] = cells end
   end
@@ -75,7 +76,6 @@ describe("scenarios/README.md", function()
     local checked = 0
     local rows <const> = features()
     rows["check.raft"] = nil -- this row describes a check, not a feature
-    for _, other in ipairs { "disk.full", "disk.slow", "disk.flip" } do rows[other] = rows[ONE_OF["disk.*"]] end
     for feature, cells in pairs(rows) do
       for i, c in ipairs(clusters) do
         local says <const> = cells[i + 1]:find "^yes" or cells[i + 1]:find("`" .. feature .. "`", 1, true)
