@@ -15,11 +15,11 @@ describe("src/server/README.md", function()
     assert.equal('{"ok":true}', table.remove(responses)) -- a member was removed
     assert.matches('{"id":"n4","address":"[%d.]+:7004","role":"voter"', table.remove(responses))
     assert.matches('"leader_hint":{"leader_id":"n[123]"', table.remove(responses, 3))
+    assert.same({ '{"ok":true}', '{"ok":true}' }, { responses[1], responses[3] })
     for i, value in pairs { [2] = "hello", [4] = "hello again" } do
       assert.matches(('^{"ok":true,"value":"%s",'):format(value), responses[i])
-      responses[i] = "read"
     end
-    assert.same({ '{"ok":true}', "read", '{"ok":true}', "read" }, responses)
+    assert.equal(4, #responses)
   end)
 
   it("lists all metrics, and no others", function()

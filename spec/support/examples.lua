@@ -118,7 +118,7 @@ function Shell:run(commands)
   self.home:write("next", (commands:gsub("127%.0%.0%.1", self.host)))
   assert(os.rename(self.home.path .. "/next", name .. ".sh"))
   local done <const> = task.wait_until(function() return uv.fs_stat(name .. ".done") end, 180000)
-  assert(done, "expected these commands to end within 60 s: " .. commands)
+  assert(done, "expected these commands to end within 180 s: " .. commands)
   return (directory.read_file(name .. ".out"):gsub("\n+$", ""))
 end
 
@@ -167,6 +167,7 @@ function Page:run_cluster(title)
     local url <const> = line:match "^curl .-(http://[^/]+)"
     if url then wait_ready((url:gsub("127%.0%.0%.1", shell.host))) end
     line = line:gsub("^build/kvserver ", "%0--election-ms 2500-3000 ") -- so that a stall causes no election
+    line = line:gsub(" %-%-retry %d+ ", " ") -- these elections take longer, so curl needs the retries of CURL_RETRIES
     local job <const> = line:match "^kill .*(%%%d)$"
     local output <const> = shell:run(job and ("%s; wait %s"):format(line, job) or line)
     if url then responses[#responses + 1] = output end
