@@ -1,4 +1,5 @@
 -- Tests `kvserver --pki`, which creates the certificates of a cluster.
+local certificates = require "spec.support.certificates"
 local directory = require "spec.support.directory"
 local process = require "kvserver.process"
 local server = require "kvserver.server"
@@ -77,6 +78,45 @@ describe("kvserver --pki", function()
     assert.equal(0, run(dir.path, "n1=[::1]", "n2=::1").code)
     assert.matches("expected a host without a port", run(dir.path, "n1=[::1]:7000").stderr)
   end)
+
+  it("puts all names of a member into its certificate, and writes none if a name is invalid", function()
+    local pki <close> = certificates.new {}
+    assert.equal(0, run(pki:path "certs", "n1=kv1.example.com,[2001:db8::1]", "n1=*.kv.example.com").code)
+    assert.matches("DNS:kv1.example.com, IP Address:2001:DB8:0:0:0:0:0:1, DNS:*.kv.example.com, DNS:localhost",
+      pki:openssl "x509 -in certs/n1/cert.pem -noout -ext subjectAltName", 1, true)
+    assert.matches("expected a host name or address, got b/c", run(pki:path "certs", "n2=a", "n3=a,b/c").stderr)
+    assert.is_nil(uv.fs_stat(pki:path "certs/n2"))
+  end)
+
+  it("signs with an intermediate Ed25519 CA that has no key id, and gives members its chain but not its key", function()
+    local pki <close> = certificates.new {}
+    pki:make("root", { extensions = certificates.AUTHORITY })
+    pki:make("ca", { issuer = "root", extensions = certificates.AUTHORITY .. "\nsubjectKeyIdentifier=none" })
+    pki:join("ca.pem", "root.pem", "ca.key", "ca.pem")
+    pki.directory:write("ca.pem", "\xef\xbb\xbf" .. pki.directory:read("ca.pem"):gsub("\n", "\r\n"))
+    for _ = 1, 2 do assert.equal("", run(pki:path "", "n1=127.0.0.1").stderr) end
+    assert.matches(": OK", pki:openssl "verify -CAfile root.pem -untrusted n1/cert.pem n1/cert.pem")
+    assert.not_matches("PRIVATE", pki.directory:read "n1/ca.pem")
+  end)
+
+  for name, case in pairs {
+    ["refuses an expired CA"] = { 1, "the CA has expired on", { begins = 1e9, ends = 1e9 + 1 } },
+    ["warns of a CA that expires first"] = { 0, "ca.pem expires on", { ends = os.time() + 86400 } },
+    ["refuses a name that the CA may not sign"] = { 2, "this CA may not sign",
+      { extensions = certificates.AUTHORITY .. "\nnameConstraints=permitted;DNS:example.org" } },
+    ["says how to decrypt the key of the CA"] = { 2, "encrypted with a password; decrypt it with: openssl pkey", {},
+      "genpkey -algorithm ed25519 -aes128 -pass pass:secret -out ca.key" },
+  } do
+    it(name, function()
+      local pki <close> = certificates.new {}
+      case[3].extensions = case[3].extensions or certificates.AUTHORITY
+      pki:make("ca", case[3])
+      if case[4] then pki:openssl(case[4]) end
+      local result <const> = run(pki:path "", "n1=kv.example.com")
+      assert.matches(case[2], result.stderr, 1, true)
+      assert.equal(case[1], result.code)
+    end)
+  end
 
   it("refuses the ids '.' and '..', because each member needs its own directory", function()
     local dir <close> = directory.new()

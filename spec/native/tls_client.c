@@ -3,7 +3,7 @@
  *
  *   local session = tls_client.start(trusted, "127.0.0.1")   -- `trusted` is from kvserver.tls
  *   socket:send(session:output())                            -- the bytes to send; "" if there are none
- *   session:output(max)                                      -- the same, but at most `max` bytes
+ *   session:output(max)                                      -- the same, but at most `max` bytes; also their address
  *   session:feed(bytes) -> decrypted bytes
  *   session:is_open() -> whether the handshake is complete
  *   session:write(text)                                      -- encrypts the text
@@ -47,8 +47,9 @@ static int output(lua_State *L) {
   size_t max = (size_t)luaL_optinteger(L, 2, LUA_MAXINTEGER);
   if (out.len > max) out.len = max;
   lua_pushlstring(L, (const char *)out.data, out.len);
+  lua_pushlightuserdata(L, (void *)out.data);
   tls_sent(session, out.len);
-  return 1;
+  return 2;
 }
 
 static int feed(lua_State *L) {
@@ -88,6 +89,10 @@ static int flood(lua_State *L) {
   SSL_CTX *context = SSL_CTX_new(TLS_client_method());
   SSL *ssl = SSL_new(context);
   int fd = socket(AF_INET, SOCK_STREAM, 0);
+  /* Each message that fits into a buffer of the kernel costs processor time before the server can notice anything. */
+  int buffer_bytes = 32768;
+  CHECK(setsockopt(fd, SOL_SOCKET, SO_RCVBUF, &buffer_bytes, sizeof buffer_bytes) == 0);
+  CHECK(setsockopt(fd, SOL_SOCKET, SO_SNDBUF, &buffer_bytes, sizeof buffer_bytes) == 0);
   CHECK(connect(fd, (const struct sockaddr *)&address, sizeof address) == 0);
   CHECK(SSL_set_fd(ssl, fd) == 1 && SSL_connect(ssl) == 1);
   while (sent < count && SSL_key_update(ssl, SSL_KEY_UPDATE_REQUESTED) == 1 && SSL_do_handshake(ssl) == 1)

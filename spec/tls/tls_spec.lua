@@ -6,7 +6,6 @@ local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
 local own_host = require("kvserver.cluster").own_host
 local process = require "kvserver.process"
-local sanitizer = require "spec.support.sanitizer"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
 local tls = require "kvserver.tls"
@@ -31,16 +30,21 @@ local function say_hello(c, id)
   return assert(response, why)
 end
 
--- Runs openssl in the directory of the certificates.
-local function openssl(pki, arguments)
-  local result <const> = process.run { args = { "sh", "-c", 'cd "$0" && exec openssl ' .. arguments, pki:path "" } }
-  assert.equal(0, result.code, result.stderr)
-end
-
 local function send_without_tls(node, request)
   local connection <close> = http.connect(node:port())
   connection:send(request)
   return connection:receive()
+end
+
+-- Completes a handshake. Returns the session; its last message is not sent yet.
+local function shake_hands(connection, trusted)
+  local session <const> = tls_client.start(trusted, "127.0.0.1")
+  connection:send((session:output()))
+  while not session:is_open() do
+    local header <const> = connection:expect(5)
+    session:feed(header .. connection:expect((string.unpack(">I2", header, 4))))
+  end
+  return session
 end
 
 -- Returns the TLS options of each member. `more` has additional options for all members.
@@ -114,11 +118,11 @@ describe("a node that strangers flood with handshakes", function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = start(pki, TIMEOUT_MS)
     local flood <close> = flood_with_handshakes(node, pki)
-    assert.is_truthy(task.wait_until(function()
+    -- The reloads follow the progress, because more of them would starve the handshakes, which have a low priority.
+    for answered = 10, FLOOD, 10 do
       assert.is_true(node:reload_tls())
-      task.sleep(20) -- leaves processor time for the handshakes, which have a low priority
-      return flood.answered == FLOOD
-    end, TIMEOUT_MS))
+      assert.is_truthy(task.wait_until(function() return flood.answered >= answered end, TIMEOUT_MS))
+    end
     assert.equal(0, flood.closed)
   end)
 
@@ -184,13 +188,12 @@ describe("a node with a certificate", function()
   it("keeps serving if a client disconnects without a TLS close_notify before it gets the response", function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0" })))
+    local trusted <const> = tls.trust { ca = pki:path "ca.pem" }
     for _ = 1, 10 do
       local connection <const> = http.connect(node:port())
-      local session <const> = tls_client.start(tls.trust { ca = pki:path "ca.pem" }, "127.0.0.1")
-      connection:send(session:output())
-      while not session:is_open() do session:feed(connection:expect(1)) end
+      local session <const> = shake_hands(connection, trusted)
       session:write(http.request("GET /healthz", nil, { "Connection: close" }))
-      connection:send(session:output())
+      connection:send((session:output()))
       connection.socket:close() -- the node reads the request and responds later
     end
     local c <close> = connect(node, pki)
@@ -201,19 +204,17 @@ describe("a node with a certificate", function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0" })))
     local connection <close> = http.connect(node:port())
-    local session <const> = tls_client.start(tls.trust { ca = pki:path "ca.pem" }, "127.0.0.1")
-    connection:send(session:output())
-    while not session:is_open() do session:feed(connection:expect(1)) end
+    local session <const> = shake_hands(connection, tls.trust { ca = pki:path "ca.pem" })
     local piece <const> = ("x"):rep(16000)
     session:write(piece)
-    collectgarbage()
-    local before <const> = uv.resident_set_memory()
-    for i = 1, 16000 do -- 256 MB
+    -- A buffer that kept the sent bytes would have its output at a new address in each round.
+    local seen <const>, addresses = {}, 0
+    for _ = 1, 200 do
       session:write(piece)
-      session:output(#piece)
-      if i % 1000 == 0 then collectgarbage() end
+      local _, address = session:output(#piece)
+      if not seen[address] then seen[address], addresses = true, addresses + 1 end
     end
-    assert.is_true(sanitizer.name() ~= nil or uv.resident_set_memory() - before < 64 << 20)
+    assert.is_true(addresses < 50, addresses)
   end)
 
   it("uses new certificates for new connections, and keeps the old ones if a file is invalid", function()
@@ -240,7 +241,7 @@ describe("a node with a certificate", function()
 
   for name, case in pairs {
     ["key and the certificate have different types"] = { "it is not the key of", function(pki)
-      openssl(pki, "genpkey -algorithm ed25519 -out n1.key")
+      pki:openssl "genpkey -algorithm ed25519 -out n1.key"
     end },
     ["certificate is for a different member"] = { "expected a server certificate with the common name n1", function(pki)
       pki:issue "n2"
@@ -288,6 +289,72 @@ describe("a node with a certificate", function()
     assert.equal(200, say_hello(n2, "n2").status)
   end)
 
+  describe("and two CAs", function()
+    local pki, other, node
+    before_each(function()
+      pki, other = certificates.new { "n1", "n2" }, tls.authority()
+      pki:trust(pki.authority, other)
+      pki:issue("n3", other)
+      node = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0", tls_required = true })))
+    end)
+    after_each(function()
+      node:close()
+      pki:__close()
+    end)
+
+    local function start_session(connection, id)
+      return shake_hands(connection,
+        tls.trust { ca = pki:path "ca.pem", cert = pki:path(id .. ".pem"), key = pki:path(id .. ".key") })
+    end
+
+    local function ask(connection, session)
+      session:write(http.request "GET /livez")
+      connection:send((session:output()))
+      local header <const> = connection:expect(5)
+      return session:feed(header .. connection:expect((string.unpack(">I2", header, 4))))
+    end
+
+    it("ends the connections of the members of a removed CA, and no others", function()
+      local removed <close>, kept <const> = http.connect(node:port()), http.connect(node:port())
+      finally(function() kept.socket:close() end)
+      local of_kept <const> = start_session(kept, "n2")
+      assert.matches("^HTTP/1.1 200", ask(removed, start_session(removed, "n3")))
+      assert.matches("^HTTP/1.1 200", ask(kept, of_kept))
+      pki:trust(pki.authority)
+      assert.is_true(node:reload_tls())
+      assert.equal("end", select(2, removed:rest()))
+      assert.matches("^HTTP/1.1 200", ask(kept, of_kept))
+    end)
+
+    it("ends such a connection even if its handshake is completed after the reload", function()
+      local connection <close> = http.connect(node:port())
+      local session <const> = start_session(connection, "n3")
+      pki:trust(pki.authority)
+      assert.is_true(node:reload_tls())
+      session:write(http.request "GET /livez")
+      connection:send((session:output()))
+      assert.equal("", session:feed((connection:rest())))
+    end)
+
+    it("serves the holder of a certificate from an unknown CA as a client, until that CA is added", function()
+      pki:trust(pki.authority)
+      assert.is_true(node:reload_tls())
+      local n3 <close> = connect_as(node, pki, "n3")
+      assert.equal(200, assert(n3:http("GET", "/livez")).status)
+      assert.equal(403, say_hello(n3, "n3").status)
+      pki:trust(pki.authority, other)
+      assert.is_true(node:reload_tls())
+      assert.equal(200, say_hello(n3, "n3").status)
+    end)
+
+    it("is reached by a long-running client whose CA file was replaced", function()
+      local c <close> = client.connect("https://127.0.0.1:" .. node:port(), { ca = pki:join("client.pem", "n2.pem") })
+      assert.is_nil(c:http("GET", "/livez"))
+      pki:join("client.pem", "ca.pem")
+      assert.equal(200, assert(c:http("GET", "/livez")).status)
+    end)
+  end)
+
   for name, extensions in pairs {
     ["without extensions"] = "",
     ["that is only for clients"] = "-addext subjectAltName=IP:127.0.0.1 -addext extendedKeyUsage=clientAuth",
@@ -295,7 +362,7 @@ describe("a node with a certificate", function()
     it("does not grant member rights for a certificate " .. name, function()
       local pki <close> = certificates.new { "n1" }
       pki.directory:write("ca.key", pki.authority.key)
-      openssl(pki, "req -x509 -CA ca.pem -CAkey ca.key -newkey ed25519 -noenc -subj /CN=app -out app.pem "
+      pki:openssl("req -x509 -CA ca.pem -CAkey ca.key -newkey ed25519 -noenc -subj /CN=app -out app.pem "
         .. "-keyout app.key -addext basicConstraints=CA:FALSE " .. extensions)
       local node <close> = assert(server.start(pki:options("n1", {
         listen = "127.0.0.1:0", tls_required = true, tokens = true,
@@ -378,6 +445,65 @@ describe("members with certificates", function()
     c:wait_leader()
   end)
 
+  it("replace their CA without an election, and without a failure of a forwarded write", function()
+    local host <const> = own_host()
+    local pki <close> = certificates.new({ "n1", "n2", "n3" }, host)
+    local c <close> = nodes.cluster({ forward_writes = true }, members_with_tls(pki, { tls_required = true }), host)
+    local leader <const>, followers = c:wait_leader()
+    local term <const>, successor <const> = c.servers[leader]:status().term, tls.authority()
+    pki:trust(pki.authority, successor)
+    local both <const> = pki:join("both.pem", "ca.pem")
+    local writers <const>, failures <const> = {}, {}
+    for i = 1, 4 do writers[i] = client.connect("https://" .. c.peers[followers[1]], { ca = both, follow = false }) end
+    finally(function() for _, writer in ipairs(writers) do writer:close() end end)
+    -- The nodes reload in the middle of a series of writes from several clients.
+    local function reload()
+      local tasks <const> = {}
+      for i, writer in ipairs(writers) do
+        tasks[i] = task.spawn(function()
+          for count = 1, 20 do
+            local reply <const>, _, why = writer:put("k" .. i, "1")
+            if not reply or not reply.ok then failures[#failures + 1] = reply and reply.err_msg or why end
+            if count == 5 and i < 4 then assert(c.servers["n" .. i]:reload_tls()) end
+          end
+        end)
+      end
+      for _, each in ipairs(tasks) do each:join() end
+      task.sleep(1) -- the virtual time passes when all handshakes are done
+    end
+    reload()
+    for _, id in ipairs { "n1", "n2", "n3" } do pki:issue(id, successor) end
+    reload()
+    pki:trust(successor)
+    reload()
+    task.sleep(nodes.ELECTION_OVER_MS)
+    assert.same({}, failures)
+    assert.same({ leader, term }, { c:wait_leader(), c.servers[leader]:status().term })
+  end)
+
+  it("send no more entries to a member whose CA they have removed, until they trust that CA again", function()
+    local pki <close> = certificates.new { "n1", "n2", "n3" }
+    local other <const> = tls.authority()
+    pki:trust(pki.authority, other)
+    pki:issue("n3", other)
+    local own <const> = members_with_tls(pki)
+    own.n3.tls_ca = pki:join("both.pem", "ca.pem")
+    local c <close> = nodes.cluster({ fixed_leader = "n1" }, own)
+    c:wait_leader()
+    local function trust(...)
+      pki:trust(...)
+      assert(c.servers.n1:reload_tls() and c.servers.n2:reload_tls())
+    end
+    trust(pki.authority)
+    task.sleep(1)
+    assert.equal(200, c:ask("n1", "PUT /kv/k", '{"value":"1"}').status)
+    local index <const> = c.servers.n1:status().last_applied
+    task.sleep(nodes.ELECTION_OVER_MS)
+    assert.is_true(c.servers.n3:status().last_applied < index)
+    trust(pki.authority, other)
+    c:wait_applied("n3", index)
+  end)
+
   it("refuse a Raft message from a client without reading its body", function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0", tls_required = true })))
@@ -437,6 +563,18 @@ describe("a node to which openssl connects", function()
   end)
 end)
 
+describe("a TLS client", function()
+  it("sends the name of the server, without a final dot, but not an address", function()
+    local pki <close> = certificates.new {}
+    local trusted <const> = tls.trust { ca = pki:path "ca.pem" }
+    local function hello(host) return (tls_client.start(trusted, host):output()) end
+    for _, host in ipairs { "kv.example.com", "kv.example.com." } do
+      assert.matches(string.pack(">s2", "kv.example.com"), hello(host), 1, true)
+    end
+    for _, host in ipairs { "10.11.12.13", "2001:db8::1" } do assert.is_nil(hello(host):find(host, 1, true)) end
+  end)
+end)
+
 describe("the start of a node with TLS options", function()
   for name, case in pairs {
     ["a file that does not exist"] = { "tls_cert", "/nowhere.pem", "%-%-tls%-cert: cannot use /nowhere.pem: No such" },
@@ -457,4 +595,3 @@ describe("the start of a node with TLS options", function()
       "--tls-cert: missing; TLS needs --tls-cert, --tls-key and --tls-ca")
   end)
 end)
-

@@ -33,6 +33,7 @@ struct io_loop {
   struct io_names *names; /* owned; the state of host name lookups (names.c); NULL: the back end has no names */
   uint8_t *read_buffer;   /* owned buffer of IO_READ_BYTES; all connections share it, and on_data borrows it */
   uint8_t *plain_buffer;  /* like read_buffer, for decrypted bytes; NULL until a connection uses TLS */
+  struct list encrypted;  /* struct io_tcp: the connections that use TLS */
 
   /* Connections that only wait for the peer's FIN; see io_tcp_close_lingering. */
   struct list lingering; /* struct io_tcp, oldest first */

@@ -17,6 +17,7 @@ void io_loop_init(struct io_loop *loop, const struct io_backend *backend) {
   list_init(&loop->hooks);
   list_init(&loop->deferred);
   list_init(&loop->expired);
+  list_init(&loop->encrypted);
   loop->read_buffer = xmalloc(IO_READ_BYTES);
   io_lingering_init(loop);
 }

@@ -46,6 +46,7 @@ struct io_tcp {
   /* The pending handshake step, which owns the session; NULL: none. Nothing is read or sent until it is done. */
   struct io_handshake_step *step;
   struct tls_session *tls; /* the TLS session, owned; NULL: not encrypted, or `step` has the session */
+  struct list encrypted;   /* link in loop->encrypted, from the first session until the connection is closed */
   bool handshaking;        /* this side has started a TLS handshake, and on_writable runs when it is complete */
   size_t encrypted_bytes;  /* number of bytes of the next write that are already encrypted, but not reported as taken */
   struct dial *dial;       /* TCP_CONNECTING: the connection attempt, owned */
@@ -135,6 +136,22 @@ static void fail_tls(struct io_tcp *tcp) {
   tcp->why = tls_failure(tcp->tls);
 }
 
+static void review_session(struct io_tcp *tcp) {
+  enum tls_standing standing = tls_review(tcp->tls);
+  if (standing == TLS_CURRENT) return;
+  if (tls_state(tcp->tls) == TLS_FAILED)
+    fail_tls(tcp);
+  else
+    tcp->events->on_outdated(tcp->context, standing == TLS_DISTRUSTED ? TLS_DISTRUSTED_TEXT : NULL);
+}
+
+void io_review_certificates(struct io_loop *loop) {
+  for (struct list *item = loop->encrypted.next; item != &loop->encrypted; item = item->next) {
+    struct io_tcp *tcp = CONTAINER_OF(item, struct io_tcp, encrypted);
+    if (tcp->state == TCP_OPEN && tcp->tls != NULL) review_session(tcp);
+  }
+}
+
 static void deliver_decrypted(struct io_tcp *tcp, struct bytes data) {
   struct io_loop *loop = tcp->loop;
   size_t len;
@@ -158,6 +175,7 @@ static void deliver_decrypted(struct io_tcp *tcp, struct bytes data) {
     end_reading(tcp);
   } else if (state == TLS_OPEN && tcp->handshaking) {
     tcp->handshaking = false;
+    review_session(tcp); /* the handshake may have begun before a reload */
     tcp->events->on_writable(tcp->context);
   }
 }
@@ -184,6 +202,7 @@ static size_t send_encrypted(struct io_tcp *tcp, struct bytes data) {
 static void end_tls(struct io_tcp *tcp) {
   if (tcp->step != NULL) io_handshake_cancel(tcp->step);
   tcp->step = NULL;
+  list_remove(&tcp->encrypted);
   if (tcp->tls == NULL) return;
   tls_end(tcp->tls);
   flush_tls(tcp);
@@ -193,6 +212,7 @@ static void end_tls(struct io_tcp *tcp) {
 
 static void set_session(struct io_tcp *tcp, struct tls_session *session) {
   tcp->tls = session;
+  if (list_empty(&tcp->encrypted)) list_push_back(&tcp->loop->encrypted, &tcp->encrypted);
   if (tcp->loop->plain_buffer == NULL) tcp->loop->plain_buffer = xmalloc(IO_READ_BYTES);
 }
 
@@ -207,6 +227,7 @@ static void on_step_done(void *context, struct tls_session *session, struct byte
   if (tls_state(session) != TLS_HANDSHAKE) tcp->handshakes = NULL;
   set_session(tcp, session);
   update_interest(tcp);
+  review_session(tcp); /* the handshake may have begun before a reload */
   deliver_decrypted(tcp, rest);
 }
 
@@ -272,6 +293,7 @@ static struct io_tcp *create_tcp(struct io_loop *loop) {
   tcp->failed.run = on_failed;
   list_init(&tcp->failed.link);
   list_init(&tcp->linger);
+  list_init(&tcp->encrypted);
   return tcp;
 }
 

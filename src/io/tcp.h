@@ -27,6 +27,10 @@ struct io_tcp_events {
   void (*on_end)(void *context);
   void (*on_closed)(void *context, const char *why); /* `why` is valid until the connection is closed */
   void (*on_writable)(void *context);                /* runs after a short write, or when connected */
+  /* Needed with io_tcp_start_tls. The certificates have changed, so the owner should replace the connection. If
+   * `distrust` is not NULL, the peer's certificate is no longer accepted, and the owner must close the connection soon;
+   * the text is static. This callback must not close or open a connection. */
+  void (*on_outdated)(void *context, const char *distrust);
 };
 
 enum {
@@ -66,6 +70,9 @@ void io_tcp_start_tls(struct io_tcp *tcp, struct tls *tls, const char *host, con
 /* Offers TLS on an accepted connection. The first byte from the peer shows whether the peer uses TLS. Call this before
  * io_tcp_set_events. Keeps `handshakes`. `client` is the hash of the peer's address; see io_handshake_step. */
 void io_tcp_offer_tls(struct io_tcp *tcp, struct io_handshakes *handshakes, uint32_t client);
+/* Call this after tls_reload. Accepted connections of members that are no longer trusted fail, and deliver no more
+ * data. For outgoing connections, see on_outdated. */
+void io_review_certificates(struct io_loop *loop);
 bool io_tcp_is_encrypted(const struct io_tcp *tcp);
 bool io_tcp_in_handshake(const struct io_tcp *tcp);
 /* Returns the id in the certificate of the peer, borrowed; "" if there is none. */

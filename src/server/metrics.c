@@ -23,7 +23,7 @@ static void put(struct buffer *out, const char *name, const char *label, const c
 
 static void write_tls(const struct tls *tls, struct buffer *out) {
   metrics_gauge(out, "kvserver_tls_certificate_expires_seconds",
-                "Expiry time of this node's certificate, in seconds since 1970; 0 without TLS.",
+                "First expiry of this node's certificate and its CAs, in seconds since 1970; 0 without TLS.",
                 tls == NULL ? 0 : (uint64_t)tls_expires_at(tls));
 }
 

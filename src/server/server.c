@@ -11,6 +11,7 @@
 #include "base/machine.h"
 #include "http/server/server.h"
 #include "httpapi/httpapi.h"
+#include "io/tcp.h"
 #include "io/workers.h"
 #include "raft/node.h"
 #include "raft/transporthttp/transporthttp.h"
@@ -28,6 +29,7 @@ enum {
   /* Maximum number of pieces of unused memory that are freed per turn. */
   RECLAIM_STEPS_PER_TURN = 512,
   EXPIRY_WARNING_DAYS = 30,
+  TLS_WARNING_PAUSE_MS = 3600000, /* failed reloads are retried often, and repeat a warning only after this time */
   DAY_SECONDS = 86400,
   SLOW_TURN_MS = 50, /* threshold for logging a turn as slow; a slow turn delays all requests and heartbeats */
 
@@ -57,6 +59,7 @@ struct server {
   /* server_serve sets the following fields. Until then, `raft` is NULL. */
   struct io_pool *pool; /* thread pool for the background work of the Raft node */
   struct tls *tls;      /* NULL: not configured */
+  uint64_t tls_checked_ms;
   struct transporthttp *transport;
   struct fault_transport *faults; /* NULL: not enabled */
   struct raft_node *raft;
@@ -435,26 +438,29 @@ static void create_api(struct server *server) {
   server->api = httpapi_create(&server->dkv, config, &api);
 }
 
-static struct tls_files tls_files(const struct server *server) {
-  const struct config *config = &server->config;
-  return (struct tls_files){.cert = config->tls_cert, .key = config->tls_key, .ca = config->tls_ca, .id = config->id};
-}
-
 /* Warns in the log if the certificate of this node must be replaced, now or soon. */
-static void check_certificate(const struct server *server) {
-  if (tls_defect(server->tls) != NULL) LOG_WARN("tls", "certificate_unfit", LOG_STR("why", tls_defect(server->tls)));
+static void check_certificate(struct server *server) {
+  struct error defect;
+  server->tls_checked_ms = io_loop_now_ms(server->loop);
+  if (tls_check_own(server->tls, &defect) != STATUS_OK)
+    LOG_WARN("tls", "certificate_unfit", LOG_STR("why", defect.text));
   int64_t days = (tls_expires_at(server->tls) - (int64_t)time(NULL)) / DAY_SECONDS;
   if (days < EXPIRY_WARNING_DAYS)
     LOG_WARN("tls", "certificate_expires", LOG_STR("cert", server->config.tls_cert),
-             LOG_U64("days", days < 0 ? 0 : (uint64_t)days));
+             LOG_U64("days", days < 0 ? 0 : (uint64_t)days), LOG_STR("subject", tls_first_to_expire(server->tls)));
 }
 
 enum status server_reload_tls(struct server *server, struct error *err) {
-  struct tls_files files = tls_files(server);
   if (server->tls == NULL) return STATUS_OK;
-  enum status status = tls_reload(server->tls, &files, err);
-  check_certificate(server);
+  enum status status = tls_reload(server->tls, err);
+  if (status == STATUS_OK) io_review_certificates(server->loop);
+  if (status == STATUS_OK || io_loop_now_ms(server->loop) - server->tls_checked_ms >= TLS_WARNING_PAUSE_MS)
+    check_certificate(server);
   return status;
+}
+
+bool server_is_certified(const struct server *server) {
+  return server->tls != NULL && tls_check_own(server->tls, NULL) == STATUS_OK;
 }
 
 enum status server_serve(struct server *server, struct error *err) {
@@ -466,7 +472,7 @@ enum status server_serve(struct server *server, struct error *err) {
     return error_set(err, STATUS_INVALID, "peers: this node (%s) is not in the list; add it, or use --join",
                      config->id);
   if (config->tls_cert[0] != '\0') {
-    struct tls_files files = tls_files(server);
+    struct tls_files files = {.cert = config->tls_cert, .key = config->tls_key, .ca = config->tls_ca, .id = config->id};
     enum status read = tls_create(&files, &server->tls, err);
     if (read != STATUS_OK) return read;
     check_certificate(server);

@@ -6,8 +6,11 @@
  * certificate if both of these conditions hold:
  *   - It has a subjectAltName.
  *   - It has no extendedKeyUsage, or its extendedKeyUsage includes serverAuth.
- * Clients that are not members need no certificate, and a client certificate proves nothing. The handshake fails if the
- * peer presents a certificate that is not signed by a certificate authority (CA) in --tls-ca. */
+ * It must also be signed by a certificate authority (CA) in --tls-ca. Clients that are not members need no certificate.
+ * A client with any other certificate is served like a client without one.
+ *
+ * A node whose own certificate lacks its id cannot have other members. Its CA may be a public one, which signs the
+ * server certificates of strangers. So a client can prove no id to such a node, except the id of the node itself. */
 #ifndef KV_TLS_TLS_H
 #define KV_TLS_TLS_H
 
@@ -21,7 +24,7 @@ struct tls_session;
 
 /* Paths of PEM files. A process that is only a client needs no certificate: then `cert` and `key` are "". */
 struct tls_files {
-  const char *cert; /* --tls-cert: the certificate of this node, followed by any intermediate CA certificates */
+  const char *cert; /* --tls-cert: the certificate of this node and any intermediate CAs, in any order */
   const char *key;  /* --tls-key: the unencrypted private key of this node */
   const char *ca;   /* --tls-ca: the certificate authorities that sign the certificates of members */
   const char *id;   /* id of the member that uses the files; NULL: the process is not a node */
@@ -34,22 +37,24 @@ enum {
 
 /* Reads the files. STATUS_INVALID: `err` names the file and the reason. The caller owns *out. */
 enum status tls_create(const struct tls_files *files, struct tls **out, struct error *err);
-/* Reads the files again. New sessions use the new certificates; existing sessions continue. STATUS_INVALID: `err` names
- * the file and the reason, and the old certificates stay in use. A new certificate with a defect (tls_defect) also
- * gives STATUS_INVALID, unless the old certificate also has a defect. */
-enum status tls_reload(struct tls *tls, const struct tls_files *files, struct error *err);
+/* Reads the files again. New sessions use the new certificates; see tls_review for existing sessions. STATUS_INVALID:
+ * `err` names the file and the reason, and the old certificates stay in use. That is also the result if the new
+ * certificate is not valid at this time, or fails tls_check_own, unless the old certificate has the same defect. */
+enum status tls_reload(struct tls *tls, struct error *err);
 void tls_destroy(struct tls *tls); /* call it after all sessions are closed */
-/* Returns the time at which the certificate of this node expires, in seconds since 1970; 0 if there is no
- * certificate. */
+/* Returns the first time at which the certificate of this node, or a CA above it, expires; in seconds since 1970. */
 int64_t tls_expires_at(const struct tls *tls);
-/* Returns why other members will refuse the certificate of this node; NULL if they will accept it. A single-node
- * cluster can serve its clients in spite of such a defect. Borrowed. */
-const char *tls_defect(const struct tls *tls);
+const char *tls_first_to_expire(const struct tls *tls); /* the subject of that certificate; borrowed */
+/* STATUS_INVALID: other members refuse the certificate of this node at this time, and `err` says why. A single-node
+ * cluster can serve its clients in spite of such a defect. */
+enum status tls_check_own(const struct tls *tls, struct error *err);
 
 /* Starts the server side of a connection. Returns owned. */
 struct tls_session *tls_accept(struct tls *tls);
 /* Starts the client side. The server must have a certificate for the member `id`. If `id` is "", the certificate must
- * be for the address or name `host` instead. Returns owned. */
+ * be for the address or name `host` instead. With an `id`, a process that is not a node also accepts a server that has
+ * the certificate of this process: the console uses the files of its node, whoever has issued them. Such a process
+ * first reloads its files if they have changed. Returns owned. */
 struct tls_session *tls_connect(struct tls *tls, const char *host, const char *id);
 void tls_close(struct tls_session *session); /* takes `session`, which can be NULL */
 
@@ -65,6 +70,16 @@ const char *tls_failure(const struct tls_session *session);
 bool tls_server_is_plain(const struct tls_session *session);
 /* Returns the member id in the peer's verified certificate; "" if the peer has no member certificate. Borrowed. */
 const char *tls_peer(const struct tls_session *session);
+
+enum tls_standing {
+  TLS_CURRENT,
+  TLS_OUTDATED,  /* this node has connected with a certificate from its previous CA, which the peer may soon remove */
+  TLS_DISTRUSTED /* the peer has proved its id with a certificate that this node would no longer accept */
+};
+#define TLS_DISTRUSTED_TEXT "TLS: the CA of the member's certificate was removed from --tls-ca"
+/* Compares a session between members with the certificates that are in use now. Call this after tls_reload and after
+ * the handshake, on the thread of the `struct tls`. An accepted session that is distrusted fails. */
+enum tls_standing tls_review(struct tls_session *session);
 
 /* Continues the handshake with received bytes, and returns the number of bytes consumed. Then always call tls_read
  * with the remaining bytes, even if none remain, because the session may have buffered application data. tls_read also

@@ -1,6 +1,12 @@
 /* Queued requests are sent together, after the callbacks of a loop turn. If the server has closed the idle connection,
  * these callbacks have already read the FIN, and the client reconnects. So a request is sent on a closed connection
- * only if the FIN has not arrived yet. */
+ * only if the FIN has not arrived yet.
+ *
+ * When a CA is replaced, the connections between members must be replaced, too. A handshake on a busy machine can take
+ * longer than an election timeout, so the old connection stays in use until the new one works:
+ *   1. A second client, the successor, connects and sends a request that has no effect.
+ *   2. After its response, new requests are held back until the old connection has answered the earlier ones.
+ *   3. The client takes over the connection of the successor, and sends the held requests. */
 #include "http/client/client.h"
 
 #include "base/check.h"
@@ -11,6 +17,8 @@
 
 enum {
   FAIL_TEXT_MAX = 160,
+  SUCCESSOR_TIMEOUT_MS = 30000,
+  DISTRUSTED_MS = 3000,  /* time limit for replacing a connection to a server that is no longer trusted */
   OUT_BYTES_KEPT = 65536 /* maximum capacity that the empty output buffer keeps */
 };
 
@@ -36,6 +44,13 @@ struct http_client {
   struct io_hook flush;   /* hook that sends new requests; deferred while `out` contains new requests */
   struct io_timer *timer; /* owned; timer for the nearest request deadline */
   bool *destroyed;        /* points to a flag that http_client_destroy sets; NULL unless a `done` callback runs */
+
+  /* The replacement of `tcp`. */
+  struct http_client *successor; /* owned; NULL: none */
+  bool successor_works;
+  size_t held_bytes;    /* the requests in the last bytes of `out` wait for the new connection */
+  const char *distrust; /* why `tcp` must be closed at distrust_until_ms; NULL: it can stay open */
+  uint64_t distrust_until_ms;
 };
 
 struct request {
@@ -61,7 +76,7 @@ static void request_end(struct http_client *client, struct request *request, enu
 }
 
 static void arm_timer(struct http_client *client) {
-  uint64_t nearest = UINT64_MAX;
+  uint64_t nearest = client->distrust != NULL ? client->distrust_until_ms : UINT64_MAX;
   for (struct list *item = client->requests.next; item != &client->requests; item = item->next) {
     const struct request *request = (const struct request *)item;
     if (request->deadline_ms < nearest) nearest = request->deadline_ms;
@@ -74,7 +89,17 @@ static void arm_timer(struct http_client *client) {
   io_timer_arm(client->timer, nearest > now ? nearest - now : 0);
 }
 
+static void drop_successor(struct http_client *client) {
+  struct http_client *successor = client->successor;
+  client->successor = NULL;
+  client->successor_works = false;
+  client->held_bytes = 0;
+  if (successor != NULL) http_client_destroy(successor);
+}
+
 static void disconnect(struct http_client *client) {
+  drop_successor(client);
+  client->distrust = NULL;
   if (client->tcp != NULL) io_tcp_close(client->tcp);
   client->tcp = NULL;
   client->connected = false;
@@ -114,10 +139,12 @@ static void connection_lost(struct http_client *client, enum status status, cons
   bool untouched = client->answered && client->requests_count > 0 && client->out_sent == 0 &&
                    client->out.len == client->requests_bytes;
   disconnect(client);
-  if (untouched)
+  if (untouched) {
     connect_now(client, true);
-  else
+    arm_timer(client);
+  } else {
     fail_all(client, status, why);
+  }
 }
 
 /* Handles a complete response. Returns true if the connection stays in use. */
@@ -133,6 +160,7 @@ static bool take_response(struct http_client *client) {
   client->destroyed = NULL;
   arm_timer(client);
   if (client->tcp == NULL) return false;
+  if (client->successor_works && list_empty(&client->flush.link)) io_defer(client->loop, &client->flush);
   if (keep_alive) return true;
   /* The server handles no requests after this one (RFC 9112, section 9.6). */
   connection_lost(client, STATUS_IO, "the server closed the connection after an earlier request");
@@ -182,7 +210,8 @@ static void on_closed(void *context, const char *why) {
 }
 
 static void send_out(struct http_client *client) {
-  struct bytes unsent = bytes_make(client->out.data + client->out_sent, client->out.len - client->out_sent);
+  struct bytes unsent =
+      bytes_make(client->out.data + client->out_sent, client->out.len - client->held_bytes - client->out_sent);
   client->out_sent += io_tcp_write(client->tcp, unsent);
   if (client->out_sent * 2 < client->out.len) return; /* compacts `out` only after half of it was sent */
   buffer_consume(&client->out, client->out_sent);
@@ -196,8 +225,55 @@ static void on_writable(void *context) {
   send_out(client);
 }
 
-static const struct io_tcp_events events = {
-    .on_data = on_data, .on_end = on_end, .on_closed = on_closed, .on_writable = on_writable};
+static void on_successor_response(void *context, enum status status, const struct http_message *response,
+                                  const char *why) {
+  struct http_client *client = context;
+  (void)why;
+  if (client->successor == NULL) return; /* drop_successor has cancelled the request */
+  if (status == STATUS_OK && response->keep_alive) {
+    client->successor_works = true;
+    if (list_empty(&client->flush.link)) io_defer(client->loop, &client->flush);
+    return;
+  }
+  drop_successor(client);
+  client->distrust_until_ms = 0;
+  arm_timer(client);
+}
+
+static void on_outdated(void *context, const char *distrust) {
+  struct http_client *client = context;
+  if (distrust != NULL && client->distrust == NULL) {
+    client->distrust = distrust;
+    client->distrust_until_ms = io_loop_now_ms(client->loop) + DISTRUSTED_MS;
+    arm_timer(client);
+  }
+  if (client->successor != NULL) return;
+  struct bytes none = bytes_make(NULL, 0);
+  client->successor = http_client_create(client->loop, client->host, client->port, client->body_bytes_max);
+  http_client_use_tls(client->successor, client->tls, client->member, true);
+  CHECK(http_client_send(client->successor, "GET", bytes_of("/livez"), none, none, SUCCESSOR_TIMEOUT_MS,
+                         on_successor_response, client) == STATUS_OK);
+}
+
+static const struct io_tcp_events events = {.on_data = on_data,
+                                            .on_end = on_end,
+                                            .on_closed = on_closed,
+                                            .on_writable = on_writable,
+                                            .on_outdated = on_outdated};
+
+/* Replaces the connection, which has no request in flight. If the successor has lost its connection or is outdated
+ * itself, the client is left without one, and connects again. */
+static void take_over(struct http_client *client) {
+  struct io_tcp *tcp =
+      client->successor->successor == NULL && client->successor->distrust == NULL ? client->successor->tcp : NULL;
+  if (tcp != NULL) client->successor->tcp = NULL;
+  disconnect(client);
+  if (tcp == NULL) return;
+  client->tcp = tcp;
+  client->connected = true;
+  client->answered = true;
+  io_tcp_set_events(tcp, &events, client);
+}
 
 static void connect_now(struct http_client *client, bool encrypted) {
   if (client->parser != NULL) http_parser_destroy(client->parser);
@@ -208,6 +284,9 @@ static void connect_now(struct http_client *client, bool encrypted) {
 
 static void on_flush(struct io_hook *hook) {
   struct http_client *client = CONTAINER_OF(hook, struct http_client, flush);
+  if (client->successor_works && client->requests_bytes == client->held_bytes &&
+      client->out.len - client->out_sent == client->held_bytes)
+    take_over(client);
   if (client->out.len == 0) return;
   if (client->tcp == NULL)
     connect_now(client, true);
@@ -221,6 +300,10 @@ static void on_timeout(void *context) {
   for (struct list *item = client->requests.next; item != &client->requests; item = item->next) {
     if (((const struct request *)item)->deadline_ms > now) continue;
     fail_all(client, STATUS_CLOSED, "the connection was closed, because another request on it timed out");
+    return;
+  }
+  if (client->distrust != NULL && client->distrust_until_ms <= now) {
+    connection_lost(client, STATUS_CLOSED, client->distrust);
     return;
   }
   arm_timer(client);
@@ -285,6 +368,7 @@ enum status http_client_send(struct http_client *client, const char *method, str
   list_push_back(&client->requests, &request->link);
   client->requests_count++;
   client->requests_bytes += request->bytes;
+  if (client->successor_works) client->held_bytes += request->bytes;
   arm_timer(client);
   if (list_empty(&client->flush.link)) io_defer(client->loop, &client->flush);
   return STATUS_OK;

@@ -373,6 +373,12 @@ static int reload_tls(lua_State *L) {
   return lua_push_result(L, status, &err);
 }
 
+/* is_certified() -> whether the certificate of the node gives the rights of a member */
+static int is_certified(lua_State *L) {
+  lua_pushboolean(L, server_is_certified(check_open(L)->server));
+  return 1;
+}
+
 /* transfer(id) -> true, or nil and the name of a status. Starts a leadership transfer to member `id`; status() shows
  * the result. */
 static int transfer(lua_State *L) {
@@ -490,6 +496,7 @@ static void make_metatables(lua_State *L) {
                                      {"snapshot", snapshot},
                                      {"transfer", transfer},
                                      {"reload_tls", reload_tls},
+                                     {"is_certified", is_certified},
                                      {"raft_log", raft_log},
                                      {"durations", get_durations},
                                      {"console_secret", console_secret},

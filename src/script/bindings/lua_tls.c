@@ -45,13 +45,40 @@ static struct buffer text_field(lua_State *L, const char *field) {
   return (struct buffer){.data = (uint8_t *)text, .len = len}; /* borrowed; the table keeps the string */
 }
 
-/* certificate(authority, id, host) -> {cert =, key =}; or nil, the name of a status and a message */
+/* certificate(authority, id, hosts) -> {cert =, key =}; or nil, the name of a status and a message. Commas separate the
+ * hosts. */
 static int certificate(lua_State *L) {
   struct certificate signer = {text_field(L, "cert"), text_field(L, "key")};
   struct certificate made;
   struct error err;
   enum status status = certificate_create(&signer, luaL_checkstring(L, 2), luaL_checkstring(L, 3), &made, &err);
   return status == STATUS_OK ? push_certificate(L, &made) : lua_push_failure(L, status, &err);
+}
+
+/* inspect_authority(authority) -> the certificate that belongs to its key, and the first expiry in its chain (seconds
+ * since 1970); or nil, the name of a status and a message */
+static int inspect_authority(lua_State *L) {
+  struct certificate signer = {text_field(L, "cert"), text_field(L, "key")};
+  struct buffer *cert = lua_buffer_push(L);
+  struct error err;
+  int64_t expires_at;
+  enum status status = certificate_inspect_authority(&signer, cert, &expires_at, &err);
+  if (status != STATUS_OK) return lua_push_failure(L, status, &err);
+  lua_pushlstring(L, (const char *)cert->data, cert->len);
+  lua_pushinteger(L, expires_at);
+  return 2;
+}
+
+/* tidy(text) -> the certificates of a PEM text, without keys and other text; or nil, the name of a status and a
+ * message */
+static int tidy(lua_State *L) {
+  struct bytes text = lua_check_bytes(L, 1);
+  struct buffer *out = lua_buffer_push(L);
+  struct error err;
+  enum status status = certificate_tidy(text, out, &err);
+  if (status != STATUS_OK) return lua_push_failure(L, status, &err);
+  lua_pushlstring(L, (const char *)out->data, out->len);
+  return 1;
 }
 
 static const char *path_field(lua_State *L, const char *field) {
@@ -78,8 +105,12 @@ static int collect(lua_State *L) {
 }
 
 int luaopen_kvserver_tls(lua_State *L) {
-  static const luaL_Reg functions[] = {
-      {"authority", authority}, {"certificate", certificate}, {"trust", trust}, {NULL, NULL}};
+  static const luaL_Reg functions[] = {{"authority", authority},
+                                       {"certificate", certificate},
+                                       {"inspect_authority", inspect_authority},
+                                       {"tidy", tidy},
+                                       {"trust", trust},
+                                       {NULL, NULL}};
   luaL_newmetatable(L, type_name);
   lua_pushcfunction(L, collect);
   lua_setfield(L, -2, "__gc");

@@ -1,0 +1,87 @@
+#include "tls/chain.h"
+
+#include <openssl/err.h>
+#include <openssl/x509v3.h>
+
+#include "base/check.h"
+
+enum { DEPTH_MAX = 16 }; /* CAs can sign each other, so a walk along the issuers needs a limit */
+
+int64_t chain_seconds(const ASN1_TIME *time) {
+  ASN1_TIME *epoch = ASN1_TIME_set(NULL, 0);
+  int days = 0, seconds = 0;
+  CHECK(epoch != NULL && ASN1_TIME_diff(&days, &seconds, epoch, time) == 1);
+  ASN1_TIME_free(epoch);
+  return (int64_t)days * 86400 + seconds;
+}
+
+static bool expires_before(const X509 *a, const X509 *b) {
+  return ASN1_TIME_compare(X509_get0_notAfter(a), X509_get0_notAfter(b)) < 0;
+}
+
+/* Returns the position of the issuer of `certificate`, at `from` or later; -1 if there is none. If a CA was renewed
+ * with the same key, this is the certificate that expires last. */
+static int find_issuer(STACK_OF(X509) * candidates, int from, X509 *certificate) {
+  int best = -1;
+  for (int i = from; i < sk_X509_num(candidates); i++) {
+    X509 *candidate = sk_X509_value(candidates, i);
+    if (X509_check_issued(candidate, certificate) != X509_V_OK) continue;
+    if (X509_verify(certificate, X509_get0_pubkey(candidate)) != 1) continue; /* two CAs can have the same name */
+    if (best < 0 || expires_before(sk_X509_value(candidates, best), candidate)) best = i;
+  }
+  ERR_clear_error();
+  return best;
+}
+
+static void move(STACK_OF(X509) * certificates, int from, int to) {
+  CHECK(sk_X509_insert(certificates, sk_X509_delete(certificates, from), to) > 0);
+}
+
+bool chain_sort(STACK_OF(X509) * certificates, const EVP_PKEY *key) {
+  int next = 0;
+  while (next < sk_X509_num(certificates) && X509_check_private_key(sk_X509_value(certificates, next), key) != 1)
+    next++;
+  ERR_clear_error();
+  if (next == sk_X509_num(certificates)) return false;
+  for (int sorted = 0; next >= 0; sorted++) {
+    move(certificates, next, sorted);
+    next = find_issuer(certificates, sorted + 1, sk_X509_value(certificates, sorted));
+  }
+  return true;
+}
+
+X509 *chain_first_to_expire(STACK_OF(X509) * chain, STACK_OF(X509) * authorities) {
+  X509 *current = sk_X509_value(chain, 0), *first = current;
+  for (int depth = 0; depth < DEPTH_MAX && current != NULL && X509_self_signed(current, 0) != 1; depth++) {
+    /* Both issuers count: clients depend on the one that the node sends, and members on the one that they trust. */
+    X509 *sent = sk_X509_value(chain, find_issuer(chain, 1, current));
+    X509 *trusted = sk_X509_value(authorities, find_issuer(authorities, 0, current));
+    if (sent != NULL && expires_before(sent, first)) first = sent;
+    if (trusted != NULL && expires_before(trusted, first)) first = trusted;
+    current = sent != NULL ? sent : trusted;
+  }
+  ERR_clear_error();
+  return first;
+}
+
+void chain_trust(X509_STORE *store, STACK_OF(X509) * authorities) {
+  CHECK(X509_STORE_set_flags(store, X509_V_FLAG_PARTIAL_CHAIN) == 1);
+  for (int i = 0; i < sk_X509_num(authorities); i++)
+    CHECK(X509_STORE_add_cert(store, sk_X509_value(authorities, i)) == 1);
+}
+
+int chain_verify(X509_STORE *store, X509 *certificate, STACK_OF(X509) * intermediates, int purpose,
+                 enum chain_time time) {
+  X509_STORE_CTX *check = X509_STORE_CTX_new();
+  CHECK(check != NULL && X509_STORE_CTX_init(check, store, certificate, intermediates) == 1);
+  CHECK(X509_STORE_CTX_set_purpose(check, purpose) == 1);
+  if (time == CHAIN_ANY_TIME) X509_STORE_CTX_set_flags(check, X509_V_FLAG_NO_CHECK_TIME);
+  int result = X509_V_OK;
+  if (X509_verify_cert(check) != 1) {
+    result = X509_STORE_CTX_get_error(check);
+    if (result == X509_V_OK) result = X509_V_ERR_UNSPECIFIED;
+  }
+  X509_STORE_CTX_free(check);
+  ERR_clear_error();
+  return result;
+}

@@ -1,0 +1,26 @@
+/* Chains of certificates: a certificate, the certificate authority (CA) that has signed it, the CA above that one, and
+ * so on. Only src/tls/ includes this header. Any thread can call these functions. They borrow their arguments. */
+#ifndef KV_TLS_CHAIN_H
+#define KV_TLS_CHAIN_H
+
+#include <openssl/x509.h>
+#include <stdbool.h>
+#include <stdint.h>
+
+/* Sorts certificates as TLS sends them: the certificate of `key`, then its issuers, then all others. Returns false if
+ * no certificate belongs to the key. */
+bool chain_sort(STACK_OF(X509) * certificates, const EVP_PKEY *key);
+/* Returns the certificate that expires first, borrowed. It is the first certificate of the sorted `chain`, or one of
+ * its issuers in `chain` or `authorities`. `authorities` can be NULL. */
+X509 *chain_first_to_expire(STACK_OF(X509) * chain, STACK_OF(X509) * authorities);
+int64_t chain_seconds(const ASN1_TIME *time); /* returns seconds since 1970 */
+
+/* Makes `store` trust these CAs. Each is trusted by itself, even an intermediate CA without the root above it. */
+void chain_trust(X509_STORE *store, STACK_OF(X509) * authorities);
+
+enum chain_time { CHAIN_NOW, CHAIN_ANY_TIME };
+/* Verifies a certificate for an X509_PURPOSE. `intermediates` can be NULL. Returns X509_V_OK or an X509_V_ERR code. */
+int chain_verify(X509_STORE *store, X509 *certificate, STACK_OF(X509) * intermediates, int purpose,
+                 enum chain_time time);
+
+#endif
