@@ -47,7 +47,7 @@ end
 -- Writes all private keys and token secrets to the file `secrets`. Sends many requests, and saves their responses in
 -- the file `responses`.
 local USE_SECRETS <const> = [[
-ask() { curl --silent --cacert certs/ca.pem -H "X-Token: $1" "${@:3}" "https://127.0.0.1:700$node$2"; }
+ask() { REQUESTS+=(--next --silent --cacert certs/ca.pem -H "X-Token: $1" "${@:3}" "https://127.0.0.1:700$node$2"); }
 ADMIN=$(build/kvserver --console kvdata-n1 --rw -e "token.create('ops', { admin = true }).secret")
 NEW=$(build/kvserver --console kvdata-n2 --rw -e "token.rotate('app').secret")
 for node in 1 2 3; do
@@ -59,53 +59,31 @@ for node in 1 2 3; do
   done
   for path in /status /metrics /cluster /tokens /session /backup; do ask $ADMIN $path; done
   ask $ADMIN /snapshot -X POST
-done >responses
+done
+curl "${REQUESTS[@]:1}" >responses # one process, which keeps its connections
 grep -hv -e ----- certs/ca.key certs/*/key.pem >secrets
 printf '%s\n' $TOKEN $NEW $ADMIN >>secrets
 wc -l <secrets]]
 
--- Adds options to the commands that start the nodes. With a fixed leader, a stall of the machine causes no election, in
--- which requests would fail.
-local function with_fixed_leader(commands, options)
-  return (commands:gsub("%-%-tokens", "%0 --fixed-leader n1 " .. (options or "")))
-end
-
+-- The specs share one cluster. They pass in any order.
 describe("src/server/SECURITY.md", function()
-  it("has commands that start a cluster with TLS and tokens, and replace all certificates without a failed request",
-    function()
-      local blocks <const> = examples.open("src/server/SECURITY.md"):blocks "A cluster on a network"
-      assert.equal(6, #blocks)
-      local shell <close> = examples.shell()
-      shell:run(with_fixed_leader(blocks[1]))
-      local written <const>, read <const> = shell:run(blocks[2]):match '({"ok":true})\n?({"ok":true,"value":"hello".*)$'
-      assert.truthy(written and read, shell.process.stderr)
+  local blocks, shell, first_output
+  lazy_setup(function()
+    blocks = examples.open("src/server/SECURITY.md"):blocks "A cluster on a network"
+    shell = examples.shell()
+    -- With a fixed leader, a stall of the machine causes no election, in which requests would fail.
+    shell:run((blocks[1]:gsub("%-%-tokens", "%0 --fixed-leader n1 --log-level debug")))
+    first_output = shell:run(blocks[2])
+  end)
+  lazy_teardown(function() shell:__close() end)
 
-      local load <const> = {
-        host = shell.host, ca = shell.home.path .. "/certs/ca.pem", token = shell:run "echo $TOKEN", failures = {},
-        answered = 0,
-      }
-      local clients <const> = {}
-      for i = 1, CLIENTS do clients[i] = task.spawn(send_requests, load, i) end
-      for i = 3, 6 do
-        local offset <const> = #shell.process.stderr
-        local output <const> = shell:run(blocks[i])
-        if i == 4 then load.ca = shell.home.path .. "/ca.pem" end
-        if i == 6 then assert.matches('{"ok":true,"value":"hello"', output) end
-        wait_for_certificates(shell, offset)
-        wait_for_requests(load)
-      end
-      load.ca = shell.home.path .. "/certs-new/ca.pem"
-      wait_for_requests(load)
-      load.stop = true
-      for _, each in ipairs(clients) do each:join() end
-      assert.same({}, load.failures)
-    end)
+  it("has commands that start a cluster with TLS and tokens", function()
+    assert.equal(6, #blocks)
+    local written <const>, read <const> = first_output:match '({"ok":true})\n?({"ok":true,"value":"hello".*)$'
+    assert.truthy(written and read, shell.process.stderr)
+  end)
 
   it("starts nodes that never write a secret to their data, logs, metrics, backups or responses", function()
-    local blocks <const> = examples.open("src/server/SECURITY.md"):blocks "A cluster on a network"
-    local shell <close> = examples.shell()
-    shell:run(with_fixed_leader(blocks[1], "--log-level debug"))
-    shell:run(blocks[2])
     assert.equal(4 * 3 + 3, tonumber(shell:run(USE_SECRETS))) -- each private key takes three lines
     shell.home:write("log", shell.process.stderr)
     local function search(options) return shell:run("grep -rl " .. options .. " kvdata-n* responses log") end
@@ -113,5 +91,27 @@ describe("src/server/SECURITY.md", function()
       assert.matches(name, search "greeting")
     end
     assert.equal("", search "-F -f secrets")
+  end)
+
+  it("has commands that replace all certificates without a failed request", function()
+    local load <const> = {
+      host = shell.host, ca = shell.home.path .. "/certs/ca.pem", token = shell:run "echo $TOKEN", failures = {},
+      answered = 0,
+    }
+    local clients <const> = {}
+    for i = 1, CLIENTS do clients[i] = task.spawn(send_requests, load, i) end
+    for i = 3, 6 do
+      local offset <const> = #shell.process.stderr
+      local output <const> = shell:run(blocks[i])
+      if i == 4 then load.ca = shell.home.path .. "/ca.pem" end
+      if i == 6 then assert.matches('{"ok":true,"value":"hello"', output) end
+      wait_for_certificates(shell, offset)
+      wait_for_requests(load)
+    end
+    load.ca = shell.home.path .. "/certs-new/ca.pem"
+    wait_for_requests(load)
+    load.stop = true
+    for _, each in ipairs(clients) do each:join() end
+    assert.same({}, load.failures)
   end)
 end)
