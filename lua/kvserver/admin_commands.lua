@@ -174,6 +174,8 @@ local function attach(context, user, pid)
   end
   about.commands = rows
   about.access = access_of(context)
+  -- With TLS, the console prefers the certificate, which is valid at all nodes. But a public one gives no rights.
+  if not context.node:is_certified() then about.uncertified = { token = about.access.token } end
   return about
 end
 

@@ -53,6 +53,7 @@ function Node:connect(timeout_ms)
   self.access = about.access or {}
   self.access.token = os.getenv "KVSERVER_TOKEN" or not self.access.ca and self.access.token
   self.access.user = user_name()
+  if about.uncertified then self.access.token = self.access.token or about.uncertified.token end
   learn(self, about)
   return true
 end
