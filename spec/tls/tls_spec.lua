@@ -448,28 +448,32 @@ describe("members with certificates", function()
   it("replace their CA without an election, and without a failure of a forwarded write", function()
     local host <const> = own_host()
     local pki <close> = certificates.new({ "n1", "n2", "n3" }, host)
-    local c <close> = nodes.cluster({ forward_writes = true }, members_with_tls(pki, { tls_required = true }), host)
+    local c <close> = nodes.cluster({ forward_writes = true, enable_faults = true },
+      members_with_tls(pki, { tls_required = true }), host)
     local leader <const>, followers = c:wait_leader()
+    for _, id in ipairs(followers) do c.servers[leader]:fault_link(id, { delay_ms = 10 }) end
     local term <const>, successor <const> = c.servers[leader]:status().term, tls.authority()
     pki:trust(pki.authority, successor)
     local both <const> = pki:join("both.pem", "ca.pem")
     local writers <const>, failures <const> = {}, {}
     for i = 1, 4 do writers[i] = client.connect("https://" .. c.peers[followers[1]], { ca = both, follow = false }) end
     finally(function() for _, writer in ipairs(writers) do writer:close() end end)
-    -- The nodes reload in the middle of a series of writes from several clients.
+    -- Each write waits 10 ms for its commit, and the nodes reload during such waits.
     local function reload()
       local tasks <const> = {}
       for i, writer in ipairs(writers) do
         tasks[i] = task.spawn(function()
-          for count = 1, 20 do
+          for _ = 1, 6 do
             local reply <const>, _, why = writer:put("k" .. i, "1")
             if not reply or not reply.ok then failures[#failures + 1] = reply and reply.err_msg or why end
-            if count == 5 and i < 4 then assert(c.servers["n" .. i]:reload_tls()) end
           end
         end)
       end
+      for _, id in ipairs { leader, followers[1], followers[2] } do
+        task.sleep(7)
+        assert(c.servers[id]:reload_tls())
+      end
       for _, each in ipairs(tasks) do each:join() end
-      task.sleep(1) -- the virtual time passes when all handshakes are done
     end
     reload()
     for _, id in ipairs { "n1", "n2", "n3" } do pki:issue(id, successor) end
