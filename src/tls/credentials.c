@@ -4,9 +4,9 @@
 #include <openssl/x509v3.h>
 #include <stdatomic.h>
 #include <stdlib.h>
-#include <sys/stat.h>
 
 #include "base/check.h"
+#include "base/file_stamp.h"
 #include "tls/chain.h"
 #include "tls/pem.h"
 
@@ -200,11 +200,10 @@ static uint64_t stamp_of(const struct tls_files *files) {
   const char *paths[] = {files->cert, files->key, files->ca};
   uint64_t stamp = 0;
   for (size_t i = 0; i < sizeof paths / sizeof *paths; i++) {
-    struct stat file;
     if (paths[i][0] == '\0') continue;
-    if (stat(paths[i], &file) != 0 || !S_ISREG(file.st_mode)) return 0;
-    uint64_t changed_ns = (uint64_t)file.st_ctim.tv_sec * 1000000000 + (uint64_t)file.st_ctim.tv_nsec;
-    stamp = ((stamp * 31 + file.st_ino) * 31 + (uint64_t)file.st_size) * 31 + changed_ns;
+    uint64_t own = file_stamp(paths[i]);
+    if (own == 0) return 0;
+    stamp = stamp * 31 + own;
   }
   return stamp;
 }
@@ -217,12 +216,13 @@ void credentials_refresh(struct tls *tls) {
 /* ---- struct tls ---- */
 
 static char *copy_of(const char *text) {
-  return text == NULL ? NULL : memcpy(xmalloc(strlen(text) + 1), text, strlen(text) + 1);
+  return memcpy(xmalloc(strlen(text) + 1), text, strlen(text) + 1);
 }
 
 enum status tls_create(const struct tls_files *files, struct tls **out, struct error *err) {
   struct tls *tls = xcalloc(1, sizeof *tls);
-  tls->files = (struct tls_files){copy_of(files->cert), copy_of(files->key), copy_of(files->ca), copy_of(files->id)};
+  tls->files = (struct tls_files){copy_of(files->cert), copy_of(files->key), copy_of(files->ca),
+                                  files->id != NULL ? copy_of(files->id) : NULL};
   tls->files_stamp = stamp_of(files);
   enum status status = load(files, &tls->current, err);
   if (status != STATUS_OK) {
