@@ -323,7 +323,7 @@ M.rows = {
       .. "target directory (--data) must be empty or new. Restore only one node; the others join it" },
   { name = "pki", argument = "DIR ID=HOST ...", parse = path, completes = "directory", flag_only = true,
     help = "Create certificates for the members of a cluster, and exit. The certificate authority is in DIR/ca.pem "
-      .. "and DIR/ca.key. Each member gets DIR/ID/cert.pem and DIR/ID/key.pem" },
+      .. "and DIR/ca.key. Each member gets DIR/ID/cert.pem and DIR/ID/key.pem. Commas separate several hosts" },
   { name = "lab", parse = flag, flag_only = true,
     help = "Serve the laboratory on 127.0.0.1. This web page offers lessons and controls a simulated cluster of "
       .. "three nodes. `kvserver --lab FILE` simulates the cluster of a scenario instead" },
