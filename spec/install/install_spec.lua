@@ -54,8 +54,7 @@ describe("make install", function()
     command[4], command[5], command[8] = "-o", "table", "/nowhere"
     local result <const> = process.run { args = command }
     assert.equal(1, result.code)
-    assert.matches("rolling_restart.lua:%d+: connect: /nowhere: expected an existing data directory or socket",
-      result.stderr)
+    assert.equal("kvserver: connect: /nowhere: expected an existing data directory or socket\n", result.stderr)
   end)
 
   it("installs the manual and the completion of this version", function()

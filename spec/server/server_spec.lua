@@ -69,7 +69,7 @@ describe("a server", function()
       { { max_connections = true }, "max_connections: expected an integer from 1 to 1000000, got true" },
     }
     for _, row in ipairs(rows) do assert.error_matches(function() server.start(row[1]) end, row[2]) end
-    assert.error_matches(function() server.start(nil) end, "table expected")
+    assert.error_matches(function() server.start(nil) end, "options: expected a table, got nil")
   end)
 
   it("can be closed twice, and its other methods raise an error once it is closed", function()

@@ -84,13 +84,13 @@ describe("the recording of a simulated world", function()
     for _, record in ipairs(records_of(world:recording())) do
       if record.kind == "fault" then faults[#faults + 1] = record.fault .. " " .. (record.node or "") end
       if record.kind == "operation" and record.operation.outcome == "ok" then ended = ended + 1 end
-      if record.kind == "entry" and record.seq then entry = record end
+      if record.kind == "entry" and record.seq and record.text:find "^put" then entry = record end
     end
     assert.same({ "crash n2", "cut n3", "restart n2", "reconnect n3", "heal " }, faults)
     local answered = 0
     for _, op in ipairs(world:history()) do answered = answered + (op.outcome == "ok" and 1 or 0) end
     assert.equal(answered, ended)
-    assert.matches("^%l+ ", entry.text)
+    assert.matches("^put %S", entry.text)
     assert.matches("^c%d$", entry.client)
   end)
 
