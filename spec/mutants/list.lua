@@ -832,7 +832,7 @@ local mutants = {
     name = "sessions-not-restored", seen = "redisraft#568",
     bug = "the dedupe table is lost when a node starts from a snapshot",
     expect = { "exactly once", "state machine safety" },
-    edits = { { "src/kvsm/kvsm_snapshot.c", "    kvsm_replace_state(sm, restore->state);",
+    edits = { { "src/kvsm/kvsm_restore.c", "    kvsm_replace_state(sm, restore->state);",
       "    kvmap_destroy(restore->state->clients);\n    restore->state->clients = kvmap_create();\n"
         .. "    kvmap_destroy(restore->state->by_index);\n    restore->state->by_index = kvmap_create();\n"
         .. "    kvsm_replace_state(sm, restore->state);" } },
@@ -1209,8 +1209,8 @@ local mutants = {
     bug = "a transaction returns a wrong version of a key, so later conditions with this version are false",
     spec = "spec/sim/txn_spec.lua",
     expect = { "have the same results as a replay of the log, and later writes have higher indices" },
-    edits = { { "src/kvsm/kvsm_apply.c", "    if (item.op == TXN_PUT) put_key(sm->state, index, item.key",
-      "    if (item.op == TXN_PUT) put_key(sm->state, index - 1, item.key" } },
+    edits = { { "src/kvsm/kvsm_apply.c", "      kvsm_put_key(sm->state, index, item.key,",
+      "      kvsm_put_key(sm->state, index - 1, item.key," } },
   },
   {
     name = "condition-of-a-retry", seen = "etcd#18424",

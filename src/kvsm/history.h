@@ -11,7 +11,7 @@
 
 struct history;
 
-enum change_kind { CHANGE_PUT, CHANGE_DELETE, CHANGE_EXPIRE /* the lease of the key has ended */ };
+enum change_kind { CHANGE_PUT, CHANGE_DELETE, CHANGE_EXPIRE /* the lease or session has expired */ };
 
 struct change {
   enum change_kind kind;

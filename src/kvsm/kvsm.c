@@ -59,6 +59,7 @@ struct kvsm_view {
   struct kvsm_state *state; /* the state from which the snapshot was taken */
   struct kvmap_snapshot *entries;
   struct leases_snapshot leases;
+  struct sessions_snapshot sessions;
   uint64_t index;
   uint64_t kept_bytes; /* kvmap_kept_bytes when the view was taken */
   size_t users;
@@ -73,6 +74,7 @@ static struct kvsm_view *take_view(struct kvsm *sm) {
                                .kept_bytes = kvmap_kept_bytes(state->entries),
                                .entries = kvmap_snapshot_take(state->entries),
                                .leases = leases_snapshot_take(&state->leases),
+                               .sessions = sessions_snapshot_take(&state->sessions),
                                .index = state->last_applied};
     state->snapshots_count++;
     sm->view = view;
@@ -85,6 +87,7 @@ static void release_view(struct kvsm *sm, struct kvsm_view *view) {
   if (--view->users > 0) return;
   kvmap_snapshot_release(view->state->entries, view->entries);
   leases_snapshot_release(&view->state->leases, &view->leases);
+  sessions_snapshot_release(&view->state->sessions, &view->sessions);
   view->state->snapshots_count--;
   if (sm->view == view) sm->view = NULL;
   free(view);
@@ -124,6 +127,20 @@ bool kvsm_view_get(const struct kvsm_view *view, struct bytes key, struct bytes 
   *value = key_versions_split(stored, versions);
   if (versions != NULL) add_lease(view, key, versions);
   return true;
+}
+
+struct key_marks kvsm_view_marks(const struct kvsm_view *view, struct bytes key) {
+  return sessions_snapshot_marks(&view->sessions, key);
+}
+
+bool kvsm_view_session_from(const struct kvsm_view *view, struct session_id first, struct session *out) {
+  struct kvmap_cursor cursor;
+  sessions_snapshot_seek(&view->sessions, SESSIONS_BY_ID, bytes_make(first.bytes, SESSION_ID_BYTES), &cursor);
+  return sessions_next(&cursor, out);
+}
+
+uint64_t kvsm_view_time_ms(const struct kvsm_view *view) {
+  return view->leases.time_ms;
 }
 
 static bool has_prefix(struct bytes key, struct bytes prefix) {
@@ -169,13 +186,21 @@ bool kvsm_scan_next(struct kvsm_scan *scan, struct bytes *key, struct bytes *val
 
 static struct kvsm_lease_stats current_lease_stats(const struct kvsm *sm) {
   const struct leases *leases = &sm->state->leases;
-  struct kvsm_lease_stats stats = {
-      .time_ms = leases->time_ms, .leases = kvmap_count(leases->maps[LEASES_BY_ID]), .ended = sm->leases_ended};
+  const struct sessions *sessions = &sm->state->sessions;
+  struct kvsm_lease_stats stats = {.time_ms = leases->time_ms,
+                                   .leases = kvmap_count(leases->maps[LEASES_BY_ID]),
+                                   .sessions = kvmap_count(sessions->maps[SESSIONS_BY_ID]),
+                                   .delays = kvmap_count(sessions->maps[SESSIONS_DELAYS]),
+                                   .ended = sm->leases_ended,
+                                   .sessions_expired = sm->sessions_expired};
+  struct session_timer timer;
   uint64_t first;
-  if (stats.leases > 0) {
-    CHECK(leases_first(leases, &first, &stats.first_deadline_ms));
-    stats.late_ms = stats.time_ms > stats.first_deadline_ms ? stats.time_ms - stats.first_deadline_ms : 0;
+  bool has_deadline = leases_first(leases, &first, &stats.first_deadline_ms);
+  if (sessions_first_timer(sessions, &timer) && (!has_deadline || timer.deadline_ms < stats.first_deadline_ms)) {
+    has_deadline = true;
+    stats.first_deadline_ms = timer.deadline_ms;
   }
+  if (has_deadline && stats.time_ms > stats.first_deadline_ms) stats.late_ms = stats.time_ms - stats.first_deadline_ms;
   return stats;
 }
 
@@ -250,6 +275,14 @@ void kvsm_lease_stats(struct kvsm *sm, struct kvsm_lease_stats *out) {
   mutex_unlock(&sm->mutex);
 }
 
+uint64_t kvsm_sessions_index(struct kvsm *sm) {
+  mutex_lock(&sm->mutex);
+  const struct kvsm_state *state = sm->state;
+  uint64_t index = state->sessions_index < state->last_applied ? state->sessions_index : state->last_applied;
+  mutex_unlock(&sm->mutex);
+  return index;
+}
+
 uint64_t kvsm_members(struct kvsm *sm, struct members *out) {
   mutex_lock(&sm->mutex);
   *out = sm->state->members;
@@ -300,6 +333,7 @@ struct kvsm_snapshot *kvsm_snapshot_take(struct kvsm *sm) {
       .entries = kvmap_snapshot_take(state->entries),
       .clients = kvmap_snapshot_take(state->clients),
       .leases = leases_snapshot_take(&state->leases),
+      .sessions = sessions_snapshot_take(&state->sessions),
       .digest = kvsm_state_digest(state),
       .members = state->members,
       .members_index = state->members_index,
@@ -319,6 +353,7 @@ void kvsm_snapshot_release(struct kvsm *sm, struct kvsm_snapshot *snapshot) {
   kvmap_snapshot_release(state->entries, snapshot->entries);
   kvmap_snapshot_release(state->clients, snapshot->clients);
   leases_snapshot_release(&state->leases, &snapshot->leases);
+  sessions_snapshot_release(&state->sessions, &snapshot->sessions);
   state->snapshots_count--;
   mutex_unlock(&sm->mutex);
   buffer_deinit(&snapshot->tokens);
@@ -339,9 +374,17 @@ uint64_t kvsm_snapshot_bytes(struct kvsm *sm, const struct kvsm_snapshot *snapsh
   return bytes;
 }
 
+bool kvsm_lacks_keys(struct kvsm *sm) {
+  mutex_lock(&sm->mutex);
+  bool lacks_keys = sm->state->lacks_keys;
+  mutex_unlock(&sm->mutex);
+  return lacks_keys;
+}
+
 void kvsm_replace_state(struct kvsm *sm, struct kvsm_state *state) {
   mutex_lock(&sm->mutex);
   kvsm_end_parts(sm);
+  state->sessions_index = state->last_applied;
   state->history = sm->state->history;
   if (state->history != NULL) history_restart(state->history, state->last_applied);
   list_push_back(&sm->retired, &sm->state->link);

@@ -1,6 +1,6 @@
-/* The replicated state machine. It holds the keys with their values and versions, the leases, the last request of each
- * client, the cluster members, the access tokens, and the command level. Values are arbitrary bytes; keys are UTF-8
- * without NUL.
+/* The replicated state machine. It holds the keys with their values and versions, the leases, the sessions, the last
+ * request of each client, the cluster members, the access tokens, and the command level. Values are arbitrary bytes;
+ * keys are UTF-8 without NUL.
  *
  * It is deterministic: the same commands at the same indices give the same state, digest and snapshot bytes on every
  * node. So it must not depend on time, random numbers, I/O, hash order or pointer order. A mutex protects it, so any
@@ -105,6 +105,15 @@ void kvsm_scan_begin(struct kvsm_scan *scan, const struct kvsm_view *view, struc
                      size_t limit, size_t bytes_max);
 bool kvsm_scan_next(struct kvsm_scan *scan, struct bytes *key, struct bytes *value, struct key_versions *versions);
 
+/* Returns the flags, the lock counter and the holder of a key in a view. */
+struct key_marks kvsm_view_marks(const struct kvsm_view *view, struct bytes key);
+/* Finds the session with the lowest id that is not less than `first`. Its texts are borrowed until the view is
+ * released. */
+bool kvsm_view_session_from(const struct kvsm_view *view, struct session_id first, struct session *out);
+uint64_t kvsm_view_time_ms(const struct kvsm_view *view); /* the cluster time */
+/* Returns an applied index after which no session was created or has ended. Members can return different indices. */
+uint64_t kvsm_sessions_index(struct kvsm *sm);
+
 /* Sets *seq to the last sequence number of a client. Returns false if the client is unknown. */
 bool kvsm_last_seen(struct kvsm *sm, struct bytes client_id, uint64_t *seq);
 
@@ -139,15 +148,19 @@ void kvsm_lease_keys(struct kvsm *sm, uint64_t lease, struct bytes after, kvsm_f
 struct kvsm_lease_stats {
   uint64_t time_ms;           /* the cluster time */
   uint64_t leases;            /* number of leases */
-  uint64_t first_deadline_ms; /* the earliest deadline; only set if there are leases */
+  uint64_t sessions;          /* number of sessions (kvsm/sessions.h) */
+  uint64_t delays;            /* number of keys with a lock delay */
+  uint64_t first_deadline_ms; /* the earliest deadline of a lease, session or lock delay; 0: there is none */
   uint64_t late_ms;           /* time since the earliest deadline, if it has passed */
   uint64_t ended;             /* number of leases that have expired since the start of this node */
+  uint64_t sessions_expired;  /* the same for sessions */
 };
 void kvsm_lease_stats(struct kvsm *sm, struct kvsm_lease_stats *out);
 
 /* While enough leases are overdue, OP_TIME commands end on average at least this many leases or keys each. */
 enum { KVSM_ENDED_PER_COMMAND_MIN = 128 };
-/* Returns about how many OP_TIME commands are needed to end all overdue leases. Stops counting at `commands_max`. */
+/* Returns about how many OP_TIME commands are needed to end all overdue leases, sessions and lock delays.
+ * Stops counting at `commands_max`. */
 uint64_t kvsm_count_endings(struct kvsm *sm, uint64_t commands_max);
 
 /* Copies the applied cluster configuration to *out, and returns the index of the command that set it. If there is no
@@ -176,7 +189,7 @@ struct kvsm_stats {
 };
 void kvsm_stats(struct kvsm *sm, struct kvsm_stats *out);
 
-/* ---- snapshots; kvsm_snapshot.c describes their format ---- */
+/* ---- snapshots; snapshot_format.h describes their format ---- */
 
 struct kvsm_snapshot; /* an immutable copy of the state */
 
@@ -197,12 +210,21 @@ enum status kvsm_snapshot_write(const struct kvsm_snapshot *snapshot, kvsm_sink 
  * until the last step. */
 struct kvsm_writer {
   const struct kvsm_snapshot *snapshot;
-  enum { KVSM_WRITE_HEADER, KVSM_WRITE_LEASES, KVSM_WRITE_ENTRIES, KVSM_WRITE_CLIENTS, KVSM_WRITE_NOTHING } next;
+  enum {
+    KVSM_WRITE_HEADER,
+    KVSM_WRITE_LEASES,
+    KVSM_WRITE_SESSIONS,
+    KVSM_WRITE_DELAYS,
+    KVSM_WRITE_ENTRIES,
+    KVSM_WRITE_CLIENTS,
+    KVSM_WRITE_NOTHING
+  } next;
   struct kvmap_cursor cursor;
   struct bytes value;           /* the part of a long value that is not written yet */
   bool is_text;                 /* `value` is written as text; false: in Base64 */
   struct key_versions versions; /* the versions and the lease of the key with this value */
   bool is_guest;                /* that key is a guest of its lease (kvsm/leases.h) */
+  struct key_marks marks;       /* the marks of that key */
 };
 void kvsm_writer_begin(struct kvsm_writer *writer, const struct kvsm_snapshot *snapshot);
 /* Appends about `bytes` more bytes of the snapshot to `out`. Returns false after the last step. */
@@ -216,6 +238,8 @@ void kvsm_restore_allow_version_1(struct kvsm_restore *restore);
 /* Makes the restore check the keys without keeping them. The restored state has the digest of the whole snapshot, but
  * it must not be read or changed. Call this before the first chunk. */
 void kvsm_restore_skip_keys(struct kvsm_restore *restore);
+/* Returns whether the current state comes from such a restore. */
+bool kvsm_lacks_keys(struct kvsm *sm);
 /* Reads the next chunk of the snapshot. A chunk can have any size. After an error, only kvsm_restore_abort may be
  * called. Errors:
  *   - STATUS_CORRUPT: the bytes are not valid; `err` has a message such as "line 17: ...".

@@ -4,10 +4,7 @@
 #include "base/mutex.h"
 #include "kvsm/kvsm_internal.h"
 
-enum {
-  PART_ITEMS = 512,          /* maximum number of items of a batch that are handled in one part */
-  RESULTS_KEEP_BYTES = 65536 /* maximum capacity that kvsm.results keeps for the next command */
-};
+enum { RESULTS_KEEP_BYTES = 65536 }; /* maximum capacity that kvsm.results keeps for the next command */
 
 static const struct bytes no_bytes;
 
@@ -85,8 +82,8 @@ static bool becomes_guest(const struct kvsm_state *state, uint64_t id) {
 }
 
 /* Writes a key, and updates its versions and its lease (0: none). `cursor` and `old` are results of kvmap_find. */
-static void write_key(struct kvsm_state *state, uint64_t index, struct kvmap_cursor *cursor, struct bytes old,
-                      struct bytes key, struct bytes value, uint64_t lease) {
+void kvsm_write_key(struct kvsm_state *state, uint64_t index, struct kvmap_cursor *cursor, struct bytes old,
+                    struct bytes key, struct bytes value, uint64_t lease) {
   struct key_versions versions = {.created = index};
   uint8_t head[KEY_VERSIONS_BYTES];
   if (cursor->found) key_versions_split(old, &versions);
@@ -96,26 +93,28 @@ static void write_key(struct kvsm_state *state, uint64_t index, struct kvmap_cur
   if (state->history != NULL)
     history_add(state->history,
                 &(struct change){.kind = CHANGE_PUT, .created = versions.created, .key = key, .value = value});
+  sessions_reset_marks(&state->sessions, key, false);
   if (leases_of_key(&state->leases, key) == lease) return;
   leases_detach(&state->leases, key, false);
   if (lease != 0) leases_attach(&state->leases, lease, key, becomes_guest(state, lease));
 }
 
-static void put_key(struct kvsm_state *state, uint64_t index, struct bytes key, struct bytes value, uint64_t lease) {
+void kvsm_put_key(struct kvsm_state *state, uint64_t index, struct bytes key, struct bytes value, uint64_t lease) {
   struct kvmap_cursor cursor;
   struct bytes old = {0};
   kvmap_find(state->entries, key, &cursor, &old);
-  write_key(state, index, &cursor, old, key, value, lease);
+  kvsm_write_key(state, index, &cursor, old, key, value, lease);
 }
 
 /* Deletes a key, if it exists. `kind` is CHANGE_DELETE or CHANGE_EXPIRE. Returns the number of deleted keys. */
-static uint64_t delete_key(struct kvsm_state *state, struct bytes key, enum change_kind kind) {
+uint64_t kvsm_delete_key(struct kvsm_state *state, struct bytes key, enum change_kind kind) {
   struct kvmap_cursor cursor;
   struct bytes old;
   if (!kvmap_find(state->entries, key, &cursor, &old)) return 0;
   kvsm_state_delete(state, STATE_ENTRIES, &cursor, old, key);
   if (state->history != NULL) history_add(state->history, &(struct change){.kind = kind, .key = key});
   leases_detach(&state->leases, key, true);
+  sessions_reset_marks(&state->sessions, key, true);
   return 1;
 }
 
@@ -126,7 +125,7 @@ static bool compare_and_swap(struct kvsm_state *state, uint64_t index, const str
   struct bytes old = {0};
   bool found = kvmap_find(state->entries, command->key, &cursor, &old);
   if (!bytes_equal(found ? key_versions_split(old, NULL) : no_bytes, command->expected)) return false;
-  write_key(state, index, &cursor, old, command->key, command->value, 0);
+  kvsm_write_key(state, index, &cursor, old, command->key, command->value, 0);
   return true;
 }
 
@@ -151,9 +150,9 @@ static void execute_items(struct kvsm *sm, uint64_t index, const struct command 
     uint64_t lease = command_item_lease(op, *rest);
     if (!command_next_item(op, rest, &key, &value)) break;
     if (op == OP_BATCH_DELETE)
-      sm->parts.deleted += delete_key(sm->state, key, CHANGE_DELETE);
+      sm->parts.deleted += kvsm_delete_key(sm->state, key, CHANGE_DELETE);
     else
-      put_key(sm->state, index, key, value, grant_item(sm, index, command, lease));
+      kvsm_put_key(sm->state, index, key, value, grant_item(sm, index, command, lease));
   }
 }
 
@@ -204,12 +203,12 @@ static void check_item_leases(struct parts *parts, const struct kvsm_state *stat
 /* Deletes up to PART_ITEMS keys of a lease. Returns true if the lease has no keys left, and has ended. */
 static bool end_lease_part(struct kvsm *sm, uint64_t id, enum change_kind kind) {
   struct kvsm_state *state = sm->state;
-  struct buffer copy = {0}; /* a copy of `key`, because delete_key frees the memory of `key` */
+  struct buffer copy = {0}; /* a copy of `key`, because kvsm_delete_key frees the memory of `key` */
   struct bytes key;
   for (int i = 0; i < PART_ITEMS && leases_first_key(&state->leases, id, &key); i++) {
     buffer_clear(&copy);
     buffer_append_bytes(&copy, key);
-    sm->parts.deleted += delete_key(state, buffer_view(&copy), kind);
+    sm->parts.deleted += kvsm_delete_key(state, buffer_view(&copy), kind);
   }
   buffer_deinit(&copy);
   if (leases_first_key(&state->leases, id, &key)) return false;
@@ -239,9 +238,11 @@ static uint64_t end_due_leases(struct kvsm *sm) {
 
 uint64_t kvsm_count_endings(struct kvsm *sm, uint64_t commands_max) {
   mutex_lock(&sm->mutex);
-  uint64_t commands = leases_count_endings(&sm->state->leases, PART_ITEMS, commands_max);
+  const struct kvsm_state *state = sm->state;
+  uint64_t commands = leases_count_endings(&state->leases, PART_ITEMS, commands_max);
+  uint64_t timers = sessions_count_due(&state->sessions, state->leases.time_ms, commands_max * PART_ITEMS);
   mutex_unlock(&sm->mutex);
-  return commands;
+  return commands * PART_ITEMS >= timers ? commands : (timers + PART_ITEMS - 1) / PART_ITEMS;
 }
 
 /* Returns whether a command can empty a lease that has guests. Deleting these guests can take several parts. */
@@ -306,10 +307,10 @@ static struct apply_result execute(struct kvsm_state *state, uint64_t index, con
   switch (command->op) {
   case OP_PUT:
     if (command->ttl_ms != 0) leases_grant(leases, index, command->ttl_ms, true, command_lease_owner(command));
-    put_key(state, index, command->key, command->value, command->ttl_ms != 0 ? index : command->lease);
+    kvsm_put_key(state, index, command->key, command->value, command->ttl_ms != 0 ? index : command->lease);
     return client_reply_result(CLIENT_REPLY_OK, 0);
   case OP_DELETE:
-    return client_reply_result(CLIENT_REPLY_DELETED, delete_key(state, command->key, CHANGE_DELETE));
+    return client_reply_result(CLIENT_REPLY_DELETED, kvsm_delete_key(state, command->key, CHANGE_DELETE));
   case OP_CAS:
     return client_reply_result(compare_and_swap(state, index, command) ? CLIENT_REPLY_OK : CLIENT_REPLY_CAS_FAILED, 0);
   case OP_MEMBERS:
@@ -339,6 +340,10 @@ static struct apply_result execute(struct kvsm_state *state, uint64_t index, con
   case OP_BATCH_DELETE:
   case OP_TXN:
   case OP_BATCH_PUT_LEASED:
+  case OP_CONSUL_TXN:
+  case OP_SESSION_CREATE:
+  case OP_SESSION_RENEW:
+  case OP_SESSION_DESTROY:
   case OP_TYPES:
     break;
   }
@@ -548,8 +553,9 @@ static void execute_txn_items(struct kvsm *sm, uint64_t index, const struct comm
   for (uint32_t i = 0; i < PART_ITEMS && txn_next_item(rest, &item); i++) {
     if (item.part != branch) continue;
     struct txn_result result = {.op = item.op, .number = index};
-    if (item.op == TXN_PUT) put_key(sm->state, index, item.key, item.value, grant_item(sm, index, command, item.lease));
-    if (item.op == TXN_DELETE) result.number = delete_key(sm->state, item.key, CHANGE_DELETE);
+    if (item.op == TXN_PUT)
+      kvsm_put_key(sm->state, index, item.key, item.value, grant_item(sm, index, command, item.lease));
+    if (item.op == TXN_DELETE) result.number = kvsm_delete_key(sm->state, item.key, CHANGE_DELETE);
     if (item.op == TXN_GET) result = txn_get(sm, item.key);
     if (item.op != TXN_DELETE) {
       struct key_versions versions = {0};
@@ -600,6 +606,15 @@ static bool execute_ending(struct kvsm *sm, const struct command *command, struc
   return true;
 }
 
+/* Executes the next part of OP_TIME: first for the leases, then for the sessions. */
+static bool execute_time(struct kvsm *sm, uint64_t index, const struct command *command, struct apply_result *result) {
+  struct parts *parts = &sm->parts;
+  if (parts->index == 0 && kvsm_has_due_sessions(sm->state, sm->state->leases.time_ms + command->elapsed_ms))
+    kvsm_keep_before(sm);
+  if (!parts->leases_are_done) parts->leases_are_done = execute_ending(sm, command, result);
+  return parts->leases_are_done && kvsm_end_due_sessions(sm, index);
+}
+
 /* Counts the keys that start with `prefix`. Stops counting at `max`. */
 static uint64_t count_prefix(struct kvsm_state *state, struct bytes prefix, uint64_t max) {
   struct kvmap_cursor cursor;
@@ -615,7 +630,7 @@ static uint64_t count_prefix(struct kvsm_state *state, struct bytes prefix, uint
 static bool delete_prefix_part(struct kvsm *sm, const struct command *command, struct apply_result *result) {
   struct kvsm_state *state = sm->state;
   struct parts *parts = &sm->parts;
-  struct buffer copy = {0}; /* a copy of the found key, because delete_key frees the original */
+  struct buffer copy = {0}; /* a copy of the found key, because kvsm_delete_key frees the original */
   struct kvmap_cursor cursor;
   struct bytes key, value;
   uint64_t rest = command->limit - parts->deleted;
@@ -627,7 +642,7 @@ static bool delete_prefix_part(struct kvsm *sm, const struct command *command, s
     CHECK(kvmap_next(&cursor, &key, &value));
     buffer_clear(&copy);
     buffer_append_bytes(&copy, key);
-    parts->deleted += delete_key(state, buffer_view(&copy), CHANGE_DELETE);
+    parts->deleted += kvsm_delete_key(state, buffer_view(&copy), CHANGE_DELETE);
   }
   buffer_deinit(&copy);
   *result = client_reply_result(more ? CLIENT_REPLY_PREFIX_MORE : CLIENT_REPLY_PREFIX_LAST, parts->deleted);
@@ -636,7 +651,9 @@ static bool delete_prefix_part(struct kvsm *sm, const struct command *command, s
 
 static bool execute_part(struct kvsm *sm, uint64_t index, const struct command *command, struct apply_result *result) {
   struct parts *parts = &sm->parts;
-  if (command->op == OP_TIME || command->op == OP_RELEASE) return execute_ending(sm, command, result);
+  if (op_is_consul(command->op)) return kvsm_execute_consul(sm, index, command, result);
+  if (command->op == OP_TIME) return execute_time(sm, index, command, result);
+  if (command->op == OP_RELEASE) return execute_ending(sm, command, result);
   if (command->op == OP_DELETE_PREFIX) return delete_prefix_part(sm, command, result);
   if (command->items_count == 0) {
     *result = execute(sm->state, index, command);

@@ -1,11 +1,13 @@
-/* The internals of the state machine, shared by kvsm.c (reads, views, snapshots) and kvsm_apply.c (commands). The
- * caller of the functions below must hold the mutex. */
+/* The internals of the state machine, shared by kvsm.c (reads, views, snapshots), kvsm_apply.c and kvsm_consul.c
+ * (commands). The caller of the functions below must hold the mutex. */
 #ifndef KV_KVSM_KVSM_INTERNAL_H
 #define KV_KVSM_KVSM_INTERNAL_H
 
 #include "kvsm/kvsm_state.h"
 
 #include <pthread.h>
+
+enum { PART_ITEMS = 512 }; /* maximum number of items or keys that are handled in one part of a command */
 
 /* The progress of a command that is applied in parts. A batch or a transaction goes through these phases:
  *   1. All items are validated.
@@ -27,6 +29,9 @@ struct parts {
   /* For each branch of a transaction (TXN_THEN, TXN_ELSE): the error message if the key of an item cannot be attached
    * to its lease, or NULL. A batch uses TXN_THEN. */
   const char *lease_faults[TXN_PARTS];
+  bool leases_are_done;       /* OP_TIME: only sessions and lock delays are left to end */
+  uint32_t timers;            /* OP_TIME: number of sessions and lock delays that have ended */
+  uint32_t position;          /* OP_CONSUL_TXN: number of operations that were executed */
   bool is_executed;           /* only the emptied leases are left to do */
   struct apply_result result; /* the result of the command, if `is_executed` is set */
   /* The state before the command, for readers while the command is executed. The members after `before` are set only if
@@ -46,6 +51,7 @@ struct kvsm {
   struct buffer results; /* the encoded results of the last transaction */
   uint64_t clients_max;
   uint64_t leases_ended;
+  uint64_t sessions_expired;
 };
 
 /* Keeps the current state for readers, until the command is complete. A command that changes the state in several
@@ -59,5 +65,18 @@ void kvsm_add_lease(const struct leases *leases, struct bytes key, struct key_ve
  * not start with `prefix`. */
 bool kvsm_next_with_prefix(struct kvmap_cursor *cursor, struct bytes prefix, struct bytes after, struct bytes *key,
                            struct bytes *value);
+
+/* These functions change a key together with its lease, its marks and the history; see kvsm_apply.c. */
+void kvsm_write_key(struct kvsm_state *state, uint64_t index, struct kvmap_cursor *cursor, struct bytes old,
+                    struct bytes key, struct bytes value, uint64_t lease);
+void kvsm_put_key(struct kvsm_state *state, uint64_t index, struct bytes key, struct bytes value, uint64_t lease);
+uint64_t kvsm_delete_key(struct kvsm_state *state, struct bytes key, enum change_kind kind);
+
+/* Executes the next part of a command for Consul's API (op_is_consul). Returns false if there are more parts. */
+bool kvsm_execute_consul(struct kvsm *sm, uint64_t index, const struct command *command, struct apply_result *result);
+/* Returns whether a session or a lock delay has a deadline before `time_ms`. */
+bool kvsm_has_due_sessions(const struct kvsm_state *state, uint64_t time_ms);
+/* Ends up to PART_ITEMS sessions and lock delays whose deadline has passed. Returns false if there are more parts. */
+bool kvsm_end_due_sessions(struct kvsm *sm, uint64_t index);
 
 #endif

@@ -65,6 +65,7 @@ struct kvsm_state *kvsm_state_create(void) {
   state->clients = kvmap_create();
   state->by_index = kvmap_create();
   leases_init(&state->leases);
+  sessions_init(&state->sessions);
   kvsm_state_set_level(state, 1);
   return state;
 }
@@ -75,14 +76,17 @@ void kvsm_state_destroy(struct kvsm_state *state) {
   kvmap_destroy(state->clients);
   kvmap_destroy(state->by_index);
   leases_deinit(&state->leases);
+  sessions_deinit(&state->sessions);
   buffer_deinit(&state->tokens);
   free(state);
 }
 
 bool kvsm_state_reclaim(struct kvsm_state *state, bool retired, size_t steps_max) {
-  struct kvmap *maps[3 + LEASE_MAPS] = {state->entries, state->clients, state->by_index};
+  struct kvmap *maps[3 + LEASE_MAPS + SESSION_MAPS] = {state->entries, state->clients, state->by_index};
   for (int i = 0; i < LEASE_MAPS; i++)
     maps[3 + i] = state->leases.maps[i];
+  for (int i = 0; i < SESSION_MAPS; i++)
+    maps[3 + LEASE_MAPS + i] = state->sessions.maps[i];
   for (size_t i = 0; i < sizeof(maps) / sizeof(maps[0]); i++) {
     if (!kvmap_reclaimable(maps[i])) continue;
     if (kvmap_reclaim(maps[i], steps_max)) return true;
@@ -176,6 +180,7 @@ struct hash128 kvsm_state_digest(const struct kvsm_state *state) {
   struct hash128 digest = state->keys_digest;
   hash128_add(&digest, state->rest_digest);
   hash128_add(&digest, state->leases.digest);
+  hash128_add(&digest, state->sessions.digest);
   return digest;
 }
 

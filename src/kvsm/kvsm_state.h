@@ -10,6 +10,7 @@
  *   the level     u32                                                  seed: 4 << 32
  *   the leases    see kvsm/leases.h                                    seeds: 5 << 32 to 7 << 32
  *   the tokens    u64 tokens_index, the encoded list (types/tokens.h)  seed: 8 << 32
+ *   the sessions  see kvsm/sessions.h                                  seeds: 9 << 32 to 11 << 32
  * The seed distinguishes the tables, and marks the end of the key. The digest is a sum so that it does not depend on
  * the order of the entries, and can be updated for a single entry. When this definition changes, KVSM_DIGEST_VERSION
  * must change, too. */
@@ -22,6 +23,7 @@
 #include "kvsm/kvmap.h"
 #include "kvsm/kvsm.h"
 #include "kvsm/leases.h"
+#include "kvsm/sessions.h"
 #include "types/result.h"
 
 enum client_reply {
@@ -90,6 +92,8 @@ struct kvsm_state {
    * map. */
   struct kvmap *by_index;
   struct leases leases;
+  struct sessions sessions;
+  uint64_t sessions_index;    /* see kvsm_sessions_index; not part of the replicated state */
   struct hash128 keys_digest; /* digest of `entries` */
   struct hash128 rest_digest; /* digest of `clients`, `members`, `level` and `tokens` */
   struct members members;     /* the configuration of the cluster; cluster 0: none yet */
@@ -98,6 +102,7 @@ struct kvsm_state {
   uint64_t tokens_index;      /* log index of the command that last set `tokens`; 0: none */
   uint32_t level;             /* level of the commands that the cluster uses; 1 at first */
   uint64_t last_applied;
+  bool lacks_keys;          /* see kvsm_restore_skip_keys */
   uint64_t snapshots_count; /* number of snapshots that are not released yet */
   struct history *history;  /* the history of `entries`, owned by the state machine; NULL: changes are not recorded */
 };
@@ -132,6 +137,7 @@ struct kvsm_snapshot {
   struct kvmap_snapshot *entries;
   struct kvmap_snapshot *clients;
   struct leases_snapshot leases;
+  struct sessions_snapshot sessions;
   uint64_t kept_bytes; /* kvmap_kept_bytes of the entries when the snapshot was taken */
   struct hash128 digest;
   struct members members;

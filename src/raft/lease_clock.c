@@ -68,7 +68,7 @@ uint64_t lease_clock_deadline_ms(const struct lease_clock *clock) {
   struct kvsm_lease_stats stats;
   if (clock->term == 0) return UINT64_MAX;
   kvsm_lease_stats(context->sm, &stats);
-  if (stats.leases == 0 || !accepts_writes(context)) return UINT64_MAX;
+  if (stats.leases + stats.sessions + stats.delays == 0 || !accepts_writes(context)) return UINT64_MAX;
   uint64_t deadline_ms = clock->counted_ms + LEASE_CLOCK_MS;
   if (context->last_applied < clock->index) return deadline_ms; /* the previous OP_TIME can still end leases */
   uint64_t rest_ms = stats.first_deadline_ms >= stats.time_ms ? stats.first_deadline_ms - stats.time_ms + 1 : 0;

@@ -1,4 +1,5 @@
-/* Advances the cluster time (kvsm/leases.h), so that leases end.
+/* Advances the cluster time (kvsm/leases.h), so that leases end. Here, sessions and lock delays
+ * (kvsm/sessions.h) count as leases.
  *
  * Only the leader measures time, with its monotonic clock. Each OP_TIME contains the milliseconds since the leader's
  * previous OP_TIME, or since its election. The leader writes OP_TIME:

@@ -221,6 +221,13 @@ static bool take_operands(struct bytes *cursor, struct command *command) {
     command->condition.type = CONDITION_MODIFIED;
     return bytes_take_le(cursor, 8, &command->condition.index) && take_counted(cursor, &command->value) &&
            tokens_valid(command->value);
+  case OP_CONSUL_TXN:
+    return take_counted(cursor, &command->value) && consul_ops_decode(command->value);
+  case OP_SESSION_CREATE:
+    return take_counted(cursor, &command->value) && session_decode(command->value, &(struct session){0});
+  case OP_SESSION_RENEW:
+  case OP_SESSION_DESTROY:
+    return take_counted(cursor, &command->value) && command->value.len == SESSION_ID_BYTES;
   case OP_TYPES:
     break;
   }
@@ -289,6 +296,15 @@ static const char *single_fault(const struct command *command) {
   return NULL;
 }
 
+static const char *consul_fault(const struct command *command) {
+  struct session session;
+  if (command->client_id.len > 0) return "client_id: must be empty for this operation";
+  if (command->op == OP_CONSUL_TXN) return consul_ops_validate(command->value);
+  if (command->op != OP_SESSION_CREATE)
+    return command->value.len == SESSION_ID_BYTES ? NULL : "value: expected the id of a session";
+  return session_decode(command->value, &session) ? session_validate(&session) : "value: expected an encoded session";
+}
+
 /* ---- public ---- */
 
 const char *op_type_name(enum op_type op) {
@@ -308,6 +324,10 @@ const char *op_type_name(enum op_type op) {
       [OP_BATCH_PUT_LEASED] = "mput_leased",
       [OP_DELETE_PREFIX] = "delete_prefix",
       [OP_TOKENS] = "tokens",
+      [OP_CONSUL_TXN] = "consul_txn",
+      [OP_SESSION_CREATE] = "session_create",
+      [OP_SESSION_RENEW] = "session_renew",
+      [OP_SESSION_DESTROY] = "session_destroy",
   };
   return op < OP_TYPES && names[op] != NULL ? names[op] : "unknown";
 }
@@ -356,6 +376,10 @@ void command_encode(const struct command *command, struct buffer *out) {
     buffer_append_bytes(out, command->items);
     return;
   case OP_MEMBERS:
+  case OP_CONSUL_TXN:
+  case OP_SESSION_CREATE:
+  case OP_SESSION_RENEW:
+  case OP_SESSION_DESTROY:
     append_counted(out, command->value);
     return;
   case OP_LEVEL:
@@ -424,6 +448,8 @@ uint64_t command_leases_max(struct bytes encoded) {
   struct command command;
   if (!take_head(&encoded, &command)) return 0;
   if (command.op == OP_LEASE || command.op == OP_RENEW || (int)command.op == OP_PUT_LEASED) return 1;
+  /* The end of a session starts lock delays. */
+  if (op_is_consul(command.op) && command.op != OP_CONSUL_TXN) return 1;
   bool is_mput = command.op == OP_BATCH_PUT_LEASED || (int)command.op == OP_BATCH_PUT_TTLS;
   if (!is_mput && !is_txn_with_leases(command.op, encoded)) return 0;
   struct bytes skipped; /* the ttl_ms of an mput, or the flags of a transaction */
@@ -435,6 +461,7 @@ uint64_t command_level(struct bytes encoded) {
   struct command command = {0};
   if (!take_head(&encoded, &command)) return 1;
   if (command.op == OP_LEVEL && take_level(&encoded, &command.level)) return command.level;
+  if (op_is_consul(command.op)) return SESSIONS_LEVEL;
   if (command.fingerprint.hash != 0) return FINGERPRINT_LEVEL;
   if (command.op == OP_MEMBERS && command.client_id.len > 0) return MEMBERS_SEQ_LEVEL;
   if (command.op >= OP_DELETE_PREFIX || command.token != 0 || is_txn_with_leases(command.op, encoded)) return 3;
@@ -536,6 +563,11 @@ const char *command_validate_head(const struct command *command) {
     return NULL;
   case OP_DELETE_PREFIX:
     return delete_prefix_fault(command);
+  case OP_CONSUL_TXN:
+  case OP_SESSION_CREATE:
+  case OP_SESSION_RENEW:
+  case OP_SESSION_DESTROY:
+    return consul_fault(command);
   case OP_TYPES:
     break;
   }

@@ -34,6 +34,11 @@
  *                      this seq again.
  * A command with a fingerprint needs level 4. It has version = 3, and these fields between client_id and the rest:
  *   u64 token (0: none)   u8 flags (1: is_admin, 2: is_idempotency_key)   u64 fingerprint
+ * The commands for Consul's API need level 5. They have no client_id, and types/consul.h describes their operands:
+ *             consul_txn       u32 n, operations
+ *             session_create   u32 n, session
+ *             session_renew    u32 16, id
+ *             session_destroy  u32 16, id
  * Decoding checks every length and rejects trailing bytes. It never allocates: a decoded command is a view of the
  * encoded bytes. command_validate checks the values, such as the length of a key. Any thread may call these
  * functions. */
@@ -42,6 +47,7 @@
 
 #include "base/bytes.h"
 #include "base/status.h"
+#include "types/consul.h"
 #include "types/limits.h"
 #include "types/result.h"
 
@@ -60,20 +66,30 @@ enum op_type {
   OP_RELEASE,          /* ends a lease, and deletes its keys */
   OP_BATCH_PUT_LEASED, /* an mput in which at least one entry has a lease */
   OP_DELETE_PREFIX = 16,
-  OP_TOKENS,    /* replaces the list of access tokens */
-  OP_TYPES = 19 /* not an operation; the encoding uses 18 for an mput in which an entry has its own TTL */
+  OP_TOKENS,          /* replaces the list of access tokens */
+  OP_CONSUL_TXN = 19, /* the encoding uses 18 for an mput in which an entry has its own TTL */
+  OP_SESSION_CREATE,
+  OP_SESSION_RENEW,
+  OP_SESSION_DESTROY,
+  OP_TYPES /* not an operation */
 };
+
+/* Returns whether the operation belongs to Consul's API. All its operands are in `value`. */
+static inline bool op_is_consul(enum op_type op) {
+  return op >= OP_CONSUL_TXN && op <= OP_SESSION_DESTROY;
+}
 
 /* The newest level of commands that this version understands. Increase it when you add an operation, or change the
  * meaning of an existing one. The leader waits until all members understand a new level. Then it proposes OP_LEVEL with
  * this level, and uses the new commands only after that. A node that does not understand the level in an OP_LEVEL stops
  * with an error message. The encoding and the effect of a command never change after its level was released
- * (spec/kvsm/level_2_spec.lua). */
-enum { COMMAND_LEVEL = 4 };
+ * (spec/kvsm/level_*_spec.lua). */
+enum { COMMAND_LEVEL = 5 };
 enum {
-  MEMBERS_SEQ_LEVEL = 3, /* the command level that an OP_MEMBERS with a client_id needs */
-  FINGERPRINT_LEVEL = 4, /* the command level that a command with a fingerprint needs */
-  LEASE_GUESTS_LEVEL = 4 /* the command level from which a lease can have guests (kvsm/leases.h) */
+  MEMBERS_SEQ_LEVEL = 3,  /* the command level that an OP_MEMBERS with a client_id needs */
+  FINGERPRINT_LEVEL = 4,  /* the command level that a command with a fingerprint needs */
+  LEASE_GUESTS_LEVEL = 4, /* the command level from which a lease can have guests (kvsm/leases.h) */
+  SESSIONS_LEVEL = 5      /* the command level that the commands for Consul's API need */
 };
 
 const char *op_type_name(enum op_type op);     /* "put", "mdelete", ...; "unknown" for an invalid op */
@@ -127,7 +143,8 @@ struct command {
   enum op_type op;
   struct condition condition; /* put, delete: optional; tokens: CONDITION_MODIFIED with the current list's index */
   struct bytes key;           /* put, delete, cas: the key; delete_prefix: the prefix, which can be empty */
-  struct bytes value; /* put, cas: the new value; members: the encoded configuration; tokens: the encoded list */
+  /* put, cas: the new value; members: the encoded configuration; tokens: the encoded list; see also op_is_consul */
+  struct bytes value;
   struct bytes expected;
   uint32_t items_count; /* mput, mdelete, txn */
   struct bytes items;   /* mput, mdelete, txn: the encoded items; read them with command_next_item or txn_next_item */
@@ -161,8 +178,8 @@ void command_append_leased_item(struct buffer *items, uint64_t lease, struct byt
 static inline bool command_is_members(struct bytes encoded) {
   return encoded.len > 1 && encoded.data[1] == OP_MEMBERS;
 }
-/* Returns an upper bound on the number of leases that the command grants, renews or uses. Unless this is 0, the command
- * needs an exact cluster time. Takes constant time. */
+/* Returns an upper bound on the number of leases or sessions that the command grants, renews or uses. Unless this is 0,
+ * the command needs an exact cluster time. Takes constant time. */
 uint64_t command_leases_max(struct bytes encoded);
 /* Returns the lowest level that a node must understand to apply this command. Takes constant time. */
 uint64_t command_level(struct bytes encoded);

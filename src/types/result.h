@@ -66,11 +66,13 @@ struct apply_result {
   uint64_t ttl_ms;        /* the TTL of a lease that was granted or renewed; otherwise 0 */
   uint64_t expires_in_ms; /* after a put: the time until `lease` ends */
   enum replay replay;
-  bool is_txn;          /* this is the result of a transaction; the fields below are set only in this case */
-  bool succeeded;       /* all conditions were true */
-  uint32_t condition;   /* after condition_failed: the 0-based position of the first false condition */
-  bool has_results;     /* `results` is set; false for a retried transaction, because results are not stored */
-  struct bytes results; /* the encoded results (txn_next_result); borrowed until the next command is applied */
+  bool is_txn;        /* this is the result of a transaction; the next three fields are set only in this case */
+  bool succeeded;     /* all conditions were true */
+  uint32_t condition; /* after condition_failed: the 0-based position of the first false condition */
+  bool has_results;   /* `results` is set; false for a retried transaction, because results are not stored */
+  /* The encoded results, borrowed until the next command is applied: txn_next_result reads those of a transaction,
+   * consul_next_result those of OP_CONSUL_TXN, and session_decode a session that was created or renewed. */
+  struct bytes results;
 };
 
 /* ---- asynchronous writes ---- */

@@ -61,7 +61,7 @@ return {
     name = "lease-404-from-old-state", seen = SEEN,
     bug = "a restarted node says that a lease does not exist before it has applied its log",
     expect = { "old state" },
-    edits = { { "src/httpapi/routes/table.c", "KEYS, WHOLE,", "KEYS, POLICY," } },
+    edits = { { "src/httpapi/routes/table.c", "WHOLE, route_lease_get", "POLICY, route_lease_get" } },
   },
   {
     name = "heartbeats-count-as-following", seen = SEEN,

@@ -6,6 +6,7 @@ local seeded = require "spec.support.seeded"
 local strict_json = require "native.strict_json"
 
 local cluster <const> = rpc.cluster "n1"
+local SESSION <const> = "01234567-89ab-cdef-0123-456789abcdef"
 
 -- Returns a random value for a field that can have any value, such as a round.
 local function any_number(random)
@@ -57,6 +58,10 @@ local function random_lease_command(random)
     { op = "delete_prefix", prefix = random.pick { "", "a/\u{e9}" }, limit = random.int(10000) },
     { op = "put", key = "k", value = "\xff", lease = lease(), if_exists = random.chance(50) },
     { op = "put", key = "k", value = "v", ttl_ms = 500, if_modified = random.int(9) },
+    { op = "consul_txn", ops = { { verb = "cas", key = "k", value = "\xff", flags = -1, index = 7 } } },
+    { op = "session_create", session = SESSION, ttl_ms = 10000, delay_ms = 1, deletes_keys = true, name = "a",
+      node = "n1", ttl = "10s" },
+    { op = random.pick { "session_renew", "session_destroy" }, session = SESSION },
     { op = "mput_leased", entries = {
       { key = "a", value = "\xff", ttl_ms = 500 }, { key = "b", value = "", lease = lease() },
       { key = "c", value = "" },

@@ -155,7 +155,11 @@ static const char *end_command(struct json_object *object, uint32_t present) {
                                       [OP_RELEASE] = JSON_BIT(LEASE),
                                       [OP_BATCH_PUT_LEASED] = JSON_BIT(LEASED_ITEMS),
                                       [OP_DELETE_PREFIX] = JSON_BIT(KEY) | JSON_BIT(LIMIT),
-                                      [OP_TOKENS] = JSON_BIT(VALUE) | JSON_BIT(IF_MODIFIED)};
+                                      [OP_TOKENS] = JSON_BIT(VALUE) | JSON_BIT(IF_MODIFIED),
+                                      [OP_CONSUL_TXN] = JSON_BIT(VALUE),
+                                      [OP_SESSION_CREATE] = JSON_BIT(VALUE),
+                                      [OP_SESSION_RENEW] = JSON_BIT(VALUE),
+                                      [OP_SESSION_DESTROY] = JSON_BIT(VALUE)};
   struct reader *reader = object->target;
   struct command *command = &reader->command;
   const uint32_t lists = present & (JSON_BIT(ITEMS) | JSON_BIT(KEYS) | JSON_BIT(LEASED_ITEMS));
@@ -418,7 +422,7 @@ static void write_command(struct buffer *out, const struct command *command) {
     write_items(out, command);
   } else if (command->op == OP_LEASE || command->op == OP_RENEW || command->op == OP_RELEASE) {
     /* The fields of these operations were already written above. */
-  } else if (command->op == OP_MEMBERS) {
+  } else if (command->op == OP_MEMBERS || op_is_consul(command->op)) {
     write_bytes(out, "value", command->value);
   } else if (command->op == OP_TOKENS) {
     write_number(out, "if_modified", command->condition.index);

@@ -3,6 +3,7 @@
 #include <lauxlib.h>
 
 #include "base/check.h"
+#include "script/bindings/lua_consul.h"
 #include "script/bindings/lua_values.h"
 
 /* Names a value in error messages: a field such as `key`, or a list element such as `entries[2].key`. */
@@ -237,6 +238,12 @@ static void push_operands(lua_State *L, int table, struct command *command) {
     command->key = push_string_field(L, table, "prefix");
     command->limit = opt_number(L, table, "limit");
     return;
+  case OP_CONSUL_TXN:
+  case OP_SESSION_CREATE:
+  case OP_SESSION_RENEW:
+  case OP_SESSION_DESTROY:
+    command->value = lua_consul_push_operands(L, table, command->op);
+    return;
   case OP_TYPES:
     return;
   }
@@ -417,6 +424,12 @@ void lua_command_push_table(lua_State *L, const struct command *command) {
   case OP_DELETE_PREFIX:
     set_bytes(L, "prefix", command->key);
     lua_set_integer(L, "limit", command->limit);
+    return;
+  case OP_CONSUL_TXN:
+  case OP_SESSION_CREATE:
+  case OP_SESSION_RENEW:
+  case OP_SESSION_DESTROY:
+    lua_consul_set_operands(L, command);
     return;
   case OP_TYPES:
     return;

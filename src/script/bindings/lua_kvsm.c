@@ -8,6 +8,7 @@
  *   sm:lease(3) -> {ttl_ms =, expires_in_ms =, keys =} | nil
  *   sm:lease_keys(3) -> {key, ...}
  *   sm:leases() -> {time_ms =, leases =, first_deadline_ms =, ended =}
+ *   sm:marks("k") -> {flags =, lock_index =, session =}      sm:sessions() -> see lua_consul.h
  *   sm:mget{"k", "x"} -> {k = "v"}      sm:last_seen("c1") -> seq | nil
  *   sm:scan{prefix = "a", after = "ab", limit = 10, bytes_max = n}
  *     -> {{key =, value =, created =, modified =}, ...}, more
@@ -26,6 +27,7 @@
 #include "kvsm/kvsm.h"
 #include "script/bindings/bindings.h"
 #include "script/bindings/lua_command.h"
+#include "script/bindings/lua_consul.h"
 #include "script/bindings/lua_history.h"
 #include "script/bindings/lua_kvmap.h"
 #include "script/bindings/lua_values.h"
@@ -98,7 +100,7 @@ static int machine_close(lua_State *L) {
 
 static const char *const replay_names[] = {[REPLAY_NONE] = NULL, [REPLAY_SAME] = "same", [REPLAY_OLDER] = "older"};
 
-static int push_result(lua_State *L, const struct apply_result *result) {
+static int push_result(lua_State *L, const struct command *command, const struct apply_result *result) {
   lua_createtable(L, 0, 4);
   lua_pushboolean(L, result->ok);
   lua_setfield(L, -2, "ok");
@@ -112,6 +114,7 @@ static int push_result(lua_State *L, const struct apply_result *result) {
     lua_setfield(L, -2, "modified");
   }
   lua_command_set_txn(L, result);
+  if (command->op == OP_CONSUL_TXN) lua_consul_set_results(L, result->results);
   if (result->lease > 0) lua_set_integer(L, "lease", result->lease);
   if (result->ttl_ms > 0) lua_set_integer(L, "ttl_ms", result->ttl_ms);
   if (result->expires_in_ms > 0) lua_set_integer(L, "expires_in_ms", result->expires_in_ms);
@@ -149,7 +152,7 @@ static int machine_apply(lua_State *L) {
   struct command command;
   push_command(L, 3, &command);
   struct apply_result result = kvsm_apply(sm, index, &command);
-  return push_result(L, &result);
+  return push_result(L, &command, &result);
 }
 
 /* apply_part(index, command) -> the result; or nil if the command is not completely applied yet. After nil, call
@@ -160,7 +163,7 @@ static int machine_apply_part(lua_State *L) {
   struct command command;
   push_command(L, 3, &command);
   struct apply_result result;
-  if (kvsm_apply_part(sm, index, &command, &result)) return push_result(L, &result);
+  if (kvsm_apply_part(sm, index, &command, &result)) return push_result(L, &command, &result);
   lua_pushnil(L);
   return 1;
 }
@@ -326,6 +329,22 @@ static int machine_lease_keys(lua_State *L) {
   return 1;
 }
 
+static int machine_marks(lua_State *L) {
+  struct kvsm *sm = check_machine(L);
+  struct bytes key = lua_check_bytes(L, 2);
+  struct kvsm_view *view = kvsm_view_take(sm);
+  struct key_marks marks = kvsm_view_marks(view, key);
+  kvsm_view_release(sm, view);
+  lua_newtable(L);
+  lua_consul_set_marks(L, marks);
+  return 1;
+}
+
+static int machine_sessions(lua_State *L) {
+  lua_consul_push_sessions(L, check_machine(L));
+  return 1;
+}
+
 static int machine_leases(lua_State *L) {
   struct kvsm_lease_stats stats;
   kvsm_lease_stats(check_machine(L), &stats);
@@ -480,6 +499,8 @@ static const luaL_Reg machine_methods[] = {{"apply", machine_apply},
                                            {"scan", machine_scan},
                                            {"lease", machine_lease},
                                            {"leases", machine_leases},
+                                           {"marks", machine_marks},
+                                           {"sessions", machine_sessions},
                                            {"last_seen", machine_last_seen},
                                            {"changes", machine_changes},
                                            {"members", machine_members},

@@ -1,0 +1,66 @@
+/* The format of snapshots: JSON Lines without spaces. Strings are written by json_write_string.
+ * kvsm_snapshot.c writes this format, and kvsm_restore.c reads it.
+ *
+ *   {"format":"kvserver-snapshot","version":2,"last_index":N,"level":N,"cluster":"X",
+ *    "members_index":N,"members":[M,M,..]}                      one line; shown here as two
+ *   {"tokens_index":N,"tokens":"BASE64"}                        types/tokens.h; no such line if there were never tokens
+ *   {"time_ms":N}                                               the cluster time; no such line if it is 0
+ *   {"lease":N,"deadline_ms":N,"ttl_ms":N}                      one per lease, in the order of N
+ *   {"session":"UUID","created":N,"deadline_ms":N,"ttl_ms":N,   one line per session, in the order of the ids
+ *    "delay_ms":N,"ttl":"..","name":"..","node":".."}
+ *   {"delayed":"..","until_ms":N}                               one per key with a lock delay, in byte order
+ *   {"key":"..","value":"..","created":N,"modified":N}          one per key, in byte order
+ *   {"client_id":"..","last_seq":N,"last_index":N,"reply":R}    one per client, in byte order
+ *   {"keys":N,"clients":N,"last_index":N,"digest":"32 hex digits"}
+ *
+ * M is a member: {"id":"..","host":"..","port":N,"number":"X","start":"X","version":N,"level":N,"role":"voter"}.
+ * The members are sorted by id. X is a number written as 16 hex digits. A state without a configuration has cluster 0
+ * and no members. The level in the first line is the level of commands that the cluster uses (COMMAND_LEVEL).
+ *
+ * The clients are sorted by their encoded key (client_key_encode). kvsm_state.h defines the digest.
+ *
+ * Optional fields:
+ *   - If a client has an access token, "token":N follows its client_id.
+ *   - If a lease belongs to an access token, "token":N follows its ttl_ms.
+ *   - If a lease ends with its last key, the last field of its line is "ends_with_keys":true.
+ *   - If a key has a lease, "lease":N follows `modified`. If the key is a guest of this lease, "guest":true follows.
+ *   - The marks of a key come last, each one only if it is not 0: "flags":N, "lock_index":N, "session":"UUID".
+ *   - The line of a session can end with "token":N, and then with "deletes_keys":true.
+ *   - If the last request of a client has a fingerprint, "fingerprint":"X" follows the reply.
+ *   - If a value is not UTF-8, "value_base64" replaces "value".
+ *
+ * R is one of:
+ *   {"ok":true}
+ *   {"ok":true,"lease":N,"ttl_ms":N}
+ *   {"ok":true,"lease":N,"expires_in_ms":N}
+ *   {"ok":true,"deleted":N}
+ *   {"ok":true,"deleted":N,"more":true or false}
+ *   {"ok":false,"err_code":"cas_failed"}
+ *   {"ok":false,"err_code":"condition_failed","modified":N}
+ *   {"ok":true,"succeeded":true or false}                                    for a transaction
+ *   {"ok":false,"err_code":"condition_failed","condition":N,"modified":N}    for a transaction
+ *   {"ok":false,"err_code":"timeout"}                                        for a change that was taken back
+ *
+ * Each state has exactly one encoding, and a restore accepts no other. The last line repeats the last_index of the
+ * header, so that a change of any single byte is detected.
+ *
+ * Version 1 is only read. Its header ends after last_index, and its keys have no versions; they get last_index as both
+ * versions. Its digest covers only the keys with their values, and the clients. */
+#ifndef KV_KVSM_SNAPSHOT_FORMAT_H
+#define KV_KVSM_SNAPSHOT_FORMAT_H
+
+enum { HEX_CHARS = 16 };
+
+/* Parts of lines. */
+static const char guest[] = ",\"guest\":true";
+static const char ends_with_keys[] = ",\"ends_with_keys\":true";
+static const char condition_failed[] = "{\"ok\":false,\"err_code\":\"condition_failed\",\"modified\":";
+static const char txn_failed[] = "{\"ok\":false,\"err_code\":\"condition_failed\",\"condition\":";
+static const char txn_then[] = "{\"ok\":true,\"succeeded\":true}";
+static const char txn_else[] = "{\"ok\":true,\"succeeded\":false}";
+static const char taken_back[] = "{\"ok\":false,\"err_code\":\"timeout\"}";
+static const char some_left[] = ",\"more\":true}"; /* after `deleted` */
+static const char none_left[] = ",\"more\":false}";
+static const char deletes_keys[] = ",\"deletes_keys\":true";
+
+#endif
