@@ -1,0 +1,96 @@
+/* Types and functions that the files of httpapi/consul share. */
+#ifndef KV_HTTPAPI_CONSUL_INTERNAL_H
+#define KV_HTTPAPI_CONSUL_INTERNAL_H
+
+#include "httpapi/consul/consul.h"
+
+#define CONSUL_TEXT       "text/plain; charset=utf-8"
+#define CONSUL_DATACENTER "dc1"
+/* Go's client refuses the response to a read without these headers. */
+#define CONSUL_LEADER_HEADERS "X-Consul-KnownLeader: true\r\nX-Consul-LastContact: 0\r\n"
+
+struct consul {
+  /* The request whose route is running; NULL: none. Only this request can be held to wait for a leader. */
+  const struct request *current;
+  struct list session_readers; /* struct reader (read.c): blocking reads of sessions */
+  uint64_t sessions_index;     /* kvsm_sessions_index when these were last woken */
+  struct list viewers;         /* struct reader: responses that have a view, oldest first */
+};
+
+/* ---- query.c ---- */
+
+enum consul_param {
+  QUERY_CAS,
+  QUERY_ACQUIRE,
+  QUERY_RELEASE,
+  QUERY_FLAGS,
+  QUERY_RECURSE, /* the parameters up to this one decide what a write does */
+  QUERY_KEYS,
+  QUERY_RAW,
+  QUERY_SEPARATOR,
+  QUERY_INDEX,
+  QUERY_WAIT,
+  QUERY_STALE,
+  QUERY_CONSISTENT,
+  QUERY_DC,
+  QUERY_NS,
+  QUERY_PARTITION,
+  QUERY_TOKEN,
+  CONSUL_PARAMS
+};
+#define QUERY(name) (1u << QUERY_##name)
+enum { QUERY_READS = QUERY(INDEX) | QUERY(WAIT) | QUERY(STALE) | QUERY(CONSISTENT) };
+
+struct consul_query {
+  uint32_t present; /* QUERY of each parameter that was sent; of a boolean only if it is true */
+  uint64_t cas;
+  uint64_t flags;
+  uint64_t index;
+  uint64_t wait_ms;
+  struct bytes text; /* the session of `acquire` or `release`, or the separator; a view of httpapi.after */
+};
+
+/* Reads the query of a route that takes the parameters in `taken`. Like the following functions, refuses the request
+ * and returns false if the input is invalid. */
+bool consul_read_query(const struct request *request, uint32_t taken, struct consul_query *out);
+/* Decodes the parameter in the path into request->params.key. */
+bool consul_read_path(struct request *request);
+/* Like consul_read_path, for a key, or for a prefix that can be empty. */
+bool consul_read_key(struct request *request, bool is_prefix);
+bool consul_read_session_id(struct request *request, struct session_id *out);
+bool consul_check_key_size(const struct request *request, struct bytes key);
+bool consul_check_value_size(const struct request *request, size_t bytes);
+/* Returns whether the name of a namespace or partition stands for the only one that exists. */
+bool consul_is_default(struct bytes name);
+
+/* ---- errors.c ---- */
+
+#define CONSUL_MALFORMED_SESSION "failed session lookup: index error: UUID must be 36 characters"
+
+int consul_http_status(enum err_code code);
+/* Appends the text of an error. It begins with the words that Consul has for this error, because clients look for
+ * them. */
+void consul_append_error(struct buffer *out, enum err_code code, const char *text);
+/* Appends Consul's text for the failure of an operation. */
+void consul_append_failure(struct buffer *out, const struct consul_op *op, const struct consul_result *result);
+
+/* ---- admit.c ---- */
+
+/* Holds the current request for a short time, and then handles it again. Returns false if it cannot wait any longer. */
+bool consul_wait_for_leader(struct httpapi *api, struct http_exchange *exchange);
+
+/* ---- write.c ---- */
+
+/* Like call_begin_write. `finish` must respond, and end the call. call->kept is empty, and free for the route. */
+struct call *consul_begin_write(const struct request *request,
+                                void (*finish)(struct call *call, const struct apply_result *result));
+
+/* ---- json.c ---- */
+
+/* Appends an entry as Consul's JSON object, in two parts. The caller appends the Base64 of the value in between. */
+void consul_begin_entry(struct buffer *out, const struct consul_entry *entry);
+void consul_end_entry(struct buffer *out, const struct consul_entry *entry);
+void consul_append_session(struct buffer *out, const struct session *session);
+void consul_reply_json(struct http_exchange *exchange, struct bytes json); /* responds with 200 */
+
+#endif

@@ -1,0 +1,364 @@
+/* The reads of Consul's API: GET /v1/kv/{key}, and the routes that show sessions.
+ *
+ * A response has two phases. A blocking read (with `index`) first waits until something has changed after this index,
+ * or until its time is up. Then the response is built in pieces from one view of the state. If a slow client makes its
+ * view keep too much memory, the connection is reset, so a listing is never cut silently.
+ *
+ * X-Consul-Index is the `modified` of an existing key, which clients use for `cas`. For all other reads it is the
+ * applied index. Either way, a read with this index blocks until the next change, so clients do not spin:
+ *   - An existing key has changed if its `modified` is greater than the index.
+ *   - For a missing key or a prefix, the history of the state machine decides. If the history is too short, the read
+ *     ends at once, and its index is at least the start of the history. */
+#include "base/check.h"
+#include "base/encoding.h"
+#include "httpapi/access/access.h"
+#include "httpapi/consul/internal.h"
+#include "httpapi/routes/watch.h"
+#include "types/json.h"
+
+#include <stdlib.h>
+
+enum {
+  ITEM_WORK_BYTES = 128, /* the cost of finding the next item, as a number of bytes written */
+  LOADING_MS = 50        /* interval at which a read checks whether the keys of a snapshot are loaded */
+};
+
+enum subject { READ_KEY, READ_RAW, READ_TREE, READ_NAMES, READ_SESSION, READ_SESSIONS, READ_SESSIONS_OF_NODE };
+
+struct read_params {
+  enum subject subject;
+  bool is_stale;
+  uint64_t index; /* 0: the read does not block */
+  uint64_t wait_ms;
+  size_t key_bytes; /* the text of a read is its key, prefix or node, followed by the separator */
+  struct session_id id;
+};
+
+struct reader {
+  struct httpapi *api;
+  struct http_exchange *exchange;
+  struct access_pass pass;
+  struct read_params params;
+  struct buffer text;
+  struct bytes key; /* a view of `text` */
+
+  struct watcher *watcher;  /* set while the read blocks */
+  struct list session_link; /* link in consul.session_readers while a read of sessions blocks */
+
+  bool has_begun;         /* the head of the response is decided */
+  struct kvsm_view *view; /* NULL before that, and after the view was taken away */
+  struct list view_link;  /* link in consul.viewers */
+  size_t items;           /* number of items in the response so far */
+  struct kvsm_scan scan;
+  struct consul_entry entry; /* the entry that is being written */
+  struct bytes value;        /* the part of its value that is not written yet */
+};
+
+static bool reads_sessions(enum subject subject) {
+  return subject >= READ_SESSION;
+}
+
+static bool reads_one_key(enum subject subject) {
+  return subject == READ_KEY || subject == READ_RAW;
+}
+
+/* ---- the body ---- */
+
+static void begin_item(struct reader *reader, struct buffer *out) {
+  if (reader->items++ > 0) buffer_append_byte(out, ',');
+}
+
+static void write_value_part(struct reader *reader, struct buffer *out) {
+  struct bytes part = api_next_part(&reader->value);
+  if (reader->params.subject == READ_RAW) {
+    buffer_append_bytes(out, part);
+    return;
+  }
+  base64_encode(part, out);
+  if (reader->value.len == 0) consul_end_entry(out, &reader->entry);
+}
+
+/* Writes a key up to the first separator after the prefix, and skips all other keys that begin with this text. */
+static void write_name(struct reader *reader, struct bytes key, struct buffer *out) {
+  size_t start = reader->key.len;
+  struct bytes separator = bytes_make(reader->key.data + start, reader->text.len - start);
+  const uint8_t *found =
+      separator.len > 0 ? memmem(key.data + start, key.len - start, separator.data, separator.len) : NULL;
+  if (found != NULL) key.len = (size_t)(found - key.data) + separator.len;
+  json_write_string(out, key);
+  if (found == NULL) return;
+  struct buffer *after = &reader->api->after;
+  buffer_clear(after);
+  buffer_append_bytes(after, key);
+  buffer_append_byte(after, 0xff); /* UTF-8 has only smaller bytes */
+  kvsm_scan_begin(&reader->scan, reader->view, reader->key, buffer_view(after), SIZE_MAX, SIZE_MAX);
+}
+
+/* The two functions below write the next item, or its beginning. They return false after the last item. */
+
+static bool next_key(struct reader *reader, struct buffer *out) {
+  struct bytes key, value;
+  struct key_versions versions;
+  if (!kvsm_scan_next(&reader->scan, &key, &value, &versions)) return false;
+  begin_item(reader, out);
+  if (reader->params.subject == READ_NAMES) {
+    write_name(reader, key, out);
+    return true;
+  }
+  reader->entry =
+      (struct consul_entry){key, value, versions.created, versions.modified, kvsm_view_marks(reader->view, key)};
+  reader->value = value;
+  if (reader->params.subject != READ_RAW) consul_begin_entry(out, &reader->entry);
+  write_value_part(reader, out);
+  return true;
+}
+
+static bool find_session(const struct reader *reader, struct session *out) {
+  return kvsm_view_session_from(reader->view, reader->params.id, out) && session_id_equal(out->id, reader->params.id);
+}
+
+/* A list has only the sessions that the client's token can use. params.id is the last session that was looked at. */
+static bool next_session(struct reader *reader, struct buffer *out) {
+  struct read_params *params = &reader->params;
+  struct session session;
+  if (params->subject == READ_SESSION) {
+    if (reader->items > 0 || !find_session(reader, &session)) return false;
+  } else {
+    if (!session_id_next(&params->id) || !kvsm_view_session_from(reader->view, params->id, &session)) return false;
+    params->id = session.id;
+    if (params->subject == READ_SESSIONS_OF_NODE && !http_bytes_equal(session.node, reader->key)) return true;
+    if (!access_allows_lease(reader->api, &reader->pass, session.owner)) return true;
+  }
+  begin_item(reader, out);
+  consul_append_session(out, &session);
+  return true;
+}
+
+static enum http_next write_items(struct reader *reader, struct buffer *out) {
+  enum subject subject = reader->params.subject;
+  for (size_t work_bytes = 0; out->len + work_bytes < HTTP_STEP_BYTES; work_bytes += ITEM_WORK_BYTES) {
+    if (reader->value.len > 0) {
+      write_value_part(reader, out);
+    } else if (!(reads_sessions(subject) ? next_session(reader, out) : next_key(reader, out))) {
+      if (subject != READ_RAW) buffer_append_byte(out, ']');
+      return HTTP_NEXT_LAST;
+    }
+  }
+  return HTTP_NEXT_MORE;
+}
+
+/* ---- the head ---- */
+
+static enum http_next fail(const struct reader *reader, enum err_code code, const char *text, struct buffer *out) {
+  http_exchange_change_head(reader->exchange, consul_http_status(code), CONSUL_TEXT);
+  consul_append_error(out, code, text);
+  return HTTP_NEXT_LAST;
+}
+
+static void add_headers(const struct reader *reader, uint64_t index) {
+  struct httpapi *api = reader->api;
+  struct buffer *lines = &api->extra;
+  api_headers(api, kvsm_view_index(reader->view), "X-Consul-Index: ");
+  buffer_append_u64_decimal(lines, index > 0 ? index : 1); /* with index 0, the next read would not block */
+  buffer_append_text(lines, "\r\n");
+  if (reader->params.is_stale) {
+    struct raft_status raft;
+    struct kvsm_stats stats;
+    struct leader_hint leader;
+    dkv_status(api->dkv, &raft, &stats);
+    dkv_leader_hint(api->dkv, &leader);
+    buffer_append_format(lines, "X-Consul-KnownLeader: %s\r\nX-Consul-LastContact: %llu\r\n",
+                         api->contact == STATUS_OK && leader.leader_id[0] != '\0' ? "true" : "false",
+                         (unsigned long long)raft.leader_silent_ms);
+  } else {
+    buffer_append_text(lines, CONSUL_LEADER_HEADERS);
+  }
+  /* A browser must not run a value as a page of this node. */
+  if (reader->params.subject == READ_RAW) buffer_append_text(lines, "X-Content-Type-Options: nosniff\r\n");
+  http_exchange_add_headers(reader->exchange, buffer_view(lines));
+}
+
+/* Takes the view, decides the status and the headers, and writes the first piece. */
+static enum http_next begin_response(struct reader *reader, struct buffer *out) {
+  struct httpapi *api = reader->api;
+  enum subject subject = reader->params.subject;
+  struct session session;
+  reader->has_begun = true;
+  reader->view = kvsm_view_take(api->dkv->sm);
+  list_push_back(&api->consul->viewers, &reader->view_link);
+  uint64_t index = kvsm_view_index(reader->view);
+  bool exists = true;
+  if (!reads_sessions(subject)) {
+    struct kvsm_scan *scan = &reader->scan;
+    kvsm_scan_begin(scan, reader->view, reader->key, bytes_make(NULL, 0), reads_one_key(subject) ? 1 : SIZE_MAX,
+                    SIZE_MAX);
+    exists = scan->more && (!reads_one_key(subject) || scan->key.len == reader->key.len);
+    if (exists && reads_one_key(subject)) index = scan->versions.modified;
+    if (subject == READ_NAMES && reader->key.len == 0) exists = true; /* Consul lists an empty store with 200 */
+  } else if (subject == READ_SESSION && find_session(reader, &session) &&
+             !access_allows_lease(api, &reader->pass, session.owner)) {
+    return fail(reader, ERR_FORBIDDEN, SESSION_IS_FOREIGN, out);
+  }
+  add_headers(reader, index);
+  if (!exists) {
+    http_exchange_change_head(reader->exchange, 404, NULL);
+    return HTTP_NEXT_LAST;
+  }
+  if (subject != READ_RAW) buffer_append_byte(out, '[');
+  return write_items(reader, out);
+}
+
+/* ---- blocking ---- */
+
+static enum watch_news find_news(struct reader *reader) {
+  struct kvsm *sm = reader->api->dkv->sm;
+  const struct read_params *params = &reader->params;
+  if (reads_sessions(params->subject)) return kvsm_sessions_index(sm) > params->index ? WATCH_CHANGED : WATCH_UNCHANGED;
+  if (reads_one_key(params->subject)) {
+    struct kvsm_view *view = kvsm_view_take(sm);
+    struct key_versions versions;
+    struct bytes value;
+    bool exists = kvsm_view_get(view, reader->key, &value, &versions);
+    kvsm_view_release(sm, view);
+    if (exists && versions.modified > params->index) return WATCH_CHANGED;
+    if (exists) watch_skip_history(reader->watcher);
+  }
+  return watch_find_change(reader->watcher);
+}
+
+static void stop_blocking(struct reader *reader) {
+  if (reader->watcher != NULL) watch_end(reader->watcher);
+  reader->watcher = NULL;
+  list_remove(&reader->session_link);
+}
+
+static enum http_next next_piece(void *context, struct buffer *out) {
+  struct reader *reader = context;
+  struct httpapi *api = reader->api;
+  if (reader->has_begun) return reader->view != NULL ? write_items(reader, out) : HTTP_NEXT_FAILED;
+  if (!access_is_valid(api, &reader->pass)) return fail(reader, ERR_UNAUTHORIZED, API_UNKNOWN_TOKEN, out);
+  if (kvsm_lacks_keys(api->dkv->sm)) { /* a snapshot was installed after the read had begun */
+    if (api->stopping || http_exchange_input_ended(reader->exchange))
+      return fail(reader, ERR_NOT_READY, "the node is loading a snapshot; try another node", out);
+    http_exchange_wake_at(reader->exchange, dkv_now_ms(api->dkv) + LOADING_MS);
+    return HTTP_NEXT_LATER;
+  }
+  if (reader->watcher != NULL) {
+    enum watch_news news = find_news(reader);
+    if (news == WATCH_UNDECIDED) return HTTP_NEXT_MORE;
+    /* A node that has lost its leader would hide changes. Only a stale read accepts that, and not for good. */
+    if (api->contact == STATUS_REMOVED)
+      return fail(reader, ERR_REMOVED, dkv_write_failure(api->contact, false).err_msg, out);
+    if (api->contact != STATUS_OK && !reader->params.is_stale) return fail(reader, ERR_NO_LEADER, API_OLD_STATE, out);
+    if (news == WATCH_UNCHANGED && watch_wait(reader->watcher)) return HTTP_NEXT_LATER;
+    stop_blocking(reader);
+  }
+  return begin_response(reader, out);
+}
+
+/* ---- readers ---- */
+
+static void release_view(struct reader *reader) {
+  if (reader->view != NULL) kvsm_view_release(reader->api->dkv->sm, reader->view);
+  reader->view = NULL;
+  list_remove(&reader->view_link);
+}
+
+static void end_reader(void *context) {
+  struct reader *reader = context;
+  stop_blocking(reader);
+  release_view(reader);
+  buffer_deinit(&reader->text);
+  free(reader);
+}
+
+static const struct http_source source = {next_piece, end_reader};
+
+void consul_turn(struct httpapi *api) {
+  struct consul *consul = api->consul;
+  struct list *readers = &consul->session_readers;
+  if (!list_empty(readers) && consul->sessions_index != kvsm_sessions_index(api->dkv->sm)) {
+    consul->sessions_index = kvsm_sessions_index(api->dkv->sm);
+    for (struct list *link = readers->next; link != readers; link = link->next)
+      http_exchange_wake((CONTAINER_OF(link, struct reader, session_link))->exchange);
+  }
+  while (!list_empty(&consul->viewers)) {
+    struct reader *oldest = CONTAINER_OF(consul->viewers.next, struct reader, view_link);
+    if (kvsm_view_bytes(api->dkv->sm, oldest->view) <= API_VIEW_BYTES_MAX) return;
+    release_view(oldest);
+  }
+}
+
+static void finish_read(struct call *call) {
+  static const uint8_t no_key[] = {0}; /* keys contain no NUL, so no write wakes a read of sessions */
+  struct httpapi *api = call->api;
+  const struct read_params *params = CALL_DATA(call, struct read_params);
+  struct reader *reader = xcalloc(1, sizeof *reader);
+  reader->api = api;
+  reader->exchange = call->exchange;
+  reader->pass = call->read.pass;
+  reader->params = *params;
+  buffer_reserve(&reader->text, call->kept.len);
+  buffer_append_bytes(&reader->text, buffer_view(&call->kept));
+  reader->key = bytes_make(reader->text.data, params->key_bytes);
+  list_init(&reader->session_link);
+  list_init(&reader->view_link);
+  if (params->index > 0) {
+    bool of_sessions = reads_sessions(params->subject);
+    reader->watcher = watch_begin(call, of_sessions ? bytes_make(no_key, sizeof no_key) : reader->key,
+                                  !of_sessions && !reads_one_key(params->subject), params->index, params->wait_ms);
+    if (of_sessions) list_push_back(&api->consul->session_readers, &reader->session_link);
+  }
+  http_exchange_stream(call->exchange, 200, params->subject == READ_RAW ? CONSUL_TEXT : API_JSON, bytes_make(NULL, 0),
+                       HTTP_LENGTH_UNKNOWN, &source, reader);
+}
+
+/* Starts the read of request->params.key, or of the session `id`. */
+static void start_read(const struct request *request, const struct consul_query *query, enum subject subject,
+                       struct session_id id) {
+  struct call *call = call_begin_read(request, finish_read);
+  bool is_stale = (query->present & QUERY(STALE)) != 0;
+  *CALL_DATA(call, struct read_params) =
+      (struct read_params){subject, is_stale, query->index, query->wait_ms, request->params.key.len, id};
+  buffer_append_bytes(&call->kept, request->params.key);
+  buffer_append_bytes(&call->kept, query->text);
+  call_read(call, is_stale ? READ_POLICY_STALE : READ_POLICY_READINDEX);
+}
+
+/* ---- routes ---- */
+
+void route_consul_get(struct request *request) {
+  struct consul_query query;
+  enum subject subject = READ_KEY;
+  if (!consul_read_query(request, QUERY_READS | QUERY(RECURSE) | QUERY(KEYS) | QUERY(RAW) | QUERY(SEPARATOR), &query))
+    return;
+  if ((query.present & QUERY(RAW)) != 0) subject = READ_RAW;
+  if ((query.present & QUERY(RECURSE)) != 0) subject = READ_TREE;
+  if ((query.present & QUERY(KEYS)) != 0) subject = READ_NAMES;
+  if ((query.present & QUERY(RAW)) != 0 && subject != READ_RAW) input_ignore(request, bytes_of("raw"));
+  if (query.text.len > 0 && subject != READ_NAMES) input_ignore(request, bytes_of("separator"));
+  if (consul_read_key(request, !reads_one_key(subject)) && access_check_read(request))
+    start_read(request, &query, subject, (struct session_id){{0}});
+}
+
+void route_consul_info(struct request *request) {
+  struct consul_query query;
+  struct session_id id;
+  if (consul_read_query(request, QUERY_READS, &query) && consul_read_session_id(request, &id))
+    start_read(request, &query, READ_SESSION, id);
+}
+
+void route_consul_list(struct request *request) {
+  struct consul_query query;
+  if (consul_read_query(request, QUERY_READS, &query))
+    start_read(request, &query, READ_SESSIONS, (struct session_id){{0}});
+}
+
+void route_consul_node(struct request *request) {
+  struct consul_query query;
+  if (!consul_read_query(request, QUERY_READS, &query) || !consul_read_path(request)) return;
+  if (request->params.key.len == 0)
+    request_refuse(request, ERR_BAD_REQUEST, "Missing node name");
+  else
+    start_read(request, &query, READ_SESSIONS_OF_NODE, (struct session_id){{0}});
+}

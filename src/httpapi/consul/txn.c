@@ -1,0 +1,291 @@
+/* PUT /v1/txn. The body is a list such as [{"KV":{"Verb":"set","Key":"a","Value":"BASE64"}}]. As in Consul, the names
+ * of fields can have any letter case, null stands for an absent field, and an unknown field is an error. A transaction
+ * that only reads goes through the log, too, so that one mechanism serves all transactions. */
+#include "base/check.h"
+#include "base/encoding.h"
+#include "httpapi/access/access.h"
+#include "httpapi/consul/internal.h"
+#include "types/json.h"
+
+#include <stdlib.h>
+
+/* The fields of an item of the list, followed by the fields of its object KV. */
+enum field {
+  FIELD_KV,
+  FIELD_NODE,
+  FIELD_SERVICE,
+  FIELD_CHECK,
+  FIELD_VERB,
+  FIELD_KEY,
+  FIELD_VALUE,
+  FIELD_SESSION,
+  FIELD_FLAGS,
+  FIELD_INDEX,
+  FIELD_NAMESPACE,
+  FIELD_PARTITION,
+  FIELDS
+};
+static const char *const field_names[FIELDS] = {"KV",    "Node",    "Service", "Check", "Verb",      "Key",
+                                                "Value", "Session", "Flags",   "Index", "Namespace", "Partition"};
+
+enum { IN_LIST = 1, IN_ITEM, IN_KV }; /* depths */
+
+struct txn_reader {
+  struct request request;
+  struct json_reader *json;
+  bool is_consistent;
+  unsigned depth;
+  enum field field;     /* the field whose value comes next */
+  struct error message; /* why the body is refused */
+  bool is_refused;      /* the request was refused already, with a status other than 400 */
+
+  uint32_t items; /* number of complete items */
+  uint32_t seen;  /* a bit for each field of the current item */
+  bool has_kv;    /* the current item has the field KV */
+  uint64_t flags, index;
+  struct buffer verb, key, value, session;
+
+  bool writes;
+  struct buffer ops;    /* the encoded operations */
+  struct buffer errors; /* the JSON of the errors that need no state, separated by commas */
+};
+
+struct txn_call {
+  bool writes;
+  bool is_consistent;
+};
+
+/* ---- responses ---- */
+
+static void append_error(struct buffer *errors, uint32_t position, struct bytes what) {
+  buffer_append_format(errors, "%s{\"OpIndex\":%u,\"What\":", errors->len > 0 ? "," : "", (unsigned)position);
+  json_write_string(errors, what);
+  buffer_append_byte(errors, '}');
+}
+
+/* Responds with the results, or with the errors if there are any. Both are JSON objects separated by commas. */
+static void respond(struct httpapi *api, struct http_exchange *exchange, struct txn_call txn, struct bytes results,
+                    struct bytes errors) {
+  struct buffer *out = &api->reply;
+  buffer_clear(out);
+  buffer_append_text(out, errors.len > 0 ? "{\"Results\":null,\"Errors\":[" : "{\"Results\":[");
+  buffer_append_bytes(out, errors.len > 0 ? errors : results);
+  buffer_append_text(out, errors.len > 0 ? "]" : "],\"Errors\":null");
+  if (!txn.writes)
+    buffer_append_format(out, ",\"Index\":0,\"LastContact\":0,\"KnownLeader\":true,\"ConsistencyLevel\":\"%s\"",
+                         txn.is_consistent ? "consistent" : "");
+  buffer_append_byte(out, '}');
+  api_write_json(api, exchange, errors.len > 0 ? 409 : 200, 0, txn.writes ? "" : CONSUL_LEADER_HEADERS,
+                 buffer_view(out));
+}
+
+static void respond_failed(struct call *call, struct bytes results) {
+  struct buffer what = {0}, errors = {0};
+  struct bytes ops = buffer_view(&call->kept);
+  struct consul_result failed;
+  struct consul_op op;
+  enum err_code refusal = ERR_NONE;
+  for (uint32_t next = 0; refusal == ERR_NONE && consul_next_result(&results, &failed);) {
+    for (; next <= failed.position; next++)
+      CHECK(consul_next_op(&ops, &op));
+    buffer_clear(&what);
+    consul_append_failure(&what, &op, &failed);
+    append_error(&errors, failed.position, buffer_view(&what));
+    if (failed.outcome == OUTCOME_FOREIGN_SESSION) refusal = ERR_FORBIDDEN;
+    if (failed.outcome == OUTCOME_TOO_LARGE) refusal = ERR_TOO_LARGE;
+  }
+  buffer_append_byte(&what, '\0');
+  if (refusal != ERR_NONE)
+    api_write_error(call->api, call->exchange, refusal, (const char *)what.data);
+  else
+    respond(call->api, call->exchange, *CALL_DATA(call, struct txn_call), bytes_make(NULL, 0), buffer_view(&errors));
+  buffer_deinit(&what);
+  buffer_deinit(&errors);
+}
+
+/* The results leave out keys that the client may not read. Their versions would show whether a value was guessed. */
+static void finish_txn(struct call *call, const struct apply_result *result) {
+  struct httpapi *api = call->api;
+  if (result->ok) {
+    struct buffer *out = &api->value;
+    struct bytes results = result->results;
+    buffer_clear(out);
+    for (struct consul_result found; consul_next_result(&results, &found);) {
+      if (access_allowed_until_ms(api, &call->read.pass, RIGHT_READ, found.entry.key) == 0) continue;
+      buffer_append_text(out, out->len > 0 ? ",{\"KV\":" : "{\"KV\":");
+      consul_begin_entry(out, &found.entry);
+      base64_encode(found.entry.value, out);
+      consul_end_entry(out, &found.entry);
+      buffer_append_byte(out, '}');
+    }
+    respond(api, call->exchange, *CALL_DATA(call, struct txn_call), buffer_view(out), bytes_make(NULL, 0));
+  } else if (result->err_code == ERR_CONDITION_FAILED) {
+    respond_failed(call, result->results);
+  } else {
+    api_write_error(api, call->exchange, result->err_code, result->err_msg);
+  }
+  call_end(call);
+  api_shrink_scratch(api);
+}
+
+/* ---- the body ---- */
+
+static const char *refuse_field(struct txn_reader *reader, const char *what) {
+  error_set(&reader->message, STATUS_INVALID, "operation %u: %s: %s", (unsigned)reader->items,
+            field_names[reader->field], what);
+  return reader->message.text;
+}
+
+/* Checks a value that is not null against its place in the body. */
+static const char *check_kind(struct txn_reader *reader, enum json_kind kind) {
+  enum field field = reader->field;
+  if (reader->depth == 0) return kind == JSON_ARRAY ? NULL : "expected a list of operations";
+  if (reader->depth == IN_LIST) return kind == JSON_OBJECT ? NULL : "expected an object for each operation";
+  if (field == FIELD_KV) return kind == JSON_OBJECT ? NULL : refuse_field(reader, "expected an object");
+  if (field < FIELD_VERB) return refuse_field(reader, "not supported, because kvserver has no service discovery");
+  if (field == FIELD_FLAGS || field == FIELD_INDEX)
+    return kind == JSON_NUMBER ? NULL : refuse_field(reader, "expected a number");
+  return kind == JSON_STRING ? NULL : refuse_field(reader, "expected a string");
+}
+
+static const char *on_scalar(void *context, enum json_kind kind, struct bytes text) {
+  struct txn_reader *reader = context;
+  enum field field = reader->field;
+  if (kind == JSON_NULL && reader->depth >= IN_ITEM) return NULL;
+  const char *fault = check_kind(reader, kind);
+  if (fault != NULL) return fault;
+  if (field == FIELD_FLAGS || field == FIELD_INDEX)
+    return json_number_u64(text, UINT64_MAX, field == FIELD_FLAGS ? &reader->flags : &reader->index)
+               ? NULL
+               : refuse_field(reader, "expected an integer from 0 to 18446744073709551615");
+  if (field == FIELD_NAMESPACE || field == FIELD_PARTITION)
+    return consul_is_default(text) ? NULL : refuse_field(reader, "there are no namespaces or partitions");
+  if (field == FIELD_VALUE)
+    return base64_decode(text, &reader->value) == STATUS_OK ? NULL : refuse_field(reader, "expected base64");
+  buffer_append_bytes(field == FIELD_VERB ? &reader->verb : field == FIELD_KEY ? &reader->key : &reader->session, text);
+  return NULL;
+}
+
+static const char *on_begin(void *context, enum json_kind kind) {
+  struct txn_reader *reader = context;
+  const char *fault = check_kind(reader, kind);
+  reader->depth++;
+  if (reader->depth == IN_KV) reader->has_kv = true;
+  if (reader->depth == IN_ITEM) reader->seen = 0;
+  return fault;
+}
+
+static const char *on_field(void *context, struct bytes name) {
+  struct txn_reader *reader = context;
+  enum field end = reader->depth == IN_ITEM ? FIELD_VERB : FIELDS;
+  char shown[INPUT_SHOWN_BYTES];
+  for (reader->field = reader->depth == IN_ITEM ? FIELD_KV : FIELD_VERB; reader->field < end; reader->field++) {
+    if (!http_text_equal(name, field_names[reader->field])) continue;
+    if ((reader->seen & 1u << reader->field) != 0) return refuse_field(reader, "was sent twice");
+    reader->seen |= 1u << reader->field;
+    return NULL;
+  }
+  input_show(name, shown);
+  error_set(&reader->message, STATUS_INVALID, "json: unknown field \"%s\"", shown);
+  return reader->message.text;
+}
+
+/* Encodes the current item. Returns false if it has refused the request. */
+static bool add_op(struct txn_reader *reader) {
+  struct consul_op op = {consul_verb_parse(buffer_view(&reader->verb)),
+                         reader->flags,
+                         reader->index,
+                         buffer_view(&reader->session),
+                         buffer_view(&reader->key),
+                         buffer_view(&reader->value)};
+  if (!consul_check_key_size(&reader->request, op.key) || !consul_check_value_size(&reader->request, op.value.len))
+    return false;
+  if (op.verb != 0 && consul_verb_writes(op.verb)) reader->writes = true;
+  if (op.key.len == 0 && !consul_verb_takes_prefix(op.verb)) {
+    append_error(&reader->errors, reader->items, bytes_of("Must provide key"));
+  } else if (op.verb == 0) {
+    struct buffer what = {0};
+    buffer_append_text(&what, "unknown KV verb ");
+    json_write_string(&what, buffer_view(&reader->verb));
+    append_error(&reader->errors, reader->items, buffer_view(&what));
+    buffer_deinit(&what);
+  } else {
+    consul_append_op(&reader->ops, &op);
+  }
+  return true;
+}
+
+static const char *on_end(void *context) {
+  struct txn_reader *reader = context;
+  if (reader->depth-- != IN_ITEM) return NULL;
+  reader->field = FIELD_KV;
+  if (!reader->has_kv) return refuse_field(reader, "missing, expected an object");
+  if (reader->items == CONSUL_OPS_MAX)
+    request_refuse(&reader->request, ERR_TOO_LARGE, "Transaction contains too many operations (more than %d)",
+                   CONSUL_OPS_MAX);
+  reader->is_refused = reader->items == CONSUL_OPS_MAX || !add_op(reader);
+  reader->items++;
+  reader->has_kv = false;
+  reader->flags = reader->index = 0;
+  reader->verb.len = reader->key.len = reader->value.len = reader->session.len = 0;
+  return reader->is_refused ? "refused" : NULL;
+}
+
+static const struct json_events events = {on_scalar, on_begin, on_field, on_end};
+
+/* ---- the request ---- */
+
+static void execute(struct txn_reader *reader) {
+  struct request *request = &reader->request;
+  struct txn_call txn = {reader->writes, reader->is_consistent};
+  struct bytes ops = buffer_view(&reader->ops);
+  if (reader->items == 0 || reader->errors.len > 0) {
+    respond(request->api, request->exchange, txn, bytes_make(NULL, 0), buffer_view(&reader->errors));
+    return;
+  }
+  struct call *call = consul_begin_write(request, finish_txn);
+  *CALL_DATA(call, struct txn_call) = txn;
+  access_keep(request, &call->read.pass);
+  for (struct consul_op op; consul_next_op(&ops, &op);) { /* the texts of errors need all but the values */
+    op.value = bytes_make(NULL, 0);
+    consul_append_op(&call->kept, &op);
+  }
+  call_write(call, request, &(struct command){.op = OP_CONSUL_TXN, .value = buffer_view(&reader->ops)});
+}
+
+/* Reads a part of the body. A large body takes several steps, so that other connections are served in between. */
+static void read_step(void *context, const struct http_message *message) {
+  struct txn_reader *reader = context;
+  struct request *request = &reader->request;
+  struct consul *consul = request->api->consul;
+  struct error why = {"the connection is closed"};
+  enum json_progress progress = message != NULL ? json_reader_run(reader->json, HTTP_STEP_BYTES, &why) : JSON_FAILED;
+  if (progress == JSON_MORE) {
+    http_exchange_yield(request->exchange, read_step, reader);
+    return;
+  }
+  if (progress == JSON_DONE) {
+    access_identify(request); /* the token may have expired or been removed meanwhile */
+    consul->current = request;
+    execute(reader);
+    consul->current = NULL;
+  } else if (!reader->is_refused) {
+    request_refuse(request, ERR_BAD_REQUEST, "Failed to parse body: %s", why.text);
+  }
+  struct buffer *buffers[] = {&reader->verb,    &reader->key, &reader->value,
+                              &reader->session, &reader->ops, &reader->errors};
+  for (size_t i = 0; i < sizeof buffers / sizeof buffers[0]; i++)
+    buffer_deinit(buffers[i]);
+  json_reader_destroy(reader->json);
+  free(reader);
+}
+
+void route_consul_txn(struct request *request) {
+  struct consul_query query;
+  if (!consul_read_query(request, QUERY(STALE) | QUERY(CONSISTENT), &query)) return;
+  struct txn_reader *reader = xcalloc(1, sizeof *reader);
+  reader->request = *request;
+  reader->is_consistent = (query.present & QUERY(CONSISTENT)) != 0;
+  reader->json = json_reader_create(request->http->body, &events, reader);
+  read_step(reader, request->http);
+}
