@@ -10,13 +10,25 @@
 
 struct httpapi;
 
-/* A member adds this header when it forwards a client's request. The receiver must not forward the request again. */
+/* A member adds this header when it forwards a client's request. The receiver must not forward the request again.
+ * For Consul's API, the value is the id of the member. */
 #define FORWARDED_HEADER "X-Forwarded-By-Member"
 /* The header with the client's address in a forwarded request. Only its first occurrence counts. The audit log and the
  * limits per client use this address. */
 #define CLIENT_ADDRESS_HEADER "X-Client-Address"
 /* The header with the id of the cluster. Every response has it. A request can use it to name the expected cluster. */
 #define CLUSTER_HEADER "X-Cluster"
+
+/* The end of a forwarded request. The views are borrowed. */
+struct forward_outcome {
+  enum err_code failure; /* ERR_NONE: the member has responded; otherwise `body` is the text of the error */
+  int status;
+  struct bytes headers; /* complete lines */
+  struct bytes body;
+};
+struct forward_receiver {
+  void (*done)(struct forward_receiver *receiver, const struct forward_outcome *outcome);
+};
 
 /* Functions and limits that the server provides. `context` is passed to all functions that have this argument. */
 struct httpapi_options {
@@ -33,6 +45,9 @@ struct httpapi_options {
    *   - the member is this node, or
    *   - another member has already forwarded the request. */
   bool (*forward)(void *context, const char *to, const struct http_message *request, struct http_exchange *exchange);
+  /* Like `forward`, but does not respond. If it returns true, receiver->done runs once, possibly during the call. */
+  bool (*relay)(void *context, const char *to, const struct http_message *request, struct http_exchange *exchange,
+                struct forward_receiver *receiver);
   const struct http_limits *member_limits; /* limits for requests from other members; NULL: the limits for clients */
 };
 
@@ -63,7 +78,7 @@ const char *httpapi_console_secret(const struct httpapi *api);
 
 /* ---- metrics ---- */
 
-enum { HTTPAPI_ROUTES_MAX = 48, HTTPAPI_STATUSES = 25 };
+enum { HTTPAPI_ROUTES_MAX = 64, HTTPAPI_STATUSES = 25 };
 
 /* The HTTP statuses that are counted. The last element, 0, stands for all other statuses. */
 extern const int httpapi_statuses[HTTPAPI_STATUSES];

@@ -41,6 +41,7 @@ struct forwarded {
   struct target *target;
   struct http_client_usage *usage;
   struct http_exchange *exchange;
+  struct forward_receiver *receiver; /* NULL: the client gets the response */
   size_t bytes;
   bool is_write;
 };
@@ -77,7 +78,7 @@ static bool is_local_header(const struct http_message *message, struct bytes nam
                                       "Keep-Alive",     "Proxy-Connection", "TE",
                                       "Trailer",        "Origin",           "Sec-Fetch-Site",
                                       "Sec-Fetch-Mode", FORWARDED_HEADER};
-  static const char *const credentials[] = {"Authorization", "X-Token", "Cookie", "X-Requested-With"};
+  static const char *const credentials[] = {"Authorization", "X-Token", "X-Consul-Token", "Cookie", "X-Requested-With"};
   struct bytes options;
   for (size_t i = 0; i < sizeof local / sizeof *local; i++)
     if (http_text_equal(name, local[i])) return true;
@@ -118,8 +119,13 @@ static size_t append_headers(const struct http_message *message, struct buffer *
   return count;
 }
 
-static void refuse(struct http_exchange *exchange, int status, enum err_code code, const char *text) {
+static void refuse(struct http_exchange *exchange, struct forward_receiver *receiver, int status, enum err_code code,
+                   const char *text) {
   struct buffer body = {0};
+  if (receiver != NULL) {
+    receiver->done(receiver, &(struct forward_outcome){.failure = code, .body = bytes_of(text)});
+    return;
+  }
   json_write_error(&body, err_code_name(code), text);
   buffer_append_byte(&body, '}');
   http_exchange_reply(exchange, status, "application/json",
@@ -138,17 +144,23 @@ static void on_response(void *context, enum status status, const struct http_mes
   if (status == STATUS_OK && response->status != 307) {
     buffer_clear(&forwarder->headers);
     append_headers(response, &forwarder->headers);
-    http_exchange_reply(request->exchange, response->status, NULL, buffer_view(&forwarder->headers), response->body);
+    struct forward_outcome outcome = {ERR_NONE, response->status, buffer_view(&forwarder->headers), response->body};
+    if (request->receiver != NULL)
+      request->receiver->done(request->receiver, &outcome);
+    else
+      http_exchange_reply(request->exchange, outcome.status, NULL, outcome.headers, outcome.body);
   } else if (status == STATUS_OK) {
-    refuse(request->exchange, 503, ERR_NO_LEADER, "the leader has just changed; nothing was done, try again");
+    refuse(request->exchange, request->receiver, 503, ERR_NO_LEADER,
+           "the leader has just changed; nothing was done, try again");
   } else if (status == STATUS_IO) {
     snprintf(text, sizeof text, "%s cannot be reached (%s); nothing was done, try again", request->target->at.id, why);
-    refuse(request->exchange, 503, ERR_NO_LEADER, text);
+    refuse(request->exchange, request->receiver, 503, ERR_NO_LEADER, text);
   } else {
+    const char *advice = "the outcome is unknown, and only a retry with the same client_id and seq is safe";
+    if (request->receiver != NULL) advice = "the outcome is unknown";
     snprintf(text, sizeof text, "%s did not respond (%s); %s", request->target->at.id, why,
-             request->is_write ? "the outcome is unknown, and only a retry with the same client_id and seq is safe"
-                               : "try again");
-    refuse(request->exchange, 504, ERR_TIMEOUT, text);
+             request->is_write ? advice : "try again");
+    refuse(request->exchange, request->receiver, 504, ERR_TIMEOUT, text);
   }
   free(request);
 }
@@ -184,7 +196,7 @@ static struct http_client *find_link(struct forwarder *forwarder, struct target 
 }
 
 void forwarder_send(struct forwarder *forwarder, const struct node_address *to, const struct http_message *request,
-                    struct http_exchange *exchange) {
+                    struct http_exchange *exchange, struct forward_receiver *receiver) {
   static const char *const methods[] = {[HTTP_METHOD_GET] = "GET",
                                         [HTTP_METHOD_HEAD] = "GET", /* the reply to the client omits the body */
                                         [HTTP_METHOD_PUT] = "PUT",
@@ -198,12 +210,13 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
   struct http_client *link = target != NULL ? find_link(forwarder, target, exchange, is_write) : NULL;
   if (exceeds_share(usage->forwarded_bytes, forwarder->bytes, config->connections_bytes) ||
       (link != NULL && exceeds_share(usage->forwarded_requests, http_client_requests(link), LINK_REQUESTS_MAX))) {
-    refuse(exchange, 429, ERR_TOO_MANY_REQUESTS,
+    refuse(exchange, receiver, 429, ERR_TOO_MANY_REQUESTS,
            "your token or address has too many forwarded requests in flight; nothing was done, try again later");
     return;
   }
   if (link == NULL || forwarder->bytes + request->body.len > config->connections_bytes) {
-    refuse(exchange, 503, ERR_OVERLOADED, "too many forwarded requests are in flight; nothing was done, try again");
+    refuse(exchange, receiver, 503, ERR_OVERLOADED,
+           "too many forwarded requests are in flight; nothing was done, try again");
     return;
   }
   buffer_clear(http_exchange_headers(exchange)); /* the member's response has these headers, too */
@@ -214,13 +227,14 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
   if (request->query.len > 0) buffer_append_byte(&forwarder->path, '?');
   buffer_append_bytes(&forwarder->path, request->query);
   buffer_clear(&forwarder->headers);
-  buffer_append_text(&forwarder->headers, FORWARDED_HEADER ": 1\r\n");
+  buffer_append_format(&forwarder->headers, FORWARDED_HEADER ": %s\r\n", receiver != NULL ? config->id : "1");
   buffer_append_format(&forwarder->headers, CLIENT_ADDRESS_HEADER ": %s\r\n", address);
   /* Refuses an oversized request head. The member would reject it by closing the connection, which other clients
    * share. */
   if (append_headers(request, &forwarder->headers) + ADDED_HEADERS > HTTP_HEADERS_MAX ||
       forwarder->path.len + forwarder->headers.len + ADDED_HEAD_BYTES > HTTP_HEAD_BYTES_MAX) {
-    refuse(exchange, 431, ERR_TOO_LARGE, "the headers are too large to be forwarded; send the request to the leader");
+    refuse(exchange, receiver, 431, ERR_TOO_LARGE,
+           "the headers are too large to be forwarded; send the request to the leader");
     return;
   }
 
@@ -229,6 +243,7 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
                                   .target = target,
                                   .usage = usage,
                                   .exchange = exchange,
+                                  .receiver = receiver,
                                   .bytes = forwarder->path.len + forwarder->headers.len + request->body.len,
                                   .is_write = is_write};
   uint64_t timeout_ms = config->request_timeout_ms + TIMEOUT_MARGIN_MS + request->body.len / LINK_BYTES_PER_MS_MIN;
@@ -236,7 +251,8 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
                                         request->body, timeout_ms, on_response, forwarded);
   if (status != STATUS_OK) {
     free(forwarded);
-    refuse(exchange, 503, ERR_OVERLOADED, "too many forwarded requests are in flight; nothing was done, try again");
+    refuse(exchange, receiver, 503, ERR_OVERLOADED,
+           "too many forwarded requests are in flight; nothing was done, try again");
     return;
   }
   target->inflight++;

@@ -26,8 +26,9 @@ void forwarder_destroy(struct forwarder *forwarder);
  *   431 too_large           the headers are too large to be forwarded
  *   503 overloaded          too many requests, or more than --connections-bytes, are in flight
  *   503 no_leader           the member cannot be reached, or is not the leader; nothing was done
- *   504 timeout             the member did not respond, so the outcome of a write is unknown */
+ *   504 timeout             the member did not respond, so the outcome of a write is unknown
+ * If `receiver` is not NULL, it gets the response or the error instead of the client, possibly during this call. */
 void forwarder_send(struct forwarder *forwarder, const struct node_address *to, const struct http_message *request,
-                    struct http_exchange *exchange);
+                    struct http_exchange *exchange, struct forward_receiver *receiver);
 
 #endif

@@ -370,7 +370,8 @@ static void handle_member(void *context, const struct http_message *request, str
   transporthttp_handle(((struct server *)context)->transport, request, exchange);
 }
 
-static bool forward(void *context, const char *to, const struct http_message *request, struct http_exchange *exchange) {
+static bool relay(void *context, const char *to, const struct http_message *request, struct http_exchange *exchange,
+                  struct forward_receiver *receiver) {
   struct server *server = context;
   const struct raft *core = raft_node_core(server->raft);
   const struct members *members = raft_node_members(server->raft);
@@ -380,8 +381,12 @@ static bool forward(void *context, const char *to, const struct http_message *re
   if (http_header_find(request, FORWARDED_HEADER, &forwarded)) return false;
   const struct node_address *address = raft_node_address(server->raft, member->at.id);
   if (address == NULL) return false;
-  forwarder_send(server->forwarder, address, request, exchange);
+  forwarder_send(server->forwarder, address, request, exchange, receiver);
   return true;
+}
+
+static bool forward(void *context, const char *to, const struct http_message *request, struct http_exchange *exchange) {
+  return relay(context, to, request, exchange, NULL);
 }
 
 static void write_metrics(void *context, struct buffer *out) {
@@ -433,6 +438,7 @@ static void create_api(struct server *server) {
                                 .is_member_path = transporthttp_has_path,
                                 .handle_member = handle_member,
                                 .forward = forward,
+                                .relay = relay,
                                 .member_limits = &server->member_limits};
   server->forwarder = forwarder_create(server->loop, server->tls, config);
   server->api = httpapi_create(&server->dkv, config, &api);
