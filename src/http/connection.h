@@ -295,5 +295,7 @@ bool http_exchange_input_ended(const struct http_exchange *exchange);
 /* Changes the head of a response in pieces. Call this in `next`, no later than the call that produces the first
  * non-empty piece, because the head is sent with this piece. Keeps `content_type` until `end`. */
 void http_exchange_change_head(struct http_exchange *exchange, int status, const char *content_type);
+/* Adds complete header lines to a response in pieces, at the same moments as http_exchange_change_head. */
+void http_exchange_add_headers(struct http_exchange *exchange, struct bytes lines);
 
 #endif

@@ -324,6 +324,11 @@ void http_exchange_change_head(struct http_exchange *exchange, int status, const
   exchange->stream->content_type = content_type;
 }
 
+void http_exchange_add_headers(struct http_exchange *exchange, struct bytes lines) {
+  CHECK(!exchange->stream->begun);
+  buffer_append_bytes(&exchange->stream->extra, lines);
+}
+
 /* Returns the oldest response if it is paused; otherwise NULL. */
 static struct stream *paused_stream(const struct http_connection *connection) {
   if (list_empty(&connection->exchanges)) return NULL;

@@ -3,7 +3,7 @@
  * A response of up to HTTP_STEP_BYTES is built at once. A larger one is built in pieces while the client reads it. All
  * pieces come from one view of the state, so the whole response shows the state at one moment.
  *
- * A view keeps overwritten values in memory. When all views together keep more than VIEW_BYTES_MAX, the oldest
+ * A view keeps overwritten values in memory. When all views together keep more than API_VIEW_BYTES_MAX, the oldest
  * responses lose their view:
  *   - A listing ends early, and its `next` says where the client can continue.
  *   - A response with a single value continues from a copy of the value's remaining bytes.
@@ -16,10 +16,9 @@
 #include <stdlib.h>
 
 enum {
-  VIEW_BYTES_MAX = 1 << 26, /* maximum size of the overwritten values that all views together keep */
-  VIEWS_RELEASED_MAX = 16,  /* maximum number of views that are released in one turn of the loop */
-  KEY_WORK_BYTES = 128,     /* the cost of looking up a key, as a number of bytes read */
-  RUN_KEYS = 2048,          /* number of keys of an mget that are sorted at a time */
+  VIEWS_RELEASED_MAX = 16, /* maximum number of views that are released in one turn of the loop */
+  KEY_WORK_BYTES = 128,    /* the cost of looking up a key, as a number of bytes read */
+  RUN_KEYS = 2048,         /* number of keys of an mget that are sorted at a time */
   RUNS_MAX = BATCH_ITEMS_MAX / RUN_KEYS + 1
 };
 
@@ -186,7 +185,7 @@ static void lose_view(struct pieces *pieces) {
 void httpapi_release_views(struct httpapi *api) {
   for (int released = 0; released < VIEWS_RELEASED_MAX && !list_empty(&api->pieces); released++) {
     struct pieces *oldest = (struct pieces *)api->pieces.next;
-    if (kvsm_view_bytes(api->dkv->sm, oldest->view) <= VIEW_BYTES_MAX) return;
+    if (kvsm_view_bytes(api->dkv->sm, oldest->view) <= API_VIEW_BYTES_MAX) return;
     lose_view(oldest);
   }
 }

@@ -16,10 +16,13 @@
  *
  * A watch ends when its token expires, is removed, or loses the right to read the keys. It also ends when the node no
  * longer learns of new writes (api->contact), so that the client continues at another node. */
+#include "httpapi/routes/watch.h"
+
 #include "base/check.h"
 #include "base/encoding.h"
 #include "httpapi/access/access.h"
 #include "httpapi/access/trust.h"
+#include "httpapi/consul/consul.h"
 #include "httpapi/events.h"
 #include "httpapi/routes/filters.h"
 #include "httpapi/routes/routes.h"
@@ -208,6 +211,7 @@ void httpapi_wake_watchers(struct httpapi *api) {
   if (contact != api->contact) wake_all(api);
   api->contact = contact;
   if (contact != STATUS_OK) trust_give_up(api);
+  consul_turn(api);
   const struct history *history = kvsm_history(api->dkv->sm);
   uint64_t seen = api->watched_index;
   if (seen == history_last(history)) return;
@@ -288,8 +292,25 @@ static enum http_next next_piece(void *context, struct buffer *out) {
   return next;
 }
 
+/* Adds a watcher for the exchange of a read. The caller sets its position and its deadline. */
+static struct watcher *add_watcher(const struct call *call, struct bytes key, bool is_prefix) {
+  struct httpapi *api = call->api;
+  struct watcher *watcher = xmalloc(sizeof *watcher);
+  *watcher = (struct watcher){.api = api,
+                              .exchange = call->exchange,
+                              .filter = filters_use(api->filters, key, is_prefix),
+                              .pass = call->read.pass};
+  list_push_back(&api->watchers, &watcher->link);
+  list_init(&watcher->filter_link);
+  api->metrics.watchers++;
+  return watcher;
+}
+
 static void end(void *context) {
-  struct watcher *watcher = context;
+  watch_end(context);
+}
+
+void watch_end(struct watcher *watcher) {
   watcher->api->metrics.watchers--;
   list_remove(&watcher->link);
   list_remove(&watcher->filter_link);
@@ -318,17 +339,10 @@ static void finish_watch(struct call *call) {
     refuse_without_contact(call);
     return;
   }
-  struct watcher *watcher = xcalloc(1, sizeof *watcher);
-  *watcher = (struct watcher){.api = api,
-                              .exchange = call->exchange,
-                              .filter = filters_use(api->filters, buffer_view(&call->kept), params->is_prefix),
-                              .params = *params,
-                              .pass = call->read.pass,
-                              .seen = params->has_after ? params->after : last,
-                              .deadline_ms = params->is_stream ? 0 : deadline_after(api, params->wait_ms)};
-  list_push_back(&api->watchers, &watcher->link);
-  list_init(&watcher->filter_link);
-  api->metrics.watchers++;
+  struct watcher *watcher = add_watcher(call, buffer_view(&call->kept), params->is_prefix);
+  watcher->params = *params;
+  watcher->seen = params->has_after ? params->after : last;
+  watcher->deadline_ms = params->is_stream ? 0 : deadline_after(api, params->wait_ms);
   http_exchange_stream(call->exchange, 200, params->is_stream ? EVENTS_CONTENT_TYPE : API_JSON,
                        api_headers(api, 0, params->is_stream ? EVENTS_HEADERS : "Vary: Accept\r\n"),
                        HTTP_LENGTH_UNKNOWN, &source, watcher);
@@ -357,4 +371,46 @@ void route_watch(struct request *request) {
     return;
   }
   call_read(call, policy);
+}
+
+/* ---- watchers of other responses (watch.h) ---- */
+
+struct watcher *watch_begin(const struct call *call, struct bytes key, bool is_prefix, uint64_t after,
+                            uint64_t wait_ms) {
+  struct watcher *watcher = add_watcher(call, key, is_prefix);
+  watcher->seen = after;
+  watcher->deadline_ms = deadline_after(call->api, wait_ms);
+  return watcher;
+}
+
+void watch_skip_history(struct watcher *watcher) {
+  end_wait(watcher, history_last(kvsm_history(watcher->api->dkv->sm)));
+}
+
+enum watch_news watch_find_change(struct watcher *watcher) {
+  const struct history *history = kvsm_history(watcher->api->dkv->sm);
+  struct history_record record;
+  size_t work_bytes = 0;
+  if (!list_empty(&watcher->filter_link)) end_wait(watcher, watcher->api->watched_index);
+  if (watcher->seen < history_start(history)) return WATCH_CHANGED;
+  for (uint64_t number = history_find(history, watcher->seen); history_get(history, number, &record); number++) {
+    if (work_bytes >= HTTP_STEP_BYTES) return WATCH_UNDECIDED;
+    for (struct change change; change_next(&record.changes, &change); work_bytes += CHANGE_WORK_BYTES)
+      if (filter_matches(watcher->filter, change.key)) return WATCH_CHANGED;
+    watcher->seen = record.index;
+  }
+  watch_skip_history(watcher);
+  return WATCH_UNCHANGED;
+}
+
+bool watch_wait(struct watcher *watcher) {
+  struct httpapi *api = watcher->api;
+  uint64_t until_ms = access_valid_until_ms(api, &watcher->pass);
+  if (api->stopping || http_exchange_input_ended(watcher->exchange) ||
+      api->options.now_ms(api->options.context) >= watcher->deadline_ms)
+    return false;
+  list_remove(&watcher->filter_link);
+  list_push_back(&watcher->filter->waiting, &watcher->filter_link);
+  http_exchange_wake_at(watcher->exchange, watcher->deadline_ms < until_ms ? watcher->deadline_ms : until_ms);
+  return true;
 }
