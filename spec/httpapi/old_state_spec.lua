@@ -43,7 +43,7 @@ describe("a node whose state may be old", function()
       ["POST /kv/mput"] = '{"entries":[{"key":"a","value":"1"}]}', ["POST /txn"] = '{"then":[{"get":"a"}]}',
       ["POST /leases"] = '{"ttl_ms":5000}',
     }
-    for _, route in ipairs(routes.list(node.server)) do
+    for _, route in ipairs(routes.list(node.server, "native")) do
       if not open[route:match "/(%a+)"] and route ~= "DELETE /session" and route ~= "GET /" then
         local line <const> = route:gsub("{.-}", "1") .. "?read=stale" .. (route:find " /kv$" and "&prefix=a" or "")
         for _, headers in ipairs { token, { UNKNOWN } } do

@@ -16,7 +16,7 @@ describe("GET /openapi.json", function()
 
   it("describes every route, with its path parameter and an id of its own", function()
     local ids <const> = {}
-    for _, route in ipairs(routes.list(node.server)) do
+    for _, route in ipairs(routes.list(node.server, "native")) do
       local operation <const> = assert(api.operations[route], route)
       assert(#operation.summary > 0, route)
       local name <const>, first = route:match "{(.-)}", operation.parameters[1]

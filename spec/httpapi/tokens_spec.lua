@@ -9,6 +9,7 @@ local task = require "kvserver.task"
 local virtual_time = require "spec.support.virtual_time"
 
 local NO_TOKEN <const>, FORBIDDEN <const> = 401, 403
+local SESSION <const> = "11111111-2222-3333-4444-555555555555"
 
 -- Requests for each route of the API. The first element of each request is the permission that it needs:
 --   - "nothing": no token
@@ -63,6 +64,29 @@ local REQUESTS <const> = {
   ["POST /tokens"] = { { "admin", "POST /tokens", '{"id":"-","grants":{"":"rw"}}' } },
   ["POST /tokens/{id}/rotate"] = { { "admin", "POST /tokens/nobody/rotate" } },
   ["DELETE /tokens/{id}"] = { { "admin", "DELETE /tokens/nobody" } },
+  ["GET /v1/kv/{key}"] = { { "read", "GET /v1/kv/app/a" }, { "read", "GET /v1/kv/app/a?keys" } },
+  ["PUT /v1/kv/{key}"] = {
+    { "write", "PUT /v1/kv/app/a", "1" }, { "both", "PUT /v1/kv/app/a?cas=1", "1" },
+    { "both", "PUT /v1/kv/app/a?acquire=" .. SESSION }, { "both", "PUT /v1/kv/app/a?release=" .. SESSION },
+  },
+  ["DELETE /v1/kv/{key}"] = {
+    { "write", "DELETE /v1/kv/app/a" }, { "write", "DELETE /v1/kv/app/a?recurse" },
+    { "both", "DELETE /v1/kv/app/a?cas=1" },
+  },
+  ["PUT /v1/txn"] = {
+    { "write", "PUT /v1/txn", '[{"KV":{"Verb":"set","Key":"app/a"}}]' },
+    { "read", "PUT /v1/txn", '[{"KV":{"Verb":"check-session","Key":"app/a"}}]' },
+    { "both", "PUT /v1/txn", '[{"KV":{"Verb":"get","Key":"app/a"}},{"KV":{"Verb":"delete","Key":"app/a"}}]' },
+  },
+  ["PUT /v1/session/create"] = { { "writer", "PUT /v1/session/create", '{"TTL":"1h"}' } },
+  ["PUT /v1/session/renew/{id}"] = { { "writer", "PUT /v1/session/renew/" .. SESSION } },
+  ["PUT /v1/session/destroy/{id}"] = { { "writer", "PUT /v1/session/destroy/" .. SESSION } },
+  ["GET /v1/session/info/{id}"] = { { "token", "GET /v1/session/info/" .. SESSION } },
+  ["GET /v1/session/list"] = { { "token", "GET /v1/session/list" } },
+  ["GET /v1/session/node/{node}"] = { { "token", "GET /v1/session/node/n1" } },
+  ["GET /v1/status/leader"] = { { "token", "GET /v1/status/leader" } },
+  ["GET /v1/status/peers"] = { { "token", "GET /v1/status/peers" } },
+  ["GET /v1/agent/self"] = { { "token", "GET /v1/agent/self" } },
   ["GET /session"] = { { "token", "GET /session" } },
   ["POST /session"] = { { "token", "POST /session" } },
   ["DELETE /session"] = { { "nothing", "DELETE /session" } },
@@ -121,7 +145,7 @@ describe("with --tokens,", function()
           if needs == "nothing" or token[needs] then
             assert(got ~= NO_TOKEN and got ~= FORBIDDEN, request[2])
           else
-            assert.equal(token.token and FORBIDDEN or NO_TOKEN, got, request[2])
+            assert.equal((token.token or route:find " /v1/") and FORBIDDEN or NO_TOKEN, got, request[2])
           end
         end
       end

@@ -1,6 +1,7 @@
 /* native.routes: the table of routes of the HTTP API.
  *
- *   require("native.routes").list(node) -> {"GET /kv/{key}", ...} */
+ *   require("native.routes").list(node) -> {"GET /kv/{key}", ...}
+ *   require("native.routes").list(node, "native") -> the same without Consul's API */
 #include "httpapi/httpapi.h"
 #include "script/bindings/lua_server.h"
 
@@ -10,10 +11,12 @@ int luaopen_native_routes(lua_State *L);
 
 static int list(lua_State *L) {
   const struct httpapi_metrics *metrics = server_http_metrics(lua_server_check(L, 1));
+  bool is_native = !lua_isnoneornil(L, 2);
   lua_newtable(L);
   for (size_t i = 0; i < metrics->routes_count; i++) {
     const struct httpapi_route_metrics *route = &metrics->routes[i];
     if (route->route[0] != '/' || strncmp(route->route, "/raft/", 6) == 0) continue;
+    if (is_native && strncmp(route->route, "/v1/", 4) == 0) continue;
     lua_pushfstring(L, "%s %s", route->method, route->route);
     lua_rawseti(L, -2, (lua_Integer)lua_rawlen(L, -2) + 1);
   }

@@ -203,7 +203,7 @@ struct route {
   const char *answer;         /* the media type of the response, or the fields of its JSON object (see openapi.c) */
   /* Further statuses, response headers and media types, separated by spaces. openapi.c derives the usual ones. */
   const char *sends;
-  /* The route belongs to the API of another system. Its function checks the input and reads the body itself, and
+  /* The route belongs to Consul's API (consul/consul.h). Its function reads the query and the body itself, and
    * GET /openapi.json leaves it out. */
   bool is_foreign;
 };
@@ -211,6 +211,10 @@ struct route {
 /* Returns whether only the leader can execute a route. Other nodes forward the request or redirect the client. */
 static inline bool route_writes(const struct route *route) {
   return route->trusts == TRUSTS_LOG || route->trusts == TRUSTS_LEADER;
+}
+
+static inline bool api_is_consul_path(struct bytes path) {
+  return path.len >= 4 && memcmp(path.data, "/v1/", 4) == 0;
 }
 
 extern const struct route api_routes[];
@@ -223,6 +227,9 @@ struct api_schema {
 };
 extern const struct api_schema api_schemas[];
 
+enum { API_VIEW_BYTES_MAX = 1 << 26 }; /* maximum size of the overwritten values that all views together keep */
+
+struct consul;
 struct filters;
 struct access_list;
 struct trust;
@@ -248,6 +255,7 @@ struct httpapi {
   uint64_t watched_tokens;    /* the result of access_refresh when watchers were last woken */
   enum status contact;        /* raft_freshness.contact of the last turn; watchers wait only while it is STATUS_OK */
   struct access_list *access; /* owned; the access tokens; NULL without --tokens */
+  struct consul *consul;      /* owned */
   struct trust *trust;        /* owned */
 
   /* The line with CLUSTER_HEADER is formatted only when the id of the cluster changes. */
@@ -302,6 +310,8 @@ enum { CALL_DATA_BYTES = 160 };
 void api_handle_held(struct httpapi *api, const struct http_message *message, struct http_exchange *exchange);
 /* Returns whether the route is a write that only the leader can execute, and another node is the leader. */
 bool api_is_for_leader(const struct httpapi *api, const struct route *route);
+/* Returns the route of a request; NULL: none. */
+const struct route *api_route_of(const struct http_exchange *exchange);
 void api_shrink_scratch(struct httpapi *api);
 
 /* ---- call.c ---- */
@@ -393,7 +403,8 @@ struct fingerprint params_admin_fingerprint(const struct request *request);
 #define API_JSON "application/json"
 #define API_RAW  "application/octet-stream"
 
-#define API_NO_LEASE "lease: does not exist; it may have expired or been released"
+#define API_UNKNOWN_TOKEN "token: unknown or expired; check the secret, or ask an admin for a new one"
+#define API_NO_LEASE      "lease: does not exist; it may have expired or been released"
 
 /* Responds with an error to a request that has had no effect. Returns false, so that checks can return the result. */
 bool request_refuse(const struct request *request, enum err_code code, const char *format, ...)

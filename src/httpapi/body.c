@@ -474,7 +474,7 @@ void body_decode(struct request *request, void (*then)(struct request *request))
   uint64_t max = request->api->config->value_bytes_max;
   bool raw = false;
   if ((form == FORM_JSON_OR_RAW || form == FORM_DELETION) && !params_body_is_raw(request, &raw)) return;
-  struct bytes json = form == FORM_NONE && request->route->is_foreign ? bytes_make(NULL, 0) : json_text(sent);
+  struct bytes json = json_text(sent);
   if (form != FORM_NONE || json.len > 0) {
     request->body = &request->api->body;
     body_clear(request->body);

@@ -6,6 +6,7 @@
 #include "httpapi/access/audit.h"
 #include "httpapi/access/site.h"
 #include "httpapi/access/trust.h"
+#include "httpapi/consul/consul.h"
 #include "httpapi/events.h"
 #include "httpapi/routes/filters.h"
 
@@ -71,6 +72,11 @@ static const struct route *find_route(const struct http_message *request) {
   return NULL;
 }
 
+const struct route *api_route_of(const struct http_exchange *exchange) {
+  uint32_t route = http_exchange_route(exchange);
+  return route >= METRICS_FIRST_ROUTE ? &api_routes[route - METRICS_FIRST_ROUTE] : NULL;
+}
+
 /* Responds with 404, or with 405 if the path exists with other methods. */
 static void refuse_route(struct httpapi *api, struct bytes path, struct http_exchange *exchange) {
   struct buffer *allow = &api->value;
@@ -81,6 +87,7 @@ static void refuse_route(struct httpapi *api, struct bytes path, struct http_exc
     buffer_append_text(allow, api_routes[i].method_name);
     if (api_routes[i].method == HTTP_METHOD_GET) buffer_append_text(allow, ", HEAD");
   }
+  if (allow->len == 0 && consul_refuse_path(path, exchange)) return;
   if (allow->len == 0)
     api_write_error(api, exchange, ERR_NOT_FOUND, "path: does not exist");
   else
@@ -124,7 +131,7 @@ static bool check_target(const struct request *request) {
 /* Returns whether the response to a request depends on its body. */
 static bool needs_body(struct request *request) {
   if (request->route == NULL || !check_target(request)) return false;
-  return !api_is_for_leader(request->api, request->route) ||
+  return !api_is_for_leader(request->api, request->route) || request->route->is_foreign ||
          (params_read(request, PARAM(FORWARD)) && request->params.forwards);
 }
 
@@ -178,6 +185,10 @@ static bool split_path(struct request *request) {
 
 static void admit(struct request *request) {
   struct httpapi *api = request->api;
+  if (request->route->is_foreign) {
+    consul_admit(request);
+    return;
+  }
   if ((request->route->params & PARAM(LAST_EVENT_ID)) != 0) events_note_client(request->http, request->exchange);
   if (!trust_admit(request) || !access_check_route(request) || !params_read(request, PARAM(FORWARD))) return;
   if (!api_is_for_leader(api, request->route)) {
@@ -296,6 +307,7 @@ struct httpapi *httpapi_create(struct distributedkv *dkv, const struct config *c
   api->access = access_create(api);
   access_refresh(api);
   api->trust = trust_create(api);
+  api->consul = consul_create();
   return api;
 }
 
@@ -305,6 +317,7 @@ void httpapi_destroy(struct httpapi *api) {
   filters_destroy(api->filters);
   access_destroy(api->access);
   trust_destroy(api->trust);
+  consul_destroy(api->consul);
   body_deinit(&api->body);
   buffer_deinit(&api->openapi);
   buffer_deinit(&api->key);

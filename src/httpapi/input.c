@@ -392,8 +392,7 @@ static bool is_usual(struct bytes name) {
 bool input_check(const struct request *request) {
   const struct http_message *http = request->http;
   buffer_clear(http_exchange_headers(request->exchange)); /* a held request is checked again */
-  if (request->route->is_foreign) return true;
   for (size_t i = 0; i < http->headers_count; i++)
     if (!is_usual(http->headers[i].name) && !check_header(request, &http->headers[i])) return false;
-  return check_query(request);
+  return request->route->is_foreign || check_query(request);
 }

@@ -1,5 +1,7 @@
-/* Builds the responses to writes and failed requests. Only this file maps error codes to HTTP statuses. */
+/* Builds the responses to writes and failed requests. Only this file maps error codes to HTTP statuses,
+ * except for Consul's API (consul/errors.c). */
 #include "httpapi/api.h"
+#include "httpapi/consul/consul.h"
 #include "httpapi/events.h"
 #include "types/json.h"
 
@@ -141,6 +143,11 @@ static void append_hint(struct buffer *out, const struct leader_hint *hint) {
 
 void api_write_error_with(struct httpapi *api, struct http_exchange *exchange, enum err_code code, const char *text,
                           const struct leader_hint *hint, const char *header, struct bytes value) {
+  const struct route *route = api_route_of(exchange);
+  if (route != NULL && route->is_foreign) {
+    consul_write_error(api, exchange, code, text);
+    return;
+  }
   bool try_again =
       code == ERR_NO_LEADER || code == ERR_NO_QUORUM || code == ERR_OVERLOADED || code == ERR_TOO_MANY_REQUESTS;
   buffer_clear(&api->reply);
@@ -343,7 +350,10 @@ void api_write_accepted(struct call *call) {
 }
 
 void api_connection_error(void *context, int status, const char *text, struct buffer *out) {
+  struct error why;
   (void)context;
-  append_error(out, code_of_http_status(status), text);
+  /* OpenTofu splits its state when it finds these words in a response of Consul's API. */
+  error_set(&why, STATUS_INVALID, "%s%s", text, status == 413 ? "; the request is too large" : "");
+  append_error(out, code_of_http_status(status), why.text);
   buffer_append_byte(out, '}');
 }

@@ -59,6 +59,10 @@ static void write_leases(struct kvsm *sm, struct buffer *out) {
   metrics_family(out, "kvserver_leases_late_seconds", METRIC_GAUGE,
                  "Time by which the most overdue lease has passed its deadline; 0 if no lease is overdue.");
   metrics_seconds(out, "kvserver_leases_late_seconds", NULL, leases.late_ms * US_PER_MS);
+  metrics_gauge(out, "kvserver_sessions", "Sessions of Consul's API.", leases.sessions);
+  metrics_counter(out, "kvserver_sessions_expired_total", "Sessions that have expired.", leases.sessions_expired);
+  metrics_gauge(out, "kvserver_lock_delays", "Keys that cannot be locked yet, because their session has ended.",
+                leases.delays);
 }
 
 static void write_status(const struct metrics_sources *sources, struct buffer *out) {

@@ -113,13 +113,24 @@ static bool find_bearer(const struct http_message *request, struct bytes *out) {
   return found;
 }
 
+/* Consul's clients send their token in a header of their own, and older ones in the query. */
+static bool find_consul_token(const struct http_message *request, struct bytes *out) {
+  struct bytes found;
+  if (!http_header_find(request, "X-Consul-Token", &found) || found.len == 0) {
+    if (!api_is_consul_path(request->path) || !http_query_find(request->query, "token", &found)) return false;
+  }
+  *out = found;
+  return true;
+}
+
 /* Finds the secret that a client has sent. Returns false if there is none. A proxy with its own login passes on its
  * credentials in Authorization: a password with the scheme Basic, or a bearer token that does not have the length of a
  * secret. Such credentials do not hide a secret in X-Token or in the cookie. */
 static bool find_secret(const struct http_message *request, struct bytes *out) {
   bool has_bearer = find_bearer(request, out);
   if (has_bearer && out->len == SECRET_CHARS) return true;
-  return http_header_find(request, "X-Token", out) || find_cookie(request, out) || has_bearer;
+  return http_header_find(request, "X-Token", out) || find_consul_token(request, out) || find_cookie(request, out) ||
+         has_bearer;
 }
 
 bool access_has_credentials(const struct request *request) {
@@ -228,7 +239,7 @@ static void unauthorized(struct httpapi *api, struct http_exchange *exchange, co
 }
 
 void access_refuse_token(struct httpapi *api, struct http_exchange *exchange) {
-  unauthorized(api, exchange, "token: unknown or expired; check the secret, or ask an admin for a new one");
+  unauthorized(api, exchange, API_UNKNOWN_TOKEN);
 }
 
 bool access_check_route(const struct request *request) {
@@ -330,6 +341,16 @@ static bool check_items(const struct request *request, enum token_right right, e
   return allowed;
 }
 
+/* An operation with a condition needs the right to read, too. The state machine checks the owners of sessions. */
+static bool check_consul_ops(const struct request *request, struct bytes ops) {
+  for (struct consul_op op; consul_next_op(&ops, &op);) {
+    bool is_blind = op.verb == VERB_SET || op.verb == VERB_DELETE || op.verb == VERB_DELETE_TREE;
+    if (consul_verb_writes(op.verb) && !check_prefix(request, RIGHT_WRITE, op.key)) return false;
+    if (!is_blind && !check_prefix(request, RIGHT_READ, op.key)) return false;
+  }
+  return true;
+}
+
 bool access_check_read(const struct request *request) {
   const struct route *route = request->route;
   if (request->api->access == NULL || route->access != ACCESS_KEYS || route_writes(route)) return true;
@@ -355,7 +376,12 @@ bool access_check_command(const struct request *request, const struct command *c
   case OP_BATCH_DELETE:
   case OP_TXN:
     return check_items(request, RIGHT_WRITE, command->op, command->items);
+  case OP_CONSUL_TXN:
+    return check_consul_ops(request, command->value);
   case OP_LEASE:
+  case OP_SESSION_CREATE:
+  case OP_SESSION_RENEW:
+  case OP_SESSION_DESTROY:
     return may_use_leases(request);
   case OP_RENEW:
   case OP_RELEASE:
@@ -384,14 +410,21 @@ bool access_is_valid(struct httpapi *api, const struct access_pass *pass) {
   return find_token(api, bytes_make(pass->secret, SECRET_CHARS), &expires_ms) != NULL;
 }
 
+uint64_t access_valid_until_ms(struct httpapi *api, const struct access_pass *pass) {
+  uint64_t expires_ms;
+  if (!pass->has_token) return UINT64_MAX;
+  if (find_token(api, bytes_make(pass->secret, SECRET_CHARS), &expires_ms) == NULL) return 0;
+  if (expires_ms == 0) return UINT64_MAX;
+  return api->options.now_ms(api->options.context) + expires_ms - api->options.wall_ms();
+}
+
 uint64_t access_allowed_until_ms(struct httpapi *api, const struct access_pass *pass, enum token_right right,
                                  struct bytes prefix) {
   uint64_t expires_ms;
   if (!pass->has_token) return UINT64_MAX;
   const struct token *token = find_token(api, bytes_make(pass->secret, SECRET_CHARS), &expires_ms);
   if (token == NULL || !token_allows(token, right, prefix)) return 0;
-  if (expires_ms == 0) return UINT64_MAX;
-  return api->options.now_ms(api->options.context) + expires_ms - api->options.wall_ms();
+  return access_valid_until_ms(api, pass);
 }
 
 bool access_allows_lease(struct httpapi *api, const struct access_pass *pass, uint64_t owner) {

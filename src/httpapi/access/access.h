@@ -1,7 +1,8 @@
 /* Checks what a client may do (--tokens). The user documentation of tokens is in src/server/SECURITY.md.
  *
  * The identity of a request is a struct token:
- *   - the token whose secret is in the header Authorization or X-Token, or in the cookie of the web page;
+ *   - the token whose secret is in the header Authorization, X-Token or X-Consul-Token, or in the cookie of the web
+ *     page; for Consul's API, also in the query parameter `token`;
  *   - if the request has no secret, a cluster member that proves its id with a certificate. A member has all rights,
  *     because it can write to the log anyway;
  *   - the console of this node, which gets httpapi_console_secret over the admin socket. It has all rights, too.
@@ -63,11 +64,13 @@ void access_keep(const struct request *request, struct access_pass *pass);
 /* Returns whether the token still exists in the applied state, and has not expired. The rights of a token never change,
  * so this is enough to confirm an earlier check. */
 bool access_is_valid(struct httpapi *api, const struct access_pass *pass);
+/* Returns the loop time at which the token expires; UINT64_MAX: never; 0: it is not valid. */
+uint64_t access_valid_until_ms(struct httpapi *api, const struct access_pass *pass);
 /* Returns the loop time until which a client has `right` for all keys that begin with `prefix`. Returns 0 if the client
  * lacks this right, and UINT64_MAX if the right never expires. */
 uint64_t access_allowed_until_ms(struct httpapi *api, const struct access_pass *pass, enum token_right right,
                                  struct bytes prefix);
-/* Returns whether a client can use a lease with this owner. */
+/* Returns whether a client can use a lease or a session with this owner. */
 bool access_allows_lease(struct httpapi *api, const struct access_pass *pass, uint64_t owner);
 
 #endif

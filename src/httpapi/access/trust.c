@@ -3,6 +3,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "base/words.h"
 #include "httpapi/access/access.h"
 
 enum { US_PER_MS = 1000, TOKENS_US = TRUST_TOKENS_MS * US_PER_MS };
@@ -176,6 +177,10 @@ void httpapi_set_starting(struct httpapi *api, bool is_starting) {
 /* Returns whether a request asks for a linearizable read. An invalid request is refused later. */
 static bool is_linearizable(const struct request *request) {
   struct request copy = *request;
+  struct bytes stale;
+  bool is_stale = true; /* an encoded value counts as stale, which is the safe side */
+  if (request->route->is_foreign)
+    return !http_query_find(request->http->query, "stale", &stale) || (boolean_parse(stale, &is_stale) && !is_stale);
   copy.exchange = NULL;
   return params_read(&copy, PARAMS_READ) && copy.params.policy == READ_POLICY_READINDEX;
 }

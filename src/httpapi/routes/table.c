@@ -7,12 +7,14 @@
  *
  * The column `trusts` also decides which requests a follower passes to the leader (route_writes), and which requests of
  * a connection run concurrently (http/connection.h). */
+#include "httpapi/consul/consul.h"
 #include "httpapi/routes/routes.h"
 
 #define ROUTE(verb, start, parameter, right, state, function, text)                                                    \
   .method = HTTP_METHOD_##verb, .method_name = #verb, .path = start parameter, .path_bytes = sizeof start - 1,         \
   .has_parameter = sizeof parameter > 1, .access = ACCESS_##right, .trusts = TRUSTS_##state, .handle = function,       \
   .function_name = #function, .summary = text
+#define CONSUL(...) ROUTE(__VA_ARGS__), .is_foreign = true
 #define BODY(field) BODY_BIT(BODY_##field)
 #define LEASE       "lease# ttl_ms#"
 #define HEALTH      "id role term# leader_id"
@@ -76,6 +78,19 @@ const struct route api_routes[] = {
     {ROUTE(GET, "/ops/", "{op_id}", TOKEN, ANY, route_ops_get, "Shows the result of an asynchronous write"),
      .params = PARAM(FORWARD), .unlisted = PARAM(REDIRECTED), .answer = ":AsyncWrite",
      .sends = "307 504 X-Raft-Index X-Replay"},
+    {CONSUL(GET, "/v1/kv/", "{key}", KEYS, POLICY, route_consul_get, "Reads a key, or lists keys")},
+    {CONSUL(PUT, "/v1/kv/", "{key}", KEYS, LOG, route_consul_put, "Writes, locks or unlocks a key")},
+    {CONSUL(DELETE, "/v1/kv/", "{key}", KEYS, LOG, route_consul_delete, "Deletes a key, or all keys with a prefix")},
+    {CONSUL(PUT, "/v1/txn", "", KEYS, LOG, route_consul_txn, "Runs several operations, or none")},
+    {CONSUL(PUT, "/v1/session/create", "", KEYS, LOG, route_consul_create, "Creates a session")},
+    {CONSUL(PUT, "/v1/session/renew/", "{id}", KEYS, LOG, route_consul_renew, "Renews a session")},
+    {CONSUL(PUT, "/v1/session/destroy/", "{id}", KEYS, LOG, route_consul_destroy, "Ends a session")},
+    {CONSUL(GET, "/v1/session/info/", "{id}", KEYS, WHOLE, route_consul_info, "Shows a session")},
+    {CONSUL(GET, "/v1/session/list", "", KEYS, WHOLE, route_consul_list, "Lists the sessions")},
+    {CONSUL(GET, "/v1/session/node/", "{node}", KEYS, WHOLE, route_consul_node, "Lists the sessions of a node")},
+    {CONSUL(GET, "/v1/status/leader", "", TOKEN, ANY, route_consul_leader, "Returns the address of the leader")},
+    {CONSUL(GET, "/v1/status/peers", "", TOKEN, ANY, route_consul_peers, "Lists the addresses of the voters")},
+    {CONSUL(GET, "/v1/agent/self", "", TOKEN, ANY, route_consul_self, "Returns the name of this node")},
     {ROUTE(GET, "/healthz", "", OPEN, ANY, route_healthz, "Shows whether the node is running"), .answer = HEALTH},
     {ROUTE(GET, "/livez", "", OPEN, ANY, route_healthz, "Shows whether the node is running"), .answer = HEALTH},
     {ROUTE(GET, "/readyz", "", OPEN, ANY, route_readyz, "Shows whether the node can serve requests"), .answer = HEALTH},
