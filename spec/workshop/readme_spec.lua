@@ -8,7 +8,7 @@ local uv = require "luv"
 local DOCUMENTS <const> = {
   "README.md", "src/README.md", "src/httpapi/README.md", "src/httpapi/RECIPES.md", "src/server/README.md",
   "src/server/RECOVERY.md", "src/server/SECURITY.md", "src/server/UPGRADE.md", "src/ui/README.md",
-  "lua/README.md", "scenarios/README.md", "spec/README.md", "src/httpapi/PROXIES.md",
+  "lua/README.md", "scenarios/README.md", "spec/README.md", "src/httpapi/PROXIES.md", "src/httpapi/CONSUL.md",
 }
 
 -- Returns the set of a document's anchors: its headings in lower case, with "-" for spaces and without punctuation.
