@@ -55,11 +55,12 @@ describe("the shared pool of threads", function()
     local loop <close> = native_loop.create()
     local pool <close> = loop:pool()
     local trace = {}
-    for i, ms in ipairs { 300, 0 } do
-      pool:run(ms, function()
+    for i = 1, 2 do
+      pool:run(0, function()
         assert(loop:in_turn())
         trace[#trace + 1] = i
-      end)
+        pool:release()
+      end, i == 1)
     end
     while #trace < 2 do loop:turn(true) end
     assert.same({ 2, 1 }, trace)
@@ -72,7 +73,7 @@ for _, kind in ipairs { "thread", "pool" } do
       local loop <close> = native_loop.create()
       local workers <close> = loop[kind](loop)
       local over = false
-      workers:run(200, function() over = true end)
+      workers:run(0, function() over = true end, true)
       local fired = 0
       local timer <close> = loop:timer(function() fired = fired + 1 end)
       for i = 1, 3 do
@@ -89,18 +90,15 @@ for _, kind in ipairs { "thread", "pool" } do
       local function count() done = done + 1 end
       workers:run(0, count)
       while done == 0 do loop:turn(true) end
-      for _ = 1, 40 do workers:run(30, count) end
-      -- Wait until the first jobs have started.
-      local timer <close> = loop:timer(function() done = done + 100 end)
-      timer:arm(10)
-      while done < 100 do loop:turn(true) end
-      local before = done
+      for _ = 1, 2000 do workers:run(30, count, true) end
+      while workers:started() < 2 do native_loop.create():close() end
       workers:close()
       local ran = workers:ran()
-      assert.is_true(ran >= 2 and ran < 41, ran)
+      assert.equal(workers:started(), ran)
+      assert.is_true(ran < 2001, ran)
       loop:turn()
       loop:turn()
-      assert.equal(before, done)
+      assert.equal(1, done)
       assert.equal(ran, workers:ran())
     end)
   end)

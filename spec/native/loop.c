@@ -5,6 +5,8 @@
  *   local timer = loop:timer(function() ... end)    timer:arm(ms)  timer:disarm()
  *   local workers = loop:thread()                   one thread; or loop:pool()
  *   workers:run(ms, function() ... end)             runs a job that takes `ms`, then calls the function on the loop
+ *   workers:run(ms, function() ... end, true)       such a job first waits for workers:release() or workers:close()
+ *   workers:started()                               -> the number of jobs that have begun
  *   workers:ran()                                   -> the number of finished jobs
  *   workers:close()
  *   loop:wake()   loop:now_ms()   loop:in_turn()
@@ -47,6 +49,8 @@ struct hook {
 };
 
 struct workers {
+  atomic_int started;
+  atomic_bool is_released;
   struct io_thread *thread; /* the single worker thread; NULL if `pool` is used, and after close */
   struct io_pool *pool;     /* the thread pool; NULL if `thread` is used, and after close */
   atomic_int ran;
@@ -56,6 +60,7 @@ struct job {
   struct io_job job; /* first member */
   struct workers *workers;
   long ms;
+  bool is_held;
   struct function function;
 };
 
@@ -150,6 +155,9 @@ static int timer_remove(lua_State *L) {
 static void run_job(void *subject) {
   struct job *job = subject;
   struct timespec pause = {job->ms / 1000, job->ms % 1000 * 1000000};
+  atomic_fetch_add(&job->workers->started, 1);
+  while (job->is_held && !atomic_load(&job->workers->is_released))
+    nanosleep(&(struct timespec){0, 1000000}, NULL);
   nanosleep(&pause, NULL);
   atomic_fetch_add(&job->workers->ran, 1);
 }
@@ -191,11 +199,12 @@ static int loop_pool(lua_State *L) {
 static int workers_run(lua_State *L) {
   struct workers *workers = luaL_checkudata(L, 1, workers_type);
   long ms = (long)luaL_checkinteger(L, 2);
+  bool is_held = lua_toboolean(L, 4);
   struct function function = take_function(L, 3);
   lua_getiuservalue(L, 1, 1);
   struct job *job = lua_newuserdatauv(L, sizeof *job, 0);
   luaL_ref(L, -2);
-  *job = (struct job){.job = {.work = run_thread_job, .done = on_thread_done}, workers, ms, function};
+  *job = (struct job){.job = {.work = run_thread_job, .done = on_thread_done}, workers, ms, is_held, function};
   if (workers->thread != NULL)
     io_thread_run(workers->thread, &job->job);
   else
@@ -209,8 +218,21 @@ static int workers_ran(lua_State *L) {
   return 1;
 }
 
+static int workers_started(lua_State *L) {
+  struct workers *workers = luaL_checkudata(L, 1, workers_type);
+  lua_pushinteger(L, atomic_load(&workers->started));
+  return 1;
+}
+
+static int workers_release(lua_State *L) {
+  struct workers *workers = luaL_checkudata(L, 1, workers_type);
+  atomic_store(&workers->is_released, true);
+  return 0;
+}
+
 static int workers_close(lua_State *L) {
   struct workers *workers = luaL_checkudata(L, 1, workers_type);
+  atomic_store(&workers->is_released, true);
   if (workers->thread != NULL) io_thread_destroy(workers->thread);
   if (workers->pool != NULL) io_pool_destroy(workers->pool);
   workers->thread = NULL;
@@ -269,8 +291,13 @@ int luaopen_native_loop(lua_State *L) {
   static const luaL_Reg hook_methods[] = {{"remove", hook_remove}, {"__close", hook_remove}, {NULL, NULL}};
   static const luaL_Reg timer_methods[] = {
       {"arm", timer_arm}, {"disarm", timer_disarm}, {"remove", timer_remove}, {"__close", timer_remove}, {NULL, NULL}};
-  static const luaL_Reg workers_methods[] = {
-      {"run", workers_run}, {"ran", workers_ran}, {"close", workers_close}, {"__close", workers_close}, {NULL, NULL}};
+  static const luaL_Reg workers_methods[] = {{"run", workers_run},
+                                             {"ran", workers_ran},
+                                             {"started", workers_started},
+                                             {"release", workers_release},
+                                             {"close", workers_close},
+                                             {"__close", workers_close},
+                                             {NULL, NULL}};
   static const luaL_Reg functions[] = {{"create", create}, {NULL, NULL}};
   lua_register_type(L, workers_type, workers_methods);
   lua_register_type(L, loop_type, loop_methods);
