@@ -71,8 +71,8 @@ describe("src/server/SECURITY.md", function()
   lazy_setup(function()
     blocks = examples.open("src/server/SECURITY.md"):blocks "A cluster on a network"
     shell = examples.shell()
-    -- With a fixed leader, a stall of the machine causes no election, in which requests would fail.
-    shell:run((blocks[1]:gsub("%-%-tokens", "%0 --fixed-leader n1 --log-level debug")))
+    -- A fixed leader leads at once. With these timeouts, a stall of the machine does not cost it its majority.
+    shell:run((blocks[1]:gsub("%-%-tokens", "%0 --fixed-leader n1 --election-ms 20000-30000 --log-level debug")))
     first_output = shell:run(blocks[2])
   end)
   lazy_teardown(function() shell:__close() end)
@@ -98,7 +98,7 @@ describe("src/server/SECURITY.md", function()
       host = shell.host, ca = shell.home.path .. "/certs/ca.pem", token = shell:run "echo $TOKEN", failures = {},
       answered = 0,
     }
-    local clients <const> = {}
+    local clients <const>, first_offset <const> = {}, #shell.process.stderr
     for i = 1, CLIENTS do clients[i] = task.spawn(send_requests, load, i) end
     for i = 3, 6 do
       local offset <const> = #shell.process.stderr
@@ -113,5 +113,6 @@ describe("src/server/SECURITY.md", function()
     load.stop = true
     for _, each in ipairs(clients) do each:join() end
     assert.same({}, load.failures)
+    assert.not_matches("event=link_down", shell.process.stderr:sub(first_offset + 1))
   end)
 end)
