@@ -12,6 +12,7 @@ local PROGRESS_MS <const> = 10000
 local LOST_MS <const> = 4000         -- a node that cannot follow the log ends its watches after four
 local LEASE_SLACK_MS <const> = 3000  -- a lease ends later if the leader changes
 local TAIL_ENTRIES <const> = 64      -- more entries than any log keeps before its snapshot
+local PIECE_MS <const> = 30          -- more than the average time for a piece of a snapshot
 local RESTORE_CALLS <const> = 25     -- more disk calls than a restore makes
 local LARGE_BYTES <const> = 32768
 local PREFIX <const> = "witness/"
@@ -196,7 +197,10 @@ function M.tasks.fill_the_disk_of_the_leader(run, witness)
   run:sleep(REQUEST_MS)
   witness:check_all()
   for _, key in ipairs(keys) do witness.acknowledged[key] = nil end
-  witness:write("POST /kv/mdelete", { keys = keys })
+  local index <const> = witness:write("POST /kv/mdelete", { keys = keys }).index
+  -- The node can need a snapshot with the large values, and some runs send it in tiny pieces, which can get lost.
+  run:await(PROGRESS_MS + #keys * bytes // run.config.install_bytes * PIECE_MS, leader.id .. " did not catch up",
+    function() return leader:status().last_applied >= index end)
 end
 
 -- Checks a backup, if the node sends one. A stale backup must have the state up to the index `stale_index`.
