@@ -365,7 +365,8 @@ static bool check_header(const struct request *request, const struct http_header
   const struct route *route = request->route;
   struct bytes name = header->name;
   struct stem stem;
-  if (begins_with(name, "Content-")) return route->body == FORM_NONE || check_content(request, header);
+  bool takes_body = route->body != FORM_NONE || (route->is_foreign && route->method == HTTP_METHOD_PUT);
+  if (begins_with(name, "Content-")) return !takes_body || check_content(request, header);
   for (uint32_t rest = PARAMS_HEADERS; rest != 0; rest &= rest - 1) {
     int param = __builtin_ctz(rest);
     if (http_text_equal(name, param_rows[param].name))
