@@ -345,6 +345,11 @@ void body_deinit(struct body *body);
  * large body is decoded in steps, so that other connections are served in between; `then` gets the sender's identity
  * after the last step. */
 void body_decode(struct request *request, void (*then)(struct request *request));
+/* Returns the JSON text of a body: without a byte order mark (RFC 8259, section 8.1), and empty if the body has only a
+ * line end. */
+struct bytes body_json_text(struct bytes sent);
+/* Returns the text of the JSON reader's error `why`, or a better explanation if the body is not UTF-8. */
+const char *body_json_fault(struct bytes sent, const struct error *why);
 /* Checks the fields `ttl_ms` and `lease`. If one is invalid, refuses the request and returns false. */
 bool body_check_expiry(const struct request *request);
 /* Returns the fields that the JSON body of a route can have. */

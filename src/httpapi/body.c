@@ -382,7 +382,11 @@ static void begin_decoding(struct decoder *decoder, const struct request *reques
 /* Windows tools save text as UTF-16. Without a byte order mark, such a text has a NUL beside its first character. */
 static bool is_utf16(struct bytes text) {
   uint64_t first = text.len >= 2 ? le_load(text.data, 2) : 0;
-  return first == 0xFEFF || first == 0xFFFE || first == '{' || first == '{' << 8;
+  return first == 0xFEFF || first == 0xFFFE || first == '{' || first == '{' << 8 || first == '[';
+}
+
+const char *body_json_fault(struct bytes sent, const struct error *why) {
+  return is_utf16(sent) ? "the text is UTF-16; save it as UTF-8" : why->text;
 }
 
 /* Ends decoding. Sets `body->present`. After an error, refuses the request. `why` is the error of the JSON reader; it
@@ -406,8 +410,7 @@ static bool end_decoding(struct decoder *decoder, const struct error *why, const
    * store such a value. */
   bool is_wide = is_utf16(request->http->body);
   bool is_no_json = (object->depth == 0 || is_wide) && object->present == 0 && request->route->body == FORM_JSON_OR_RAW;
-  return request_refuse(request, ERR_BAD_REQUEST, "body: %s%s",
-                        is_wide ? "the text is UTF-16; save it as UTF-8" : why->text,
+  return request_refuse(request, ERR_BAD_REQUEST, "body: %s%s", body_json_fault(request->http->body, why),
                         is_no_json ? "; to store the body as it is, send Content-Type: application/octet-stream" : "");
 }
 
@@ -439,9 +442,7 @@ static void decode_step(void *context, const struct http_message *message) {
   free(large);
 }
 
-/* Returns the JSON text of a body: without a byte order mark (RFC 8259, section 8.1), and empty if the body has only a
- * line end. */
-static struct bytes json_text(struct bytes sent) {
+struct bytes body_json_text(struct bytes sent) {
   if (sent.len >= 3 && memcmp(sent.data, "\xef\xbb\xbf", 3) == 0) sent = bytes_make(sent.data + 3, sent.len - 3);
   return bytes_equal(sent, bytes_of("\n")) || bytes_equal(sent, bytes_of("\r\n")) ? bytes_make(NULL, 0) : sent;
 }
@@ -474,7 +475,7 @@ void body_decode(struct request *request, void (*then)(struct request *request))
   uint64_t max = request->api->config->value_bytes_max;
   bool raw = false;
   if ((form == FORM_JSON_OR_RAW || form == FORM_DELETION) && !params_body_is_raw(request, &raw)) return;
-  struct bytes json = json_text(sent);
+  struct bytes json = body_json_text(sent);
   if (form != FORM_NONE || json.len > 0) {
     request->body = &request->api->body;
     body_clear(request->body);

@@ -15,4 +15,17 @@ describe("Consul's API", function()
     end
     assert.equal("200 0123456789", c:said "GET /v1/kv/a?raw")
   end)
+
+  it("skips a byte order mark before JSON, but not before a value, and names UTF-16", function()
+    local c <close> = consul.cluster()
+    local mark <const> = "\xEF\xBB\xBF"
+    c:ask("PUT /v1/kv/a", mark)
+    assert.equal("200 " .. mark, c:said "GET /v1/kv/a?raw")
+    for path, body in pairs { ["session/create"] = '{"TTL":"10s"}', txn = '[{"KV":{"Verb":"get","Key":"a"}}]' } do
+      assert.matches("^200 ", c:said("PUT /v1/" .. path, mark .. body .. "\r\n"))
+      for _, wide in ipairs { "\xFF\xFE" .. body:gsub(".", "%0\0"), (body:gsub(".", "%0\0")) } do
+        assert.matches("^400 .*the text is UTF%-16", c:said("PUT /v1/" .. path, wide))
+      end
+    end
+  end)
 end)

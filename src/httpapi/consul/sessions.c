@@ -175,7 +175,7 @@ static void finish_create(struct call *call, const struct apply_result *result) 
 
 void route_consul_create(struct request *request) {
   struct session_body body = {.request = request, .delay_ms = DELAY_MS_DEFAULT};
-  struct bytes json = request->http->body;
+  struct bytes json = body_json_text(request->http->body);
   struct buffer *encoded = &request->api->value;
   struct consul_query query;
   struct session session;
@@ -184,7 +184,7 @@ void route_consul_create(struct request *request) {
   if (json.len > HTTP_STEP_BYTES) {
     request_refuse(request, ERR_TOO_LARGE, "The body is too large: a session has at most %d bytes", HTTP_STEP_BYTES);
   } else if (json.len > 0 && json_read(json, &events, &body, &why) != STATUS_OK) {
-    request_refuse(request, ERR_BAD_REQUEST, "Request decode failed: %s", why.text);
+    request_refuse(request, ERR_BAD_REQUEST, "Request decode failed: %s", body_json_fault(json, &why));
   } else if (make_session(&body, &session)) {
     buffer_clear(encoded);
     session_encode(&session, encoded);

@@ -270,7 +270,8 @@ static void read_step(void *context, const struct http_message *message) {
     execute(reader);
     consul->current = NULL;
   } else if (!reader->is_refused) {
-    request_refuse(request, ERR_BAD_REQUEST, "Failed to parse body: %s", why.text);
+    request_refuse(request, ERR_BAD_REQUEST, "Failed to parse body: %s",
+                   message != NULL ? body_json_fault(message->body, &why) : why.text);
   }
   struct buffer *buffers[] = {&reader->verb,    &reader->key, &reader->value,
                               &reader->session, &reader->ops, &reader->errors};
@@ -286,6 +287,6 @@ void route_consul_txn(struct request *request) {
   struct txn_reader *reader = xcalloc(1, sizeof *reader);
   reader->request = *request;
   reader->is_consistent = (query.present & QUERY(CONSISTENT)) != 0;
-  reader->json = json_reader_create(request->http->body, &events, reader);
+  reader->json = json_reader_create(body_json_text(request->http->body), &events, reader);
   read_step(reader, request->http);
 }
