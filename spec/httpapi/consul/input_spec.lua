@@ -28,4 +28,12 @@ describe("Consul's API", function()
       end
     end
   end)
+
+  it("refuses another namespace or partition in a header, as it does in the query", function()
+    local c <close> = consul.cluster()
+    for _, name in ipairs { "X-Consul-Namespace", "X-Consul-Partition" } do
+      assert.matches("^400 .*no namespaces", c:said("PUT /v1/kv/a", "1", { headers = { [name] = "team" } }))
+      assert.equal("404 ", c:said("GET /v1/kv/a", nil, { headers = { [name] = "default" } }))
+    end
+  end)
 end)

@@ -6,6 +6,8 @@
 
 #include <inttypes.h>
 
+#define ONLY_DEFAULT "default; there are no namespaces or partitions"
+
 enum { WAIT_MS_DEFAULT = 300000, WAIT_MS_MAX = 600000 };
 enum { QUERY_ALWAYS = QUERY(DC) | QUERY(NS) | QUERY(PARTITION) | QUERY(TOKEN) };
 
@@ -76,7 +78,7 @@ static bool read_value(const struct request *request, enum consul_param param, s
     break;
   case QUERY_NS:
   case QUERY_PARTITION:
-    if (!consul_is_default(value)) return expected(request, param, "default; there are no namespaces or partitions");
+    if (!consul_is_default(value)) return expected(request, param, ONLY_DEFAULT);
     break;
   case QUERY_TOKEN: /* access_identify has read it */
   case CONSUL_PARAMS:
@@ -112,11 +114,22 @@ static struct bytes take_until(struct bytes *rest, char separator) {
   return text;
 }
 
+/* Consul also takes the namespace and the partition from headers. */
+static bool check_headers(const struct request *request) {
+  static const char *const headers[] = {"X-Consul-Namespace", "X-Consul-Partition"};
+  struct bytes value;
+  for (size_t i = 0; i < sizeof headers / sizeof *headers; i++)
+    if (http_header_find(request->http, headers[i], &value) && !consul_is_default(value))
+      return request_refuse(request, ERR_BAD_REQUEST, "%s: expected " ONLY_DEFAULT, headers[i]);
+  return true;
+}
+
 bool consul_read_query(const struct request *request, uint32_t taken, struct consul_query *out) {
   struct buffer *decoded = &request->api->value;
   struct bytes values[CONSUL_PARAMS];
   uint32_t seen = 0;
   *out = (struct consul_query){0};
+  if (!check_headers(request)) return false;
   for (struct bytes rest = request->http->query; rest.len > 0;) {
     struct bytes value = take_until(&rest, '&');
     if (value.len == 0) continue;
