@@ -36,4 +36,14 @@ describe("Consul's API", function()
       assert.equal("404 ", c:said("GET /v1/kv/a", nil, { headers = { [name] = "default" } }))
     end
   end)
+
+  it("lists an unused body, and a condition that the verb of an operation does not check, as ignored", function()
+    local c <close> = consul.cluster()
+    local function ignored(line, body) return c:ask(line, body).headers["x-ignored"] end
+    assert.equal("body", ignored("DELETE /v1/kv/a", '{"cas":1}'))
+    assert.equal("body", ignored("PUT /v1/session/renew/" .. c:session(), '{"TTL":"2h"}'))
+    assert.equal("Index, Session", ignored("PUT /v1/txn", '[{"KV":{"Verb":"set","Key":"a","Index":1,"Session":"s"}}]'))
+    assert.is_nil(ignored("PUT /v1/txn", '[{"KV":{"Verb":"set","Key":"a","Index":0,"Session":""}},'
+      .. '{"KV":{"Verb":"cas","Key":"a","Index":1}},{"KV":{"Verb":"lock","Key":"a","Session":"s"}}]'))
+  end)
 end)

@@ -230,6 +230,7 @@ static void write_session(struct request *request, enum op_type op) {
   struct consul_query query;
   struct session_id id;
   if (!consul_read_query(request, 0, &query) || !consul_read_session_id(request, &id)) return;
+  if (request->http->body.len > 0) input_ignore(request, bytes_of("body"));
   struct call *call = consul_begin_write(request, op == OP_SESSION_RENEW ? finish_renew : finish_destroy);
   *CALL_DATA(call, struct session_id) = id;
   call_write(call, request, &(struct command){.op = op, .value = bytes_make(id.bytes, SESSION_ID_BYTES)});

@@ -210,6 +210,10 @@ static bool add_op(struct txn_reader *reader) {
     append_error(&reader->errors, reader->items, buffer_view(&what));
     buffer_deinit(&what);
   } else {
+    bool checks_index = op.verb == VERB_CAS || op.verb == VERB_DELETE_CAS || op.verb == VERB_CHECK_INDEX;
+    bool checks_session = op.verb == VERB_LOCK || op.verb == VERB_UNLOCK || op.verb == VERB_CHECK_SESSION;
+    if (op.index != 0 && !checks_index) input_ignore(&reader->request, bytes_of(field_names[FIELD_INDEX]));
+    if (op.session.len > 0 && !checks_session) input_ignore(&reader->request, bytes_of(field_names[FIELD_SESSION]));
     consul_append_op(&reader->ops, &op);
   }
   return true;

@@ -68,6 +68,7 @@ void route_consul_delete(struct request *request) {
   if (!consul_read_query(request, KINDS, &query) || !check_exclusive(request, &query, KINDS, "cas and recurse") ||
       !consul_read_key(request, (query.present & QUERY(RECURSE)) != 0))
     return;
+  if (request->http->body.len > 0) input_ignore(request, bytes_of("body"));
   struct consul_op op = {.verb = VERB_DELETE, .index = query.cas, .key = request->params.key};
   if ((query.present & QUERY(CAS)) != 0) op.verb = VERB_DELETE_CAS;
   if ((query.present & QUERY(RECURSE)) != 0) op.verb = VERB_DELETE_TREE;
