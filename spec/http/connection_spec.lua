@@ -112,6 +112,16 @@ describe("a connection", function()
     assert.are.same({ "200 /4" }, (parse(connection:output())))
   end)
 
+  it("notifies its owner of each large response, so that its memory counts while the client reads nothing", function()
+    local connection, world = open()
+    connection:feed(put "/1" .. put "/2" .. put "/3", 0)
+    for count, path in ipairs { "/3", "/1", "/2" } do
+      local before <const> = connection:readies()
+      world.handled[path]:reply(200, "text/plain", "", ("x"):rep(100000))
+      assert.is_true(connection:readies() > before, "response " .. count)
+    end
+  end)
+
   it("notifies its owner only once when asynchronous responses become ready to send", function()
     local connection, world = open()
     connection:feed(put "/1" .. put "/2" .. put "/3", 0)

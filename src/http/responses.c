@@ -224,6 +224,8 @@ void http_exchange_reply(struct http_exchange *exchange, int status, const char 
     buffer_append_bytes(&exchange->headers, extra);
     extra = buffer_view(&exchange->headers);
   }
+  /* The owner's next call counts the memory. Without it, a client that does not read would cause no such call. */
+  if (body.len > HTTP_SMALL_BYTES) wake_owner(connection);
   if (!is_first(exchange)) {
     encode_response(exchange, &exchange->held, status, content_type, extra, body);
     connection->held_bytes += exchange->held.len;
