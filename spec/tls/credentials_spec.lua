@@ -25,9 +25,9 @@ describe("a company's certificates", function()
   end)
   lazy_teardown(function() pki:__close() end)
 
-  local function start(cert, key, ca)
+  local function start(cert, key, ca, id)
     return server.start {
-      id = "n1", listen = "127.0.0.1:0", tls_required = true, tls_cert = pki:path(cert), tls_key = pki:path(key),
+      id = id or "n1", listen = "127.0.0.1:0", tls_required = true, tls_cert = pki:path(cert), tls_key = pki:path(key),
       tls_ca = pki:path(ca),
     }
   end
@@ -54,8 +54,10 @@ describe("a company's certificates", function()
   end)
 
   it("give no member rights to other customers of a public CA", function()
-    local node <close> = assert(start("public.pem", "public.key", "root.pem"))
-    assert.equal(403, say_hello(node, "root.pem", "web"))
+    for _, id in ipairs { "n1", "kv.example.com" } do
+      local node <close> = assert(start("public.pem", "public.key", "root.pem", id))
+      assert.equal(403, say_hello(node, "root.pem", "web"), id)
+    end
   end)
 
   it("let the console of a node with a public certificate create a token", function()

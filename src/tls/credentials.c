@@ -119,6 +119,8 @@ static enum status load(const struct tls_files *files, struct credentials *loade
   char id[NODE_ID_BYTES_MAX + 1];
   credentials_member_id(sk_X509_value(loaded->chain, 0), id);
   loaded->names_node = strcmp(id, files->id) == 0;
+  loaded->is_for_member =
+      loaded->names_node && (X509_get_extended_key_usage(sk_X509_value(loaded->chain, 0)) & XKU_SSL_CLIENT) != 0;
   const X509 *first = chain_first_to_expire(loaded->chain, loaded->authorities);
   int64_t expires_at = chain_seconds(X509_get0_notAfter(first));
   loaded->expires_at = expires_at > 0 ? expires_at : 1;
@@ -188,7 +190,7 @@ enum status tls_reload(struct tls *tls, struct error *err) {
     unload(&next);
     return status;
   }
-  if (!contains_all(next.authorities, tls->current.authorities) || (tls->current.names_node && !next.names_node))
+  if (!contains_all(next.authorities, tls->current.authorities) || (tls->current.is_for_member && !next.is_for_member))
     tls->removals++;
   unload(&tls->current);
   tls->current = next;

@@ -15,6 +15,7 @@ struct credentials {
   int64_t expires_at;           /* the first expiry in the chain */
   struct error first_to_expire; /* the subject of the certificate with that expiry */
   bool names_node;              /* the own certificate has the id of this node */
+  bool is_for_member;           /* it also allows clientAuth, which a member needs to connect to other members */
 };
 
 struct tls {

@@ -158,7 +158,7 @@ static struct tls_session *session_create(struct tls *tls) {
 
 /* Returns the only id that clients can prove to this node; "": any. The reason is in tls.h. */
 static const char *only_member(const struct tls *tls) {
-  return tls->files.id != NULL && !tls->current.names_node ? tls->files.id : "";
+  return tls->files.id != NULL && !tls->current.is_for_member ? tls->files.id : "";
 }
 
 struct tls_session *tls_accept(struct tls *tls) {

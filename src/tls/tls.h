@@ -9,8 +9,8 @@
  * It must also be signed by a certificate authority (CA) in --tls-ca. Clients that are not members need no certificate.
  * A client with any other certificate is served like a client without one.
  *
- * A node whose own certificate lacks its id cannot have other members. Its CA may be a public one, which signs the
- * server certificates of strangers. So a client can prove no id to such a node, except the id of the node itself. */
+ * A node whose own certificate lacks its id or clientAuth cannot have other members. Its CA may be a public one, which
+ * signs the server certificates of strangers. So a client can prove no id to such a node, except the node's own id. */
 #ifndef KV_TLS_TLS_H
 #define KV_TLS_TLS_H
 
