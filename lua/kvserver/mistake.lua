@@ -9,40 +9,79 @@ local types = require "kvserver.types"
 
 local M = {}
 
-local REGISTRY_KEY <const> = "kvserver.mistake" -- src/script/vm/vm.c reads the last message from the registry
+local HANDLER_FRAMES_MAX <const> = 3 -- the frames of an error handler lie above the function that has failed
 local OWN_FOLDER <const> = debug.getinfo(1, "S").source:match "^(.*)kvserver/mistake%.lua$"
 
-local last_text -- the last message, without its position
+local last_message, last_text -- the last mistake, with and without its position
 
 local function is_own(source)
   return source:find(OWN_FOLDER .. "kvserver/", 1, true) == 1 or source:find(OWN_FOLDER .. "admin/", 1, true) == 1
 end
 
--- Returns "FILE:LINE: " for the innermost function that is not part of the program, or "" if there is none.
-local function position()
-  for level = 1, math.maxinteger do
-    local frame <const> = debug.getinfo(level, "Sl")
+local function position_of(frame)
+  return ("%s:%d: "):format(frame.short_src, frame.currentline)
+end
+
+-- Returns "FILE:LINE: " for the innermost function from `level` on that is not part of the program, or "" if there is
+-- none. Also returns the name of the function that it has called, if that is known.
+local function position(thread, level)
+  local called
+  while true do
+    local frame <const> = debug.getinfo(thread, level, "Sln")
     if not frame then return "" end
-    if frame.currentline > 0 and not is_own(frame.source) then
-      return ("%s:%d: "):format(frame.short_src, frame.currentline)
-    end
+    if frame.currentline > 0 and not is_own(frame.source) then return position_of(frame), called end
+    level, called = level + 1, frame.name
   end
+end
+
+local function remember(where, text)
+  last_message, last_text = where .. text, text
+  return last_message
 end
 
 --- Raises a mistake.
 -- @tparam string text what is wrong, and what was expected
 function M.raise(text)
-  local message <const> = position() .. text
-  debug.getregistry()[REGISTRY_KEY], last_text = message, text
-  error(message, 0)
+  error(remember(position(coroutine.running(), 1), text), 0)
+end
+
+local function is_standard(f)
+  local file <const> = getmetatable(io.stdout).__index
+  for _, library in ipairs { _G, coroutine, debug, file, io, math, os, string, table, utf8 } do
+    for _, member in next, library do
+      if member == f then return true end
+    end
+  end
+  return false
+end
+
+--- Returns an error as a mistake, if it is one. That includes an argument that a C function of the program has refused.
+-- @param why an error value
+-- @tparam thread thread the coroutine that has failed, while it still has its stack
+-- @treturn ?string the message, with the position in the user's code; nil for all other errors
+function M.recognize(why, thread)
+  if M.text_of(why) then return why end
+  if type(why) ~= "string" then return nil end
+  local raised_at, text, reason = why:match "^([^\n]-:%d+: )(bad argument #%d+ to '.-' %((.*)%))$"
+  for level = 0, raised_at and HANDLER_FRAMES_MAX or -1 do
+    local frame <const>, caller <const> = debug.getinfo(thread, level, "Sf"), debug.getinfo(thread, level + 1, "Sl")
+    if caller and frame.what == "C" and position_of(caller) == raised_at and not is_standard(frame.func) then
+      local where <const>, called <const> = position(thread, level)
+      if where == "" then return nil end
+      return remember(where, (where == raised_at or not called) and text or called .. ": " .. reason)
+    end
+  end
+  return nil
 end
 
 --- Returns the message without its position if an error is the latest mistake.
 -- @param why an error value
 -- @treturn ?string nil for all other errors
 function M.text_of(why)
-  return why == debug.getregistry()[REGISTRY_KEY] and last_text or nil
+  return why == last_message and last_text or nil
 end
+
+debug.getregistry()["kvserver.mistake"] = M.recognize -- for src/script/vm/vm.c
 
 -- Removes the unit or the underscore at the end of a name, because users often omit it or add it.
 local function stem(name)

@@ -20,6 +20,18 @@ describe("a mistake", function()
       { result.code, result.stderr })
   end)
 
+  it("is also a wrong argument of a C function of the program, but not of the standard library", function()
+    local result <const> = child.run_script [[
+      local task = require "kvserver.task"
+      task.spawn(function() task.sleep "1s" end) task.yield() collectgarbage()
+      task.spawn(function() ("x"):rep() end) task.yield() collectgarbage()
+      task.event():wait "1s"]]
+    assert.matches("stdin:2: bad argument #1 to 'sleep' %(number expected, got string%)\nkvserver: ", result.stderr)
+    assert.matches("stdin:3: bad argument #1 to 'rep'[^\n]*\nstack traceback:", result.stderr)
+    assert.matches("kvserver: stdin:4: wait: number expected, got string\n", result.stderr)
+    assert.equal(1, select(2, result.stderr:gsub("stack traceback", "")))
+  end)
+
   it("in a scenario fails it without a traceback", function()
     local result <const> = child.run({ "--seed", "7", "-" }, SCENARIO:format "c:load { client = 3 }")
     local output <const> = child.repeatable(result.stdout)

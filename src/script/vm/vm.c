@@ -31,8 +31,13 @@ const char *script_error_text(lua_State *L, int index) {
 }
 
 void script_push_traceback(lua_State *L, lua_State *thread, int index, int level) {
-  bool is_mistake = lua_getfield(L, LUA_REGISTRYINDEX, "kvserver.mistake") == LUA_TSTRING && lua_rawequal(L, -1, index);
-  if (!is_mistake) luaL_traceback(L, thread, script_error_text(L, index), level);
+  if (lua_checkstack(thread, 1) && lua_getfield(L, LUA_REGISTRYINDEX, "kvserver.mistake") == LUA_TFUNCTION) {
+    lua_pushvalue(L, index);
+    lua_pushthread(thread);
+    lua_xmove(thread, L, 1);
+    if (lua_pcall(L, 2, 1, 0) == LUA_OK && lua_type(L, -1) == LUA_TSTRING) return;
+  }
+  luaL_traceback(L, thread, script_error_text(L, index), level);
 }
 
 static int add_traceback(lua_State *L) {
