@@ -60,6 +60,9 @@ local SIMPLE <const> = {
   index = { expected = "an integer of 0 or more", accepts = function(value) -- also as text, such as an item of `arg`
     return is_integer(value) and value >= 0 or type(value) == "string" and value:find "^%d+$" ~= nil
   end },
+  weight = { expected = "a number of 0 or more", accepts = function(value)
+    return type(value) == "number" and value >= 0 and value < math.huge
+  end },
   fraction = { expected = "a number from 0 to 1", accepts = function(value)
     return type(value) == "number" and value >= 0 and value <= 1
   end },

@@ -23,7 +23,7 @@ local UNKNOWN <const> = "xyzzy_plugh"
 local SAMPLES <const> = {
   any = "a", boolean = true, string = "a", table = { A = "b" }, number = 7, integer = 7, ["function"] = print, word = 7,
   count = 7, index = 7, fraction = 0.5, duration = "7s", pattern = "a", node = { id = "n1", disk = {} }, history = {},
-  delay = "7s", endpoint = "h:1",
+  delay = "7s", weight = 1, endpoint = "h:1",
 }
 
 -- Returns a valid value of a kind, with only the required fields.

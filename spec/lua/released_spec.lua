@@ -87,3 +87,17 @@ describe("the former admin commands", function()
     node:kill "sigterm"
   end)
 end)
+
+describe("a scenario of an earlier release", function()
+  local kv <const> = require "kvserver.scenario"
+
+  it("can have fractions as the frequencies of a load", function()
+    local c <close> = kv.cluster { nodes = 1 }
+    c:wait_leader()
+    local load <const> = c:load { mix = { put = 0.75, get = 0.25 } }
+    kv.sleep "500ms"
+    load:stop()
+    local stats <const> = load:stats()
+    assert.near(0.75, stats.put / (stats.put + stats.get), 0.15)
+  end)
+end)

@@ -25,11 +25,12 @@ local LOCK_MS_MAX <const> = 500 -- the longest time for which a client holds a l
 local function draw_kind(random, mix)
   local sum = 0
   for _, kind in ipairs(KINDS) do sum = sum + (mix[kind] or 0) end
-  local at = random(sum)
+  local at = math.type(sum) == "integer" and random(sum) or (1 - random()) * sum
+  local drawn
   for _, kind in ipairs(KINDS) do
-    at = at - (mix[kind] or 0)
-    if at <= 0 then return kind end
+    if at > 0 and (mix[kind] or 0) > 0 then drawn, at = kind, at - mix[kind] end
   end
+  return drawn
 end
 
 local function check_mix(mix)

@@ -57,8 +57,8 @@ local READ_POLICY <const> = { choices = node_options.by_key.read_policy.choices 
 local CLIENT <const> = { read = READ_POLICY, retry = one_of("same_seq", "none"), timeout = "duration" }
 local POSITIVE <const> = { min = 1, max = 1000000000 }
 local MIX <const> = { fields = {
-  put = "count", get = "count", cas = "count", delete = "count", mput = "count", mget = "count", update = "count",
-  txn = "count", expire = "count", delete_prefix = "count", lease = "count", lock = "count",
+  put = "weight", get = "weight", cas = "weight", delete = "weight", mput = "weight", mget = "weight",
+  update = "weight", txn = "weight", expire = "weight", delete_prefix = "weight", lease = "weight", lock = "weight",
 } }
 
 local function fault(fields)
