@@ -100,4 +100,13 @@ describe("a scenario of an earlier release", function()
     local stats <const> = load:stats()
     assert.near(0.75, stats.put / (stats.put + stats.get), 0.15)
   end)
+
+  it("can delay a simulated link by more than a minute", function()
+    local c <close> = kv.cluster { nodes = 3 }
+    local leader <const> = c:wait_leader()
+    for _, other in ipairs(c:others(leader)) do c.net:link(leader, other, { delay = "2m" }) end
+    assert.not_equal(leader, c:wait_leader { among = c:others(leader) })
+    assert.error_matches(function() c.net:link(leader, c:others(leader)[1], { jitter = "2h" }) end,
+      'jitter: expected a duration of up to "71m"')
+  end)
 end)

@@ -1,10 +1,13 @@
 --- The network between the nodes of a scenario, with functions that cause faults. Clients are not affected. Except for
 -- drop_next and delay_next, a fault lasts until heal(), or until the end of the scenario.
+local mistake = require "kvserver.mistake"
 local signature = require "kvserver.signature"
 local texts = require "kvserver.texts"
 local verbs = require "kvserver.scenario.verbs"
 
 local M = {}
+
+local REAL_DELAY_MAX <const>, SIMULATED_DELAY_MAX <const> = "60s", "71m" -- the simulator has 32 bits of microseconds
 
 local Net = {}
 Net.__index = Net
@@ -68,10 +71,15 @@ end
 function Net:link(from, to, options)
   self.cluster:need "net.link"
   local link, parts = {}, {}
+  local longest <const> = self.world.name == "sim" and SIMULATED_DELAY_MAX or REAL_DELAY_MAX
   for _, name in ipairs { "delay", "jitter", "drop", "dup", "reorder" } do
     local value <const> = options[name]
     if value then
-      link[name] = (name == "delay" or name == "jitter") and texts.ms(value) or value
+      local is_time <const> = name == "delay" or name == "jitter"
+      link[name] = is_time and texts.ms(value) or value
+      if is_time and link[name] > texts.ms(longest) then
+        mistake.raise(('c.net:link: %s: expected a duration of up to "%s", got "%s"'):format(name, longest, value))
+      end
       parts[#parts + 1] = ("%s %s"):format(name, value)
     end
   end

@@ -130,7 +130,7 @@ M.net = {
   isolate = { required("node", "node"), TERM },
   oneway = { FROM, TO, TERM },
   link = { FROM, TO, required("options", { fields = {
-    delay = "delay", jitter = "delay", drop = "fraction", dup = "fraction", reorder = "fraction",
+    delay = "duration", jitter = "duration", drop = "fraction", dup = "fraction", reorder = "fraction",
   } }) },
   drop_next = { WHICH }, hold = { WHICH },
   delay_next = {
