@@ -208,11 +208,21 @@ end
 
 local LAST_ENTRIES <const> = 20
 
+-- Formats all 64 bits of an integer as a decimal number. Returns nil for nil.
+local function unsigned(number)
+  if not number or number >= 0 then return number and tostring(number) end
+  local tens <const> = (number >> 1) // 5
+  return ("%d%d"):format(tens, number - tens * 10)
+end
+
 local function raft_log(context, from, to)
   local last <const> = context.node:status().last_index
   local entries <const>, why = context.node:raft_log(from or math.max(1, (to or last) - LAST_ENTRIES + 1), to)
   if not entries then error(why, 0) end
-  for _, entry in ipairs(entries) do entry.seq = entry.seq and tostring(entry.seq) end
+  for _, entry in ipairs(entries) do
+    entry.seq = unsigned(entry.seq)
+    for _, op in ipairs(entry.ops or {}) do op.flags, op.index = unsigned(op.flags), unsigned(op.index) end
+  end
   return json.array(entries)
 end
 

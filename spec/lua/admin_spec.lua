@@ -88,6 +88,14 @@ describe("the admin socket", function()
     assert.equal('{"ok":true,"result":[]}\n', talk(w.path, '{"do":"raft.log","args":[5]}'))
   end)
 
+  it("returns the 64 bits of Consul's flags and indices in a log entry as unsigned numbers in strings", function()
+    local w <close> = world()
+    local c <close> = client.connect { port = w.node:port() }
+    c:http("PUT", "/v1/kv/a?flags=18446744073709551615&cas=7")
+    local op <const> = json.decode(talk(w.path, '{"do":"raft.log","args":[3,3]}')).result[1].ops[1]
+    assert.same({ "18446744073709551615", "7" }, { op.flags, op.index })
+  end)
+
   it("takes snapshots, and returns an error if a snapshot or a leadership transfer is not possible", function()
     local w <close> = world()
     assert.is_true(w.client:call "raft.snapshot")
