@@ -40,6 +40,14 @@ describe("a mistake", function()
     assert.matches("\n  stdin:1: c:load: client: unknown option (did you mean clients?)\n  run again", output, 1, true)
   end)
 
+  it("in an argument of a C function fails a scenario without a traceback, in both kinds of tasks", function()
+    for _, world in ipairs { "sim", "inproc" } do
+      local result <const> = child.run({ "-", "--world", world }, SCENARIO:format "require('kvserver.task').spawn(1)")
+      assert.matches("\n  stdin:1: bad argument #1 to 'spawn'", result.stdout)
+      assert.not_matches("traceback", result.stdout)
+    end
+  end)
+
   it("is found in a value, in a nested table, and in a method that is called with a dot", function()
     local c <close> = kv.cluster { nodes = 1 }
     for text, f in pairs {

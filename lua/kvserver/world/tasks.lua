@@ -1,6 +1,7 @@
 --- Runs the tasks of the worlds inproc and child, in real time. kvserver.world.virtual does so in virtual time.
 --
 -- The main task runs the scenario. An error in any task, or a call of fail(), ends the main task at its next wait.
+local mistake = require "kvserver.mistake"
 local task = require "kvserver.task"
 local uv = require "luv"
 
@@ -37,6 +38,7 @@ function Tasks:sleep(ms)
 end
 
 local function with_trace(why)
+  why = mistake.recognize(why, coroutine.running()) or why
   return { why = why, trace = type(why) == "string" and debug.traceback("", 2):sub(2) or nil }
 end
 

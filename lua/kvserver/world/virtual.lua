@@ -7,6 +7,8 @@
 -- The order of execution is deterministic: each task runs until it waits, and tasks run in the order in which they
 -- became ready. `wait` can also be called outside a task, or in another coroutine inside a task. In these cases, `wait`
 -- itself runs the other tasks and advances the clock.
+local mistake = require "kvserver.mistake"
+
 local M = {}
 
 local Virtual = {}
@@ -118,7 +120,7 @@ local function step(self, task)
   if results[1] then
     task.results = table.pack(table.unpack(results, 2, results.n))
   else
-    task.error = results[2]
+    task.error = mistake.recognize(results[2], task.co) or results[2]
     if type(task.error) == "string" then task.trace = debug.traceback(task.co) end
     if task ~= self.main then self:fail(task.error) end
   end
