@@ -87,3 +87,26 @@ describe("the former admin commands", function()
     node:kill "sigterm"
   end)
 end)
+
+describe("a scenario of an earlier release", function()
+  local kv <const> = require "kvserver.scenario"
+
+  it("can have fractions as the frequencies of a load", function()
+    local c <close> = kv.cluster { nodes = 1 }
+    c:wait_leader()
+    local load <const> = c:load { mix = { put = 0.75, get = 0.25 } }
+    kv.sleep "500ms"
+    load:stop()
+    local stats <const> = load:stats()
+    assert.near(0.75, stats.put / (stats.put + stats.get), 0.15)
+  end)
+
+  it("can delay a simulated link by more than a minute", function()
+    local c <close> = kv.cluster { nodes = 3 }
+    local leader <const> = c:wait_leader()
+    for _, other in ipairs(c:others(leader)) do c.net:link(leader, other, { delay = "2m" }) end
+    assert.not_equal(leader, c:wait_leader { among = c:others(leader) })
+    assert.error_matches(function() c.net:link(leader, c:others(leader)[1], { jitter = "2h" }) end,
+      'jitter: expected a duration of up to "71m"')
+  end)
+end)

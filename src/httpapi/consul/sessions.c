@@ -175,7 +175,7 @@ static void finish_create(struct call *call, const struct apply_result *result) 
 
 void route_consul_create(struct request *request) {
   struct session_body body = {.request = request, .delay_ms = DELAY_MS_DEFAULT};
-  struct bytes json = request->http->body;
+  struct bytes json = body_json_text(request->http->body);
   struct buffer *encoded = &request->api->value;
   struct consul_query query;
   struct session session;
@@ -184,7 +184,7 @@ void route_consul_create(struct request *request) {
   if (json.len > HTTP_STEP_BYTES) {
     request_refuse(request, ERR_TOO_LARGE, "The body is too large: a session has at most %d bytes", HTTP_STEP_BYTES);
   } else if (json.len > 0 && json_read(json, &events, &body, &why) != STATUS_OK) {
-    request_refuse(request, ERR_BAD_REQUEST, "Request decode failed: %s", why.text);
+    request_refuse(request, ERR_BAD_REQUEST, "Request decode failed: %s", body_json_fault(json, &why));
   } else if (make_session(&body, &session)) {
     buffer_clear(encoded);
     session_encode(&session, encoded);
@@ -230,6 +230,7 @@ static void write_session(struct request *request, enum op_type op) {
   struct consul_query query;
   struct session_id id;
   if (!consul_read_query(request, 0, &query) || !consul_read_session_id(request, &id)) return;
+  if (request->http->body.len > 0) input_ignore(request, bytes_of("body"));
   struct call *call = consul_begin_write(request, op == OP_SESSION_RENEW ? finish_renew : finish_destroy);
   *CALL_DATA(call, struct session_id) = id;
   call_write(call, request, &(struct command){.op = op, .value = bytes_make(id.bytes, SESSION_ID_BYTES)});

@@ -210,6 +210,10 @@ static bool add_op(struct txn_reader *reader) {
     append_error(&reader->errors, reader->items, buffer_view(&what));
     buffer_deinit(&what);
   } else {
+    bool checks_index = op.verb == VERB_CAS || op.verb == VERB_DELETE_CAS || op.verb == VERB_CHECK_INDEX;
+    bool checks_session = op.verb == VERB_LOCK || op.verb == VERB_UNLOCK || op.verb == VERB_CHECK_SESSION;
+    if (op.index != 0 && !checks_index) input_ignore(&reader->request, bytes_of(field_names[FIELD_INDEX]));
+    if (op.session.len > 0 && !checks_session) input_ignore(&reader->request, bytes_of(field_names[FIELD_SESSION]));
     consul_append_op(&reader->ops, &op);
   }
   return true;
@@ -270,7 +274,8 @@ static void read_step(void *context, const struct http_message *message) {
     execute(reader);
     consul->current = NULL;
   } else if (!reader->is_refused) {
-    request_refuse(request, ERR_BAD_REQUEST, "Failed to parse body: %s", why.text);
+    request_refuse(request, ERR_BAD_REQUEST, "Failed to parse body: %s",
+                   message != NULL ? body_json_fault(message->body, &why) : why.text);
   }
   struct buffer *buffers[] = {&reader->verb,    &reader->key, &reader->value,
                               &reader->session, &reader->ops, &reader->errors};
@@ -286,6 +291,6 @@ void route_consul_txn(struct request *request) {
   struct txn_reader *reader = xcalloc(1, sizeof *reader);
   reader->request = *request;
   reader->is_consistent = (query.present & QUERY(CONSISTENT)) != 0;
-  reader->json = json_reader_create(request->http->body, &events, reader);
+  reader->json = json_reader_create(body_json_text(request->http->body), &events, reader);
   read_step(reader, request->http);
 }
