@@ -112,4 +112,13 @@ describe("a blocking read", function()
     c.world:stop(1)
     assert.equal(404, c:await(outcome).status)
   end)
+
+  it("gets an error from a node that is already stopping, so that its client does not spin", function()
+    local c <close> = consul.cluster { nodes = 3 }
+    local index <const> = c:ask("GET /v1/kv/a").index
+    for node = 1, 3 do c.world:hold(c.leader, node, "timeout_now") end -- prolongs the transfer of the leadership
+    c.world:stop(c.leader)
+    assert.equal("500 the node is stopping; try another node", c:said("GET /v1/kv/a?stale&index=" .. index))
+    assert.equal("404 ", c:said "GET /v1/kv/a?stale")
+  end)
 end)

@@ -42,7 +42,8 @@ struct reader {
   struct buffer text;
   struct bytes key; /* a view of `text` */
 
-  struct watcher *watcher;  /* set while the read blocks */
+  struct watcher *watcher; /* set while the read blocks */
+  bool has_waited;
   struct list session_link; /* link in consul.session_readers while a read of sessions blocks */
 
   bool has_begun;         /* the head of the response is decided */
@@ -250,6 +251,10 @@ static enum http_next next_piece(void *context, struct buffer *out) {
     if (api->contact == STATUS_REMOVED)
       return fail(reader, ERR_REMOVED, dkv_write_failure(api->contact, false).err_msg, out);
     if (api->contact != STATUS_OK && !reader->params.is_stale) return fail(reader, ERR_NO_LEADER, API_OLD_STATE, out);
+    /* A stopping node waits for nothing. Clients pause only after an error, so a normal response would make them spin. */
+    if (news == WATCH_UNCHANGED && api->stopping && !reader->has_waited)
+      return fail(reader, ERR_NOT_READY, "the node is stopping; try another node", out);
+    reader->has_waited = true;
     if (news == WATCH_UNCHANGED && watch_wait(reader->watcher)) return HTTP_NEXT_LATER;
     stop_blocking(reader);
   }
