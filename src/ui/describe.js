@@ -64,6 +64,7 @@ function valueText(value) {
 // Describes an operation, such as "put k3 = c1-7".
 export function operationText(fields) {
   const value = fields.value ?? fields.value_base64;
+  if (fields.request !== undefined) return fields.request;
   if (fields.kind === "put") return "put " + fields.key + " = " + valueText(value);
   if (fields.kind === "cas")
     return "cas " + fields.key + ": " + valueText(fields.expected ?? fields.expected_base64) + " → " +
@@ -73,6 +74,7 @@ export function operationText(fields) {
 
 export function outcomeText(fields) {
   const where = fields.node ? " at " + fields.node : "";
+  if (fields.response !== undefined) return valueText(fields.response) + where;
   if (fields.outcome === "fail") return "not applied";
   if (fields.outcome !== "ok") return fields.returned === undefined ? "no response yet" : "unknown outcome";
   if (fields.kind === "get") return "saw " + valueText(fields.saw ?? fields.saw_base64) + where;

@@ -25,6 +25,7 @@
 --   attempts          for each HTTP request, a table with node, at (milliseconds) and response ("ok", "timeout", ...)
 --   op_id             the id of an asynchronous write. The outcome is "unknown" until client:outcome is called
 --   batch             a number that all operations of the same mput, mget, mdelete or transaction share
+--   request, response for another API than the native one, the request line and a summary of the response
 --
 -- The field `watches` of the history lists the watches that c:load has started. Each has `prefix`, `after` (the index
 -- after which the watch began) and `events`.
@@ -53,7 +54,7 @@ end
 
 local FIELDS <const> = {
   "id", "client", "kind", "key", "value", "expected", "condition", "saw", "modified", "outcome", "called", "returned",
-  "node", "seq", "op_id", "batch", "stale", "expires", "skipped", "is_prefix", "more",
+  "node", "seq", "op_id", "batch", "stale", "expires", "skipped", "is_prefix", "more", "request", "response",
 }
 
 --- Returns those fields of an operation that are written to reports.
@@ -135,6 +136,7 @@ end
 --- Describes an operation.
 -- @treturn string a text such as "put k3 = c1-7"
 function M.what(op)
+  if op.request then return op.request end
   if op.kind == "put" then return ("put %s = %s%s"):format(op.key, shown(op.value), condition_text(op.condition)) end
   if op.kind == "cas" then return ("cas %s: %s -> %s"):format(op.key, shown(op.expected), shown(op.value)) end
   return ("%s %s%s"):format(op.kind, op.key, op.is_prefix and "*" or "")
@@ -144,6 +146,7 @@ end
 -- @treturn string a text such as "saw c1-7 at n2", "not applied", "unknown outcome"
 function M.outcome(op)
   local at <const> = op.node and " at " .. op.node or ""
+  if op.response then return op.response .. at end
   if op.outcome == "fail" then return "not applied" end
   if op.outcome == "unknown" then return "unknown outcome" end
   if op.kind == "get" then return "saw " .. shown(op.saw) .. at end
