@@ -1,4 +1,5 @@
 -- Tests the recording of a simulated world. Web pages display such recordings (src/ui/README.md).
+local consul = require "spec.support.consul"
 local json = require "kvserver.json"
 local sim = require "kvserver.sim"
 
@@ -114,6 +115,25 @@ describe("the recording of a simulated world", function()
     local note <const>, empty <const> = table.unpack(records_of(world:recording(size)))
     assert.same({ kind = "mark", at = 3700, event = world:stats().events, text = "a note" }, note)
     assert.equal("empty", empty.kind)
+  end)
+
+  it("describes the commands of Consul's API in words, with the key or the session as the second word", function()
+    local c <close> = consul.cluster()
+    c.world:record()
+    local id <const> = c:session '{"TTL":"10s","LockDelay":"2s"}'
+    c:ask("PUT /v1/kv/a?acquire=" .. id, 'say "hi"')
+    c:ask("PUT /v1/txn", "[" .. ('{"KV":{"Verb":"delete-tree","Key":"b/"}}'):rep(5, ",") .. "]")
+    c:ask("PUT /v1/session/renew/" .. id)
+    c:ask("PUT /v1/session/destroy/" .. id)
+    local texts <const> = {}
+    for _, record in ipairs(records_of(c.world:recording())) do
+      local is_command <const> = record.kind == "entry" and record.text ~= "time"
+      if is_command then texts[#texts + 1] = record.text:gsub(id:sub(1, 8), "S") end
+    end
+    assert.same({
+      "session_create S (TTL 10000 ms, lock delay 2000 ms)", 'lock a = say "hi" (session S)',
+      "delete-tree b/; delete-tree b/; delete-tree b/; and 2 more", "session_renew S", "session_destroy S",
+    }, texts)
   end)
 
   it("accepts records while the world is being destroyed, even if they need a new block of memory", function()

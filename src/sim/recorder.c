@@ -6,10 +6,11 @@
 #include "base/check.h"
 #include "base/encoding.h"
 #include "types/command.h"
+#include "types/consul.h"
 #include "types/json.h"
 
 /* The recording consists of two parts. When the newer one is full, it replaces the older one. */
-enum { PART_BYTES_MAX = 24 << 20, VALUE_CHARS_MAX = 24 };
+enum { PART_BYTES_MAX = 24 << 20, VALUE_CHARS_MAX = 24, SESSION_CHARS_MAX = 8, OPS_SHOWN_MAX = 3 };
 
 /* ---- JSON ---- */
 
@@ -185,6 +186,56 @@ static void append_short(struct buffer *out, struct bytes value) {
   if (len < value.len) buffer_append_text(out, "...");
 }
 
+/* Appends the beginning of a UUID, which is enough to tell the sessions of a run apart. */
+static void append_session(struct buffer *out, struct session_id id) {
+  size_t start = out->len;
+  session_id_write(id, out);
+  out->len = start + SESSION_CHARS_MAX;
+}
+
+/* Appends a text such as "lock k = v (session 5e1f09c2); delete-tree app/". */
+static void append_consul_ops(struct buffer *out, struct bytes ops) {
+  struct consul_op op;
+  struct session_id id;
+  unsigned count = 0;
+  while (consul_next_op(&ops, &op)) {
+    if (++count > OPS_SHOWN_MAX) continue;
+    buffer_append_format(out, "%s%s ", count > 1 ? "; " : "", consul_verb_name(op.verb));
+    append_short(out, op.key);
+    if (op.value.len > 0) buffer_append_text(out, " = ");
+    append_short(out, op.value);
+    if (!session_id_parse(op.session, &id)) continue;
+    buffer_append_text(out, " (session ");
+    append_session(out, id);
+    buffer_append_byte(out, ')');
+  }
+  if (count > OPS_SHOWN_MAX) buffer_append_format(out, "; and %u more", count - OPS_SHOWN_MAX);
+}
+
+/* Appends a command in words. The second word is the key or the session, by which a report filters entries. */
+static void append_command(struct buffer *out, const struct command *command) {
+  struct session session;
+  if (command->op == OP_CONSUL_TXN) {
+    append_consul_ops(out, command->value);
+    return;
+  }
+  buffer_append_text(out, op_type_name(command->op));
+  if (command->key.len > 0 || op_is_consul(command->op)) buffer_append_byte(out, ' ');
+  append_short(out, command->key);
+  if (command->op == OP_PUT || command->op == OP_CAS) {
+    buffer_append_text(out, " = ");
+    append_short(out, command->value);
+  } else if (command->op == OP_SESSION_CREATE) {
+    CHECK(session_decode(command->value, &session));
+    append_session(out, session.id);
+    buffer_append_format(out, " (TTL %llu ms, lock delay %llu ms)", (unsigned long long)session.ttl_ms,
+                         (unsigned long long)session.delay_ms);
+  } else if (op_is_consul(command->op)) {
+    memcpy(session.id.bytes, command->value.data, SESSION_ID_BYTES);
+    append_session(out, session.id);
+  }
+}
+
 void sim_record_entry(struct sim_world *world, uint8_t number, const struct log_entry *entry) {
   struct command command = {.op = OP_TYPES};
   if (!is_on(world)) return;
@@ -197,13 +248,7 @@ void sim_record_entry(struct sim_world *world, uint8_t number, const struct log_
   if (entry->command.len == 0) {
     buffer_append_text(out, "no-op");
   } else if (command_decode(entry->command, &command) == STATUS_OK) {
-    buffer_append_text(out, op_type_name(command.op));
-    if (command.key.len > 0) buffer_append_byte(out, ' ');
-    append_short(out, command.key);
-    if (command.op == OP_PUT || command.op == OP_CAS) {
-      buffer_append_text(out, " = ");
-      append_short(out, command.value);
-    }
+    append_command(out, &command);
   }
   buffer_append_byte(out, '"');
   if (command.client_id.len > 0 && utf8_valid(command.client_id)) {
