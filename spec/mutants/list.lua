@@ -1345,7 +1345,9 @@ local mutants = {
   },
 }
 
-for _, subject in ipairs { "one_cluster", "progress", "old_state", "answers", "leases", "resources", "formats" } do
+for _, subject in ipairs {
+  "one_cluster", "progress", "old_state", "answers", "leases", "resources", "formats", "consul",
+} do
   local more = require("spec.mutants.node." .. subject)
   table.move(more, 1, #more, #mutants + 1, mutants)
 end

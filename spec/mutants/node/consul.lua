@@ -1,0 +1,73 @@
+--- Bugs that break a rule of sessions, locks or blocking reads of Consul's API. ../list.lua describes the fields.
+
+local APPLY <const> = "src/kvsm/kvsm_consul.c"
+local READ <const> = "src/httpapi/consul/read.c"
+local CONSUL <const> = "scenarios/consul.lua"
+local START_DELAY <const> = "if (delay_ms > 0) sessions_set_delay("
+-- A client notices the early end of a session either directly, or because another client gets the lock.
+local EARLY_END <const> = { "session", "two holders", "lock delay" }
+
+return {
+  {
+    name = "consul-lock-is-taken-over", seen = "this project",
+    bug = "a session gets a lock that another session holds",
+    campaign = CONSUL, expect = { "two holders" },
+    edits = { { APPLY, "session_id_is_set(entry->marks.holder) ? OUTCOME_OTHER_HOLDER : OUTCOME_OK;", "OUTCOME_OK;" } },
+  },
+  {
+    name = "consul-session-lives-one-ttl", seen = "this project",
+    bug = "a session ends after its TTL instead of twice its TTL",
+    campaign = CONSUL, expect = EARLY_END,
+    edits = { { APPLY, "SESSION_TTL_FACTOR * session->ttl_ms", "session->ttl_ms" } },
+  },
+  {
+    name = "consul-renewal-at-old-time", seen = "this project",
+    bug = "the TTL of a session begins at the last time in the log, which can be half a second old",
+    campaign = CONSUL, expect = EARLY_END,
+    edits = { { "src/types/command.c", "op_is_consul(command.op) && command.op != OP_CONSUL_TXN",
+      "command.op == OP_SESSION_DESTROY" } },
+  },
+  {
+    name = "consul-delay-at-old-time", seen = "this project",
+    bug = "the lock delay after a destroy begins at the last time in the log",
+    campaign = CONSUL, expect = { "lock delay" },
+    edits = { { "src/types/command.c", "op_is_consul(command.op) && command.op != OP_CONSUL_TXN",
+      "command.op == OP_SESSION_CREATE || command.op == OP_SESSION_RENEW" } },
+  },
+  {
+    name = "consul-no-delay-after-destroy", seen = "this project",
+    bug = "only an expiry starts the lock delay",
+    campaign = CONSUL, expect = { "lock delay" },
+    edits = { { APPLY, START_DELAY, "if (delay_ms > 0 && kind == CHANGE_EXPIRE) sessions_set_delay(" } },
+  },
+  {
+    name = "consul-no-delay-after-expiry", seen = "this project",
+    bug = "only a destroy starts the lock delay",
+    campaign = CONSUL, expect = { "lock delay" },
+    edits = { { APPLY, START_DELAY, "if (delay_ms > 0 && kind != CHANGE_EXPIRE) sessions_set_delay(" } },
+  },
+  {
+    name = "consul-read-misses-change", seen = "this project",
+    bug = "a blocking read of an existing key waits although the key has changed",
+    campaign = CONSUL, expect = { "missed change" },
+    edits = { { READ, "    if (exists && versions.modified > params->index) return WATCH_CHANGED;\n", "" } },
+  },
+  {
+    name = "consul-read-without-keys", seen = "this project",
+    bug = "a blocking read answers from an installed snapshot whose keys are not loaded yet",
+    campaign = CONSUL, expect = { "missed change" },
+    edits = { { READ, "if (kvsm_lacks_keys(api->dkv->sm)) {", "if (false) {" } },
+  },
+  {
+    name = "consul-read-spins", seen = "this project",
+    bug = "a blocking read with the current index of a key ends at once",
+    campaign = CONSUL, expect = { "busy loop" },
+    edits = { { READ, "versions.modified > params->index", "versions.modified >= params->index" } },
+  },
+  {
+    name = "consul-read-spins-at-stop", seen = "this project",
+    bug = "a stopping node answers each blocking read at once, without an error",
+    campaign = CONSUL, expect = { "busy loop" },
+    edits = { { READ, "api->stopping && !reader->has_waited", "false" } },
+  },
+}
