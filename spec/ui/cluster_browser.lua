@@ -2,6 +2,7 @@
 local browser = require "spec.support.browser"
 local client = require "kvserver.client"
 local http = require "spec.support.http"
+local json = require "kvserver.json"
 local nodes = require "spec.support.nodes"
 local server = require "kvserver.server"
 local wait_until = require "spec.support.wait_until"
@@ -258,6 +259,33 @@ describe("the page of a cluster", function()
       b:wait(HTML .. "<script>")
       assert.matches("kvserver$", b:run "return document.title")
       assert.equal(0, b:run "return document.querySelectorAll('body script, [src=x]').length")
+    end)
+
+    it("sessions, and the holder and the flags of a key, with names as plain text", function()
+      local function put(target, body) return json.decode(c:http("PUT", target, { body = body }).body) end
+      local id <const> = put("/v1/session/create", json.encode { Name = HTML, TTL = "1h", LockDelay = "1.5s" }).ID
+      assert.is_true(put("/v1/kv/a/lock?flags=18446744073709551615&acquire=" .. id, "me"))
+      b:show { width = 390 }
+      for _, place in ipairs {
+        { "#cluster", ("1 session %s %s Node n1 · TTL 1h · lock delay 1.5 s · its end releases"):format(HTML, id) },
+        { "#key=a%2Flock", ("Locked by the session %s (%s) · flags 18446744073709551615"):format(id, HTML) },
+      } do
+        b:go(node:url("/ui/" .. place[1]))
+        b:wait(place[2])
+        assert.equal(0, b:run "return document.querySelectorAll('[src=x]').length")
+        assert.is_false(b:run "return document.documentElement.scrollWidth > document.documentElement.clientWidth")
+      end
+
+      b:click "Edit"
+      b:wait "Saving resets the flags"
+      b:click "Cancel"
+      b:wait "Download"
+      assert.is_true(put("/v1/session/destroy/" .. id))
+      b:wait "Flags 18446744073709551615"
+      assert.is_nil(b:text():find("Locked by", 1, true))
+      b:click "Cluster"
+      b:wait "n1 leads"
+      b:wait_gone "Sessions of Consul's API"
     end)
 
     it("a form for a new key, which can be used without a mouse", function()

@@ -14,7 +14,8 @@ const samples = []; // {at, metrics, values}, oldest first
 
 // ---- samples ----
 
-const LINE = /^(kvserver_(?:http_request|raft|state|wal_fsync)\w*)(?:\{(.*)\})? (\S+)$/gm; // only what the charts need
+// Matches only the metrics that the page needs.
+const LINE = /^(kvserver_(?:http_request|raft|state|wal_fsync|sessions)\w*)(?:\{(.*)\})? (\S+)$/gm;
 
 // Parses the text of /metrics. Returns nested objects: metric name -> labels -> value.
 function parse(text) {
@@ -25,8 +26,9 @@ function parse(text) {
   return metrics;
 }
 
-const isRead = labels => /^method="GET",route="\/kv|route="\/kv\/mget"/.test(labels);
-const isWrite = labels => /route="\/(kv|txn)/.test(labels) && !isRead(labels);
+const isRead = labels => /^method="GET",route="(\/v1)?\/kv|route="\/kv\/mget"/.test(labels);
+const isWrite = labels => /route="(\/v1)?\/(kv|txn)/.test(labels) && !isRead(labels);
+const canBlock = labels => labels.startsWith('method="GET",route="/v1/'); // such a read can wait for minutes
 
 function increase(now, before, name, filter = () => true) {
   let sum = 0;
@@ -62,7 +64,7 @@ function quantile(now, before, name, fraction, filter) {
 function evaluate(now, before, seconds) {
   const value = name => now[name]?.[""] ?? null;
   const requests = "kvserver_http_request_duration_seconds", fsync = "kvserver_wal_fsync_duration_seconds";
-  const isRequest = labels => isRead(labels) || isWrite(labels);
+  const isRequest = labels => (isRead(labels) || isWrite(labels)) && !canBlock(labels);
   return {
     writes: increase(now, before, "kvserver_raft_applied_total") / seconds,
     reads: increase(now, before, "kvserver_http_requests_total", isRead) / seconds,
@@ -88,6 +90,11 @@ export async function takeSample() {
   samples.push({ at, metrics, values });
   if (last) last.metrics = null;
   while (samples[0].at < at - SPAN_MS) samples.shift();
+}
+
+// Returns the number of sessions of Consul's API in the last sample.
+export function sessionsCount() {
+  return samples.at(-1)?.metrics.kvserver_sessions?.[""] ?? 0;
 }
 
 // ---- numbers as text ----

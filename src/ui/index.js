@@ -2,9 +2,10 @@
 // URL names: #cluster, #data, or #key=KEY.
 import { get, readSession, session, signIn, signOut } from "./api.js";
 import { h, setText } from "./dom.js";
-import { showCharts, takeSample } from "./charts.js";
+import { sessionsCount, showCharts, takeSample } from "./charts.js";
 import { openKeys, closeKeys } from "./keys.js";
 import { showMembers } from "./members.js";
+import { showSessions } from "./sessions.js";
 
 const INTERVAL_MS = 500;
 const TIMEOUT_MS = 1500;
@@ -45,6 +46,7 @@ async function poll() {
   }
   if (node) await takeSample().catch(() => {});
   showCharts();
+  if (!find("cluster").hidden) showSessions(sessionsCount());
   clearTimeout(timer);
   timer = setTimeout(poll, INTERVAL_MS);
 }

@@ -1,6 +1,7 @@
 // Shows and edits the value of one key. A change is saved only if nobody else has changed the key since it was read.
 import { get, may, pathOf, put, remove } from "./api.js";
 import { ask, bytesText, h, setText } from "./dom.js";
+import { describeMarks, readMarks } from "./sessions.js";
 
 const HEX_BYTES_MAX = 16384; // longer values are cut in the hex view
 const HEX_ROW_BYTES = 16;
@@ -11,6 +12,7 @@ const root = document.getElementById("value");
 
 let key = null;
 let entry = null; // the response to GET /kv/{key}
+let flags = "0"; // the flags of Consul's API that the key has
 let view = "Text";
 let draft = null; // the textarea while the value is edited
 let lineEnd = "\n"; // of the edited value; a textarea replaces all line ends with "\n"
@@ -18,6 +20,7 @@ let reload = null; // the timer that reads the value again
 let controls = null; // the elements above the value, while it is shown
 const body = h("div", { className: "value-body" });
 const facts = h("p", { className: "muted" });
+const marks = h("p");
 const message = h("div", { role: "alert" });
 
 // ---- formats ----
@@ -113,9 +116,25 @@ function showText() {
   setText(facts, `${bytesText(bytesOf(entry).length)} · version ${entry.modified}${created}${expires}`);
 }
 
+// Adds the holder and the flags, which only Consul's API returns. The value does not wait for them.
+async function showMarks() {
+  const shown = entry;
+  const found = await readMarks(key).catch(error => ({ flags: "0", error }));
+  if (entry !== shown) return;
+  flags = found.flags;
+  const isUnknown = found.error && found.error.status !== 404;
+  marks.replaceChildren(...isUnknown ? ["The holder and the flags could not be read."] : describeMarks(found));
+}
+
+function clearFacts() {
+  flags = "0";
+  setText(facts, "");
+  marks.replaceChildren();
+}
+
 function showMissing() {
   entry = draft = controls = null;
-  setText(facts, "");
+  clearFacts();
   body.replaceChildren(h("p", { className: "notice" }, "This key does not exist."));
 }
 
@@ -126,9 +145,9 @@ export async function showValue(wanted) {
   entry = draft = controls = null;
   showMessage("");
   body.replaceChildren();
-  setText(facts, "");
+  clearFacts();
   const back = h("a", { className: "back", href: "#data" }, "← All keys");
-  root.replaceChildren(back, h("h2", { className: "mono" }, key), facts, message, body);
+  root.replaceChildren(back, h("h2", { className: "mono" }, key), facts, marks, message, body);
   await load().catch(error => error.status !== 401 && showMessage("bad", error.message));
 }
 
@@ -141,6 +160,7 @@ async function load() {
     draft = null;
     if (!controls) createControls();
     showText();
+    showMarks();
   } catch (error) {
     if (error.status !== 404) throw error;
     if (wanted === key) showMissing();
@@ -173,7 +193,11 @@ function edit(text) {
   lineEnd = lineEnds.length === 1 ? lineEnds[0] : "\n";
   controls = null;
   draft = h("textarea", { value: text, rows: 14, spellcheck: false, "aria-label": "New value" });
-  showMessage(lineEnds.length > 1 ? "warn" : "", "This value has mixed line endings. Saving converts them to LF.");
+  const warnings = [
+    lineEnds.length > 1 && "This value has mixed line endings. Saving converts them to LF.",
+    flags !== "0" && "Saving resets the flags, by which a client of Consul's API may recognize its key.",
+  ].filter(Boolean);
+  showMessage(warnings.length > 0 ? "warn" : "", warnings.join(" "));
   body.replaceChildren(draft, h("div", { className: "row" },
     h("button", { className: "primary", onclick: () => save(entry.modified) }, "Save"),
     h("button", { onclick: discard }, "Cancel"),
