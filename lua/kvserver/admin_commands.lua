@@ -426,6 +426,7 @@ local ENDS <const> = "The option for_ sets how long the fault lasts (default: on
 local CONDITIONS <const> = "if_match: the command fails unless the key has this version (`modified` in kv.scan), or "
   .. "with '*' unless it exists. if_none_match='*': the command fails if the key exists."
 local DRY_RUN <const> = "With dry_run, the command only shows the members after the change."
+local CONSUL_KEY_COLUMNS <const> = { "key", "session", "name", "flags", "lock_index", "created", "modified" }
 local MEMBER_COLUMNS <const> = {
   "id", "address", "role", "number", "version", "match_index", "last_contact_ms", "reachable", "note",
 }
@@ -538,7 +539,19 @@ M.rows = {
     summary = "Lists the last write of each client, which the cluster stores so that a retry is not applied twice",
     returns = "a list of at most 1000 records",
     help = "The list is sorted by client_id. reply: the result of the write with the sequence number last_seq. A "
-      .. "retry of this write gets the same result." },
+      .. "retry of this write gets the same result. For the sessions of Consul's API, see consul.sessions." },
+  { name = "consul.sessions", takes = {}, example = "consul.sessions()",
+    columns = { "session", "name", "node", "ttl", "lock_delay_ms", "behavior", "created" },
+    summary = "Lists the sessions of Consul's API", returns = "a list of records, oldest first",
+    help = "A session ends after twice its ttl without a renewal. behavior: whether its keys are then released or "
+      .. "deleted. A token without admin rights sees only its own sessions." },
+  { name = "consul.locks", takes = { optional("prefix", "string") }, example = "consul.locks('service/')",
+    columns = CONSUL_KEY_COLUMNS, summary = "Lists the keys that a session of Consul's API holds",
+    returns = "a list of records, as consul.key returns them",
+    help = "The command reads all keys and values with the prefix, so give a prefix if the store is large." },
+  { name = "consul.key", takes = { KEY }, example = "consul.key('greeting')", columns = CONSUL_KEY_COLUMNS,
+    summary = "Shows the holder and the flags of a key", returns = "a record; nil if the key does not exist",
+    help = "session and name: the holder, if there is one. flags is a string, because it has 64 bits." },
 
   { name = "cluster", takes = {}, example = "cluster()", columns = MEMBER_COLUMNS,
     summary = "Lists the members of the cluster", returns = "a list of records",

@@ -8,6 +8,7 @@
 -- the HTTP API, which reads and writes keys without using the Lua VM of the node.
 local admin_commands = require "kvserver.admin_commands"
 local client = require "kvserver.client"
+local consul = require "kvserver.console.consul"
 local mistake = require "kvserver.mistake"
 local released = require "kvserver.released"
 local render = require "kvserver.console.render"
@@ -209,6 +210,8 @@ own["ops.get"] = function(node, id)
   expect(reply, kind, text)
   return { op_id = reply.op_id, ready = reply.ready, result = reply.result }
 end
+
+for name, command in pairs(consul) do own[name] = command end
 
 -- ---- the node and its cluster ----
 
