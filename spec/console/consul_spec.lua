@@ -30,6 +30,7 @@ describe("the commands for Consul's API", function()
       local index <const> = http:put("a b/plain", "v").index
 
       local sessions <const> = c:run "consul.sessions()"
+      assert.equal("session", getmetatable(sessions).columns[1])
       assert.is_true(sessions[1].created < sessions[2].created)
       sessions[1].created, sessions[2].created = nil, nil
       assert.same({

@@ -24,7 +24,7 @@ end
 
 -- Converts entries to records. The name of a holder is missing if its session belongs to another token.
 local function describe_keys(node, entries)
-  local records <const>, names = json.array {}, nil
+  local records <const>, names = {}, nil
   for i, entry in ipairs(entries) do
     if entry.Session and not names then
       names = {}
@@ -39,7 +39,7 @@ local function describe_keys(node, entries)
 end
 
 M["consul.sessions"] = function(node)
-  local records <const> = json.array {}
+  local records <const> = {}
   for i, session in ipairs(get(node, "/v1/session/list")) do
     records[i] = {
       session = session.ID, name = session.Name, node = session.Node, ttl = session.TTL,
