@@ -127,10 +127,13 @@ end
 
 -- Runs a transaction that writes the key which a lock protects. `verb` is "lock" or "check-session".
 function Client:transact(verb, session, key)
-  return self:write(key, "PUT", "/v1/txn", json.encode {
+  local op <const> = self:write(key, "PUT", "/v1/txn", json.encode {
     { KV = { Verb = verb, Key = key, Session = session.id } },
     { KV = { Verb = "set", Key = DATA[key], Value = ("%04d"):format(self.c.history.count):rep(300) } },
   })
+  op.request = ("%s (%s %s, session %s)"):format(op.request, verb, key, session.name)
+  self.c.history:note(op)
+  return op
 end
 
 -- Tries to get a lock. Returns its key if the session has it.
