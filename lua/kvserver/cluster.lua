@@ -220,7 +220,7 @@ function Cluster:leader()
   for _, id in ipairs(self.ids) do
     if self.founders[id] or self.processes[id] then members = members + 1 end
     local status = self.processes[id] and self:status(id)
-    if status and status.leader_hint then -- `leader_hint` is missing if the node refuses the request
+    if status and status.term then -- `term` is missing if the node refuses the request
       local key = status.leader_hint.leader_id .. " " .. status.term
       votes[key] = (votes[key] or 0) + 1
       if status.role == "leader" then leads[key] = { id, status.term } end

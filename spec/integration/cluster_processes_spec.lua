@@ -79,6 +79,12 @@ describe("a cluster of processes", function()
     wait_until(reads_new)
   end)
 
+  it("has no known leader while its members refuse to report their status", function()
+    local c <close> = cluster.start { size = 1 }
+    function c.status() return { ok = false, status = 503, leader_hint = { leader_id = "" } } end
+    assert.is_nil(c:leader())
+  end)
+
   it("stops with exit code 0 when each node gets a SIGTERM", function()
     local c <close> = cluster.start()
     c:wait_leader()
