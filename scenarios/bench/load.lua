@@ -2,8 +2,9 @@
 --
 --   wrk ... -s load.lua URL -- METHOD KEYS VALUE_BYTES [PAUSE_MS]
 --
--- METHOD is PUT, GET or ETCD_PUT (a put through the JSON gateway of etcd). Each request picks one of KEYS keys at
--- random. PAUSE_MS is the pause between two requests on a connection. The last line of the output has the results.
+-- METHOD is PUT, GET, ETCD_PUT (a put through the JSON gateway of etcd) or CONSUL_PUT. Each request picks one of KEYS
+-- keys at random. PAUSE_MS is the pause between two requests on a connection. The last line of the output has the
+-- results.
 
 -- luacheck: globals wrk init request done delay
 
@@ -34,6 +35,7 @@ local makers = {
   ETCD_PUT = function(key, value)
     return wrk.format("POST", "/v3/kv/put", headers, ('{"key":"%s","value":"%s"}'):format(base64(key), base64(value)))
   end,
+  CONSUL_PUT = function(key, value) return wrk.format("PUT", "/v1/kv/" .. key, nil, value) end,
 }
 
 function init(args)
@@ -42,8 +44,16 @@ function init(args)
   local pause_ms = tonumber(args[4])
   if pause_ms then delay = function() return pause_ms end end
   math.randomseed(1)
+  local names = {}
   for i = 1, requests_max do
-    requests[i] = make(("key-%012d"):format(math.random(keys)), value)
+    names[i] = ("key-%012d"):format(math.random(keys))
+    -- In Consul's API, a write of the stored value changes nothing. So each request of each run has its own value, and
+    -- each key occurs at least twice before the requests repeat.
+    if args[1] == "CONSUL_PUT" then
+      names[i] = names[i - requests_max / 2] or names[i]
+      value = (("%d-%d-"):format(os.time(), i) .. value):sub(1, #value)
+    end
+    requests[i] = make(names[i], value)
   end
 end
 

@@ -1,5 +1,5 @@
---- Starts the servers that the benchmarks compare: kvserver, nginx, etcd and Redis. A function that starts a server
--- returns a `<close>` value that stops the server when it is closed.
+--- Starts the servers that the benchmarks compare: kvserver, nginx, etcd, Consul and Redis. A function that starts a
+-- server returns a `<close>` value that stops the server when it is closed.
 --
 --   local node <close> = peers.node()
 --   print(node.url, peers.rss_bytes(node.process.pid))
@@ -118,10 +118,11 @@ local function etcd_leader(self)
   return nil
 end
 
-local Etcd = {}
-Etcd.__index = Etcd
+-- Several processes with one directory.
+local Group = {}
+Group.__index = Group
 
-function Etcd:__close()
+function Group:__close()
   for _, child in ipairs(self.processes) do child:kill("sigterm") end
   for _, child in ipairs(self.processes) do child:wait(5000) end
   for _, child in ipairs(self.processes) do child:kill() end
@@ -135,7 +136,7 @@ function M.etcd(parent)
   local self = setmetatable({
     directory = assert(uv.fs_mkdtemp((parent or "/dev/shm") .. "/kvserver-bench-XXXXXX")), host = cluster.own_host(),
     port = 2300, processes = {},
-  }, Etcd)
+  }, Group)
   local members = {}
   for number = 1, 3 do members[number] = ("e%d=http://%s:%d"):format(number, self.host, self.port + 100 + number) end
   for number = 1, 3 do self.processes[number] = spawn_etcd(self, number, table.concat(members, ",")) end
@@ -144,6 +145,46 @@ function M.etcd(parent)
     return etcd_leader(self)
   end, 20000)
   assert(self.url, "etcd has no leader")
+  return self
+end
+
+-- ---- Consul ----
+
+local CONSUL_CONFIG <const> = [[
+  server = true
+  bootstrap_expect = 3
+  disable_update_check = true
+  log_level = "err"
+  node_name = "c$N"
+  bind_addr = "$HOST"
+  client_addr = "$HOST"
+  retry_join = ["$HOST:8311"]
+  retry_interval = "200ms"
+  connect { enabled = false }
+  ports { http = 850$N, server = 830$N, serf_lan = 831$N, serf_wan = -1, dns = -1, grpc = -1 }
+]]
+
+--- Starts three Consul servers, and waits until they have elected a leader.
+-- @param parent the directory for their data
+-- @return a `<close>` value; its field url is the URL of the leader
+function M.consul(parent)
+  local self = setmetatable({
+    directory = assert(uv.fs_mkdtemp(parent .. "/kvserver-bench-XXXXXX")), host = cluster.own_host(), processes = {},
+  }, Group)
+  for number = 1, 3 do
+    self.processes[number] = M.spawn {
+      "consul", "agent", "-data-dir", self.directory .. "/c" .. number,
+      "-hcl", (CONSUL_CONFIG:gsub("%$(%u+)", { N = number, HOST = self.host })),
+    }
+  end
+  local client <close> = httpclient.open { host = self.host, port = 8501 }
+  local leader <const> = task.wait_until(function()
+    loop.sleep(50)
+    local response = client:request { target = "/v1/status/leader", timeout_ms = 1000 }
+    return response and response.body:match ':830(%d)"'
+  end, 60000)
+  assert(leader, "Consul has no leader: " .. self.processes[1].stdout .. self.processes[1].stderr)
+  self.url = ("http://%s:850%s"):format(self.host, leader)
   return self
 end
 
