@@ -14,7 +14,7 @@ PREFIX ?= /usr/local
 TEST_TIMEOUT ?= $(if $(SAN),1500,600)
 FUZZ_SECONDS ?= 60
 REPORT ?= $(BUILD)/specs.xml
-BENCHES ?= http cluster failover leases watch durable catchup members report tls
+BENCHES ?= http cluster failover leases watch durable catchup members report tls consul
 ARGS ?=
 # With WERROR=1, warnings of the compiler are errors. This is not the default, because a new compiler has new warnings.
 WERROR ?=
@@ -44,10 +44,11 @@ LINT_PACKAGES := clang clang-format clang-tidy lua-check
 FUZZ_PACKAGES := clang libclang-rt-dev
 UI_PACKAGES := chromium chromium-driver $(if $(shell command -v npm),,npm)
 PROXY_PACKAGES := nginx-light varnish
+CLIENT_PACKAGES := python3-consul patroni postgresql haproxy
 BENCH_PACKAGES = nginx-light wrk etcd-server redis-server redis-tools nghttp2-client $(UI_PACKAGES)
 
 # $(call install,PACKAGES) installs the missing packages. Without root, it prints the command that installs them.
-# On a system without dpkg, it does nothing.
+# On a system without dpkg, it does nothing. A second argument is a program that runs `apt-get install`.
 define install
 command -v dpkg-query >/dev/null || exit 0; \
 installed=" $$(dpkg-query -W -f='$${db:Status-Status}=$${Package} ' $(1) 2>/dev/null || true)"; missing=; \
@@ -62,7 +63,7 @@ if [ "$$(id -u)" != 0 ]; then \
 fi; \
 export DEBIAN_FRONTEND=noninteractive; \
 apt-get -o DPkg::Lock::Timeout=300 update -q; \
-apt-get -o DPkg::Lock::Timeout=300 install -qy --no-install-recommends $$missing
+$(2) apt-get -o DPkg::Lock::Timeout=300 install -qy --no-install-recommends $$missing
 endef
 
 # ---- finding the libraries ----
@@ -153,6 +154,7 @@ FUZZ_TARGETS := $(patsubst spec/fuzz/%.c,$(BUILD)/%,$(sort $(wildcard spec/fuzz/
 .PHONY: help requirements FORCE
 .PHONY: lint lint-clang lint-format lint-includes lint-purity lint-words lint-lua lint-js lint-tidy
 .PHONY: deps deps-lint deps-fuzz deps-bench deps-ui test-ui test-openapi ui-pictures deps-proxies test-proxies
+.PHONY: deps-clients deps-python-client test-clients test-python-client
 all: program native $(DOCUMENTS)
 program: $(BUILD)/kvserver
 
@@ -282,6 +284,21 @@ test-proxies: deps-proxies
 	+@$(AGAIN) all
 	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-proxies.xml ARGS="spec/proxies/through_proxies.lua $(ARGS)"
 
+# Debian does not have these programs. The specs of each run only if it is on PATH.
+OTHER_CLIENTS := consul tofu traefik vault
+SKIPPED_CLIENTS = $(foreach name,$(OTHER_CLIENTS),$(if $(shell command -v $(name)),,spec/clients/$(name)_client.lua))
+test-clients: deps-clients
+	+@$(AGAIN) all
+	@for file in $(SKIPPED_CLIENTS); do \
+	  printf '%-56s skipped: %s is not on PATH\n' $$file $$(basename $$file _client.lua); \
+	done
+	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-clients.xml \
+	  ARGS="$(or $(ARGS),$(filter-out $(SKIPPED_CLIENTS),$(wildcard spec/clients/*_client.lua)))"
+
+test-python-client: deps-python-client
+	+@$(AGAIN) all
+	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-clients.xml ARGS=spec/clients/python_client.lua
+
 test-openapi:
 	+@$(AGAIN) all
 	@spec/httpapi/typescript/run.sh $(BUILD)/kvserver $(BUILD)/typescript
@@ -396,6 +413,10 @@ deps-bench: deps
 	@$(call install,$(BENCH_PACKAGES))
 deps-proxies: deps-ui
 	@$(call install,$(PROXY_PACKAGES))
+deps-python-client: deps
+	@$(call install,python3-consul)
+deps-clients: deps
+	@$(call install,$(CLIENT_PACKAGES),spec/clients/without_services.sh)
 deps-ui: deps
 	@$(call install,$(UI_PACKAGES))
 	@[ -f build/npm/node_modules/axe-core/axe.min.js ] || \
@@ -430,6 +451,7 @@ make run          build the program and run three nodes on 127.0.0.1:7001 to 700
 make test         build the program, run the specs, and write build/specs.xml   ARGS="spec/kvsm ..."
 make test-ui      click on the web pages in a real browser   ARGS="spec/ui/cluster_browser.lua ..."
 make test-proxies use a node through nginx and Varnish, and from a real browser
+make test-clients run Patroni, Vault, OpenTofu, Traefik and other clients of Consul's API while the leader is killed
 make test-openapi generate a TypeScript client from /openapi.json and run it; needs npm
 make ui-pictures  take the pictures of the web pages for the documents
 make lint         check the warnings, the format and the include rules, run clang-tidy and luacheck
@@ -439,7 +461,7 @@ make torture      kill nodes under load and cut their power; acknowledged writes
 make scenarios    run all scenarios, simulated with new seeds, then with processes   ARGS="--seeds 1..1000 --only chaos"
 make reference    update the generated parts of scenarios/README.md and lua/README.md
 make fuzz         test the parsers with random input   FUZZ_SECONDS=60 (for each parser)
-make bench        compare kvserver with nginx, etcd and Redis   BENCHES="http durable"
+make bench        compare kvserver with nginx, etcd, Consul and Redis   BENCHES="http durable"
 make deps         install the packages for run and test; also: deps-lint, deps-fuzz, deps-bench, deps-ui
 make install      install the program, its manual, bash completion and systemd unit   PREFIX=/usr/local DESTDIR=
 make clean        remove build/
