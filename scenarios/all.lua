@@ -31,7 +31,7 @@ local SCENARIOS <const> = {
   { "partition_oneway" },
   { "stale_leader_read" }, { "lagging_follower_snapshot" }, { "power_cut_all" }, { "disk_full" }, { "torn_tail" },
   { "duplicate_requests" }, { "slow_disk" }, { "chaos", long = true },
-  { "lock" }, { "watch" }, { "lease_failover" }, { "counter" },
+  { "lock" }, { "watch" }, { "lease_failover" }, { "counter" }, { "add_failover" },
   { "replace_node" }, { "grow_and_shrink" }, { "kill_during_changes" }, { "two_clusters" }, { "members", long = true },
   { "campaign", long = true },
 }

@@ -112,10 +112,12 @@ end
 
 -- Converts a history to one without conditions, prefixes and expiring keys. After a put with a TTL or a lease, the key
 -- can expire at any time. So the function adds a cas for each such put. This cas deletes the value, and has an unknown
--- outcome.
+-- outcome. Counters are left out, because the checks know neither sums nor values that are written twice.
 local function plain(history)
   local list <const>, value_of = { cluster = history.cluster }, versions_of(history)
+  local counters <const> = {}
   for _, op in ipairs(history) do
+    counters[op.key] = counters[op.key] or op.kind == "add"
     local is_refused <const> = op.skipped or op.condition and op.saw == false or op.outcome == "fail"
     if op.is_prefix then
       add_deletes(list, history, op)
@@ -130,7 +132,9 @@ local function plain(history)
       }
     end
   end
-  return list
+  local kept <const> = { cluster = history.cluster }
+  for _, op in ipairs(list) do kept[#kept + 1] = not counters[op.key] and op or nil end
+  return kept
 end
 
 -- Converts the operations of a history to the format of kvserver.linear, and omits stale reads. In each converted

@@ -424,6 +424,23 @@ function Client:cas(key, expected, value, options)
   return write(self, "POST", "/kv/cas", { key = key, expected = expected, value = value }, options)
 end
 
+--- Adds a number to a counter. A missing key counts as 0. `value` is the sum, as a string like every value. If the
+-- key is left unchanged, `err_code` is "out_of_range" or "not_a_number".
+--
+--     c:add("visits")
+--     c:add("stock", -3, { min = 0 })
+-- @tparam string key
+-- @tparam[opt=1] integer by
+-- @tparam[opt] table options min and max (bounds for the sum), ttl or ttl_ms (only for a key that this call creates),
+-- and the options of every write
+function Client:add(key, by, options)
+  options = options or {}
+  local body <const> = {
+    key = key, by = by or nil, min = options.min or nil, max = options.max or nil, ttl_ms = M.ttl_ms(options),
+  }
+  return write(self, "POST", "/kv/add", body, options)
+end
+
 --- Reads several keys. `values` maps each existing key to its value.
 function Client:mget(keys, options)
   local body = { keys = copy_items(keys) }
@@ -470,7 +487,7 @@ end
 -- operation. If a `get` finds no key, its table has no `value`. A retry of an applied transaction gets no `results`.
 --
 --     c:txn { ["if"] = { { key = "a", modified = 17 }, { key = "b", exists = false } },
---       ["then"] = { { put = "b", value = "1" }, { get = "a" }, { delete = "c" } },
+--       ["then"] = { { put = "b", value = "1" }, { get = "a" }, { delete = "c" }, { add = "n", by = 2 } },
 --       ["else"] = { { get = "a" } } }
 --
 -- If a condition is false, the operations of "else" are executed, and `succeeded` is false. Without "else", `err_code`

@@ -15,6 +15,7 @@ M.RETRIES = { timeout_ms = "number", timeout_ms_max = "number", retry_ms = "numb
 M.READ = { read = "string", min_index = "word" }
 M.CONDITIONS = { if_match = VERSION, if_none_match = VERSION }
 M.EXPIRY = { ttl = "duration", ttl_ms = "integer", lease = "integer" }
+M.ADD = { min = "integer", max = "integer", ttl = "duration", ttl_ms = "integer" }
 M.TOKEN = { grants = "table", admin = "boolean", expires_in_ms = "integer", remove_others = "boolean" }
 
 --- The kinds of the lists in a transaction, and of the entries of mput.
@@ -24,7 +25,7 @@ M.IF = { items = { needs = { "key" }, fields = {
 } } }
 M.THEN = { items = { fields = {
   put = "string", delete = "string", get = "string", value = "string", value_base64 = "string", ttl_ms = "integer",
-  lease = "integer",
+  lease = "integer", add = "string", by = "integer", min = "integer", max = "integer",
 } } }
 M.TXN = { fields = { ["if"] = M.IF, ["then"] = M.THEN, ["else"] = M.THEN } }
 M.ENTRIES = { items = {
@@ -67,6 +68,7 @@ M.methods = {
   put = { KEY, VALUE, write(M.CONDITIONS, M.EXPIRY) },
   delete = { KEY, write(M.CONDITIONS) },
   cas = { KEY, required("expected", "string"), VALUE, write() },
+  add = { KEY, optional("by", "integer"), write(M.ADD) },
   mget = { KEYS, request(M.READ) },
   mput = { required("entries", { any_of = { M.ENTRIES, { values = "string" } } }), write() },
   mdelete = { KEYS, write() },

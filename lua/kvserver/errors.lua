@@ -14,7 +14,8 @@ local M = {}
 
 --- Maps each `err_code` to its class.
 M.CODES = {
-  cas_failed = "done", compacted = "done", condition_failed = "done", not_found = "done",
+  cas_failed = "done", compacted = "done", condition_failed = "done", not_a_number = "done",
+  not_found = "done", out_of_range = "done",
 
   change_in_progress = "temporary", disk_full = "temporary", no_leader = "temporary", no_quorum = "temporary",
   not_leader = "temporary", not_ready = "temporary", overloaded = "temporary", removed = "temporary",

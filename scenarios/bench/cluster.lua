@@ -1,5 +1,6 @@
 --- Compares a three-node kvserver cluster with a three-node etcd cluster (JSON gateway) and with nginx. Both clusters
--- keep their data in memory. nginx returns constant responses.
+-- keep their data in memory. nginx returns constant responses. Also compares additions to one key with PUTs. With the
+-- argument `add`, runs only this comparison, which needs neither etcd nor nginx.
 
 local cluster = require "kvserver.cluster"
 local fill = require "scenarios.bench.fill"
@@ -43,13 +44,28 @@ local function compare_gets(url)
   goals.at_least("linearizable GET rate, relative to nginx", ratio, 0.4, "%.2fx")
 end
 
+local function compare_adds(url)
+  local adds, puts = {}, {}
+  for round = 1, ROUNDS do
+    puts[round] = load(url, "PUT")
+    adds[round] = wrk.run(url, { method = "ADD", connections = CONNECTIONS, seconds = ROUND_SECONDS, keys = 1 })
+  end
+  wrk.show("PUT, between the additions", puts)
+  wrk.show("add to one key, three nodes", adds)
+  goals.at_least("add to one key against PUT, 64 connections", wrk.ratio(adds, puts, "rate"), 0.9, "%.2fx")
+end
+
+assert(#arg == 0 or #arg == 1 and arg[1] == "add", "expected no argument, or add")
 print(("cluster: three nodes, %d connections to the leader, %d keys"):format(CONNECTIONS, KEYS))
 local nodes <close> = cluster.start { options = { "--memory", "--log-level", "error" } }
 local leader, term = nodes:wait_leader()
 fill.run(nodes.addresses[leader], KEYS)
 local url = "http://" .. nodes.addresses[leader]
-compare_puts(url)
-compare_gets(url)
+if arg[1] ~= "add" then
+  compare_puts(url)
+  compare_gets(url)
+end
+compare_adds(url)
 local _, term_now = nodes:wait_leader()
 goals.at_most("leader changes during the measurement", term_now - term, 0, "%d")
 os.exit(goals.all_met())

@@ -2,7 +2,7 @@
 --
 --   wrk ... -s load.lua URL -- METHOD KEYS VALUE_BYTES [PAUSE_MS]
 --
--- METHOD is PUT, GET or ETCD_PUT (a put through the JSON gateway of etcd). Each request picks one of KEYS keys at
+-- METHOD is PUT, GET, ADD or ETCD_PUT (a put through the JSON gateway of etcd). Each request picks one of KEYS keys at
 -- random. PAUSE_MS is the pause between two requests on a connection. The last line of the output has the results.
 
 -- luacheck: globals wrk init request done delay
@@ -31,6 +31,7 @@ end
 local makers = {
   GET = function(key) return wrk.format("GET", "/kv/" .. key) end,
   PUT = function(key, value) return wrk.format("PUT", "/kv/" .. key, headers, '{"value":"' .. value .. '"}') end,
+  ADD = function(key) return wrk.format("POST", "/kv/add", headers, '{"key":"counter-' .. key .. '"}') end,
   ETCD_PUT = function(key, value)
     return wrk.format("POST", "/v3/kv/put", headers, ('{"key":"%s","value":"%s"}'):format(base64(key), base64(value)))
   end,

@@ -12,7 +12,7 @@ local M = {}
 --- Sends requests for `options.seconds` seconds. Raises an error if a request fails.
 -- @param url the URL of the server
 -- @param options a table with these fields:
---   * method: PUT, GET or ETCD_PUT
+--   * method: PUT, GET, ADD or ETCD_PUT
 --   * connections: the number of connections
 --   * seconds: the duration
 --   * keys: the number of keys; each request picks one at random

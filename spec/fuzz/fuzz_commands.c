@@ -3,14 +3,14 @@
  * checks for every input:
  *
  *   - A command that can be decoded has exactly one encoding.
- *   - A transaction of Consul's API that fails changes nothing.
+ *   - A transaction of Consul's API or an addition that fails changes no key.
  *   - The snapshot of the final state can be restored, which also checks its digest. */
 #include "base/check.h"
 #include "kvsm/kvsm.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-enum step { STEP_BYTES, STEP_TXN, STEP_SESSION, STEP_NATIVE, STEP_TIME, STEPS };
+enum step { STEP_BYTES, STEP_TXN, STEP_SESSION, STEP_NATIVE, STEP_TIME, STEP_ADD, STEPS };
 
 static const char *const keys[] = {"a", "a/b", "a/c", "b"};
 static const char *const sessions[] = {"01000000-0000-0000-0000-000000000000", "02000000-0000-0000-0000-000000000000",
@@ -29,6 +29,7 @@ static void apply(struct kvsm *sm, const struct command *command) {
   bool is_ok = kvsm_apply(sm, before.last_applied + 1, command).ok;
   kvsm_stats(sm, &after);
   CHECK(is_ok || command->op != OP_CONSUL_TXN || hash128_equal(before.digest, after.digest));
+  CHECK(is_ok || (command->op != OP_ADD && !command->has_adds) || hash128_equal(before.keys_digest, after.keys_digest));
 }
 
 static void apply_bytes(struct kvsm *sm, struct bytes *in, struct buffer *scratch) {
@@ -73,6 +74,33 @@ static void apply_native(struct kvsm *sm, struct bytes *in) {
   apply(sm, &command);
 }
 
+/* Applies an addition, or a transaction of several. The transaction can name a key twice. */
+static void apply_add(struct kvsm *sm, struct bytes *in, struct buffer *scratch) {
+  static const int64_t numbers[] = {1, INT64_MIN, INT64_MAX, -1, 0, 3};
+  uint8_t encoded[ADDITION_BYTES];
+  struct command command = {.op = OP_ADD, .client_id = bytes_of("c"), .seq = choose(in, 256)};
+  struct command txn = command;
+  txn.op = OP_TXN;
+  txn.has_adds = true;
+  for (unsigned count = 1 + choose(in, 3); count > 0; count--, txn.items_count++) {
+    struct addition addition;
+    addition.by = numbers[choose(in, 6)];
+    addition.min = numbers[choose(in, 6)];
+    addition.max = numbers[choose(in, 6)];
+    command.key = bytes_of(keys[choose(in, 4)]);
+    command.value = addition_encode(addition, encoded);
+    command.ttl_ms = (uint64_t)choose(in, 2) * ELAPSED_MS_MAX;
+    txn.has_leases |= command.ttl_ms != 0;
+    txn_append_item(scratch, &(struct txn_item){.part = TXN_THEN,
+                                                .op = TXN_ADD,
+                                                .key = command.key,
+                                                .value = command.value,
+                                                .lease = command.ttl_ms != 0 ? LEASE_NEW + command.ttl_ms : 0});
+  }
+  txn.items = buffer_view(scratch);
+  apply(sm, choose(in, 2) == 0 ? &command : &txn);
+}
+
 static enum status feed(void *context, struct bytes chunk) {
   struct error err;
   return kvsm_restore_feed(context, chunk, &err);
@@ -89,6 +117,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     if (step == STEP_BYTES) apply_bytes(sm, &in, &scratch);
     if (step == STEP_TXN) apply_txn(sm, &in, &scratch);
     if (step == STEP_SESSION) apply_session(sm, &in, &scratch);
+    if (step == STEP_ADD) apply_add(sm, &in, &scratch);
     if (step == STEP_NATIVE) apply_native(sm, &in);
     for (unsigned seconds = step == STEP_TIME ? choose(&in, 22) : 0; seconds > 0; seconds--)
       apply(sm, &(struct command){.op = OP_TIME, .elapsed_ms = ELAPSED_MS_MAX});

@@ -57,6 +57,7 @@ local valid <const> = {
     return http.request(("GET /ops/n1-%016x-%d"):format(math.random(0), math.random(1, math.maxinteger)))
   end,
   function() return http.request("POST /kv/cas", '{"key":"a","expected":"","value":"1"}') end,
+  function() return http.request("POST /kv/add", '{"key":"a","by":-9223372036854775808,"min":-5}') end,
   function() return http.request("POST /kv/mget", '{"keys":["a","b/c"],"more":[[[{"x":1e9}]]]}') end,
   function() return http.request("POST /kv/mput", '{"entries":[{"key":"m","value":"\\u0000\\ud83d\\ude00"}]}') end,
   function() return http.request("POST /kv/mdelete", '{"keys":["m","n"]}') end,

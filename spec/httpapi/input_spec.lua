@@ -45,6 +45,7 @@ describe("every name of the API, in every place of every route,", function()
       ["PUT /kv/{key}"] = { value = "7" }, ["POST /kv/cas"] = { value = "7", expected = "1" },
       ["POST /leases"] = { ttl_ms = 60000 }, ["POST /tokens"] = { grants = { a = "r" } },
       ["POST /cluster/members"] = { id = "n1" }, ["PUT /cluster/members/{id}"] = { role = "voter" },
+      ["POST /kv/add"] = { key = "n" }, -- a TTL has an effect only on a new key
       ["POST /txn"] = { ["if"] = { { key = "a", exists = true } }, ["then"] = { { put = "a", value = "7" } } },
     }
     local queries <const> = { ["DELETE /kv"] = { prefix = "a" },
@@ -74,7 +75,7 @@ describe("every name of the API, in every place of every route,", function()
     return ({
       key = "a/9", prefix = "a/", after = "a/1", limit = 1, keys = { "b" }, entries = { { key = "b", value = "8" } },
       ttl = "2h", ttl_ms = 70000, expires_in_ms = 70000, lease = other_lease, mode = "async", read = "stale",
-      min_index = 1, wait = "1ms",
+      min_index = 1, wait = "1ms", by = 5, min = 100, max = -100,
       seq = 1, ["X-Seq"] = 1, ["Last-Event-ID"] = 1, ["If-Match"] = '"1"', ["If-None-Match"] = "*",
       ["if"] = { { key = "a", exists = false } }, ["then"] = { { delete = "b" } }, ["else"] = { { delete = "b" } },
       modified = 1, created = 1, grants = { b = "w" }, role = "reader", address = address,
@@ -223,6 +224,9 @@ describe("the input of a request", function()
       { "PUT /kv/k?raw", "x", "did you mean ttl= in the URL?", "X-TTL: 5" },
       { "DELETE /kv?prefix=&limt=1", false, "did you mean limit= in the URL?" },
       { "POST /kv/mput", '{"entries":[{"key":"k","value":"","leas":1}]}', "entries[0].leas: unknown field (did you" },
+      { "POST /kv/add", '{"key":"n","maximum":5}', "did you mean max?" },
+      { "POST /kv/add", '{"key":"n","mni":5}', "did you mean min?" },
+      { "POST /txn", '{"then":[{"add":"n","delta":5}]}', "then[0].delta: unknown field (did you mean by?)" },
       { "POST /tokens", '{"id":"a","admin":true,"expires_in":5}', "did you mean expires_in_ms?" },
     }
   end)

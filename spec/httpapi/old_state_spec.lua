@@ -41,7 +41,7 @@ describe("a node whose state may be old", function()
       ["PUT /kv/{key}"] = VALUE, ["POST /kv/cas"] = '{"key":"a","expected":"","value":"1"}',
       ["POST /kv/mget"] = '{"keys":["a"]}', ["POST /kv/mdelete"] = '{"keys":["a"]}',
       ["POST /kv/mput"] = '{"entries":[{"key":"a","value":"1"}]}', ["POST /txn"] = '{"then":[{"get":"a"}]}',
-      ["POST /leases"] = '{"ttl_ms":5000}',
+      ["POST /leases"] = '{"ttl_ms":5000}', ["POST /kv/add"] = '{"key":"a"}',
     }
     for _, route in ipairs(routes.list(node.server, "native")) do
       if not open[route:match "/(%a+)"] and route ~= "DELETE /session" and route ~= "GET /" then

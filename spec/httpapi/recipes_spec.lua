@@ -230,14 +230,22 @@ describe("a recipe of src/httpapi/RECIPES.md, while the Raft leader is killed,",
 
   recipe("increments a counter exactly once per call", function()
     local blocks <const> = blocks_of(page:section "Counter")
-    w:run(blocks[1])
     local workers = {}
     w:kill_leader_after(function()
-      for i = 1, 4 do workers[i] = w:start(blocks[2]:rep(10)) end
+      for i = 1, 4 do workers[i] = w:start(blocks[1]:rep(10)) end
     end)
-    w:run(blocks[1]) -- running the first block again must not reset the counter
     for _, worker in ipairs(workers) do assert(worker:wait(2 * SOON_MS)) end
     assert.equal("40", w.client:get("visits").value)
+  end)
+
+  recipe("allows each user five requests", function()
+    local block <const> = blocks_of(page:section "Rate limiter")[1]:gsub('"1m"', '"1h"') -- outlasts a slow machine
+    local worker
+    w:kill_leader_after(function() worker = w:start(block:rep(7) .. block:gsub("alice", "bob")) end)
+    assert(worker:wait(2 * SOON_MS))
+    assert.equal(("serve the request\n"):rep(5) .. ("too many requests\n"):rep(2) .. "serve the request\n",
+      worker.stdout)
+    assert.is_number(w.client:get("rate/alice").lease)
   end)
 
   recipe("gives each job of a queue to exactly one worker", function()

@@ -330,7 +330,7 @@ local function txn(index, results, succeeded)
   return ('{"ok":true,"succeeded":%s,"index":%d,"results":%s}'):format(succeeded ~= false, index, results)
 end
 local ONE_CONDITION <const> = "expected exactly one of exists, value, modified and created"
-local ONE_OPERATION <const> = "expected exactly one operation: put (with a value), delete or get"
+local ONE_OPERATION <const> = "expected exactly one operation: put (with a value), add, delete or get"
 local ONCE <const> = '{"client_id":"c","seq":1,"if":[{"key":"a","exists":false}],"then":[{"put":"a","value":"1"}]}'
 
 groups["transactions"] = {
@@ -452,7 +452,7 @@ groups["leases"] = {
     '{"then":[],"else":[{"put":"a","value":"1","ttl_ms":900,"lease":3}]}', 400,
     bad "else[0].lease: lease and ttl_ms are mutually exclusive" },
   { "a get with a TTL", "POST /txn", '{"then":[{"get":"a","ttl_ms":900}]}', 400,
-    bad "then[0].ttl_ms: only a put can have this field" },
+    bad "then[0].ttl_ms: only a put or an add can have this field" },
   { "a delete with a lease", "POST /txn", '{"then":[{"delete":"a","lease":3}]}', 400,
     bad "then[0].lease: only a put can have this field" },
   { "a new lease", "POST /leases", '{"ttl_ms":9000}', 200, GRANTED, { etag = false } },

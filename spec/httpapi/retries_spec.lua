@@ -21,6 +21,8 @@ describe("an Idempotency-Key", function()
     { "DELETE /kv/a" }, { "DELETE /kv?prefix=a" }, { "DELETE /kv?prefix=a&limit=1" },
     { "POST /kv/cas", '{"key":"a","value":"1","expected":""}' },
     { "POST /kv/cas", '{"key":"a","value":"1","expected":"1"}' },
+    { "POST /kv/add", '{"key":"a"}' }, { "POST /kv/add", '{"key":"a","by":2}' },
+    { "POST /kv/add", '{"key":"a","max":9}' }, { "POST /kv/add?ttl=9m", '{"key":"a"}' },
     { "POST /kv/mput", '{"entries":[{"key":"a","value":"1"}]}' },
     { "POST /kv/mput", '{"entries":[{"key":"a","value":"2"}]}' }, { "POST /kv/mdelete", '{"keys":["a"]}' },
     { "POST /txn", '{"then":[{"get":"a"}]}' }, { "POST /txn", '{"then":[{"get":"a"}],"else":[]}' },

@@ -27,6 +27,7 @@ local REQUESTS <const> = {
   },
   ["DELETE /kv/{key}"] = { { "write", "DELETE /kv/app/a" }, { "both", "DELETE /kv/app/a", nil, "If-Match: *" } },
   ["POST /kv/cas"] = { { "both", "POST /kv/cas", '{"key":"app/a","expected":"1","value":"2"}' } },
+  ["POST /kv/add"] = { { "both", "POST /kv/add", '{"key":"app/a"}' } },
   ["POST /kv/mget"] = { { "read", "POST /kv/mget", '{"keys":["app/b","app/a"]}' } },
   ["POST /kv/mput"] = {
     { "write", "POST /kv/mput", '{"entries":[{"key":"app/b","value":"1"},{"key":"app/a","value":"1"}]}' },
@@ -40,6 +41,7 @@ local REQUESTS <const> = {
     { "read", "POST /txn", '{"then":[{"get":"app/a"}]}' },
     { "write", "POST /txn", '{"then":[{"put":"app/a","value":"1"}]}' },
     { "write", "POST /txn", '{"then":[{"delete":"app/a"}]}' },
+    { "both", "POST /txn", '{"then":[{"add":"app/a"}]}' },
     { "both", "POST /txn", '{"if":[{"key":"app/a","value":"1"}],"then":[],"else":[{"put":"app/a","value":"1"}]}' },
   },
   ["GET /watch"] = { { "read", "GET /watch?key=app/a&wait=1ms" }, { "read", "GET /watch?prefix=app/&wait=1ms" } },

@@ -29,6 +29,17 @@ local function attempts_of(response)
 end
 
 describe("a client in a scenario", function()
+  it("adds to a counter, whose repeated values do not fail the checks", function()
+    in_cluster(function(c)
+      local client <const> = c:client()
+      for _, by in ipairs { 1, 1, -1 } do assert.equal(client:add("n", by).value, client:get("n").value) end
+      assert.equal("out_of_range", client:add("n", 5, { max = 5 }).err_code)
+      assert.equal("2", client:txn { ["then"] = { { add = "n" } } }.results[1].value)
+      assert.equal("3", client:outcome(client:add("n", 1, { mode = "async" })).value)
+      for _, name in ipairs { "linearizable", "exactly_once", "no_acked_write_lost" } do check[name](c.history) end
+    end)
+  end)
+
   it("follows the leader hint, and sends later requests to that leader", function()
     in_cluster(function(c, leader)
       local client = c:client { via = nil }

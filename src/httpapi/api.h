@@ -37,6 +37,9 @@ enum body_field {
   BODY_ADMIN,
   BODY_EXPIRES_IN_MS,
   BODY_REMOVE_OTHERS,
+  BODY_BY,
+  BODY_MIN,
+  BODY_MAX,
   BODY_FIELDS
 };
 #define BODY_BIT(field) (1u << (field))
@@ -60,10 +63,12 @@ struct body {
   struct body_txn {
     struct buffer items; /* the encoded items; see txn_append_item */
     uint32_t count;
-    struct kvmap *written; /* owned; the keys that the operations write; NULL: none */
-  } txn[TXN_PARTS];        /* `if`, `then` and `else`, which can be in any order in the body */
-  bool is_leased;          /* `items` has the encoding of OP_BATCH_PUT_LEASED */
-  bool has_leases;         /* an operation of the transaction has a lease or a TTL */
+    struct kvmap *written;  /* owned; the keys that the operations write; NULL: none */
+  } txn[TXN_PARTS];         /* `if`, `then` and `else`, which can be in any order in the body */
+  bool is_leased;           /* `items` has the encoding of OP_BATCH_PUT_LEASED */
+  bool has_leases;          /* an operation of the transaction has a lease or a TTL */
+  bool has_adds;            /* the transaction has an operation `add` */
+  struct addition addition; /* from `by`, `min` and `max` of the body, or of the operation that is being read */
   uint64_t ttl_ms; /* from `ttl_ms` or `ttl`, in the body or the URL; `present` has BODY_TTL_MS for all of them */
   struct bytes ttl;
   uint64_t lease;
@@ -404,6 +409,7 @@ struct fingerprint params_admin_fingerprint(const struct request *request);
 #define API_RAW  "application/octet-stream"
 
 #define API_UNKNOWN_TOKEN "token: unknown or expired; check the secret, or ask an admin for a new one"
+#define API_EMPTY_RANGE   "is greater than max, so no sum would be allowed"
 #define API_NO_LEASE      "lease: does not exist; it may have expired or been released"
 
 /* Responds with an error to a request that has had no effect. Returns false, so that checks can return the result. */

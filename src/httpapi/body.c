@@ -164,12 +164,21 @@ static bool add_written(struct body_txn *part, struct bytes key) {
   return true;
 }
 
-enum { DO_PUT = ITEM_KEY, DO_DELETE = ITEM_FIELDS, DO_GET, DO_FIELDS };
+enum { DO_PUT = ITEM_KEY, DO_DELETE = ITEM_FIELDS, DO_GET, DO_ADD, DO_BY, DO_MIN, DO_MAX, DO_FIELDS };
+enum { DO_ADDITION = JSON_BIT(DO_BY) | JSON_BIT(DO_MIN) | JSON_BIT(DO_MAX) };
 
 static const char *add_operation(struct json_object *object, uint32_t present, enum txn_part part) {
   struct body *body = object->target;
   struct txn_item item = {.part = part, .key = body->entry_key};
-  switch (present & ~(uint32_t)ITEM_EXPIRY) {
+  uint8_t addition[ADDITION_BYTES];
+  switch (present & ~(uint32_t)(ITEM_EXPIRY | DO_ADDITION)) {
+  case JSON_BIT(DO_ADD):
+    if (body->addition.min > body->addition.max) return json_object_refuse(object, "min", API_EMPTY_RANGE);
+    item.op = TXN_ADD;
+    item.value = addition_encode(body->addition, addition);
+    body->addition = ADDITION_DEFAULT;
+    body->has_adds = true;
+    break;
   case JSON_BIT(DO_PUT) | JSON_BIT(ITEM_VALUE):
     item.op = TXN_PUT;
     item.value = body->entry_value;
@@ -181,16 +190,21 @@ static const char *add_operation(struct json_object *object, uint32_t present, e
     item.op = TXN_GET;
     break;
   default:
-    return json_object_refuse(object, NULL, "expected exactly one operation: put (with a value), delete or get");
+    return json_object_refuse(object, NULL, "expected exactly one operation: put (with a value), add, delete or get");
   }
-  if (item.op != TXN_PUT && (present & ITEM_EXPIRY) != 0)
-    return json_object_refuse(object, (present & ITEM_TTLS) != 0 ? "ttl_ms" : "lease",
-                              "only a put can have this field");
+  if (item.op != TXN_ADD && (present & DO_ADDITION) != 0) {
+    const char *name = (present & JSON_BIT(DO_BY)) != 0 ? "by" : (present & JSON_BIT(DO_MIN)) != 0 ? "min" : "max";
+    return json_object_refuse(object, name, "only an add can have this field");
+  }
+  if (item.op != TXN_PUT && item.op != TXN_ADD && (present & ITEM_TTLS) != 0)
+    return json_object_refuse(object, "ttl_ms", "only a put or an add can have this field");
+  if (item.op != TXN_PUT && (present & JSON_BIT(ITEM_LEASE)) != 0)
+    return json_object_refuse(object, "lease", "only a put can have this field");
   const char *message = read_lease(object, present, &item.lease);
   if (message != NULL) return message;
   if (item.lease != 0) body->has_leases = true;
   if (item.op != TXN_GET && !add_written(&body->txn[part], item.key))
-    return json_object_refuse(object, item.op == TXN_PUT ? "put" : "delete",
+    return json_object_refuse(object, txn_op_name(item.op),
                               "an earlier operation writes this key; a branch can write each key only once");
   return add_txn_item(object, &item);
 }
@@ -240,10 +254,17 @@ static const struct json_shape condition_shape = {condition_fields, IF_FIELDS, J
   [ITEM_TTL] = {"ttl", JSON_STRING, AT(ttl), read_entry_ttl, .expected = A_DURATION},                                  \
   [ITEM_LEASE] = {"lease", JSON_NUMBER, AT(entry_lease), .max = INT64_MAX}
 
+#define ADDITION_FIELD(name)                                                                                           \
+  { #name, JSON_NUMBER, AT(addition.name), .is_signed = true }
+
 static const struct json_field operation_fields[DO_FIELDS] = {
     [DO_PUT] = {"put", JSON_STRING, AT(entry_key), check_batch_key},
     [DO_DELETE] = {"delete", JSON_STRING, AT(entry_key), check_batch_key},
     [DO_GET] = {"get", JSON_STRING, AT(entry_key), check_batch_key},
+    [DO_ADD] = {"add", JSON_STRING, AT(entry_key), check_batch_key},
+    [DO_BY] = ADDITION_FIELD(by),
+    [DO_MIN] = ADDITION_FIELD(min),
+    [DO_MAX] = ADDITION_FIELD(max),
     ITEM_VALUE_AND_EXPIRY,
 };
 static const struct json_shape then_shape = {operation_fields, DO_FIELDS, .end = add_then};
@@ -279,6 +300,9 @@ static const struct json_field fields[BODY_FIELDS] = {
     [BODY_ADMIN] = {"admin", JSON_BOOLEAN, AT(admin)},
     [BODY_EXPIRES_IN_MS] = {"expires_in_ms", JSON_NUMBER, AT(expires_in_ms), .max = TOKEN_TTL_MS_MAX},
     [BODY_REMOVE_OTHERS] = {"remove_others", JSON_BOOLEAN, AT(remove_others)},
+    [BODY_BY] = ADDITION_FIELD(by),
+    [BODY_MIN] = ADDITION_FIELD(min),
+    [BODY_MAX] = ADDITION_FIELD(max),
 };
 
 const struct json_shape body_all_fields = {fields, BODY_FIELDS, .required = 0};
@@ -355,7 +379,8 @@ static void body_clear(struct body *body) {
   body->items_count = 0;
   for (int part = 0; part < TXN_PARTS; part++)
     clear_txn(&body->txn[part]);
-  body->is_leased = body->has_leases = false;
+  body->is_leased = body->has_leases = body->has_adds = false;
+  body->addition = ADDITION_DEFAULT;
   body->ttl_ms = 0;
   body->lease = 0;
   buffer_clear(&body->items);

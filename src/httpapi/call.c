@@ -174,10 +174,11 @@ void call_write(struct call *call, const struct request *request, struct command
 }
 
 /* Returns whether the client must learn the outcome of a command before it acts. It would take a 202 for success, and
- * for example believe that it holds a lock. A renewal has the condition that its lease still exists. */
+ * for example believe that it holds a lock. A renewal has the condition that its lease still exists. An add has
+ * bounds, and its client needs the sum. */
 static bool is_conditional(const struct request *request, const struct command *command) {
   return command->condition.type != CONDITION_NONE || command->op == OP_CAS || command->op == OP_RENEW ||
-         request->body->txn[TXN_IF].count > 0;
+         command->op == OP_ADD || command->has_adds || request->body->txn[TXN_IF].count > 0;
 }
 
 void call_write_command(const struct request *request, struct command *command) {

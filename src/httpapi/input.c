@@ -81,6 +81,7 @@ static const char *find_field(const struct json_shape *shape, bool is_deep, cons
 #define USE_CONDITION "a condition needs the header If-Match or If-None-Match on one key, POST /kv/cas, or POST /txn"
 
 enum guard_reach {
+  GUARD_LOCAL, /* like GUARD_OWN; and the same holds for the synonyms */
   GUARD_OWN,   /* a near miss counts only on a route that takes the name, because it resembles common words */
   GUARD_WRITE, /* a near miss counts on every write */
   GUARD_HEADER /* like GUARD_WRITE; and a header with this stem is refused, too */
@@ -112,6 +113,9 @@ static const struct guard {
     {"prefix", GUARD_OWN, "", NULL},
     {"limit", GUARD_OWN, "", NULL},
     {"after", GUARD_WRITE, "", NULL},
+    {"by", GUARD_LOCAL, " amount delta incr* decr* inc step count n ", NULL},
+    {"min", GUARD_LOCAL, " minimum minvalue lower* floor ", NULL},
+    {"max", GUARD_LOCAL, " maximum maxvalue upper* ceiling cap ", NULL},
     {"role", GUARD_OWN, "", NULL},
     {"address", GUARD_OWN, "", NULL},
     {"grants", GUARD_OWN, "", NULL},
@@ -141,12 +145,13 @@ static bool takes(const struct route *route, const struct stem *stem) {
 
 static bool is_near(const struct route *route, const struct guard *guard, const struct stem *stem) {
   struct stem own;
-  if (guard->reach != GUARD_OWN && lower((uint8_t)guard->name[0]) != stem->text[0]) return false;
+  if (guard->reach > GUARD_OWN && lower((uint8_t)guard->name[0]) != stem->text[0]) return false;
   set_stem(&own, bytes_of(guard->name));
+  if (guard->reach == GUARD_LOCAL && is_synonym(guard->synonyms, stem)) return takes(route, &own);
   size_t errors_max = own.len < 7 ? 1 : 2;
   if (stem->len + errors_max < own.len || stem->len > own.len + errors_max) return false;
   return name_distance(bytes_make(stem->text, stem->len), bytes_make(own.text, own.len)) <= errors_max &&
-         (guard->reach != GUARD_OWN || takes(route, &own));
+         (guard->reach > GUARD_OWN || takes(route, &own));
 }
 
 /* Returns the name of this API that the client probably means; NULL if there is none. */
@@ -160,7 +165,8 @@ static const char *find_meant(const struct route *route, const struct stem *stem
   for (size_t i = 0; i < COUNT(branches) && (route->optional & BODY_BIT(BODY_THEN)) != 0; i++)
     if (has_stem(branches[i][0], stem)) return branches[i][1];
   for (size_t i = 0; i < COUNT(guards); i++)
-    if (is_synonym(guards[i].synonyms, stem) || is_near(route, &guards[i], stem)) return guards[i].name;
+    if ((guards[i].reach != GUARD_LOCAL && is_synonym(guards[i].synonyms, stem)) || is_near(route, &guards[i], stem))
+      return guards[i].name;
   return NULL;
 }
 

@@ -32,6 +32,8 @@ int api_http_status(enum err_code code) {
   case ERR_BAD_REQUEST:
     return 400;
   case ERR_CAS_FAILED:
+  case ERR_OUT_OF_RANGE:
+  case ERR_NOT_A_NUMBER:
   case ERR_CHANGE_IN_PROGRESS:
   case ERR_UNREACHABLE:
   case ERR_ID_USED:
@@ -275,11 +277,11 @@ static void append_txn_results(struct bytes results, struct buffer *out) {
     if (result.op == TXN_DELETE) {
       append_number(out, "\"deleted\":", result.number);
     } else {
-      bool has_value = result.op == TXN_GET && result.number > 0 && !result.is_omitted;
+      bool has_value = result.op != TXN_PUT && result.number > 0 && !result.is_omitted;
       if (has_value) json_write_bytes_field(out, "value", result.value);
-      if (result.op == TXN_GET && result.number == 0) buffer_append_text(out, "\"value\":null");
+      if (result.op != TXN_PUT && result.number == 0) buffer_append_text(out, "\"value\":null");
       if (result.is_omitted) buffer_append_text(out, "\"omitted\":true");
-      append_number(out, result.op == TXN_GET ? ",\"modified\":" : "\"modified\":", result.number);
+      append_number(out, result.op != TXN_PUT ? ",\"modified\":" : "\"modified\":", result.number);
       append_field(out, "lease", result.lease);
       append_field(out, "expires_in_ms", result.expires_in_ms);
     }
@@ -305,6 +307,8 @@ void api_append_result(struct httpapi *api, const struct apply_result *result, s
       if (result->is_txn) append_number(out, ",\"condition\":", result->condition);
       append_number(out, ",\"modified\":", result->modified);
     }
+    if (result->is_txn && err_code_is_of_add(result->err_code))
+      append_number(out, ",\"operation\":", result->operation);
     if (result->err_code == ERR_NOT_LEADER || result->err_code == ERR_NO_LEADER) {
       struct leader_hint hint;
       dkv_leader_hint(api->dkv, &hint);
@@ -312,6 +316,10 @@ void api_append_result(struct httpapi *api, const struct apply_result *result, s
     }
   } else {
     buffer_append_text(out, "{\"ok\":true");
+    if (result->has_sum) {
+      buffer_append_text(out, ",\"value\":");
+      json_write_string(out, json_format_i64(result->sum, (char[JSON_I64_CHARS_MAX]){0}));
+    }
     if (result->has_deleted) append_number(out, ",\"deleted\":", result->deleted);
     if (result->has_more) buffer_append_text(out, result->more ? ",\"more\":true" : ",\"more\":false");
     if (result->is_txn) append_txn(result, out);

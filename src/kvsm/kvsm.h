@@ -8,9 +8,9 @@
  *
  * Retries: a command with a client_id and a seq is applied only if the seq is greater than the client's last seq.
  * Otherwise, the stored result of the last request is returned and nothing changes.
- *   - The results cas_failed and condition_failed are stored like successful results.
+ *   - The results cas_failed, condition_failed, out_of_range and not_a_number are stored like successful results.
  *   - The results bad_request and lease_not_found are not stored, so the client can use that seq again.
- *   - The values that a transaction has read are not stored.
+ *   - The values that a transaction has read or computed are not stored.
  *   - At most DEDUPE_CLIENTS_MAX clients are stored. Beyond that, the client with the oldest last request is evicted.
  *   - Commands with different tokens belong to different clients, even if they have the same client_id.
  * The fingerprint of a command (types/command.h) is stored with its result, for two purposes:

@@ -11,6 +11,9 @@ static const struct bytes no_bytes;
 /* ---- results, and how they are stored for retries ---- */
 
 static enum client_reply client_reply_of(const struct apply_result *result) {
+  if (result->has_sum) return CLIENT_REPLY_SUM;
+  if (result->err_code == ERR_OUT_OF_RANGE) return CLIENT_REPLY_OUT_OF_RANGE;
+  if (result->err_code == ERR_NOT_A_NUMBER) return CLIENT_REPLY_NOT_A_NUMBER;
   if (result->is_txn && result->ok) return result->succeeded ? CLIENT_REPLY_TXN_THEN : CLIENT_REPLY_TXN_ELSE;
   if (result->is_txn) return CLIENT_REPLY_TXN_FAILED;
   if (result->has_more) return result->more ? CLIENT_REPLY_PREFIX_MORE : CLIENT_REPLY_PREFIX_LAST;
@@ -56,6 +59,16 @@ static struct apply_result client_reply_result(enum client_reply reply, uint64_t
     return (struct apply_result){.err_code = ERR_TIMEOUT,
                                  .err_msg = "the last request of this client was a change of the members that the "
                                             "leader has taken back; repeat that request, or use a higher seq"};
+  case CLIENT_REPLY_SUM:
+    return (struct apply_result){.ok = true, .has_sum = true, .sum = (int64_t)number, .err_msg = ""};
+  case CLIENT_REPLY_OUT_OF_RANGE:
+  case CLIENT_REPLY_NOT_A_NUMBER: {
+    struct apply_result result =
+        kvsm_add_failure(reply == CLIENT_REPLY_OUT_OF_RANGE ? ERR_OUT_OF_RANGE : ERR_NOT_A_NUMBER);
+    result.is_txn = number > 0;
+    result.operation = number > 0 ? (uint32_t)(number - 1) : 0;
+    return result;
+  }
   case CLIENT_REPLY_CAS_FAILED:
     break;
   }
@@ -68,7 +81,7 @@ static struct apply_result client_record_result(const struct client_record *reco
   result.condition = record->condition;
   if (record->reply == CLIENT_REPLY_LEASE) result.ttl_ms = record->lease_ms;
   if (record->reply == CLIENT_REPLY_LEASED_PUT) result.expires_in_ms = record->lease_ms;
-  if (result.is_txn && result.ok) result.modified = record->last_index;
+  if ((result.is_txn && result.ok) || result.has_sum) result.modified = record->last_index;
   return result;
 }
 
@@ -129,8 +142,7 @@ static bool compare_and_swap(struct kvsm_state *state, uint64_t index, const str
   return true;
 }
 
-/* Returns the number of an item's lease. If the item has a TTL, grants a new lease first. */
-static uint64_t grant_item(struct kvsm *sm, uint64_t index, const struct command *command, uint64_t lease) {
+uint64_t kvsm_grant_item(struct kvsm *sm, uint64_t index, const struct command *command, uint64_t lease) {
   if (lease < LEASE_NEW) return lease;
   if (lease == LEASE_SHARED) return index; /* execute_part has granted it */
   uint64_t id = index;
@@ -152,7 +164,7 @@ static void execute_items(struct kvsm *sm, uint64_t index, const struct command 
     if (op == OP_BATCH_DELETE)
       sm->parts.deleted += kvsm_delete_key(sm->state, key, CHANGE_DELETE);
     else
-      kvsm_put_key(sm->state, index, key, value, grant_item(sm, index, command, lease));
+      kvsm_put_key(sm->state, index, key, value, kvsm_grant_item(sm, index, command, lease));
   }
 }
 
@@ -313,6 +325,8 @@ static struct apply_result execute(struct kvsm_state *state, uint64_t index, con
     return client_reply_result(CLIENT_REPLY_DELETED, kvsm_delete_key(state, command->key, CHANGE_DELETE));
   case OP_CAS:
     return client_reply_result(compare_and_swap(state, index, command) ? CLIENT_REPLY_OK : CLIENT_REPLY_CAS_FAILED, 0);
+  case OP_ADD:
+    return kvsm_execute_add(state, index, command);
   case OP_MEMBERS:
     CHECK(members_decode(command->value, &members) == STATUS_OK); /* command_decode has validated the value */
     kvsm_state_set_members(state, index, &members);
@@ -385,6 +399,8 @@ static void remember(struct kvsm *sm, struct kvmap_cursor *cursor, struct bytes 
                                  .number = result->ok ? result->deleted : result->modified,
                                  .condition = result->condition,
                                  .fingerprint = command->fingerprint.hash};
+  if (result->has_sum) record.number = (uint64_t)result->sum;
+  if (result->is_txn && err_code_is_of_add(result->err_code)) record.number = 1 + (uint64_t)result->operation;
   if (result->lease != 0 && records_have_leases(state)) {
     record.reply = command->op == OP_PUT ? CLIENT_REPLY_LEASED_PUT : CLIENT_REPLY_LEASE;
     record.number = result->lease;
@@ -403,10 +419,10 @@ static bool has_used_seq(const struct client_record *record, uint64_t seq) {
 
 /* Completes the result of a successful command that was applied at `index`:
  *   - For a put, a cas or a transaction, sets `modified` to `index`.
- *   - If the command grants, renews or attaches a lease, sets `lease`.
+ *   - If the command grants, renews or attaches a lease, sets `lease`. An add reports no lease.
  *   - For OP_LEASE, sets `ttl_ms`. */
 static void complete_result(struct apply_result *result, const struct command *command, uint64_t index) {
-  if (!result->ok) return;
+  if (!result->ok || command->op == OP_ADD) return;
   if (command->op == OP_PUT || command->op == OP_CAS || result->is_txn) result->modified = index;
   if (command->op != OP_RELEASE) result->lease = command->ttl_ms != 0 ? index : command->lease;
   if (command->op == OP_LEASE) result->ttl_ms = command->ttl_ms;
@@ -554,9 +570,10 @@ static void execute_txn_items(struct kvsm *sm, uint64_t index, const struct comm
     if (item.part != branch) continue;
     struct txn_result result = {.op = item.op, .number = index};
     if (item.op == TXN_PUT)
-      kvsm_put_key(sm->state, index, item.key, item.value, grant_item(sm, index, command, item.lease));
+      kvsm_put_key(sm->state, index, item.key, item.value, kvsm_grant_item(sm, index, command, item.lease));
     if (item.op == TXN_DELETE) result.number = kvsm_delete_key(sm->state, item.key, CHANGE_DELETE);
     if (item.op == TXN_GET) result = txn_get(sm, item.key);
+    if (item.op == TXN_ADD) result = kvsm_execute_txn_add(sm, index, command, &item);
     if (item.op != TXN_DELETE) {
       struct key_versions versions = {0};
       kvsm_add_lease(&sm->state->leases, item.key, &versions);
@@ -573,6 +590,12 @@ static struct apply_result txn_result(const struct kvsm *sm, const struct comman
   if (parts->has_failed && !command->has_else) {
     result = client_reply_result(CLIENT_REPLY_TXN_FAILED, parts->modified);
     result.condition = parts->conditions;
+    return result;
+  }
+  if (parts->add_error != ERR_NONE) {
+    result = kvsm_add_failure(parts->add_error);
+    result.is_txn = true;
+    result.operation = parts->position;
     return result;
   }
   result.succeeded = !parts->has_failed;
@@ -661,7 +684,8 @@ static bool execute_part(struct kvsm *sm, uint64_t index, const struct command *
   }
   if (command->op == OP_TXN) {
     if (!parts->has_failed && !decide_part(sm, command)) return false;
-    if (parts->has_failed && !command->has_else) {
+    if (command->has_adds && !kvsm_try_adds_part(sm, command)) return false;
+    if ((parts->has_failed && !command->has_else) || parts->add_error != ERR_NONE) {
       *result = txn_result(sm, command);
       return true;
     }
@@ -672,7 +696,8 @@ static bool execute_part(struct kvsm *sm, uint64_t index, const struct command *
     return true;
   }
   if (command->items_count > PART_ITEMS) kvsm_keep_before(sm);
-  if (parts->executed_bytes == 0 && command->ttl_ms != 0) grant_item(sm, index, command, LEASE_NEW + command->ttl_ms);
+  if (parts->executed_bytes == 0 && command->ttl_ms != 0)
+    kvsm_grant_item(sm, index, command, LEASE_NEW + command->ttl_ms);
   struct bytes rest = bytes_from(command->items, parts->executed_bytes);
   if (command->op == OP_TXN)
     execute_txn_items(sm, index, command, &rest);

@@ -1,5 +1,5 @@
-/* The internals of the state machine, shared by kvsm.c (reads, views, snapshots), kvsm_apply.c and kvsm_consul.c
- * (commands). The caller of the functions below must hold the mutex. */
+/* The internals of the state machine, shared by kvsm.c (reads, views, snapshots), kvsm_apply.c, kvsm_add.c and
+ * kvsm_consul.c (commands). The caller of the functions below must hold the mutex. */
 #ifndef KV_KVSM_KVSM_INTERNAL_H
 #define KV_KVSM_KVSM_INTERNAL_H
 
@@ -11,14 +11,16 @@ enum { PART_ITEMS = 512 }; /* maximum number of items or keys that are handled i
 
 /* The progress of a command that is applied in parts. A batch or a transaction goes through these phases:
  *   1. All items are validated.
- *   2. The conditions are checked (transactions only).
+ *   2. The conditions are checked, and then the additions are tried (transactions only).
  *   3. The items are executed.
  * Then every command ends the leases that it has emptied (leases_find_emptied). */
 struct parts {
-  uint64_t index;         /* log index of the command; 0: no command is being applied */
-  size_t validated_bytes; /* size of the items that were validated */
-  size_t decided_bytes;   /* size of the items whose conditions were checked */
-  size_t executed_bytes;  /* size of the items that were executed */
+  uint64_t index;          /* log index of the command; 0: no command is being applied */
+  size_t validated_bytes;  /* size of the items that were validated */
+  size_t decided_bytes;    /* size of the items whose conditions were checked */
+  size_t tried_bytes;      /* size of the items whose additions were tried */
+  enum err_code add_error; /* the error of the first addition that would fail */
+  size_t executed_bytes;   /* size of the items that were executed */
   uint64_t deleted;
   uint32_t conditions;    /* number of conditions that were true, up to the first false one */
   bool has_failed;        /* a condition is false */
@@ -31,7 +33,7 @@ struct parts {
   const char *lease_faults[TXN_PARTS];
   bool leases_are_done;       /* OP_TIME: only sessions and lock delays are left to end */
   uint32_t timers;            /* OP_TIME: number of sessions and lock delays that have ended */
-  uint32_t position;          /* OP_CONSUL_TXN: number of operations that were executed */
+  uint32_t position;          /* number of operations that were executed (OP_CONSUL_TXN) or tried (OP_TXN) */
   bool is_executed;           /* only the emptied leases are left to do */
   struct apply_result result; /* the result of the command, if `is_executed` is set */
   /* The state before the command, for readers while the command is executed. The members after `before` are set only if
@@ -71,6 +73,18 @@ void kvsm_write_key(struct kvsm_state *state, uint64_t index, struct kvmap_curso
                     struct bytes key, struct bytes value, uint64_t lease);
 void kvsm_put_key(struct kvsm_state *state, uint64_t index, struct bytes key, struct bytes value, uint64_t lease);
 uint64_t kvsm_delete_key(struct kvsm_state *state, struct bytes key, enum change_kind kind);
+/* Returns the number of an item's lease. If the item has a TTL, grants a new lease first. */
+uint64_t kvsm_grant_item(struct kvsm *sm, uint64_t index, const struct command *command, uint64_t lease);
+
+struct apply_result kvsm_execute_add(struct kvsm_state *state, uint64_t index, const struct command *command);
+/* Returns the result for ERR_OUT_OF_RANGE or ERR_NOT_A_NUMBER. */
+struct apply_result kvsm_add_failure(enum err_code code);
+/* Tries the next additions in the chosen branch of a transaction, up to the first one that would fail. Sets
+ * parts.add_error and parts.position. Returns false if there are more items to try. */
+bool kvsm_try_adds_part(struct kvsm *sm, const struct command *command);
+/* Executes an addition that was tried. The value of the result is borrowed until the state changes. */
+struct txn_result kvsm_execute_txn_add(struct kvsm *sm, uint64_t index, const struct command *command,
+                                       const struct txn_item *item);
 
 /* Executes the next part of a command for Consul's API (op_is_consul). Returns false if there are more parts. */
 bool kvsm_execute_consul(struct kvsm *sm, uint64_t index, const struct command *command, struct apply_result *result);

@@ -489,10 +489,34 @@ static const char *read_entry(struct kvsm_restore *restore, struct line *line) {
   return NULL;
 }
 
+/* Reads the rest of a reply that begins with `sum_is`. */
+static bool take_sum(struct line *line, struct client_record *record) {
+  const uint8_t *end = memchr(line->at, '}', (size_t)(line->end - line->at));
+  int64_t sum;
+  if (end == NULL || !json_number_i64(bytes_make(line->at, (size_t)(end - line->at)), &sum)) return false;
+  line->at = end + 1;
+  record->reply = CLIENT_REPLY_SUM;
+  record->number = (uint64_t)sum;
+  return true;
+}
+
+/* Reads the rest of the reply to an add that has failed. */
+static bool take_add_failure(struct line *line, enum client_reply reply, struct client_record *record) {
+  record->reply = reply;
+  if (line_take_text(line, ",\"operation\":")) {
+    if (!line_take_number(line, BATCH_ITEMS_MAX - 1, &record->number)) return false;
+    record->number++;
+  }
+  return line_take_text(line, "}");
+}
+
 static bool take_reply(struct line *line, uint64_t index_max, struct client_record *record) {
   record->number = 0;
   record->condition = 0;
   record->lease_ms = 0;
+  if (line_take_text(line, sum_is)) return take_sum(line, record);
+  if (line_take_text(line, out_of_range)) return take_add_failure(line, CLIENT_REPLY_OUT_OF_RANGE, record);
+  if (line_take_text(line, not_a_number)) return take_add_failure(line, CLIENT_REPLY_NOT_A_NUMBER, record);
   record->reply = CLIENT_REPLY_TXN_THEN;
   if (line_take_text(line, txn_then)) return true;
   record->reply = CLIENT_REPLY_TAKEN_BACK;

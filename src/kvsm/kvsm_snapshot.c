@@ -177,6 +177,17 @@ static void append_reply(struct buffer *out, const struct client_record *record)
     append_number(out, ",\"modified\":", record->number);
     buffer_append_byte(out, '}');
     return;
+  case CLIENT_REPLY_SUM:
+    buffer_append_text(out, sum_is);
+    buffer_append_bytes(out, json_format_i64((int64_t)record->number, (char[JSON_I64_CHARS_MAX]){0}));
+    buffer_append_byte(out, '}');
+    return;
+  case CLIENT_REPLY_OUT_OF_RANGE:
+  case CLIENT_REPLY_NOT_A_NUMBER:
+    buffer_append_text(out, record->reply == CLIENT_REPLY_OUT_OF_RANGE ? out_of_range : not_a_number);
+    if (record->number > 0) append_number(out, ",\"operation\":", record->number - 1);
+    buffer_append_byte(out, '}');
+    return;
   case CLIENT_REPLY_CAS_FAILED:
     buffer_append_text(out, "{\"ok\":false,\"err_code\":\"cas_failed\"}");
     return;

@@ -31,21 +31,26 @@ enum client_reply {
   CLIENT_REPLY_DELETED, /* delete, mdelete, release */
   CLIENT_REPLY_CAS_FAILED,
   CLIENT_REPLY_CONDITION_FAILED,
-  CLIENT_REPLY_TXN_THEN,    /* a transaction whose conditions were true */
-  CLIENT_REPLY_TXN_ELSE,    /* a transaction with a false condition, and with `else` */
-  CLIENT_REPLY_TXN_FAILED,  /* a transaction with a false condition, and without `else` */
-  CLIENT_REPLY_PREFIX_MORE, /* a delete_prefix that left some matching keys */
-  CLIENT_REPLY_PREFIX_LAST, /* a delete_prefix that deleted all matching keys */
-  CLIENT_REPLY_TAKEN_BACK,  /* a change of the members that was taken back; last_seq can be used again */
-  CLIENT_REPLY_LEASE,       /* lease, renew */
-  CLIENT_REPLY_LEASED_PUT   /* a put with a TTL or a lease */
+  CLIENT_REPLY_TXN_THEN,     /* a transaction whose conditions were true */
+  CLIENT_REPLY_TXN_ELSE,     /* a transaction with a false condition, and with `else` */
+  CLIENT_REPLY_TXN_FAILED,   /* a transaction with a false condition, and without `else` */
+  CLIENT_REPLY_PREFIX_MORE,  /* a delete_prefix that left some matching keys */
+  CLIENT_REPLY_PREFIX_LAST,  /* a delete_prefix that deleted all matching keys */
+  CLIENT_REPLY_TAKEN_BACK,   /* a change of the members that was taken back; last_seq can be used again */
+  CLIENT_REPLY_LEASE,        /* lease, renew */
+  CLIENT_REPLY_LEASED_PUT,   /* a put with a TTL or a lease */
+  CLIENT_REPLY_SUM,          /* add */
+  CLIENT_REPLY_OUT_OF_RANGE, /* an add that has failed, alone or in a transaction */
+  CLIENT_REPLY_NOT_A_NUMBER
 };
 
 struct client_record {
   uint64_t last_seq;   /* 1 to 2^63-1 */
   uint64_t last_index; /* log index at which last_seq was applied */
   enum client_reply reply;
-  uint64_t number;      /* the result's `deleted` or `lease`, or its `modified` if a condition was false; otherwise 0 */
+  /* The result's `deleted`, `lease` or `sum`; its `modified` if a condition was false; 1 + its `operation` if an add in
+   * a transaction has failed; otherwise 0. */
+  uint64_t number;
   uint32_t condition;   /* TXN_FAILED: `condition` of the result; otherwise 0 */
   uint64_t lease_ms;    /* LEASE: `ttl_ms` of the result; LEASED_PUT: `expires_in_ms`; otherwise 0 */
   uint64_t fingerprint; /* the hash in the fingerprint of the request; 0: unknown */

@@ -40,6 +40,9 @@
  *   {"ok":true,"succeeded":true or false}                                    for a transaction
  *   {"ok":false,"err_code":"condition_failed","condition":N,"modified":N}    for a transaction
  *   {"ok":false,"err_code":"timeout"}                                        for a change that was taken back
+ *   {"ok":true,"value":N}                                                    for an add; this N can be negative
+ *   {"ok":false,"err_code":"out_of_range" or "not_a_number"}                 for an add
+ *   {"ok":false,"err_code":"out_of_range" or "not_a_number","operation":N}   for a transaction
  *
  * Each state has exactly one encoding, and a restore accepts no other. The last line repeats the last_index of the
  * header, so that a change of any single byte is detected.
@@ -59,6 +62,9 @@ static const char txn_failed[] = "{\"ok\":false,\"err_code\":\"condition_failed\
 static const char txn_then[] = "{\"ok\":true,\"succeeded\":true}";
 static const char txn_else[] = "{\"ok\":true,\"succeeded\":false}";
 static const char taken_back[] = "{\"ok\":false,\"err_code\":\"timeout\"}";
+static const char sum_is[] = "{\"ok\":true,\"value\":";
+static const char out_of_range[] = "{\"ok\":false,\"err_code\":\"out_of_range\"";
+static const char not_a_number[] = "{\"ok\":false,\"err_code\":\"not_a_number\"";
 static const char some_left[] = ",\"more\":true}"; /* after `deleted` */
 static const char none_left[] = ",\"more\":false}";
 static const char deletes_keys[] = ",\"deletes_keys\":true";

@@ -23,6 +23,7 @@ enum {
   LEASED_BYTES = 25,       /* total size of: condition type, condition index, lease, ttl_ms */
   HAS_ELSE = 1,            /* flags of a transaction */
   HAS_LEASES = 2,
+  HAS_ADDS = 4,
   TXN_ITEM_HEAD_BYTES = 10,  /* total size of: part, condition or operation, index or lease */
   TXN_RESULT_HEAD_BYTES = 26 /* total size of: operation, is_omitted, number, lease, expires_in_ms */
 };
@@ -141,20 +142,22 @@ static bool take_items(struct bytes *cursor, struct command *command) {
  * - An item is malformed, or the parts are not in order.
  * - The total differs from `items_count`.
  * - There is an `else` item, but `has_else` is not set.
- * - `has_leases` does not match the items. */
+ * - `has_leases` or `has_adds` does not match the items. */
 static bool count_txn_items(const struct command *command, uint32_t counts[TXN_PARTS]) {
   struct bytes rest = command->items;
   struct txn_item item;
   enum txn_part last = TXN_IF;
-  bool has_leases = false;
+  bool has_leases = false, has_adds = false;
   memset(counts, 0, TXN_PARTS * sizeof counts[0]);
   for (; txn_next_item(&rest, &item); last = item.part) {
     if (item.part < last) return false;
     counts[item.part]++;
     has_leases |= item.lease != 0;
+    has_adds |= item.op == TXN_ADD;
   }
   return rest.len == 0 && counts[TXN_IF] + counts[TXN_THEN] + counts[TXN_ELSE] == command->items_count &&
-         (command->has_else || counts[TXN_ELSE] == 0) && has_leases == command->has_leases;
+         (command->has_else || counts[TXN_ELSE] == 0) && has_leases == command->has_leases &&
+         has_adds == command->has_adds;
 }
 
 static bool take_level(struct bytes *cursor, uint64_t *level) {
@@ -203,9 +206,10 @@ static bool take_operands(struct bytes *cursor, struct command *command) {
     return take_level(cursor, &command->level);
   case OP_TXN: {
     uint64_t flags;
-    if (!bytes_take_le(cursor, 1, &flags) || flags > (HAS_ELSE | HAS_LEASES)) return false;
+    if (!bytes_take_le(cursor, 1, &flags) || flags > (HAS_ELSE | HAS_LEASES | HAS_ADDS)) return false;
     command->has_else = (flags & HAS_ELSE) != 0;
     command->has_leases = (flags & HAS_LEASES) != 0;
+    command->has_adds = (flags & HAS_ADDS) != 0;
     return take_items(cursor, command) && count_txn_items(command, (uint32_t[TXN_PARTS]){0});
   }
   case OP_TIME:
@@ -228,6 +232,9 @@ static bool take_operands(struct bytes *cursor, struct command *command) {
   case OP_SESSION_RENEW:
   case OP_SESSION_DESTROY:
     return take_counted(cursor, &command->value) && command->value.len == SESSION_ID_BYTES;
+  case OP_ADD:
+    return bytes_take_le(cursor, 8, &command->ttl_ms) && take_counted(cursor, &command->key) &&
+           take_counted(cursor, &command->value) && command->value.len == ADDITION_BYTES;
   case OP_TYPES:
     break;
   }
@@ -328,6 +335,7 @@ const char *op_type_name(enum op_type op) {
       [OP_SESSION_CREATE] = "session_create",
       [OP_SESSION_RENEW] = "session_renew",
       [OP_SESSION_DESTROY] = "session_destroy",
+      [OP_ADD] = "add",
   };
   return op < OP_TYPES && names[op] != NULL ? names[op] : "unknown";
 }
@@ -337,6 +345,17 @@ enum op_type op_type_parse(struct bytes name) {
   for (enum op_type op = OP_PUT; op < OP_TYPES; op++)
     if (bytes_equal(name, bytes_of(op_type_name(op)))) return op;
   return (enum op_type)0;
+}
+
+struct bytes addition_encode(struct addition addition, uint8_t out[ADDITION_BYTES]) {
+  le_store(le_store(le_store(out, (uint64_t)addition.by, 8), (uint64_t)addition.min, 8), (uint64_t)addition.max, 8);
+  return bytes_make(out, ADDITION_BYTES);
+}
+
+struct addition addition_decode(struct bytes encoded) {
+  CHECK(encoded.len == ADDITION_BYTES);
+  return (struct addition){(int64_t)le_load(encoded.data, 8), (int64_t)le_load(encoded.data + 8, 8),
+                           (int64_t)le_load(encoded.data + 16, 8)};
 }
 
 uint64_t command_hash(const struct command *command) {
@@ -356,6 +375,11 @@ uint64_t command_hash(const struct command *command) {
 void command_encode(const struct command *command, struct buffer *out) {
   append_head(out, command);
   switch (command->op) {
+  case OP_ADD:
+    buffer_append_le(out, command->ttl_ms, 8);
+    append_counted(out, command->key);
+    append_counted(out, command->value);
+    return;
   case OP_PUT:
     append_counted(out, command->key);
     append_counted(out, command->value);
@@ -386,7 +410,8 @@ void command_encode(const struct command *command, struct buffer *out) {
     buffer_append_le(out, command->level, 4);
     return;
   case OP_TXN:
-    buffer_append_byte(out, (command->has_else ? HAS_ELSE : 0) | (command->has_leases ? HAS_LEASES : 0));
+    buffer_append_byte(out, (command->has_else ? HAS_ELSE : 0) | (command->has_leases ? HAS_LEASES : 0) |
+                                (command->has_adds ? HAS_ADDS : 0));
     buffer_append_le(out, command->items_count, 4);
     buffer_append_bytes(out, command->items);
     return;
@@ -440,18 +465,19 @@ enum status command_decode(struct bytes encoded, struct command *out) {
   return STATUS_OK;
 }
 
-static bool is_txn_with_leases(enum op_type op, struct bytes operands) {
-  return op == OP_TXN && operands.len > 0 && (operands.data[0] & HAS_LEASES) != 0;
+static bool is_txn_with(uint8_t flag, enum op_type op, struct bytes operands) {
+  return op == OP_TXN && operands.len > 0 && (operands.data[0] & flag) != 0;
 }
 
 uint64_t command_leases_max(struct bytes encoded) {
   struct command command;
   if (!take_head(&encoded, &command)) return 0;
   if (command.op == OP_LEASE || command.op == OP_RENEW || (int)command.op == OP_PUT_LEASED) return 1;
+  if (command.op == OP_ADD) return bytes_take_le(&encoded, 8, &command.ttl_ms) && command.ttl_ms != 0 ? 1 : 0;
   /* The end of a session starts lock delays. */
   if (op_is_consul(command.op) && command.op != OP_CONSUL_TXN) return 1;
   bool is_mput = command.op == OP_BATCH_PUT_LEASED || (int)command.op == OP_BATCH_PUT_TTLS;
-  if (!is_mput && !is_txn_with_leases(command.op, encoded)) return 0;
+  if (!is_mput && !is_txn_with(HAS_LEASES, command.op, encoded)) return 0;
   struct bytes skipped; /* the ttl_ms of an mput, or the flags of a transaction */
   uint64_t items_count;
   return bytes_take(&encoded, is_mput ? 8 : 1, &skipped) && bytes_take_le(&encoded, 4, &items_count) ? items_count : 0;
@@ -462,9 +488,10 @@ uint64_t command_level(struct bytes encoded) {
   if (!take_head(&encoded, &command)) return 1;
   if (command.op == OP_LEVEL && take_level(&encoded, &command.level)) return command.level;
   if (op_is_consul(command.op)) return SESSIONS_LEVEL;
+  if (command.op == OP_ADD || is_txn_with(HAS_ADDS, command.op, encoded)) return ADD_LEVEL;
   if (command.fingerprint.hash != 0) return FINGERPRINT_LEVEL;
   if (command.op == OP_MEMBERS && command.client_id.len > 0) return MEMBERS_SEQ_LEVEL;
-  if (command.op >= OP_DELETE_PREFIX || command.token != 0 || is_txn_with_leases(command.op, encoded)) return 3;
+  if (command.op >= OP_DELETE_PREFIX || command.token != 0 || is_txn_with(HAS_LEASES, command.op, encoded)) return 3;
   return command.op > OP_LEVEL ? 2 : 1;
 }
 
@@ -516,7 +543,7 @@ static const char *lease_fault(const struct command *command) {
   bool grants = command->op == OP_LEASE || command->ttl_ms != 0;
   if (grants && !ttl_is_valid(command->ttl_ms)) return "ttl_ms: expected 500 to 315360000000 (10 years)";
   if (grants && command->lease != 0) return "lease: lease and ttl_ms are mutually exclusive";
-  bool is_leased = command->op == OP_PUT && (grants || command->lease != 0);
+  bool is_leased = (command->op == OP_PUT || command->op == OP_ADD) && (grants || command->lease != 0);
   return is_leased && command->key.len > LEASED_KEY_BYTES_MAX ? "key: a key with a lease is longer than 65527 bytes"
                                                               : NULL;
 }
@@ -542,6 +569,8 @@ const char *command_validate_head(const struct command *command) {
   case OP_DELETE:
   case OP_CAS:
     return single_fault(command);
+  case OP_ADD:
+    return command->value.len == ADDITION_BYTES ? key_validate(command->key) : "value: expected an encoded addition";
   case OP_BATCH_PUT_LEASED:
   case OP_BATCH_PUT:
   case OP_BATCH_DELETE:
@@ -609,6 +638,11 @@ const char *key_validate(struct bytes key) {
 
 /* ---- transactions ---- */
 
+const char *txn_op_name(enum txn_op op) {
+  static const char *const names[] = {[TXN_PUT] = "put", [TXN_DELETE] = "delete", [TXN_GET] = "get", [TXN_ADD] = "add"};
+  return names[op];
+}
+
 void txn_append_item(struct buffer *items, const struct txn_item *item) {
   bool is_condition = item->part == TXN_IF;
   buffer_append_byte(items, (uint8_t)item->part);
@@ -619,6 +653,9 @@ void txn_append_item(struct buffer *items, const struct txn_item *item) {
 }
 
 static bool txn_item_is_valid(const struct txn_item *item) {
+  if (item->part != TXN_IF && item->op == TXN_ADD)
+    return item->part <= TXN_ELSE && item->value.len == ADDITION_BYTES &&
+           (item->lease == 0 || item->lease >= LEASE_NEW);
   if (item->part != TXN_IF) {
     return item->part <= TXN_ELSE && item->op <= TXN_GET &&
            (item->op == TXN_PUT || (item->value.len == 0 && item->lease == 0));

@@ -39,6 +39,9 @@
  *             session_create   u32 n, session
  *             session_renew    u32 16, id
  *             session_destroy  u32 16, id
+ * Additions to counters need level 5, too. An addition is i64 by   i64 min   i64 max:
+ *             add              u64 ttl_ms   u32 n, key   u32 24, addition
+ *             txn with the flag 4, has_adds. The value of each item TXN_ADD is an addition.
  * Decoding checks every length and rejects trailing bytes. It never allocates: a decoded command is a view of the
  * encoded bytes. command_validate checks the values, such as the length of a key. Any thread may call these
  * functions. */
@@ -71,6 +74,7 @@ enum op_type {
   OP_SESSION_CREATE,
   OP_SESSION_RENEW,
   OP_SESSION_DESTROY,
+  OP_ADD,  /* adds a number to the value of a key */
   OP_TYPES /* not an operation */
 };
 
@@ -89,7 +93,8 @@ enum {
   MEMBERS_SEQ_LEVEL = 3,  /* the command level that an OP_MEMBERS with a client_id needs */
   FINGERPRINT_LEVEL = 4,  /* the command level that a command with a fingerprint needs */
   LEASE_GUESTS_LEVEL = 4, /* the command level from which a lease can have guests (kvsm/leases.h) */
-  SESSIONS_LEVEL = 5      /* the command level that the commands for Consul's API need */
+  SESSIONS_LEVEL = 5,     /* the command level that the commands for Consul's API need */
+  ADD_LEVEL = 5           /* the command level that OP_ADD and TXN_ADD need */
 };
 
 const char *op_type_name(enum op_type op);     /* "put", "mdelete", ...; "unknown" for an invalid op */
@@ -128,6 +133,17 @@ enum { LEASE_TTL_MS_MIN = 500, ELAPSED_MS_MAX = 1000 };
 #define LEASE_TTL_MS_MAX     (UINT64_C(10) * 365 * 24 * 3600 * 1000)
 #define LEASED_KEY_BYTES_MAX (KEY_BYTES_CAP - 8) /* maximum size of a key with a lease; see kvsm/leases.h */
 
+/* The operands of OP_ADD and TXN_ADD. The addition fails unless the sum is in the range from `min` to `max`. */
+struct addition {
+  int64_t by;
+  int64_t min;
+  int64_t max;
+};
+#define ADDITION_DEFAULT ((struct addition){.by = 1, .min = INT64_MIN, .max = INT64_MAX})
+enum { ADDITION_BYTES = 24 };
+struct bytes addition_encode(struct addition addition, uint8_t out[ADDITION_BYTES]); /* returns a view of `out` */
+struct addition addition_decode(struct bytes encoded);                               /* takes ADDITION_BYTES */
+
 /* Tells a retry from a different request that has the same client_id and seq. kvsm/kvsm.h says when this matters. */
 struct fingerprint {
   uint64_t hash;           /* hash of what the client has asked for, 1 to 2^63-1; 0: there is no fingerprint */
@@ -142,17 +158,19 @@ struct command {
   struct fingerprint fingerprint; /* optional; only with a client_id and a seq */
   enum op_type op;
   struct condition condition; /* put, delete: optional; tokens: CONDITION_MODIFIED with the current list's index */
-  struct bytes key;           /* put, delete, cas: the key; delete_prefix: the prefix, which can be empty */
-  /* put, cas: the new value; members: the encoded configuration; tokens: the encoded list; see also op_is_consul */
+  struct bytes key;           /* put, delete, cas, add: the key; delete_prefix: the prefix, which can be empty */
+  /* put, cas: the new value; add: the encoded addition; members: the encoded configuration; tokens: the encoded list;
+   * see also op_is_consul */
   struct bytes value;
   struct bytes expected;
   uint32_t items_count; /* mput, mdelete, txn */
   struct bytes items;   /* mput, mdelete, txn: the encoded items; read them with command_next_item or txn_next_item */
   bool has_else;        /* txn: if set, a false condition selects TXN_ELSE; if not set, it is an error */
   bool has_leases;      /* txn: at least one item has a lease or a TTL */
+  bool has_adds;        /* txn: at least one item is a TXN_ADD */
   uint64_t level;       /* level: the new command level, 1 to COMMAND_LEVEL */
   uint64_t lease;       /* renew, release: the lease; put: the lease of the key, 0: none */
-  uint64_t ttl_ms;      /* lease: its TTL; put, mput_leased: the TTL of a new lease for the keys, 0: no new lease */
+  uint64_t ttl_ms;      /* lease: its TTL; put, mput_leased, add: the TTL of a new lease for the keys, 0: none */
   uint64_t elapsed_ms;  /* time: the advance of the cluster time, at most ELAPSED_MS_MAX */
   uint64_t limit;       /* delete_prefix: maximum number of keys to delete, 1 to SCAN_LIMIT_MAX */
 };
@@ -211,26 +229,29 @@ const char *key_validate(struct bytes key);
  * The items come in this order: conditions, TXN_THEN operations, TXN_ELSE operations.
  *   - If all conditions are true, the TXN_THEN operations are executed in order.
  *   - If a condition is false and has_else is set, the TXN_ELSE operations are executed in order.
- *   - If a condition is false and has_else is not set, the result is an error, and nothing is executed. */
+ *   - If a condition is false and has_else is not set, the result is an error, and nothing is executed.
+ *   - If a TXN_ADD of the chosen branch would fail, the result is its error, and nothing is executed. */
 
 enum txn_part { TXN_IF, TXN_THEN, TXN_ELSE };
 enum { TXN_PARTS = 3 };
-enum txn_op { TXN_PUT, TXN_DELETE, TXN_GET };
+enum txn_op { TXN_PUT, TXN_DELETE, TXN_GET, TXN_ADD };
+const char *txn_op_name(enum txn_op op); /* "put", "delete", "get" or "add" */
 
 struct txn_item {
   enum txn_part part;
   struct condition condition; /* TXN_IF */
   enum txn_op op;             /* TXN_THEN, TXN_ELSE */
-  uint64_t lease;             /* TXN_PUT: the lease, as in command_append_leased_item; otherwise 0 */
+  uint64_t lease;             /* TXN_PUT: as in command_append_leased_item; TXN_ADD: the same, but no existing lease */
   struct bytes key;
-  struct bytes value; /* TXN_PUT: the new value; CONDITION_VALUE: the expected value; otherwise empty */
+  /* TXN_PUT: the new value; TXN_ADD: the encoded addition; CONDITION_VALUE: the expected value; otherwise empty */
+  struct bytes value;
 };
 void txn_append_item(struct buffer *items, const struct txn_item *item);
 bool txn_next_item(struct bytes *cursor, struct txn_item *item);
 
 struct txn_result {
   enum txn_op op;
-  uint64_t number;        /* delete: number of deleted keys; put, get: the key's `modified`, or 0 for a missing key */
+  uint64_t number;        /* delete: number of deleted keys; otherwise the key's `modified`, or 0 for a missing key */
   uint64_t lease;         /* the lease of the key; 0: none */
   uint64_t expires_in_ms; /* the time until the lease ends; 0 without a lease */
   bool is_omitted;        /* get: the value was left out, because of TXN_READ_BYTES_MAX */

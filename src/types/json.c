@@ -533,6 +533,26 @@ enum json_progress json_reader_run(struct json_reader *reader, size_t bytes, str
   return run(reader, bytes);
 }
 
+bool json_number_i64(struct bytes text, int64_t *out) {
+  size_t sign = text.len > 0 && text.data[0] == '-' ? 1 : 0;
+  uint64_t size;
+  if (sign == 1) text = bytes_make(text.data + 1, text.len - 1);
+  if (!json_number_u64(text, (uint64_t)INT64_MAX + sign, &size) || size < sign) return false;
+  *out = sign == 1 ? -(int64_t)(size - 1) - 1 : (int64_t)size;
+  return true;
+}
+
+struct bytes json_format_i64(int64_t number, char out[JSON_I64_CHARS_MAX]) {
+  uint64_t size = number < 0 ? 0 - (uint64_t)number : (uint64_t)number;
+  size_t at = JSON_I64_CHARS_MAX;
+  do {
+    out[--at] = (char)('0' + size % 10);
+    size /= 10;
+  } while (size > 0);
+  if (number < 0) out[--at] = '-';
+  return bytes_make(out + at, JSON_I64_CHARS_MAX - at);
+}
+
 bool json_number_u64(struct bytes text, uint64_t max, uint64_t *out) {
   if (text.len == 0 || (text.len > 1 && text.data[0] == '0')) return false;
   uint64_t value = 0;

@@ -47,6 +47,11 @@ enum json_progress json_reader_run(struct json_reader *reader, size_t bytes, str
 /* Parses an unsigned integer: digits only, without sign, fraction, exponent or leading zero. Returns false if `text` is
  * not such a number, or exceeds `max`. */
 bool json_number_u64(struct bytes text, uint64_t max, uint64_t *out);
+/* Like json_number_u64, for a signed 64-bit integer. Each number has one valid form, so "-0" is refused. */
+bool json_number_i64(struct bytes text, int64_t *out);
+enum { JSON_I64_CHARS_MAX = 20 };
+/* Writes a number in the form that json_number_i64 reads. Returns a view of a part of `out`. */
+struct bytes json_format_i64(int64_t number, char out[JSON_I64_CHARS_MAX]);
 
 /* Returns the number of bytes at the beginning of `text` that need no escape in a JSON string. */
 size_t json_plain_bytes(struct bytes text);

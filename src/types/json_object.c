@@ -101,6 +101,12 @@ static const char *take_string(struct json_object *object, struct bytes text) {
 static const char *take_number(struct json_object *object, struct bytes text) {
   const struct json_field *field = object->field;
   uint64_t value;
+  if (field->is_signed) {
+    int64_t *member = (int64_t *)(void *)((char *)object->target + field->offset);
+    if (json_number_i64(text, member)) return NULL;
+    return json_object_refuse(object, object->name, "expected an integer from %lld to %lld", (long long)INT64_MIN,
+                              (long long)INT64_MAX);
+  }
   if (!json_number_u64(text, field->max, &value))
     return json_object_refuse(object, object->name, "expected an integer from 0 to %llu",
                               (unsigned long long)field->max);

@@ -37,6 +37,8 @@ static const char *const names[] = {
     [ERR_REMOVED] = "removed",
     [ERR_UNSUPPORTED] = "unsupported",
     [ERR_COMPACTED] = "compacted",
+    [ERR_OUT_OF_RANGE] = "out_of_range",
+    [ERR_NOT_A_NUMBER] = "not_a_number",
     [ERR_INTERNAL] = "internal",
 };
 

@@ -38,10 +38,17 @@ enum err_code {
   ERR_REMOVED,
   ERR_UNSUPPORTED,
   ERR_COMPACTED,
+  ERR_OUT_OF_RANGE,
+  ERR_NOT_A_NUMBER,
   ERR_INTERNAL
 };
 
 const char *err_code_name(enum err_code code); /* such as "bad_request"; "" for ERR_NONE */
+
+/* Returns whether the code is one of the two ways in which an addition to a counter fails. */
+static inline bool err_code_is_of_add(enum err_code code) {
+  return code == ERR_OUT_OF_RANGE || code == ERR_NOT_A_NUMBER;
+}
 
 enum replay {
   REPLAY_NONE = 0, /* the command was applied */
@@ -56,9 +63,12 @@ struct apply_result {
   bool more;        /* delete_prefix: there are more keys with this prefix */
   enum err_code err_code;
   const char *err_msg; /* static, "" when ok */
-  uint64_t deleted;
+  union {              /* no result has both; each asynchronous write keeps a result, so its size matters */
+    uint64_t deleted;
+    int64_t sum; /* add: the new value of the counter */
+  };
   /* A log index that depends on the outcome:
-   * - after a successful put, cas or transaction: the index of that command;
+   * - after a successful put, cas, add or transaction: the index of that command;
    * - after condition_failed: the index of the last write to the key, or 0 if the key does not exist;
    * - in all other cases: 0. */
   uint64_t modified;
@@ -66,10 +76,12 @@ struct apply_result {
   uint64_t ttl_ms;        /* the TTL of a lease that was granted or renewed; otherwise 0 */
   uint64_t expires_in_ms; /* after a put: the time until `lease` ends */
   enum replay replay;
-  bool is_txn;        /* this is the result of a transaction; the next three fields are set only in this case */
+  bool has_sum;       /* the response contains `sum`, as the field `value` */
+  bool is_txn;        /* this is the result of a transaction; the next four fields are set only in this case */
   bool succeeded;     /* all conditions were true */
-  uint32_t condition; /* after condition_failed: the 0-based position of the first false condition */
   bool has_results;   /* `results` is set; false for a retried transaction, because results are not stored */
+  uint32_t condition; /* after condition_failed: the 0-based position of the first false condition */
+  uint32_t operation; /* after out_of_range or not_a_number: the 0-based position of the add in its branch */
   /* The encoded results, borrowed until the next command is applied: txn_next_result reads those of a transaction,
    * consul_next_result those of OP_CONSUL_TXN, and session_decode a session that was created or renewed. */
   struct bytes results;

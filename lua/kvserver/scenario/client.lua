@@ -281,6 +281,25 @@ function Client:cas(key, expected, value, options)
   end, options)
 end
 
+--- Adds a number to a counter. A missing key counts as 0. A counter can have the same value several times, so the
+-- checks of the history leave out every key that has an add. Compare the sums in the scenario instead.
+-- @verb client:add(key, by, {min=, max=, ttl_ms=, ttl=, mode="sync"})
+-- @tparam string key
+-- @tparam[opt=1] integer by
+-- @tparam[opt] table options min and max (bounds for the sum), ttl_ms or ttl (only for a key that this call creates)
+-- @treturn table as for client:get. `value` is the sum, as a string. If the key is left unchanged, outcome is "ok", ok
+-- is false, and err_code is "out_of_range" or "not_a_number"
+function Client:add(key, by, options)
+  options = options or {}
+  local request <const> = write_request(self, {
+    op = "increment", key = key, by = by, min = options.min, max = options.max, ttl_ms = ttl_ms_of(options),
+  })
+  local op = begin(self, "add", key, { seq = request.seq })
+  return write(self, request, { op }, function(response)
+    op.saw, op.value, op.modified = response.ok, response.value, response.modified
+  end, options)
+end
+
 --- Deletes a key. `deleted` is 1, or 0 if the key did not exist.
 -- @verb client:delete(key, {mode="sync", if_match=})
 function Client:delete(key, options)
@@ -353,7 +372,7 @@ end
 
 -- ---- transactions, leases, watches ----
 
-local KINDS <const> = { "put", "delete", "get" }
+local KINDS <const> = { "put", "delete", "get", "add" }
 
 -- Adds the operations of a transaction's branch to the history, and returns them. If the transaction has a condition on
 -- the key of a write, the history records this condition with the write.
@@ -379,6 +398,7 @@ local function see_branch(ops, was_executed, results)
     op.skipped = not was_executed or op.kind == "get" and not results or result.omitted or nil
     op.modified = result.modified
     if op.kind == "get" then op.saw = result.value end
+    if op.kind == "add" then op.saw, op.value = was_executed, result.value end
     if op.kind == "put" and op.condition then op.saw = true end
     if op.kind == "delete" then op.saw = result.deleted == 1 end
     op.saw_any = op.kind == "delete" and not results or nil
@@ -389,7 +409,7 @@ end
 -- the operations of "else".
 -- @verb client:txn({["if"]={...}, ["then"]={...}, ["else"]={...}}, {mode="sync"})
 -- @tparam table txn the lists of `POST /txn`: conditions such as {key="a", modified=17}, {key="b", exists=false} or
--- {key="c", value="x"}; operations such as {put="a", value="1"}, {get="a"} or {delete="a"}
+-- {key="c", value="x"}; operations such as {put="a", value="1"}, {get="a"}, {delete="a"} or {add="n", by=2}
 -- @treturn table as for client:get, with two more fields: `succeeded` (whether all conditions were true) and `results`
 -- (nil after a retry)
 function Client:txn(txn, options)

@@ -4,13 +4,13 @@
 --
 --   id                the index of the operation in the list
 --   client, seq       the client_id and seq of the request
---   kind              "get", "put", "cas" or "delete"
+--   kind              "get", "put", "cas", "add" or "delete"
 --   key               the key that the operation reads or writes
---   value             the value that a put or cas writes
+--   value             the value that a put, cas or add writes
 --   expected          the value that a cas expects
 --   condition         for a put or delete, its condition as in POST /txn: {modified=}, {exists=} or {value=}
---   saw               for a get, the value that it returned, or nil; for a cas, a delete, or a put with a condition,
---                     whether it changed the key
+--   saw               for a get, the value that it returned, or nil; for a cas, an add, a delete, or a put with a
+--                     condition, whether it changed the key
 --   modified          the version of the key in the response
 --   expires           true for a put with a TTL or a lease
 --   skipped           in a transaction: true if this operation was not executed, or if it is a get whose result is not
@@ -147,7 +147,8 @@ function M.outcome(op)
   if op.outcome == "fail" then return "not applied" end
   if op.outcome == "unknown" then return "unknown outcome" end
   if op.kind == "get" then return "saw " .. shown(op.saw) .. at end
-  if op.kind == "cas" or op.condition and op.kind == "put" then return (op.saw and "done" or "refused") .. at end
+  local can_refuse <const> = op.kind == "cas" or op.kind == "add" or op.condition and op.kind == "put"
+  if can_refuse then return (op.saw and "done" or "refused") .. at end
   if op.kind == "delete" then return (op.saw and "removed it" or "found nothing") .. at end
   return "acknowledged" .. at
 end

@@ -157,6 +157,7 @@ M.client = {
   get = { KEY, READ }, mget = { KEYS, READ },
   put = { KEY, VALUE, write(IF_MATCH, { if_none_match = one_of "*" }, client.EXPIRY) },
   cas = { KEY, required("expected", "string"), VALUE, write() },
+  add = { KEY, optional("by", "integer"), write(client.ADD) },
   delete = { KEY, write(IF_MATCH) },
   mput = { required("entries", client.ENTRIES), write() },
   mdelete = { KEYS, write() },

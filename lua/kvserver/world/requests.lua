@@ -69,6 +69,11 @@ function verbs.cas(c, op, options)
   return c:cas(op.key, op.expected, op.value, options)
 end
 
+function verbs.increment(c, op, options)
+  options.min, options.max, options.ttl_ms = op.min, op.max, op.ttl_ms
+  return c:add(op.key, op.by, options)
+end
+
 function verbs.operation(c, op, options)
   return c:operation(op.op_id, options)
 end
@@ -139,6 +144,7 @@ local NO_RESPONSE <const> = { connect = true, timeout = true, closed = true }
 --     min_index. put and delete also take if_match and if_none_match
 --   * any request: token (the secret of an access token; false: none)
 --   * create_token: body
+--   * increment (POST /kv/add): key, by, min, max, ttl_ms
 --   * delete_prefix: prefix, limit
 --   * lease (creates a lease): ttl_ms
 --   * renew, release: lease

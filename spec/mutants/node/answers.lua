@@ -75,4 +75,10 @@ return {
     expect = { "accepts an asynchronous write with a token only after it has confirmed its state" },
     edits = { { "src/httpapi/access/trust.c", "return trusts_tokens(", "return true || trusts_tokens(" } },
   },
+  {
+    name = "retried-add-forgets-sum", seen = "this project", campaign = "scenarios/add_failover.lua",
+    bug = "the sum of an add is not stored, so a retry gets 0",
+    expect = { "exactly once" },
+    edits = { { APPLY, "record.number = (uint64_t)result->sum;", "record.number = 0;" } },
+  },
 }

@@ -23,6 +23,18 @@ local function upgrade(n, number)
 end
 
 describe("the level of commands", function()
+  it("must be 5 for an add, also in a transaction", function()
+    local n <close> = nodes.new(3, {}, { [3] = { level = 4 } })
+    n:elect(1)
+    n:run(100)
+    for _, command in ipairs {
+      { op = "add", key = "k" }, { op = "txn", ["else"] = { { add = "k" } } },
+      { op = "txn", ["then"] = { { add = "k" } }, client_id = "c", seq = 1, fingerprint = 1 },
+    } do
+      assert.same({ nil, "unsupported" }, { n[1]:propose(command) })
+    end
+  end)
+
   it("is the newest level in a new cluster, even before the first write", function()
     for count = 1, 3 do
       local n <close> = nodes.new(count)

@@ -54,6 +54,8 @@ local function random_lease_command(random)
     { op = "time", elapsed_ms = random.int(0, 1000) },
     { op = "lease", ttl_ms = 500 + random.int(999), client_id = "c", seq = 3 },
     { op = "renew", lease = lease() },
+    { op = "add", key = "k", by = -random.int(999), max = 5, ttl_ms = random.pick { 0, 500 } },
+    { op = "txn", ["then"] = { { add = "k", by = 2, ttl_ms = 500 } } },
     { op = "release", lease = lease() },
     { op = "delete_prefix", prefix = random.pick { "", "a/\u{e9}" }, limit = random.int(10000) },
     { op = "put", key = "k", value = "\xff", lease = lease(), if_exists = random.chance(50) },

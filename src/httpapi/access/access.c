@@ -332,6 +332,7 @@ static bool check_items(const struct request *request, enum token_right right, e
     if (op == OP_TXN && txn_next_item(&rest, &item)) {
       key = item.key;
       right = item.part == TXN_IF || item.op == TXN_GET ? RIGHT_READ : RIGHT_WRITE;
+      if (item.op == TXN_ADD && !token_allows(token, RIGHT_READ, key)) return forbid(request, token, RIGHT_READ, key);
     } else if (op == OP_TXN || !command_next_item(op, &rest, &key, &value)) {
       break;
     }
@@ -361,12 +362,13 @@ bool access_check_read(const struct request *request) {
 }
 
 bool access_check_command(const struct request *request, const struct command *command) {
-  bool reads = command->op == OP_CAS || command->condition.type != CONDITION_NONE;
+  bool reads = command->op == OP_CAS || command->op == OP_ADD || command->condition.type != CONDITION_NONE;
   if (request->api->access == NULL) return true;
   switch (command->op) {
   case OP_PUT:
   case OP_DELETE:
   case OP_CAS:
+  case OP_ADD:
   case OP_DELETE_PREFIX:
     return check_prefix(request, RIGHT_WRITE, command->key) &&
            (!reads || check_prefix(request, RIGHT_READ, command->key)) &&

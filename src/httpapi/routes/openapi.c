@@ -109,6 +109,8 @@ static void write_field(const struct json_field *field, struct buffer *out) {
     if (field->kind == JSON_ARRAY) buffer_append_text(out, "{\"type\":\"array\",\"items\":");
     write_shape(field->inside, out);
     if (field->kind == JSON_ARRAY) buffer_append_byte(out, '}');
+  } else if (field->kind == JSON_NUMBER && field->is_signed) {
+    write_type(bytes_of("#"), out);
   } else if (field->kind == JSON_NUMBER) {
     buffer_append_text(out, "{\"type\":\"integer\",\"format\":\"int64\",\"minimum\":0}");
   } else {

@@ -20,9 +20,10 @@
 #define HEALTH      "id role term# leader_id"
 #define VALUE       "~value ~value_base64 created# modified# ~lease# ~expires_in_ms#"
 #define SECRET      "~id ~secret" /* the response to a retry has neither */
-#define OUTCOME     "~deleted# ~more? ~lease# ~ttl_ms# ~expires_in_ms# ~succeeded? ~index# ~results:OperationResult[]|"
-#define FAILURE     "~leader_hint:LeaderHint ~condition# ~modified#"
-#define PAGE        "Content-Encoding X-Content-Type-Options Referrer-Policy Content-Security-Policy"
+#define OUTCOME                                                                                                        \
+  "~value ~deleted# ~more? ~lease# ~ttl_ms# ~expires_in_ms# ~succeeded? ~index# ~results:OperationResult[]|"
+#define FAILURE "~leader_hint:LeaderHint ~condition# ~operation# ~modified#"
+#define PAGE    "Content-Encoding X-Content-Type-Options Referrer-Policy Content-Security-Policy"
 
 enum {
   CONDITIONS = PARAM(IF_MATCH) | PARAM(IF_NONE_MATCH),
@@ -45,6 +46,10 @@ const struct route api_routes[] = {
     {ROUTE(POST, "/kv/cas", "", KEYS, LOG, route_kv_cas, "Writes a key if it has the expected value"), .params = WRITES,
      .unlisted = CONDITIONS, .body = FORM_JSON, .required = BODY(KEY) | BODY(VALUE) | BODY(EXPECTED),
      .optional = BODY_CLIENT, .instead_of_ttl = "use PUT with If-Match, or POST /txn", .sends = "ETag"},
+    {ROUTE(POST, "/kv/add", "", KEYS, LOG, route_kv_add, "Adds a number to a counter"), .params = WRITES | TTLS,
+     .unlisted = CONDITIONS, .body = FORM_JSON, .required = BODY(KEY),
+     .optional = BODY_CLIENT | BODY(BY) | BODY(MIN) | BODY(MAX) | BODY_TTLS,
+     .instead_of_ttl = "use ttl_ms; a key that exists keeps its lease", .answer = "value", .sends = "ETag"},
     {ROUTE(POST, "/kv/mget", "", KEYS, POLICY, route_kv_mget, "Reads several keys"), .params = PARAMS_READ,
      .body = FORM_JSON, .required = BODY(KEYS), .answer = "values{} ~values_base64{}"},
     {ROUTE(POST, "/kv/mput", "", KEYS, LOG, route_kv_mput, "Writes several keys, or none"), .params = WRITES,

@@ -26,6 +26,17 @@ void route_kv_cas(struct request *request) {
   call_write_command(request, &command);
 }
 
+void route_kv_add(struct request *request) {
+  const struct body *body = request->body;
+  uint8_t addition[ADDITION_BYTES];
+  struct command command = {
+      .op = OP_ADD, .key = body->key, .value = addition_encode(body->addition, addition), .ttl_ms = body->ttl_ms};
+  if (body->addition.min > body->addition.max)
+    request_refuse(request, ERR_BAD_REQUEST, "min: " API_EMPTY_RANGE);
+  else
+    call_write_command(request, &command);
+}
+
 void route_kv_mput(struct request *request) {
   const struct body *body = request->body;
   struct command command = {.op = body->is_leased ? OP_BATCH_PUT_LEASED : OP_BATCH_PUT,
@@ -51,7 +62,8 @@ void route_txn(struct request *request) {
                             .items = buffer_view(&body->items),
                             .items_count = body->items_count,
                             .has_else = (body->present & BODY_BIT(BODY_ELSE)) != 0,
-                            .has_leases = body->has_leases};
+                            .has_leases = body->has_leases,
+                            .has_adds = body->has_adds};
   call_write_command(request, &command);
 }
 

@@ -136,8 +136,10 @@ static void take_txn(struct command *command) {
   struct bytes rest = command->items = command->value;
   struct txn_item item;
   command->value = bytes_make(NULL, 0);
-  for (command->items_count = 0; txn_next_item(&rest, &item); command->items_count++)
+  for (command->items_count = 0; txn_next_item(&rest, &item); command->items_count++) {
     command->has_leases |= item.lease != 0;
+    command->has_adds |= item.op == TXN_ADD;
+  }
 }
 
 static const char *end_command(struct json_object *object, uint32_t present) {
@@ -159,7 +161,8 @@ static const char *end_command(struct json_object *object, uint32_t present) {
                                       [OP_CONSUL_TXN] = JSON_BIT(VALUE),
                                       [OP_SESSION_CREATE] = JSON_BIT(VALUE),
                                       [OP_SESSION_RENEW] = JSON_BIT(VALUE),
-                                      [OP_SESSION_DESTROY] = JSON_BIT(VALUE)};
+                                      [OP_SESSION_DESTROY] = JSON_BIT(VALUE),
+                                      [OP_ADD] = JSON_BIT(KEY) | JSON_BIT(VALUE)};
   struct reader *reader = object->target;
   struct command *command = &reader->command;
   const uint32_t lists = present & (JSON_BIT(ITEMS) | JSON_BIT(KEYS) | JSON_BIT(LEASED_ITEMS));

@@ -114,10 +114,31 @@ static void push_items(lua_State *L, int table, struct command *command) {
   command->items_count = count > 0 ? (uint32_t)count : 0;
 }
 
+/* Reads the fields `by`, `min` and `max`. Pushes a string with the encoded addition, and returns a view of it. */
+static struct bytes push_addition(lua_State *L, int table) {
+  static const char *const names[] = {"by", "min", "max"};
+  struct addition addition = ADDITION_DEFAULT;
+  int64_t *numbers[] = {&addition.by, &addition.min, &addition.max};
+  uint8_t encoded[ADDITION_BYTES];
+  for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
+    if (lua_getfield(L, table, names[i]) != LUA_TNIL) *numbers[i] = (int64_t)opt_number(L, table, names[i]);
+    lua_pop(L, 1);
+  }
+  lua_push_bytes(L, addition_encode(addition, encoded));
+  return lua_check_bytes(L, -1);
+}
+
+/* Sets the field `by`, and those bounds that limit the sum. */
+static void set_addition(lua_State *L, struct bytes encoded) {
+  struct addition addition = addition_decode(encoded);
+  lua_set_integer(L, "by", (uint64_t)addition.by);
+  if (addition.min != INT64_MIN) lua_set_integer(L, "min", (uint64_t)addition.min);
+  if (addition.max != INT64_MAX) lua_set_integer(L, "max", (uint64_t)addition.max);
+}
+
 /* ---- transactions ---- */
 
 static const char *const part_names[TXN_PARTS] = {[TXN_IF] = "if", [TXN_THEN] = "then", [TXN_ELSE] = "else"};
-static const char *const txn_op_names[] = {[TXN_PUT] = "put", [TXN_DELETE] = "delete", [TXN_GET] = "get"};
 
 static uint64_t check_index(lua_State *L) {
   if (!lua_isinteger(L, -1) || lua_tointeger(L, -1) < 0) luaL_error(L, "if: expected a log index, 0 or more");
@@ -140,9 +161,17 @@ static void push_txn_condition(lua_State *L, int at, struct txn_item *item) {
 }
 
 static void push_txn_operation(lua_State *L, int at, struct txn_item *item) {
-  for (item->op = TXN_PUT; item->op < TXN_GET && lua_getfield(L, at, txn_op_names[item->op]) == LUA_TNIL; item->op++)
-    continue;
-  item->key = push_string_field(L, at, txn_op_names[item->op]);
+  luaL_checkstack(L, 8, "an operation");
+  item->op = TXN_PUT;
+  while (item->op <= TXN_ADD && lua_getfield(L, at, txn_op_name(item->op)) == LUA_TNIL)
+    item->op++;
+  if (item->op > TXN_ADD) item->op = TXN_GET; /* the next line raises the error */
+  item->key = push_string_field(L, at, txn_op_name(item->op));
+  if (item->op == TXN_ADD) {
+    uint64_t ttl_ms = opt_number(L, at, "ttl_ms");
+    item->value = push_addition(L, at);
+    item->lease = ttl_ms != 0 ? LEASE_NEW | ttl_ms : 0;
+  }
   if (item->op != TXN_PUT) return;
   item->value = push_string_field(L, at, "value");
   item->lease = opt_item_lease(L, at);
@@ -165,6 +194,7 @@ static void push_txn(lua_State *L, int table, struct command *command) {
         push_txn_operation(L, lua_gettop(L), &item);
       txn_append_item(items, &item);
       command->has_leases |= item.lease != 0;
+      command->has_adds |= item.op == TXN_ADD;
       command->items_count++;
       lua_settop(L, list);
     }
@@ -187,6 +217,11 @@ static struct condition check_condition(lua_State *L, int table) {
 /* Reads the fields that this type of command needs. String values stay on the stack. */
 static void push_operands(lua_State *L, int table, struct command *command) {
   switch (command->op) {
+  case OP_ADD:
+    command->key = push_string_field(L, table, "key");
+    command->value = push_addition(L, table);
+    command->ttl_ms = opt_number(L, table, "ttl_ms");
+    return;
   case OP_CAS:
     command->expected = push_string_field(L, table, "expected");
     command->value = push_string_field(L, table, "value");
@@ -285,7 +320,8 @@ static void set_items(lua_State *L, const struct command *command) {
 
 static void set_txn_item(lua_State *L, const struct txn_item *item) {
   if (item->part != TXN_IF) {
-    set_bytes(L, txn_op_names[item->op], item->key);
+    set_bytes(L, txn_op_name(item->op), item->key);
+    if (item->op == TXN_ADD) set_addition(L, item->value);
     if (item->op == TXN_PUT) set_bytes(L, "value", item->value);
     set_item_lease(L, item->lease);
     return;
@@ -317,7 +353,10 @@ static void set_txn(lua_State *L, const struct command *command) {
 void lua_command_set_txn(lua_State *L, const struct apply_result *result) {
   if (!result->is_txn) return;
   if (!result->ok) {
-    lua_set_integer(L, "condition", result->condition);
+    if (err_code_is_of_add(result->err_code))
+      lua_set_integer(L, "operation", result->operation);
+    else
+      lua_set_integer(L, "condition", result->condition);
     return;
   }
   lua_set_boolean(L, "succeeded", result->succeeded);
@@ -332,7 +371,7 @@ void lua_command_set_txn(lua_State *L, const struct apply_result *result) {
     if (part.expires_in_ms != 0) lua_set_integer(L, "expires_in_ms", part.expires_in_ms);
     if (part.is_omitted)
       lua_set_boolean(L, "omitted", true);
-    else if (part.op == TXN_GET && part.number > 0)
+    else if ((part.op == TXN_GET || part.op == TXN_ADD) && part.number > 0)
       set_bytes(L, "value", part.value);
     lua_seti(L, -2, at);
   }
@@ -385,6 +424,11 @@ void lua_command_push_table(lua_State *L, const struct command *command) {
   case OP_BATCH_DELETE:
   case OP_BATCH_PUT_LEASED:
     set_items(L, command);
+    if (command->ttl_ms != 0) lua_set_integer(L, "ttl_ms", command->ttl_ms);
+    return;
+  case OP_ADD:
+    set_bytes(L, "key", command->key);
+    set_addition(L, command->value);
     if (command->ttl_ms != 0) lua_set_integer(L, "ttl_ms", command->ttl_ms);
     return;
   case OP_CAS:

@@ -5,11 +5,13 @@
  *   {op = "delete", key = "k", fingerprint = 9, is_idempotency_key = true}     these fields are only read from Lua
  *   {op = "delete", key = "k", if_modified = 17}     a put or delete may have this condition, or if_exists = true
  *   {op = "cas", key = "k", expected = "", value = "v"}
+ *   {op = "add", key = "k", by = 1, min = 0, max = 9, ttl_ms = 60000}      only the key is required
  *   {op = "mput", entries = {{key = "a", value = "1"}, ...}}
  *   {op = "mdelete", keys = {"a", "b"}}
  *   {op = "delete_prefix", prefix = "fruit/", limit = 10000}
  *   {op = "txn", ["if"] = {{key = "a", modified = 17}, ...},       or exists, created or value instead of modified
  *    ["then"] = {{put = "a", value = "1"}, {delete = "b"}, {get = "c"}}, ["else"] = {...}}    each list is optional
+ *                                                  an operation can also be {add = "k", by = 1, ...}
  *   {op = "put", key = "k", value = "v", ttl_ms = 60000}           or the number of an existing lease: lease = 17
  *   {op = "mput_leased", entries = {{key = "a", value = "1", ttl_ms = 60000}, ...}}
  *   {op = "mput_leased", ttl_ms = 60000, entries = {{key = "a", value = "1", lease = -1}, ...}}    -1: LEASE_SHARED

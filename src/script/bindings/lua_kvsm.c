@@ -108,6 +108,7 @@ static int push_result(lua_State *L, const struct command *command, const struct
     lua_pushinteger(L, (lua_Integer)result->deleted);
     lua_setfield(L, -2, "deleted");
   }
+  if (result->has_sum) lua_set_integer(L, "sum", (uint64_t)result->sum);
   if (result->has_more) lua_set_boolean(L, "more", result->more);
   if (result->modified > 0 || result->err_code == ERR_CONDITION_FAILED) {
     lua_pushinteger(L, (lua_Integer)result->modified);

@@ -5,6 +5,7 @@
 static uint64_t pack_result(const struct apply_result *result) {
   uint64_t bits = (uint64_t)result->ok | (uint64_t)result->has_deleted << 1 | (uint64_t)result->err_code << 2 |
                   (uint64_t)result->replay << 8 | (uint64_t)result->more << 10;
+  if (result->has_sum) return hash64_mix(bits, (uint64_t)result->sum);
   bits |= (result->deleted | result->modified) << 16; /* at least one of `deleted` and `modified` is 0 */
   if (!result->is_txn) return bits;
   return hash64_mix(hash64_of(result->results, bits), (uint64_t)result->condition << 1 | (uint64_t)result->succeeded);
