@@ -433,7 +433,7 @@ local MEMBER_COLUMNS <const> = {
 local optional <const>, required <const>, with <const> = signature.optional, signature.required, signature.options
 local KEY <const>, VALUE <const> = required("key", "string"), required("value", "string")
 local ID <const>, PEER <const> = required("id", "string"), required("peer", "string")
-local LEASE <const> = required("lease", "count")
+local LEASE <const>, PATH <const> = required("lease", "count"), required("path", "string")
 local FOR <const> = { for_ = "duration" }
 local MEMBER_CHANGE <const> = { role = { choices = { "voter", "reader" } }, dry_run = "boolean" }
 
@@ -539,6 +539,14 @@ M.rows = {
     returns = "a list of at most 1000 records",
     help = "The list is sorted by client_id. reply: the result of the write with the sequence number last_seq. A "
       .. "retry of this write gets the same result." },
+
+  { name = "backup", takes = { PATH, with { keep = { min = 1, max = 1000000 } } },
+    example = "backup('/var/backups/kv', { keep = 24 })", columns = { "path", "bytes", "index", "keys", "deleted" },
+    summary = "Writes a backup of the whole cluster to a file, and verifies it",
+    returns = "a record with the path of the file, and the paths of the deleted backups",
+    help = "The file appears only when it is complete, verified and on disk. If path is a directory, the file gets a "
+      .. "name with the time and the id of the cluster. keep: path is a directory, and all but this number of the "
+      .. "cluster's newest backups in it are deleted afterwards." },
 
   { name = "cluster", takes = {}, example = "cluster()", columns = MEMBER_COLUMNS,
     summary = "Lists the members of the cluster", returns = "a list of records",

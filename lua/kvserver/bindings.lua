@@ -42,8 +42,9 @@ local function takes(fields, ...)
 end
 
 local SIGNATURES <const> = {
-  ["httpclient.open"] = takes({ host = "string", port = "index", max_body = "integer", tls = "any", member = "string" },
-    "port"),
+  ["httpclient.open"] = takes({
+    host = "string", port = "index", max_body = "integer", tls = "any", member = "string", output = "count",
+  }, "port"),
   ["httpclient:request"] = takes({
     method = "string", target = "word", body = "word", headers = "table", timeout_ms = "integer",
   }, "target"),

@@ -88,7 +88,7 @@ describe("commands of the console", function()
     if row.name ~= "fault.lose_power" then -- this command ends the process
       it("run their example without an error: " .. row.example, function()
         w:lead()
-        local result <const> = c:run(row.example)
+        local result <const> = c:run((row.example:gsub("/var/backups", w.dir.path)))
         local known <const> = {}
         for _, column in ipairs(row.columns or {}) do known[column] = true end
         for name in pairs(row.columns and type(result) == "table" and (result[1] or result) or {}) do

@@ -544,6 +544,13 @@ bool http_parser_in_body(const struct http_parser *parser) {
   return parser->state != IN_HEAD && parser->state != COMPLETE;
 }
 
+struct bytes http_parser_drain_body(struct http_parser *parser) {
+  struct bytes piece = buffer_view(&parser->body);
+  parser->body.len = 0;
+  parser->message.body.len = 0;
+  return piece;
+}
+
 void http_parser_expect_head(struct http_parser *parser) {
   parser->answers_head = true;
 }

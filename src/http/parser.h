@@ -67,6 +67,9 @@ bool http_parser_method_is_head(const struct http_parser *parser);
 /* Returns whether the parser has received an incomplete message. Empty lines before a message do not count. */
 bool http_parser_in_message(const struct http_parser *parser);
 bool http_parser_in_body(const struct http_parser *parser);
+/* Returns the bytes of the body that have arrived since the last call, and removes them from the message. So a body of
+ * any size needs little memory. The result is valid until the next call of http_parser_feed. */
+struct bytes http_parser_drain_body(struct http_parser *parser);
 /* Makes the parser expect no body. Call this before you feed it the response to a HEAD request. */
 void http_parser_expect_head(struct http_parser *parser);
 

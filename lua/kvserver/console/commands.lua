@@ -270,6 +270,8 @@ own["raft.transfer"] = function(node, id)
   return { leader_id = id, term = status.term }
 end
 
+own.backup = require("kvserver.transfer.backup").run
+
 -- ---- members ----
 
 -- Returns the list of members that would result from a change, and the number of voters in this list. The list is

@@ -28,6 +28,8 @@ struct http_client {
   uint16_t port;
   char host_header[288]; /* HOST:PORT */
   uint64_t body_bytes_max;
+  http_client_sink *sink; /* NULL: responses contain their bodies */
+  void *sink_context;
   struct tls *tls; /* the TLS configuration; NULL: connections are not encrypted */
   char member[NODE_ID_BYTES_MAX + 1];
   bool tls_required;
@@ -57,6 +59,7 @@ struct request {
   struct list link;
   http_client_done *done;
   void *context;
+  uint64_t timeout_ms;
   uint64_t deadline_ms;
   size_t bytes;
   bool head;
@@ -167,6 +170,16 @@ static bool take_response(struct http_client *client) {
   return false;
 }
 
+/* Passes the new part of a body to the sink. Returns false if the sink has failed. */
+static bool feed_sink(struct http_client *client) {
+  if (http_parser_message(client->parser)->status != 200) return true;
+  struct request *request = first_request(client);
+  const char *why = client->sink(client->sink_context, http_parser_drain_body(client->parser));
+  request->deadline_ms = io_loop_now_ms(client->loop) + request->timeout_ms;
+  if (why != NULL) fail_all(client, STATUS_INVALID, why);
+  return why == NULL;
+}
+
 static void on_data(void *context, struct bytes data) {
   struct http_client *client = context;
   while (data.len > 0) {
@@ -178,6 +191,8 @@ static void on_data(void *context, struct bytes data) {
     size_t consumed = 0;
     enum http_progress progress = http_parser_feed(client->parser, data, &consumed);
     data = bytes_make(data.data + consumed, data.len - consumed);
+    bool has_head = progress == HTTP_MESSAGE || (progress == HTTP_NEED_MORE && http_parser_in_body(client->parser));
+    if (client->sink != NULL && has_head && !feed_sink(client)) return;
     if (progress == HTTP_NEED_MORE) return;
     if (progress == HTTP_FAILED) {
       char why[FAIL_TEXT_MAX]; /* the text is copied, because a `done` callback can destroy the client and its parser */
@@ -334,6 +349,11 @@ void http_client_use_tls(struct http_client *client, struct tls *tls, const char
   snprintf(client->member, sizeof client->member, "%s", id);
 }
 
+void http_client_set_sink(struct http_client *client, http_client_sink *sink, void *context) {
+  client->sink = sink;
+  client->sink_context = context;
+}
+
 void http_client_set_requests_max(struct http_client *client, size_t requests_max) {
   client->requests_max = requests_max;
 }
@@ -363,6 +383,7 @@ enum status http_client_send(struct http_client *client, const char *method, str
   request->bytes = client->out.len - before;
   request->done = done;
   request->context = context;
+  request->timeout_ms = timeout_ms;
   request->deadline_ms = io_loop_now_ms(client->loop) + timeout_ms;
   request->head = strcmp(method, "HEAD") == 0;
   list_push_back(&client->requests, &request->link);

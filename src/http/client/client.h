@@ -28,6 +28,12 @@ void http_client_destroy(struct http_client *client);
  * TLS, unless `required` is set. Keeps `tls`. Call this before the first request. */
 void http_client_use_tls(struct http_client *client, struct tls *tls, const char *id, bool required);
 
+/* Makes the client pass the bodies of responses with the status 200 to `sink`, piece by piece, instead of keeping them.
+ * Each piece restarts the timeout of its request. The sink borrows the piece. It returns NULL, or an error message with
+ * which all requests fail as STATUS_INVALID. */
+typedef const char *http_client_sink(void *context, struct bytes piece);
+void http_client_set_sink(struct http_client *client, http_client_sink *sink, void *context);
+
 /* Sets the maximum number of requests in flight. The default is HTTP_PIPELINE_MAX. */
 void http_client_set_requests_max(struct http_client *client, size_t requests_max);
 /* Returns the number of requests in flight. */

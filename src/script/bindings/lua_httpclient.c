@@ -11,7 +11,8 @@
  * kind of the failure, and a message. The kinds are:
  *   - "connect": the server has not handled the request;
  *   - "closed", "timeout": the outcome is unknown;
- *   - "overloaded": too many requests are in flight. */
+ *   - "overloaded": too many requests are in flight;
+ *   - "invalid": the body cannot be written to the file `output`. */
 #include "script/bindings/lua_httpclient.h"
 
 #include "base/check.h"
@@ -22,8 +23,10 @@
 #include "script/bindings/lua_values.h"
 #include "script/vm/task.h"
 
+#include <errno.h>
 #include <lauxlib.h>
 #include <stdlib.h>
+#include <unistd.h>
 
 static const char *const client_type = "kvserver.httpclient.client";
 static const char *const call_type = "kvserver.httpclient.call";
@@ -135,6 +138,7 @@ static void on_done(void *context, enum status status, const struct http_message
 
 struct client {
   struct http_client *http; /* NULL after close */
+  int output;               /* the descriptor that gets the bodies, if the option `output` is set */
 };
 
 static struct http_client *check_client(lua_State *L) {
@@ -238,9 +242,20 @@ static int client_close(lua_State *L) {
   return 0;
 }
 
-/* open{host=, port=, max_body=, tls=, member=} -> client. The client connects when it sends its first request. `tls`
- * comes from kvserver.tls; without it, connections are not encrypted. The server's certificate must be issued for the
- * node id in `member`, or for `host` if `member` is absent. */
+static const char *write_piece(void *context, struct bytes piece) {
+  const struct client *client = context;
+  while (piece.len > 0) {
+    ssize_t written = write(client->output, piece.data, piece.len);
+    if (written < 0 && errno != EINTR) return strerror(errno);
+    if (written > 0) piece = bytes_make(piece.data + written, piece.len - (size_t)written);
+  }
+  return NULL;
+}
+
+/* open{host=, port=, max_body=, tls=, member=, output=} -> client. The client connects when it sends its first request.
+ * `tls` comes from kvserver.tls; without it, connections are not encrypted. The server's certificate must be issued for
+ * the node id in `member`, or for `host` if `member` is absent. `output` is the descriptor of a file: the bodies of
+ * responses with the status 200 are written to it as they arrive, and each piece restarts the timeout. */
 static int httpclient_open(lua_State *L) {
   lua_check_signature(L, 1, "httpclient.open");
   lua_getfield(L, 1, "host");
@@ -262,6 +277,11 @@ static int httpclient_open(lua_State *L) {
   lua_setiuservalue(L, -2, 1); /* keeps the certificates alive while the client exists */
   client->http = http_client_create(script_loop(L), host, (uint16_t)port, (uint64_t)max_body);
   if (tls != NULL) http_client_use_tls(client->http, tls, member, true);
+  if (lua_getfield(L, 1, "output") == LUA_TNUMBER) {
+    client->output = (int)lua_tointeger(L, -1);
+    http_client_set_sink(client->http, write_piece, client);
+  }
+  lua_pop(L, 1);
   return 1;
 }
 

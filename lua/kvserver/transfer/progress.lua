@@ -1,0 +1,39 @@
+--- Shows the progress of long work in one line on standard error, if that is a terminal.
+--
+--     local line <close> = progress.open()
+--     line:show("wrote %d keys", 1000)
+--
+-- Work that ends within half a second shows nothing. The line is erased at the end.
+local environment = require "kvserver.environment"
+local uv = require "luv"
+
+local M = {}
+
+local STDERR <const> = 2
+local FIRST_NS <const>, INTERVAL_NS <const> = 500e6, 100e6
+local ERASE <const> = "\r\27[K"
+
+local Line = {}
+Line.__index = Line
+
+--- Begins a piece of work.
+-- @return the line, a `<close>` value. Its field `is_shown` is false if there is no terminal
+function M.open()
+  local is_shown <const> = uv.guess_handle(STDERR) == "tty" and environment.get "TERM" ~= "dumb"
+  return setmetatable({ is_shown = is_shown, due_ns = uv.hrtime() + FIRST_NS }, Line)
+end
+
+--- Replaces the line, unless it was replaced a moment ago.
+-- @tparam string format
+-- @param ... the arguments of string.format
+function Line:show(format, ...)
+  if not self.is_shown or uv.hrtime() < self.due_ns then return end
+  self.due_ns, self.has_text = uv.hrtime() + INTERVAL_NS, true
+  io.stderr:write(ERASE .. format:format(...))
+end
+
+function Line:__close()
+  if self.has_text then io.stderr:write(ERASE) end
+end
+
+return M
