@@ -31,7 +31,8 @@ local NO_DEDUPE <const> = {
 }
 local FORGETS_LAST <const> = {
   { KVSM, "    else\n      kvsm_put_key(sm->state, index, key, value, kvsm_grant_item(sm, index, command, lease));",
-    "else if (rest->len > 0)\n kvsm_put_key(sm->state, index, key, value, kvsm_grant_item(sm, index, command, lease));" },
+    "else if (rest->len > 0)\n"
+      .. " kvsm_put_key(sm->state, index, key, value, kvsm_grant_item(sm, index, command, lease));" },
 }
 local CURRENT <const> = "found ? key_versions_split(old, NULL) : no_bytes"
 local COMPARES_LENGTHS <const> = {
