@@ -85,13 +85,18 @@ Connection.__close = Connection.close
 local Socket = {}
 Socket.__index = Socket
 
-local function accept(self)
-  local pipe <const> = uv.new_pipe(false)
-  if not self.listener:accept(pipe) then return pipe:close() end
+--- Serves a connection that did not come through the socket's file.
+-- @param pipe a luv handle of a connected Unix socket; the admin socket closes it
+function Socket:adopt(pipe)
   local connection <const> = setmetatable({ socket = self, pipe = pipe, start_ms = task.now_ms() }, Connection)
   connection.uid, connection.pid = unixsocket.peer(pipe:fileno())
   self.connections[connection], self.count = true, self.count + 1
   connection.task = task.spawn(connection.serve, connection)
+end
+
+local function accept(self)
+  local pipe <const> = uv.new_pipe(false)
+  if self.listener:accept(pipe) then self:adopt(pipe) else pipe:close() end
 end
 
 local function identity(path)
@@ -102,7 +107,7 @@ end
 --- Opens the admin socket. Replaces a socket file left by a process that has ended. Any other file at the path is an
 -- error.
 -- @tparam table options
---   path             the path of the socket
+--   path             the path of the socket; nil: there is no file, and connections come only from `adopt`
 --   node             the node (see kvserver.server)
 --   config           all options of the node, from kvserver.config.complete
 --   restart, stop    functions that restart or stop the node; nil if the process cannot do this
@@ -110,13 +115,16 @@ end
 --   send_timeout_ms  the timeout for sending a response (default: 10000)
 -- @return the socket, a `<close>` value; or nil and an error message
 function M.listen(options)
-  local fd <const>, why = unixsocket.bind(options.path)
-  if not fd then return nil, why end
+  local fd, why
+  if options.path then fd, why = unixsocket.bind(options.path) end
+  if why then return nil, why end
   local self <const> = setmetatable({
-    path = options.path, identity = identity(options.path), listener = uv.new_pipe(false), connections = {}, count = 0,
+    path = options.path, identity = fd and identity(options.path), listener = uv.new_pipe(false),
+    connections = {}, count = 0,
     send_timeout_ms = options.send_timeout_ms or SEND_TIMEOUT_MS,
   }, Socket)
   self.context = commands.context(self, options)
+  if not fd then return self end
   assert(self.listener:open(fd))
   local ok <const>, problem = self.listener:listen(BACKLOG, function(failed)
     if failed then return log.write("warn", "admin", "accept_failed", { why = failed }) end

@@ -78,7 +78,7 @@ local function explain(why)
 end
 
 --- Connects to an admin socket.
--- @tparam string path the path of the socket
+-- @tparam string path the path of the socket; or /dev/fd/N for a descriptor that is connected already
 -- @tparam[opt=5000] number timeout_ms the timeout for connecting, and for each response
 -- @return the client, a `<close>` value; or nil and an error message. The caller can change the field `timeout_ms`
 -- (nil: no limit). The field `why_closed` is nil while the connection is open
@@ -87,8 +87,14 @@ function M.connect(path, timeout_ms)
     pipe = uv.new_pipe(false), waiting = {}, pieces = {}, bytes = 0, timeout_ms = timeout_ms or TIMEOUT_MS,
   }, Client)
   local connected <const> = task.event()
-  local ok, why = self.pipe:connect(path, function(failed) connected:set(failed) end)
-  if not ok then connected:set(why) end
+  local fd <const> = math.tointeger(path:match "^/dev/fd/(%d+)$")
+  local ok, why
+  if fd then
+    ok, why = self.pipe:open(fd)
+  else
+    ok, why = self.pipe:connect(path, function(failed) connected:set(failed) end)
+  end
+  if fd or not ok then connected:set(why) end
   local in_time, failed = connected:wait(self.timeout_ms)
   if not in_time or failed then
     self.pipe:close()
