@@ -148,6 +148,7 @@ end
 -- @param ... the arguments
 function M.main(name, ...)
   script_file.install()
+  if ... == "--run-hooks" then return require("kvserver.hooks.worker").run(select(2, ...)) end
   local list <const> = { ... }
   local for_console <const> = console_arguments(list)
   if for_console then

@@ -37,6 +37,15 @@ function Lines:next()
   end
 end
 
+--- Removes the beginning of a line that is too long, so that reading can continue.
+-- @tparam integer bytes
+-- @treturn string the removed text
+function Lines:take(bytes)
+  local text <const> = self.text:sub(1, bytes)
+  self.text = self.text:sub(bytes + 1)
+  return text
+end
+
 --- Creates a line reader for a stream.
 -- @param stream a luv handle for a pipe or terminal
 -- @tparam[opt] integer bytes_max the maximum length of a line (default: no limit)

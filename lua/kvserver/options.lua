@@ -328,13 +328,17 @@ M.rows = {
   { name = "admin-socket", of_process = true, argument = "PATH", parse = M.socket_path, completes = "file",
     help = "Path of the Unix socket for the console and for scripts (default: admin.sock in the data directory; none "
       .. "with --memory). Access to this socket gives full control of the node" },
+  { name = "hooks", of_process = true, argument = "FILE", parse = path, completes = "lua",
+    help = "Run this admin script in a child process for as long as the node runs. With `on` and `every`, the script "
+      .. "reacts to a new leader, to changes of keys and to the clock. SIGHUP loads the file again" },
   { name = "enable-faults", parse = flag, default = false,
     help = "Allow clients of the admin socket to simulate failures of the network and the disk of this node" },
   { name = "command-level", argument = "N", parse = M.integer(1, types.command_level),
     help = "Behave like an older version, which only understands commands up to this level. Use this option only to "
       .. "test upgrades, and only with --enable-faults" },
   { name = "script-memory-bytes", of_process = true, argument = "N", parse = M.integer(0, math.maxinteger),
-    default = 0, help = "Memory limit for Lua. A script that needs more fails with an error. 0: no limit" },
+    default = 0, help = "Memory limit for Lua. A script that needs more fails with an error. 0: no limit, except "
+      .. "256 MiB for --hooks" },
   { name = "console", argument = "[TARGET] ...", parse = text, completes = "directory", flag_only = true,
     help = "Open a console on a running node. TARGET is the data directory, the admin socket or the URL of the node. "
       .. "--console must be the first argument. `kvserver --console --help` lists the options of the console" },

@@ -3,6 +3,7 @@ local admin = require "kvserver.admin"
 local certificates = require "kvserver.certificates"
 local configuration = require "kvserver.config"
 local environment = require "kvserver.environment"
+local hooks = require "kvserver.hooks.supervisor"
 local join = require "kvserver.join"
 local log = require "kvserver.log"
 local options = require "kvserver.options"
@@ -20,6 +21,7 @@ local EXIT_TIMEOUT_MS <const> = 1900 -- maximum time between a signal and the ex
 local RECOVERY_TIMEOUT_MS <const> = 1000000000
 local SEND_RETRY_MS <const> = 100
 local EXIT_FAILED <const> = 1
+local EXIT_USAGE <const> = 2
 local EXIT_REFUSED <const> = 4
 local EXIT_INTERRUPTED <const> = 130
 
@@ -80,21 +82,24 @@ local function absolute(path)
 end
 
 -- Opens the admin socket. If this fails for the default path, the node runs without an admin socket. If it fails for a
--- path that the user has chosen, the program ends with an error.
+-- path that the user has chosen, the program ends with an error. Hooks always get a socket, even without a file.
 local function open_admin_socket(node, config, over, executable)
   local path <const> = config.admin_socket
-  local socket, why
-  if path then
-    socket, why = admin.listen {
-      path = absolute(path), node = node, config = config, program = executable,
+  local function listen(at)
+    return admin.listen {
+      path = at, node = node, config = config, program = executable,
       restart = function() over:set(nil, "restart") end, stop = function() over:set() end,
     }
+  end
+  local socket, why
+  if path then
+    socket, why = listen(absolute(path))
     if not socket and path ~= (config.data or "") .. "/admin.sock" then fail(why, EXIT_FAILED) end
   elseif config.data then
     why = "the path of the data directory is too long for a Unix socket; set --admin-socket to a shorter path"
   end
   if why then log.write("warn", "admin", "no_socket", { why = why }) end
-  return socket
+  return socket or config.hooks and listen(nil)
 end
 
 local function url(config, port)
@@ -167,6 +172,10 @@ end
 -- @tparam string executable the path of the program that a restart runs
 -- @treturn ?boolean true if the caller must restart the program
 function M.run(config, executable)
+  if config.hooks then
+    local ok <const>, why = hooks.check(config.hooks)
+    if not ok then fail("--hooks: " .. why, EXIT_USAGE) end
+  end
   local over = stop_signal()
   local node <close> = start(config, over)
   if not node then return end
@@ -179,12 +188,14 @@ function M.run(config, executable)
   certificates.watch(node, config)
   if config.join then task.spawn(join_cluster, node, config, over) end
   wait_until_serving(node, over)
+  local running_hooks <close> = config.hooks and hooks.start(node, config, socket)
   if not over:is_set() then
     task.spawn(retry_until_sent, log.print, ("kvserver %s ready on %s\n"):format(config.id, url(config, node:port())))
     task.spawn(retry_until_sent, notify, "READY=1")
   end
   local _, failure, kind = over:wait()
   local restart <const> = kind == "restart"
+  if running_hooks then running_hooks:stop() end
   if socket then socket:close(restart and "the node restarts" or "the node stops") end
   if failure then fail(failure, kind == "refused" and EXIT_REFUSED or EXIT_FAILED) end
   notify_end(restart)

@@ -45,7 +45,8 @@ describe("src/server/README.md", function()
     for module, events in page().text:gmatch "\n| (%a+) | (`[^|]*) |" do
       for event in events:gmatch "`([%w_]+)`" do listed[module .. " " .. event] = true end
     end
-    local sources <close> = assert(io.popen "cat src/*/*.c src/*/*/*.c lua/kvserver/*.lua | tr -s ' \\n' ' '")
+    local sources <close> = assert(io.popen(
+      "cat src/*/*.c src/*/*/*.c lua/kvserver/*.lua lua/kvserver/hooks/*.lua | tr -s ' \\n' ' '"))
     local text = sources:read "a"
     for _, pattern in ipairs { 'LOG_%u+%( ?"(%a+)", "([^"]+)"', 'log%.write%("%a+", "(%a+)", "([^"]+)"' } do
       for module, event in text:gmatch(pattern) do

@@ -295,5 +295,9 @@ void metrics_write(const struct metrics_sources *sources, struct buffer *out) {
                   "Log lines that were dropped because stderr did not accept them.", log_dropped_total());
   metrics_counter(out, "kvserver_log_lines_suppressed_total",
                   "Log lines that were omitted because their event was too frequent.", log_suppressed_total());
+  metrics_counter(out, "kvserver_hook_errors_total", "Errors of the hooks, including failures of their process.",
+                  sources->hooks->errors);
+  metrics_counter(out, "kvserver_hook_restarts_total", "Restarts of the process of the hooks after a failure.",
+                  sources->hooks->restarts);
   write_process(out);
 }

@@ -8,6 +8,7 @@
 #include "io/loop.h"
 #include "raft/node.h"
 #include "raft/storage/wal.h"
+#include "server/server.h"
 
 /* The parts of a node, borrowed by metrics_write. */
 struct metrics_sources {
@@ -19,6 +20,7 @@ struct metrics_sources {
   const struct raft_node *raft;
   const struct tls *tls;         /* NULL: none */
   const struct wal_metrics *log; /* NULL: in memory */
+  const struct hook_metrics *hooks;
   bool stopping;
 };
 

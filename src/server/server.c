@@ -55,6 +55,7 @@ struct server {
   struct server_sizes sizes;
   struct kvsm *sm;
   struct storage *storage;
+  struct hook_metrics hooks;
 
   /* server_serve sets the following fields. Until then, `raft` is NULL. */
   struct io_pool *pool; /* thread pool for the background work of the Raft node */
@@ -399,6 +400,7 @@ static void write_metrics(void *context, struct buffer *out) {
                                     .raft = server->raft,
                                     .tls = server->tls,
                                     .log = storage_metrics(server->storage),
+                                    .hooks = &server->hooks,
                                     .stopping = server->stopped != NULL};
   metrics_write(&sources, out);
 }
@@ -593,6 +595,10 @@ bool server_is_refused(const struct server *server) {
 void server_on_failed(struct server *server, void (*failed)(void *context), void *context) {
   server->failed = failed;
   server->failed_context = context;
+}
+
+struct hook_metrics *server_hook_metrics(struct server *server) {
+  return &server->hooks;
 }
 
 const struct httpapi_metrics *server_http_metrics(const struct server *server) {

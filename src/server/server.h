@@ -90,6 +90,13 @@ bool server_is_refused(const struct server *server);
 /* Sets a function that runs once, at the end of the turn in which the node fails. NULL: none. */
 void server_on_failed(struct server *server, void (*failed)(void *context), void *context);
 
+/* The counters of --hooks, for GET /metrics. The Lua code that supervises the hooks increments them. */
+struct hook_metrics {
+  uint64_t errors;
+  uint64_t restarts;
+};
+struct hook_metrics *server_hook_metrics(struct server *server); /* borrowed */
+
 const struct httpapi_metrics *server_http_metrics(const struct server *server); /* borrowed */
 
 /* Durations since the server started. The histograms are borrowed. A histogram is empty if nothing was measured. */

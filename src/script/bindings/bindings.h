@@ -22,6 +22,8 @@ int luaopen_kvserver_program(lua_State *L);    /* path and signals of this progr
 int luaopen_kvserver_unixsocket(lua_State *L); /* Unix sockets that only their owner can use; datagrams */
 int luaopen_kvserver_editline(lua_State *L);   /* line editing at the terminal, display width of texts */
 
+int luaopen_kvserver_processgroup(lua_State *L); /* a child process that ends with its parent */
+
 /* Adds the functions of lua_types_commands.c to the table at the top of the stack. */
 void lua_types_add_commands(lua_State *L);
 

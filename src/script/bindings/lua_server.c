@@ -280,6 +280,7 @@ static int get_stats(lua_State *L) {
 /* status() -> a table with the fields of lua_set_raft_status, and `leader_id` ("" if no leader is known). These fields
  * are set only if the node is not ready:
  *   - not_ready: the reason;
+ *   - not_ready_code: the same reason as a word, as in GET /readyz;
  *   - next_action: what the user should do;
  *   - behind: the number of entries that the node has not applied yet if it is catching up; 0 for any other reason. */
 static int get_status(lua_State *L) {
@@ -293,9 +294,21 @@ static int get_status(lua_State *L) {
   lua_set_raft_status(L, &status);
   lua_set_string(L, "leader_id", hint.leader_id);
   if (status.unready == NULL) return 1;
+  lua_set_string(L, "not_ready_code", status.unready->code);
   lua_set_string(L, "next_action", status.unready->action);
   lua_set_integer(L, "behind", status.lag);
   return 1;
+}
+
+/* count_hook("error" | "restart") increments a metric of the hooks. */
+static int count_hook(lua_State *L) {
+  static const char *const names[] = {"error", "restart", NULL};
+  struct hook_metrics *metrics = server_hook_metrics(check_open(L)->server);
+  if (luaL_checkoption(L, 2, NULL, names) == 0)
+    metrics->errors++;
+  else
+    metrics->restarts++;
+  return 0;
 }
 
 static void set_durations(lua_State *L, const char *name, const struct histogram *durations) {
@@ -493,6 +506,7 @@ static void make_metatables(lua_State *L) {
                                      {"close", close},
                                      {"stats", get_stats},
                                      {"status", get_status},
+                                     {"count_hook", count_hook},
                                      {"snapshot", snapshot},
                                      {"transfer", transfer},
                                      {"reload_tls", reload_tls},

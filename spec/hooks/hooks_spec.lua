@@ -1,0 +1,267 @@
+-- Tests --hooks with real processes, and runs the examples of lua/HOOKS.md.
+local admin = require "kvserver.admin"
+local admin_client = require "kvserver.admin_client"
+local child = require "spec.support.child"
+local client = require "kvserver.client"
+local cluster = require "kvserver.cluster"
+local directory = require "spec.support.directory"
+local examples = require "spec.support.examples"
+local log = require "kvserver.log"
+local process = require "kvserver.process"
+local server = require "kvserver.server"
+local supervisor = require "kvserver.hooks.supervisor"
+local task = require "kvserver.task"
+local uv = require "luv"
+local wait_until = require "spec.support.wait_until"
+
+local TIMEOUT_MS <const> = 60000
+local ELECTION <const> = "6000-9000" -- a stall of the machine causes no election
+
+local EXAMPLES <const> = {}
+for block in examples.open("lua/HOOKS.md").text:gmatch "\n```lua\n(.-)```" do EXAMPLES[#EXAMPLES + 1] = block end
+
+local function count(text, pattern) return select(2, text:gsub(pattern, "")) end
+
+-- Waits until the log of a process has a pattern `times` times.
+local function wait_log(node, pattern, times)
+  assert(task.wait_until(function() return count(node.stderr, pattern) >= (times or 1) end, TIMEOUT_MS),
+    ("expected %s in: %s"):format(pattern, node.stderr))
+  return node.stderr:match(".*" .. pattern)
+end
+
+local function wait_value(c, key, value)
+  wait_until(function() return (c:get(key) or {}).value == value end)
+end
+
+local function metric(c, name)
+  return tonumber(c:http("GET", "/metrics").body:match("\nkvserver_hook_" .. name .. "_total (%d+)"))
+end
+
+local function has_ended(pid)
+  local file <close> = io.open(("/proc/%s/stat"):format(pid))
+  return not (file and file:read "a" or ""):find "%) [^ZX]"
+end
+
+describe("--hooks", function()
+  local dir, node, c
+  before_each(function() dir, node, c = directory.new(), nil, nil end)
+  after_each(function()
+    if c then c:close() end
+    if node then node:destroy() end
+    dir:remove()
+  end)
+
+  local function start(text, options, env)
+    dir:write("hooks.lua", text)
+    node = child.node({ "--hooks", "hooks.lua", table.unpack(options or { "--memory" }) },
+      { cwd = dir.path, env = env })
+    c = client.connect("127.0.0.1:" .. node.port, { timeout_ms = TIMEOUT_MS })
+  end
+
+  local function reload(text)
+    dir:write("hooks.lua", text)
+    node:kill "sighup"
+  end
+
+  it("runs the examples of its page", function()
+    assert.equal(3, #EXAMPLES)
+    start(EXAMPLES[1] .. EXAMPLES[3])
+    c:put("config/app", "port=1")
+    wait_value(c, "leader", "n1")
+    wait_value(c, "seen/config/app", "put")
+    wait_until(function() return c:get("heartbeat").lease end)
+    wait_until(function() return dir:read "app.conf" == "port=1" end)
+    c:put("down/n7", "")
+    reload(EXAMPLES[2])
+    wait_until(function() return c:get("down/n7").err_code == "not_found" end)
+    assert.equal(0, metric(c, "errors"))
+  end)
+
+  it("keeps the node from starting if the file is missing or has a syntax error", function()
+    dir:write("hooks.lua", '\non("leader", function()')
+    for name, why in pairs { ["hooks.lua"] = "lua:2: 'end' expected", none = "No such file", ["."] = "directory" } do
+      local result <const> = child.run { "--data", dir.path .. "/data", "--hooks", dir.path .. "/" .. name }
+      assert.equal(2, result.code)
+      assert.matches("^kvserver: %-%-hooks: .*" .. why, result.stderr)
+    end
+    assert.same({ "hooks.lua" }, dir:names())
+  end)
+
+  it("passes each change once and in order, also after an error, and counts the error", function()
+    start [[on("change", "a/", function(change)
+      print(change.op, change.key, change.value or change.reason)
+      assert(change.value ~= "bad", "a bad value")
+    end)]]
+    c:mput { ["a/1"] = "bad", ["a/2"] = "good", b = "" }
+    c:delete "a/1"
+    wait_log(node, "deleted")
+    wait_log(node, 'event=failed [^\n]*hooks.lua:3: a bad value')
+    local printed <const> = {}
+    for line in node.stderr:gmatch 'event=output line="([^"]*)"' do printed[#printed + 1] = line:gsub("\\t", " ") end
+    assert.same({ "put a/1 bad", "put a/2 good", "delete a/1 deleted" }, printed)
+    assert.same({ 1, 0 }, { metric(c, "errors"), metric(c, "restarts") })
+  end)
+
+  it("keeps the old hooks if the file has a syntax error after SIGHUP", function()
+    start 'on("change", "in", function(change) kv.put("out", change.value) end)'
+    wait_log(node, "event=loaded")
+    reload "on("
+    wait_log(node, "the file was not loaded again")
+    c:put("in", "1")
+    wait_value(c, "out", "1")
+    assert.equal(1, count(node.stderr, "event=loaded"))
+  end)
+
+  it("names a wrong argument, and restarts with a growing delay", function()
+    start 'on("leeder", print)'
+    wait_log(node, "hooks.lua:1: on: event: [^\n]*leader")
+    wait_log(node, "event=restarting delay_ms=250\n.*event=restarting delay_ms=500\n")
+    reload 'every("1h", { leader = true }, print)'
+    wait_log(node, "every: leader: unknown option")
+  end)
+
+  it("gives a restarted process the role again, and the changes that it has missed", function()
+    start [[on("leader", function() print "leads" end)
+      on("change", "k", function(change) print("got " .. change.value) end)]]
+    wait_log(node, "line=leads")
+    uv.kill(math.tointeger(wait_log(node, "event=loaded [^\n]*pid=(%d+)")), "sigkill")
+    wait_log(node, "the process has ended with signal 9")
+    c:put("k", "meanwhile")
+    wait_log(node, "got meanwhile")
+    wait_log(node, "line=leads", 2)
+  end)
+
+  for _, signal in ipairs { "sigterm", "sigkill" } do
+    it("ends a blocked process and its commands when the node gets " .. signal, function()
+      start 'os.execute "echo pids $PPID $$; exec sleep 600"'
+      local hooks <const>, command <const> = wait_log(node, "pids (%d+) (%d+)")
+      assert.is_false(has_ended(command))
+      node:kill(signal)
+      assert.equal(0, assert(node:wait(TIMEOUT_MS)).code)
+      wait_until(function() return has_ended(hooks) and has_ended(command) end)
+    end)
+  end
+
+  it("reports a full disk", function()
+    start('on("disk_full", function(event) print(event.id .. " is full") end)',
+      { "--data", "d", "--enable-faults", "--segment-bytes", "65536" })
+    local socket <close> = assert(admin_client.connect(dir.path .. "/d/admin.sock", TIMEOUT_MS))
+    assert(socket:call("fault.disk", { full = true }))
+    wait_until(function() return c:put("k", ("v"):rep(16384)).err_code == "disk_full" end)
+    wait_log(node, "n1 is full")
+  end)
+
+  it("can write with --tokens, and with TLS", function()
+    local text <const> = 'on("change", "k", function() print(kv.get "k") end) kv.put("k", "written")'
+    assert.equal(0, child.run { "--pki", dir.path .. "/pki", "n1=127.0.0.1" }.code)
+    for _, options in ipairs {
+      {},
+      { "--tls-required", "--tls-ca", "pki/ca.pem", "--tls-cert", "pki/n1/cert.pem", "--tls-key", "pki/n1/key.pem" },
+    } do
+      dir:write("hooks.lua", text)
+      local secured <close> = process.spawn { cwd = dir.path, args = {
+        process.self(), "--listen", "127.0.0.1:0", "--memory", "--tokens", "--hooks", "hooks.lua",
+        table.unpack(options),
+      } }
+      wait_log(secured, "event=output line=written")
+    end
+  end)
+
+  it("takes backups with the shipped example, and keeps the newest", function()
+    start(directory.read_file "lua/install/backup-hooks.lua", nil,
+      { KVSERVER_BACKUP_EVERY = "50ms", KVSERVER_BACKUP_KEEP = "2" })
+    c:put("k", "v")
+    wait_log(node, "with 1 keys", 4)
+    reload ""
+    wait_log(node, "event=loaded", 2)
+    local kept <const> = {}
+    for _, name in ipairs(dir:names "backups") do kept[#kept + 1] = name:match "^kvserver.*" end
+    assert(#kept == 2 or #kept == 3, "the reload can interrupt a backup before it deletes the oldest")
+    assert.equal(0, child.run { "--inspect", dir.path .. "/backups/" .. kept[1] }.code)
+    assert.equal(0, metric(c, "errors"))
+  end)
+
+  it("changes neither the term nor the results of clients if a hook loops, allocates without end or crashes", function()
+    local path <const> = dir.path .. "/hooks.lua"
+    dir:write("hooks.lua", "")
+    local nodes <close> = cluster.start { size = 3, founders = 1, options = function(id)
+      local own <const> = id == "n1" and { "--hooks", path, "--script-memory-bytes", "16000000" } or {}
+      return { "--memory", "--election-ms", ELECTION, table.unpack(own) }
+    end }
+    nodes:restart "n2"
+    nodes:restart "n3"
+    local leader <const> = nodes.processes.n1
+    local writer <close> = nodes:client("n1", { timeout_ms = TIMEOUT_MS })
+    wait_until(function() return count(writer:http("GET", "/cluster").body, '"voter"') == 3 end)
+    local term <const>, sum = writer:status().term, 0
+    for i, row in ipairs {
+      { "while true do end" },
+      { 'string.rep("a", 99):find(string.rep("a*", 99) .. "b")' },
+      { "all = {} while true do all[#all + 1] = {} end", "not enough memory" },
+      { 'os.execute "kill -KILL $PPID"', "ended with signal 9" },
+      { "os.exit(3)", "ended with exit code 3" },
+      { 'while true do print "flood" end' },
+    } do
+      dir:write("hooks.lua", ('on("leader", function() print "begins %d" %s end)'):format(i, row[1]))
+      leader:kill "sighup"
+      wait_log(leader, "begins " .. i)
+      if row[2] then wait_log(leader, "event=failed [^\n]*" .. row[2]) end
+      for _ = 1, 5 do
+        sum = sum + 1
+        assert.equal(tostring(sum), writer:add("n").value)
+      end
+    end
+    for _, id in ipairs(nodes.ids) do assert.equal(term, nodes:status(id).term) end
+  end)
+
+  it("runs a timer with leader_only at the leader alone, and reports the new roles after a transfer", function()
+    dir:write("hooks.lua", [[
+      for _, name in ipairs { "leader", "follower" } do on(name, function() print("is " .. name) end) end
+      local function printer(text, times)
+        return function() times = times - 1 if times >= 0 then print(text) end end
+      end
+      every("20ms", { leader_only = true }, printer("leads", 1))
+      every("50ms", printer("ticks", 2))]])
+    local nodes <close> = cluster.start {
+      size = 2, founders = 1, options = { "--memory", "--election-ms", ELECTION, "--hooks", dir.path .. "/hooks.lua" },
+    }
+    nodes:restart "n2"
+    local n1 <const>, n2 <const> = nodes.processes.n1, nodes.processes.n2
+    wait_log(n1, "line=leads")
+    wait_log(n2, "is follower")
+    wait_log(n2, "line=ticks", 2)
+    assert.not_matches("line=leads", n2.stderr)
+    local asker <close> = nodes:client("n1", { timeout_ms = TIMEOUT_MS })
+    wait_until(function() return asker:transfer_leadership("n2").ok end)
+    wait_log(n1, "is follower")
+    wait_log(n2, "is leader")
+  end)
+end)
+
+describe("the process of the hooks", function()
+  -- Runs hooks for a node in this process, with other limits, until the log has a pattern.
+  local function expect_failure(text, changed, pattern)
+    local file <close> = child.file(text)
+    local node <close> = assert(server.start { listen = "127.0.0.1:0" })
+    local config <const> = { id = "n1", hooks = file.path, election_ms = "300-600", script_memory_bytes = 0 }
+    local socket <close> = assert(admin.listen { node = node, config = config })
+    local hooks <close> = supervisor.start(node, config, socket, setmetatable(changed, { __index = supervisor.LIMITS }))
+    wait_until(function() return log.recent(1, "module=hooks event=failed .*" .. pattern)[1] end)
+    hooks:stop()
+  end
+
+  it("is restarted if a call exceeds its timeout", function()
+    expect_failure('every("10ms", { timeout = "1ms" }, function() require("kvserver.task").sleep(1e9) end)',
+      { grace_ms = TIMEOUT_MS }, "the call has taken more than 0.001 s")
+  end)
+
+  it("is killed if a call blocks it for too long", function()
+    expect_failure('every("10ms", { timeout = "1ms" }, function() os.execute "sleep 600" end)',
+      { grace_ms = 1500 }, "has blocked the process for more than 0.001 s")
+  end)
+
+  it("is killed if it is too large", function()
+    local limits <const> = { other_bytes = (1 << 20) - supervisor.LIMITS.lua_bytes }
+    expect_failure("", limits, "has used more than 1 MiB of memory")
+  end)
+end)
