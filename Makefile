@@ -420,6 +420,7 @@ install: program $(DOCUMENTS)
 	install -D -m 644 $(BUILD)/kvserver.bash $(DESTDIR)$(PREFIX)/share/bash-completion/completions/kvserver
 	install -D -m 644 $(BUILD)/kvserver.service $(DESTDIR)$(PREFIX)/lib/systemd/system/kvserver.service
 	install -D -m 644 lua/install/cluster.lua $(DESTDIR)$(PREFIX)/share/doc/kvserver/cluster.lua
+	install -D -m 644 lua/install/backup-hooks.lua $(DESTDIR)$(PREFIX)/share/doc/kvserver/backup-hooks.lua
 
 clean:
 	rm -rf build

@@ -31,7 +31,8 @@ describe("make install", function()
 
   it("installs only the program, its manual, the bash completion, a systemd unit and an example", function()
     assert.same({ "bin/kvserver", "lib/systemd/system/kvserver.service",
-      "share/bash-completion/completions/kvserver", "share/doc/kvserver/cluster.lua",
+      "share/bash-completion/completions/kvserver", "share/doc/kvserver/backup-hooks.lua",
+      "share/doc/kvserver/cluster.lua",
       "share/man/man1/kvserver.1" }, files.list(home.path .. PREFIX))
   end)
 
