@@ -444,7 +444,7 @@ local MEMBER_COLUMNS <const> = {
 local optional <const>, required <const>, with <const> = signature.optional, signature.required, signature.options
 local KEY <const>, VALUE <const> = required("key", "string"), required("value", "string")
 local ID <const>, PEER <const> = required("id", "string"), required("peer", "string")
-local LEASE <const> = required("lease", "count")
+local LEASE <const>, PATH <const> = required("lease", "count"), required("path", "string")
 local FOR <const> = { for_ = "duration" }
 local MEMBER_CHANGE <const> = { role = { choices = { "voter", "reader" } }, dry_run = "boolean" }
 
@@ -562,6 +562,14 @@ M.rows = {
   { name = "consul.key", takes = { KEY }, example = "consul.key('greeting')", columns = CONSUL_KEY_COLUMNS,
     summary = "Shows the holder and the flags of a key", returns = "a record; nil if the key does not exist",
     help = "session and name: the holder, if there is one. flags is a string, because it has 64 bits." },
+
+  { name = "backup", takes = { PATH, with { keep = { min = 1, max = 1000000 } } },
+    example = "backup('/var/backups/kv', { keep = 24 })", columns = { "path", "bytes", "index", "keys", "deleted" },
+    summary = "Writes a backup of the whole cluster to a file, and verifies it",
+    returns = "a record with the path of the file, and the paths of the deleted backups",
+    help = "The file appears only when it is complete, verified and on disk. If path is a directory, the file gets a "
+      .. "name with the time and the id of the cluster. keep: path is a directory, and all but this number of the "
+      .. "cluster's newest backups in it are deleted afterwards." },
 
   { name = "cluster", takes = {}, example = "cluster()", columns = MEMBER_COLUMNS,
     summary = "Lists the members of the cluster", returns = "a list of records",
