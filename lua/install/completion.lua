@@ -1,7 +1,8 @@
---- Generates the bash completion of kvserver from the tables of options.
+--- Generates the bash completion of kvserver and of kvctl from the tables of options.
 local console_options = require "kvserver.console.options"
 local options = require "kvserver.options"
 local runner = require "kvserver.scenario.runner"
+local verbs = require "kvserver.ctl.verbs"
 
 local M = {}
 
@@ -153,6 +154,101 @@ function M.text()
     fields[name .. "_VALUES"] = values(rows)
   end
   return (TEMPLATE:gsub("%%([%u_]+)%%", fields))
+end
+
+-- ---- kvctl ----
+
+local KVCTL_TEMPLATE <const> = [==[
+# Bash completion for kvctl, generated from its table of commands.
+
+# Sets `verb` to the words of the command, and `awaited` to the option whose value is at the cursor, or to "". Fails
+# after --. Bash splits words at = and :, so the parts of a value such as HOST:PORT are skipped.
+_kvctl_read_words() {
+  local i
+  for ((i = 1; i < COMP_CWORD; i++)); do
+    case ${COMP_WORDS[i]} in
+      --) return 1 ;;
+      =) ;;
+      :) ((++i)) ;;
+      %WITH_VALUE%) awaited=${COMP_WORDS[i]} ;;
+      -?*) awaited= ;;
+      *)
+        if [[ $awaited ]]; then
+          awaited=
+        elif [[ ! $verb || $verb == help ]]; then
+          verb=${COMP_WORDS[i]}
+        else
+          case $verb in %GROUPS%) verb+=" ${COMP_WORDS[i]}" ;; esac
+        fi ;;
+    esac
+  done
+}
+
+_kvctl() {
+  local word=${COMP_WORDS[COMP_CWORD]} verb= awaited= flags= words= files=
+  COMPREPLY=()
+  if ! _kvctl_read_words; then
+    mapfile -t COMPREPLY < <(compgen -c -- "$word")
+    return
+  fi
+  if [[ $word == = ]]; then word=; fi
+  case $verb in
+%VERBS%
+  esac
+  case $awaited in
+    '') if [[ $word == -* ]]; then words="$flags %COMMON%" files=; fi ;;
+    *)
+      words= files=
+      case "$verb $awaited" in
+%VALUES%
+      esac ;;
+  esac
+  if [[ $files ]]; then
+    compopt -o filenames 2>/dev/null
+    mapfile -t COMPREPLY < <(compgen -f -- "$word")
+  else
+    mapfile -t COMPREPLY < <(compgen -W "$words" -- "$word")
+  fi
+}
+
+complete -F _kvctl kvctl
+]==]
+
+--- Returns the bash completion of kvctl.
+-- @treturn string
+function M.kvctl()
+  local branches <const>, value_branches <const>, with_value <const>, seen <const> = {}, {}, {}, {}
+  local function add_values(pattern, rows)
+    for _, row in ipairs(rows) do
+      local action <const> = row.choices and ("words='%s'"):format(table.concat(row.choices, " "))
+        or row.completes and "files=yes"
+      if action then
+        value_branches[#value_branches + 1] = ("        %s' %s') %s ;;"):format(pattern, row.flag, action)
+      end
+      if row.argument and not seen[row.flag] then seen[row.flag], with_value[#with_value + 1] = true, row.flag end
+    end
+  end
+  add_values("*", verbs.COMMON)
+  local first_words <const>, groups <const>, second_words <const> = { "help" }, {}, {}
+  for _, verb in ipairs(verbs.list) do
+    local first <const>, second = verb.name:match "^(%S+) ?(.*)$"
+    if not second_words[first] then
+      first_words[#first_words + 1], second_words[first] = first, {}
+      groups[#groups + 1] = second ~= "" and first or nil
+    end
+    table.insert(second_words[first], second)
+    branches[#branches + 1] = ("    '%s') flags='%s'%s ;;"):format(verb.name, flags(verb.flags, " "),
+      verb.words:find "^FILE" and " files=yes" or "")
+    add_values(("'%s'"):format(verb.name), verb.flags)
+  end
+  for _, group in ipairs(groups) do
+    branches[#branches + 1] = ("    %s) words='%s' ;;"):format(group, table.concat(second_words[group], " "))
+  end
+  branches[#branches + 1] = ("    ''|help) words='%s' ;;"):format(table.concat(first_words, " "))
+  return (KVCTL_TEMPLATE:gsub("%%([%u_]+)%%", {
+    WITH_VALUE = table.concat(with_value, "|"), GROUPS = table.concat(groups, "|"), COMMON = flags(verbs.COMMON, " "),
+    VERBS = table.concat(branches, "\n"), VALUES = table.concat(value_branches, "\n"),
+  }))
 end
 
 return M

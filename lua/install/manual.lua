@@ -1,9 +1,10 @@
---- Generates the manual page kvserver(1) from the tables of options and commands, with the macros of man(7).
+--- Generates the manual pages kvserver(1) and kvctl(1) from the tables of options and commands, in man(7) macros.
 local admin_commands = require "kvserver.admin_commands"
 local backslash = require "kvserver.console.backslash"
 local console_options = require "kvserver.console.options"
 local options = require "kvserver.options"
 local runner = require "kvserver.scenario.runner"
+local verbs = require "kvserver.ctl.verbs"
 local version = require "kvserver.version"
 
 local M = {}
@@ -172,6 +173,7 @@ return {
 ]]
 
 local SEE_ALSO <const> = [[
+.BR kvctl (1),
 .BR curl (1),
 .BR lua (1),
 .BR systemd.service (5),
@@ -215,6 +217,12 @@ local FILES <const> = {
     .. "contain a secret." },
 }
 
+local function page(title, sections)
+  local parts = { (".TH %s 1 \"\" \"kvserver %s\" \"User Commands\"\n"):format(title, version) }
+  for _, section in ipairs(sections) do parts[#parts + 1] = (".SH %s\n%s"):format(section[1], section[2]) end
+  return table.concat(parts)
+end
+
 function M.text()
   local sections <const> = {
     { "NAME", "kvserver \\- a key\\-value store over HTTP, with an embedded Lua VM\n" },
@@ -231,9 +239,42 @@ function M.text()
     { "FILES", list(FILES) },
     { "SEE ALSO", SEE_ALSO },
   }
-  local parts = { (".TH KVSERVER 1 \"\" \"kvserver %s\" \"User Commands\"\n"):format(version) }
-  for _, section in ipairs(sections) do parts[#parts + 1] = (".SH %s\n%s"):format(section[1], section[2]) end
-  return table.concat(parts)
+  return page("KVSERVER", sections)
+end
+
+-- ---- kvctl(1) ----
+
+local KVCTL_ENVIRONMENT <const> = {
+  { "KVSERVER_ENDPOINTS", "The default of --endpoints." },
+  { "KVSERVER_CA", "The default of --ca." },
+  { "KVSERVER_TOKEN", "The secret of an access token, for a cluster that was started with --tokens." },
+  { "TMPDIR", "The directory for the temporary files of import and export (default: /tmp)." },
+}
+
+local KVCTL_EXIT_STATUS <const> = {
+  { "0", "Done." },
+  { "1", "A key is missing, a condition is false, or the command failed for another reason." },
+  { "2", "The command line is wrong." },
+  { "3", "No node responded. If the message says so, the outcome of a write is unknown." },
+}
+
+--- Returns the manual page kvctl(1).
+-- @treturn string
+function M.kvctl()
+  local entries <const> = {}
+  for i, verb in ipairs(verbs.list) do
+    entries[i] = (".SS %s\n%s\n%s"):format(plain(verbs.usage(verb)), plain(verb.help), option_entries(verb.flags))
+  end
+  return page("KVCTL", {
+    { "NAME", "kvctl \\- read and write the keys of a kvserver cluster, and manage the cluster\n" },
+    { "SYNOPSIS", ".B kvctl\n.I COMMAND\n.RI [ ARG ...]\n.RI [ OPTIONS ]\n" },
+    { "DESCRIPTION", plain(verbs.DESCRIPTION) .. "\n" },
+    { "OPTIONS", option_entries(verbs.COMMON) },
+    { "COMMANDS", table.concat(entries) },
+    { "EXIT STATUS", list(KVCTL_EXIT_STATUS) },
+    { "ENVIRONMENT", list(KVCTL_ENVIRONMENT) },
+    { "SEE ALSO", ".BR kvserver (1)\n" },
+  })
 end
 
 return M

@@ -1,6 +1,7 @@
 --- The table of all admin commands. Each command is run by the admin socket (kvserver.admin) or by the console. The
 -- manual is generated from this table. The console gets the table from its node. The functions, help and completion of
--- the console are derived from the table.
+-- the console are derived from the table, and so are the verbs of kvctl (kvserver.ctl.verbs). The rows for keys are in
+-- kvserver.admin_keys.
 --
 -- To add a command, add a row:
 --
@@ -24,6 +25,7 @@ local client = require "kvserver.client_signatures"
 local config_check = require "kvserver.config"
 local files = require "kvserver.files"
 local json = require "kvserver.json"
+local key_rows = require "kvserver.admin_keys"
 local log = require "kvserver.log"
 local mistake = require "kvserver.mistake"
 local options = require "kvserver.options"
@@ -34,7 +36,6 @@ local task = require "kvserver.task"
 local texts = require "kvserver.texts"
 local uv = require "luv"
 local version = require "kvserver.version"
-local watches = require "kvserver.watch"
 
 local M = {}
 
@@ -433,8 +434,6 @@ end
 local ENDS <const> = "The option for_ sets how long the fault lasts (default: one minute). fault.heal() ends "
   .. "the fault earlier."
 
-local CONDITIONS <const> = "if_match: the command fails unless the key has this version (`modified` in kv.scan), or "
-  .. "with '*' unless it exists. if_none_match='*': the command fails if the key exists."
 local DRY_RUN <const> = "With dry_run, the command only shows the members after the change."
 local CONSUL_KEY_COLUMNS <const> = { "key", "session", "name", "flags", "lock_index", "created", "modified" }
 local MEMBER_COLUMNS <const> = {
@@ -442,15 +441,10 @@ local MEMBER_COLUMNS <const> = {
 }
 
 local optional <const>, required <const>, with <const> = signature.optional, signature.required, signature.options
-local KEY <const>, VALUE <const> = required("key", "string"), required("value", "string")
 local ID <const>, PEER <const> = required("id", "string"), required("peer", "string")
-local LEASE <const>, PATH <const> = required("lease", "count"), required("path", "string")
+local LEASE <const> = required("lease", "count")
 local FOR <const> = { for_ = "duration" }
 local MEMBER_CHANGE <const> = { role = { choices = { "voter", "reader" } }, dry_run = "boolean" }
-
-local function prefix_or(...)
-  return optional("prefix", { any_of = { "string", with(...).kind } })
-end
 
 M.rows = {
   { name = "help", takes = { optional("command", "string") }, example = "help('kv.put')", completes = "command",
@@ -482,50 +476,6 @@ M.rows = {
     summary = "Lists the consoles that are attached to this node", returns = "a list of records",
     help = "Each console sends its user and pid; the node does not check them." },
 
-  { name = "kv.get", takes = { KEY, with(client.READ) },
-    example = "kv.get('greeting')", summary = "Reads the value of a key",
-    returns = "the value; nil if the key does not exist",
-    help = "The read is linearizable, even if the node was started with --read-policy stale. With "
-      .. "read='stale', the node answers from its own state, after it has applied min_index." },
-  { name = "kv.put", takes = { KEY, VALUE, with(client.CONDITIONS, client.EXPIRY) }, writes = true,
-    example = "kv.put('greeting', 'hello')",
-    columns = { "index", "lease" }, summary = "Sets a key",
-    returns = "a record: index is the position in the log; lease is set only if the key expires",
-    help = "ttl (such as '10s'), ttl_ms or lease: the key expires. " .. CONDITIONS .. " When the command returns, the "
-      .. "write is on disk at a majority. After a timeout or a closed connection, the outcome is unknown." },
-  { name = "kv.delete", takes = { KEY, with(client.CONDITIONS) }, writes = true, example = "kv.delete('greeting')",
-    columns = { "deleted", "index" }, summary = "Deletes a key",
-    returns = "a record: deleted is 0 or 1; index is the position in the log",
-    help = "Deleting a missing key is not an error. " .. CONDITIONS },
-  { name = "kv.cas", takes = { KEY, required("expected", "string"), VALUE },
-    writes = true, example = "kv.cas('greeting', '', 'hello')",
-    summary = "Sets a key if it has the expected value", returns = "true; false if the key has a different value",
-    help = "A missing key counts as the empty string." },
-  { name = "kv.txn",
-    takes = {
-      optional("conditions", client.IF), optional("operations", client.THEN), optional("otherwise", client.THEN),
-    }, writes = true,
-    example = "kv.txn({{key='a', exists=true}}, {{get='a'}, {delete='a'}, {put='b', value='1'}})",
-    summary = "Atomically writes and reads several keys if conditions are true",
-    returns = "whether all conditions are true, and the results of the executed operations",
-    help = "otherwise: the operations to execute if a condition is false. A condition has a key and one of the "
-      .. "fields exists, value, modified and created, as in POST /txn." },
-  { name = "kv.scan",
-    takes = { prefix_or(client.READ, { prefix = "word", after = "word", limit = "index", keys_only = "boolean" }) },
-    example = "kv.scan('greet')", columns = { "key", "value", "created", "modified" },
-    summary = "Lists keys and values in byte order",
-    returns = "a list of records. If there are more keys, also the last key: pass it as after= in the next call",
-    help = "limit is 100 by default, and 10000 at most. If the list is cut, the console says so on standard error. "
-      .. "created and modified: the log indices at which the key was created and last written." },
-  { name = "kv.count", takes = { optional("prefix", "string") },
-    example = "kv.count()", summary = "Counts keys", returns = "a number",
-    help = "With a prefix, the command reads all keys with this prefix, page by page. The result may include keys that "
-      .. "are written or deleted during the command." },
-  { name = "kv.watch", takes = { prefix_or(watches.FIELDS, FOR) }, shows = true,
-    example = "kv.watch { prefix = 'greet', for_ = '10ms' }", summary = "Shows the changes of keys as they happen",
-    returns = "nothing",
-    help = "The command runs until Ctrl-C, or until the duration for_ is over. after: show the changes after this "
-      .. "log index (default: only new changes). If this node fails, the command continues at another node." },
   { name = "lease.grant", takes = { required("ttl", "duration") }, writes = true, example = "lease.grant('1m')",
     columns = { "lease", "ttl_ms" }, summary = "Creates a lease",
     returns = "a record with the number of the lease and its TTL",
@@ -562,14 +512,6 @@ M.rows = {
   { name = "consul.key", takes = { KEY }, example = "consul.key('greeting')", columns = CONSUL_KEY_COLUMNS,
     summary = "Shows the holder and the flags of a key", returns = "a record; nil if the key does not exist",
     help = "session and name: the holder, if there is one. flags is a string, because it has 64 bits." },
-
-  { name = "backup", takes = { PATH, with { keep = { min = 1, max = 1000000 } } },
-    example = "backup('/var/backups/kv', { keep = 24 })", columns = { "path", "bytes", "index", "keys", "deleted" },
-    summary = "Writes a backup of the whole cluster to a file, and verifies it",
-    returns = "a record with the path of the file, and the paths of the deleted backups",
-    help = "The file appears only when it is complete, verified and on disk. If path is a directory, the file gets a "
-      .. "name with the time and the id of the cluster. keep: path is a directory, and all but this number of the "
-      .. "cluster's newest backups in it are deleted afterwards." },
 
   { name = "cluster", takes = {}, example = "cluster()", columns = MEMBER_COLUMNS,
     summary = "Lists the members of the cluster", returns = "a list of records",
@@ -706,6 +648,9 @@ M.rows = {
     help = "A leader first transfers its leadership. The node waits up to 1.5 seconds in total for the transfer and "
       .. "the requests in flight." },
 }
+
+local KEYS_POSITION <const> = 7 -- in the help, the commands for keys follow `who`
+for i, row in ipairs(key_rows) do table.insert(M.rows, KEYS_POSITION + i - 1, row) end
 
 M.by_name = {}
 for _, row in ipairs(M.rows) do M.by_name[row.name], row.arguments = row, signature.text(row.takes) end

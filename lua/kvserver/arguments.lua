@@ -35,6 +35,9 @@ local HELP_WIDTH <const> = 110
 --- The seed that the command line gives before the name of the script, or nil. M.read_script passes it on.
 M.process_seed = nil
 
+--- The name of the program in messages.
+M.program = "kvserver"
+
 local function key_of(row)
   return row.key or row.flag:gsub("^%-+", ""):gsub("-", "_")
 end
@@ -53,7 +56,7 @@ end
 --- Tells the user that a valid part of the command line has no effect.
 -- @tparam string text
 function M.warn(text)
-  io.stderr:write("kvserver: ", text, "\n")
+  io.stderr:write(M.program, ": ", text, "\n")
 end
 
 --- Returns the row of a flag, or nil.
@@ -109,7 +112,7 @@ local function store(given, texts, row, text)
 end
 
 --- Reads all arguments. Collects the positional arguments in the list `words`. After `--`, all arguments are
--- positional.
+-- positional. So are negative numbers, if `rows.takes_numbers` is true.
 -- @tparam table rows
 -- @tparam {string,...} list
 -- @tparam[opt] function is_over called with the result so far after each argument. If it returns true, all further
@@ -119,7 +122,7 @@ end
 function M.read(rows, list, is_over)
   local given <const>, texts <const>, i = { words = {} }, {}, 1
   while i <= #list and list[i] ~= "--" and not (is_over and is_over(given)) do
-    if list[i]:find "^%-." then
+    if list[i]:find(rows.takes_numbers and "^%-[^%d]" or "^%-.") then
       local row <const>, text, following = read_option(rows, list, i)
       if not row then return nil, text, following end
       local why <const> = store(given, texts, row, text)

@@ -10,6 +10,7 @@ local datadir = require "kvserver.datadir"
 local json = require "kvserver.json"
 local log = require "kvserver.log"
 local options = require "kvserver.options"
+local shell_word = require("kvserver.texts").shell_word
 local uv = require "luv"
 
 local M = {}
@@ -79,11 +80,6 @@ local NOT_REPEATED <const> = { id = true, listen = true, advertise = true, peers
 -- Options whose values make sense for only one node. The command lines of the other nodes omit them.
 local OF_ONE_NODE <const> = { admin_socket = true, seed = true }
 local SECURITY <const> = { "tokens", "insecure", "tls_required", "tls_cert", "tls_key", "tls_ca" }
-
-local function shell_word(value)
-  local text <const> = tostring(value)
-  return text:find "^[%w_./:,=@+-]+$" and text or "'" .. text:gsub("'", [['\'']]) .. "'"
-end
 
 -- Returns the options that differ from their defaults, as flags. A printed command repeats them, also those from a
 -- configuration file, and does not name this file, because the file may have `peers` or `join`.

@@ -6,6 +6,8 @@ local log = require "kvserver.log"
 local options = require "kvserver.options"
 local program = require "kvserver.program"
 local script_file = require "kvserver.script_file"
+local texts = require "kvserver.texts"
+local uv = require "luv"
 local version = require "kvserver.version"
 
 local M = {}
@@ -23,7 +25,7 @@ local function help_text()
   return arguments.help(options.rows, "kvserver [OPTIONS]                 run a node\n"
     .. "       kvserver [OPTIONS] FILE [ARG...]   run a Lua file in the embedded VM, as `lua FILE` would\n"
     .. "       kvserver --console [TARGET] ...    open a console on a running node: see --console --help",
-    "A key-value store over HTTP, with an embedded Lua VM.",
+    "A key-value store over HTTP, with an embedded Lua VM. To read and write keys, use kvctl.",
     "SIGINT and SIGTERM stop a node cleanly. A second signal stops it at once. Exit codes: 0 done, 1 failed, "
     .. "2 wrong command line or configuration, 3 the console found no node, 4 the data directory or the backup cannot "
     .. "be used, or the cluster refused the node, 130 interrupted.")
@@ -47,6 +49,8 @@ local function misplaced(flag)
     return flag .. ": this is an option of the console; write --console as the first argument"
   elseif arguments.find(require("kvserver.scenario.runner").options, flag) then
     return flag .. ": this is an option of a scenario; write it after the name of the file"
+  elseif arguments.find(require("kvserver.ctl.verbs").COMMON, flag) then
+    return flag .. ": this is an option of kvctl, the command that reads and writes keys"
   end
 end
 
@@ -97,7 +101,12 @@ end
 
 local function run_script(name, list, script_index, script)
   local chunk <const>, why = script_file.load(script)
-  if not chunk then
+  if not chunk and not uv.fs_stat(script) and require("kvserver.ctl.verbs").is_first_word(script) then
+    local words <const> = {}
+    for i = script_index, #list do words[#words + 1] = texts.shell_word(list[i]) end
+    usage_error(("%s: no such Lua file. To use a running cluster, run: kvctl %s"):format(script,
+      table.concat(words, " ")))
+  elseif not chunk then
     io.stderr:write("kvserver: ", why, "\n")
     os.exit(1, true)
   end
@@ -144,12 +153,13 @@ local function console_arguments(list)
 end
 
 --- The entry point of the program: reads the command line, and runs a node, a script, the console or another command.
--- @tparam string name the name of the program (argv[0])
+-- @tparam string name the name of the program (argv[0]); under the name kvctl, the program runs kvserver.ctl
 -- @param ... the arguments
 function M.main(name, ...)
   script_file.install()
   if ... == "--run-hooks" then return require("kvserver.hooks.worker").run(select(2, ...)) end
   local list <const> = { ... }
+  if name:match "[^/]*$" == "kvctl" then return require("kvserver.ctl").run(list) end
   local for_console <const> = console_arguments(list)
   if for_console then
     program.outlive_terminal(false)
@@ -186,7 +196,7 @@ function M.main(name, ...)
   require("kvserver.backup").refuse_format_1(complete)
   local reachable <const>, why = config.check_reachable(complete)
   if not reachable then
-    if not (complete.data and require("luv").fs_lstat(complete.data .. "/FORMAT")) then usage_error(why) end
+    if not (complete.data and uv.fs_lstat(complete.data .. "/FORMAT")) then usage_error(why) end
     log.write("warn", "server", "wildcard_in_peers", { why = why })
   end
   local protected <const>, advice = config.check_protection(complete)

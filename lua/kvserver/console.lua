@@ -73,12 +73,14 @@ local function run_batch(session, given)
   end
   for _, program in ipairs(given.programs) do
     local outcome
-    if program.flag == "-e" then
+    if program.flag == "-e" and backslash.synonym(session, program.text) then
+      outcome = backslash.run(session, program.text, "=(-e)", 1)
+    elseif program.flag == "-e" then
       outcome = session:evaluate(program.text, "=(-e)", 1)
     else
       outcome = session:run_script(program.text, given.words)
     end
-    if not goes_on(outcome) then return worst end
+    if not goes_on(outcome) or session.over then return worst end
   end
   if #given.programs == 0 then
     local has_run, are_used = false, #given.words == 0

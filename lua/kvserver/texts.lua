@@ -63,6 +63,14 @@ function M.terminal(bytes, keep_lines)
   end)
 end
 
+--- Returns a value as one word of a shell's command line, with quotes if it needs them.
+-- @param value
+-- @treturn string
+function M.shell_word(value)
+  local text <const> = tostring(value)
+  return text:find "^[%w_./:,=@+-]+$" and text or "'" .. text:gsub("'", [['\'']]) .. "'"
+end
+
 --- Parses a duration such as "80ms", "1.5s", "1m30s" or "1h". If the text is not a duration, raises an error at level
 -- 3, so that the message points to the caller's caller.
 -- @tparam ?string text

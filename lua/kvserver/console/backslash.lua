@@ -110,7 +110,7 @@ M.rows = {
   { name = "\\help", argument = "[NAME]", summary = "list all commands, or explain one", run = help },
   { name = "?", argument = "[NAME]", summary = "the same as \\help", run = help },
   { name = "\\shortcuts", summary = "list the keyboard shortcuts", run = shortcuts },
-  { name = "\\q", summary = "leave the console", run = function(session) session.over = true end },
+  { name = "\\q", summary = "leave the console, as exit and quit do", run = function(session) session.over = true end },
 }
 
 local function find(line)
@@ -124,6 +124,20 @@ local function find(line)
   error(mistake.unknown("command", name, names), 0)
 end
 
+--- Translates the words that people type in other consoles: `help`, `help NAME`, `exit` and `quit`. A variable of the
+-- user keeps its meaning.
+-- @param session the session of the console
+-- @tparam string text
+-- @treturn ?string the command of M.rows that the text means
+function M.synonym(session, text)
+  local word <const>, rest = text:match "^%s*(%a+)%s*(.-)[%s;]*$"
+  if word == "help" and rest:find "^[%w_.]*$" and type(session.environment.help) == "function" then
+    return "\\help " .. rest
+  end
+  local is_end <const> = (word == "exit" or word == "quit") and (rest == "" or rest == "()")
+  return is_end and session.environment[word] == nil and "\\q" or nil
+end
+
 --- Runs a line that the user has typed: a command of M.rows, or a Lua statement.
 -- @param session the session of the console (see kvserver.console.session)
 -- @tparam string text
@@ -131,6 +145,7 @@ end
 -- @tparam integer line the number of the first line of the text
 -- @treturn string the outcome (see Session:evaluate)
 function M.run(session, text, name, line)
+  text = M.synonym(session, text) or text
   if not statement.is_backslash(text) then
     session.latest = text
     return session:evaluate(text, name, line)

@@ -10,6 +10,7 @@ local admin_commands = require "kvserver.admin_commands"
 local client = require "kvserver.client"
 local consul = require "kvserver.console.consul"
 local mistake = require "kvserver.mistake"
+local progress = require "kvserver.transfer.progress"
 local released = require "kvserver.released"
 local render = require "kvserver.console.render"
 local signature = require "kvserver.signature"
@@ -113,7 +114,30 @@ own["kv.put"] = function(node, key, value, options)
   return { index = reply.index, lease = reply.lease }
 end
 
+own["kv.mput"] = function(node, entries)
+  return { index = expect(node:http():mput(entries, SYNC)).index }
+end
+
+own["kv.add"] = function(node, key, by, options)
+  return math.tointeger(tonumber(expect(node:http():add(key, by, merged(SYNC, options))).value))
+end
+
+local function delete_prefix(node, prefix)
+  local line <close> = progress.open()
+  local deleted = 0
+  while true do
+    local reply <const> = expect(node:http():delete_prefix(prefix, SYNC))
+    deleted = deleted + reply.deleted
+    if not reply.more then return { deleted = deleted, index = reply.index } end
+    line:show("deleted %d keys", deleted)
+  end
+end
+
 own["kv.delete"] = function(node, key, options)
+  if type(key) == "table" then
+    if next(merged({}, options)) then error("a condition needs a single key, not a prefix", 0) end
+    return delete_prefix(node, key.prefix)
+  end
   local reply <const> = expect(node:http():delete(key, merged(SYNC, options)))
   return { deleted = reply.deleted, index = reply.index }
 end
@@ -180,6 +204,10 @@ own["kv.watch"] = function(node, session, what)
   end
 end
 
+own.export = require("kvserver.transfer.export").run
+own.import = require("kvserver.transfer.import").run
+own.backup = require("kvserver.transfer.backup").run
+
 own["lease.grant"] = function(node, ttl)
   local reply <const> = expect(node:http():grant_lease(math.ceil(texts.ms(ttl)), SYNC))
   return { lease = reply.lease, ttl_ms = reply.ttl_ms }
@@ -222,7 +250,7 @@ local ALL_COLUMNS <const> = {
 
 local function ask_member(node, member)
   local http <close> = client.connect(member.address, node.access)
-  local now <const>, kind, text = http:status { timeout_ms = STATUS_TIMEOUT_MS }
+  local now <const>, kind, text = http:status { timeout_ms = STATUS_TIMEOUT_MS, retry_ms = 0 }
   if not now then return { id = member.id, response = ("%s: %s"):format(kind, text) } end
   if now.err_code then return { id = member.id, response = ("%s: %s"):format(now.err_code, now.err_msg) } end
   return {
@@ -272,8 +300,6 @@ own["raft.transfer"] = function(node, id)
   end)
   return { leader_id = id, term = status.term }
 end
-
-own.backup = require("kvserver.transfer.backup").run
 
 -- ---- members ----
 

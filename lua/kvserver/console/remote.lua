@@ -27,7 +27,7 @@ end
 local calls <const> = {}
 
 function calls.health(self)
-  local now <const>, kind, text = self:http():readyz()
+  local now <const>, kind, text = self:http():readyz { retry_ms = 0 }
   if now and now.err_code == "not_ready" then
     return { ready = false, reason = now.reason, behind = now.behind, next_action = now.err_msg }
   end
@@ -79,6 +79,12 @@ calls["raft.transfer"] = function(self, id)
   return check(self:http():transfer_leadership(id))
 end
 
+--- The rows of kvserver.admin_commands that need no admin socket.
+M.commands = {}
+for _, row in ipairs(admin_commands.rows) do
+  if calls[row.name] or not row.run then M.commands[#M.commands + 1] = row end
+end
+
 -- ---- the connection ----
 
 --- Executes a command.
@@ -122,23 +128,30 @@ end
 
 Remote.__close = Remote.close
 
+--- Creates a connection without contacting a node.
+-- @tparam string endpoints one endpoint, or several with commas between them
+-- @tparam table access the options of kvserver.client.connect
+-- @return the node, a `<close>` value (see `attach` in kvserver.console.node); or nil and an error message
+function M.new(endpoints, access)
+  if endpoints:lower():find "https://" and not access.ca then
+    return nil, endpoints .. ": expected --ca for a TLS connection; give the path of the cluster's ca.pem"
+  end
+  local self <const> = setmetatable({
+    path = endpoints, about = { address = endpoints }, commands = M.commands, access = access,
+  }, Remote)
+  local is_valid <const>, problem = pcall(self.http, self)
+  if not is_valid then return nil, ("%s: %s"):format(endpoints, mistake.text_of(problem) or tostring(problem)) end
+  return self
+end
+
 --- Connects to a node.
 -- @tparam string url a URL, or HOST:PORT; with `ca`, the connection uses TLS
 -- @tparam[opt=5000] number timeout_ms the timeout of each request
 -- @tparam[opt] string ca the path of a PEM file with the certificate authorities that the console trusts for https
 -- @return the node, a `<close>` value (see `attach` in kvserver.console.node); or nil and an error message
 function M.attach(url, timeout_ms, ca)
-  if url:lower():find "^https:" and not ca then
-    return nil, url .. ": expected --ca for a TLS connection; give the path of the cluster's ca.pem"
-  end
-  local self <const> = setmetatable({
-    path = url, about = {}, commands = {}, access = { timeout_ms = timeout_ms, ca = ca },
-  }, Remote)
-  for _, row in ipairs(admin_commands.rows) do
-    if calls[row.name] or not row.run then self.commands[#self.commands + 1] = row end
-  end
-  local is_valid <const>, problem = pcall(self.http, self)
-  if not is_valid then return nil, ("%s: %s"):format(url, mistake.text_of(problem) or tostring(problem)) end
+  local self <const>, problem = M.new(url, { timeout_ms = timeout_ms, ca = ca })
+  if not self then return nil, problem end
   local ok <const>, why = self:connect()
   if ok then return self end
   self:close()

@@ -3,6 +3,7 @@
 --     render.text({ a = { 1, 2 } }, { format = "yaml" })   --> "a:\n  - 1\n  - 2"
 --
 -- For each format, there is a function that writes a view (kvserver.console.view).
+local csv = require "kvserver.transfer.csv"
 local editline = require "kvserver.editline"
 local json = require "kvserver.json"
 local texts = require "kvserver.texts"
@@ -248,18 +249,13 @@ end
 
 -- ---- CSV (RFC 4180, but lines end in LF) ----
 
--- Returns whether a spreadsheet would run a text as a formula. A number with a sign is harmless.
-local function is_formula(text)
-  return (text:find "^%s*[=+%-@]" or text:find "^[\t\r]") and not text:find "^[+-]?%d+%.?%d*$"
-end
-
--- An apostrophe before a formula keeps it text. Some spreadsheets also split at semicolons and tabs outside quotes.
+-- Some spreadsheets also split at semicolons and tabs outside quotes.
 local function csv_line(values, count)
   local cells <const> = {}
   for i = 1, count do
     local value <const> = values[i]
     local text = (value == nil or value == json.null) and "" or formats.raw(value)
-    if type(value) == "string" and is_formula(text) then text = "'" .. text end
+    if type(value) == "string" then text = csv.as_text(text) end
     cells[i] = text:find '[",;\t\r\n]' and '"' .. text:gsub('"', '""') .. '"' or text
   end
   return table.concat(cells, ",")

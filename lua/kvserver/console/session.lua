@@ -6,6 +6,7 @@
 --
 -- A statement runs as a task, so the event loop continues, and Ctrl-C can cancel the statement. Results go to standard
 -- output, everything else to standard error.
+local arguments = require "kvserver.arguments"
 local commands = require "kvserver.console.commands"
 local config = require "kvserver.config"
 local console_node = require "kvserver.console.node"
@@ -43,7 +44,7 @@ function M.write(file, text)
   if ok then ok, why, code = file:flush() end
   if ok then return end
   if code == EPIPE then os.exit(EXIT_BROKEN_PIPE) end
-  io.stderr:write("kvserver: cannot write: ", why, "\n")
+  arguments.warn("cannot write: " .. why)
   os.exit(EXIT_FAILED)
 end
 

@@ -37,7 +37,7 @@ local function delete_old(directory, cluster, new, keep)
       kept = kept + 1
       if kept > keep then
         local ok <const>, why, code = uv.fs_unlink(path)
-        if not ok and code ~= "ENOENT" then error(("%s is written, but an old backup stays: %s"):format(new, why), 0) end
+        if not ok and code ~= "ENOENT" then error(("%s is written, but an old one stays: %s"):format(new, why), 0) end
         deleted[#deleted + 1] = path
       end
     elseif is_file and names[i]:find(spool.UNFINISHED, 1, true) == 1

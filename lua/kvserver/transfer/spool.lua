@@ -30,13 +30,13 @@ local function create(directory, name)
   if not fd then error(("%s: cannot create a file: %s"):format(directory, path:match "^%u+: ([^:]+)" or path), 0) end
   local self <const> = setmetatable({ name = name, path = path }, File)
   uv.fs_close(fd)
-  self.fd = check(self, uv.fs_open(path, "a", 0)) -- appends, so that writes begin at the start again after `clear`
+  self.fd = check(self, uv.fs_open(path, "a+", 0)) -- appends, so that writes begin at the start again after `clear`
   self.stream = check(self, io.open(path, "a+b"))
   return self
 end
 
 --- Creates a file in $TMPDIR. It has no name, so it also disappears if the process is killed.
--- @return the file, a `<close>` value with the fields `stream` (a Lua file) and `fd` (a descriptor for writing)
+-- @return the file, a `<close>` value with the fields `stream` (a Lua file) and `fd` (a descriptor of its own)
 function M.open()
   local directory <const> = environment.get "TMPDIR" or "/tmp"
   local self <const> = create(directory, ("a temporary file in %s (TMPDIR)"):format(directory))

@@ -9,6 +9,7 @@ int luaopen_cjson_safe(lua_State *L);
 int luaopen_kvserver_loop(lua_State *L);       /* tasks, timers and wakers, for lua/kvserver/task.lua */
 int luaopen_kvserver_log(lua_State *L);        /* the process log */
 int luaopen_kvserver_types(lua_State *L);      /* base64, UTF-8, commands */
+int luaopen_kvserver_jsonreader(lua_State *L); /* reads large JSON files value by value */
 int luaopen_kvserver_kvsm(lua_State *L);       /* the state machine */
 int luaopen_kvserver_http(lua_State *L);       /* the HTTP parser, and a connection without a socket */
 int luaopen_kvserver_httpclient(lua_State *L); /* HTTP client; a request blocks only the calling task */

@@ -1,14 +1,18 @@
-/* kvserver.types: functions for base64, UTF-8 and the words that people type (base/words.h). The field `command_level`
- * is the highest command level that this program supports (types/command.h). lua_types_commands.c adds the other
- * functions. */
+/* kvserver.types: functions for base64, UTF-8, JSON strings, hashes and the words that people type (base/words.h). The
+ * field `command_level` is the highest command level that this program supports (types/command.h). lua_types_commands.c
+ * adds the other functions. */
 #include <lauxlib.h>
 #include <lua.h>
 
 #include "base/encoding.h"
+#include "base/hash.h"
 #include "base/words.h"
 #include "script/bindings/bindings.h"
 #include "script/bindings/lua_values.h"
 #include "types/command.h"
+#include "types/json.h"
+
+enum { SCRATCH_BYTES_KEPT = 65536 };
 
 static int fail(lua_State *L, const char *message) {
   luaL_pushfail(L);
@@ -16,9 +20,18 @@ static int fail(lua_State *L, const char *message) {
   return 2;
 }
 
+/* Returns the empty buffer that all functions of this module share. A buffer per call would double the time of an
+ * export. */
+static struct buffer *scratch(lua_State *L) {
+  struct buffer *buffer = lua_touserdata(L, lua_upvalueindex(1));
+  buffer_clear(buffer);
+  buffer_shrink(buffer, SCRATCH_BYTES_KEPT);
+  return buffer;
+}
+
 static int encode_base64(lua_State *L) {
   struct bytes view = lua_check_bytes(L, 1);
-  struct buffer *out = lua_buffer_push(L);
+  struct buffer *out = scratch(L);
   base64_encode(view, out);
   lua_buffer_push_string(L, out);
   return 1;
@@ -27,7 +40,7 @@ static int encode_base64(lua_State *L) {
 /* base64_decode(text) -> bytes, or nil and a message. */
 static int decode_base64(lua_State *L) {
   struct bytes text = lua_check_bytes(L, 1);
-  struct buffer *out = lua_buffer_push(L);
+  struct buffer *out = scratch(L);
   if (base64_decode(text, out) != STATUS_OK) return fail(L, "expected canonical base64");
   lua_buffer_push_string(L, out);
   return 1;
@@ -35,6 +48,22 @@ static int decode_base64(lua_State *L) {
 
 static int is_utf8_valid(lua_State *L) {
   lua_pushboolean(L, utf8_valid(lua_check_bytes(L, 1)));
+  return 1;
+}
+
+/* json_string(text) -> the text as a JSON string, with its quotes; nil if it is not UTF-8. */
+static int write_json_string(lua_State *L) {
+  struct bytes text = lua_check_bytes(L, 1);
+  if (!utf8_valid(text)) return fail(L, "expected UTF-8");
+  struct buffer *out = scratch(L);
+  json_write_string(out, text);
+  lua_buffer_push_string(L, out);
+  return 1;
+}
+
+/* hash(bytes) -> an integer of 64 bits. */
+static int hash(lua_State *L) {
+  lua_pushinteger(L, (lua_Integer)hash64_of(lua_check_bytes(L, 1), 0));
   return 1;
 }
 
@@ -76,11 +105,15 @@ int luaopen_kvserver_types(lua_State *L) {
   static const luaL_Reg functions[] = {{"base64_encode", encode_base64},
                                        {"base64_decode", decode_base64},
                                        {"utf8_valid", is_utf8_valid},
+                                       {"json_string", write_json_string},
+                                       {"hash", hash},
                                        {"duration_ms", parse_duration},
                                        {"boolean", parse_boolean},
                                        {"nearest", find_nearest},
                                        {NULL, NULL}};
-  luaL_newlib(L, functions);
+  luaL_newlibtable(L, functions);
+  lua_buffer_push(L);
+  luaL_setfuncs(L, functions, 1);
   lua_set_integer(L, "command_level", COMMAND_LEVEL);
   lua_types_add_commands(L);
   return 1;

@@ -1,0 +1,124 @@
+/* kvserver.jsonreader: reads one JSON value from the middle of a text, for kvserver.transfer.json_stream. Unlike
+ * lua-cjson, it keeps numbers exact, refuses duplicate fields and invalid UTF-8, and names the line of an error.
+ *
+ *   read(text, at) -> value, the position after the value, the number of line ends in the value
+ *                     nil, nil: the text ends before the value does
+ *                     nil, message: "line 2, column 5: ...", counted from `at`
+ *
+ * Numbers and booleans become strings with their exact text. null becomes cjson.null. An array has `true` at index 0. */
+#include <lauxlib.h>
+#include <lua.h>
+
+#include "script/bindings/bindings.h"
+#include "script/bindings/lua_values.h"
+#include "types/json.h"
+#include "types/limits.h"
+
+enum { FIELDS_EXPECTED = 4 };
+
+/* The open objects and arrays are on the Lua stack, each object followed by the name of its current field. */
+struct builder {
+  lua_State *L;
+  unsigned depth;
+  bool is_array[JSON_DEPTH_MAX + 1];
+};
+
+/* Moves the value at the top of the stack into the innermost object or array, if there is one. */
+static const char *store(const struct builder *builder) {
+  lua_State *L = builder->L;
+  if (builder->depth == 0) return NULL;
+  if (builder->is_array[builder->depth])
+    lua_rawseti(L, -2, (lua_Integer)lua_rawlen(L, -2) + 1);
+  else
+    lua_rawset(L, -3);
+  return NULL;
+}
+
+static const char *on_scalar(void *context, enum json_kind kind, struct bytes text) {
+  const struct builder *builder = context;
+  if (kind == JSON_NULL)
+    lua_pushlightuserdata(builder->L, NULL);
+  else
+    lua_push_bytes(builder->L, text);
+  return store(builder);
+}
+
+static const char *on_begin(void *context, enum json_kind kind) {
+  struct builder *builder = context;
+  builder->is_array[++builder->depth] = kind == JSON_ARRAY;
+  lua_createtable(builder->L, 0, FIELDS_EXPECTED);
+  if (kind == JSON_ARRAY) {
+    lua_pushboolean(builder->L, true);
+    lua_rawseti(builder->L, -2, 0);
+  }
+  return NULL;
+}
+
+static const char *on_field(void *context, struct bytes name) {
+  const struct builder *builder = context;
+  lua_push_bytes(builder->L, name);
+  return NULL;
+}
+
+static const char *on_end(void *context) {
+  struct builder *builder = context;
+  builder->depth--;
+  return store(builder);
+}
+
+/* Returns the length of the value at the beginning of `text`, or 0 if the text ends first. Only looks at quotes and
+ * brackets; json_read finds all mistakes. */
+static size_t value_bytes(struct bytes text, lua_Integer *line_ends) {
+  size_t depth = 0;
+  bool in_string = false;
+  for (size_t at = 0; at < text.len; at++) {
+    if (in_string) at += json_plain_bytes(bytes_make(text.data + at, text.len - at));
+    if (at == text.len) break;
+    uint8_t c = text.data[at];
+    if (in_string) {
+      if (c == '\\') at++;
+      in_string = c != '"';
+      if (c < ' ' || (!in_string && depth == 0)) return at + 1;
+    } else if (c == '"') {
+      in_string = true;
+    } else if (c == '{' || c == '[') {
+      if (++depth > JSON_DEPTH_MAX) return at + 1;
+    } else if (depth == 0) {
+      if (at > 0 && (c <= ' ' || c == ',' || c == '}' || c == ']')) return at;
+    } else if (c == '}' || c == ']') {
+      if (--depth == 0) return at + 1;
+    } else if (c == '\n') {
+      ++*line_ends;
+    }
+  }
+  return 0;
+}
+
+/* read(text, at [, is_whole]). If `is_whole` is true, no more text follows, so an incomplete value is an error. */
+static int read_value(lua_State *L) {
+  static const struct json_events events = {on_scalar, on_begin, on_field, on_end};
+  struct bytes text = lua_check_bytes(L, 1);
+  lua_Integer at = luaL_checkinteger(L, 2), line_ends = 0;
+  luaL_argcheck(L, at >= 1 && (size_t)at <= text.len + 1, 2, "expected a position in the text");
+  struct bytes rest = bytes_make(text.data + at - 1, text.len - (size_t)at + 1);
+  size_t len = value_bytes(rest, &line_ends);
+  if (len == 0 && !lua_toboolean(L, 3)) return 0;
+  if (len > 0) rest.len = len;
+  luaL_checkstack(L, 2 * JSON_DEPTH_MAX + LUA_MINSTACK, NULL);
+  struct builder builder = {.L = L};
+  struct error err;
+  if (json_read(rest, &events, &builder, &err) != STATUS_OK) {
+    luaL_pushfail(L);
+    lua_pushstring(L, err.text);
+    return 2;
+  }
+  lua_pushinteger(L, at + (lua_Integer)rest.len);
+  lua_pushinteger(L, line_ends);
+  return 3;
+}
+
+int luaopen_kvserver_jsonreader(lua_State *L) {
+  static const luaL_Reg functions[] = {{"read", read_value}, {NULL, NULL}};
+  luaL_newlib(L, functions);
+  return 1;
+}
