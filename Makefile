@@ -145,7 +145,7 @@ NATIVE_OBJECTS := $(NATIVE_SOURCES:%.c=$(BUILD)/%.o)
 # with a kvserver that has them.
 PRELOADED := $(BUILD)/spec/surroundings.so
 # Files that `make install` installs with the program.
-DOCUMENTS := $(BUILD)/kvserver.1 $(BUILD)/kvserver.bash $(BUILD)/kvserver.service
+DOCUMENTS := $(BUILD)/kvserver.1 $(BUILD)/kvserver.bash $(BUILD)/kvserver.service $(BUILD)/kvctl.1 $(BUILD)/kvctl.bash
 FUZZ_TARGETS := $(patsubst spec/fuzz/%.c,$(BUILD)/%,$(sort $(wildcard spec/fuzz/fuzz_*.c)))
 
 # ---- the program ----
@@ -156,7 +156,7 @@ FUZZ_TARGETS := $(patsubst spec/fuzz/%.c,$(BUILD)/%,$(sort $(wildcard spec/fuzz/
 .PHONY: deps deps-lint deps-fuzz deps-bench deps-ui test-ui test-openapi ui-pictures deps-proxies test-proxies
 .PHONY: deps-clients deps-python-client test-clients test-python-client
 all: program native $(DOCUMENTS)
-program: $(BUILD)/kvserver
+program: $(BUILD)/kvserver $(BUILD)/kvctl
 
 # Calls make again, with one job per processor, or with the number of jobs that the user has set with -j.
 JOBS = $(if $(findstring jobserver,$(MAKEFLAGS)),,-j$(shell nproc))
@@ -186,6 +186,10 @@ $(BUILD)/embedded.stamp: FORCE | requirements
 $(BUILD)/kvserver: $(OBJECTS) $(LLHTTP_OBJECTS) $(EMBEDDED) $(BUILD)/link.stamp
 	$(call show,ld $@)
 	$(Q)$(LINK) -o $@ $(filter %.o,$^) $(LIBS)
+
+# The program runs as kvctl if it is started under this name.
+$(BUILD)/kvctl: | $(BUILD)/kvserver
+	$(Q)ln -sf kvserver $@
 
 # The warnings about each file are saved, and WERROR=1 compiles only the files with warnings again. So a change of
 # WERROR neither builds everything again nor hides a warning.
@@ -429,6 +433,12 @@ $(BUILD)/kvserver.1: lua/install/write.lua lua/install/manual.lua $(BUILD)/kvser
 $(BUILD)/kvserver.bash: lua/install/write.lua lua/install/completion.lua $(BUILD)/kvserver
 	$(call show,completion $@)
 	$(Q)$(BUILD)/kvserver lua/install/write.lua completion >$@
+$(BUILD)/kvctl.1: lua/install/write.lua lua/install/manual.lua $(BUILD)/kvserver
+	$(call show,manual $@)
+	$(Q)$(BUILD)/kvserver lua/install/write.lua manual kvctl >$@
+$(BUILD)/kvctl.bash: lua/install/write.lua lua/install/completion.lua $(BUILD)/kvserver
+	$(call show,completion $@)
+	$(Q)$(BUILD)/kvserver lua/install/write.lua completion kvctl >$@
 $(BUILD)/prefix.stamp: FORCE
 	$(call stamp,$(PREFIX))
 $(BUILD)/kvserver.service: lua/install/kvserver.service.in $(BUILD)/prefix.stamp
@@ -439,6 +449,9 @@ install: program $(DOCUMENTS)
 	install -D -m 755 $(BUILD)/kvserver $(DESTDIR)$(PREFIX)/bin/kvserver
 	install -D -m 644 $(BUILD)/kvserver.1 $(DESTDIR)$(PREFIX)/share/man/man1/kvserver.1
 	install -D -m 644 $(BUILD)/kvserver.bash $(DESTDIR)$(PREFIX)/share/bash-completion/completions/kvserver
+	ln -sf kvserver $(DESTDIR)$(PREFIX)/bin/kvctl
+	install -D -m 644 $(BUILD)/kvctl.1 $(DESTDIR)$(PREFIX)/share/man/man1/kvctl.1
+	install -D -m 644 $(BUILD)/kvctl.bash $(DESTDIR)$(PREFIX)/share/bash-completion/completions/kvctl
 	install -D -m 644 $(BUILD)/kvserver.service $(DESTDIR)$(PREFIX)/lib/systemd/system/kvserver.service
 	install -D -m 644 lua/install/cluster.lua $(DESTDIR)$(PREFIX)/share/doc/kvserver/cluster.lua
 	install -D -m 644 lua/install/backup-hooks.lua $(DESTDIR)$(PREFIX)/share/doc/kvserver/backup-hooks.lua

@@ -31,9 +31,11 @@ describe("make install", function()
 
   it("installs only the program, its manual, the bash completion, a systemd unit and an example", function()
     assert.same({ "bin/kvserver", "lib/systemd/system/kvserver.service",
-      "share/bash-completion/completions/kvserver", "share/doc/kvserver/backup-hooks.lua",
-      "share/doc/kvserver/cluster.lua",
-      "share/man/man1/kvserver.1" }, files.list(home.path .. PREFIX))
+      "share/bash-completion/completions/kvctl", "share/bash-completion/completions/kvserver",
+      "share/doc/kvserver/backup-hooks.lua", "share/doc/kvserver/cluster.lua",
+      "share/man/man1/kvctl.1", "share/man/man1/kvserver.1",
+    }, files.list(home.path .. PREFIX))
+    assert.equal("kvserver", require("luv").fs_readlink(home.path .. PREFIX .. "/bin/kvctl"))
   end)
 
   it("installs a program that runs", function()
