@@ -176,6 +176,12 @@ function M.run(list)
     ca = given.ca, client_id = true, timeout_ms = math.min(timeout_ms, ATTEMPT_MS), retry_ms = timeout_ms,
   })
   if not node then usage_error(problem) end
+  if verb.is_bulk then
+    -- The hook that preempts tasks makes Lua code much slower. These verbs let the loop run after each block or page.
+    debug.sethook()
+    collectgarbage "generational"
+  end
+  if verb.reads_stdin then program.end_on_interrupt() end -- the loop cannot handle Ctrl-C during a blocking read
   if not verb.connects_itself then find_node(node:http(), timeout_ms) end
 
   local to_terminal <const> = uv.guess_handle(STDOUT) == "tty"

@@ -49,6 +49,7 @@ function M.value_of(call)
   if why then error(why .. "; for a value that begins with @, write -- before it", 0) end
   local file <close> = opened
   local value <const>, problem = (file or io.stdin):read(VALUE_BYTES_MAX + 1)
+  task.yield() -- updates the clock of the loop, from which the timeout of the request counts
   if problem then error(("%s: %s"):format(word, problem), 0) end
   if #(value or "") > VALUE_BYTES_MAX then error(word .. ": expected a value of less than 16 MiB", 0) end
   return value or ""

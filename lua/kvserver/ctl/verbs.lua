@@ -13,6 +13,9 @@
 --     flags            rows of kvserver.arguments
 --     check            function(call) -> nil, or what is wrong with the command line
 --     takes_command    true: the words after -- are a command to run
+--     reads_stdin      true: the verb can block while it reads standard input
+--     is_bulk          true: the verb works on any number of keys
+--     connects_itself  true: the verb has its own rules for a cluster that does not respond
 --     brief            without -o, the verb prints only this field of the result; "": nothing
 --     run              function(shell, call) -> nil, or an exit code; raises errors as strings (see kvserver.ctl)
 local config = require "kvserver.config"
@@ -200,7 +203,7 @@ local DIFFERENCES <const> = {
       .. "newline is added. With -o, the output also has the version of the key.",
   },
   ["kv.put"] = {
-    words = "KEY VALUE|-|@FILE", brief = "", aliases = { "set" }, check = keys.check_put,
+    words = "KEY VALUE|-|@FILE", brief = "", aliases = { "set" }, check = keys.check_put, reads_stdin = true,
     more_flags = { { flag = "--create", help = "Fail if the key exists" } },
     help = "With -, the value comes from standard input, and with @FILE from a file. After --, these words are "
       .. "ordinary values. The command prints nothing.",
@@ -235,7 +238,7 @@ local DIFFERENCES <const> = {
     options = { prefix = "The same as PREFIX", after = false, limit = false, keys_only = false },
     help = "The command prints one key per line, in byte order. A key with a line end is printed as a JSON string. "
       .. "With -o, the output also has values and versions. A long list is read in pages, each from another moment.",
-    check = keys.check_prefix,
+    check = keys.check_prefix, is_bulk = true,
   },
   ["kv.watch"] = {
     words = "KEY | --prefix PREFIX [-- COMMAND]", parameters = { optional("key", "string") }, takes_command = true,
@@ -254,10 +257,10 @@ local DIFFERENCES <const> = {
       if call.given.format then return "-o: choose the format of an export with --format" end
       return keys.check_prefix(call)
     end,
-    run = function(shell, call) shell:call("export", "-", call.options) end,
+    run = function(shell, call) shell:call("export", "-", call.options) end, is_bulk = true,
   },
   import = {
-    words = "FILE|-", run = keys.import,
+    words = "FILE|-", run = keys.import, reads_stdin = true, is_bulk = true,
     options = {
       prefix = "Put this text before each key", dry_run = "Check the file, but write nothing",
       format = "The format, if the command cannot recognize it: jsonl, csv, env, consul, etcd or json",

@@ -13,7 +13,10 @@ local types = require "kvserver.types"
 local M = {}
 
 local find <const>, byte <const> = string.find, string.byte
+local has_any <const>, utf8_valid <const> = types.has_any, types.utf8_valid
 local QUOTE <const>, APOSTROPHE <const>, HASH <const>, SPACE <const>, TAB <const> = byte("\"'# \t", 1, -1)
+local SPECIAL_STARTS <const> = {} -- the first bytes of formulas and comments
+for _, first in ipairs { byte("=+-@'# \v\f", 1, -1) } do SPECIAL_STARTS[first] = true end
 local SEPARATORS <const> = { ",", ";", "\t", "|" }
 local TITLE_LINES_MAX <const> = 100
 local CELL_BYTES_MAX <const> = 32 << 20
@@ -147,8 +150,8 @@ local function read_header(input, next_line)
 end
 
 local function emit_row(input, line, layout, cells, quoted, emit)
-  for i = #cells, 1, -1 do
-    if cells[i] ~= "" and (layout.cells[i] or "") == "" and (i > layout.key or i > #layout.cells) then
+  for i = layout.key + 1, #cells do
+    if cells[i] ~= "" and (layout.cells[i] or "") == "" then
       input:fail(line, "the header has no column for cell %d; put a value with %s in double quotes", i,
         config.quote(layout.separator))
     end
@@ -198,29 +201,30 @@ end
 
 -- ---- writing ----
 
--- Some spreadsheets also split at semicolons and tabs outside quotes.
+-- Returns a cell; nil if the bytes are not text. Some spreadsheets also split at semicolons and tabs outside quotes.
 local function cell_text(text)
+  if not utf8_valid(text) then return nil end
+  local needs_quotes <const> = has_any(text, '",;\t\r\n') or byte(text, -1) == SPACE or text == "key"
+  local first <const> = byte(text)
+  if not needs_quotes and not SPECIAL_STARTS[first] then return text end
+  if find(text, "\0", 1, true) then return nil end
   text = M.as_text(text)
-  local is_plain <const> = find(text, '^[^%c",;]*$') and byte(text) ~= SPACE and byte(text, -1) ~= SPACE
-  return is_plain and byte(text) ~= HASH and text ~= "key" and text or '"' .. text:gsub('"', '""') .. '"'
-end
-
-local function is_text(value)
-  return types.utf8_valid(value) and not find(value, "\0", 1, true)
+  return (needs_quotes or first == SPACE or first == HASH) and '"' .. text:gsub('"', '""') .. '"' or text
 end
 
 M.first = "key,value\n"
 
 function M.entry(key, value)
-  return is_text(value) and cell_text(key) .. "," .. cell_text(value) .. "\n" or nil
+  local cell <const> = cell_text(value)
+  return cell and cell_text(key) .. "," .. cell .. "\n"
 end
 
 --- The format that replaces this one if `entry` refuses a value.
 M.fallback = { first = "key,value,value_base64\n" }
 
 function M.fallback.entry(key, value)
-  return cell_text(key) .. (is_text(value) and "," .. cell_text(value) .. ",\n"
-    or ",," .. cell_text(types.base64_encode(value)) .. "\n")
+  local cell <const> = cell_text(value)
+  return cell_text(key) .. (cell and "," .. cell .. ",\n" or ",," .. cell_text(types.base64_encode(value)) .. "\n")
 end
 
 return M

@@ -8,12 +8,11 @@
 -- An export uses the quotes of the shell, so a shell that reads it runs nothing that a value contains. An import never
 -- expands variables or commands.
 local config = require "kvserver.config"
-local texts = require "kvserver.texts"
 local types = require "kvserver.types"
 
 local M = {}
 
-local find <const>, match <const> = string.find, string.match
+local find <const>, match <const>, has_any <const> = string.find, string.match, types.has_any
 local NAME <const> = "[%w_./:@+,%%\x80-\xff-]+"
 local ASSIGNMENT <const> = "^%s*(" .. NAME .. ")%s*=()"
 local EXPORTED <const> = "^%s*[Ee][Xx][Pp][Oo][Rr][Tt]%s+(" .. NAME .. ")%s*=()"
@@ -106,12 +105,23 @@ local function hex_escape(character)
   return ("\\x%02x"):format(character:byte())
 end
 
+-- Returns all bytes that match a pattern, except NUL.
+local function bytes_of(pattern)
+  local list <const> = {}
+  for code = 1, 255 do list[#list + 1] = match(string.char(code), pattern) end
+  return table.concat(list)
+end
+
+local NOT_IN_NAMES <const> = bytes_of("[^" .. NAME:sub(2, -2))
+local NEED_QUOTES <const>, NEED_ESCAPES <const> = bytes_of "[^%w_./:,=@+-]", bytes_of "[^%C\n\t]"
+
 function M.entry(key, value)
-  if not find(key, "^" .. NAME .. "$") then
+  if has_any(key, NOT_IN_NAMES) then
     error(("%s: the format env has no way to write this key; use the format jsonl"):format(config.quote(key)), 0)
-  end
-  if types.utf8_valid(value) and not find(value, "[^%C\n\t]") then
-    return key .. "=" .. texts.shell_word(value) .. "\n"
+  elseif not has_any(value, NEED_QUOTES) then
+    return key .. "=" .. value .. "\n"
+  elseif types.utf8_valid(value) and not has_any(value, NEED_ESCAPES) then
+    return key .. "='" .. (has_any(value, "'") and value:gsub("'", [['\'']]) or value) .. "'\n"
   end
   return key .. "=$'" .. value:gsub("[%c'\\\x80-\xff]", hex_escape) .. "'\n"
 end

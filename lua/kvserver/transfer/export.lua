@@ -37,18 +37,25 @@ end
 
 -- Converts the download. Returns the numbers of keys and of keys with flags; nil if the format refuses a key.
 local function convert(input, format, skipped_bytes, out)
-  local stream <const>, count, flagged = json_stream.open(input), 0, 0
+  local stream <const>, text_of <const>, count, flagged = json_stream.open(input), format.entry, 0, 0
   out:write(format.first or "")
   for _ in stream:items() do
-    local entry <const> = stream:value()
-    local key <const> = skipped_bytes > 0 and entry.Key:sub(skipped_bytes + 1) or entry.Key
-    local flags <const> = entry.Flags ~= "0" and entry.Flags or nil
-    if key == "" then error(entry.Key .. ": this key would be empty without the prefix", 0) end
-    count, flagged = count + 1, flags and flagged + 1 or flagged
-    local text <const> = format.entry(key, entry.Value ~= json.null and types.base64_decode(entry.Value) or "", flags,
-      count)
-    if not text then return nil end
-    out:write(text)
+    local entry <const>, texts <const>, first <const> = stream:value(), {}, count
+    local key, flags = entry.Key, entry.Flags
+    local value = entry.Value ~= json.null and types.base64_decode(entry.Value) or ""
+    repeat
+      if skipped_bytes > 0 then
+        if #key == skipped_bytes then error(key .. ": this key would be empty without the prefix", 0) end
+        key = key:sub(skipped_bytes + 1)
+      end
+      if flags == "0" then flags = nil else flagged = flagged + 1 end
+      count = count + 1
+      local text <const> = text_of(key, value, flags, count)
+      if not text then return nil end
+      texts[count - first] = text
+      key, value, flags = stream:usual_entry()
+    until not key
+    out:write(table.concat(texts))
   end
   out:write(format.last and format.last(count) or "")
   return count, flagged
@@ -79,6 +86,7 @@ function M.run(node, path, options)
   options = options or {}
   local prefix <const>, name <const> = options.prefix or "", options.format or "jsonl"
   local out <close> = spool.destination(path)
+  out:hide()
   local file <close> = spool.open()
   local index <const> = download(node, prefix, file)
   local format = formats.by_name[name]

@@ -37,7 +37,9 @@ function M.recognize(input)
     if text:find "^%s*[^%s#]" then
       count, first = count + 1, first or line
       if csv.header(text) then return "csv" end
-      if not has_assignment and text:find '^%s*[%[{]%s*["{]' then
+      if not has_assignment and text:find "^```" then
+        input:fail(line, "the text is in a code block of Markdown; remove the lines with ```")
+      elseif not has_assignment and (text:find '^%s*[%[{]%s*["{]' or text:find "^%s*[%[{]%s*$") then
         input:fail(first, "expected JSON, as in line %d; remove the text above it, or begin it with #", line)
       end
       local is_assignment <const> = env.assignment(text) ~= nil

@@ -8,6 +8,7 @@
 --    the duplicates, the rights of the token and the limits of the node. So a bad file changes nothing.
 -- 2. It sends these items in batches. Other clients can see the batches one by one. Each key occurs only once, so the
 --    order of the batches does not matter, and an interrupted import can be repeated.
+local arguments = require "kvserver.arguments"
 local config = require "kvserver.config"
 local formats = require "kvserver.transfer.formats"
 local json = require "kvserver.json"
@@ -24,7 +25,7 @@ local M = {}
 
 local TTL_MS_MIN <const>, TTL_MS_MAX <const> = 500, 315360000000 -- as in the HTTP API
 local KEY_BYTES_MAX <const> = 65535 -- no node accepts more
-local TOO_LARGE <const> = 413
+local NOT_FOUND <const>, TOO_LARGE <const> = 404, 413
 local TXN_ITEMS_MAX <const> = 64 -- the limit of PUT /v1/txn
 local TXN_TASKS <const> = 16 -- transactions are small, so several must share each write to the disk
 local SEEN_BYTES_MAX <const> = 24 << 20 -- memory for finding duplicates; more keys need more passes
@@ -188,7 +189,8 @@ local function send_flagged(file, to, on_sent)
       end
       if #items == 0 then return end
       local ok <const>, why = pcall(send_batch, table.concat(items), function(text)
-        return to:send("PUT", "/v1/txn", { body = "[" .. text .. "]" })
+        local response <const> = to:send("PUT", "/v1/txn", { body = "[" .. text .. "]" })
+        return response.status == NOT_FOUND and error("the node is too old for flags; upgrade it first", 0) or response
       end)
       if ok then on_sent(#items) else failure = failure or why end
     end
@@ -221,6 +223,7 @@ function M.run(node, path, options)
   }
   function input.on_block(share) line:show("checked %.0f%%, %d keys", 100 * share, plan.count) end
   formats.by_name[name].read(input, collector(plan, input, options.prefix or "", writable_prefixes(to)))
+  if plan.count == 0 then arguments.warn(input.name .. ": the file has no keys") end
   local repeats <const> = plan.is_sorted and 0 or check_duplicates(plan, input, line)
   check_limits(plan, input, to)
   local result <const> = { keys = plan.count - repeats, format = name }

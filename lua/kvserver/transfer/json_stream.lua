@@ -10,7 +10,7 @@ local source = require "kvserver.transfer.source"
 
 local M = {}
 
-local byte <const>, read <const> = string.byte, jsonreader.read
+local byte <const>, read <const>, read_entry <const> = string.byte, jsonreader.read, jsonreader.read_entry
 local NEWLINE <const>, CR <const>, SPACE <const>, HASH <const>, SLASH <const> = byte("\n\r #/", 1, -1)
 local COMMA <const>, COLON <const>, QUOTE <const> = byte(',:"', 1, -1)
 local TAB <const> = byte "\t"
@@ -121,6 +121,17 @@ function Stream:fields()
     self:peek()
     return name, line
   end
+end
+
+--- Reads the next item of a response to GET /v1/kv?recurse, if it has the usual form and is completely in memory. Call
+-- this function after an item.
+-- @treturn ?string the key; nil if the caller must continue with `items`
+-- @treturn ?string the value
+-- @treturn ?string the flags
+function Stream:usual_entry()
+  local key <const>, value, flags, after = read_entry(self.text, self.at)
+  self.at = after or self.at
+  return key, value, flags
 end
 
 --- Skips a comma, if one follows.

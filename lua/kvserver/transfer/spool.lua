@@ -40,8 +40,7 @@ end
 function M.open()
   local directory <const> = environment.get "TMPDIR" or "/tmp"
   local self <const> = create(directory, ("a temporary file in %s (TMPDIR)"):format(directory))
-  uv.fs_unlink(self.path)
-  self.path = nil
+  self:hide()
   return self
 end
 
@@ -57,6 +56,13 @@ function M.destination(target)
   local self <const> = create(directory, is_stream and "a temporary file in " .. directory or target)
   self.target, self.directory = target, not is_stream and directory
   return self
+end
+
+--- Removes the name of the file unless `publish` needs it, so that nothing stays behind if the process is killed.
+function File:hide()
+  if self.directory or not self.path then return end
+  uv.fs_unlink(self.path)
+  self.path = nil
 end
 
 --- Appends texts.
@@ -90,8 +96,7 @@ function M.sync_directory(path)
 end
 
 local function copy_to_stream(self)
-  uv.fs_unlink(self.path) -- SIGPIPE can end the process
-  self.path = nil
+  self:hide() -- SIGPIPE can end the process
   local is_stdout <const> = self.target == "-" or self.target == "/dev/stdout"
   local about <const> = { name = is_stdout and "standard output" or self.target }
   local opened <close> = not is_stdout and check(about, io.open(self.target, "wb")) or nil

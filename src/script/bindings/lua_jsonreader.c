@@ -5,10 +5,12 @@
  *                     nil, nil: the text ends before the value does
  *                     nil, message: "line 2, column 5: ...", counted from `at`
  *
- * Numbers and booleans become strings with their exact text. null becomes cjson.null. An array has `true` at index 0. */
+ * Numbers and booleans become strings with their exact text. null becomes cjson.null. An array has `true` at
+ * index 0. */
 #include <lauxlib.h>
 #include <lua.h>
 
+#include "base/encoding.h"
 #include "script/bindings/bindings.h"
 #include "script/bindings/lua_values.h"
 #include "types/json.h"
@@ -94,13 +96,19 @@ static size_t value_bytes(struct bytes text, lua_Integer *line_ends) {
   return 0;
 }
 
+/* Returns the part of the text (argument 1) that begins at a position (argument 2). */
+static struct bytes check_rest(lua_State *L) {
+  struct bytes text = lua_check_bytes(L, 1);
+  lua_Integer at = luaL_checkinteger(L, 2);
+  luaL_argcheck(L, at >= 1 && (size_t)at <= text.len + 1, 2, "expected a position in the text");
+  return bytes_make(text.data + at - 1, text.len - (size_t)at + 1);
+}
+
 /* read(text, at [, is_whole]). If `is_whole` is true, no more text follows, so an incomplete value is an error. */
 static int read_value(lua_State *L) {
   static const struct json_events events = {on_scalar, on_begin, on_field, on_end};
-  struct bytes text = lua_check_bytes(L, 1);
-  lua_Integer at = luaL_checkinteger(L, 2), line_ends = 0;
-  luaL_argcheck(L, at >= 1 && (size_t)at <= text.len + 1, 2, "expected a position in the text");
-  struct bytes rest = bytes_make(text.data + at - 1, text.len - (size_t)at + 1);
+  struct bytes rest = check_rest(L);
+  lua_Integer at = lua_tointeger(L, 2), line_ends = 0;
   size_t len = value_bytes(rest, &line_ends);
   if (len == 0 && !lua_toboolean(L, 3)) return 0;
   if (len > 0) rest.len = len;
@@ -117,8 +125,45 @@ static int read_value(lua_State *L) {
   return 3;
 }
 
+/* ---- entries of GET /v1/kv ---- */
+
+static bool take_text(struct bytes *rest, const char *text) {
+  struct bytes taken;
+  return bytes_take(rest, strlen(text), &taken) && bytes_equal(taken, bytes_of(text));
+}
+
+/* Takes the bytes before the next `stop`. */
+static bool take_until(struct bytes *rest, char stop, struct bytes *out) {
+  const uint8_t *found = memchr(rest->data, stop, rest->len);
+  return found != NULL && bytes_take(rest, (size_t)(found - rest->data), out);
+}
+
+/* read_entry(text, at) -> key, value, flags, the position after the entry. Reads a comma and an entry in exactly the
+ * form of httpapi/consul/json.c, several times faster than `read`. Returns nothing for any other text, such as a key
+ * with escapes or an incomplete entry; then the caller uses `read`. */
+static int read_entry(lua_State *L) {
+  struct bytes rest = check_rest(L), skipped, key, flags, encoded = {0};
+  const uint8_t *start = rest.data;
+  bool is_usual = take_text(&rest, ",{\"LockIndex\":") && take_until(&rest, ',', &skipped) &&
+                  take_text(&rest, ",\"Key\":\"") && bytes_take(&rest, json_plain_bytes(rest), &key) &&
+                  take_text(&rest, "\",\"Flags\":") && take_until(&rest, ',', &flags) &&
+                  take_text(&rest, ",\"Value\":\"") && take_until(&rest, '"', &encoded) &&
+                  take_until(&rest, '}', &skipped);
+  struct buffer *value = lua_touserdata(L, lua_upvalueindex(1));
+  buffer_clear(value);
+  if (!is_usual || base64_decode(encoded, value) != STATUS_OK) return 0;
+  lua_Integer after = lua_tointeger(L, 2) + (rest.data - start) + 1;
+  lua_push_bytes(L, key);
+  lua_buffer_push_string(L, value);
+  lua_push_bytes(L, flags);
+  lua_pushinteger(L, after);
+  return 4;
+}
+
 int luaopen_kvserver_jsonreader(lua_State *L) {
-  static const luaL_Reg functions[] = {{"read", read_value}, {NULL, NULL}};
-  luaL_newlib(L, functions);
+  static const luaL_Reg functions[] = {{"read", read_value}, {"read_entry", read_entry}, {NULL, NULL}};
+  luaL_newlibtable(L, functions);
+  lua_buffer_push(L);
+  luaL_setfuncs(L, functions, 1);
   return 1;
 }

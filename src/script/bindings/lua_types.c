@@ -61,6 +61,13 @@ static int write_json_string(lua_State *L) {
   return 1;
 }
 
+/* has_any(text, set) -> whether the text has a NUL or one of the bytes of `set`. A Lua pattern is ten times slower. */
+static int has_any(lua_State *L) {
+  struct bytes text = lua_check_bytes(L, 1);
+  lua_pushboolean(L, strcspn((const char *)text.data, luaL_checkstring(L, 2)) < text.len);
+  return 1;
+}
+
 /* hash(bytes) -> an integer of 64 bits. */
 static int hash(lua_State *L) {
   lua_pushinteger(L, (lua_Integer)hash64_of(lua_check_bytes(L, 1), 0));
@@ -106,6 +113,7 @@ int luaopen_kvserver_types(lua_State *L) {
                                        {"base64_decode", decode_base64},
                                        {"utf8_valid", is_utf8_valid},
                                        {"json_string", write_json_string},
+                                       {"has_any", has_any},
                                        {"hash", hash},
                                        {"duration_ms", parse_duration},
                                        {"boolean", parse_boolean},
