@@ -119,6 +119,15 @@ describe("commands of the console", function()
     assert.equal(0, other:run("kv.delete('k')").deleted)
   end)
 
+  it("write several keys, count, and delete by prefix", function()
+    w:lead()
+    other:run "kv.mput { ['m/a'] = '1', ['m/b'] = '9007199254740992' }"
+    assert.same({ 2, 9007199254740993 }, { c:run "kv.add('m/a'), kv.add('m/b', 1, { min = 0 })" })
+    assert.matches("kv.add: out_of_range", c:fail "kv.add('m/a', -3, { min = 0 })", 1, true)
+    assert.matches("needs a single key", c:fail "kv.delete({ prefix = 'm/' }, { if_match = 3 })", 1, true)
+    assert.equal(2, other:run("kv.delete { prefix = 'm/' }").deleted)
+  end)
+
   it("show changes, create leases, and write keys that expire", function()
     w:lead()
     local lease <const> = c:run("lease.grant('1m')").lease

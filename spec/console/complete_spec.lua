@@ -47,7 +47,7 @@ describe("completion", function()
   end
 
   it("lists the candidates in alphabetical order", function()
-    assert.same({ "cas", "count", "delete", "get", "put", "scan", "txn", "watch" }, listed "kv.")
+    assert.same({ "add", "cas", "count", "delete", "get", "mput", "put", "scan", "txn", "watch" }, listed "kv.")
     assert.same({ "first", "fn", "nested" }, listed "list.")
     assert.same({ "n1", "n2" }, listed "fault.hold('n")
     assert.is_true(#listed "" > 40)
@@ -61,7 +61,7 @@ describe("completion", function()
 
   it("shows the arguments of a command as a hint", function()
     for text, expected in pairs {
-      ["kv.delete"] = "(key [, {if_match=, if_none_match=}])", ["x = kv.cas("] = "key, expected, value)",
+      ["kv.delete"] = "(key | {prefix=} [, {if_match=, if_none_match=}])", ["x = kv.cas("] = "key, expected, value)",
       ["\\w"] = " COLUMNS", ["config"] = "()",
     } do
       assert.equal(expected, complete.hint(c.node.commands, text))

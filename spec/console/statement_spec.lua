@@ -73,3 +73,17 @@ describe("pasted text", function()
     for _, case in ipairs(cases) do assert.same(case[2], statement.split(case[1])) end
   end)
 end)
+
+describe("the words help, exit and quit", function()
+  it("mean the commands of the console, unless they are variables", function()
+    local synonym <const> = require("kvserver.console.backslash").synonym
+    local session <const> = { environment = { help = print } }
+    assert.same({ "\\help ", "\\help kv.put", "\\q", "\\q" }, {
+      synonym(session, "help"), synonym(session, " help kv.put"), synonym(session, "exit;"), synonym(session, "quit()"),
+    })
+    assert.is_nil(synonym(session, "help 'kv.put'"))
+    assert.is_nil(synonym(session, "exit = 1"))
+    session.environment.exit = 1
+    assert.is_nil(synonym(session, "exit"))
+  end)
+end)

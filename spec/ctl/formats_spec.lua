@@ -1,0 +1,181 @@
+-- Tests how the formats of imports read files as people save them, and that they read back what exports write.
+local arguments = require "kvserver.arguments"
+local formats = require "kvserver.transfer.formats"
+local process = require "kvserver.process"
+local source = require "kvserver.transfer.source"
+local spool = require "kvserver.transfer.spool"
+
+local BOM <const> = "\xEF\xBB\xBF"
+
+-- Returns key -> value (with the flags after a bar), the format, and the notes.
+local function read(text, name)
+  local file <close> = spool.open()
+  file:write(text)
+  local keys <const>, notes <const>, warn <const> = {}, {}, arguments.warn
+  local _ <close> = setmetatable({}, { __close = function() arguments.warn = warn end })
+  function arguments.warn(note) notes[#notes + 1] = note end
+  local input <const> = source.of(file:rewind(), "file")
+  name = name or formats.recognize(input)
+  formats.by_name[name].read(input, function(_, key, value, flags)
+    keys[key] = value .. (flags and "|" .. flags or "")
+  end)
+  return keys, name, notes
+end
+
+local function write(name, entries)
+  local format, parts = formats.by_name[name], {}
+  for _, entry in ipairs(entries) do format = format.entry(entry[1], entry[2], nil, 1) and format or format.fallback end
+  for i, entry in ipairs(entries) do parts[i] = format.entry(entry[1], entry[2], nil, i) end
+  return (format.first or "") .. table.concat(parts) .. (format.last and format.last(#entries) or "")
+end
+
+describe("an import", function()
+  local KEYS <const> = { a = "grün, ja", b = "2" }
+  local FILES <const> = {
+    jsonl = {
+      '{"key":"a","value":"grün, ja"}\n{"key":"b","value":"2"}\n',
+      '# keys\n{"Key": "a", "VALUE": "gr\\u00fcn, ja"},\n// more\n{"value_base64":"Mg==","key":"b","modified":7}\n',
+      '{\n  "key": "a",\n  "value": "grün, ja"\n}\n{\n  "key": "b",\n  "value": 2\n}\n',
+    },
+    json = {
+      '{"a":"grün, ja","b":2}\n', '{\n  // keys\n  "a": "grün, ja",\n  "b": "2",\n}\n',
+      '[{"key":"a","value":"grün, ja","modified":3},{"key":"b","value":{"base64":"Mg=="},"modified":4}]\n',
+    },
+    consul = {
+      '[\n\t{\n\t\t"key": "a",\n\t\t"flags": 0,\n\t\t"value": "Z3LDvG4sIGph"\n\t},\n'
+        .. '\t{\n\t\t"key": "b",\n\t\t"flags": 0,\n\t\t"value": "Mg=="\n\t}\n]\n',
+      '[{"LockIndex":0,"Key":"a","Flags":0,"Value":"Z3LDvG4sIGph"},{"Key":"b","Flags":0,"Value":"Mg=="}]\n',
+    },
+    etcd = {
+      '{"header":{"cluster_id":17603981147666864688,"revision":3},"kvs":[{"key":"YQ==","create_revision":2,'
+        .. '"mod_revision":2,"version":1,"value":"Z3LDvG4sIGph"},{"key":"Yg==","value":"Mg=="}],"count":2}\n',
+    },
+    csv = {
+      'key,value\na,"grün, ja"\nb,2\n', 'sep=;\nKey;Value;\na;grün, ja;\n;;\nb;2;\n', "VALUE\tKEY\ngrün, ja\ta\n2\tb\n",
+      'Settings, as of today\n,\n# note\n"key","value"\n"a","grün, ja"\n# a, b\n"",""\n"b","2"\n',
+      "name | value\na | grün, ja\nb    | 2\n", 'id,key,value\n1,a,"grün, ja"\n2,b,2\n',
+    },
+    env = {
+      "a=grün, ja\nb=2\n", "# keys\nexport a='grün, ja' # why\n  b = 2  # two\n", 'a="grün, ja"\nb="2"\n',
+    },
+  }
+  local FORMS <const> = {
+    function(text) return text end,
+    function(text) return BOM .. text:gsub("\n", "\r\n") end,
+    function(text) return (text:gsub("\n", "\r")) end,
+    function(text) return "\n" .. text:gsub("\n", "\n\n") end,
+    function(text) return text:sub(1, -2) end,
+  }
+  for _, name in ipairs { "jsonl", "json", "consul", "etcd", "csv", "env" } do
+    it(("recognizes %s in all its forms, also if blocks end at any byte"):format(name), function()
+      local block_bytes <const> = spool.BLOCK_BYTES
+      finally(function() spool.BLOCK_BYTES = block_bytes end)
+      for _, text in ipairs(FILES[name]) do
+        for _, form in ipairs(FORMS) do
+          assert.same({ KEYS, name }, { table.unpack({ read(form(text)) }, 1, 2) }, text)
+        end
+      end
+      for bytes = 3, 9 do
+        spool.BLOCK_BYTES = bytes
+        assert.same(KEYS, (read(FILES[name][#FILES[name] > 1 and 2 or 1])))
+      end
+    end)
+  end
+
+  it("keeps numbers and flags exact, and reads missing values of Consul and etcd as empty", function()
+    assert.same({ a = "1.50", b = "12345678901234567890", c = "true" },
+      (read '{"a":1.50,"b":12345678901234567890,"c":true}'))
+    assert.same({ a = "|18446744073709551615" }, (read '[{"key":"a","flags":18446744073709551615,"value":null}]'))
+    assert.same({ a = "" }, (read '{"header":{},"kvs":[{"key":"YQ=="}]}'))
+    assert.same({}, (read '{"header":{"revision":1}}'))
+  end)
+
+  it("reads the quotes and escapes of .env files, and expands nothing", function()
+    assert.same({ A = 'x\n"\\q', B = "1\nkey,value\n$HOME", C = "#fff", D = "", E = "a=b" },
+      (read 'A="x\\n\\"\\q"\r\nB=\'1\r\nkey,value\r\n$HOME\'\r\nC=#fff\r\nD= # none\r\nE=a=b'))
+  end)
+
+  it("names the parts of a file that it skips", function()
+    assert.same({ 'file: line 1: skipped above the header: "Title"', 'file: line 2: the column "note" is ignored' },
+      (select(3, read "Title\nkey,value,note\na,1,x\n")))
+    assert.same({ 'file: line 1: the field "flag" is ignored (did you mean flags?)' },
+      (select(3, read(('{"key":"a","value":"1","flag":1}\n'):rep(2)))))
+  end)
+
+  it("refuses a broken or ambiguous file with its line and the cause", function()
+    for text, message in pairs {
+      ['{"key":"a","value":"1"}\n\n{"key":"b","value":"2"\n'] = "line 3: invalid JSON: the value that begins here",
+      ['{"key":"a","value":"1"}\n{"key":"b\n{"key":"c","value":"3"}\n'] = "line 2: invalid JSON",
+      ['{"key":"a","value":"1"}\n{"key":"b"}\n'] = 'line 2: "b": expected the field value',
+      ['{"key":"a","value":"1"}\n{"key":"b","value":"1","value":"2"}\n'] = "line 2: invalid JSON: duplicate field",
+      ['{"key":"a","value":"1"}\n{"key":"b","value":{"c":1}}\n'] = "line 2: value: expected a string, got an object",
+      ['{"key":"a","value":"1"}\n{"key":"b","value":"1","ttl":"1s"}\n'] = "line 2: ttl: unknown field (did you mean",
+      ['{"key":"a","value":"1","host":"h"}'] = "line 1: the object can be one key with its value, or a table of keys",
+      ['{\n"a":"1",\n"b":null}'] = 'line 3: "b": expected a string, a number or a boolean, got null',
+      ['{\n"a":"1"\n"b":"2"}'] = "line 3: invalid JSON: expected a comma or }",
+      ['Title\n{\n"a":"1"}'] = "line 1: expected JSON, as in line 2",
+      ['[{"key":"a","value":"test"}]'] = "line 1: the values can be text or base64",
+      ['[{"key":"a","flags":0,"value":"MQ=="},\n{"key":"b","flags":0,"value":"!"}]'] = "line 2: value: expected base64",
+      ['[{"key":"a","flags":18446744073709551616,"value":""}]'] = "line 1: flags: expected an integer from 0",
+      ['[{"key":"a","flags":0,"value":""},\n'] = "line 2: invalid JSON: expected ], but the file ends",
+      ['{"header":{},"kvs":[{"key":"YQ=="}],"more":true}'] = "line 1: the export lacks keys",
+      ['{"format":"kvserver-snapshot","version":2}\n{"key":"a"}'] = "line 1: this file is a backup",
+      ["a,1\nb,2\n"] = "line 1: unknown format",
+      ["key,value,Value\n"] = "line 1: the header has two columns for the value",
+      ['key,value\n"a","1\n2"\nb,1,5\n'] = "line 4: the header has no column for cell 3",
+      ["key,value\na;1\n"] = 'line 2: expected 2 cells with "," between them, got 1',
+      ['key,value\na,"1\nb,2\n'] = "line 2: a quoted cell has no closing quote",
+      ['key,value\na,"1"2\n'] = 'line 2: expected "," after a quoted cell',
+      ["key,value\n#a,1\n"] = "line 2: the line can be a comment or a key",
+      ["key,value\na ,1\n"] = 'line 2: the key "a " has spaces around it',
+      ["key,value\na,1\nkey,value\n"] = "line 3: the header occurs again",
+      ["key,value\na,gr\xfcn\n"] = "line 2: the text is not UTF-8",
+      ["A=1\nB\n"] = "line 2: expected NAME=VALUE",
+      ['A=1\nB="2\nC=3\n'] = "line 2: the value has no closing quote",
+      ['A="1" 2\n'] = "line 1: expected nothing after the closing quote",
+      ["\xff\xfek\0e\0"] = "the file is in UTF-16",
+      ["\x1f\x8b\8\0"] = "the file is compressed with gzip",
+    } do
+      assert.matches(message, tostring(select(2, pcall(read, text))), 1, true)
+    end
+  end)
+end)
+
+describe("an export", function()
+  local TEXTS <const> = {
+    "", " ", " a ", "=1+1", "'=1+1", "''@a", "'", "'a", "-5", "'-5", "+a", "\t=a", "\ra", "a\r\nb\n", "a\r", '"',
+    'a"b,c;d', "#a", "key", "value", "\\n\\", "$(touch x) `a` ${b}", "ü\u{2028}<&>", BOM, "it's", "“a”",
+    "\27[0m", "~", "a #b", " =a",
+  }
+  local BYTES <const> = { "\0", "\xff\xfe", "\xfb\xef\xbe" } -- the base64 of the last one begins with a plus sign
+
+  for _, name in ipairs { "jsonl", "csv", "env", "consul" } do
+    it(("as %s is read back byte for byte"):format(name), function()
+      for _, values in ipairs { TEXTS, table.move(BYTES, 1, #BYTES, #TEXTS + 1, { table.unpack(TEXTS) }) } do
+        local entries <const>, expected <const> = {}, {}
+        for i, value in ipairs(values) do
+          entries[i] = { name ~= "env" and i > 1 and TEXTS[i] or "app/k" .. i, value }
+          expected[entries[i][1]] = value
+        end
+        assert.same({ expected, name, {} }, { read(write(name, entries)) })
+      end
+    end)
+  end
+
+  it("as CSV has no cell that a spreadsheet would run", function()
+    assert.equal("key,value\n'=a,'@b\n'+c,\"'\t=d\"\nn,-5\n",
+      write("csv", { { "=a", "@b" }, { "+c", "\t=d" }, { "n", "-5" } }))
+  end)
+
+  it("as .env gives a shell the exact values", function()
+    local entries <const>, script <const> = {}, {}
+    for i, value in ipairs(TEXTS) do
+      entries[i], script[i] = { "V" .. i, value }, ('printf "%%s\\0" "$V%d"'):format(i)
+    end
+    local result <const> = process.run {
+      args = { "bash", "--norc" }, stdin = write("env", entries) .. table.concat(script, "\n"),
+    }
+    assert.same({ table.concat(TEXTS, "\0") .. "\0", "" }, { result.stdout, result.stderr })
+    assert.error_matches(function() write("env", { { "a;b", "1" } }) end, "the format env has no way to write this key")
+  end)
+end)
