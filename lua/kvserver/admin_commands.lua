@@ -509,7 +509,8 @@ M.rows = {
     columns = CONSUL_KEY_COLUMNS, summary = "Lists the keys that a session of Consul's API holds",
     returns = "a list of records, as consul.key returns them",
     help = "The command reads all keys and values with the prefix, so give a prefix if the store is large." },
-  { name = "consul.key", takes = { KEY }, example = "consul.key('greeting')", columns = CONSUL_KEY_COLUMNS,
+  { name = "consul.key", takes = { required("key", "string") }, example = "consul.key('greeting')",
+    columns = CONSUL_KEY_COLUMNS,
     summary = "Shows the holder and the flags of a key", returns = "a record; nil if the key does not exist",
     help = "session and name: the holder, if there is one. flags is a string, because it has 64 bits." },
 
