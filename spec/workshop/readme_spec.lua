@@ -10,6 +10,7 @@ local DOCUMENTS <const> = {
   "src/server/RECOVERY.md", "src/server/SECURITY.md", "src/server/UPGRADE.md", "src/ui/README.md",
   "lua/README.md", "scenarios/README.md", "spec/README.md", "src/httpapi/PROXIES.md", "src/httpapi/CONSUL.md",
   "lua/HOOKS.md",
+  "lua/KVCTL.md",
 }
 
 -- Returns the set of a document's anchors: its headings in lower case, with "-" for spaces and without punctuation.
