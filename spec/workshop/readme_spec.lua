@@ -5,11 +5,16 @@ local files = require "kvserver.files"
 local process = require "kvserver.process"
 local uv = require "luv"
 
-local DOCUMENTS <const> = {
-  "README.md", "src/README.md", "src/httpapi/README.md", "src/httpapi/RECIPES.md", "src/server/README.md",
-  "src/server/RECOVERY.md", "src/server/SECURITY.md", "src/server/UPGRADE.md", "src/ui/README.md",
-  "lua/README.md", "scenarios/README.md", "spec/README.md", "src/httpapi/PROXIES.md", "src/httpapi/CONSUL.md",
-}
+-- Returns the paths of all documents.
+local function documents()
+  local found <const> = { "README.md" }
+  for _, folder in ipairs { "src", "lua", "scenarios", "spec" } do
+    for _, name in ipairs(files.list(folder)) do
+      if name:find "%.md$" then found[#found + 1] = folder .. "/" .. name end
+    end
+  end
+  return found
+end
 
 -- Returns the set of a document's anchors: its headings in lower case, with "-" for spaces and without punctuation.
 local function anchors(page)
@@ -61,23 +66,9 @@ describe("spec/README.md", function()
 end)
 
 describe("the documents", function()
-  it("are all in the list DOCUMENTS", function()
-    local found <const> = { ["README.md"] = true }
-    for _, folder in ipairs { "src", "lua", "scenarios", "spec" } do
-      for _, name in ipairs(files.list(folder)) do
-        if name:find "%.md$" then found[folder .. "/" .. name] = true end
-      end
-    end
-    for _, path in ipairs(DOCUMENTS) do
-      assert.is_true(found[path], path)
-      found[path] = nil
-    end
-    assert.is_nil(next(found))
-  end)
-
-  it("link to files and headings that exist", function()
-    local count = 0
-    for _, path in ipairs(DOCUMENTS) do
+  it("link to files and headings that exist, and each document is the target of a link", function()
+    local linked <const> = { [uv.fs_realpath "README.md"] = true }
+    for _, path in ipairs(documents()) do
       local page <const> = examples.open(path)
       for link in page.text:gsub("\n```.-\n```", ""):gmatch "%]%(([^)%s]+)%)" do
         if not link:find "^https?:" then
@@ -86,10 +77,10 @@ describe("the documents", function()
           local where <const> = ("%s: %s"):format(path, link)
           assert.truthy(uv.fs_stat(file), where)
           assert.is_true(anchor == "" or anchors(examples.open(file))[anchor], where)
-          count = count + 1
+          if target ~= "" then linked[uv.fs_realpath(file)] = true end
         end
       end
     end
-    assert.is_true(count >= 10)
+    for _, path in ipairs(documents()) do assert.is_true(linked[uv.fs_realpath(path)], path) end
   end)
 end)

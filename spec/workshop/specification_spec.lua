@@ -1,6 +1,6 @@
--- Checks that spec/README.md and src/README.md mention only files, options and names that exist. In the last section of
--- spec/README.md, a table lists the parts of the original specification, and where the code implements them. Each name
--- in a row must occur in the files of that row.
+-- Checks that spec/SPECIFICATION.md and src/README.md mention only files, options and names that exist. The tables of
+-- spec/SPECIFICATION.md list the parts of the original specification, and where the code implements them. Each name in
+-- a row must occur in the files of that row.
 
 local directory = require "spec.support.directory"
 local files = require "kvserver.files"
@@ -42,9 +42,9 @@ end
 -- Returns the rows of the table that maps the specification to the code. Each row is { left =, right =, terms = }.
 -- `terms` lists the texts in backticks in the right column.
 local function rows()
-  local section <const> = directory.read_file("spec/README.md"):match "\n## From the specification to the code\n(.*)$"
+  local text <const> = directory.read_file "spec/SPECIFICATION.md"
   local list <const> = {}
-  for left, right in section:gmatch "\n| ([^\n]-) | ([^\n]-) |%f[\n]" do
+  for left, right in text:gmatch "\n| ([^\n]-) | ([^\n]-) |%f[\n]" do
     local row <const> = { left = left, right = right, terms = {} }
     for term in right:gmatch "`([^`]+)`" do row.terms[#row.terms + 1] = term end
     if right ~= "here" then list[#list + 1] = row end
