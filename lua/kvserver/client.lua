@@ -408,6 +408,7 @@ function M.ttl_ms(options)
   return options.ttl and math.ceil(texts.ms(options.ttl)) or options.ttl_ms or nil
 end
 
+--- Sets a key. `modified` is its new version. With a TTL, the response also has `lease` and `expires_in_ms`.
 function Client:put(key, value, options)
   options = options or {}
   local body <const> = { value = value, ttl_ms = M.ttl_ms(options), lease = options.lease or nil }
@@ -608,6 +609,7 @@ function Client:release_lease(lease, options)
   return write(self, "DELETE", ("/leases/%d"):format(lease), {}, options)
 end
 
+--- Sends GET /status: the role, the term and the indices of the node.
 function Client:status(options)
   return call(self, "GET", "/status", nil, options)
 end
@@ -636,6 +638,7 @@ function Client:update_member(id, change, options)
   return call(self, "PUT", "/cluster/members/" .. httpclient.percent_encode(id), member_body(change), options)
 end
 
+--- Removes a member from the cluster.
 function Client:remove_member(id, options)
   return call(self, "DELETE", "/cluster/members/" .. httpclient.percent_encode(id), nil, options)
 end
@@ -669,6 +672,7 @@ function Client:rotate_token(id, change, options)
   return call(self, "POST", "/tokens/" .. httpclient.percent_encode(id) .. "/rotate", change or {}, options)
 end
 
+--- Removes an access token.
 function Client:remove_token(id, options)
   return call(self, "DELETE", "/tokens/" .. httpclient.percent_encode(id), nil, options)
 end

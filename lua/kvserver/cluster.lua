@@ -186,6 +186,7 @@ function Cluster:pause(id)
   process_of(self, id):kill("sigstop")
 end
 
+--- Lets a paused member continue.
 function Cluster:resume(id)
   process_of(self, id):kill("sigcont")
 end
@@ -243,6 +244,7 @@ function Cluster:wait_leader(timeout_ms)
   return id, term
 end
 
+--- Kills all members that still run.
 function Cluster:close()
   for _, c in pairs(self.clients) do c:close() end
   for id, child in pairs(self.processes) do

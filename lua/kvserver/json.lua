@@ -19,6 +19,7 @@ local SPARSE_LENGTH_MAX <const> = 10 -- as in lua-cjson, a longer array must be 
 cjson.decode_invalid_numbers(false)
 cjson.decode_max_depth(DEPTH_MAX)
 
+--- The value that stands for `null`.
 M.null = cjson.null
 
 local ARRAY <const> = {}

@@ -52,6 +52,7 @@ function Event:set(...)
   for waker in pairs(self.waiters) do waker:wake() end
 end
 
+--- Returns whether the event is set.
 function Event:is_set()
   return self.values ~= nil
 end

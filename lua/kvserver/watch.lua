@@ -73,6 +73,7 @@ function Watch:next(within)
   return self:next_before(within and self.client.clock:now() + texts.ms(within) or math.huge)
 end
 
+--- Ends the watch, and closes its connections.
 function Watch:close()
   self.why = self.why or "closed"
   if self.client.close then self.client:close() end

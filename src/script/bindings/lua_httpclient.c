@@ -203,12 +203,16 @@ static struct script_pending *send_request(lua_State *L) {
   return pending;
 }
 
+/* request{method=, target=, headers=, body=, timeout_ms=} -> response; or nil, the kind of the failure, and a message.
+ * Only `target`, the path with the query, is required. */
 static int client_request(lua_State *L) {
   script_check_wait(L);
   struct script_pending *pending = send_request(L);
   return script_await(L, pending);
 }
 
+/* start{method=, target=, headers=, body=, timeout_ms=} -> call. Sends a request, and does not wait for the
+ * response. */
 static int client_start(lua_State *L) {
   struct script_pending *pending = send_request(L);
   struct script_pending **call = lua_newuserdatauv(L, sizeof *call, 2);
@@ -231,6 +235,7 @@ static int call_wait(lua_State *L) {
   return script_await(L, pending);
 }
 
+/* close(): closes the connection. */
 static int client_close(lua_State *L) {
   struct client *client = luaL_checkudata(L, 1, client_type);
   if (client->http != NULL) http_client_destroy(client->http);

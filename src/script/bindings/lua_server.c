@@ -226,9 +226,8 @@ static int open_and_wait(lua_State *L, const struct config *config) {
 }
 
 /* start(config) -> server; or nil, a message, and "refused" (the data directory cannot be used) or "failed" (any other
- * reason). Blocks the calling task while the data directory is read or the host name is looked up. Upvalue 1 is the
- * version of the program. */
-static int start(lua_State *L) {
+ * reason). Blocks the calling task while the data directory is read or the host name is looked up. */
+static int start(lua_State *L) { /* upvalue 1 is the version of the program */
   lua_settop(L, 1);
   lua_check_signature(L, 1, "server.start");
   struct config config = {.id = ""};
@@ -243,6 +242,7 @@ static int start(lua_State *L) {
 
 /* ---- a node that serves ---- */
 
+/* port() -> the port on which the node listens. */
 static int get_port(lua_State *L) {
   lua_pushinteger(L, server_config(check_open(L)->server)->listen_port);
   return 1;
@@ -473,7 +473,8 @@ static int wait_failed(lua_State *L) {
   return script_await(L, pending);
 }
 
-/* close(), __gc and __close. Without a previous stop(), connections end abruptly. Closing again has no effect. */
+/* close(): frees the node, as the end of a `<close>` variable and the garbage collector do. Without a previous stop(),
+ * connections end abruptly. Closing again has no effect. */
 static int close(lua_State *L) {
   struct lua_server *self = luaL_checkudata(L, 1, type_name);
   struct server *server = self->server;
