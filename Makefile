@@ -437,7 +437,7 @@ make check        make lint, then make test three times: normally, with SAN=addr
 make mutants      add known bugs to a copy of the code, one at a time; the tests must find each   ARGS="--only NAME"
 make torture      kill nodes under load and cut their power; acknowledged writes must survive   ARGS="--rounds 200"
 make scenarios    run all scenarios, simulated with new seeds, then with processes   ARGS="--seeds 1..1000 --only chaos"
-make reference    update the generated parts of scenarios/README.md and lua/README.md
+make reference    write lua/MODULES.md, and the generated parts of scenarios/README.md and lua/README.md
 make fuzz         test the parsers with random input   FUZZ_SECONDS=60 (for each parser)
 make bench        compare kvserver with nginx, etcd and Redis   BENCHES="http durable"
 make deps         install the packages for run and test; also: deps-lint, deps-fuzz, deps-bench, deps-ui

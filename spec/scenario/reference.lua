@@ -6,11 +6,14 @@
 --
 -- A verb is a function whose comment has a `@verb` line. This line shows how to call the function. `make reference`
 -- updates the document.
+local doc_comments = require "spec.support.doc_comments"
+
+local wrapped <const> = doc_comments.wrapped
+
 local M = {}
 
 local BEGIN <const> = "<!-- `make reference` generates the list of verbs from the comments in lua/. -->\n"
 local END <const> = "<!-- The generated list of verbs ends here. -->\n"
-local WIDTH <const> = 120
 
 -- The files that contain verbs, in the order of the reference.
 local FILES <const> = {
@@ -44,44 +47,16 @@ end
 
 -- ---- comments ----
 
--- Splits a comment at its tags. Returns a list of { tag =, text = }, with the lines of each text joined. The first item
--- has no tag: it is the text before the first tag.
-local function tags_of(lines)
-  local list = { { text = "" } }
-  for _, line in ipairs(lines) do
-    local text <const> = line:gsub("^%-%-%-?%s?", "")
-    local tag, rest = text:match("^@(%l+)(.*)")
-    if tag then
-      list[#list + 1] = { tag = tag, text = rest }
-    else
-      list[#list].text = list[#list].text .. " " .. text
-    end
-  end
-  for _, item in ipairs(list) do item.text = item.text:gsub("%s+", " "):gsub("^ ", ""):gsub(" $", "") end
-  return list
-end
-
 -- Maps an LDoc tag to the field of the verb's table that collects the texts of this tag.
 local LISTS <const> = { tparam = "given", param = "given", treturn = "returns", ["return"] = "returns" }
 
--- Formats an LDoc tag for the reference: "[opt] table options among (...)" becomes "`options`: among (...)". Returns
--- nil for a parameter without a description.
-local function shown_tag(item)
-  local text = item.text:gsub("^%[[^%]]*%]%s*", "")
-  if item.tag == "treturn" then return (text:gsub("^(%S+)%s*", "%1: ", 1):gsub(": $", "")) end
-  if item.tag == "return" then return text end
-  if item.tag == "tparam" then text = text:gsub("^%S+%s+", "", 1) end
-  local name, meaning = text:match("^(%S+)%s*(.*)$")
-  return meaning ~= "" and ("`%s`: %s"):format(name, meaning) or nil
-end
-
 local function verb_of(lines, code, file)
-  local tags <const> = tags_of(lines)
+  local tags <const> = doc_comments.tags(lines)
   local verb = { comment = tags[1].text, given = {}, returns = {}, file = file }
   for i = 2, #tags do
     local list <const> = verb[LISTS[tags[i].tag]]
     if tags[i].tag == "verb" then verb.text = tags[i].text end
-    if list then list[#list + 1] = shown_tag(tags[i]) end
+    if list then list[#list + 1] = doc_comments.tag_text(tags[i].tag, tags[i].text) end
   end
   if not verb.text then return nil end
   verb.name = verb.text:match("^[%l.]+[.:]([%l_]+)")
@@ -91,44 +66,19 @@ local function verb_of(lines, code, file)
   return verb
 end
 
-local function add_verbs(list, file)
-  local path <const> = "lua/kvserver/" .. file
-  local comment = {}
-  for line in io.lines(path) do
-    if line:find "^%-%-" then
-      if line:find "^%-%-%-" then comment = {} end
-      comment[#comment + 1] = line
-    else
-      list[#list + 1] = #comment > 0 and verb_of(comment, line, path) or nil
-      comment = {}
-    end
-  end
-end
-
 --- Returns all verbs.
 -- @treturn table a list of tables with `text`, `comment`, `given`, `returns`, `group`, `file`, `owner` (such as
 -- "c.net"), `name` (such as "heal") and `code_name` (the name of the function in the code)
 function M.verbs()
   local list = {}
-  for _, file in ipairs(FILES) do add_verbs(list, file) end
+  for _, file in ipairs(FILES) do
+    local path <const> = "lua/kvserver/" .. file
+    for _, one in ipairs(doc_comments.read(path)) do list[#list + 1] = verb_of(one.lines, one.code, path) end
+  end
   return list
 end
 
 -- ---- the text ----
-
-local function wrapped(text, indent, first)
-  local lines, line = {}, first
-  for word in text:gmatch("%S+") do
-    if #line + #word + 1 > WIDTH and line:find "%S" then
-      lines[#lines + 1] = line
-      line = indent .. word
-    else
-      line = line:find "[^%s-]" and line .. " " .. word or line .. word
-    end
-  end
-  lines[#lines + 1] = line
-  return table.concat(lines, "\n") .. "\n"
-end
 
 local function shown(verb)
   local parts = { wrapped(("`%s`: %s"):format(verb.text, verb.comment), "  ", "- ") }

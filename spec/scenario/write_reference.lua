@@ -1,4 +1,5 @@
---- Updates the generated parts of scenarios/README.md and lua/README.md, for `make reference`.
+--- Writes lua/MODULES.md and the generated parts of scenarios/README.md and lua/README.md, for `make reference`.
+local modules_page = require "spec.lua.modules_page"
 local options_table = require "spec.lua.options_table"
 local reference = require "spec.scenario.reference"
 
@@ -11,3 +12,4 @@ end
 
 rewrite("scenarios/README.md", reference.fill_in)
 rewrite("lua/README.md", options_table.fill_in)
+rewrite("lua/MODULES.md", modules_page.text)
