@@ -44,6 +44,9 @@ LINT_PACKAGES := clang clang-format clang-tidy lua-check
 FUZZ_PACKAGES := clang libclang-rt-dev
 UI_PACKAGES := chromium chromium-driver $(if $(shell command -v npm),,npm)
 PROXY_PACKAGES := nginx-light varnish
+DEB_PACKAGES := dpkg-dev binutils
+# Debian 12 has promtool only in the package of the Prometheus server.
+PROMTOOL_PACKAGE := $(if $(filter 12,$(DEBIAN)),prometheus,promtool)
 BENCH_PACKAGES = nginx-light wrk etcd-server redis-server redis-tools nghttp2-client $(UI_PACKAGES)
 
 # $(call install,PACKAGES) installs the missing packages. Without root, it prints the command that installs them.
@@ -153,6 +156,7 @@ FUZZ_TARGETS := $(patsubst spec/fuzz/%.c,$(BUILD)/%,$(sort $(wildcard spec/fuzz/
 .PHONY: help requirements FORCE
 .PHONY: lint lint-clang lint-format lint-includes lint-purity lint-words lint-lua lint-js lint-tidy
 .PHONY: deps deps-lint deps-fuzz deps-bench deps-ui test-ui test-openapi ui-pictures deps-proxies test-proxies
+.PHONY: deps-build deb deb-now test-package test-kubernetes test-alerts
 all: program native $(DOCUMENTS)
 program: $(BUILD)/kvserver
 
@@ -388,6 +392,8 @@ bench: deps deps-bench
 
 deps:
 	@$(call install,$(PACKAGES) $(TEST_PACKAGES))
+deps-build:
+	@$(call install,$(PACKAGES))
 deps-lint: deps
 	@$(call install,$(LINT_PACKAGES))
 deps-fuzz: deps
@@ -414,7 +420,21 @@ $(BUILD)/kvserver.service: lua/install/kvserver.service.in $(BUILD)/prefix.stamp
 	$(call show,unit $@)
 	$(Q)sed 's#@PREFIX@#$(PREFIX)#' $< >$@
 
+MANUAL = README.md $(shell find src lua scenarios spec -name '*.md') $(wildcard src/ui/pictures/*.png)
+EXAMPLES := $(wildcard lua/install/alerts.yml lua/install/kubernetes/*)
+# The two scenarios that are left out need the source tree.
+EXAMPLE_SCENARIOS := $(filter-out %/torture.lua %/kubernetes.lua,$(wildcard scenarios/*.lua scenarios/campaign/*.lua))
+
+# $(call install_documents,FOLDER,FILES,PREFIX) installs files with their paths, from which it removes the prefix.
+define install_documents
+@echo 'install $(DESTDIR)$(PREFIX)/share/doc/kvserver/$(1)'; for file in $(2); do \
+  install -D -m 644 $$file $(DESTDIR)$(PREFIX)/share/doc/kvserver/$(1)/$${file#$(3)}; \
+done
+endef
+
 install: program $(DOCUMENTS)
+	$(call install_documents,manual,$(MANUAL))
+	$(call install_documents,examples,$(EXAMPLES) $(EXAMPLE_SCENARIOS),lua/install/)
 	install -D -m 755 $(BUILD)/kvserver $(DESTDIR)$(PREFIX)/bin/kvserver
 	install -D -m 644 $(BUILD)/kvserver.1 $(DESTDIR)$(PREFIX)/share/man/man1/kvserver.1
 	install -D -m 644 $(BUILD)/kvserver.bash $(DESTDIR)$(PREFIX)/share/bash-completion/completions/kvserver
@@ -424,6 +444,49 @@ install: program $(DOCUMENTS)
 clean:
 	rm -rf build
 
+# ---- the Debian package ----
+
+deb:
+	@$(call install,$(PACKAGES) $(DEB_PACKAGES))
+	@rm -rf $(BUILD)/deb $(BUILD)/kvserver_*.deb
+	+@$(AGAIN) --silent install PREFIX=/usr DESTDIR=$(BUILD)/deb/debian/kvserver
+	+@$(AGAIN) deb-now
+# A second make finds the files of the packages that `deb` has installed.
+deb-now:
+	@lua/install/debian/build.sh $(BUILD)/deb $(BUILD) $(ARGPARSE) $(LUASSERT) $(LLHTTP_SOURCES) \
+	  $$($(CC) -print-file-name=liblua5.4-cjson.a)
+
+# ---- checks of the installation, which need more programs than `make test` ----
+
+DEBIAN_ROOT ?= build/debian
+KUBERNETES ?= build/kubernetes
+PROMTOOL ?= $(or $(shell command -v promtool),build/promtool/usr/bin/promtool)
+
+test-package: deb $(DEBIAN_ROOT)/etc/debian_version
+	@$(call install,lintian iproute2 git)
+	@spec/install/bare_debian.sh $(BUILD)/kvserver_*.deb $(DEBIAN_ROOT)
+$(DEBIAN_ROOT)/etc/debian_version:
+	@$(call install,debootstrap)
+	debootstrap --variant=minbase $$(. /etc/os-release && echo $$VERSION_CODENAME) $(DEBIAN_ROOT) $(MIRROR)
+
+test-kubernetes: deps $(KUBERNETES)/bin/kube-apiserver
+	@$(call install,iproute2)
+	+@$(AGAIN) program
+	@spec/install/kubernetes.sh $(BUILD)/kvserver $(KUBERNETES)/bin
+	@$(BUILD)/kvserver --script scenarios/kubernetes.lua
+$(KUBERNETES)/bin/kube-apiserver:
+	micromamba create --yes --quiet --prefix $(abspath $(KUBERNETES)) -c conda-forge \
+	  kubernetes-server kubernetes-client etcd
+
+test-alerts: $(PROMTOOL)
+	@spec/install/alerts.sh $(PROMTOOL)
+# The package is only unpacked, because its installation would start a server.
+build/promtool/usr/bin/promtool:
+	rm -rf build/promtool; mkdir -p build/promtool
+	cd build/promtool; apt-get download $(PROMTOOL_PACKAGE); dpkg-deb --fsys-tarfile *.deb | tar -x ./usr/bin/promtool
+
+# ---- help ----
+
 define HELP
 make              build the program and what the specs need; afterwards, you can also run `busted`
 make run          build the program and run three nodes on 127.0.0.1:7001 to 7003   ARGS="--log-level warn ..."
@@ -431,6 +494,9 @@ make test         build the program, run the specs, and write build/specs.xml   
 make test-ui      click on the web pages in a real browser   ARGS="spec/ui/cluster_browser.lua ..."
 make test-proxies use a node through nginx and Varnish, and from a real browser
 make test-openapi generate a TypeScript client from /openapi.json and run it; needs npm
+make test-package check the package with lintian; use it, and make install, on a bare Debian; needs root   MIRROR=URL
+make test-kubernetes   apply the manifests to a real API server, and run the pods' configuration; needs micromamba
+make test-alerts  check the alert rules with promtool
 make ui-pictures  take the pictures of the web pages for the documents
 make lint         check the warnings, the format and the include rules, run clang-tidy and luacheck
 make check        make lint, then make test three times: normally, with SAN=address, with SAN=thread
@@ -440,8 +506,9 @@ make scenarios    run all scenarios, simulated with new seeds, then with process
 make reference    write lua/MODULES.md, and the generated parts of scenarios/README.md and lua/README.md
 make fuzz         test the parsers with random input   FUZZ_SECONDS=60 (for each parser)
 make bench        compare kvserver with nginx, etcd and Redis   BENCHES="http durable"
-make deps         install the packages for run and test; also: deps-lint, deps-fuzz, deps-bench, deps-ui
-make install      install the program, its manual, bash completion and systemd unit   PREFIX=/usr/local DESTDIR=
+make deps         install the packages for run and test; also: deps-build, deps-lint, deps-fuzz, deps-bench, deps-ui
+make install      install the commands, manuals, bash completion, systemd unit and examples   PREFIX=/usr/local DESTDIR=
+make deb          write the Debian package build/kvserver_VERSION_ARCH.deb
 make clean        remove build/
 
 V=1 prints the whole commands. SAN=address or SAN=thread builds with sanitizers, for make, make run and make test.

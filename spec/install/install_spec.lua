@@ -29,10 +29,19 @@ describe("make install", function()
     return home:read(PREFIX:sub(2) .. path)
   end
 
+  -- Returns the installed files that are not in the folders manual and examples.
+  local function main_files()
+    local list <const> = {}
+    for _, name in ipairs(files.list(home.path .. PREFIX)) do
+      if not name:find "^share/doc/kvserver/%l+/" then list[#list + 1] = name end
+    end
+    return list
+  end
+
   it("installs only the program, its manual, the bash completion, a systemd unit and an example", function()
     assert.same({ "bin/kvserver", "lib/systemd/system/kvserver.service",
       "share/bash-completion/completions/kvserver", "share/doc/kvserver/cluster.lua",
-      "share/man/man1/kvserver.1" }, files.list(home.path .. PREFIX))
+      "share/man/man1/kvserver.1" }, main_files())
   end)
 
   it("installs a program that runs", function()
@@ -55,6 +64,30 @@ describe("make install", function()
     local result <const> = process.run { args = command }
     assert.equal(1, result.code)
     assert.equal("kvserver: connect: /nowhere: expected an existing data directory or socket\n", result.stderr)
+  end)
+
+  it("installs the pages of the manual, the alert rules and the manifests", function()
+    for installed, source in pairs {
+      ["manual/README.md"] = "README.md", ["manual/src/server/SECURITY.md"] = "src/server/SECURITY.md",
+      ["examples/alerts.yml"] = "lua/install/alerts.yml",
+      ["examples/kubernetes/pod.lua"] = "lua/install/kubernetes/pod.lua",
+    } do
+      assert.equal(directory.read_file(source), read("/share/doc/kvserver/" .. installed))
+    end
+  end)
+
+  it("installs scenarios that run without the source tree", function()
+    local folder <const> = home.path .. PREFIX .. "/share/doc/kvserver/examples/scenarios"
+    for _, name in ipairs(files.list(folder)) do
+      for module in directory.read_file(folder .. "/" .. name):gmatch 'require[ (]"([%l_]+)' do
+        assert.is_true(module ~= "spec" and module ~= "scenarios", name)
+      end
+    end
+    local result <const> = process.run {
+      args = { home.path .. PREFIX .. "/bin/kvserver", "--script", folder .. "/redirect.lua", "--seed", "1" },
+      cwd = home.path, timeout_ms = 60000,
+    }
+    assert.matches("\n1 passed, 0 failed", result.stdout, 1, true)
   end)
 
   it("installs the manual and the completion of this version", function()

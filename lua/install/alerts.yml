@@ -1,0 +1,88 @@
+# Alert rules for Prometheus. Each cluster needs a scrape job of its own, whose name begins with "kvserver".
+#
+# With --tokens, a node without a leader refuses GET /metrics. So the first two rules need no metric of such a node.
+groups:
+  - name: kvserver
+    rules:
+      - alert: KvserverNoLeader
+        expr: count by (job) (up{job=~"kvserver.*"}) unless count by (job) (kvserver_raft_role{role="leader"} == 1)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster {{ $labels.job }} has no leader, or Prometheus cannot read the leader's metrics."
+          description: "Without a leader, writes fail. Check that a majority of the members run and reach each other."
+      - alert: KvserverNodeDown
+        expr: up{job=~"kvserver.*"} == 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "Prometheus cannot read the metrics of {{ $labels.instance }}."
+          description: "Check that the node runs, what its /readyz says, and that the token of Prometheus is valid."
+      - alert: KvserverNotReady
+        expr: kvserver_ready == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is not ready."
+          description: "GET /readyz at this node gives the reason, and says what to do."
+      - alert: KvserverMemberUnreachable
+        expr: kvserver_raft_peer_last_contact_seconds > 30
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader {{ $labels.instance }} gets no reply from {{ $labels.peer }}."
+          description: "The cluster survives fewer failures. Start the member, repair its network, or remove it."
+      - alert: KvserverMemberLags
+        expr: kvserver_raft_peer_match_lag_entries > 10000
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.peer }} stays more than 10,000 entries behind the leader."
+          description: "Check the disk and the network of this member."
+      - alert: KvserverFrequentElections
+        expr: max by (job) (increase(kvserver_raft_leader_changes_total[15m])) > 5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader of {{ $labels.job }} has changed more than 5 times in 15 minutes."
+          description: "Disks or links are slow, or --election-ms is too short for them."
+      - alert: KvserverSlowDisk
+        expr: histogram_quantile(0.99, rate(kvserver_wal_fsync_duration_seconds_bucket[5m])) > 0.05
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "On {{ $labels.instance }}, more than 1 % of the syncs take longer than 50 ms, the default heartbeat."
+          description: "Writes wait for the disk. Use a faster disk, or one that no other program uses."
+      - alert: KvserverDiskFull
+        expr: increase(kvserver_raft_refused_total{reason="disk_full"}[5m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes, because disks are full."
+          description: "Free some space, or enlarge the disks. The data can use at most about 45 % of a disk."
+      - alert: KvserverOverloaded
+        expr: increase(kvserver_raft_refused_total{reason="overloaded"}[2m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps refusing requests, because it is overloaded."
+          description: "Reduce the load, or check whether a disk is slow."
+      - alert: KvserverConnectionsNearLimit
+        expr: kvserver_http_connections / kvserver_http_connections_max > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses more than 90 % of its connections."
+          description: "Look for a client that does not close its connections, or raise --max-connections."
+      - alert: KvserverLeasesLate
+        expr: kvserver_leases_late_seconds > 10
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "On {{ $labels.instance }}, keys and locks expire more than 10 s late."
+          description: "The cluster cannot end leases in time. Check its load and its disks."
+      - alert: KvserverCertificateExpires
+        expr: (kvserver_tls_certificate_expires_seconds > 0) - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }}, or a CA above it, expires within 14 days."
+          description: "Replace the certificate files. The node reads them without a restart."

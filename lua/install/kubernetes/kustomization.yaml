@@ -1,0 +1,15 @@
+# A cluster in Kubernetes: `kubectl apply -k` with this folder. ../README.md has all steps.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources:
+  - kvserver.yaml
+# The name of the ConfigMap ends with a hash of pod.lua. So after a change of this file, the pods restart one by one.
+configMapGenerator:
+  - name: kvserver
+    files:
+      - pod.lua
+# Replace newName with the name of the image in your registry.
+images:
+  - name: kvserver
+    newName: registry.example.com/kvserver
+    newTag: 0.2.0

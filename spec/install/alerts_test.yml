@@ -1,0 +1,69 @@
+# Tests lua/install/alerts.yml: `promtool test rules spec/install/alerts_test.yml`. Each test lists all firing alerts.
+rule_files: [../../lua/install/alerts.yml]
+tests:
+  - name: a healthy node without TLS causes no alert
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvserver",instance="a"}', values: 1+0x30}
+      - {series: 'up{job="other",instance="x"}', values: 0+0x30}
+      - {series: 'kvserver_raft_role{job="kvserver",instance="a",role="leader"}', values: 1+0x30}
+      - {series: 'kvserver_ready{job="kvserver",instance="a"}', values: 1+0x30}
+      - {series: 'kvserver_raft_peer_last_contact_seconds{job="kvserver",instance="a",peer="b"}', values: 0.05+0x30}
+      - {series: 'kvserver_raft_peer_match_lag_entries{job="kvserver",instance="a",peer="b"}', values: 100+0x30}
+      - {series: 'kvserver_raft_leader_changes_total{job="kvserver",instance="a"}', values: 9+0x30}
+      - {series: 'kvserver_wal_fsync_duration_seconds_bucket{job="kvserver",instance="a",le="0.01"}', values: 0+60x30}
+      - {series: 'kvserver_wal_fsync_duration_seconds_bucket{job="kvserver",instance="a",le="+Inf"}', values: 0+60x30}
+      - {series: 'kvserver_raft_refused_total{job="kvserver",instance="a",reason="disk_full"}', values: 7+0x30}
+      - {series: 'kvserver_raft_refused_total{job="kvserver",instance="a",reason="overloaded"}', values: 7+0x30}
+      - {series: 'kvserver_http_connections{job="kvserver",instance="a"}', values: 50+0x30}
+      - {series: 'kvserver_http_connections_max{job="kvserver",instance="a"}', values: 100+0x30}
+      - {series: 'kvserver_leases_late_seconds{job="kvserver",instance="a"}', values: 0+0x30}
+      - {series: 'kvserver_tls_certificate_expires_seconds{job="kvserver",instance="a"}', values: 0+0x30}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 30m, exp_samples: []}
+
+  - name: a cluster whose nodes refuse GET /metrics has no leader, even if another cluster has one
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvserver",instance="a"}', values: 0+0x30}
+      - {series: 'up{job="kvserver-2",instance="b"}', values: 1+0x30}
+      - {series: 'kvserver_raft_role{job="kvserver-2",instance="b",role="leader"}', values: 1+0x30}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="KvserverNoLeader",job="kvserver"}', value: 1}
+          - {labels: '{alertname="KvserverNodeDown",job="kvserver"}', value: 1}
+
+  - name: each problem of a running node causes its alert
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kvserver",instance="a"}', values: 1+0x30}
+      - {series: 'kvserver_raft_role{job="kvserver",instance="a",role="leader"}', values: 0+0x30}
+      - {series: 'kvserver_ready{job="kvserver",instance="a"}', values: 0+0x30}
+      - {series: 'kvserver_raft_peer_last_contact_seconds{job="kvserver",instance="a",peer="b"}', values: 0+60x30}
+      - {series: 'kvserver_raft_peer_match_lag_entries{job="kvserver",instance="a",peer="b"}', values: 0+1000x30}
+      - {series: 'kvserver_raft_leader_changes_total{job="kvserver",instance="a"}', values: 0+1x30}
+      - {series: 'kvserver_wal_fsync_duration_seconds_bucket{job="kvserver",instance="a",le="0.1"}', values: 0+30x30}
+      - {series: 'kvserver_wal_fsync_duration_seconds_bucket{job="kvserver",instance="a",le="+Inf"}', values: 0+60x30}
+      - {series: 'kvserver_raft_refused_total{job="kvserver",instance="a",reason="disk_full"}', values: 0+1x30}
+      - {series: 'kvserver_raft_refused_total{job="kvserver",instance="a",reason="overloaded"}', values: 0+1x30}
+      - {series: 'kvserver_http_connections{job="kvserver",instance="a"}', values: 95+0x30}
+      - {series: 'kvserver_http_connections_max{job="kvserver",instance="a"}', values: 100+0x30}
+      - {series: 'kvserver_leases_late_seconds{job="kvserver",instance="a"}', values: 20+0x30}
+      - {series: 'kvserver_tls_certificate_expires_seconds{job="kvserver",instance="a"}', values: 86400+0x30}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="KvserverNoLeader"}', value: 1}
+          - {labels: '{alertname="KvserverNotReady"}', value: 1}
+          - {labels: '{alertname="KvserverMemberUnreachable"}', value: 1}
+          - {labels: '{alertname="KvserverMemberLags"}', value: 1}
+          - {labels: '{alertname="KvserverFrequentElections"}', value: 1}
+          - {labels: '{alertname="KvserverSlowDisk"}', value: 1}
+          - {labels: '{alertname="KvserverDiskFull"}', value: 1}
+          - {labels: '{alertname="KvserverOverloaded"}', value: 1}
+          - {labels: '{alertname="KvserverConnectionsNearLimit"}', value: 1}
+          - {labels: '{alertname="KvserverLeasesLate"}', value: 1}
+          - {labels: '{alertname="KvserverCertificateExpires"}', value: 1}

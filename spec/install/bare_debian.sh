@@ -1,0 +1,67 @@
+#!/bin/bash
+# bare_debian.sh PACKAGE ROOT: follows lua/install/README.md on a bare Debian, for `make test-package`. Needs root.
+# ROOT is the result of debootstrap. One copy of it gets the package and no source tree. Another copy gets a clone of the
+# last commit, and `make install`. Both must have the same files, and run the same commands.
+#
+# systemd does not run in these copies, so the script starts the command of the unit itself.
+set -euo pipefail
+package=$(realpath "$1") bare=$(realpath "$2")
+work=$(mktemp -d)
+trap 'rm -rf --one-file-system "$work"' EXIT
+
+# block SECTION NUMBER: prints a ```sh block of the page.
+block() {
+  awk -v title="## $1" -v wanted="$2" '/^## / { inside = $0 == title }
+    /^```/ { number += inside && /sh$/; open = /sh$/; next } inside && open && number == wanted' lua/install/README.md
+}
+
+# inside ROOT COMMANDS [OPTION]: runs commands in /tmp of a copy. Their mounts and processes end with them.
+inside() {
+  unshare --mount --pid --fork --kill-child ${3:-} bash -ec '
+    mount -t proc proc "$1/proc"; mount --rbind /dev "$1/dev"
+    [ -z "$3" ] || ip link set lo up
+    exec chroot "$1" env -i -C /tmp PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C.UTF-8 \
+      DEBIAN_FRONTEND=noninteractive ${http_proxy:+"http_proxy=$http_proxy"} ${CFLAGS:+"CFLAGS=$CFLAGS"} \
+      MAKEFLAGS="-j$(nproc)" bash -e -o pipefail -c "$2"' - "$work/$1" "$2" "${3:-}"
+}
+
+copy() {
+  cp -a "$bare" "$work/$1"
+  cp /etc/hosts /etc/resolv.conf "$work/$1/etc"
+  # apt asks no questions, and uses the same mirror as on this machine.
+  { echo 'APT::Get::Assume-Yes "true";'; apt-config dump Acquire::http; } >"$work/$1/etc/apt/apt.conf.d/test"
+}
+
+# use ROOT PREFIX: starts a node, writes a key and runs a scenario, in a network that has only a loopback device.
+use() {
+  inside "$1" "
+    systemctl() {
+      mkdir -p /var/lib/kvserver; mkfifo ready
+      env -C /var/lib/kvserver \$(sed -n 's/^ExecStart=//p' $2/lib/systemd/system/kvserver.service) >ready &
+      exec 3<ready; read -r -t 120 -u 3
+    }
+    $(block "A Debian package" 2 | sed "s#/usr/#$2/#")" --net | tee "$work/output"
+  grep -q '^hello' "$work/output"
+  grep -q '^1 passed, 0 failed' "$work/output"
+}
+
+lintian --fail-on error "$package"
+
+copy package
+install -D -t "$work/package/tmp/build" "$package"
+inside package "apt-get update; $(block "A Debian package" 1 | grep -v '^make ')" >"$work/log" || { cat "$work/log"; exit 1; }
+use package /usr
+dpkg-deb --fsys-tarfile "$package" | tar -t | sed -n 's#^\./usr/\(.*[^/]\)$#\1#p' | sed 's#\.1\.gz$#.1#' |
+  grep -Ev '^share/doc/kvserver/(changelog\.gz|copyright|embedded/.*)$' | sort >"$work/packaged"
+inside package "apt-get purge kvserver >/dev/null; test ! -e /etc/kvserver.lua; test -e /var/lib/kvserver/kvdata/FORMAT"
+
+copy source
+git bundle create --quiet "$work/source/tmp/kvserver.bundle" HEAD
+inside source "apt-get update; apt-get install --no-install-recommends git make
+  git clone --quiet --bare kvserver.bundle; git clone --quiet file:///tmp/kvserver.git; cd kvserver
+  $(block "From the source" 1)
+  rm -r /tmp/kvserver*" >"$work/log" 2>&1 || { cat "$work/log"; exit 1; }
+cp lua/install/debian/kvserver.lua "$work/source/etc"
+use source /usr/local
+(cd "$work/source/usr/local" && find bin lib share ! -type d | sort) | diff "$work/packaged" -
+echo "The package and make install give the same files, and both work."

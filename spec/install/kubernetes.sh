@@ -1,0 +1,84 @@
+#!/bin/bash
+# kubernetes.sh KVSERVER TOOLS: runs the commands of the section "Kubernetes" in lua/install/README.md against a real
+# API server, for `make test-kubernetes`. TOOLS is the directory with etcd, kube-apiserver, kube-controller-manager and
+# kubectl. The controllers create pods and claims, but no kubelet runs them.
+#
+# Everything runs in a network namespace that has only a loopback device, and in a namespace of processes that ends with
+# this script.
+set -euo pipefail
+if [ $$ != 1 ]; then
+  exec unshare --map-root-user --net --pid --fork --kill-child --mount-proc bash "$0" "$@"
+fi
+ip link set lo up
+PATH=$(realpath "$2"):$(dirname "$(realpath "$1")"):$PATH
+page=$PWD/lua/install/README.md
+work=$(mktemp -d)
+trap 'code=$?; [ $code = 0 ] || tail -n 5 "$work"/*.log; kill -9 $(jobs -p); wait 2>/dev/null; rm -rf "$work"' EXIT
+cp lua/install/kubernetes/* "$work"
+cd "$work"
+export HOME=$work KUBECONFIG=$work/kubeconfig
+
+# expect TEXT COMMAND...: waits until the command prints this text.
+expect() {
+  local wanted=$1 got deadline=$((SECONDS + 300))
+  shift
+  until got=$("$@" 2>&1 | xargs -d '\n') && [ "$got" = "$wanted" ]; do
+    if ((SECONDS > deadline)); then echo "$*: expected \"$wanted\", got \"$got\""; exit 1; fi
+    sleep 2
+  done
+}
+
+secret=$(openssl rand -hex 16)
+echo "$secret,admin,admin,system:masters" >tokens.csv
+openssl ecparam -name prime256v1 -genkey -noout -out accounts.key
+etcd --data-dir etcd --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379 \
+  --listen-peer-urls http://127.0.0.1:2380 >etcd.log 2>&1 &
+kube-apiserver --etcd-servers http://127.0.0.1:2379 --bind-address 127.0.0.1 --advertise-address 127.0.0.1 \
+  --endpoint-reconciler-type none --cert-dir server --token-auth-file tokens.csv --service-cluster-ip-range 10.0.0.0/24 \
+  --service-account-issuer https://127.0.0.1:6443 --service-account-key-file accounts.key \
+  --service-account-signing-key-file accounts.key >apiserver.log 2>&1 &
+{
+  kubectl config set-cluster test --server https://127.0.0.1:6443 --certificate-authority server/apiserver.crt
+  kubectl config set-credentials admin --token "$secret"
+  kubectl config set-context test --cluster test --user admin
+  kubectl config use-context test
+} >/dev/null
+expect ok kubectl get --raw /readyz
+kube-controller-manager --kubeconfig kubeconfig --secure-port 0 --leader-elect=false \
+  --controllers statefulset,serviceaccount,pvc-protection,disruption >controllers.log 2>&1 &
+expect serviceaccount/default kubectl get serviceaccount -o name
+kubectl label namespace default pod-security.kubernetes.io/enforce=restricted
+
+# Runs the ```sh block with this number, without the commands that need a running container.
+run_block() {
+  awk -v wanted="$1" '/^## / { inside = $0 == "## Kubernetes" } /^```/ { number += inside && /sh$/; open = /sh$/; next }
+    inside && open && number == wanted && !/^kubectl (exec|rollout status) /' "$page" >block.sh
+  [ -s block.sh ] || { echo "the page has no block $1"; exit 1; }
+  bash -e -o pipefail block.sh
+}
+# expect_pods COUNT: waits until the StatefulSet has this number of pods and claims.
+expect_pods() {
+  expect "$(seq -s ' ' -f 'pod/kvserver-%g' 0 $(($1 - 1)))" kubectl get pods -o name
+  expect "$(seq -s ' ' -f 'persistentvolumeclaim/data-kvserver-%g' 0 $(($1 - 1)))" kubectl get pvc -o name
+}
+field() { kubectl get "$1" -o "jsonpath={$2}"; }
+has_new_claim() { [ "$(field pvc/data-kvserver-1 .metadata.uid)" != "$old_claim" ] && echo yes; }
+
+run_block 1
+run_block 2
+expect_pods 3
+expect 3 field pdb/kvserver .status.expectedPods
+expect kvserver-0.kvserver-members field pod/kvserver-0 '.spec.hostname}.{.spec.subdomain'
+config=$(field pod/kvserver-0 '.spec.volumes[?(@.name=="config")].configMap.name')
+field "configmap/$config" '.data.pod\.lua' | cmp - pod.lua
+run_block 1 # renews the certificates
+field secret/kvserver-tls '.data.kvserver-4\.pem' | base64 -d | cmp - tls/kvserver-4.pem
+run_block 3
+expect_pods 5
+run_block 4
+expect_pods 3
+old_claim=$(field pvc/data-kvserver-1 .metadata.uid)
+run_block 5
+expect yes has_new_claim
+expect_pods 3
+echo "$(kube-apiserver --version) accepts the manifests."
