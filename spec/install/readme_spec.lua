@@ -55,13 +55,11 @@ describe("the configuration of the pods", function()
       env = { POD_NAME = "kvserver-4", POD_NAMESPACE = "default", TLS_DIR = "tls" }, cwd = shell.home.path,
     }
     node:wait_line("ready on https://", 60000)
-    local count = 0
-    for name in ("kvserver kvserver.default kvserver.default.svc kvserver.default.svc.cluster.local"):gmatch "%S+" do
+    for _, suffix in ipairs { "", ".default", ".default.svc", ".default.svc.cluster.local" } do
+      local name <const> = "kvserver" .. suffix
       assert.equal("200", shell:run(("curl -s -o /dev/null -w '%%{http_code}' --noproxy '*' --cacert tls/ca.pem "
         .. "--resolve %s:7000:127.0.0.1 https://%s:7000/livez"):format(name, name)), name)
-      count = count + 1
     end
-    assert.equal(4, count)
     assert.not_matches("certificate_unfit", node.stderr, 1, true)
   end)
 end)

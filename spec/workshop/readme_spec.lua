@@ -1,8 +1,10 @@
 -- Runs the examples of README.md and spec/README.md as a reader would, and checks the links of all documents.
+local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local files = require "kvserver.files"
 local process = require "kvserver.process"
+local terminal = require "spec.support.terminal"
 local uv = require "luv"
 
 -- Returns the paths of all documents.
@@ -30,6 +32,26 @@ describe("README.md", function()
     assert.equal(5, examples.open("README.md"):check_requests())
   end)
 
+  it("shows the actual output of its console session", function()
+    local session <const> = examples.open("README.md"):section("The console"):match "\n```text\n(.-)```"
+    local home <close> = directory.new()
+    local node <close> = child.node { "--memory" }
+    local args <const> = { process.self() }
+    for word in session:match("^%$ build/kvserver ([^\n]+)"):gsub(":7000", ":" .. node.port):gmatch "%S+" do
+      args[#args + 1] = word
+    end
+    local t <close> = terminal.start(args, { HOME = home.path })
+    for line in session:gmatch "\n([^\n]+)" do
+      local prompt <const>, typed <const> = line:match "^(n1 leader# )(.*)$"
+      if prompt then
+        t:expect(prompt)
+        t:press(typed .. "\r")
+      end
+      t:expect((typed or line) .. "\n")
+    end
+    t:expect "n1 leader# "
+  end)
+
   it("has an example with three nodes, in which a read succeeds after one node was killed", function()
     local responses <const>, nodes <const> = examples.open("README.md"):run_cluster "Three nodes"
     assert.equal(3, nodes)
@@ -53,16 +75,18 @@ describe("README.md", function()
   end)
 end)
 
-describe("spec/README.md", function()
-  it("has an example spec, and this spec passes", function()
-    local dir <close> = directory.new()
-    dir:write("greeting_spec.lua", examples.open("spec/README.md").text:match "\n```lua\n(.-)```")
-    local result <const> = process.run {
-      args = { process.self(), arg[0], "--ignore-lua", dir.path .. "/greeting_spec.lua" }, timeout_ms = 10000,
-    }
-    assert.matches("1 success", result.stdout)
-    assert.equal(0, result.code)
-  end)
+describe("the example spec", function()
+  for _, path in ipairs { "README.md", "spec/README.md" } do
+    it(("of %s passes"):format(path), function()
+      local dir <close> = directory.new()
+      dir:write("example_spec.lua", examples.open(path).text:match "\n```lua\n([^`]-\ndescribe.-)```")
+      local result <const> = process.run {
+        args = { process.self(), arg[0], "--ignore-lua", dir.path .. "/example_spec.lua" }, timeout_ms = 60000,
+      }
+      assert.matches("1 success", result.stdout)
+      assert.equal(0, result.code)
+    end)
+  end
 end)
 
 describe("the documents", function()
