@@ -51,7 +51,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "On {{ $labels.instance }}, more than 1 % of the syncs take longer than 50 ms, the default heartbeat."
+          summary: "On {{ $labels.instance }}, 1 % of the syncs take longer than 50 ms, the default heartbeat."
           description: "Writes wait for the disk. Use a faster disk, or one that no other program uses."
       - alert: KvserverDiskFull
         expr: increase(kvserver_raft_refused_total{reason="disk_full"}[5m]) > 0

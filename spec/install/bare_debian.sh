@@ -1,7 +1,7 @@
 #!/bin/bash
 # bare_debian.sh PACKAGE ROOT: follows lua/install/README.md on a bare Debian, for `make test-package`. Needs root.
-# ROOT is the result of debootstrap. One copy of it gets the package and no source tree. Another copy gets a clone of the
-# last commit, and `make install`. Both must have the same files, and run the same commands.
+# ROOT is the result of debootstrap. One copy of it gets the package and no source tree. Another copy gets a clone of
+# the last commit, and `make install`. Both must have the same files, and run the same commands.
 #
 # systemd does not run in these copies, so the script starts the command of the unit itself.
 set -euo pipefail
@@ -49,7 +49,8 @@ lintian --fail-on error "$package"
 
 copy package
 install -D -t "$work/package/tmp/build" "$package"
-inside package "apt-get update; $(block "A Debian package" 1 | grep -v '^make ')" >"$work/log" || { cat "$work/log"; exit 1; }
+inside package "apt-get update; $(block "A Debian package" 1 | grep -v '^make ')" >"$work/log" ||
+  { cat "$work/log"; exit 1; }
 use package /usr
 dpkg-deb --fsys-tarfile "$package" | tar -t | sed -n 's#^\./usr/\(.*[^/]\)$#\1#p' | sed 's#\.1\.gz$#.1#' |
   grep -Ev '^share/doc/kvserver/(changelog\.gz|copyright|embedded/.*)$' | sort >"$work/packaged"

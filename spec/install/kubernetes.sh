@@ -34,9 +34,9 @@ openssl ecparam -name prime256v1 -genkey -noout -out accounts.key
 etcd --data-dir etcd --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379 \
   --listen-peer-urls http://127.0.0.1:2380 >etcd.log 2>&1 &
 kube-apiserver --etcd-servers http://127.0.0.1:2379 --bind-address 127.0.0.1 --advertise-address 127.0.0.1 \
-  --endpoint-reconciler-type none --cert-dir server --token-auth-file tokens.csv --service-cluster-ip-range 10.0.0.0/24 \
+  --endpoint-reconciler-type none --cert-dir server --token-auth-file tokens.csv \
   --service-account-issuer https://127.0.0.1:6443 --service-account-key-file accounts.key \
-  --service-account-signing-key-file accounts.key >apiserver.log 2>&1 &
+  --service-account-signing-key-file accounts.key --service-cluster-ip-range 10.0.0.0/24 >apiserver.log 2>&1 &
 {
   kubectl config set-cluster test --server https://127.0.0.1:6443 --certificate-authority server/apiserver.crt
   kubectl config set-credentials admin --token "$secret"
