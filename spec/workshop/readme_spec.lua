@@ -32,6 +32,23 @@ describe("README.md", function()
     assert.equal(5, examples.open("README.md"):check_requests())
   end)
 
+  it("shows the actual output of kvctl", function()
+    local node <close> = child.node { "--memory" }
+    local count = 0
+    for _, step in ipairs(examples.open("README.md"):commands()) do
+      if step.command:find "^build/kvctl " then
+        local result <const> = process.run {
+          args = { "bash", "--norc", "-c", (step.command:gsub("^build", process.self():match "^(.*)/")) },
+          env = { KVSERVER_ENDPOINTS = "127.0.0.1:" .. node.port }, timeout_ms = 60000,
+        }
+        local output <const> = result.stdout:gsub("\r", ""):gsub("\n$", "")
+        assert.same({ step.command, 0, step.output }, { step.command, result.code, output })
+        count = count + 1
+      end
+    end
+    assert.equal(5, count)
+  end)
+
   it("shows the actual output of its console session", function()
     local session <const> = examples.open("README.md"):section("The console"):match "\n```text\n(.-)```"
     local home <close> = directory.new()
