@@ -86,3 +86,9 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }}, or a CA above it, expires within 14 days."
           description: "Replace the certificate files. The node reads them without a restart."
+      - alert: KvserverHookFails
+        expr: increase(kvserver_hook_errors_total[2h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A hook of {{ $labels.instance }} has failed within the last 2 hours."
+          description: "The log of the node has the error. If the hook makes backups, check that the newest one exists."

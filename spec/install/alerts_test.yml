@@ -19,6 +19,7 @@ tests:
       - {series: 'kvserver_http_connections_max{job="kvserver",instance="a"}', values: 100+0x30}
       - {series: 'kvserver_leases_late_seconds{job="kvserver",instance="a"}', values: 0+0x30}
       - {series: 'kvserver_tls_certificate_expires_seconds{job="kvserver",instance="a"}', values: 0+0x30}
+      - {series: 'kvserver_hook_errors_total{job="kvserver",instance="a"}', values: 3+0x30}
     promql_expr_test:
       - {expr: ALERTS, eval_time: 30m, exp_samples: []}
 
@@ -52,6 +53,7 @@ tests:
       - {series: 'kvserver_http_connections_max{job="kvserver",instance="a"}', values: 100+0x30}
       - {series: 'kvserver_leases_late_seconds{job="kvserver",instance="a"}', values: 20+0x30}
       - {series: 'kvserver_tls_certificate_expires_seconds{job="kvserver",instance="a"}', values: 86400+0x30}
+      - {series: 'kvserver_hook_errors_total{job="kvserver",instance="a"}', values: 0+1x30}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m
@@ -67,3 +69,4 @@ tests:
           - {labels: '{alertname="KvserverConnectionsNearLimit"}', value: 1}
           - {labels: '{alertname="KvserverLeasesLate"}', value: 1}
           - {labels: '{alertname="KvserverCertificateExpires"}', value: 1}
+          - {labels: '{alertname="KvserverHookFails"}', value: 1}
