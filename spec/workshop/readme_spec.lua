@@ -1,17 +1,22 @@
 -- Runs the examples of README.md and spec/README.md as a reader would, and checks the links of all documents.
+local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local files = require "kvserver.files"
 local process = require "kvserver.process"
+local terminal = require "spec.support.terminal"
 local uv = require "luv"
 
-local DOCUMENTS <const> = {
-  "README.md", "src/README.md", "src/httpapi/README.md", "src/httpapi/RECIPES.md", "src/server/README.md",
-  "src/server/RECOVERY.md", "src/server/SECURITY.md", "src/server/UPGRADE.md", "src/ui/README.md",
-  "lua/README.md", "scenarios/README.md", "spec/README.md", "src/httpapi/PROXIES.md", "src/httpapi/CONSUL.md",
-  "lua/HOOKS.md",
-  "lua/KVCTL.md",
-}
+-- Returns the paths of all documents.
+local function documents()
+  local found <const> = { "README.md" }
+  for _, folder in ipairs { "src", "lua", "scenarios", "spec" } do
+    for _, name in ipairs(files.list(folder)) do
+      if name:find "%.md$" then found[#found + 1] = folder .. "/" .. name end
+    end
+  end
+  return found
+end
 
 -- Returns the set of a document's anchors: its headings in lower case, with "-" for spaces and without punctuation.
 local function anchors(page)
@@ -25,6 +30,43 @@ end
 describe("README.md", function()
   it("shows the actual responses of a new node", function()
     assert.equal(5, examples.open("README.md"):check_requests())
+  end)
+
+  it("shows the actual output of kvctl", function()
+    local node <close> = child.node { "--memory" }
+    local count = 0
+    for _, step in ipairs(examples.open("README.md"):commands()) do
+      if step.command:find "^build/kvctl " then
+        local result <const> = process.run {
+          args = { "bash", "--norc", "-c", (step.command:gsub("^build", process.self():match "^(.*)/")) },
+          env = { KVSERVER_ENDPOINTS = "127.0.0.1:" .. node.port }, timeout_ms = 60000,
+        }
+        local output <const> = result.stdout:gsub("\r", ""):gsub("\n$", "")
+        assert.same({ step.command, 0, step.output }, { step.command, result.code, output })
+        count = count + 1
+      end
+    end
+    assert.equal(5, count)
+  end)
+
+  it("shows the actual output of its console session", function()
+    local session <const> = examples.open("README.md"):section("The console"):match "\n```text\n(.-)```"
+    local home <close> = directory.new()
+    local node <close> = child.node { "--memory" }
+    local args <const> = { process.self() }
+    for word in session:match("^%$ build/kvserver ([^\n]+)"):gsub(":7000", ":" .. node.port):gmatch "%S+" do
+      args[#args + 1] = word
+    end
+    local t <close> = terminal.start(args, { HOME = home.path })
+    for line in session:gmatch "\n([^\n]+)" do
+      local prompt <const>, typed <const> = line:match "^(n1 leader# )(.*)$"
+      if prompt then
+        t:expect(prompt)
+        t:press(typed .. "\r")
+      end
+      t:expect((typed or line) .. "\n")
+    end
+    t:expect "n1 leader# "
   end)
 
   it("has an example with three nodes, in which a read succeeds after one node was killed", function()
@@ -50,36 +92,24 @@ describe("README.md", function()
   end)
 end)
 
-describe("spec/README.md", function()
-  it("has an example spec, and this spec passes", function()
-    local dir <close> = directory.new()
-    dir:write("greeting_spec.lua", examples.open("spec/README.md").text:match "\n```lua\n(.-)```")
-    local result <const> = process.run {
-      args = { process.self(), arg[0], "--ignore-lua", dir.path .. "/greeting_spec.lua" }, timeout_ms = 10000,
-    }
-    assert.matches("1 success", result.stdout)
-    assert.equal(0, result.code)
-  end)
+describe("the example spec", function()
+  for _, path in ipairs { "README.md", "spec/README.md" } do
+    it(("of %s passes"):format(path), function()
+      local dir <close> = directory.new()
+      dir:write("example_spec.lua", examples.open(path).text:match "\n```lua\n([^`]-\ndescribe.-)```")
+      local result <const> = process.run {
+        args = { process.self(), arg[0], "--ignore-lua", dir.path .. "/example_spec.lua" }, timeout_ms = 60000,
+      }
+      assert.matches("1 success", result.stdout)
+      assert.equal(0, result.code)
+    end)
+  end
 end)
 
 describe("the documents", function()
-  it("are all in the list DOCUMENTS", function()
-    local found <const> = { ["README.md"] = true }
-    for _, folder in ipairs { "src", "lua", "scenarios", "spec" } do
-      for _, name in ipairs(files.list(folder)) do
-        if name:find "%.md$" then found[folder .. "/" .. name] = true end
-      end
-    end
-    for _, path in ipairs(DOCUMENTS) do
-      assert.is_true(found[path], path)
-      found[path] = nil
-    end
-    assert.is_nil(next(found))
-  end)
-
-  it("link to files and headings that exist", function()
-    local count = 0
-    for _, path in ipairs(DOCUMENTS) do
+  it("link to files and headings that exist, and each document is the target of a link", function()
+    local linked <const> = { [uv.fs_realpath "README.md"] = true }
+    for _, path in ipairs(documents()) do
       local page <const> = examples.open(path)
       for link in page.text:gsub("\n```.-\n```", ""):gmatch "%]%(([^)%s]+)%)" do
         if not link:find "^https?:" then
@@ -88,10 +118,10 @@ describe("the documents", function()
           local where <const> = ("%s: %s"):format(path, link)
           assert.truthy(uv.fs_stat(file), where)
           assert.is_true(anchor == "" or anchors(examples.open(file))[anchor], where)
-          count = count + 1
+          if target ~= "" then linked[uv.fs_realpath(file)] = true end
         end
       end
     end
-    assert.is_true(count >= 10)
+    for _, path in ipairs(documents()) do assert.is_true(linked[uv.fs_realpath(path)], path) end
   end)
 end)
