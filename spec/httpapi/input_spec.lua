@@ -241,6 +241,7 @@ describe("the input of a request", function()
   it("is refused if the route cannot honour it, or if its meaning is not certain", function()
     refuses {
       { "PUT /kv/k", put_with '"expected":"x"', "POST /kv/cas" }, { "PUT /kv/k?dry_run=1", VALUE, "would be executed" },
+      { "PUT /kv/k?acquire=abc", VALUE, "/v1/kv/" }, { "DELETE /kv/k?recurse", "", "DELETE /kv?prefix=" },
       { "PUT /kv/k", put_with '"key":"other"', "key: not supported" },
       { "PUT /kv/k", put_with '"ttl":60', 'ttl: expected a duration such as "60s"' },
       { "PUT /kv/k", put_with '"ttl":"1m","ttl_ms":600', "mutually exclusive" },

@@ -79,6 +79,7 @@ static const char *find_field(const struct json_shape *shape, bool is_deep, cons
 /* ---- names that guard or limit a write ---- */
 
 #define USE_CONDITION "a condition needs the header If-Match or If-None-Match on one key, POST /kv/cas, or POST /txn"
+#define USE_CONSUL    "locks with a session are part of Consul's API, at /v1/kv/"
 
 enum guard_reach {
   GUARD_LOCAL, /* like GUARD_OWN; and the same holds for the synonyms */
@@ -106,6 +107,9 @@ static const struct guard {
     {"ttl_ms", GUARD_HEADER, " ttl* expir* ex px timetolive ", NULL},
     {"lease", GUARD_HEADER, " leaseid ", NULL},
     {"dry_run", GUARD_HEADER, "", "the request would be executed"},
+    {"acquire", GUARD_OWN, "", USE_CONSUL},
+    {"release", GUARD_OWN, "", USE_CONSUL},
+    {"recurse", GUARD_OWN, "", "use DELETE /kv?prefix=, or Consul's API at /v1/kv/"},
     {"client_id", GUARD_WRITE, "", NULL},
     {"seq", GUARD_WRITE, "", NULL},
     {"Idempotency-Key", GUARD_HEADER, "", NULL},
