@@ -40,7 +40,8 @@ names_of = $(subst $(comma), ,$(lastword $(subst :, ,$(1))))
 PACKAGES := gcc libc6-dev pkgconf $(foreach library,$(LIBRARIES),$(call package_of,$(library))) lua-argparse \
             lua-luassert
 TEST_PACKAGES := curl lua-busted lua5.4 jq openssl python3-requests
-LINT_PACKAGES := clang clang-format clang-tidy lua-check
+LINT_PACKAGES := clang clang-format clang-tidy lua-check shellcheck python3-pyflakes $(if $(shell command -v npm),,npm)
+NPM_LINT_PACKAGES := eslint@9.30.1 @eslint/js@9.30.1 globals@16.3.0 typescript@5.8.3 typescript-eslint@8.35.1
 FUZZ_PACKAGES := clang libclang-rt-dev
 UI_PACKAGES := chromium chromium-driver $(if $(shell command -v npm),,npm)
 PROXY_PACKAGES := nginx-light varnish
@@ -154,7 +155,7 @@ FUZZ_TARGETS := $(patsubst spec/fuzz/%.c,$(BUILD)/%,$(sort $(wildcard spec/fuzz/
 # ---- the program ----
 
 .PHONY: all program native run test specs check mutants torture scenarios reference fuzz fuzz-now bench install clean
-.PHONY: help requirements FORCE
+.PHONY: help requirements lint-scripts FORCE
 .PHONY: lint lint-clang lint-format lint-includes lint-purity lint-words lint-lua lint-js lint-tidy
 .PHONY: deps deps-lint deps-fuzz deps-bench deps-ui test-ui test-openapi ui-pictures deps-proxies test-proxies
 .PHONY: deps-clients deps-python-client test-clients test-python-client
@@ -346,10 +347,18 @@ reference: program
 
 TIDY := $(patsubst %.c,$(BUILD)/lint/%.tidy,$(SOURCES) $(NATIVE_SOURCES))
 C_FILES := $(sort $(wildcard src/*.[ch] src/*/*.[ch] src/*/*/*.[ch] spec/*/*.[ch]))
+SHELL_FILES := $(wildcard lua/install/debian/*.sh lua/install/debian/p* spec/clients/*.sh spec/install/*.sh \
+                          spec/httpapi/*/*.sh)
+# These files have no type annotations, so only their syntax is checked.
+UNTYPED_JS := $(patsubst %,src/ui/%.js,api charts describe diagram dom explain index keys lab members moment \
+                                       pointer report run value)
+TYPED_JS := $(filter-out $(UNTYPED_JS),$(wildcard src/ui/*.js))
+NPM_LINT := build/npm-lint
 LUA_DIRS := $(wildcard lua spec scenarios)
 
 lint: deps deps-lint
-	+@$(AGAIN) --keep-going lint-clang lint-format lint-includes lint-purity lint-words lint-lua lint-js lint-tidy
+	+@$(AGAIN) --keep-going lint-clang lint-format lint-includes lint-purity lint-words lint-lua lint-js lint-tidy \
+	  lint-scripts
 
 lint-clang: | requirements # clang has other warnings than gcc
 	$(call show,clang)
@@ -369,9 +378,17 @@ lint-words: program
 lint-lua:
 	$(call show,luacheck)
 	$(Q)luacheck --quiet $(LUA_DIRS)
-lint-js: # without node, only the browser finds these errors
-	$(call show,node --check)
-	$(Q)! command -v node >/dev/null || for file in src/ui/*.js; do node --input-type=module --check <$$file; done
+lint-js: # tsc checks the types in the files that have the comment @ts-check
+	$(call show,eslint and tsc)
+	$(Q)for file in $(UNTYPED_JS); do node --input-type=module --check <$$file; done
+	$(Q)$(NPM_LINT)/node_modules/.bin/eslint --config spec/lint/eslint.config.mjs --max-warnings 0 $(TYPED_JS) \
+	  $(wildcard spec/*/*.mjs spec/*/*/*.ts)
+	$(Q)! grep -L '^// @ts-check' $(TYPED_JS) | sed 's/$$/: expected the line "\/\/ @ts-check"/' | grep .
+	$(Q)$(NPM_LINT)/node_modules/.bin/tsc --allowJs --noEmit --strict --target es2022 --module es2022 $(TYPED_JS)
+lint-scripts:
+	$(call show,shellcheck and pyflakes)
+	$(Q)shellcheck --severity=warning $(SHELL_FILES)
+	$(Q)/usr/bin/python3 -I -m pyflakes spec
 lint-tidy: $(TIDY)
 
 # make rebuilds the object file when an included header has changed, and then clang-tidy checks the file again. The
@@ -417,6 +434,8 @@ deps-build:
 	@$(call install,$(PACKAGES))
 deps-lint: deps
 	@$(call install,$(LINT_PACKAGES))
+	@[ -x $(NPM_LINT)/node_modules/.bin/tsc ] || \
+	  npm install --silent --no-audit --no-fund --prefix $(NPM_LINT) $(NPM_LINT_PACKAGES)
 deps-fuzz: deps
 	@$(call install,$(FUZZ_PACKAGES))
 deps-bench: deps
@@ -534,7 +553,7 @@ make test-package check the package with lintian; use it, and make install, on a
 make test-kubernetes   apply the manifests to a real API server, and run the pods' configuration; needs micromamba
 make test-alerts  check the alert rules with promtool
 make ui-pictures  take the pictures of the web pages for the documents
-make lint         check the warnings, the format and the include rules, run clang-tidy and luacheck
+make lint         check the warnings, the format and the include rules, run the linters and tsc
 make check        make lint, then make test three times: normally, with SAN=address, with SAN=thread
 make mutants      add known bugs to a copy of the code, one at a time; the tests must find each   ARGS="--only NAME"
 make torture      kill nodes under load and cut their power; acknowledged writes must survive   ARGS="--rounds 200"

@@ -13,7 +13,7 @@ ip link set lo up
 PATH=$(realpath "$2"):$(dirname "$(realpath "$1")"):$PATH
 page=$PWD/lua/install/README.md
 work=$(mktemp -d)
-trap 'code=$?; [ $code = 0 ] || tail -n 5 "$work"/*.log; kill -9 $(jobs -p); wait 2>/dev/null; rm -rf "$work"' EXIT
+trap '[ $? = 0 ] || tail -n 5 "$work"/*.log; kill -9 $(jobs -p); wait 2>/dev/null; rm -rf "$work"' EXIT
 cp lua/install/kubernetes/* "$work"
 cd "$work"
 export HOME=$work KUBECONFIG=$work/kubeconfig

@@ -1,4 +1,5 @@
 // Shows what Consul's API adds to the store: the list of sessions, and the holder and the flags of a key.
+// @ts-check
 import { getText, pathOf } from "./api.js";
 import { h, plural, setText } from "./dom.js";
 
@@ -24,9 +25,9 @@ const READ_MS = 2000;
 const ITEMS_MAX = 200;
 const NS_PER_SECOND = 1e9;
 
-const panel = document.getElementById("sessions");
+const panel = /** @type {HTMLElement} */ (document.getElementById("sessions"));
 const note = document.getElementById("sessions-note");
-const list = document.getElementById("sessions-list");
+const list = /** @type {HTMLElement} */ (document.getElementById("sessions-list"));
 
 let nextRead = 0; // the time from which the list may be read again
 let shown = ""; // the response that the list shows
@@ -51,15 +52,14 @@ export async function showSessions(count) {
   nextRead = Infinity;
   try {
     const text = await getText("/v1/session/list?stale");
-    /** @type {Session[]} */
-    const sessions = JSON.parse(text).sort((a, b) => a.CreateIndex - b.CreateIndex);
+    const sessions = /** @type {Session[]} */ (JSON.parse(text)).sort((a, b) => a.CreateIndex - b.CreateIndex);
     if (text !== shown) list.replaceChildren(...sessions.slice(0, ITEMS_MAX).map(createItem));
     shown = text;
     setText(note, plural(sessions.length, "session")
       + (sessions.length > ITEMS_MAX ? `; the oldest ${ITEMS_MAX} are shown` : ""));
     panel.hidden = sessions.length === 0;
   } catch (error) {
-    setText(note, `The list may be outdated: ${error.message}`);
+    setText(note, `The list may be outdated: ${error instanceof Error ? error.message : error}`);
   }
   nextRead = Date.now() + READ_MS;
 }
