@@ -171,7 +171,7 @@ bool sim_world_restore(struct sim_world *world, uint8_t number, struct bytes bac
   world->check.is_off = true;
   for (uint8_t i = 0; i < world->config.nodes_count; i++) {
     lose_disk(&world->nodes[i]);
-    world->nodes[i].founders = i == number ? (uint8_t)(1u << i) : 0;
+    world->nodes[i].founders = (uint8_t)(i == number ? 1u << i : 0);
   }
   sim_storage_fail(&node->storage, &(struct simdisk_fault){.call = SIMDISK_CALLS, .after = calls, .status = STATUS_IO});
   bool is_done = restore_once(node, backup, why) == STATUS_OK;
