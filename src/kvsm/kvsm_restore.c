@@ -510,6 +510,17 @@ static bool take_add_failure(struct line *line, enum client_reply reply, struct 
   return line_take_text(line, "}");
 }
 
+/* Reads the rest of a deletion's reply, after "deleted":. */
+static bool take_deletion(struct line *line, struct client_record *record) {
+  if (!line_take_number(line, UINT32_MAX, &record->number)) return false;
+  record->reply = CLIENT_REPLY_PREFIX_MORE;
+  if (line_take_text(line, some_left)) return true;
+  record->reply = CLIENT_REPLY_PREFIX_LAST;
+  if (line_take_text(line, none_left)) return true;
+  record->reply = CLIENT_REPLY_DELETED;
+  return line_take_text(line, "}");
+}
+
 static bool take_reply(struct line *line, uint64_t index_max, struct client_record *record) {
   record->number = 0;
   record->condition = 0;
@@ -549,14 +560,7 @@ static bool take_reply(struct line *line, uint64_t index_max, struct client_reco
     record->reply = CLIENT_REPLY_CONDITION_FAILED;
     return line_take_number(line, index_max, &record->number) && line_take_text(line, "}");
   }
-  if (!line_take_text(line, "{\"ok\":true,\"deleted\":") || !line_take_number(line, UINT32_MAX, &record->number))
-    return false;
-  record->reply = CLIENT_REPLY_PREFIX_MORE;
-  if (line_take_text(line, some_left)) return true;
-  record->reply = CLIENT_REPLY_PREFIX_LAST;
-  if (line_take_text(line, none_left)) return true;
-  record->reply = CLIENT_REPLY_DELETED;
-  return line_take_text(line, "}");
+  return line_take_text(line, "{\"ok\":true,\"deleted\":") && take_deletion(line, record);
 }
 
 static const char *read_record(struct line *line, uint64_t index_max, struct client_record *record) {
