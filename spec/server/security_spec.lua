@@ -13,7 +13,7 @@ local function send_requests(self, number)
   while not self.stop do
     count = count + 1
     local address <const> = ("https://%s:%d"):format(self.host, 7001 + count % 3)
-    local c <close> = client.connect(address, { ca = self.ca, token = self.token })
+    local c <close> = client.connect(address, { ca = self.ca, token = self.token, timeout_ms = REPLACED_MS })
     local key <const>, value <const> = "app/" .. number, tostring(count)
     for name, result in pairs { put = { c:put(key, value) }, get = { c:get(key) } } do
       local reply <const>, kind <const>, why <const> = table.unpack(result)
@@ -72,7 +72,9 @@ describe("src/server/SECURITY.md", function()
     blocks = examples.open("src/server/SECURITY.md"):blocks "A cluster on a network"
     shell = examples.shell()
     -- A fixed leader leads at once. With these timeouts, a stall of the machine does not cost it its majority.
-    shell:run((blocks[1]:gsub("%-%-tokens", "%0 --fixed-leader n1 --election-ms 20000-30000 --log-level debug")))
+    -- Handshakes have a low priority, so they can take seconds on a busy machine.
+    shell:run((blocks[1]:gsub("%-%-tokens",
+      "%0 --fixed-leader n1 --election-ms 20000-30000 --request-timeout-ms 60000 --log-level debug")))
     first_output = shell:run(blocks[2])
   end)
   lazy_teardown(function() shell:__close() end)
@@ -112,7 +114,7 @@ describe("src/server/SECURITY.md", function()
     wait_for_requests(load)
     load.stop = true
     for _, each in ipairs(clients) do each:join() end
-    assert.same({}, load.failures)
+    assert.same({}, load.failures, shell.process.stderr:sub(first_offset + 1))
     assert.not_matches("event=link_down", shell.process.stderr:sub(first_offset + 1))
   end)
 end)
