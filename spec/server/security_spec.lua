@@ -71,10 +71,10 @@ describe("src/server/SECURITY.md", function()
   lazy_setup(function()
     blocks = examples.open("src/server/SECURITY.md"):blocks "A cluster on a network"
     shell = examples.shell()
-    -- A fixed leader leads at once. With these timeouts, a stall of the machine does not cost it its majority.
+    -- With a fixed leader and these timeouts, a stall of the machine costs neither an election nor the majority.
     -- Handshakes have a low priority, so they can take seconds on a busy machine.
     shell:run((blocks[1]:gsub("%-%-tokens",
-      "%0 --fixed-leader n1 --election-ms 20000-30000 --request-timeout-ms 60000 --log-level debug")))
+      "%0 --fixed-leader n1 --election-ms 5000-6000 --request-timeout-ms 60000 --log-level debug")))
     first_output = shell:run(blocks[2])
   end)
   lazy_teardown(function() shell:__close() end)
