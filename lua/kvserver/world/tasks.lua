@@ -32,9 +32,15 @@ end
 -- Sleeps for `ms` milliseconds. In the main task, raises an error as soon as the scenario has failed. Other tasks get
 -- no error, because they are cancelled after the failure.
 function Tasks:sleep(ms)
-  ms = math.max(0, ms)
-  if self.background[coroutine.running()] then return task.sleep(ms) end
-  if self.failed:wait(ms) then error(self.failure, 0) end
+  local until_ms <const> = self:now() + ms
+  repeat -- timers count whole milliseconds, so they can fire up to one too early
+    local left_ms <const> = math.max(0, until_ms - self:now())
+    if self.background[coroutine.running()] then
+      task.sleep(left_ms)
+    elseif self.failed:wait(left_ms) then
+      error(self.failure, 0)
+    end
+  until self:now() >= until_ms
 end
 
 local function with_trace(why)
