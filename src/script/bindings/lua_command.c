@@ -407,18 +407,7 @@ struct bytes lua_command_push(lua_State *L, int index, struct command *out) {
   return buffer_view(encoded);
 }
 
-void lua_command_push_table(lua_State *L, const struct command *command) {
-  luaL_checkstack(L, 6, "a command");
-  lua_createtable(L, 0, 6);
-  lua_pushstring(L, op_type_name(command->op));
-  lua_setfield(L, -2, "op");
-  set_bytes(L, "client_id", command->client_id);
-  lua_pushinteger(L, (lua_Integer)command->seq);
-  lua_setfield(L, -2, "seq");
-  if (command->token != 0) lua_set_integer(L, "token", command->token);
-  if (command->is_admin) lua_set_boolean(L, "is_admin", true);
-  if (command->condition.type == CONDITION_MODIFIED) lua_set_integer(L, "if_modified", command->condition.index);
-  if (command->condition.type == CONDITION_EXISTS) lua_set_boolean(L, "if_exists", true);
+static void set_operands(lua_State *L, const struct command *command) {
   switch (command->op) {
   case OP_BATCH_PUT:
   case OP_BATCH_DELETE:
@@ -478,6 +467,21 @@ void lua_command_push_table(lua_State *L, const struct command *command) {
   case OP_TYPES:
     return;
   }
+}
+
+void lua_command_push_table(lua_State *L, const struct command *command) {
+  luaL_checkstack(L, 6, "a command");
+  lua_createtable(L, 0, 6);
+  lua_pushstring(L, op_type_name(command->op));
+  lua_setfield(L, -2, "op");
+  set_bytes(L, "client_id", command->client_id);
+  lua_pushinteger(L, (lua_Integer)command->seq);
+  lua_setfield(L, -2, "seq");
+  if (command->token != 0) lua_set_integer(L, "token", command->token);
+  if (command->is_admin) lua_set_boolean(L, "is_admin", true);
+  if (command->condition.type == CONDITION_MODIFIED) lua_set_integer(L, "if_modified", command->condition.index);
+  if (command->condition.type == CONDITION_EXISTS) lua_set_boolean(L, "if_exists", true);
+  set_operands(L, command);
 }
 
 static void push_entry(lua_State *L, const struct log_entry *entry) {
