@@ -102,6 +102,17 @@ describe("--hooks", function()
     assert.same({ 1, 0 }, { metric(c, "errors"), metric(c, "restarts") })
   end)
 
+  it("passes a change that was sent before the node was ready", function()
+    local address <const> = cluster.own_host() .. ":7001"
+    dir:write("hooks.lua", 'on("change", "k", function(change) print("got " .. change.value) end)')
+    local early <close> = process.spawn {
+      cwd = dir.path, args = { process.self(), "--listen", address, "--data", "d", "--hooks", "hooks.lua" },
+    }
+    local writer <close> = client.connect(address, { timeout_ms = TIMEOUT_MS })
+    wait_until(function() return (writer:put("k", "early") or {}).ok end)
+    wait_log(early, "got early")
+  end)
+
   it("keeps the old hooks if the file has a syntax error after SIGHUP", function()
     start 'on("change", "in", function(change) kv.put("out", change.value) end)'
     wait_log(node, "event=loaded")
@@ -245,7 +256,8 @@ describe("the process of the hooks", function()
     local node <close> = assert(server.start { listen = "127.0.0.1:0" })
     local config <const> = { id = "n1", hooks = file.path, election_ms = "300-600", script_memory_bytes = 0 }
     local socket <close> = assert(admin.listen { node = node, config = config })
-    local hooks <close> = supervisor.start(node, config, socket, setmetatable(changed, { __index = supervisor.LIMITS }))
+    local limits <const> = setmetatable(changed, { __index = supervisor.LIMITS })
+    local hooks <close> = supervisor.start(node, config, socket, 0, limits)
     wait_until(function() return log.recent(1, "module=hooks event=failed .*" .. pattern)[1] end)
     hooks:stop()
   end

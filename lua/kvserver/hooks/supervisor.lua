@@ -2,7 +2,7 @@
 -- logs its errors and its output, and starts it again when it ends. No code of the hooks runs in the node.
 --
 --     assert(supervisor.check(config.hooks))
---     local hooks <close> = supervisor.start(node, config, socket)
+--     local hooks <close> = supervisor.start(node, config, socket, index)
 --
 -- The node never waits for the child, and reads from it at a limited rate. The descriptors of the child are:
 --
@@ -245,14 +245,15 @@ end
 -- @param node the running node (see kvserver.server)
 -- @tparam table config the result of kvserver.config.complete
 -- @param socket the admin socket of the node (see kvserver.admin)
+-- @tparam integer after the hooks get the changes after this log index
 -- @tparam[opt=M.LIMITS] table limits
 -- @return the hooks, a `<close>` value
-function M.start(node, config, socket, limits)
+function M.start(node, config, socket, after, limits)
   limits = limits or M.LIMITS
   local self <const> = setmetatable({
     node = node, config = config, socket = socket, limits = limits, reload = task.event(), signal = uv.new_signal(),
     lua_bytes = config.script_memory_bytes > 0 and config.script_memory_bytes or limits.lua_bytes,
-    after = node:status().last_index, -- the next child reports the changes after this index
+    after = after, -- the next child reports the changes after this index
   }, Hooks)
   self.signal:start("sighup", function() task.spawn(self.load_again, self) end)
   self.task = task.spawn(supervise, self)
