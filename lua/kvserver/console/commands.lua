@@ -33,7 +33,10 @@ local SYNC <const>, LINEARIZABLE <const> = { mode = "sync" }, { read = "readinde
 local function expect(result, why, text)
   if result == nil then error(text and ("%s: %s"):format(why, text) or why, 0) end
   if type(result) == "table" and result.err_code then
-    error(("%s: %s"):format(result.err_code, result.err_msg or ""), 0)
+    local version <const> = result.err_code == "condition_failed" and result.modified
+    local state <const> = version and (version == 0 and "the key does not exist"
+      or ("the key exists, and has the version %d"):format(version))
+    error(("%s: %s"):format(result.err_code, state or result.err_msg or ""), 0)
   end
   return result
 end
