@@ -78,7 +78,7 @@ describe("loop", function()
     timer:arm(1)
     local start_ms = loop:now_ms()
     timer:arm(30)
-    assert.is_false(loop:turn(true))
+    while loop:turn(true) do end -- with a newer libuv, a turn can end before the timer is due
     assert.is_true(fired_ms - start_ms >= 29, "after " .. fired_ms - start_ms)
     fired_ms = nil
     loop:turn()
