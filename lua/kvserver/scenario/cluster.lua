@@ -33,6 +33,7 @@ function M.new(spec)
   })
   local self = setmetatable({
     world = world, by_id = {}, list = {}, counts = {}, slack_ms = 0, log = spec.log or function() end,
+    last_steps = {}, cleanups = {},
   }, Cluster)
   self.history = history.new(self)
   for i, id in ipairs(world.ids) do
@@ -96,15 +97,45 @@ function Cluster:stop()
   end
 end
 
+--- Adds a last step to the scenario or spec. The step runs once, unless there was an error before. Steps run in the
+-- order in which they were added.
+-- @tparam function f may wait, and may raise an error, which fails the scenario or spec
+function Cluster:at_end(f)
+  table.insert(self.last_steps, f)
+end
+
+--- Runs the functions of `at_end`.
+function Cluster:run_last_steps()
+  while self.last_steps[1] do table.remove(self.last_steps, 1)() end
+end
+
+--- Adds a function that always runs when the cluster is destroyed, before its world closes. The function that was
+-- added last runs first.
+-- @tparam function f must not wait
+function Cluster:on_destroy(f)
+  table.insert(self.cleanups, f)
+end
+
+-- Runs the functions of `on_destroy`. If one of them raises an error, the others still run.
+local function clean_up(self)
+  local f <const> = table.remove(self.cleanups)
+  if not f then return end
+  local _ <close> = setmetatable({}, { __close = function() clean_up(self) end })
+  f()
+end
+
 --- Ends all nodes at once, and removes their processes and temporary files.
 -- @verb c:destroy()
 function Cluster:destroy()
+  if self.is_gone then return end
   self.is_gone = true
-  self.world:close()
+  local _ <close> = setmetatable({}, { __close = function() self.world:close() end })
+  clean_up(self)
 end
 
-function Cluster:__close()
-  self:destroy()
+function Cluster:__close(why)
+  local _ <close> = setmetatable({}, { __close = function() self:destroy() end })
+  if why == nil and not self.is_gone then self:run_last_steps() end
 end
 
 --- Returns the node with this id ("n2") or number (2).

@@ -122,6 +122,7 @@ local function play(self, f)
   self.deadline = self.cluster.world:now() + texts.ms(self.options.timeout, TIMEOUT)
   self.cluster.world:spawn(end_in_time, self)
   f(self.cluster)
+  self.cluster:run_last_steps()
   local why <const> = broken(self)
   if why then error({ failed = why }, 0) end
   if not self.by_hand then undo(self) end -- ending the faults would change the last events of a saved session
