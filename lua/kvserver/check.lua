@@ -3,6 +3,7 @@
 --     local check = require "kvserver.check"
 --     kv.always("raft safety", check.raft(c))
 --     check.linearizable(load.history)
+local failure = require "kvserver.scenario.failure"
 local histories = require "kvserver.scenario.history"
 local linear = require "kvserver.linear"
 local execution = require "kvserver.scenario.execution"
@@ -16,7 +17,7 @@ local MAX_GAP <const> = "2s"
 local SAME_STATE_WITHIN <const> = "30s"
 
 local function fail(text, ...)
-  error({ failed = text:format(...) }, 0)
+  failure.raise { failed = text:format(...) }
 end
 
 local GUARANTEES <const> = {
@@ -30,7 +31,7 @@ local GUARANTEES <const> = {
 local function refuse(rule, operations, text, ...)
   local ids <const> = {}
   for _, op in pairs(operations) do ids[#ids + 1] = op.id end
-  error({ failed = text:format(...), rule = rule, guarantee = GUARANTEES[rule], operations = ids }, 0)
+  failure.raise { failed = text:format(...), rule = rule, guarantee = GUARANTEES[rule], operations = ids }
 end
 
 local function passed(text, ...)

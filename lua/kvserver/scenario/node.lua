@@ -1,4 +1,5 @@
 --- A node of a scenario's cluster, with its disk and its clock.
+local failure = require "kvserver.scenario.failure"
 local mistake = require "kvserver.mistake"
 local signature = require "kvserver.signature"
 local texts = require "kvserver.texts"
@@ -38,7 +39,7 @@ end
 -- @verb n:start()
 function Node:start()
   local ok, why = self:try_start()
-  if not ok then error({ failed = ("%s does not start: %s"):format(self.id, why) }, 0) end
+  if not ok then failure.raise { failed = ("%s does not start: %s"):format(self.id, why) } end
 end
 
 --- Tries to start the node.
@@ -340,8 +341,8 @@ function Disk:flip(options)
   local pattern <const> = options and options.file
   local name = self.node.world:flip(self.node.id, pattern)
   if not name then
-    error({ failed = ("expected %s to be down and to have a file that matches %s"):format(self.node.id,
-      pattern or "any name") }, 0)
+    failure.raise { failed = ("expected %s to be down and to have a file that matches %s"):format(self.node.id,
+      pattern or "any name") }
   end
   self.node.cluster.log("one bit is flipped in %s on the disk of %s", name, self.node.id)
   return name

@@ -2,6 +2,7 @@
 -- all worlds.
 local admin_client = require "kvserver.admin_client"
 local cluster = require "kvserver.cluster"
+local failure = require "kvserver.scenario.failure"
 local files = require "kvserver.files"
 local options = require "kvserver.options"
 local real = require "kvserver.world.real"
@@ -104,14 +105,14 @@ local function ask(self, id, ...)
   if client and not client.why_closed then return response, why end
   local child <const> = self.cluster.processes[id]
   if not self:wait_until(function() return child.exit_status end, END_MS) then
-    error({ failed = ("%s does not respond on its admin socket: %s"):format(id, why) }, 0)
+    failure.raise { failed = ("%s does not respond on its admin socket: %s"):format(id, why) }
   end
   return nil, why
 end
 
 function World:send_fault(id, what, ...)
   local ok, why = ask(self, id, "fault." .. what, ...)
-  if not ok and self:state(id) == "up" then error({ failed = ("%s: fault.%s: %s"):format(id, what, why) }, 0) end
+  if not ok and self:state(id) == "up" then failure.raise { failed = ("%s: fault.%s: %s"):format(id, what, why) } end
 end
 
 function World:raft_log(id, from, to)
@@ -162,7 +163,7 @@ function World:halt(id)
   local ended <const> = child:wait(END_MS)
   if not ended then
     self:destroy(id, {})
-    error({ failed = ("%s did not stop within %d ms"):format(id, END_MS) }, 0)
+    failure.raise { failed = ("%s did not stop within %d ms"):format(id, END_MS) }
   end
   if ended.code == 0 and ended.signal == 0 then return forget(self, id) end
   self.serves[id] = true -- the node failed during its shutdown, so state() must return "dead"
@@ -175,7 +176,7 @@ local function lose_power(self, id)
   self.serves[id] = nil
   local _, why = ask(self, id, "fault.lose_power")
   if not child.exit_status then
-    error({ failed = ("%s: the power cut could not be simulated: %s"):format(id, why) }, 0)
+    failure.raise { failed = ("%s: the power cut could not be simulated: %s"):format(id, why) }
   end
 end
 

@@ -1,5 +1,6 @@
 --- The world "inproc": all nodes run inside this process, with real sockets and files, so that a debugger can inspect
 -- them. kvserver.world lists the functions of all worlds.
+local failure = require "kvserver.scenario.failure"
 local log = require "kvserver.log"
 local options = require "kvserver.options"
 local real = require "kvserver.world.real"
@@ -81,7 +82,7 @@ function World:halt(id)
   stopping:cancel()
   close_node(self, id)
   if not stopped:is_set() and not self.deaths[id] then
-    error({ failed = ("%s did not stop within %d ms"):format(id, STOP_MS) }, 0)
+    failure.raise { failed = ("%s did not stop within %d ms"):format(id, STOP_MS) }
   end
 end
 
@@ -90,7 +91,7 @@ function World:destroy(id, how)
   local ok, _, why = true, nil, nil
   if how.lose_unsynced and self.servers[id] then ok, _, why = self.servers[id]:fault_lose() end
   close_node(self, id)
-  if not ok then error({ failed = ("%s: the power cut could not be simulated: %s"):format(id, why) }, 0) end
+  if not ok then failure.raise { failed = ("%s: the power cut could not be simulated: %s"):format(id, why) } end
 end
 
 function World:raft_log(id, from, to)

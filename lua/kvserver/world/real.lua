@@ -10,6 +10,7 @@
 --   * state, raft_log, transfer and close
 local cluster = require "kvserver.cluster"
 local config = require "kvserver.config"
+local failure = require "kvserver.scenario.failure"
 local faults = require "kvserver.world.faults"
 local files = require "kvserver.files"
 local json = require "kvserver.json"
@@ -211,10 +212,10 @@ end
 
 function World:hold(from, to, kind)
   if kind then
-    error({
+    failure.raise {
       skipped = ("the world %s does not support net.hold with a type: real nodes hold messages of all types or none")
         :format(self.name),
-    }, 0)
+    }
   end
   self.faults:hold(from, to)
 end

@@ -1,5 +1,6 @@
 --- Sends HTTP requests to the nodes of a world, without retries, and without following redirects.
 local client = require "kvserver.client"
+local failure = require "kvserver.scenario.failure"
 
 local M = {}
 
@@ -160,7 +161,7 @@ function Requests:operate(id, op, timeout_ms)
     min_index = op.min_index, headers = headers_of(self, id, op.token),
   }, self.addresses)
   if not response and not NO_RESPONSE[kind] then
-    error({ failed = ("%s sent an invalid response to the request %s: %s, %s"):format(id, op.op, kind, text) }, 0)
+    failure.raise { failed = ("%s sent an invalid response to the request %s: %s, %s"):format(id, op.op, kind, text) }
   end
   return response, kind
 end
