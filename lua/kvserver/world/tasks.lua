@@ -1,6 +1,8 @@
 --- Runs the tasks of the worlds inproc and child, in real time. kvserver.world.virtual does so in virtual time.
 --
 -- The main task runs the scenario. An error in any task, or a call of fail(), ends the main task at its next wait.
+-- With kv.cluster, the code outside the tasks gets this error instead.
+local failure = require "kvserver.scenario.failure"
 local mistake = require "kvserver.mistake"
 local task = require "kvserver.task"
 local uv = require "luv"
@@ -86,9 +88,21 @@ end
 -- @tparam[opt] string trace the stack trace
 function Tasks:fail(why, trace)
   if self.failure then return end
-  self.failure = why
+  self.failure = failure.new(why)
   self.failed:set()
   if self.over then self.over:set(false, why, trace) end
+end
+
+--- Forgets the failure, so that code outside the tasks can wait again.
+function Tasks:recover()
+  self.failure, self.failed = nil, task.event()
+end
+
+--- Returns whether a coroutine is a task that `spawn` has started.
+-- @tparam thread thread
+-- @treturn boolean
+function Tasks:has(thread)
+  return self.background[thread] == true
 end
 
 local function run_main(over, f)

@@ -7,6 +7,7 @@
 -- The order of execution is deterministic: each task runs until it waits, and tasks run in the order in which they
 -- became ready. `wait` can also be called outside a task, or in another coroutine inside a task. In these cases, `wait`
 -- itself runs the other tasks and advances the clock.
+local failure = require "kvserver.scenario.failure"
 local mistake = require "kvserver.mistake"
 
 local M = {}
@@ -182,7 +183,7 @@ local function drive(self, wait)
   while true do
     run_ready(self)
     if wait.is_over then return end
-    if self.failure and wait.ended ~= self.main then error(self.failure, 0) end
+    if self.failure and (not self.main or wait.ended ~= self.main) then error(self.failure, 0) end
     advance(self)
   end
 end
@@ -198,6 +199,7 @@ function Virtual:wait(wait)
   begin(self, wait)
   local task <const> = self.tasks[coroutine.running()]
   if not task then
+    local _ <close> = self.surround and self.surround() -- the sandbox of a kv.cluster
     drive(self, wait)
   elseif not wait.is_over then
     wait.task, task.wait = task, wait
@@ -214,7 +216,19 @@ end
 
 --- Makes the main task raise an error at its next wait. Later calls do nothing.
 function Virtual:fail(why)
-  self.failure = self.failure or why
+  self.failure = self.failure or failure.new(why)
+end
+
+--- Forgets the failure, so that code outside the tasks can wait again.
+function Virtual:recover()
+  self.failure = nil
+end
+
+--- Returns whether a coroutine is one of the tasks.
+-- @tparam thread thread
+-- @treturn boolean
+function Virtual:has(thread)
+  return self.tasks[thread] ~= nil
 end
 
 --- Ends a wait before its event happens.
@@ -238,9 +252,11 @@ function Virtual:run(f)
   return true, table.unpack(main.results, 1, main.results.n)
 end
 
-function Virtual:close()
+--- Cancels all tasks.
+-- @param[opt] kept the handle of a task that continues
+function Virtual:close(kept)
   local rest = {}
-  for _, task in pairs(self.tasks) do rest[#rest + 1] = task end
+  for _, task in pairs(self.tasks) do rest[#rest + 1] = task ~= kept and task or nil end
   table.sort(rest, function(a, b) return a.number < b.number end)
   for _, task in ipairs(rest) do task:cancel() end
 end
