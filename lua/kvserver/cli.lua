@@ -142,7 +142,8 @@ end
 --- Runs the scenarios that the script has declared. The C program calls this function after `main` has returned.
 function M.finish()
   local scenario <const> = package.loaded["kvserver.scenario"]
-  if scenario and #scenario.list > 0 then os.exit(scenario.finish(_G.arg), true) end
+  local code <const> = scenario and scenario.finish(_G.arg)
+  if code then os.exit(code, true) end
 end
 
 local function console_arguments(list)

@@ -10,6 +10,7 @@
 --     end)
 --
 -- `kvserver --script FILE` runs the scenarios of a file, after it has executed the whole file.
+local busted = require "kvserver.scenario.busted"
 local client = require "kvserver.scenario.client"
 local cluster = require "kvserver.scenario.cluster"
 local load = require "kvserver.scenario.load"
@@ -17,6 +18,7 @@ local mistake = require "kvserver.mistake"
 local nemesis = require "kvserver.scenario.nemesis"
 local execution = require "kvserver.scenario.execution"
 local signature = require "kvserver.signature"
+local standalone = require "kvserver.scenario.standalone"
 local task = require "kvserver.task"
 local texts = require "kvserver.texts"
 local verbs = require "kvserver.scenario.verbs"
@@ -31,18 +33,18 @@ _G.assert = require "luassert"
 local Cluster = cluster.Cluster
 Cluster.client, Cluster.load, Cluster.nemesis, Cluster.calm = client.new, load.start, nemesis.start, nemesis.calm
 
-local function current()
-  return execution.current() or mistake.raise "this function works only inside a scenario"
+local function expect_run(run)
+  return run or mistake.raise "this function works only inside a scenario, or while a cluster of kv.cluster exists"
 end
 
-local last_cluster -- the last result of kv.cluster
+local function current()
+  return expect_run(execution.current())
+end
 
--- Returns the world whose clock kv.now and kv.sleep use. This is the world of the running scenario or, outside a
--- scenario, the world of `last_cluster`. Returns nil if there is no such world.
+-- Returns the world whose clock kv.now and kv.sleep use, or nil if there is no cluster.
 local function world()
-  local run <const> = execution.current()
-  local current_cluster <const> = run and run.cluster or last_cluster
-  return current_cluster and not current_cluster.is_gone and current_cluster.world or nil
+  local run <const> = execution.nearest()
+  return run and run.cluster and not run.cluster.is_gone and run.cluster.world or nil
 end
 
 -- ---- scenarios ----
@@ -92,23 +94,29 @@ function M.by_hand(name, seed, f)
   mistake.raise(("kv.by_hand: the file declares no scenario with the name %q"):format(name))
 end
 
---- Runs the declared scenarios. Returns the exit code.
+--- Ends a script: runs its scenarios, and closes the clusters that it has left open.
 -- @tparam {string,...} arguments the command line after the file
+-- @treturn ?integer the exit code; nil if the script has declared no scenarios
 function M.finish(arguments)
-  return require("kvserver.scenario.runner").run(M.list, arguments)
+  local code <const> = M.list[1] and require("kvserver.scenario.runner").run(M.list, arguments)
+  execution.close_rest()
+  return code
 end
 
---- Creates a cluster. Use this function in specs, in the console, or in a scenario that needs a second cluster. In sim,
--- the nodes start at once. In other worlds, c:start starts them. Outside a scenario, kv.now and kv.sleep use the clock
--- of this cluster.
--- @verb kv.cluster{nodes=3, world="sim", config=, seed=1}
+--- Creates a cluster. Use this function in specs, in scripts, in the console, or in a scenario that needs a second
+-- cluster. In sim, the nodes start at once. In other worlds, c:start starts them. Outside a scenario, the functions of
+-- `kv` refer to the newest cluster that still exists.
+-- @verb kv.cluster{nodes=3, world="sim", config=, seed=1, report=}
+-- @tparam[opt] table spec
+-- @tparam string spec.report a directory that gets a report when the cluster ends, as with --report
 -- @return the cluster, a `<close>` value
 function M.cluster(spec)
-  last_cluster = cluster.new(spec or {})
-  return last_cluster
+  local run <const> = execution.current()
+  local is_in_scenario <const> = run and run.scenario
+  return standalone.open(spec or {}, not is_in_scenario and busted.attach() or nil)
 end
 
--- ---- functions for the running scenario ----
+-- ---- functions for the running scenario, or for a cluster of kv.cluster ----
 
 --- Adds a line to the output of the run. A line break in the text becomes a space.
 -- @verb kv.mark(text, ...)
@@ -146,8 +154,9 @@ end
 -- @tparam integer event the number of the event
 -- @tparam string time the time of the event, since the start of the scenario
 function M.at(event, time)
-  local here <const> = current().cluster.world
+  local here <const> = expect_run(execution.nearest()).cluster.world
   if here.wait_event then return here:wait_event(event) end
+  if not time then mistake.raise "kv.at: time: expected a duration, because real nodes have no numbered events" end
   here:sleep(texts.ms(time) - here:now())
 end
 
@@ -173,7 +182,7 @@ end
 -- @param ... the arguments of the function
 -- @return a handle: `:join()` waits for the function and returns its results, `:cancel()` stops the function
 function M.spawn(f, ...)
-  return current().cluster.world:spawn(f, ...)
+  return expect_run(execution.nearest()):spawn(f, ...)
 end
 
 --- Waits until a condition holds. Fails the scenario if this takes longer than `within`.
@@ -183,7 +192,8 @@ end
 -- @tparam function f returns whether the condition holds; may call functions that wait
 -- @return the result of f
 function M.eventually(name, within, f)
-  return current().cluster:await(within, function() return name .. ": this did not happen" end, f)
+  local run <const> = expect_run(execution.nearest())
+  return run.cluster:await(within, function() return name .. ": this did not happen" end, f)
 end
 
 --- Declares a condition that must hold until the end of the scenario. The runner checks it every 10 to 50 ms.

@@ -14,6 +14,7 @@
 --   { choices = { "sync", "async" } }                 one of these strings
 --   { min = 1, max = 16 }                             an integer in this range
 --   { fields = { NAME = KIND }, needs = { NAME } }    a table of options; `needs` lists the required ones
+--   { fields = { ... }, custom = KIND }               the same; a function or table of this kind can have any name
 --   { items = KIND }                                  a list
 --   { values = KIND }                                 a table with any strings as keys
 --   { any_of = { KIND, ... } }                        one of several kinds
@@ -120,6 +121,8 @@ local function problem_of_entry(kind, key, value, count)
   elseif kind.values then
     if type(key) ~= "string" then return "expected a string as the key" end
     return problem_of(kind.values, value)
+  elseif kind.custom and type(key) == "string" and (type(value) == "function" or type(value) == "table") then
+    return problem_of(kind.custom, value)
   elseif not kind.fields[key] then
     return unknown_field(kind.fields, key)
   elseif value then

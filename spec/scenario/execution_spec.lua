@@ -140,6 +140,49 @@ describe("a scenario", function()
     assert.is_true(result.lines[#result.lines].at >= 100)
   end)
 
+  it("fails if a task fails that it has started just before its end", function()
+    assert.matches("too late", run(function() kv.spawn(function() error "too late" end) end).why)
+  end)
+
+  it("fails if a task of its second cluster fails, and destroys this cluster", function()
+    local second
+    local result <const> = run(function()
+      second = kv.cluster { nodes = 1 }
+      second:load { mix = { broken = function() error "in the second cluster" end } }
+    end)
+    assert.matches("in the second cluster", result.why)
+    assert.is_true(second.is_gone)
+  end)
+
+  it("gets its verdict after c:destroy, which ends its nodes, tasks and conditions", function()
+    local result <const> = run(function(c)
+      kv.always("a node is up", function() return c:node(1):state() == "up" end)
+      c:load()
+      kv.sleep "50ms"
+      c:destroy()
+      local count <const> = #c.history
+      kv.sleep "10s"
+      assert.same({ count, "down" }, { #c.history, (c:node(1):state()) })
+    end)
+    assert.equal("pass", result.verdict, result.why)
+  end)
+
+  it("runs its last steps only if there was no error, and always cleans up", function()
+    for ending, expected in pairs { [function() end] = "f step cleanup", [function() error "x" end] = "f cleanup" } do
+      local calls <const> = {}
+      run(function(c)
+        c:at_end(function()
+          kv.sleep "1s"
+          calls[#calls + 1] = "step"
+        end)
+        c:on_destroy(function() calls[#calls + 1] = "cleanup" end)
+        calls[1] = "f"
+        ending()
+      end)
+      assert.equal(expected, table.concat(calls, " "))
+    end
+  end)
+
   it("cannot run inside another scenario", function()
     run(function()
       assert.error_matches(function() run(function() end) end, "a scenario cannot run inside another scenario")
@@ -171,6 +214,16 @@ describe("kv.always", function()
       kv.always("in range", function() error "no such thing" end)
       kv.sleep "1s"
     end).why)
+  end)
+
+  it("checks a condition at once that is declared in the middle of the scenario", function()
+    local result <const> = run(function()
+      kv.sleep "1ms"
+      local from <const> = kv.now()
+      kv.always("late", function() return kv.now() - from > 50 end)
+      kv.sleep "1s"
+    end)
+    assert.equal("late: does not hold", result.why)
   end)
 
   it("checks its condition once more at the end of the scenario", function()

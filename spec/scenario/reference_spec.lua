@@ -51,6 +51,7 @@ describe("the reference of verbs", function()
     -- These functions are internal, so they need no @verb.
     local named = {
       ["kv.finish"] = true, ["c.await"] = true, ["c.log_leader"] = true, ["c.count"] = true, ["client.changes"] = true,
+      ["c.at_end"] = true, ["c.run_last_steps"] = true, ["c.on_destroy"] = true, ["c.discard"] = true,
     }
     for _, verb in ipairs(reference.verbs()) do named[verb.owner .. "." .. verb.name] = true end
     for name, owner in pairs(owners(c)) do

@@ -1,5 +1,6 @@
 --- The cluster of a scenario: its nodes, its network, and functions that wait for a state of the cluster.
 local config = require "kvserver.config"
+local failure = require "kvserver.scenario.failure"
 local history = require "kvserver.scenario.history"
 local mistake = require "kvserver.mistake"
 local net = require "kvserver.scenario.net"
@@ -54,17 +55,17 @@ function Cluster:can(feature)
   return self.world:can(feature)
 end
 
---- Ends the scenario with the result SKIPPED if this world lacks a feature.
+--- Ends the scenario with the result SKIPPED if this world lacks a feature. A test of busted becomes pending.
 -- @verb c:need(feature)
 function Cluster:need(feature)
   local can, why = self.world:can(feature)
   if not can then
-    error({ skipped = ("the world %s does not support %s: %s"):format(self.world.name, feature, why) }, 0)
+    failure.raise { skipped = ("the world %s does not support %s: %s"):format(self.world.name, feature, why) }
   end
 end
 
 local function fail(text, ...)
-  error({ failed = text:format(...) }, 0)
+  failure.raise { failed = text:format(...) }
 end
 
 local function describe(self)
@@ -124,18 +125,41 @@ local function clean_up(self)
   f()
 end
 
---- Ends all nodes at once, and removes their processes and temporary files.
--- @verb c:destroy()
-function Cluster:destroy()
+--- Destroys the cluster without a verdict.
+function Cluster:discard()
   if self.is_gone then return end
-  self.is_gone = true
-  local _ <close> = setmetatable({}, { __close = function() self.world:close() end })
+  local _ <close> = setmetatable({}, { __close = function()
+    self.is_gone = true
+    self.world:close()
+  end })
   clean_up(self)
 end
 
+-- Destroys the cluster, and judges its run (kvserver.scenario.execution) unless the run has failed before. A task that
+-- is being cancelled cannot wait for a verdict.
+local function close(self, options)
+  local run <const> = self.run
+  if run and run.scenario == run then -- the scenario still needs the world for its verdict and its report
+    run:dismantle()
+    return clean_up(self)
+  end
+  local _ <close> = setmetatable({}, { __close = function(_, why)
+    if run then run.error = run.error or why end
+    self:discard()
+  end })
+  if run and not run.error and not self.is_gone and coroutine.isyieldable() then run:conclude(options) end
+end
+
+--- Ends all nodes, tasks and conditions at once, and removes the processes and temporary files. Raises the error
+-- of a condition or task that has failed.
+-- @verb c:destroy()
+function Cluster:destroy()
+  close(self, { has_last_steps = false })
+end
+
 function Cluster:__close(why)
-  local _ <close> = setmetatable({}, { __close = function() self:destroy() end })
-  if why == nil and not self.is_gone then self:run_last_steps() end
+  if self.run then self.run.error = self.run.error or why end
+  close(self, { has_last_steps = true })
 end
 
 --- Returns the node with this id ("n2") or number (2).

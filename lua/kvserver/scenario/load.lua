@@ -1,5 +1,6 @@
 --- The load of a scenario: clients that read and write a few keys until the scenario stops them.
 local client = require "kvserver.scenario.client"
+local config = require "kvserver.config"
 local mistake = require "kvserver.mistake"
 local signature = require "kvserver.signature"
 local sim = require "kvserver.sim"
@@ -16,27 +17,43 @@ local KINDS <const> = {
   "put", "get", "cas", "delete", "mput", "mget", "update", "txn", "expire", "delete_prefix", "lease", "lock",
 }
 local THINK <const> = "10ms"
+local IDLE_MS <const> = 1 -- the pause after an operation that took no time, so that the clock advances
 local MULTI_KEYS <const> = 3
 local ASYNC <const> = { mode = "async" }
 local TTL_MS_MIN <const>, TTL_MS_MAX <const> = 500, 2000 -- range of the ttl_ms of keys that expire
 local LOCK <const> = { ttl = "1s", wait = "100ms" }
 local LOCK_MS_MAX <const> = 500 -- the longest time for which a client holds a lock; long enough for a renewal
 
-local function draw_kind(random, mix)
-  local sum = 0
-  for _, kind in ipairs(KINDS) do sum = sum + (mix[kind] or 0) end
-  local at = math.type(sum) == "integer" and random(sum) or (1 - random()) * sum
+local function draw(random, choices)
+  local at = math.type(choices.sum) == "integer" and random(choices.sum) or (1 - random()) * choices.sum
   local drawn
-  for _, kind in ipairs(KINDS) do
-    if at > 0 and (mix[kind] or 0) > 0 then drawn, at = kind, at - mix[kind] end
+  for _, choice in ipairs(choices) do
+    if at > 0 then drawn, at = choice, at - choice.weight end
   end
   return drawn
 end
 
-local function check_mix(mix)
-  local sum = 0
-  for _, kind in ipairs(KINDS) do sum = sum + (mix[kind] or 0) end
-  if sum == 0 then mistake.raise "c:load: mix: expected frequencies with a sum above 0" end
+-- Returns the operations of a mix that can be drawn, in a fixed order, and the `sum` of their weights. Each has `name`,
+-- `weight` and, if it is the user's own operation, `run`.
+local function read_mix(mix)
+  local choices <const> = { sum = 0 }
+  local function add(name, weight, run)
+    if weight == 0 then return end
+    choices[#choices + 1], choices.sum = { name = name, weight = weight, run = run }, choices.sum + weight
+  end
+  for _, kind in ipairs(KINDS) do
+    if type(mix[kind]) == "number" then add(kind, mix[kind]) end
+  end
+  for _, name in ipairs(config.sorted_keys(mix)) do
+    local own <const> = mix[name]
+    if type(own) == "table" and own.run then
+      add(name, own.weight or 1, own.run)
+    elseif own and type(own) ~= "number" then
+      add(name, 1, own)
+    end
+  end
+  if choices.sum == 0 then mistake.raise "c:load: mix: expected frequencies with a sum above 0" end
+  return choices
 end
 
 -- One client of the load. `known` maps each key to the last value that this client saw. The next cas of the key expects
@@ -181,11 +198,20 @@ local function watch(load)
   end
 end
 
-local function work(self)
-  while not self.load.stopped do
-    act[draw_kind(self.random, self.load.mix)](self)
-    self.load.operations = self.load.operations + 1
-    self.client.world:sleep(self.random() * 2 * self.load.think_ms)
+local function work(self, number)
+  local load <const>, world <const> = self.load, self.client.world
+  -- The second argument of the user's operations, which can also keep their state in it.
+  local own <const> = {
+    number = number, key = function() return self:key() end, value = function() return self:value() end,
+  }
+  load.threads[number] = coroutine.running()
+  while not load.stopped do
+    local choice <const>, began <const> = draw(self.random, load.choices), world:now()
+    if choice.run then choice.run(self.client, own) else act[choice.name](self) end
+    load.operations = load.operations + 1
+    load.done[choice.name] = load.done[choice.name] + 1
+    local think_ms <const> = self.random() * 2 * load.think_ms
+    world:sleep(choice.run and world:now() == began and math.max(IDLE_MS, think_ms) or think_ms)
   end
 end
 
@@ -197,28 +223,29 @@ end
 -- @tparam integer options.keys the number of keys
 -- @tparam table options.mix the relative frequency of put, get, cas, delete, mput, mget, update (a put with if_match),
 -- txn, expire (a put with ttl_ms), delete_prefix, lease (grants, renews or releases a lease, or puts a key with the
--- lease) and lock (acquires a lock, and releases it)
+-- lease) and lock (acquires a lock, and releases it). An [operation of your own](#your-own-operations) is
+-- `NAME = function(client, worker)`, which has the frequency 1, or `NAME = {weight=, run=function}`
 -- @tparam integer options.watchers the number of additional clients that watch the keys, for check.watches
 -- @tparam number options.async the fraction of put, cas, delete and mput operations that are asynchronous, from 0 to 1
 -- @tparam string options.think the average pause of a client after an operation
 -- @return the load: `history` (of the cluster), `:stop()`, `:stats()`
 function M.start(cluster, options)
   options = options or {}
-  local mix <const> = options.mix or MIX
-  check_mix(mix)
+  local choices <const> = read_mix(options.mix or MIX)
   cluster.loads_count = (cluster.loads_count or 0) + 1
   local self = setmetatable({
-    cluster = cluster, history = cluster.history, keys = options.keys or 16, mix = mix, async = options.async or 0,
-    timeout = options.timeout, operations = 0, workers = {}, watchers = {},
+    cluster = cluster, history = cluster.history, keys = options.keys or 16, async = options.async or 0,
+    choices = choices, done = {}, timeout = options.timeout, operations = 0, workers = {}, threads = {}, watchers = {},
     think_ms = texts.ms(options.think, THINK), prefix = options.prefix or "k", from = cluster.world:now(),
   }, Load)
+  for _, choice in ipairs(choices) do self.done[choice.name] = 0 end
   for i = 1, options.clients or 8 do
     local seed <const> = cluster.world.seed * 10000 + cluster.loads_count * 1000 + i
     local worker = setmetatable({
       load = self, random = sim.prng(seed), known = {}, versions = {}, written = 0,
       client = client.new(cluster, { read = options.read, retry = options.retry, timeout = options.timeout }),
     }, Worker)
-    self.workers[i] = cluster.world:spawn(work, worker)
+    self.workers[i] = cluster.world:spawn(work, worker, i)
   end
   for i = 1, options.watchers or 0 do self.watchers[i] = cluster.world:spawn(watch, self) end
   cluster.log("%d clients begin to read and write %d keys", #self.workers, self.keys)
@@ -230,21 +257,24 @@ end
 function Load:stop()
   if self.stopped then return end
   self.stopped = self.cluster.world:now()
-  for _, worker in ipairs(self.workers) do worker:join() end
+  for i, worker in ipairs(self.workers) do
+    if self.threads[i] ~= coroutine.running() then worker:join() end -- an operation can stop its own load
+  end
   for _, watcher in ipairs(self.watchers) do watcher:cancel() end
   local counts <const> = self.history:counts()
   self.cluster.log("the clients stop after %d operations: %d answered, %d not applied, %d with an unknown outcome",
     #self.history, counts.ok, counts.fail, counts.unknown)
 end
 
---- Returns statistics. `operations` and `per_s` are the number and the rate of this load's operations. The other fields
--- count the operations of all clients of the cluster, by outcome (`ok`, `fail`, `unknown`) and by kind (`put`, `get`,
--- ...).
+--- Returns statistics. `operations` and `per_s` are the number and the rate of this load's operations, and `mix` has
+-- their number for each name in the mix. The other fields count the operations of all clients of the cluster, by
+-- outcome (`ok`, `fail`, `unknown`) and by kind (`put`, `get`, ...).
 -- @verb load:stats()
--- @treturn table operations, per_s, ok, fail, unknown
+-- @treturn table operations, per_s, mix, ok, fail, unknown
 function Load:stats()
   local stats = self.history:counts()
-  stats.operations = self.operations
+  stats.operations, stats.mix = self.operations, {}
+  for name, count in pairs(self.done) do stats.mix[name] = count end
   stats.per_s = self.operations * 1000 / math.max(1, (self.stopped or self.cluster.world:now()) - self.from)
   return stats
 end

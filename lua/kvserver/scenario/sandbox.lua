@@ -350,18 +350,36 @@ local function replace()
   return before
 end
 
---- Replaces the global functions. Raises an error if the sandbox is already active.
+--- Creates the state of a sandbox: its clock, its random numbers and its object numbers.
 -- @tparam table options now_ms (a function that returns the virtual time in milliseconds), seed (an integer)
-function M.enter(options)
-  if current then error("the sandbox is already active", 2) end
+-- @treturn table the argument of `visit`
+function M.new(options)
   local now_ms <const>, seed <const> = options.now_ms, math.tointeger(options.seed)
-  if type(now_ms) ~= "function" then error("now_ms: expected a function", 2) end
-  if not seed then error("seed: expected an integer", 2) end
-  local before <const> = replace()
-  current = {
-    now_ms = now_ms, draw = sim.prng(seed), seen = setmetatable({}, { __mode = "k" }), count = 0, before = before,
+  if type(now_ms) ~= "function" then error("now_ms: expected a function", 3) end
+  if not seed then error("seed: expected an integer", 3) end
+  return {
+    now_ms = now_ms, draw = sim.prng(seed), seen = setmetatable({}, { __mode = "k" }), count = 0,
     walks = setmetatable({}, { __mode = "k" }),
   }
+end
+
+--- Replaces the global functions. Raises an error if the sandbox is already active.
+-- @tparam table options the argument of `new`
+function M.enter(options)
+  if current then error("the sandbox is already active", 2) end
+  M.visit(M.new(options))
+end
+
+local VISIT <const> = setmetatable({}, { __close = function() M.leave() end })
+
+--- Replaces the global functions, and continues with an earlier state. Does nothing if a sandbox is active.
+-- @tparam table state a result of `new`
+-- @return a `<close>` value that undoes this call
+function M.visit(state)
+  if current then return nil end
+  state.before = replace()
+  current = state
+  return VISIT
 end
 
 --- Restores the original global functions. Does nothing if the sandbox is not active.

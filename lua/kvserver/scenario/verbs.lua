@@ -40,6 +40,7 @@ M.kv = {
   by_hand = { NAME, required("seed", "integer"), F },
   cluster = { options(CLUSTER, {
     world = WORLD, seed = "integer", directory = "string", record = "boolean", sim = "table", log = "function",
+    report = "string",
   }) },
   mark = { required("text", "string"), more = true },
   seed = {}, now = {}, wait_by_hand = {},
@@ -59,7 +60,7 @@ local POSITIVE <const> = { min = 1, max = 1000000000 }
 local MIX <const> = { fields = {
   put = "weight", get = "weight", cas = "weight", delete = "weight", mput = "weight", mget = "weight",
   update = "weight", txn = "weight", expire = "weight", delete_prefix = "weight", lease = "weight", lock = "weight",
-} }
+}, custom = { any_of = { "function", { fields = { weight = "weight", run = "function" }, needs = { "run" } } } } }
 
 local function fault(fields)
   return options({ every = "duration", lasts = "duration" }, fields).kind
