@@ -207,6 +207,7 @@ function M.run(path, seed)
       os.exit(EXIT_FAILED, true)
     end
     source = { text = text, name = path }
+    script_file.search_beside(path)
   end
   program.end_on_interrupt()
   local lab <close>, why = M.new(source or M.lesson "cluster", seed)

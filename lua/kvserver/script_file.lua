@@ -10,6 +10,11 @@ local M = {}
 
 local EXIT_FAILED <const> = 1
 local LUA_FILE_SEARCHER <const> = 3 -- in package.searchers, after package.preload and the embedded modules
+local EMBEDDED_SEARCHER <const> = 2
+
+local folders = {} -- the folders of the script, in which `require` searches before it uses package.path
+local script -- the real path of the script
+local found_beside = {} -- the names of the modules that were found in `folders`
 
 -- Returns the text without a byte order mark, and with "\n" as line end; or nil and a message.
 local function plain(name, text)
@@ -85,9 +90,41 @@ local function do_file(path)
   return chunk()
 end
 
+-- Returns whether the caller of `require` is a module of the program. Such a module may try to load an optional
+-- library, and must not get a file of the user that happens to have the same name.
+local function is_required_by_program()
+  for level = 4, math.maxinteger do -- above this function are `search_beside` and `search_file`
+    local frame <const> = debug.getinfo(level, "S")
+    if not frame then return false end
+    if frame.what ~= "C" then
+      local name <const> = frame.source:match "^@lua/(.*)%.lua$"
+      return name ~= nil and type(package.searchers[EMBEDDED_SEARCHER]((name:gsub("/", ".")))) == "function"
+    end
+  end
+end
+
+-- Works like package.searchpath in `folders`, whose names can contain "?" and ";".
+local function search_beside(name)
+  local tried <const> = {}
+  for _, folder in ipairs(is_required_by_program() and {} or folders) do
+    for _, ending in ipairs { ".lua", "/init.lua" } do
+      local path <const> = folder .. "/" .. name:gsub("%.", "/") .. ending
+      local real <const> = uv.fs_realpath(path)
+      if real and real ~= script then
+        found_beside[#found_beside + 1] = name
+        return path
+      end
+      if not real then tried[#tried + 1] = ("no file '%s'\n\t"):format(path) end
+    end
+  end
+  return nil, table.concat(tried)
+end
+
 local function search_file(name)
-  local path <const>, tried = package.searchpath(name, package.path)
-  if not path then return tried end
+  local path, tried_beside = search_beside(name)
+  local tried
+  if not path then path, tried = package.searchpath(name, package.path) end
+  if not path then return tried_beside .. tried end
   local chunk <const>, why = load_file(path)
   if not chunk then error(("error loading module '%s' from file '%s':\n\t%s"):format(name, path, why), 0) end
   return chunk, path
@@ -98,7 +135,25 @@ function M.install()
   _G.loadfile, _G.dofile, package.searchers[LUA_FILE_SEARCHER] = load_file, do_file, search_file
 end
 
---- Loads a script without running it.
+--- Makes `require` find the modules beside a script. If the script is a symbolic link, the folder of its target is
+-- searched first. The modules of the program take precedence.
+-- @tparam string path the script; a pipe has no modules
+function M.search_beside(path)
+  local status <const> = uv.fs_stat(path)
+  script, folders = status and status.type == "file" and uv.fs_realpath(path), {}
+  if not script then return end
+  folders[1] = script:match "^(.*)/"
+  local of_link <const> = uv.fs_realpath(path:match "^.*/" or ".")
+  if of_link ~= folders[1] then folders[2] = of_link end
+end
+
+--- Makes `require` load the modules beside the script again, so that a new run does not see their old variables.
+function M.forget_modules()
+  for _, name in ipairs(found_beside) do package.loaded[name] = nil end
+  found_beside = {}
+end
+
+--- Loads a script without running it, and calls `search_beside` for it.
 -- @tparam string name the path of a file, or "-" for standard input. If the file does not exist, the admin script with
 -- this name is loaded
 -- @tparam[opt] table environment the global variables of the script
@@ -108,8 +163,11 @@ end
 function M.load(name, environment)
   environment = environment or _G
   if name == "-" then return load_file(nil, "bt", environment) end
-  local own <const> = not uv.fs_stat(name) and package.searchers[2]("admin." .. name:gsub("%.lua$", ""))
-  if type(own) ~= "function" then return load_file(name, "bt", environment) end
+  local own <const> = not uv.fs_stat(name) and package.searchers[EMBEDDED_SEARCHER]("admin." .. name:gsub("%.lua$", ""))
+  if type(own) ~= "function" then
+    M.search_beside(name)
+    return load_file(name, "bt", environment)
+  end
   debug.setupvalue(own, 1, environment)
   return own, nil, true
 end

@@ -17,6 +17,7 @@ local actions = require "kvserver.lab.actions"
 local execution = require "kvserver.scenario.execution"
 local sandbox = require "kvserver.scenario.sandbox"
 local scenario = require "kvserver.scenario"
+local script_file = require "kvserver.script_file"
 local uv = require "luv"
 
 local M = {}
@@ -37,6 +38,7 @@ local function load_scenario(self)
   if not chunk then return nil, why end
   local before <const> = scenario.list
   scenario.list = {}
+  script_file.forget_modules()
   local ok <const>, failure = pcall(chunk)
   local declared <const> = scenario.list
   scenario.list = before
