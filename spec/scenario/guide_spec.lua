@@ -1,11 +1,9 @@
--- Runs the commands of the tour in scenarios/README.md in an empty directory, and compares their output with the
--- README.
+-- Compares the tables and lists of scenarios/README.md with the program.
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local json = require "kvserver.json"
 local kv = require "kvserver.scenario"
 local process = require "kvserver.process"
-local uv = require "luv"
 local worlds = require "kvserver.world"
 
 local TIMEOUT_MS <const> = 20000
@@ -31,29 +29,6 @@ local function features()
 end
 
 describe("scenarios/README.md", function()
-  it("has a tour with the actual output of its commands", function()
-    local guide <const> = read_guide()
-    local dir <close> = directory.new()
-    dir:write("mine.lua", guide:match "\n```lua\n(.-)```")
-    assert(uv.fs_mkdir(dir.path .. "/build", 448))
-    assert(uv.fs_symlink(assert(uv.fs_realpath(process.self())), dir.path .. "/build/kvserver"))
-    local steps <const> = examples.open("scenarios/README.md"):commands()
-    assert.is_true(#steps >= 10)
-    for _, step in ipairs(steps) do
-      local done <const> = process.run {
-        args = { "bash", "--norc", "-c", ("cd '%s' && %s"):format(dir.path, step.command) }, timeout_ms = TIMEOUT_MS,
-      }
-      local where <const> = ("scenarios/README.md:%d: %s\n"):format(step.line, step.command)
-      assert.equal("", done.stderr, where)
-      if step.output ~= "" then
-        local shown <const>, printed <const> = step.output .. "\n", done.stdout
-        assert.equal(where .. examples.without_numbers(shown), where .. examples.without_numbers(printed))
-      else
-        assert.is_nil(done.stdout:find "FAIL", where .. done.stdout)
-      end
-    end
-  end)
-
   it("names all options of the runner", function()
     local help <const> = process.run { args = { process.self(), "--script", "scenarios/redirect.lua", "--help" } }
     local usage <const> = help.stdout

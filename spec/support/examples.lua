@@ -7,6 +7,7 @@ local child = require "spec.support.child"
 local cluster = require "kvserver.cluster"
 local client = require "kvserver.client"
 local directory = require "spec.support.directory"
+local files = require "kvserver.files"
 local luassert = require "luassert"
 local process = require "kvserver.process"
 local task = require "kvserver.task"
@@ -24,6 +25,18 @@ function M.open(path)
   return setmetatable({ path = path, text = file:read "a" }, Page)
 end
 
+--- Returns the paths of all documents.
+-- @treturn {string,...}
+function M.documents()
+  local found <const> = { "README.md" }
+  for _, folder in ipairs { "src", "lua", "scenarios", "spec" } do
+    for _, name in ipairs(files.list(folder)) do
+      if name:find "%.md$" then found[#found + 1] = folder .. "/" .. name end
+    end
+  end
+  return found
+end
+
 --- Returns the text below a second-level heading, up to the next such heading.
 function Page:section(title)
   local _, start = ("\n" .. self.text):find("\n## " .. title .. "\n", 1, true)
@@ -31,18 +44,39 @@ function Page:section(title)
   return (self.text:sub(start - 1):gsub("\n## .*$", "\n"))
 end
 
---- Returns the commands of all ```console blocks, in order.
--- @treturn {table,...} one table per command, with `line`, `command` and `output` (as the document shows it)
-function Page:commands()
-  local list, inside, number = {}, false, 0
+--- Returns the fenced blocks, in order.
+-- @treturn {table,...} one table per block, with `kind` (such as "console"), `line` (the number of its first line),
+-- `lines` and `intro` (the last line of text before the block)
+function Page:fenced()
+  local list, block, intro, number = {}, nil, "", 0
   for line in self.text:gmatch "([^\n]*)\n" do
     number = number + 1
-    if line:find "^```" then
-      inside = line == "```console"
-    elseif inside and line:find "^%$ " then
-      list[#list + 1] = { line = number, command = line:sub(3), output = {} }
-    elseif inside then
-      table.insert(list[#list].output, line)
+    if block and line == "```" then
+      block, intro = nil, ""
+    elseif block then
+      table.insert(block.lines, line)
+    elseif line:find "^```" then
+      block = { kind = line:sub(4), line = number + 1, lines = {}, intro = intro }
+      list[#list + 1] = block
+    elseif line ~= "" then
+      intro = line
+    end
+  end
+  return list
+end
+
+--- Returns the commands of a ```console block, or of all such blocks.
+-- @tparam[opt] table only an item of `fenced`
+-- @treturn {table,...} one table per command, with `line`, `command` and `output` (as the document shows it)
+function Page:commands(only)
+  local list = {}
+  for _, block in ipairs(only and { only } or self:fenced()) do
+    for i, line in ipairs(block.kind == "console" and block.lines or {}) do
+      if line:find "^%$ " then
+        list[#list + 1] = { line = block.line + i - 1, command = line:sub(3), output = {} }
+      else
+        table.insert(list[#list].output, line)
+      end
     end
   end
   for _, step in ipairs(list) do step.output = table.concat(step.output, "\n") end
@@ -176,11 +210,87 @@ function Page:run_cluster(title)
   return responses, nodes
 end
 
---- Replaces all numbers and the random names of temporary folders with N. Use this function for output whose numbers
--- depend on the timing of nodes or on the machine.
-function M.without_numbers(text)
-  local named <const> = text:gsub("/tmp/kvserver%-scenario%-%w+", "N"):gsub("ran in %d[%d.]* m?s", "ran in N")
-  return (named:gsub("%d[%d.]*", "N"):gsub(" +", " "))
+-- ---- transcripts ----
+
+local VARIES <const> = "<!-- The numbers vary. -->"
+
+-- Replaces the parts of an output that depend on the machine. With `varies`, replaces all numbers.
+local function steady(text, varies)
+  text = text:gsub("(/tmp/kvserver%-%l+%-)%w+", "%1X"):gsub("ran in %d[%d.]* m?s", "ran in N")
+    :gsub("seeds in [%d.]+ m?s, [%d.]+/s", "seeds in N"):gsub(" : [%d.]+ seconds", " : N seconds")
+    :gsub(("%x"):rep(16), "ID")
+  return varies and text:gsub("%d[%d.]* m?s%f[%W]", "N"):gsub("%d+%.?%d*", "N"):gsub(" +", " ") or text
+end
+
+-- Returns whether a document shows an output. In the document, "..." at the end of a line stands for the rest of this
+-- line, and a line with only "..." for any number of lines.
+local function shows(shown, printed)
+  local pattern <const> = (shown .. "\n"):gsub("[^\n]*\n", function(line)
+    if line:find "^%s*%.%.%.\n" then return ".-%f[^\n\0]" end
+    local start <const> = line:match "^(.*)%.%.%.\n"
+    return (start or line):gsub("%p", "%%%0") .. (start and "[^\n]*\n" or "")
+  end)
+  return (printed .. "\n\1"):find("^" .. pattern .. "\1$") ~= nil
+end
+
+-- Writes actual outputs into the document. Each item of `steps` is a command with the field `printed`.
+local function update(self, steps)
+  local lines <const> = {}
+  for line in self.text:gmatch "([^\n]*)\n" do lines[#lines + 1] = line end
+  for i = #steps, 1, -1 do
+    local step <const> = steps[i]
+    for _ in (step.output .. "\n"):gmatch "\n" do table.remove(lines, step.line + 1) end
+    table.insert(lines, step.line + 1, step.printed)
+  end
+  local file <close> = assert(io.open(self.path, "w"))
+  assert(file:write(table.concat(lines, "\n"), "\n"))
+end
+
+--- Follows a document in an empty directory, and compares the output of its commands; see "Transcripts" in
+-- spec/README.md. The directory has build/kvserver, build/kvctl (both are also on PATH) and scenarios/.
+-- @tparam[opt] table options
+-- @tparam string options.only a pattern: runs only the blocks whose first command matches
+-- @tparam table options.dir the directory (spec.support.directory), if the caller has prepared one
+-- @treturn integer the number of commands
+function Page:check_transcripts(options)
+  options = options or {}
+  local own <close> = not options.dir and directory.new() or nil
+  local dir <const>, outdated <const>, count = options.dir or own, {}, 0
+  uv.fs_mkdir(dir.path .. "/build", 448)
+  local program <const> = assert(uv.fs_realpath(process.self()))
+  for name, target in pairs { ["build/kvserver"] = program, ["build/kvctl"] = program, scenarios = "scenarios" } do
+    uv.fs_symlink(assert(uv.fs_realpath(target)), dir.path .. "/" .. name)
+  end
+  for _, block in ipairs(self:fenced()) do
+    local name <const> = block.kind ~= "console" and block.intro:match "`([%w_/-]+%.%a+)`[^`]*:$"
+    if name then
+      if name:find "/" then uv.fs_mkdir(dir.path .. "/" .. name:match "^(.*)/", 448) end
+      dir:write(name, table.concat(block.lines, "\n") .. "\n")
+    end
+    local steps <const> = self:commands(block)
+    for _, step in ipairs(steps[1] and steps[1].command:find(options.only or "") and steps or {}) do
+      local done <const> = process.run {
+        args = { "bash", "--norc", "-c", "exec 2>&1; " .. step.command }, cwd = dir.path, timeout_ms = 180000,
+        env = { PATH = dir.path .. "/build:" .. os.getenv "PATH", LUA_CPATH = ";;" }, -- undoes quiet.lua
+      }
+      step.printed = done.stdout:gsub("\n+$", "")
+      for folder in step.printed:gmatch "report: (/tmp/kvserver%-%l+%-%w+)/" do
+        if folder ~= dir.path then files.remove_tree(folder) end
+      end
+      local where <const> = ("%s:%d: %s\n"):format(self.path, step.line, step.command)
+      local shown <const> = steady(step.output, block.intro == VARIES)
+      local printed <const> = steady(step.printed, block.intro == VARIES)
+      if step.output == "" then
+        luassert.equal(0, done.code, where .. step.printed)
+      elseif not shows(shown, printed) then
+        if os.getenv "UPDATE_TRANSCRIPTS" ~= "1" then luassert.equal(where .. shown, where .. printed) end
+        outdated[#outdated + 1] = step
+      end
+      count = count + 1
+    end
+  end
+  if outdated[1] then update(self, outdated) end
+  return count
 end
 
 return M

@@ -2,21 +2,9 @@
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
-local files = require "kvserver.files"
 local process = require "kvserver.process"
 local terminal = require "spec.support.terminal"
 local uv = require "luv"
-
--- Returns the paths of all documents.
-local function documents()
-  local found <const> = { "README.md" }
-  for _, folder in ipairs { "src", "lua", "scenarios", "spec" } do
-    for _, name in ipairs(files.list(folder)) do
-      if name:find "%.md$" then found[#found + 1] = folder .. "/" .. name end
-    end
-  end
-  return found
-end
 
 -- Returns the set of a document's anchors: its headings in lower case, with "-" for spaces and without punctuation.
 local function anchors(page)
@@ -77,18 +65,7 @@ describe("README.md", function()
   end)
 
   it("shows the actual output of its scenario", function()
-    local count = 0
-    for _, step in ipairs(examples.open("README.md"):commands()) do
-      if step.command:find "^build/kvserver " then
-        local args <const> = { process.self() }
-        for word in step.command:gsub("^%S+", ""):gmatch "%S+" do args[#args + 1] = word end
-        local result <const> = process.run { args = args, timeout_ms = 10000 }
-        assert.equal(examples.without_numbers(step.output .. "\n"), examples.without_numbers(result.stdout))
-        assert.equal(0, result.code)
-        count = count + 1
-      end
-    end
-    assert.equal(1, count)
+    assert.is_true(examples.open("README.md"):check_transcripts { only = "^build/kvserver " } >= 1)
   end)
 end)
 
@@ -109,7 +86,7 @@ end)
 describe("the documents", function()
   it("link to files and headings that exist, and each document is the target of a link", function()
     local linked <const> = { [uv.fs_realpath "README.md"] = true }
-    for _, path in ipairs(documents()) do
+    for _, path in ipairs(examples.documents()) do
       local page <const> = examples.open(path)
       for link in page.text:gsub("\n```.-\n```", ""):gmatch "%]%(([^)%s]+)%)" do
         if not link:find "^https?:" then
@@ -122,6 +99,6 @@ describe("the documents", function()
         end
       end
     end
-    for _, path in ipairs(documents()) do assert.is_true(linked[uv.fs_realpath(path)], path) end
+    for _, path in ipairs(examples.documents()) do assert.is_true(linked[uv.fs_realpath(path)], path) end
   end)
 end)

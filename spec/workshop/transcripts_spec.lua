@@ -1,0 +1,95 @@
+-- Compares the transcripts of all documents with the program ("Transcripts" in spec/README.md).
+local child = require "spec.support.child"
+local client = require "kvserver.client"
+local directory = require "spec.support.directory"
+local examples = require "spec.support.examples"
+local uv = require "luv"
+
+local TIMEOUT_MS <const> = 60000
+
+-- Patterns for the commands that other specs compare, because these commands need a prepared node or a terminal.
+local ELSEWHERE <const> = {
+  ["README.md"] = { "^curl ", "^build/kvctl ", "^build/kvserver " }, -- readme_spec.lua
+  ["lua/KVCTL.md"] = { "" }, -- spec/ctl/kvctl_spec.lua
+  ["src/httpapi/README.md"] = { "curl .*http://127%.0%.0%.1:7000" }, -- spec/httpapi/readme_spec.lua
+}
+
+-- Stands in for `nc -NU SOCKET`, so that the specs do not need netcat.
+local NC <const> = [[
+local done, pipe = require("kvserver.task").event(), require("luv").new_pipe()
+pipe:connect(arg[2], function(why)
+  assert(not why, why)
+  pipe:write(io.read "a")
+  pipe:shutdown()
+  pipe:read_start(function(_, text) if text then io.write(text) else done:set() end end)
+end)
+done:wait()]]
+
+local function node_with_greeting(dir, data)
+  local node <const> = child.node({ "--data", data }, { cwd = dir.path })
+  local c <close> = client.connect("127.0.0.1:" .. node.port)
+  assert.is_true(c:put("greeting", "hello", { timeout_ms = TIMEOUT_MS, retry_ms = TIMEOUT_MS }).ok)
+  return node
+end
+
+-- Functions that prepare the directory as a document assumes. Each returns a `<close>` value.
+local PREPARE <const> = {
+  ["lua/README.md"] = function(dir)
+    assert(uv.fs_mkdir(dir.path .. "/build", 448))
+    dir:write("build/nc", "#!/usr/bin/env kvserver\n" .. NC)
+    assert(uv.fs_chmod(dir.path .. "/build/nc", 448))
+    return node_with_greeting(dir, "kvdata")
+  end,
+  ["src/server/README.md"] = function(dir)
+    local node <const> = node_with_greeting(dir, "kvdata")
+    node:kill "sigterm"
+    node:wait(TIMEOUT_MS)
+    return node
+  end,
+  ["src/server/SECURITY.md"] = function(dir) return node_with_greeting(dir, "data") end,
+}
+
+local function is_elsewhere(path, command)
+  for _, pattern in ipairs(ELSEWHERE[path]) do
+    if command:find(pattern) then return true end
+  end
+  return false
+end
+
+describe("the transcripts", function()
+  for _, path in ipairs(examples.documents()) do
+    local page <const> = examples.open(path)
+    local commands <const> = page:commands()
+    if ELSEWHERE[path] then
+      it(("of %s have only commands that its own spec runs"):format(path), function()
+        for _, step in ipairs(commands) do assert.is_true(is_elsewhere(path, step.command), step.command) end
+      end)
+    elseif commands[1] then
+      it(("of %s show the actual output"):format(path), function()
+        local dir <close> = directory.new()
+        local _ <close> = PREPARE[path] and PREPARE[path](dir)
+        assert.equal(#commands, page:check_transcripts { dir = dir })
+      end)
+    end
+  end
+end)
+
+describe("the comparison of a transcript", function()
+  local function agrees(shown, intro)
+    local dir <close> = directory.new()
+    dir:write("page.md", ("In `a.txt`:\n\n```text\none 1 s\ntwo\nthree\n```\n%s\n```console\n$ cat a.txt\n%s\n```\n")
+      :format(intro or "", shown))
+    local page <const> = examples.open(dir.path .. "/page.md")
+    return pcall(page.check_transcripts, page) and page.text == dir:read "page.md"
+  end
+
+  it("notices a changed number and a missing line, unless the document allows them", function()
+    assert.is_true(agrees "one 1 s\ntwo\nthree")
+    assert.is_false(agrees "one 2 s\ntwo\nthree")
+    assert.is_false(agrees "one 1 s\ntwo")
+    assert.is_true(agrees("one 200 ms\ntwo\nthree", "<!-- The numbers vary. -->"))
+    assert.is_true(agrees "on...\n...")
+    assert.is_true(agrees "...\nthree")
+    assert.is_false(agrees "...\ntwo")
+  end)
+end)
