@@ -55,7 +55,7 @@ local function versions_of(history)
   local values <const> = {}
   for _, op in ipairs(history) do
     local value <const> = op.kind == "get" and op.saw or op.saw ~= false and op.value
-    if op.modified and value then values[place(op.key, op.modified)] = value end
+    if op.key and op.modified and value then values[place(op.key, op.modified)] = value end
   end
   return function(key, modified)
     local value <const> = values[place(key, modified)]
@@ -117,13 +117,13 @@ local function plain(history)
   local list <const>, value_of = { cluster = history.cluster }, versions_of(history)
   local counters <const> = {}
   for _, op in ipairs(history) do
-    counters[op.key] = counters[op.key] or op.kind == "add"
+    if op.key then counters[op.key] = counters[op.key] or op.kind == "add" end
     local is_refused <const> = op.skipped or op.condition and op.saw == false or op.outcome == "fail"
     if op.is_prefix then
       add_deletes(list, history, op)
     elseif op.condition and not op.skipped then
       list[#list + 1] = without_condition(op, value_of)
-    elseif not op.skipped then
+    elseif op.key and not op.skipped then
       list[#list + 1] = op
     end
     if op.expires and not is_refused then
