@@ -13,6 +13,7 @@ local verbs = require "kvserver.scenario.verbs"
 local M = {}
 
 local MAX_GAP <const> = "2s"
+local NAMES_BYTES_MAX <const> = 80 -- a longer list of keys is shortened in the output
 local SAME_STATE_WITHIN <const> = "30s"
 
 local function fail(text, ...)
@@ -96,44 +97,88 @@ local function without_condition(op, value_of)
   return changed(op, "cas", value, op.outcome == "ok" or nil)
 end
 
--- Expands the deletion of a prefix: appends to `list` one delete for each key of the history that has this prefix.
--- If the request did not delete all keys with the prefix, it is unknown which of these deletes took effect.
-local function add_deletes(list, history, op)
-  local seen <const> = {}
-  for _, other in ipairs(history) do
-    if not other.is_prefix and not seen[other.key] and other.key:sub(1, #op.key) == op.key then
-      local delete <const> = changed(op, "delete")
-      delete.key, seen[other.key] = other.key, true
-      if op.more then delete.outcome, delete.returned = "unknown", nil end
-      list[#list + 1] = delete
+-- Expands an operation on a prefix: appends to `list` one operation for each of `keys` that has this prefix. If a
+-- request did not delete all keys with the prefix, it is unknown which of the deletes took effect. A listing without
+-- values only tells which keys are missing.
+local function add_expanded(list, keys, op)
+  if op.kind == "get" and not op.entries then return end
+  local found <const> = {}
+  for _, entry in ipairs(op.entries or {}) do found[entry.key] = entry end
+  for _, key in ipairs(keys) do
+    local is_covered <const> = key:sub(1, #op.key) == op.key and key > (op.after or "") and key <= (op.last or key)
+    if is_covered and (not found[key] or found[key].value) then
+      local one <const> = changed(op, op.kind, nil, found[key] and found[key].value)
+      one.key, one.is_prefix, one.entries = key, nil, nil
+      if op.more then one.outcome, one.returned = "unknown", nil end
+      -- A failure must show this key, and not the whole listing.
+      if op.kind == "get" then one.original, one.response, one.is_listed = nil, nil, true end
+      list[#list + 1] = one
     end
   end
 end
 
--- Converts a history to one without conditions, prefixes and expiring keys. After a put with a TTL or a lease, the key
--- can expire at any time. So the function adds a cas for each such put. This cas deletes the value, and has an unknown
--- outcome. Counters are left out, because the checks know neither sums nor values that are written twice.
-local function plain(history)
-  local list <const>, value_of = { cluster = history.cluster }, versions_of(history)
-  local counters <const> = {}
+-- Returns the keys of a history, the set of the keys that the checks must leave out, and the set of the keys that may
+-- have had an empty value. Counters are left out, because the checks do not know sums.
+local function keys_of(history)
+  local keys <const>, seen <const>, left_out <const>, emptied <const>, unchecked = {}, {}, {}, {}, nil
   for _, op in ipairs(history) do
-    if op.key then counters[op.key] = counters[op.key] or op.kind == "add" end
+    unchecked = unchecked or op.unchecked and op
+    if op.key and not op.is_prefix then
+      keys[#keys + 1], seen[op.key] = not seen[op.key] and op.key or nil, true
+      left_out[op.key] = left_out[op.key] or op.kind == "add" and op.outcome ~= "fail" and not op.skipped
+      emptied[op.key] = emptied[op.key] or op.value == ""
+    end
+  end
+  local counters <const> = {}
+  for _, key in ipairs(keys) do
+    counters[#counters + 1] = left_out[key] and key or nil
+    left_out[key] = left_out[key] or unchecked ~= nil
+  end
+  if unchecked then
+    passed("all keys are left out, because the effect of %s is unknown", unchecked.request)
+  elseif #counters > 0 then
+    passed("counters are left out: %s", texts.short(table.concat(counters, ", "), NAMES_BYTES_MAX, NAMES_BYTES_MAX))
+  end
+  return keys, left_out, emptied
+end
+
+-- Returns the operation on one key in the form that `plain` describes, or nil if the checks learn nothing from it.
+local function simplified(op, value_of, emptied)
+  if op.skipped then
+    if op.kind ~= "get" or not op.modified then return nil end
+    local is_unknown <const>, value <const> = value_of(op.key, op.modified) -- the response has only the version
+    return not is_unknown and changed(op, "get", nil, value) or nil
+  end
+  if op.condition then return without_condition(op, value_of) end
+  -- A cas that expects a missing key also replaces an empty value.
+  if op.kind == "cas" and not op.expected and op.saw ~= false and emptied[op.key] then return changed(op, "put") end
+  return op
+end
+
+-- Converts a history to one with only operations on single keys, without conditions and expiring keys. After a put with
+-- a TTL or a lease, the key can expire at any time. So the function adds a cas for each such put. This cas deletes the
+-- value, and has an unknown outcome. The end of a session is a delete instead, because later writes keep the holder.
+local function plain(history)
+  local list <const>, value_of, held <const> = {}, versions_of(history), {}
+  local keys <const>, left_out <const>, emptied <const> = keys_of(history)
+  for _, op in ipairs(history) do
     local is_refused <const> = op.skipped or op.condition and op.saw == false or op.outcome == "fail"
-    if op.is_prefix then
-      add_deletes(list, history, op)
-    elseif op.condition and not op.skipped then
-      list[#list + 1] = without_condition(op, value_of)
-    elseif op.key and not op.skipped then
-      list[#list + 1] = op
+    if op.is_prefix and not is_refused then
+      add_expanded(list, keys, op)
+    elseif op.key and not op.is_prefix then
+      list[#list + 1] = simplified(op, value_of, emptied)
     end
     if op.expires and not is_refused then
       list[#list + 1] = {
         kind = "cas", key = op.key, client = "expiry", expected = op.value, called = op.called, outcome = "unknown",
       }
+    elseif op.ends_with and not is_refused and not held[place(op.key, op.ends_with)] then
+      held[place(op.key, op.ends_with)] = true
+      list[#list + 1] = { kind = "delete", key = op.key, client = "expiry", called = op.called, outcome = "unknown" }
     end
   end
   local kept <const> = { cluster = history.cluster }
-  for _, op in ipairs(list) do kept[#kept + 1] = not counters[op.key] and op or nil end
+  for _, op in ipairs(list) do kept[#kept + 1] = not left_out[op.key] and op or nil end
   return kept
 end
 
@@ -223,15 +268,27 @@ local function reads_by_key(history)
   return keys, lists
 end
 
+-- Returns a table that maps each place (a key and a value) to the number of operations that may have written it.
+local function count_writers(history)
+  local counts <const> = {}
+  for _, op in ipairs(history) do
+    if op.value and op.outcome ~= "fail" and op.saw ~= false then
+      counts[place(op.key, op.value)] = (counts[place(op.key, op.value)] or 0) + 1
+    end
+  end
+  return counts
+end
+
 -- Looks for three reads that do not overlap in time, and that returned the values A, B and A, in this order. Such reads
--- prove that A was written twice. Returns the three reads, or nil.
-local function find_return(list)
+-- prove that A was written twice. Returns the three reads, or nil. Ignores values that have several writers.
+local function find_return(list, writers)
   local last_seen, current = {}, nil
   for _, op in ipairs(list) do
     local value <const> = op.saw or ""
     if current and (current.saw or "") ~= value then
       local before <const> = last_seen[value]
-      if value ~= "" and before and before.returned < current.called and current.returned < op.called then
+      local is_unique <const> = value ~= "" and (writers[place(op.key, value)] or 0) <= 1
+      if is_unique and before and before.returned < current.called and current.returned < op.called then
         return before, current, op
       end
     end
@@ -247,31 +304,34 @@ end
 -- * The cas was refused, but the read returned the new value of the cas.
 -- * The cas replaced a value, but a later read returned this value.
 -- Returns the cas, the read, and a description; or nil.
-local function find_odd_cas(history)
+local function find_odd_cas(history, writers)
   local refused, replaced = {}, {}
   for _, op in ipairs(history) do
     local answered <const> = op.kind == "cas" and op.outcome == "ok"
-    if answered and op.saw then replaced[place(op.key, op.expected)] = op end
+    if answered and op.saw and op.expected then replaced[place(op.key, op.expected)] = op end
     if answered and not op.saw then refused[place(op.key, op.value)] = op end
   end
   for _, op in ipairs(history) do
     local seen <const> = op.kind == "get" and op.outcome == "ok" and not op.stale and op.saw and place(op.key, op.saw)
-    local cas <const> = seen and replaced[seen]
-    if refused[seen] then return refused[seen], op, "was refused, but a read returned its new value" end
+    local cas <const> = seen and (writers[seen] or 0) <= 1 and replaced[seen]
+    if refused[seen] and not writers[seen] then
+      return refused[seen], op, "was refused, but a read returned its new value"
+    end
     if cas and cas.returned < op.called then return cas, op, "replaced a value that a later read returned again" end
   end
   return nil
 end
 
 --- Checks that no write took effect twice: no read returns a value that was already overwritten, and no read returns
--- the new value of a refused cas. The clients must not write the same value twice. The clients of c:load never do.
+-- the new value of a refused cas. Ignores values that several operations wrote to a key; c:load has no such values.
 -- @verb check.exactly_once(history)
 -- @tparam table history
 function M.exactly_once(history)
   history = plain(history)
   local keys, lists = reads_by_key(history)
+  local writers <const> = count_writers(history)
   for _, key in ipairs(keys) do
-    local before, between, again = find_return(lists[key])
+    local before, between, again = find_return(lists[key], writers)
     if before then
       local writer <const> = writer_of(history, key, again.saw)
       refuse("exactly once", { again, between, before, writer },
@@ -280,7 +340,7 @@ function M.exactly_once(history)
         histories.draw(history, { again, between, before, writer }))
     end
   end
-  local cas, seen, why = find_odd_cas(history)
+  local cas, seen, why = find_odd_cas(history, writers)
   if cas then
     refuse("exactly once", { cas, seen }, "a write took effect twice: %s %s\n  %s\n  read: %s\n%s",
       histories.what(cas), why, histories.sentence(cas),

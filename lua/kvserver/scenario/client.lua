@@ -3,6 +3,7 @@
 local errors = require "kvserver.errors"
 local locks = require "kvserver.lock"
 local mistake = require "kvserver.mistake"
+local operations = require "kvserver.scenario.operations"
 local signature = require "kvserver.signature"
 local texts = require "kvserver.texts"
 local ttl_ms_of = require("kvserver.client").ttl_ms
@@ -39,6 +40,7 @@ function M.new(cluster, options)
   local retry <const> = options.retry or "same_seq"
   cluster.clients_count = (cluster.clients_count or 0) + 1
   local name <const> = options.id or "c" .. cluster.clients_count
+  cluster.history.client_ids[name] = true
   return setmetatable({
     cluster = cluster, world = cluster.world, clock = cluster.world, history = cluster.history, name = name,
     client_id = options.id ~= false and name or nil, via = options.via, read = options.read,
@@ -162,8 +164,10 @@ end
 local function run(self, request, ops, see)
   local outcome, response, attempts, node, detail, unsure = ask(self, request)
   if outcome == "ok" and response.op_id then return accepted(self, ops, see, response, node, attempts, unsure) end
-  if outcome == "ok" then see(response) end
-  finish(self, ops, outcome, node, attempts)
+  -- Without an earlier attempt, a stored response is that of another client with the same client_id.
+  local is_foreign <const> = outcome == "ok" and (response.replay == "older" or response.replay and not unsure)
+  if outcome == "ok" and not is_foreign then see(response) end
+  finish(self, ops, is_foreign and "unknown" or outcome, node, attempts)
   return result_of(outcome, response, node, attempts, detail)
 end
 
@@ -176,10 +180,15 @@ end
 
 -- ---- the verbs ----
 
-local function begin(self, kind, key, fields)
-  local op = fields or {}
-  op.client, op.kind, op.key = self.name, kind, key
-  return self.is_recorded and self.history:begin(op) or op
+-- Adds the operations of a request to the history. Returns them, and the function that records their result.
+local function begin(self, request)
+  local ops <const>, see <const>, is_batch <const> = operations.of(request)
+  local batch <const> = is_batch and self.history:batch() or nil
+  for _, op in ipairs(ops) do
+    op.client, op.batch = self.name, batch
+    if self.is_recorded then self.history:begin(op) end
+  end
+  return ops, see
 end
 
 local function write_request(self, fields)
@@ -190,7 +199,9 @@ local function write_request(self, fields)
   return fields
 end
 
-local function write(self, request, ops, see, options)
+local function write(self, fields, options)
+  local request <const> = write_request(self, fields)
+  local ops <const>, see <const> = begin(self, request)
   local mode <const> = options and options.mode or "sync"
   if not self.is_recorded then self.sent = {} end
   if request.seq then self.sent[request.seq] = { request = request, ops = ops, see = see } end
@@ -219,25 +230,7 @@ end
 function Client:get(key, options)
   local request <const> = read_request(self, { op = "get", key = key }, options)
   if self.is_session then return ask_unrecorded(self, request, options) end -- a lock checks its key
-  local op = begin(self, "get", key, { stale = request.read == "stale" or nil })
-  return run(self, request, { op }, function(response) op.saw, op.modified = response.value, response.modified end)
-end
-
--- Copies the condition of a put or delete from the options to the request. Returns the condition for the history, in
--- the form of a transaction's condition.
-local function add_condition(request, options)
-  request.if_match, request.if_none_match = options.if_match, options.if_none_match
-  if options.if_none_match then return { exists = false } end
-  if options.if_match == "*" then return { exists = true } end
-  return options.if_match and { modified = options.if_match }
-end
-
--- Returns a function that records the response to a put or delete.
-local function write_recorder(op)
-  return function(response)
-    op.modified = response.modified
-    if op.condition then op.saw = response.ok end
-  end
+  return run(self, request, begin(self, request))
 end
 
 --- Writes a key. With {mode="async"}, a write returns as soon as the leader has accepted it. Call client:outcome to get
@@ -255,15 +248,10 @@ end
 -- @tparam integer options.lease the key is deleted when this lease ends
 function Client:put(key, value, options)
   options = options or {}
-  local ttl_ms <const> = ttl_ms_of(options)
-  local request <const> = write_request(self, {
-    op = "put", key = key, value = value, ttl_ms = ttl_ms, lease = options.lease,
-  })
-  local op = begin(self, "put", key, {
-    value = value, seq = request.seq, condition = add_condition(request, options),
-    expires = (ttl_ms or options.lease) and true or nil,
-  })
-  return write(self, request, { op }, write_recorder(op), options)
+  return write(self, {
+    op = "put", key = key, value = value, ttl_ms = ttl_ms_of(options), lease = options.lease,
+    if_match = options.if_match, if_none_match = options.if_none_match,
+  }, options)
 end
 
 --- Writes a key if it has the expected value ("" for a missing key).
@@ -271,14 +259,7 @@ end
 -- @treturn table as for client:get. If the key has a different value, outcome is "ok", ok is false, and err_code is
 -- "cas_failed"
 function Client:cas(key, expected, value, options)
-  local request <const> = write_request(self, { op = "cas", key = key, expected = expected, value = value })
-  local op = begin(self, "cas", key, {
-    expected = expected ~= "" and expected or nil, value = value, seq = request.seq,
-  })
-  return write(self, request, { op }, function(response)
-    op.saw = response.ok
-    op.modified = response.modified
-  end, options)
+  return write(self, { op = "cas", key = key, expected = expected, value = value }, options)
 end
 
 --- Adds a number to a counter. A missing key counts as 0. A counter can have the same value several times, so the
@@ -291,119 +272,47 @@ end
 -- is false, and err_code is "out_of_range" or "not_a_number"
 function Client:add(key, by, options)
   options = options or {}
-  local request <const> = write_request(self, {
+  return write(self, {
     op = "increment", key = key, by = by, min = options.min, max = options.max, ttl_ms = ttl_ms_of(options),
-  })
-  local op = begin(self, "add", key, { seq = request.seq })
-  return write(self, request, { op }, function(response)
-    op.saw, op.value, op.modified = response.ok, response.value, response.modified
-  end, options)
+  }, options)
 end
 
 --- Deletes a key. `deleted` is 1, or 0 if the key did not exist.
 -- @verb client:delete(key, {mode="sync", if_match=})
 function Client:delete(key, options)
-  local request <const> = write_request(self, { op = "delete", key = key })
-  local op = begin(self, "delete", key, { seq = request.seq, condition = add_condition(request, options or {}) })
-  return write(self, request, { op }, function(response)
-    op.saw, op.modified = response.deleted == 1, response.modified
-  end, options)
-end
-
-local function begin_batch(self, kind, list, fields_of)
-  local number <const>, ops = self.history:batch(), {}
-  for i, item in ipairs(list) do
-    local key <const>, fields = fields_of(item)
-    fields.batch = number
-    ops[i] = begin(self, kind, key, fields)
-  end
-  return ops
+  options = options or {}
+  return write(self, { op = "delete", key = key, if_match = options.if_match, if_none_match = options.if_none_match },
+    options)
 end
 
 --- Writes several keys. Either all of them are written, or none.
 -- @verb client:mput({{key=, value=}, ...}, {mode="sync"})
 function Client:mput(entries, options)
-  local request <const> = write_request(self, { op = "mput", entries = entries })
-  local ops = begin_batch(self, "put", entries, function(entry)
-    local expires <const> = (entry.ttl_ms or entry.lease) and true or nil
-    return entry.key, { value = entry.value, seq = request.seq, expires = expires }
-  end)
-  return write(self, request, ops, function(response)
-    for _, op in ipairs(ops) do op.modified = not response.replay and response.index or nil end
-  end, options)
+  return write(self, { op = "mput", entries = entries }, options)
 end
 
 --- Reads several keys. `values` maps the keys that exist to their values.
 -- @verb client:mget({key, ...}, {read=})
 function Client:mget(keys, options)
   local request <const> = read_request(self, { op = "mget", keys = keys }, options)
-  local ops = begin_batch(self, "get", keys, function(key)
-    return key, { stale = request.read == "stale" or nil }
-  end)
-  return run(self, request, ops, function(response)
-    for _, op in ipairs(ops) do op.saw = response.values[op.key] end
-  end)
+  return run(self, request, begin(self, request))
 end
 
 --- Deletes several keys. `deleted` is the number of keys that existed.
 -- @verb client:mdelete({key, ...}, {mode="sync"})
 function Client:mdelete(keys, options)
-  local request <const> = write_request(self, { op = "mdelete", keys = keys })
-  local ops = begin_batch(self, "delete", keys, function(key) return key, { seq = request.seq } end)
-  return write(self, request, ops, function(response)
-    local all <const> = response.deleted == #keys or response.deleted == 0
-    for _, op in ipairs(ops) do
-      if all then op.saw = response.deleted > 0 else op.saw_any = true end
-    end
-  end, options)
+  return write(self, { op = "mdelete", keys = keys }, options)
 end
 
 --- Deletes the first `limit` keys that have a prefix. `deleted` is the number of deleted keys. `more` is true if keys
 -- with the prefix remain.
 -- @verb client:delete_prefix(prefix, {limit=10000, mode="sync"})
 function Client:delete_prefix(prefix, options)
-  local request <const> = write_request(self, {
-    op = "delete_prefix", prefix = prefix, limit = options and options.limit or DELETE_LIMIT,
-  })
-  local op = begin(self, "delete", prefix, { seq = request.seq, is_prefix = true, saw_any = true })
-  return write(self, request, { op }, function(response) op.saw, op.more = response.deleted > 0, response.more end,
-    options)
+  local limit <const> = options and options.limit or DELETE_LIMIT
+  return write(self, { op = "delete_prefix", prefix = prefix, limit = limit }, options)
 end
 
 -- ---- transactions, leases, watches ----
-
-local KINDS <const> = { "put", "delete", "get", "add" }
-
--- Adds the operations of a transaction's branch to the history, and returns them. If the transaction has a condition on
--- the key of a write, the history records this condition with the write.
-local function begin_branch(self, items, conditions, fields)
-  local ops = {}
-  for i, item in ipairs(items or {}) do
-    local op = { seq = fields.seq, batch = fields.batch, value = item.value }
-    local kind
-    for _, name in ipairs(KINDS) do kind = kind or item[name] and name end
-    op.expires = (item.ttl_ms or item.lease) and true or nil
-    for _, condition in ipairs(kind ~= "get" and conditions or {}) do
-      if condition.key == item[kind] then op.condition = condition end
-    end
-    ops[i] = begin(self, kind, item[kind], op)
-  end
-  return ops
-end
-
--- Records the results of a transaction's branch. `results` is nil if the response has none.
-local function see_branch(ops, was_executed, results)
-  for i, op in ipairs(ops) do
-    local result <const> = was_executed and results and results[i] or {}
-    op.skipped = not was_executed or op.kind == "get" and not results or result.omitted or nil
-    op.modified = result.modified
-    if op.kind == "get" then op.saw = result.value end
-    if op.kind == "add" then op.saw, op.value = was_executed, result.value end
-    if op.kind == "put" and op.condition then op.saw = true end
-    if op.kind == "delete" then op.saw = result.deleted == 1 end
-    op.saw_any = op.kind == "delete" and not results or nil
-  end
-end
 
 --- Atomically executes the operations of "then" if all conditions of "if" are true. If a condition is false, executes
 -- the operations of "else".
@@ -413,17 +322,8 @@ end
 -- @treturn table as for client:get, with two more fields: `succeeded` (whether all conditions were true) and `results`
 -- (nil after a retry)
 function Client:txn(txn, options)
-  local request <const> = write_request(self, {
-    op = "txn", ["if"] = txn["if"] or {}, ["then"] = txn["then"] or {}, ["else"] = txn["else"],
-  })
-  local fields <const> = { seq = request.seq, batch = self.history:batch() }
-  local on_true <const> = begin_branch(self, txn["then"], txn["if"], fields)
-  local on_false <const> = begin_branch(self, txn["else"], nil, fields)
-  local all <const> = table.move(on_false, 1, #on_false, #on_true + 1, table.move(on_true, 1, #on_true, 1, {}))
-  return write(self, request, all, function(response)
-    see_branch(on_true, response.succeeded == true, response.results)
-    see_branch(on_false, response.succeeded == false, response.results)
-  end, options)
+  return write(self, { op = "txn", ["if"] = txn["if"] or {}, ["then"] = txn["then"] or {}, ["else"] = txn["else"] },
+    options)
 end
 
 --- Creates a lease. The field `lease` of the result is a number that identifies the lease in other calls. When the

@@ -33,6 +33,7 @@ function M.new(spec)
   })
   local self = setmetatable({
     world = world, by_id = {}, list = {}, counts = {}, slack_ms = 0, log = spec.log or function() end,
+    config = spec.config or {},
   }, Cluster)
   self.history = history.new(self)
   for i, id in ipairs(world.ids) do

@@ -3,32 +3,38 @@
 -- Fields of an operation:
 --
 --   id                the index of the operation in the list
---   client, seq       the client_id and seq of the request
---   kind              "get", "put", "cas", "add" or "delete"
+--   client, seq       the client_id (or the name of the program) and the seq of the request
+--   kind              "get", "put", "cas", "add" or "delete"; "request" for a request of a program that has no key
 --   key               the key that the operation reads or writes
 --   value             the value that a put, cas or add writes
 --   expected          the value that a cas expects
---   condition         for a put or delete, its condition as in POST /txn: {modified=}, {exists=} or {value=}
+--   condition         for a put or delete, its condition as in POST /txn: {modified=}, {exists=} or {value=};
+--                     {session=} if it locks or unlocks the key in Consul's API
 --   saw               for a get, the value that it returned, or nil; for a cas, an add, a delete, or a put with a
 --                     condition, whether it changed the key
 --   modified          the version of the key in the response
 --   expires           true for a put with a TTL or a lease
---   skipped           in a transaction: true if this operation was not executed, or if it is a get whose result is not
---                     in the response
+--   ends_with         for a put that locks the key, the id of its session, if the end of this session may delete the key
+--   skipped           true if a batch did not execute this operation, or for a get whose response lacks the value
 --   saw_any           true for a delete if it is unknown whether the key existed
---   is_prefix         true for a delete if `key` is a prefix
+--   is_prefix         true for a delete or a get if `key` is a prefix
+--   entries           for a get of a prefix, the keys that it found: a list of {key=, value=}; values can be absent
+--   after, last       for a get of a prefix that covers only the keys after `after`, or only the keys up to `last`
 --   more              true for a delete of a prefix if some keys with this prefix remain
 --   stale             true for a stale read
 --   outcome           "ok" (a node answered), "fail" (the operation had no effect) or "unknown"
 --   called, returned  when the operation began and ended, in milliseconds of the scenario's clock
 --   node              the node that answered
---   attempts          for each HTTP request, a table with node, at (milliseconds) and response ("ok", "timeout", ...)
+--   attempts          for each HTTP request, a table with node, at (milliseconds) and response ("ok", "timeout", ...).
+--                     The request of a program also has its number, and the fault that was injected
 --   op_id             the id of an asynchronous write. The outcome is "unknown" until client:outcome is called
 --   batch             a number that all operations of the same mput, mget, mdelete or transaction share
---   request, response for another API than the native one, the request line and a summary of the response
+--   request, response for a raw HTTP request, the request line and a summary of the response
+--   number            the number of a program's request; after retries, that of the first one
+--   unchecked         true for a request that has changed keys in an unknown way
 --
 -- The field `watches` of the history lists the watches that c:load has started. Each has `prefix`, `after` (the index
--- after which the watch began) and `events`.
+-- after which the watch began) and `events`. The field `client_ids` is the set of the ids of c:client.
 local json = require "kvserver.json"
 local texts = require "kvserver.texts"
 
@@ -38,7 +44,7 @@ local History = {}
 History.__index = History
 
 function M.new(cluster)
-  return setmetatable({ cluster = cluster, count = 0, batches = 0, watches = {} }, History)
+  return setmetatable({ cluster = cluster, count = 0, batches = 0, watches = {}, client_ids = {} }, History)
 end
 
 --- Adds an operation that begins now. When the operation ends, the caller sets the fields of its result.
@@ -55,6 +61,7 @@ end
 local FIELDS <const> = {
   "id", "client", "kind", "key", "value", "expected", "condition", "saw", "modified", "outcome", "called", "returned",
   "node", "seq", "op_id", "batch", "stale", "expires", "skipped", "is_prefix", "more", "request", "response",
+  "number", "ends_with", "entries", "after", "last", "unchecked",
 }
 
 --- Returns those fields of an operation that are written to reports.
@@ -64,7 +71,10 @@ function M.fields(op)
   local fields, attempts = {}, {}
   for _, name in ipairs(FIELDS) do fields[name] = op[name] end
   for i, attempt in ipairs(op.attempts or {}) do
-    attempts[i] = { node = attempt.node, at = attempt.at, response = attempt.response, answer = attempt.response }
+    attempts[i] = {
+      node = attempt.node, at = attempt.at, response = attempt.response, answer = attempt.response,
+      number = attempt.number, fault = attempt.fault,
+    }
   end
   fields.attempts = json.array(attempts)
   return fields
@@ -129,17 +139,37 @@ end
 local function condition_text(condition)
   if not condition then return "" end
   if condition.modified then return (" if its version is %d"):format(condition.modified) end
+  if condition.session then return " with the session " .. shown(condition.session) end
+  if condition.created then return (" if it was created at %d"):format(condition.created) end
   if condition.value then return " if its value is " .. shown(condition.value) end
   return condition.exists == false and " if it does not exist" or " if it exists"
 end
 
---- Describes an operation.
--- @treturn string a text such as "put k3 = c1-7"
-function M.what(op)
-  if op.request then return op.request end
+local function effect_text(op)
   if op.kind == "put" then return ("put %s = %s%s"):format(op.key, shown(op.value), condition_text(op.condition)) end
   if op.kind == "cas" then return ("cas %s: %s -> %s"):format(op.key, shown(op.expected), shown(op.value)) end
   return ("%s %s%s"):format(op.kind, op.key, op.is_prefix and "*" or "")
+end
+
+--- Describes an operation.
+-- @treturn string a text such as "put k3 = c1-7", or "PUT /kv/k3 (put k3 = 7)" for the request of a program
+function M.what(op)
+  if not op.request then return effect_text(op) end
+  local says_more <const> = op.number and op.key and (op.value or op.batch or op.is_listed)
+  return says_more and ("%s (%s)"):format(op.request, texts.printable(effect_text(op))) or op.request
+end
+
+--- Describes the result of an operation on a key whose outcome is "ok".
+-- @treturn string a text such as "saw c1-7" or "refused"
+function M.result(op)
+  if op.skipped then return op.kind == "get" and "no value" or "not executed" end
+  if op.entries then return ("saw %d %s"):format(#op.entries, #op.entries == 1 and "key" or "keys") end
+  if op.kind == "get" then return "saw " .. shown(op.saw) end
+  local can_refuse <const> = op.kind == "cas" or op.kind == "add" or op.condition and op.kind == "put"
+  if can_refuse then return op.saw and "done" or "refused" end
+  if op.kind ~= "delete" or op.saw_any and op.saw == nil then return "acknowledged" end
+  if op.saw then return "removed it" end
+  return op.condition and "removed nothing" or "found nothing"
 end
 
 --- Describes the outcome of an operation.
@@ -149,11 +179,7 @@ function M.outcome(op)
   if op.response then return op.response .. at end
   if op.outcome == "fail" then return "not applied" end
   if op.outcome == "unknown" then return "unknown outcome" end
-  if op.kind == "get" then return "saw " .. shown(op.saw) .. at end
-  local can_refuse <const> = op.kind == "cas" or op.kind == "add" or op.condition and op.kind == "put"
-  if can_refuse then return (op.saw and "done" or "refused") .. at end
-  if op.kind == "delete" then return (op.saw and "removed it" or "found nothing") .. at end
-  return "acknowledged" .. at
+  return M.result(op) .. at
 end
 
 --- Describes when an operation began and ended.
@@ -166,7 +192,8 @@ end
 function M.sentence(op)
   local tries = {}
   for _, attempt in ipairs(op.attempts or {}) do
-    tries[#tries + 1] = ("%s: %s"):format(attempt.node, attempt.response or "no response yet")
+    tries[#tries + 1] = ("%s: %s%s"):format(attempt.node, attempt.response or "no response yet",
+      attempt.fault and (" (%s)"):format(attempt.fault) or "")
   end
   local asked <const> = #tries > 1 and ("; requests to %s"):format(table.concat(tries, ", ")) or ""
   return ("%s by %s, %s: %s%s"):format(M.what(op), op.client, M.when(op), M.outcome(op), asked)

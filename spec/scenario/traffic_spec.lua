@@ -1,0 +1,403 @@
+-- Tests how raw HTTP requests become operations of the history. The requests go to simulated nodes.
+local check = require "kvserver.check"
+local histories = require "kvserver.scenario.history"
+local json = require "kvserver.json"
+local kv = require "kvserver.scenario"
+local traffic = require "kvserver.scenario.traffic"
+local types = require "kvserver.types"
+
+local Program = {}
+Program.__index = Program
+
+-- Records the start of a request. Returns its entry, and a function that delivers it and returns the response.
+function Program:begin(method, target, body, headers)
+  local node <const> = self.node
+  self.count = self.count + 1
+  body = type(body) == "table" and json.encode(body) or body
+  local entry <const> = self.recorder:begin {
+    client = "app", node = node.id, number = self.count, method = method, target = target, headers = headers,
+    body = body,
+  }
+  return entry, function()
+    local response <const>, why = node:http(method, target,
+      { headers = headers, body = body, timeout_ms = 1000, follow = false })
+    return response or (why == "connect" and why or "closed")
+  end
+end
+
+-- Sends a request. Returns its entry, the decoded body of the response, and the response.
+function Program:send(...)
+  local entry <const>, deliver <const> = self:begin(...)
+  local response <const> = deliver()
+  entry:finish(response)
+  return entry, response.body and json.decode(response.body), response
+end
+
+-- Sends a request that takes effect, but records no response.
+function Program:lose(...)
+  local entry <const>, deliver <const> = self:begin(...)
+  deliver()
+  entry:finish("closed", "lose_response")
+  return entry
+end
+
+local function with_program(f, options)
+  local c <close> = kv.cluster(options or { nodes = 1 })
+  local ok, why = c.world:run(function()
+    c:start()
+    local program <const> = setmetatable({ recorder = traffic.new(c), node = c:wait_leader(), count = 0 }, Program)
+    assert.equal("ok", c:client():put("ready", "yes").outcome)
+    f(program, c)
+  end)
+  if not ok then error(type(why) == "table" and why.failed or why, 0) end
+end
+
+local function check_all(c)
+  check.linearizable(c.history)
+  check.exactly_once(c.history)
+  check.no_acked_write_lost(c.history)
+  for _, op in ipairs(c.history) do
+    assert.is_string(json.encode(histories.fields(op)))
+    assert.is_string(histories.sentence(op))
+  end
+end
+
+local function failure(f, history)
+  local ok <const>, why <const> = pcall(f, history)
+  assert.is_false(ok)
+  return why.failed or error(why, 0)
+end
+
+local function outcome(entry)
+  return entry.operations[1].outcome
+end
+
+describe("the requests of a program", function()
+  it("have the same operations in all spellings", function()
+    with_program(function(p, c)
+      for _, request in ipairs {
+        { "/kv/a%2Fb", '{"value":"v","ttl_ms":null}' }, { "/kv/a/b", '\xef\xbb\xbf{"value_base64":"dg=="}' },
+        { "/kv/a/b?raw", "v" }, { "/kv/a/b", "v", { ["content-type"] = "Application/Octet-Stream; x=y" } },
+        { "/v1/kv/a%2Fb?flags=3", "v" },
+      } do
+        local op <const> = p:send("PUT", table.unpack(request)).operations[1]
+        assert.same({ "put", "a/b", "v", "ok" }, { op.kind, op.key, op.value, op.outcome, op.expires })
+      end
+      for _, target in ipairs { "/kv/a/b", "/kv/a/b?raw=1", "/v1/kv/a/b", "/v1/kv/a/b?raw" } do
+        assert.equal("200, saw v", p:send("GET", target).operations[1].response)
+      end
+      check_all(c)
+    end)
+  end)
+
+  it("have the kind request if they concern no key", function()
+    with_program(function(p, c)
+      assert.equal("GET /status by app", histories.sentence(p:send("GET", "/status").operations[1]):match "^[^,]*")
+      assert.equal("fail", outcome(p:send("PUT", "/kv/k", "{")))
+      p:send("POST", "/txn", "{}")
+      assert.equal(3, c.history:counts().request)
+      assert.equal("fail", outcome(p:send("POST", "/kv/mdelete", '{"keys":["\xff"]}')))
+      local cas <const> = { key = "ready", expected = "yes", value = "no" }
+      assert.equal("fail", outcome(p:send("POST", "/kv/cas", cas, { ["if-none-match"] = "*" })))
+      check_all(c)
+    end)
+  end)
+
+  it("are one operation if they have the same seq and content", function()
+    with_program(function(p, c)
+      local first <const> = p:lose("PUT", "/kv/k", { value = "a", client_id = "x", seq = 1 })
+      assert.equal("unknown", outcome(first))
+      local op <const> = p:send("PUT", "/kv/k?raw", "a", { ["x-client-id"] = "x", ["x-seq"] = "1" }).operations[1]
+      assert.equal(first.operations[1], op)
+      local attempts <const> = histories.fields(op).attempts
+      assert.same({ "ok", "lose_response", 1, 2 }, { op.outcome, attempts[1].fault, op.number, attempts[2].number })
+      for _, seq in ipairs { (1 << 60) + 1, (1 << 60) + 2 } do
+        assert.equal(seq, p:send("PUT", "/kv/k", { value = "a", client_id = "x", seq = seq }).operations[1].seq)
+      end
+      check_all(c)
+    end)
+  end)
+
+  it("do not take the stored response of a different request for their result", function()
+    with_program(function(p, c)
+      local function put(how, value, seq)
+        return p[how](p, "PUT", "/kv/k", { value = value, client_id = "x", seq = seq })
+      end
+      put("lose", "a", 1)
+      assert.equal("fail", outcome(put("send", "b", 1)))
+      put("lose", "c", 1)
+      assert.equal("unknown", outcome(put("send", "c", 1)))
+      local late <const>, deliver <const> = p:begin("PUT", "/kv/k", { value = "d", client_id = "x", seq = 2 })
+      put("send", "e", 3)
+      late:finish(deliver())
+      assert.equal("fail", outcome(late))
+      c:client { id = "x" }:put("k", "f")
+      assert.equal("e", p:send("GET", "/kv/k").operations[1].saw)
+      check_all(c)
+    end)
+  end)
+
+  it("are one operation if the second one follows a redirect", function()
+    with_program(function(p, c)
+      local leader <const> = p.node
+      p.node = c:others(leader)[1]
+      local first <const> = p:send("PUT", "/kv/k?raw", "a")
+      assert.equal("fail", outcome(first))
+      p.node = leader
+      assert.equal(first.operations, p:send("PUT", "/kv/k?raw", "a").operations)
+      assert.equal("ok", outcome(first))
+      assert.not_equal(first.operations, p:send("PUT", "/kv/k?raw", "a").operations)
+    end, { nodes = 3 })
+  end)
+
+  it("get the outcome of an asynchronous write from /ops", function()
+    with_program(function(p, c)
+      local cas <const> = { key = "k", expected = "x", value = "a" }
+      local entry <const>, body <const> = p:send("POST", "/kv/cas?mode=async", cas)
+      assert.equal("unknown", outcome(entry))
+      c.world:sleep(100)
+      p:send("GET", "/ops/" .. body.op_id)
+      assert.same({ "ok", false }, { outcome(entry), entry.operations[1].saw })
+    end)
+  end)
+
+  it("are stale reads if that is the default of the nodes", function()
+    with_program(function(p)
+      assert.is_true(p:send("GET", "/kv/k").operations[1].stale)
+      assert.is_nil(p:send("GET", "/kv/k?read=readindex").operations[1].stale)
+    end, { nodes = 1, config = { read_policy = "stale" } })
+  end)
+
+  it("leave no token in the history", function()
+    with_program(function(p, c)
+      p:send("GET", "/v1/kv/k?token=SECRET&Token=SECRET", nil, { ["x-consul-token"] = "SECRET" })
+      p:send("GET", "/v1/acl/info/SECRET")
+      p:begin("POST", "/tokens", { id = "t" }):finish { status = 200, body = '{"ok":true,"secret":"SECRET"}' }
+      for _, op in ipairs(c.history) do assert.not_matches("SECRET", json.encode(histories.fields(op))) end
+    end)
+  end)
+
+  it("tell which leases they use and end", function()
+    with_program(function(p)
+      local lock <const>, body <const> = p:send("PUT", "/kv/l?raw&ttl=2s", "me", { ["if-none-match"] = "*" })
+      assert.same({
+        writes = true, stale = false, keys = { "l" }, overwrites = false, has_seq = false, waits = false,
+        consul = false, lease = { path = "/kv/l", lasts_ms = 2000 },
+      }, lock.meaning)
+      assert.is_nil(p:send("PUT", "/kv/l?raw&ttl=2s", "you", { ["if-none-match"] = "*" }).meaning.lease)
+      assert.same(lock.meaning.lease, p:send("POST", ("/leases/%d/renew"):format(body.lease)).meaning.lease)
+      assert.equal("/kv/l", p:send("DELETE", "/kv/l").meaning.ends_lease)
+
+      local grant <const>, granted <const> = p:send("POST", "/leases?ttl=3s")
+      assert.same({ path = "/leases/" .. granted.lease, lasts_ms = 3000 }, grant.meaning.lease)
+      assert.equal(grant.meaning.lease.path, p:send("DELETE", grant.meaning.lease.path).meaning.ends_lease)
+
+      local id <const> = select(2, p:send("PUT", "/v1/session/create", { ttl = "10s", LockDelay = "1s" })).ID
+      local session <const> = { path = "/v1/session/info/" .. id, lasts_ms = 21000 }
+      assert.same(session, p:send("PUT", "/v1/kv/l?acquire=" .. id, "me").meaning.lease)
+      assert.same(session, p:send("PUT", "/v1/session/renew/" .. id).meaning.lease)
+      assert.equal(session.path, p:send("PUT", "/v1/session/destroy/" .. id).meaning.ends_lease)
+    end)
+  end)
+end)
+
+describe("the checks of a program's history", function()
+  it("pass when the end of a session deletes a value that a later write has stored", function()
+    with_program(function(p, c)
+      local id <const> = select(2, p:send("PUT", "/v1/session/create", { TTL = "10s", Behavior = "delete" })).ID
+      p:send("PUT", "/v1/kv/k?acquire=" .. id, "a")
+      c:client():put("k", "b")
+      p:send("PUT", "/v1/session/destroy/" .. id)
+      assert.equal("404, saw nothing", p:send("GET", "/v1/kv/k").operations[1].response)
+      check_all(c)
+    end)
+  end)
+
+  it("pass when a value is written twice, and when a cas replaces an empty value", function()
+    with_program(function(p, c)
+      for _, value in ipairs { "a", "b", "a", "" } do
+        p:send("PUT", "/kv/k?raw", value)
+        c.world:sleep(1)
+        p:send("GET", "/kv/k")
+        c.world:sleep(1)
+      end
+      assert.is_true(p:send("POST", "/kv/cas", { key = "k", expected = "", value = "c" }).operations[1].saw)
+      check_all(c)
+    end)
+  end)
+
+  it("pass when a response is incomplete", function()
+    with_program(function(p, c)
+      p:send("PUT", "/kv/k?raw", "value")
+      for _, target in ipairs { "/kv/k", "/kv/k?raw", "/kv", "/v1/kv/k", "/v1/kv/k?raw", "/v1/kv/?recurse" } do
+        local entry <const>, deliver <const> = p:begin("GET", target)
+        local response <const> = deliver()
+        response.body, response.is_partial = response.body:sub(1, 3), true
+        entry:finish(response)
+        assert.equal("200, no value", entry.operations[1].response)
+      end
+      check_all(c)
+    end)
+  end)
+
+  it("leave out all keys if a node accepts a write that seems to be malformed", function()
+    with_program(function(p, c)
+      p:begin("PUT", "/kv/ready", "?"):finish(p.node:http("PUT", "/kv/ready?raw", { body = "?" }))
+      p:send("GET", "/kv/ready")
+      check_all(c)
+    end)
+  end)
+
+  it("pass when the retry of a transaction with a conditional delete has no results", function()
+    with_program(function(p, c)
+      local txn <const> = { ["if"] = { { key = "k", value = "a" } }, ["then"] = { { delete = "k" } } }
+      p:send("PUT", "/kv/k?raw", "a")
+      p:lose("POST", "/txn", txn, { ["idempotency-key"] = "i" })
+      assert.equal("ok", outcome(p:send("POST", "/txn", txn, { ["idempotency-key"] = "i" })))
+      check_all(c)
+    end)
+  end)
+
+  for _, read in ipairs {
+    { "GET", "/kv/k" }, { "GET", "/kv/k?raw" }, { "HEAD", "/kv/k" }, { "GET", "/kv?prefix=k" },
+    { "POST", "/kv/mget", '{"keys":["k"]}' }, { "POST", "/txn", '{"then":[{"get":"k"}]}' }, { "GET", "/v1/kv/k" },
+    { "GET", "/v1/kv/k?raw" }, { "GET", "/v1/kv/?recurse" }, { "PUT", "/v1/txn", '[{"KV":{"Verb":"get","Key":"k"}}]' },
+    { "PUT", "/v1/txn", '[{"KV":{"Verb":"get-tree","Key":""}}]' },
+  } do
+    it("fail when a node repeats an old response to " .. table.concat(read, " "), function()
+      with_program(function(p, c)
+        p:send("PUT", "/kv/k?raw", "old")
+        local old <const> = select(3, p:send(table.unpack(read)))
+        p:send("PUT", "/v1/kv/k", "new")
+        check.linearizable(c.history)
+        c.world:sleep(1)
+        p:begin(table.unpack(read)):finish(old)
+        assert.matches("the value of k could only be new", failure(check.linearizable, c.history))
+      end)
+    end)
+  end
+
+  for _, write in ipairs {
+    { "/kv/k?raw", "new", '{"ok":true}' }, { "/v1/kv/k", "new", "true" },
+    { "/v1/txn", '[{"KV":{"Verb":"set","Key":"k","Value":"bmV3"}}]', '{"Results":[]}' },
+  } do
+    it("fail when a node acknowledges PUT " .. write[1] .. " without applying it", function()
+      with_program(function(p, c)
+        p:send("PUT", "/kv/k?raw", "old")
+        c.world:sleep(1)
+        p:begin("PUT", write[1], write[2]):finish { status = 200, headers = {}, body = write[3] }
+        assert.matches("the final value of k is old", failure(check.no_acked_write_lost, c.history))
+      end)
+    end)
+  end
+
+  it("fail when a retry with the same seq is applied again", function()
+    with_program(function(p, c)
+      local function read()
+        c.world:sleep(1)
+        p:send("GET", "/kv/k")
+      end
+      p:lose("PUT", "/kv/k?raw", "a", { ["idempotency-key"] = "i" })
+      read()
+      p:send("PUT", "/kv/k?raw", "b")
+      read()
+      p:begin("PUT", "/kv/k?raw", "a", { ["idempotency-key"] = "i" }):finish(
+        p.node:http("PUT", "/kv/k?raw", { body = "a" }))
+      read()
+      assert.matches("a write took effect twice", failure(check.exactly_once, c.history))
+    end)
+  end)
+end)
+
+-- Returns a function that draws a request of any route. `seen` has ids and versions from earlier responses.
+local function requests(random, seen)
+  local function any(list) return list[random(#list)] end
+  local function key() return "k" .. random(8) end
+  local function value() return any { "", "a", "b", "\xff", "v" .. random(1000), "v" .. random(1000) } end
+  local function item(verb)
+    return { KV = { Verb = verb, Key = key(), Value = types.base64_encode(value()), Index = seen.version,
+      Session = seen.session } }
+  end
+  local verbs <const> = {
+    "set", "set", "cas", "lock", "unlock", "delete", "delete-cas", "delete-tree", "get", "get-or-empty", "get-tree",
+    "check-index", "check-session", "check-not-exists",
+  }
+  local function etag() return ('"%d"'):format(seen.version) end
+  local function condition() return any { { ["if-match"] = etag() }, { ["if-none-match"] = "*" }, {}, {} } end
+  local function branch() return { { get = key() }, any { { put = key(), value = value() }, { delete = key() } } } end
+  local makers <const> = {
+    function() return any { "GET", "HEAD" }, "/kv/" .. key() .. any { "", "?raw", "?read=stale" }, nil, condition() end,
+    function() return "GET", "/kv?" .. any { "prefix=k", "limit=2&after=k2", "keys_only" } end,
+    function() return "PUT", "/kv/" .. key() .. any { "", "?mode=async", "?ttl=500ms", "?lease=" .. seen.lease },
+      { value = value() }, condition() end,
+    function() return "PUT", "/kv/" .. key() .. "?raw&forward", value(), condition() end,
+    function() return "DELETE", any { "/kv/" .. key(), "/kv/" .. key(), "/kv?prefix=k&limit=2" }, nil, condition() end,
+    function() return "POST", "/kv/cas", { key = key(), expected = any { "", "a" }, value = value() } end,
+    function() return "POST", "/kv/add", { key = "n" } end,
+    function() return "POST", any { "/kv/mget", "/kv/mdelete" }, { keys = { key(), key() } } end,
+    function() return "POST", "/kv/mput",
+      { entries = { { key = key(), value = value() }, { key = key(), value = value(), ttl = "1s" } } } end,
+    function() return "POST", "/txn",
+      { ["if"] = { any { { key = key(), exists = true }, { key = key(), value = "a" } } },
+        ["then"] = branch(), ["else"] = random(2) == 1 and branch() or nil } end,
+    function() return "POST", any { "/leases?ttl=1s", ("/leases/%d/renew"):format(seen.lease) } end,
+    function() return any { "GET", "DELETE" }, "/leases/" .. seen.lease end,
+    function() return "GET", any { "/ops/" .. seen.op_id, "/ops/" .. seen.op_id, "/watch?key=k1&wait=9ms", "/no" } end,
+    function() return any { "PUT", "POST" }, any { "/kv/k1", "/kv/%zz", "/txn", "/kv/mput", "/kv/cas", "/v1/txn" },
+      any { "", "[1]", '{"value":1,"key":[],"then":[1],"entries":[{}],"seq":"x"}', '[{"KV":{"Verb":{}}}]' } end,
+    function() return "GET", "/v1/kv/" .. any { key(), key() .. "?raw", "k?recurse", "?keys", "?keys&separator=k",
+      key() .. "?stale", key() .. "?wait=9ms&index=" .. seen.version } end,
+    function() return "PUT", "/v1/kv/" .. key() .. any { "", "?cas=0", "?cas=" .. seen.version,
+      "?acquire=" .. seen.session, "?release=" .. seen.session }, value() end,
+    function() return "DELETE", "/v1/kv/" .. key() .. any { "", "?recurse", "?cas=" .. seen.version } end,
+    function() return "PUT", "/v1/txn", { item(any(verbs)), item(any(verbs)) } end,
+    function() return "PUT", "/v1/session/create",
+      { TTL = "10s", LockDelay = 0, Behavior = any { "delete", "release" } } end,
+    function() return "PUT", "/v1/session/" .. any { "renew/", "destroy/" } .. seen.session end,
+  }
+  return function() return any(makers)() end
+end
+
+describe("a random mix of all routes", function()
+  for seed = 1, 3 do
+    it("passes all checks under faults, with seed " .. seed, function()
+      with_program(function(p, c)
+        local state = seed
+        local function random(n)
+          state = state * 6364136223846793005 + 1442695040888963407
+          return (state >> 33) % n + 1
+        end
+        local seen <const> = { version = 1, lease = 1, op_id = "x", session = "x" }
+        local draw <const>, late = requests(random, seen), nil
+        local load <const> = c:load { clients = 1, keys = 8, think = "100ms", watchers = 1 }
+        local nemesis <const> = c:nemesis {
+          kill = { every = "3s", lasts = "1s" }, partition = { every = "3s", lasts = "1s" },
+        }
+        for i = 1, 500 do
+          local method <const>, target <const>, body <const>, headers = draw()
+          headers = headers or {}
+          if random(2) == 1 then headers["x-client-id"], headers["x-seq"] = "x", tostring(i // 2) end
+          local fault <const> = random(20)
+          if fault == 1 then p:lose(method, target, body, headers) end
+          if fault == 2 then
+            if late then late[1]:finish(late[2]()) end
+            late = { p:begin(method, target, body, headers) }
+          end
+          local entry <const>, reply, response <const> = p:send(method, target, body, headers)
+          reply = type(reply) == "table" and reply or {}
+          seen.version, seen.lease = entry.operations[1].modified or seen.version, reply.lease or seen.lease
+          seen.op_id, seen.session = reply.op_id or seen.op_id, reply.ID or seen.session
+          if (response.status or 500) >= 500 or response.status == 307 then p.node = c:nodes()[random(3)] end
+          c.world:sleep(10)
+        end
+        nemesis:stop()
+        c:calm()
+        load:stop()
+        check_all(c)
+        check.watches(c.history)
+        for _, op in ipairs(c.history) do assert.is_nil(op.unchecked) end
+        assert.is_true(c.history:counts().ok > 250)
+      end, { nodes = 3, seed = seed })
+    end)
+  end
+end)
