@@ -1,5 +1,6 @@
 -- Tests how raw HTTP requests become operations of the history. The requests go to simulated nodes.
 local check = require "kvserver.check"
+local execution = require "kvserver.scenario.execution"
 local histories = require "kvserver.scenario.history"
 local json = require "kvserver.json"
 local kv = require "kvserver.scenario"
@@ -52,14 +53,21 @@ local function with_program(f, options)
   if not ok then error(type(why) == "table" and why.failed or why, 0) end
 end
 
+-- Returns the lines that check.linearizable has printed.
 local function check_all(c)
-  check.linearizable(c.history)
+  local log <const>, lines <const> = execution.log, {}
+  execution.log = function(text, ...) lines[#lines + 1] = text:format(...) end
+  local ok <const>, why <const> = pcall(check.linearizable, c.history)
+  execution.log = log
+  if not ok then error(why, 0) end
+  assert.matches("are linearizable", lines[#lines]) -- and not undecided
   check.exactly_once(c.history)
   check.no_acked_write_lost(c.history)
   for _, op in ipairs(c.history) do
     assert.is_string(json.encode(histories.fields(op)))
     assert.is_string(histories.sentence(op))
   end
+  return lines
 end
 
 local function failure(f, history)
@@ -244,7 +252,7 @@ describe("the checks of a program's history", function()
     with_program(function(p, c)
       p:begin("PUT", "/kv/ready", "?"):finish(p.node:http("PUT", "/kv/ready?raw", { body = "?" }))
       p:send("GET", "/kv/ready")
-      check_all(c)
+      assert.equal("check: all keys are left out, because the effect of PUT /kv/ready is unknown", check_all(c)[1])
     end)
   end)
 
@@ -393,7 +401,7 @@ describe("a random mix of all routes", function()
         nemesis:stop()
         c:calm()
         load:stop()
-        check_all(c)
+        assert.equal("check: counters are left out: n", check_all(c)[1])
         check.watches(c.history)
         for _, op in ipairs(c.history) do assert.is_nil(op.unchecked) end
         assert.is_true(c.history:counts().ok > 250)
