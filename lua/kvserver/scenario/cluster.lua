@@ -34,7 +34,7 @@ function M.new(spec)
   })
   local self = setmetatable({
     world = world, by_id = {}, list = {}, counts = {}, slack_ms = 0, log = spec.log or function() end,
-    last_steps = {}, cleanups = {},
+    last_steps = {}, cleanups = {}, config = spec.config or {}, directory = spec.directory,
   }, Cluster)
   self.history = history.new(self)
   for i, id in ipairs(world.ids) do
