@@ -64,7 +64,7 @@ function Event:wait(timeout_ms)
   if not self.values then
     local waker <close> = loop.waker(timeout_ms)
     self.waiters[waker] = true
-    waker:await()
+    if not self.values then waker:await() end -- the task can be preempted before it is among the waiters
     self.waiters[waker] = nil
   end
   if not self.values then return false end
