@@ -32,7 +32,11 @@ function M.self()
   return program.path()
 end
 
-local function environment(path, extra)
+--- Returns the environment for a child, in the form that luv takes.
+-- @tparam string path the program of the child
+-- @tparam[opt] table extra name -> value, added to the environment of this process; false removes a variable
+-- @treturn {string,...} "NAME=VALUE"
+function M.environment(path, extra)
   local merged = uv.os_environ()
   for name, value in pairs(extra or {}) do merged[name] = value or nil end
   -- KVSERVER_PARENT_PID makes a kvserver end when its parent ends. Other programs do not get this variable, because
@@ -103,7 +107,7 @@ function M.spawn(spec)
   local handle, pid = uv.spawn(spec.args[1], {
     args = table.pack(table.unpack(spec.args, 2)),
     stdio = { stdin, stdout, stderr },
-    env = environment(spec.args[1], spec.env),
+    env = M.environment(spec.args[1], spec.env),
     cwd = spec.cwd,
     detached = spec.detached,
   }, function(code, signal)
@@ -129,9 +133,11 @@ function Process:kill(signal)
   if not self.exit_status then self.handle:kill(signal or "sigkill") end
 end
 
--- Returns whether a process has released its ports and files. This is the case if the process no longer exists, or is a
--- zombie without other threads.
-local function is_gone(pid)
+--- Returns whether a process has released its ports and files. This is the case if the process no longer exists, or is
+-- a zombie without other threads.
+-- @tparam integer pid
+-- @treturn boolean
+function M.is_gone(pid)
   local file <close> = io.open(("/proc/%d/stat"):format(pid))
   local state, rest = (file and file:read "a" or ""):match "%) (%a) (.*)"
   if not state then return true end
@@ -144,7 +150,7 @@ end
 function Process:destroy()
   self:kill()
   local tries = 0
-  while not self.exit_status and not is_gone(self.pid) and tries < KILL_TIMEOUT_MS do
+  while not self.exit_status and not M.is_gone(self.pid) and tries < KILL_TIMEOUT_MS do
     tries = tries + 1
     uv.sleep(1)
   end

@@ -13,10 +13,12 @@
 local busted = require "kvserver.scenario.busted"
 local client = require "kvserver.scenario.client"
 local cluster = require "kvserver.scenario.cluster"
+local fault = require "kvserver.scenario.fault"
 local load = require "kvserver.scenario.load"
 local mistake = require "kvserver.mistake"
 local nemesis = require "kvserver.scenario.nemesis"
 local execution = require "kvserver.scenario.execution"
+local program = require "kvserver.scenario.program"
 local signature = require "kvserver.signature"
 local standalone = require "kvserver.scenario.standalone"
 local task = require "kvserver.task"
@@ -32,6 +34,7 @@ _G.assert = require "luassert"
 
 local Cluster = cluster.Cluster
 Cluster.client, Cluster.load, Cluster.nemesis, Cluster.calm = client.new, load.start, nemesis.start, nemesis.calm
+Cluster.program, Cluster.endpoints, Cluster.fault = program.start, program.endpoints, fault.add
 
 local function expect_run(run)
   return run or mistake.raise "this function works only inside a scenario, or while a cluster of kv.cluster exists"

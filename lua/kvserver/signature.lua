@@ -15,7 +15,7 @@
 --   { min = 1, max = 16 }                             an integer in this range
 --   { fields = { NAME = KIND }, needs = { NAME } }    a table of options; `needs` lists the required ones
 --   { fields = { ... }, custom = KIND }               the same; a function or table of this kind can have any name
---   { items = KIND }                                  a list
+--   { items = KIND }                                  a list; with `fields`, a list that can also have these options
 --   { values = KIND }                                 a table with any strings as keys
 --   { any_of = { KIND, ... } }                        one of several kinds
 --   { parse = function }                              a value that the parser accepts (see kvserver.options)
@@ -93,7 +93,7 @@ local function expected(kind)
     return #kind.choices == 1 and config.quote(kind.choices[1]) or "one of " .. table.concat(kind.choices, ", ")
   end
   if kind.min then return ("an integer from %d to %d"):format(kind.min, kind.max) end
-  if not kind.any_of then return kind.items and "a list" or "a table" end
+  if not kind.any_of then return kind.items and not kind.fields and "a list" or "a table" end
   local parts <const> = {}
   for i, other in ipairs(kind.any_of) do parts[i] = expected(other) end
   return table.concat(parts, ", or ")
@@ -115,7 +115,7 @@ local problem_of
 
 -- Checks the entry `key` of a table of this kind. `count` is the number of the table's entries.
 local function problem_of_entry(kind, key, value, count)
-  if kind.items then
+  if kind.items and not (kind.fields and type(key) == "string") then
     if math.type(key) ~= "integer" or key < 1 or key > count then return "expected a list without names or gaps" end
     return problem_of(kind.items, value)
   elseif kind.values then
@@ -134,7 +134,7 @@ end
 local function problem_of_table(kind, value)
   local count, problem, path = 0, nil, nil
   if kind.items then
-    for _ in next, value do count = count + 1 end
+    for key in next, value do count = count + (kind.fields and type(key) == "string" and 0 or 1) end
   end
   for key, item in next, value do
     local found <const>, below <const> = problem_of_entry(kind, key, item, count)
@@ -186,7 +186,8 @@ function M.problem(parameters, ...)
     if value or not parameter.is_optional then
       local problem <const>, path <const> = problem_of(parameter.kind, value)
       if problem then
-        local name = path and type(path[1]) == "string" and not parameter.kind.items and "" or parameter.name
+        local is_list <const> = parameter.kind.items and not parameter.kind.fields
+        local name = path and type(path[1]) == "string" and not is_list and "" or parameter.name
         for _, key in ipairs(path or {}) do name = config.join(name, key) end
         return name .. ": " .. problem
       end

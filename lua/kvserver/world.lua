@@ -6,6 +6,7 @@
 --   time     now (milliseconds since the world was opened), spawn, sleep, wait_until, run, fail (ends the main task)
 --   nodes    start, stop, kill, pause, resume, wipe, swap_disk, state, status, ready, raft_log, transfer, members
 --   faults   cut, reconnect, link, drop_next, hold, release, disk, flip, clock
+--   outside  dial (opens a TCP connection to a node), post, signal, follow_wall_clock: for real programs
 --   others   operate (sends a client request), http (sends any HTTP request), can (whether the world supports a
 --            feature, or why not), note (adds a record to the recording), recording, close
 --

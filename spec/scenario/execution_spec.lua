@@ -125,7 +125,7 @@ describe("a scenario", function()
     end, { world = "sim", seed = 1 })
     assert.equal("up", (world:state "n2"))
     assert.is_nil(next(node.disk.state))
-    assert.is_nil(node.cluster.net.is_cut)
+    assert.same({}, node.cluster.net.cuts)
     world:close()
   end)
 

@@ -52,7 +52,7 @@ describe("a nemesis", function()
         assert.is_true((nemesis.counts[kind] or 0) > 0, kind)
       end
       assert.equal(0, disturbed_count(c))
-      assert.is_nil(c.net.is_cut)
+      assert.same({}, c.net.cuts)
       c:wait_converged()
       check.same_state(c)
     end)

@@ -18,16 +18,18 @@ local END <const> = "<!-- The generated list of verbs ends here. -->\n"
 -- The files that contain verbs, in the order of the reference.
 local FILES <const> = {
   "scenario.lua", "scenario/cluster.lua", "scenario/node.lua", "scenario/net.lua",
-  "scenario/client.lua", "scenario/load.lua", "scenario/nemesis.lua", "check.lua", "observer.lua",
+  "scenario/client.lua", "scenario/program.lua", "scenario/fault.lua", "scenario/load.lua",
+  "scenario/nemesis.lua", "check.lua", "observer.lua",
 }
 
 -- GROUPS lists the sections of the reference in order. RULES has name patterns for each section. A verb belongs to the
 -- section of the first pattern that matches the verb's name.
 local GROUPS <const> = {
-  "Scenario", "Cluster", "Node", "Wait", "Network", "Disk", "Clock", "Client", "Load", "Nemesis", "Checks",
-  "Properties",
+  "Scenario", "Cluster", "Node", "Wait", "Network", "Disk", "Clock", "Client", "Program",
+  "Faults of requests", "Load", "Nemesis", "Checks", "Properties",
 }
 local RULES <const> = {
+  { "Program", "^program:", "^c:program", "^c:endpoints" }, { "Faults of requests", "^fault:", "^c:fault" },
   { "Wait", "^%l+:wait_", "^kv%.eventually", "^kv%.sleep", "^kv%.now" },
   { "Properties", "^kv%.always", "^kv%.never", "^kv%.sometimes", "^observer%." },
   { "Scenario", "^kv%." }, { "Network", "^c%.net:" }, { "Disk", "^n%.disk:" }, { "Clock", "^n%.clock:" },

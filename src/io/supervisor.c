@@ -71,9 +71,9 @@ static bool read_process(const char *name, struct process *process) {
   return true;
 }
 
-/* Returns the descendants of this process, parents first. Leaves out the processes in `excluded` and their descendants.
+/* Returns the descendants of a process, parents first. Leaves out the processes in `excluded` and their descendants.
  * The caller frees `items`. */
-static struct processes find_descendants(const struct processes *excluded) {
+static struct processes find_descendants(pid_t root, const struct processes *excluded) {
   struct processes all = {0};
   char own[STAT_BYTES] = {0};
   if (readlink("/proc/self", own, sizeof own - 1) < 0 || strtol(own, NULL, 10) != getpid())
@@ -90,10 +90,10 @@ static struct processes find_descendants(const struct processes *excluded) {
   }
   closedir(directory);
 
-  /* Moves the children of this process to the front, then the children of each process that is at the front. */
+  /* Moves the children of the root to the front, then the children of each process that is at the front. */
   size_t found = 0;
   for (size_t next = 0; next <= found; next++) {
-    pid_t parent = next == 0 ? getpid() : all.items[next - 1].pid;
+    pid_t parent = next == 0 ? root : all.items[next - 1].pid;
     for (size_t i = found; i < all.count; i++) {
       struct process process = all.items[i];
       if (process.parent != parent || contains(excluded, process.pid)) continue;
@@ -108,7 +108,7 @@ static struct processes find_descendants(const struct processes *excluded) {
 /* Sends a signal to the descendants of this process, and to `command` unless it is 0. Returns whether any of the
  * descendants was running. */
 static bool signal_descendants(const struct processes *excluded, pid_t command, int number) {
-  struct processes found = find_descendants(excluded);
+  struct processes found = find_descendants(getpid(), excluded);
   bool any_runs = false;
   if (command != 0 && !contains(&found, command)) kill(command, number);
   for (size_t i = 0; i < found.count; i++) {
@@ -117,6 +117,15 @@ static bool signal_descendants(const struct processes *excluded, pid_t command, 
   }
   free(found.items);
   return any_runs;
+}
+
+size_t supervisor_descendants(int root, int pids[], size_t capacity) {
+  struct processes found = find_descendants(root, &(struct processes){0});
+  size_t count = found.count < capacity ? found.count : capacity;
+  for (size_t i = 0; i < count; i++)
+    pids[i] = found.items[i].pid;
+  free(found.items);
+  return count;
 }
 
 /* ---- the process of the command ---- */
@@ -263,7 +272,7 @@ enum status supervisor_open(char *const arguments[], const struct supervisor_lim
   if (prctl(PR_SET_CHILD_SUBREAPER, 1) != 0 ||
       socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_NONBLOCK | SOCK_CLOEXEC, 0, sockets) != 0)
     return error_set(err, STATUS_IO, "cannot start %s: %s", arguments[0], strerror(errno));
-  struct processes inherited = find_descendants(&(struct processes){0});
+  struct processes inherited = find_descendants(getpid(), &(struct processes){0});
   sigset_t all, before;
   sigfillset(&all);
   CHECK(sigprocmask(SIG_SETMASK, &all, &before) == 0);

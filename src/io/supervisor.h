@@ -16,6 +16,7 @@
 #include "base/status.h"
 
 #include <stdbool.h>
+#include <stddef.h>
 #include <stdint.h>
 
 struct supervisor;
@@ -49,5 +50,8 @@ int supervisor_descriptor(const struct supervisor *supervisor);
 struct supervisor_state supervisor_state(struct supervisor *supervisor);
 /* Ends the supervisor. Kills the descendants that still run and waits for them, unless `spares_descendants` is set. */
 void supervisor_close(struct supervisor *supervisor, bool spares_descendants);
+
+/* Stores the descendants of any process in `pids`, parents first. Returns how many it has stored. */
+size_t supervisor_descendants(int root, int pids[], size_t capacity);
 
 #endif

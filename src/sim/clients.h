@@ -53,6 +53,7 @@ struct sim_stream {
   struct buffer input;  /* the bytes that have arrived; the owner consumes them */
   struct buffer output; /* the bytes that the connection has not taken yet */
   enum sim_stream_state state;
+  bool is_news; /* set by the owner: what arrives ends sim_world_run_until_ended */
 };
 
 struct sim_stream *sim_stream_open(struct sim_clients *clients, uint8_t node); /* returns owned */

@@ -12,17 +12,23 @@ static void flush(void *context) {
   buffer_consume(&stream->output, io_tcp_write(stream->tcp, buffer_view(&stream->output)));
 }
 
+static struct sim_stream *with_news(void *context) {
+  struct sim_stream *stream = context;
+  if (stream->is_news) stream->clients->world->has_news = true;
+  return stream;
+}
+
 static void on_data(void *context, struct bytes data) {
-  buffer_append_bytes(&((struct sim_stream *)context)->input, data);
+  buffer_append_bytes(&with_news(context)->input, data);
 }
 
 static void on_end(void *context) {
-  ((struct sim_stream *)context)->state = SIM_STREAM_ENDED;
+  with_news(context)->state = SIM_STREAM_ENDED;
 }
 
 static void on_closed(void *context, const char *why) {
   (void)why;
-  ((struct sim_stream *)context)->state = SIM_STREAM_BROKEN;
+  with_news(context)->state = SIM_STREAM_BROKEN;
 }
 
 /* Makes the machine of the clients the current one, and gives its loop a turn. Returns the previous machine. */
@@ -60,12 +66,12 @@ void sim_stream_control(struct sim_stream *stream, enum sim_stream_action action
     stream->tcp = NULL;
     list_remove(&stream->link);
     buffer_deinit(&stream->output);
+    buffer_deinit(&stream->input);
   }
   machine_use(outer);
 }
 
 void sim_stream_destroy(struct sim_stream *stream) {
   if (stream->tcp != NULL) sim_stream_control(stream, SIM_STREAM_CLOSE);
-  buffer_deinit(&stream->input);
   free(stream);
 }

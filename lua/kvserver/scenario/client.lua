@@ -1,6 +1,7 @@
 --- The clients of a scenario. A client finds the leader, retries requests, and records its operations in the history of
 -- the cluster.
 local errors = require "kvserver.errors"
+local fault = require "kvserver.scenario.fault"
 local locks = require "kvserver.lock"
 local mistake = require "kvserver.mistake"
 local operations = require "kvserver.scenario.operations"
@@ -47,7 +48,7 @@ function M.new(cluster, options)
     timeout_ms = texts.ms(options.timeout, TIMEOUT), retry = retry, seq = 0, sent = {},
     is_recorded = options.record ~= false, token = options.token,
     accepted = setmetatable({}, { __mode = "k" }), -- result of an asynchronous write -> data for client:outcome
-    next_node = cluster.clients_count,
+    next_node = cluster.clients_count, sender = fault.sender(name),
   }, Client)
 end
 
@@ -87,6 +88,7 @@ local function attempt(self, request, deadline, attempts)
   local limit <const> = self.retry ~= "none" and math.min(left, attempt_ms) or left
   local tried = { node = node, at = self.world:now() }
   attempts[#attempts + 1], request.token = tried, self.token
+  request.intercept = fault.interceptor(self, request, tried, math.max(1, limit))
   local response, why = self.world:operate(node, request, math.max(1, limit))
   tried.response = response and (response.err_code or "ok") or why
   tried.answer = tried.response -- the former name
@@ -162,6 +164,7 @@ local function accepted(self, ops, see, response, node, attempts, unsure)
 end
 
 local function run(self, request, ops, see)
+  request.operations = ops
   local outcome, response, attempts, node, detail, unsure = ask(self, request)
   if outcome == "ok" and response.op_id then return accepted(self, ops, see, response, node, attempts, unsure) end
   -- Without an earlier attempt, a stored response is that of another client with the same client_id.
@@ -357,7 +360,7 @@ end
 
 local function create_session(self)
   local session <const> = M.new(self.cluster, { via = self.via, token = self.token })
-  session.is_session = true
+  session.is_session, session.sender = true, self.sender
   return session
 end
 

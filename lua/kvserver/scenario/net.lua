@@ -13,7 +13,7 @@ local Net = {}
 Net.__index = Net
 
 function M.new(cluster)
-  return setmetatable({ cluster = cluster, world = cluster.world, touched = {} }, Net)
+  return setmetatable({ cluster = cluster, world = cluster.world, touched = {}, cuts = {} }, Net)
 end
 
 local function names(nodes)
@@ -29,8 +29,21 @@ end
 
 local function cut(self, from, to)
   self.cluster:need "net.cut"
-  self.is_cut = true
+  self.cuts[from.id .. " " .. to.id] = true
   self.world:cut(from.id, to.id)
+end
+
+--- Blocks the messages of one node, apart from the faults that the scenario has caused.
+-- @param from the node
+-- @treturn function ends this fault
+function Net:mute(from)
+  local others <const> = self.cluster:others(from)
+  for _, to in ipairs(others) do self.world:cut(from.id, to.id) end
+  return function()
+    for _, to in ipairs(others) do
+      if not self.cuts[from.id .. " " .. to.id] then self.world:reconnect(from.id, to.id) end
+    end
+  end
 end
 
 --- Divides the nodes into groups that cannot reach each other.
@@ -131,14 +144,14 @@ end
 -- @verb c.net:heal()
 function Net:heal()
   self:release()
-  if not self.is_cut and not next(self.touched) then return end
+  if not next(self.cuts) and not next(self.touched) then return end
   for _, from in ipairs(self.cluster.list) do
     for _, to in ipairs(self.cluster.list) do
       if from ~= to then self.world:reconnect(from.id, to.id) end
     end
   end
   for _, link in pairs(self.touched) do self.world:link(link[1].id, link[2].id, nil) end
-  self.touched, self.is_cut = {}, nil
+  self.touched, self.cuts = {}, {}
   self.cluster.log "the network works again"
 end
 

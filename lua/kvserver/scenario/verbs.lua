@@ -2,6 +2,8 @@
 -- verbs explain the parameters.
 local bindings = require "kvserver.bindings"
 local client = require "kvserver.client_signatures"
+local config = require "kvserver.config"
+local fault_kinds = require "kvserver.scenario.fault_kinds"
 local locks = require "kvserver.lock"
 local node_options = require "kvserver.options"
 local signature = require "kvserver.signature"
@@ -89,8 +91,22 @@ M.cluster = {
     disk = fault { kinds = { items = one_of("slow", "full") }, by = "delay" },
     mixed = { fields = { every = "duration" } },
   } }) },
+  endpoints = {},
+  program = { required("command", { items = "word", fields = {
+    name = "string", via = "node", env = { values = { any_of = { "word", "boolean" } } }, cwd = "string",
+    token = "string", may_fail = "boolean",
+  } }) },
+  fault = { required("spec", { needs = { "kind" }, fields = {
+    kind = { choices = config.sorted_keys(fault_kinds) }, method = "string", path = "string", count = POSITIVE,
+    times = "number", client = "table", after = "count", lasts = "duration", node = "node",
+  } }) },
 }
 
+M.program = {
+  wait = { options(WITHIN) }, stop = { options(WITHIN) }, is_running = {}, output = {}, pause = {}, resume = {},
+  kill = {},
+}
+M.fault = { wait = { options(WITHIN) }, stop = {} }
 M.load = { stop = {}, stats = {} }
 M.nemesis = { stop = {} }
 

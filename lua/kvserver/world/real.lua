@@ -17,6 +17,8 @@ local json = require "kvserver.json"
 local options = require "kvserver.options"
 local requests = require "kvserver.world.requests"
 local sim = require "kvserver.sim"
+local socket = require "kvserver.world.socket"
+local task = require "kvserver.task"
 local tasks = require "kvserver.world.tasks"
 local uv = require "luv"
 local worlds = require "kvserver.world"
@@ -73,7 +75,7 @@ function M.open(class, spec, own)
   local self = setmetatable({
     name = own.name, seed = spec.seed or 1, config = check_config(spec.config), ids = {}, addresses = {},
     founders = {}, starts = {}, missing = own.missing, tasks = tasks.new(), poll_ms = own.poll_ms, queued = {},
-    is_recorded = spec.record, records = {}, console_tokens = {}, host = cluster.own_host(),
+    is_recorded = spec.record, records = {}, console_tokens = {}, sockets_open = {}, host = cluster.own_host(),
   }, class)
   for i = 1, spec.nodes do
     local id <const> = "n" .. i
@@ -192,6 +194,29 @@ function World:members()
   return nil
 end
 
+-- ---- real programs; kvserver.world.sim describes these functions ----
+
+function World:dial(id, on_data)
+  return socket.connect(self, self.addresses[id], on_data)
+end
+
+function World.post(_, f)
+  f()
+end
+
+function World.signal()
+  local event = task.event()
+  return {
+    notify = function() event:set() end,
+    wait = function()
+      event:wait()
+      event = task.event()
+    end,
+  }
+end
+
+function World.follow_wall_clock() end
+
 -- ---- faults ----
 
 function World:cut(from, to)
@@ -238,6 +263,7 @@ end
 function World:close_shared()
   self.tasks:close()
   self.requests:close()
+  socket.reset_all(self)
 end
 
 --- Removes the temporary directory. All nodes must have ended.

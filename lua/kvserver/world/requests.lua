@@ -135,6 +135,15 @@ function verbs.create_token(c, op, options)
   return c:create_token(op.body, options)
 end
 
+-- Returns a client whose HTTP requests go through a function.
+local function intercepted(c, intercept)
+  return setmetatable({
+    http = function(_, method, target, options)
+      return intercept(method, target, function() return c:http(method, target, options) end)
+    end,
+  }, { __index = c })
+end
+
 local NO_RESPONSE <const> = { connect = true, timeout = true, closed = true }
 
 --- Sends a request to a node.
@@ -144,6 +153,8 @@ local NO_RESPONSE <const> = { connect = true, timeout = true, closed = true }
 --   * get, put, cas, delete, mget, mput, mdelete, txn: the fields of the HTTP API, and client_id, seq, mode, read and
 --     min_index. put and delete also take if_match and if_none_match
 --   * any request: token (the secret of an access token; false: none)
+--   * any request: intercept (gets the method, the target and a function that sends the request; returns what that
+--     function returns)
 --   * create_token: body
 --   * increment (POST /kv/add): key, by, min, max, ttl_ms
 --   * delete_prefix: prefix, limit
@@ -156,7 +167,7 @@ local NO_RESPONSE <const> = { connect = true, timeout = true, closed = true }
 -- @treturn ?table the response, as kvserver.client returns it; or nil and "connect", "timeout" or "closed"
 function Requests:operate(id, op, timeout_ms)
   local c <const> = client_of(self, id, op.client_id or coroutine.running())
-  local response, kind, text = verbs[op.op](c, op, {
+  local response, kind, text = verbs[op.op](op.intercept and intercepted(c, op.intercept) or c, op, {
     timeout_ms = math.ceil(timeout_ms), client_id = op.client_id, seq = op.seq, mode = op.mode, read = op.read,
     min_index = op.min_index, headers = headers_of(self, id, op.token),
   }, self.addresses)

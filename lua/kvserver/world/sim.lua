@@ -7,7 +7,10 @@ local options = require "kvserver.options"
 local released = require "kvserver.released"
 local requests = require "kvserver.world.requests"
 local sim = require "kvserver.sim"
+local socket = require "kvserver.world.socket"
+local streams = require "kvserver.world.streams"
 local virtual = require "kvserver.world.virtual"
+local wall_clock = require "kvserver.world.wall_clock"
 local worlds = require "kvserver.world"
 
 local M = {}
@@ -18,7 +21,7 @@ World.__index = World
 local NET <const> = { delay = "delay_us", jitter = "jitter_us", drop = "loss", dup = "duplicate", reorder = "reorder" }
 local US_PER_MS <const> = 1000
 local NODES_MAX <const> = 7
-local POLL_MS <const> = 1
+local POLL_MS <const>, WALL_CLOCK_POLL_MS <const> = 1, 5
 local TRACE_RECORDS <const> = 4096
 local STOP_TIMEOUT_MS <const> = 2000 -- the time after which a real node exits, whatever it is doing
 -- The options that a simulation cannot follow, because it places the nodes, has its own faults, and has no TLS.
@@ -57,6 +60,7 @@ end
 -- Returns the keys of the requests that have ended, and keeps the responses for which a task waits.
 local function take_responses(self)
   local numbers <const> = {}
+  self.streams:poll()
   for i, ended in ipairs(self.inner:responses()) do
     numbers[i] = ended[1]
     if self.responses[ended[1]] then self.responses[ended[1]] = ended end
@@ -85,7 +89,9 @@ function M.open(spec)
   local self = setmetatable({
     name = "sim", virtual = true, seed = spec.seed, ids = {}, numbers = {}, torn = {}, starts = {}, stops = {},
     config = config, inner = sim.world(config), is_recorded = spec.record, responses = {}, poll_ms = POLL_MS,
+    sockets_open = {},
   }, World)
+  self.streams, self.pace = streams.new(self.inner), wall_clock.new(self.inner)
   for i = 1, spec.nodes do
     self.ids[i] = "n" .. i
     self.numbers["n" .. i] = i
@@ -101,7 +107,7 @@ function M.open(spec)
   if spec.record then self.inner:record() end
   self.tasks = virtual.new {
     now = function() return self.inner:now() end,
-    advance = function(ms) return self.inner:run(ms, "response") end,
+    advance = function(ms) return self.pace:advance(ms) end,
     ended = function() return take_responses(self) end,
     on_stop = function() on_stop(self) end,
   }
@@ -283,6 +289,42 @@ function World:log(id)
   return self.inner:log(self.numbers[id])
 end
 
+-- ---- real programs ----
+
+--- Opens a TCP connection to a node. It has the methods `write` and `reset`.
+-- @tparam string id
+-- @tparam function on_data called with the bytes that arrive, and with nil at their end; must not wait
+-- @return the connection
+function World:dial(id, on_data)
+  return self.streams:connect(self.numbers[id], on_data)
+end
+
+--- Calls a function inside the world, on behalf of a libuv callback. Functions run in the order of the calls.
+-- @tparam function f must not wait
+function World:post(f)
+  self.pace:post(f)
+end
+
+--- Returns an object on which one task can wait for news: `wait` returns after the next `notify`, or earlier.
+-- @treturn table
+function World:signal()
+  local wait
+  return {
+    notify = function() return wait and self.tasks:settle(wait) end,
+    wait = function()
+      wait = {}
+      self.tasks:wait(wait)
+    end,
+  }
+end
+
+--- Sets whether the clock follows the wall clock. Otherwise it runs as fast as it can, and no libuv callback runs.
+-- @tparam boolean follows
+function World:follow_wall_clock(follows)
+  self.pace:follow(follows)
+  self.poll_ms = follows and WALL_CLOCK_POLL_MS or POLL_MS
+end
+
 -- ---- faults ----
 
 local function between(self, from, to)
@@ -375,6 +417,7 @@ end
 
 function World:close()
   self.tasks:close()
+  socket.reset_all(self)
   self.inner:close()
 end
 

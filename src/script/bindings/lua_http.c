@@ -131,6 +131,16 @@ static int finish_parser(lua_State *L) {
   return 1;
 }
 
+/* parser:drain() -> the message whose body is arriving, with the part of the body since the last call; or nil */
+static int drain_parser(lua_State *L) {
+  struct http_parser *parser = check_parser(L);
+  if (!http_parser_in_body(parser)) return 0;
+  struct http_message message = *http_parser_message(parser);
+  message.body = http_parser_drain_body(parser);
+  lua_http_push_message(L, &message);
+  return 1;
+}
+
 static int parser_in_message(lua_State *L) {
   lua_pushboolean(L, http_parser_in_message(check_parser(L)));
   return 1;
@@ -148,6 +158,7 @@ static int trim_parser(lua_State *L) {
 
 static const luaL_Reg parser_methods[] = {{"feed", feed_parser},
                                           {"finish", finish_parser},
+                                          {"drain", drain_parser},
                                           {"in_message", parser_in_message},
                                           {"expect_head", parser_expect_head},
                                           {"trim", trim_parser},

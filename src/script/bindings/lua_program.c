@@ -14,6 +14,7 @@
  *                                  runs a command under a supervisor (io/supervisor.h). Returns a handle; or nil and a
  *                                  message. The handle has the methods set_limits(term_at_ms, grace_ms, kill_at_ms),
  *                                  signal(number), descriptor(), state() and close(spares_descendants)
+ *   descendants(pid)               -> the pids of the descendants of a process, parents first
  *   set_memory_max(bytes)          limits the memory of all Lua values; 0: no limit. A task that needs more fails with
  *                                  the error "not enough memory"
  *   replace(path, {name, argument...})   runs another program in this process (execve). Returns only if this fails:
@@ -262,6 +263,20 @@ static int supervise(lua_State *L) {
   return 2;
 }
 
+static int descendants(lua_State *L) {
+  enum { PIDS_MAX = 4096 };
+  int pids[PIDS_MAX];
+  lua_Integer root = luaL_checkinteger(L, 1);
+  luaL_argcheck(L, root > 0 && root <= INT_MAX, 1, "expected a pid");
+  size_t count = supervisor_descendants((int)root, pids, PIDS_MAX);
+  lua_createtable(L, (int)count, 0);
+  for (size_t i = 0; i < count; i++) {
+    lua_pushinteger(L, pids[i]);
+    lua_rawseti(L, -2, (lua_Integer)i + 1);
+  }
+  return 1;
+}
+
 int luaopen_kvserver_program(lua_State *L) {
   static const luaL_Reg functions[] = {{"path", path},
                                        {"started_as", started_as},
@@ -273,6 +288,7 @@ int luaopen_kvserver_program(lua_State *L) {
                                        {"limit_memory", limit_memory},
                                        {"ignores_hangup", ignores_hangup},
                                        {"supervise", supervise},
+                                       {"descendants", descendants},
                                        {"set_memory_max", set_memory_max},
                                        {"replace", replace},
                                        {NULL, NULL}};

@@ -14,6 +14,7 @@
  *   world:step([n])              handles the next n events (default 1) and ignores stop_at -> the number of handled
  *                                events; or nil and the text of a violation
  *   world:now() -> ms            world:random(n) -> 1 .. n
+ *   world:next_event() -> the time of the next event
  *   world:violation() -> the text of the violation, or nil
  *   world:digest() -> 32 hex digits that identify everything that has happened
  *   world:configure(config)      takes the table of sim.world; nodes get its options at their next start
@@ -289,6 +290,11 @@ static int world_step(lua_State *L) {
 
 static int world_now(lua_State *L) {
   lua_pushnumber(L, (lua_Number)sim_world_now_us(lua_sim_check(L)) / US_PER_MS);
+  return 1;
+}
+
+static int world_next_event(lua_State *L) {
+  lua_pushnumber(L, (lua_Number)sim_world_next_event_us(lua_sim_check(L)) / US_PER_MS);
   return 1;
 }
 
@@ -577,6 +583,7 @@ static int prng_call(lua_State *L) {
 
 static const luaL_Reg world_methods[] = {{"run", world_run},
                                          {"now", world_now},
+                                         {"next_event", world_next_event},
                                          {"stop_at", world_stop_at},
                                          {"step", world_step},
                                          {"random", world_random},

@@ -18,7 +18,8 @@
  *   world:send(request, n) -> number     sends an HTTP request (see kvserver.httpclient) to node n
  *   world:responses() -> {{number, response | nil, kind, message}, ...}
  *                                        the requests that have ended since the last call, in this order
- *   world:connect(n) -> stream           opens a connection for any bytes, a `<close>` value. No method waits:
+ *   world:connect(n [, is_news]) -> stream   opens a connection for any bytes, a `<close>` value. With `is_news`, what
+ *                                        arrives ends world:run(ms, "response"). No method waits:
  *     stream:write(bytes)
  *     stream:read() -> the bytes that have arrived since the last call, and "open", "ended" or "broken"
  *     stream:control("pause" | "resume" | "shutdown" | "close" | "reset")      see sim/clients.h */
@@ -302,8 +303,10 @@ static int stream_free(lua_State *L) {
 
 static int world_connect(lua_State *L) {
   uint8_t node = lua_sim_check_node(L, 2);
+  bool is_news = lua_toboolean(L, 3);
   struct sim_stream **stream = lua_newuserdatauv(L, sizeof(struct sim_stream *), 0);
   *stream = sim_world_connect(lua_sim_check(L), node);
+  (*stream)->is_news = is_news;
   luaL_setmetatable(L, stream_type);
   lua_getiuservalue(L, 1, 1);
   lua_pushvalue(L, -2);

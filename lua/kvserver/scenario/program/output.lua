@@ -1,0 +1,79 @@
+--- The output of a program. It goes to the recording line by line, and to a file of the report as it is.
+local texts = require "kvserver.texts"
+
+local M = {}
+
+local Output = {}
+Output.__index = Output
+
+local KEPT_BYTES <const> = 1 << 20
+local FILE_BYTES_MAX <const> = 64 << 20
+local RECORDED_LINES_MAX <const> = 20000
+local LINE_BYTES_MAX <const> = 1000
+
+--- Creates an empty output.
+-- @param world
+-- @tparam string name the name of the program
+-- @tparam ?string path the file
+-- @return the output
+function M.new(world, name, path)
+  return setmetatable({
+    world = world, name = name, path = path, pieces = {}, kept_bytes = 0, bytes = 0, lines_count = 0,
+    unfinished = { stdout = "", stderr = "" },
+  }, Output)
+end
+
+local function shown(line)
+  return texts.terminal(texts.short((line:gsub("\r$", "")), LINE_BYTES_MAX, LINE_BYTES_MAX), true)
+end
+
+local function record(self, stream, line)
+  self.lines_count = self.lines_count + 1
+  if self.lines_count > RECORDED_LINES_MAX then return end
+  if self.lines_count == RECORDED_LINES_MAX then line = ("(further lines are only in %s.log)"):format(self.name) end
+  self.world:note("output", { client = self.name, stream = stream, text = shown(line) })
+end
+
+local function record_lines(self, stream, bytes)
+  local text <const>, from = self.unfinished[stream] .. bytes, 1
+  for last in text:gmatch "()\n" do
+    record(self, stream, text:sub(from, last - 1))
+    from = last + 1
+  end
+  self.unfinished[stream] = text:sub(from, from + LINE_BYTES_MAX)
+end
+
+local function append_to_file(self, bytes)
+  local file <close> = self.bytes <= FILE_BYTES_MAX and self.path and io.open(self.path, "ab") or nil
+  self.bytes = self.bytes + #bytes
+  if file then file:write(bytes, self.bytes > FILE_BYTES_MAX and "\n(the rest of the output is left out)\n" or "") end
+end
+
+--- Adds what the program has written.
+-- @tparam string stream "stdout" or "stderr"
+-- @tparam ?string bytes nil at the end of the stream
+function Output:add(stream, bytes)
+  if not bytes then return self.unfinished[stream] ~= "" and record_lines(self, stream, "\n") end
+  append_to_file(self, bytes)
+  if self.lines_count < RECORDED_LINES_MAX then record_lines(self, stream, bytes) end
+  table.insert(self.pieces, bytes)
+  self.kept_bytes = self.kept_bytes + #bytes
+  if self.kept_bytes > 2 * KEPT_BYTES then self.pieces, self.kept_bytes = { self:text() }, KEPT_BYTES end
+end
+
+--- Returns the last megabyte of both streams, in the order of arrival.
+-- @treturn string
+function Output:text()
+  return table.concat(self.pieces):sub(-KEPT_BYTES)
+end
+
+--- Returns the last lines, in a form that is safe for a terminal.
+-- @tparam integer count
+-- @treturn {string,...}
+function Output:last_lines(count)
+  local lines <const> = {}
+  for line in self:text():sub(-count * LINE_BYTES_MAX):gmatch "[^\n]+" do lines[#lines + 1] = shown(line) end
+  return table.move(lines, math.max(1, #lines - count + 1), #lines, 1, {})
+end
+
+return M

@@ -1,0 +1,78 @@
+--- Makes a simulation follow the wall clock, so that real programs can take part in it.
+--
+-- The simulation is never ahead of the wall clock. What a libuv callback reports enters the simulation at the moment at
+-- which it happened, after all earlier events. So a lease lasts at least as long on a program's clock as on the node's.
+local task = require "kvserver.task"
+local uv = require "luv"
+
+local M = {}
+
+local Clock = {}
+Clock.__index = Clock
+
+local NS_PER_MS <const> = 1e6
+local BEHIND_MS_MAX <const> = 100 -- a simulation that is further behind skips the rest instead of catching up
+
+--- Creates the clock of a simulation. At first, it runs as fast as it can.
+-- @param inner a world of kvserver.sim
+-- @return the clock
+function M.new(inner)
+  return setmetatable({ inner = inner, posted = {} }, Clock)
+end
+
+--- Sets whether the simulation follows the wall clock.
+-- @tparam boolean follows
+function Clock:follow(follows)
+  self.origin_ms = follows and (self.origin_ms or uv.hrtime() / NS_PER_MS - self.inner:now()) or nil
+end
+
+-- Returns the simulated time that corresponds to this moment.
+local function wall_ms(self)
+  local latest <const>, real <const> = self.inner:now() + BEHIND_MS_MAX, uv.hrtime() / NS_PER_MS
+  self.origin_ms = math.max(self.origin_ms, real - latest)
+  return real - self.origin_ms
+end
+
+--- Calls a function as soon as the simulation has reached this moment. A libuv callback may call `post`.
+-- @tparam function f must not wait
+function Clock:post(f)
+  table.insert(self.posted, { at = self.origin_ms and wall_ms(self) or 0, f = f })
+  if self.news then self.news:set() end
+end
+
+-- Calls the functions that were posted up to this time. Returns whether there were any.
+local function call_posted(self, until_ms)
+  local posted <const>, count = self.posted, 0
+  while posted[1] and posted[1].at <= until_ms do
+    table.remove(posted, 1).f()
+    count = count + 1
+  end
+  return count > 0
+end
+
+-- Lets the event loop run until the simulation has something to do, but not beyond `end_ms`.
+local function await_work(self, end_ms)
+  if self.posted[1] then return end
+  self.news = task.event()
+  self.news:wait(math.max(0, math.ceil(math.min(end_ms, self.inner:next_event()) - wall_ms(self))))
+  self.news = nil
+end
+
+--- Runs the simulation for at most this time, or until a request ends or something is posted.
+-- @tparam number ms
+-- @return the results of `run` in kvserver.sim
+function Clock:advance(ms)
+  local inner <const> = self.inner
+  if not self.origin_ms then
+    if self.posted[1] and call_posted(self, math.huge) then return true end
+    return inner:run(ms, "response")
+  end
+  local end_ms <const> = inner:now() + ms
+  await_work(self, end_ms)
+  local until_ms <const> = math.min(end_ms, self.posted[1] and self.posted[1].at or wall_ms(self))
+  local has_news <const>, why <const> = inner:run(math.max(0, until_ms - inner:now()), "response")
+  if has_news ~= false or why then return has_news, why end
+  return call_posted(self, until_ms)
+end
+
+return M
