@@ -348,7 +348,7 @@ reference: program
 TIDY := $(patsubst %.c,$(BUILD)/lint/%.tidy,$(SOURCES) $(NATIVE_SOURCES))
 C_FILES := $(sort $(wildcard src/*.[ch] src/*/*.[ch] src/*/*/*.[ch] spec/*/*.[ch]))
 SHELL_FILES := $(wildcard lua/install/debian/*.sh lua/install/debian/p* spec/clients/*.sh spec/install/*.sh \
-                          spec/httpapi/*/*.sh)
+                          spec/httpapi/*/*.sh scenarios/programs/*.sh)
 # These files have no type annotations, so only their syntax is checked.
 UNTYPED_JS := $(patsubst %,src/ui/%.js,api charts describe diagram dom explain index keys lab members moment \
                                        pointer report run value)
@@ -388,7 +388,7 @@ lint-js: # tsc checks the types in the files that have the comment @ts-check
 lint-scripts:
 	$(call show,shellcheck and pyflakes)
 	$(Q)shellcheck --severity=warning $(SHELL_FILES)
-	$(Q)/usr/bin/python3 -I -m pyflakes spec
+	$(Q)/usr/bin/python3 -I -m pyflakes spec scenarios
 lint-tidy: $(TIDY)
 
 # make rebuilds the object file when an included header has changed, and then clang-tidy checks the file again. The

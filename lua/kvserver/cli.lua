@@ -24,6 +24,7 @@ end
 local function help_text()
   return arguments.help(options.rows, "kvserver [OPTIONS]                 run a node\n"
     .. "       kvserver [OPTIONS] FILE [ARG...]   run a Lua file in the embedded VM, as `lua FILE` would\n"
+    .. "       kvserver --test -- COMMAND ...     test your own program under faults: see --test --help\n"
     .. "       kvserver --console [TARGET] ...    open a console on a running node: see --console --help",
     "A key-value store over HTTP, with an embedded Lua VM. To read and write keys, use kvctl.",
     "SIGINT and SIGTERM stop a node cleanly. A second signal stops it at once. Exit codes: 0 done, 1 failed, "
@@ -76,6 +77,7 @@ function M.read(list)
   local given <const>, why, flag = arguments.read(options.rows, list, has_script)
   if not given then return nil, flag and misplaced(flag) or why end
   if given.console then return nil, "--console: must be the first argument" end
+  if given.test then return nil, "--test: must be the first argument" end
   local is_script <const>, words <const> = has_script(given), given.words
   given.words = nil
   if given.help or given.version then return given, words end
@@ -159,8 +161,13 @@ end
 function M.main(name, ...)
   script_file.install()
   if ... == "--run-hooks" then return require("kvserver.hooks.worker").run(select(2, ...)) end
+  if ... == "--run-program" then return require("kvserver.scenario.program.processes").keep(select(2, ...)) end
   local list <const> = { ... }
   if name:match "[^/]*$" == "kvctl" then return require("kvserver.ctl").run(list) end
+  if ... == "--test" then
+    program.outlive_terminal(false)
+    os.exit(require("kvserver.test").run { select(2, ...) }, true)
+  end
   local for_console <const> = console_arguments(list)
   if for_console then
     program.outlive_terminal(false)

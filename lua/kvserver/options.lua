@@ -342,6 +342,9 @@ M.rows = {
   { name = "console", argument = "[TARGET] ...", parse = text, completes = "directory", flag_only = true,
     help = "Open a console on a running node. TARGET is the data directory, the admin socket or the URL of the node. "
       .. "--console must be the first argument. `kvserver --console --help` lists the options of the console" },
+  { name = "test", parse = flag, flag_only = true,
+    help = "Run the command after -- many times, each time against a new simulated cluster and with another fault. "
+      .. "--test must be the first argument. `kvserver --test --help` lists its options" },
   { name = "inspect", argument = "DATA", parse = path, completes = "directory", flag_only = true,
     help = "Show the content of a data directory or a backup, and report whether the data is complete and undamaged. "
       .. "Changes nothing. A backup can be compressed with gzip; - is standard input" },

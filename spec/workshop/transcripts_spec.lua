@@ -40,6 +40,10 @@ local PREPARE <const> = {
     assert(uv.fs_chmod(dir.path .. "/build/nc", 448))
     return node_with_greeting(dir, "kvdata")
   end,
+  ["scenarios/TESTING.md"] = function(dir) -- only Debian's Python is sure to have the module requests
+    assert(uv.fs_mkdir(dir.path .. "/build", 448))
+    assert(uv.fs_symlink("/usr/bin/python3", dir.path .. "/build/python3"))
+  end,
   ["src/server/README.md"] = function(dir)
     local node <const> = node_with_greeting(dir, "kvdata")
     node:kill "sigterm"

@@ -1,0 +1,116 @@
+-- Tests `kvserver --test` with small shell scripts. They have no timeouts, so a busy machine only makes them slower.
+local directory = require "spec.support.directory"
+local is_alive = require "spec.support.is_alive"
+local process = require "kvserver.process"
+local wait_until = require "spec.support.wait_until"
+
+local TIMEOUT_MS <const> = 600000
+local GENEROUS <const> = { "--for", "10m", "--timeout", "5m" }
+local ADD_ONCE <const> = [[
+until curl -sfLo /dev/null $KVSERVER_URL/kv/add -d '{"key":"n"}'; do :; done
+test "$(curl -s "$KVSERVER_URL/kv/n?raw")" = 1 || { echo "it's <wrong>"; exit 4; }]]
+
+local function start(dir, options, script)
+  local args <const> = { process.self(), "--test" }
+  for _, part in ipairs { options, script and { "--", "sh", "-c", script } or {} } do
+    table.move(part, 1, #part, #args + 1, args)
+  end
+  return process.spawn { args = args, cwd = dir.path, timeout_ms = TIMEOUT_MS }
+end
+
+local function test(dir, options, script)
+  local run <close> = start(dir, options, script)
+  return assert(run:wait())
+end
+
+local function with(...)
+  return table.move({ ... }, 1, select("#", ...), #GENEROUS + 1, { table.unpack(GENEROUS) })
+end
+
+describe("kvserver --test", function()
+  local dir
+  before_each(function() dir = directory.new() end)
+  after_each(function() dir:remove() end)
+
+  it("prints the first fault that breaks the program, and a command that repeats it", function()
+    local done <const> = test(dir, with("--report", "r", "--junit", "j.xml"), ADD_ONCE)
+    local headline <const> = "request 1, POST /kv/add, was applied and its response was lost; then your program "
+      .. "exited with 4"
+    assert.equal(1, done.code, done.stderr)
+    assert.matches(("FAIL: %s\n  | it's <wrong>\n"):format(headline), done.stdout, 1, true)
+    assert.matches("\ntried 1 of %d+ faults, at 1 of 2 requests", done.stdout)
+    assert.matches(headline, dir:read "r/latest/verdict.json", 1, true)
+    assert.equal(2, #dir:names "r")
+    assert.matches('tests="2" failures="1".*&lt;wrong&gt;', dir:read "j.xml")
+
+    local command <const> = done.stdout:match "run again: kvserver( %-%-test %-%-fault .-)\n  report:"
+    local again <const> = process.run {
+      args = { "sh", "-c", process.self() .. command:gsub("%-%-test", "%0 --report r", 1) }, cwd = dir.path,
+      timeout_ms = TIMEOUT_MS,
+    }
+    assert.equal(1, again.code)
+    assert.matches(headline, again.stdout, 1, true)
+  end)
+
+  it("passes a program that survives all faults, also if its path differs in each run", function()
+    local done = test(dir, with(), "until curl -sfo /dev/null $KVSERVER_URL/kv/mget -d '{\"keys\":[]}' "
+      .. "|| curl -s $KVSERVER_URL/kv/$$ | grep -q not_found; do sleep 0.05; done")
+    assert.equal(0, done.code, done.stdout)
+    assert.matches("PASS: your program survived 5 of 5 faults, at 1 of 1 request,", done.stdout)
+    done = test(dir, with("--report", "r"), "curl -s $KVSERVER_URL/kv/$$ | grep -q not_found")
+    assert.equal(1, done.code, done.stdout)
+    assert.matches("--fault lose_request:1:GET --timeout", done.stdout, 1, true)
+  end)
+
+  it("stops after --for, and says what is left", function()
+    local done <const> = test(dir, { "--for", "1ms" }, ADD_ONCE)
+    assert.equal(0, done.code, done.stdout)
+    assert.matches("survived 0 of %d+ faults.*the time ran out with %d+ faults left", done.stdout)
+  end)
+
+  it("reports a program that fails without a fault, and one that sends no request", function()
+    local done = test(dir, { "--report", "r" }, "exit 2")
+    assert.equal(1, done.code)
+    assert.matches("exited with 2\n  this was the run without faults\n  run again: kvserver --test --fault none",
+      done.stdout, 1, true)
+    done = test(dir, {}, "true")
+    assert.equal(0, done.code)
+    assert.matches("nothing was tested", done.stdout)
+  end)
+
+  it("says so if a failure does not repeat", function()
+    local done <const> = test(dir, with("--jobs", "1", "--report", "r"),
+      "curl -s $KVSERVER_URL/kv/k; echo >>runs; test $(wc -l <runs) != 2")
+    assert.equal(1, done.code)
+    assert.matches("exited with 1\n.*the same run passed when it ran alone.*tried 5 of 5 faults", done.stdout)
+  end)
+
+  it("fails a program that does not end, and names a fault that does not happen", function()
+    local done = test(dir, { "--timeout", "50ms", "--report", "r" }, "sleep 1000")
+    assert.equal(1, done.code)
+    assert.matches("your program did not end within 50ms", done.stdout)
+    done = test(dir, { "--fault", "503:7", "--report", "r" }, "true")
+    assert.matches("UNDECIDED: the fault 503 for request 7 never happened", done.stdout)
+  end)
+
+  it("ends the program after Ctrl-C", function()
+    local run <close> = start(dir, GENEROUS, "echo $$ >pid.new; mv pid.new pid; exec sleep 1000")
+    wait_until(function() return dir:names()[1] == "pid" end)
+    run:kill "sigint"
+    assert.equal(130, run:wait().code)
+    wait_until(function() return not is_alive(tonumber(dir:read "pid")) end)
+  end)
+
+  it("refuses a wrong command line before the first run", function()
+    for text, options in pairs {
+      ["expected a command after --"] = {},
+      ["did you mean --report"] = { "--reprot", "r", "--", "true" },
+      ["--fault: expected a kind from"] = { "--fault", "lose:1", "--", "true" },
+      ["--junit: no/such/file"] = { "--junit", "no/such/file", "--", "true" },
+    } do
+      local done <const> = test(dir, options)
+      assert.equal(2, done.code)
+      assert.matches(text, done.stderr, 1, true)
+    end
+  end)
+end)

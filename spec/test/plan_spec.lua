@@ -1,0 +1,73 @@
+-- Tests which faults `kvserver --test` chooses, and how it writes them.
+local plan = require "kvserver.test.plan"
+local specs = require "kvserver.test.spec"
+
+local function trials_of(requests)
+  for i, request in ipairs(requests) do
+    request.method, request.target = request[1]:match "(%u+) (.*)"
+    request.number, request.status, request.node = i, request.status or 200, request.node or "n1"
+    request.writes, request.keys = request.method ~= "GET", { request.target:match "^/kv/([^?]*)" }
+  end
+  local list <const> = {}
+  for i, trial in ipairs((plan.trials(requests))) do
+    list[i] = specs.text(trial.fault)
+    assert.same(trial.fault, specs.parse(list[i]))
+    assert.is_nil(list[list[i]], list[i])
+    list[list[i]] = i
+  end
+  return list
+end
+
+describe("the plan", function()
+  it("begins with the lost response of a write, and tries the last turn of a loop before the second", function()
+    local list <const> = trials_of { { "GET /kv/a" }, { "PUT /kv/job/1" }, { "PUT /kv/job/2" }, { "PUT /kv/job/3" } }
+    assert.equal("lose_response:1:PUT:/kv/job/1", list[1])
+    assert.is_true(list["lose_response:1:PUT:/kv/job/3"] < list["lose_response:1:PUT:/kv/job/2"])
+    assert.is_true(list["lose_response:1:PUT:/kv/job/2"] < list["lose_request:1:GET:/kv/a"])
+  end)
+
+  it("does not count a redirect, and writes a path that is safe for c:fault", function()
+    local list <const> = trials_of { { "PUT /kv/a%2Fb%20*", status = 307 }, { "PUT /kv/a%2Fb%20*" } }
+    assert.truthy(list["503:1:PUT:/kv/a/b%20%2A"])
+    assert.is_nil(list["503:2:PUT:/kv/a/b%20%2A"])
+  end)
+
+  it("pauses only a program that has a lease which can end soon", function()
+    local list <const> = trials_of {
+      { "PUT /kv/a", lease_ms_after = 1000 }, { "PUT /kv/b", lease_ms = 1000 }, { "PUT /kv/c", lease_ms = 86400000 },
+    }
+    local pauses <const> = {}
+    for _, text in ipairs(list) do pauses[#pauses + 1] = text:match "^pause.*" end
+    assert.same({ "pause:1:PUT:/kv/b", "pause_after:1:PUT:/kv/a" }, pauses)
+  end)
+
+  it("makes the node of a stale read lag, breaks a stream at each event, and lets a write be overtaken", function()
+    local list <const> = trials_of {
+      { "PUT /kv/a", overwrites = true }, { "GET /watch", waits = true, events = 2 }, { "PUT /kv/a" },
+      { "GET /kv/a?read=stale", stale = true, node = "n3" },
+    }
+    for _, text in ipairs {
+      "lag=n3:2:PUT:/kv/a", "lose_event=0:1:GET:/watch", "lose_event=1:1:GET:/watch", "late=3:1:PUT:/kv/a",
+    } do
+      assert.truthy(list[text], text)
+    end
+    assert.is_nil(list["lag=n3:1:PUT:/kv/a"])
+  end)
+end)
+
+describe("a fault on the command line", function()
+  it("can leave out the method and the path, and have colons in its path", function()
+    assert.same({ kind = "503", count = 4 }, specs.parse "503:4")
+    assert.same({ kind = "slow", lasts = "1s", count = 1, path = "/kv/a:b" }, specs.parse "slow=1s:1::/kv/a:b")
+  end)
+
+  it("is refused with what was expected", function()
+    for text, expected in pairs {
+      ["lose_respons:1"] = "did you mean lose_response", ["503"] = "KIND:COUNT", ["503:0"] = "KIND:COUNT",
+      ["503:1:PUT:kv"] = "KIND:COUNT", ["503=1:1"] = "503 without =", ["lag=n9:1"] = "n1, n2 or n3",
+      ["late=soon:1"] = "a number after late=",
+    } do
+      assert.matches(expected, select(2, specs.parse(text)), 1, true)
+    end
+  end)
+end)
