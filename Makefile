@@ -14,7 +14,7 @@ PREFIX ?= /usr/local
 TEST_TIMEOUT ?= $(if $(SAN),1500,600)
 FUZZ_SECONDS ?= 60
 REPORT ?= $(BUILD)/specs.xml
-BENCHES ?= http cluster failover leases watch durable catchup members report tls consul transfer
+BENCHES ?=
 ARGS ?=
 # With WERROR=1, warnings of the compiler are errors. This is not the default, because a new compiler has new warnings.
 WERROR ?=
@@ -425,8 +425,7 @@ $(BUILD)/fuzz_%: $(BUILD)/spec/fuzz/fuzz_%.o $(filter-out $(BUILD)/src/main.o,$(
 
 bench: deps deps-bench
 	+@$(AGAIN) program
-	@code=0; for bench in $(BENCHES); do $(BUILD)/kvserver --script scenarios/bench/$$bench.lua $(ARGS) || code=1; done; \
-	exit $$code
+	@$(BUILD)/kvserver --script scenarios/bench/run.lua --output $(BUILD)/bench $(addprefix --only ,$(BENCHES)) $(ARGS)
 
 deps:
 	@$(call install,$(PACKAGES) $(TEST_PACKAGES))
@@ -560,7 +559,7 @@ make torture      kill nodes under load and cut their power; acknowledged writes
 make scenarios    run all scenarios, simulated with new seeds, then with processes   ARGS="--seeds 1..1000 --only chaos"
 make reference    write lua/MODULES.md, and the generated parts of scenarios/README.md and lua/README.md
 make fuzz         test the parsers with random input   FUZZ_SECONDS=60 (for each parser)
-make bench        compare kvserver with nginx, etcd, Consul and Redis   BENCHES="http durable"
+make bench        compare kvserver with nginx, etcd, Consul and Redis in one table   BENCHES="main http" ARGS=--help
 make deps         install the packages for run and test; also: deps-build, deps-lint, deps-fuzz, deps-bench, deps-ui
 make install      install the commands, manuals, bash completion, systemd unit and examples   PREFIX=/usr/local DESTDIR=
 make deb          write the Debian package build/kvserver_VERSION_ARCH.deb

@@ -4,39 +4,16 @@
 --   * the native route of the same nodes
 --   * the same route while 5,000 blocking reads wait for other keys
 --
--- Each write changes its key; see load.lua. BENCH_SECONDS in the environment sets another duration of a round.
+-- Each write changes its key; see load.lua.
 
-local goals = require "scenarios.bench.goals"
 local peers = require "scenarios.bench.peers"
-local process = require "kvserver.process"
 local task = require "kvserver.task"
-local usage = require "scenarios.bench.usage"
 local uv = require "luv"
 local wrk = require "scenarios.bench.wrk"
 
-local ROUNDS <const> = 5
-local ROUND_SECONDS <const> = math.tointeger(os.getenv "BENCH_SECONDS" or 5)
-  or error("BENCH_SECONDS: expected a whole number of seconds", 0)
-local CONNECTIONS <const> = 64
-local KEYS <const> = 10000
 local READS <const> = 5000
 local AT_ONCE <const> = 200 -- number of connections that are opened at the same time
 local TIMEOUT_MS <const> = 30000
-
-local disk <const> = peers.disk()
-local has_consul <const> = process.run { args = { "sh", "-c", "command -v consul" } }.code == 0
-
-local function load(url, method)
-  return wrk.run(url, { method = method, connections = CONNECTIONS, seconds = ROUND_SECONDS, keys = KEYS })
-end
-
--- Measures one round at kvserver. The results also have `cpu_us`, the CPU time of all nodes per PUT.
-local function own_round(nodes, method)
-  local before <const> = usage.of(nodes:pids(), disk)
-  local results <const> = load(nodes.url, method)
-  results.cpu_us = usage.since(before).cpu_s * 1e6 / results.requests
-  return results
-end
 
 local function await_watchers(nodes, count)
   assert(task.wait_until(function() return (nodes.cluster:status(nodes.leader) or {}).watchers == count end,
@@ -68,42 +45,30 @@ local function start_reads(nodes)
   end })
 end
 
-local function puts()
-  local theirs <const>, native <const>, own <const>, waiting <const>, ended = {}, {}, {}, {}, 0
-  local nodes <close> = peers.durable(disk, 3)
-  load(nodes.url, "PUT") -- warm-up: the first run is slower
-  for round = 1, ROUNDS do
-    if has_consul then
-      local consul <close> = peers.consul(disk)
-      theirs[round] = load(consul.url, "CONSUL_PUT")
-    end
-    native[round] = own_round(nodes, "PUT")
-    own[round] = own_round(nodes, "CONSUL_PUT")
-    do
-      local reads <close> = start_reads(nodes)
-      waiting[round] = own_round(nodes, "CONSUL_PUT")
-      ended = ended + reads.ended
-    end
-    await_watchers(nodes, 0)
-  end
-  if has_consul then wrk.show("PUT /v1/kv, three Consul servers", theirs) end
-  for _, row in ipairs {
-    { "PUT /kv", native }, { "PUT /v1/kv", own }, { ("PUT /v1/kv, with %d blocking reads"):format(READS), waiting },
-  } do
-    wrk.show(row[1], row[2])
-    goals.note("  CPU per PUT, three nodes", ("%.1f us"):format(wrk.median(row[2], "cpu_us")))
-  end
-  if has_consul then
-    goals.at_least("PUT /v1/kv rate, relative to Consul", wrk.ratio(own, theirs, "rate"), 5, "%.2fx")
-  else
-    goals.note("PUT /v1/kv rate, relative to Consul", "skipped: consul is not on PATH")
-  end
-  goals.at_least("PUT /v1/kv rate, relative to PUT /kv", wrk.ratio(own, native, "rate"), 0.9, "%.2fx")
-  goals.note("CPU per PUT, /v1/kv relative to /kv", ("%.2fx"):format(wrk.ratio(own, native, "cpu_us")))
-  goals.at_least("PUT /v1/kv rate, with/without blocking reads", wrk.ratio(waiting, own, "rate"), 0.8, "%.2fx")
-  goals.note("CPU per PUT, with/without blocking reads", ("%.2fx"):format(wrk.ratio(waiting, own, "cpu_us")))
-  goals.at_most("blocking reads that ended without a change", ended, 0, "%d")
+local function puts(b)
+  local nodes <close> = peers.kvserver { durable = true }
+  local function consul() return b:keep("consul", peers.consul) end
+  local own <const> = wrk.runner(nodes, { method = "CONSUL_PUT" })
+  local got <const> = b:rounds {
+    warm_up = true,
+    { "consul", needs = { "consul" }, run = wrk.runner(consul, { method = "CONSUL_PUT" }) },
+    { "native", run = wrk.runner(nodes, { method = "PUT" }) },
+    { "own", run = own },
+    { "waiting", run = function(seconds)
+      local measured
+      do
+        local reads <close> = start_reads(nodes)
+        measured = own(seconds)
+        assert(reads.ended == 0, "blocking reads have ended without a change")
+      end
+      await_watchers(nodes, 0)
+      return measured
+    end },
+  }
+  local figure <const> = "PUT through Consul's API, three durable nodes"
+  b:row { figure, "/s", got.own.rate, "Consul", got.consul.rate, at_least = 5 }
+  b:row { figure, "/s", got.own.rate, "the native route", got.native.rate, at_least = 0.9 }
+  b:row { "the same, with 5,000 blocking reads", "/s", got.waiting.rate, "no reads", got.own.rate, at_least = 0.8 }
 end
 
-print(("consul: three nodes on %s, %d keys"):format(disk, KEYS))
-goals.run_parts { { "puts", puts } }
+return { { "consul", puts } }

@@ -1,20 +1,17 @@
 --- Measures the time from kill -9 of the leader to the next acknowledged write: first in an empty cluster, then with
--- many keys that each have a lease. The arguments, such as --election-ms, are passed to the nodes.
-local cluster = require "kvserver.cluster"
+-- many keys that each have a lease.
 local fill = require "scenarios.bench.fill"
-local goals = require "scenarios.bench.goals"
 local loop = require "kvserver.loop"
+local peers = require "scenarios.bench.peers"
+local results = require "scenarios.bench.results"
 local task = require "kvserver.task"
 local uv = require "luv"
 
-local ROUNDS <const> = 10
-local LEASES <const> = 1000000
-local LEASE_ROUNDS <const> = 3
 local LEASE_MS <const> = 3600000
 local GOAL_MS <const> = 1000
 local ATTEMPT_MS <const> = 1000
 local PAUSE_MS <const> = 2 -- pause before a write is retried
-local READY_MS <const> = 20000
+local READY_MS <const> = 60000
 
 local function acknowledged(client, key)
   local result = client:put(key, "v")
@@ -22,7 +19,7 @@ local function acknowledged(client, key)
 end
 
 -- Kills the leader, and sends a write to the other nodes in turn. Returns the time until a node acknowledges the write.
-local function ms_to_next_write(nodes, leader, round)
+local function ms_to_next_write(nodes, leader)
   local clients = {}
   for _, id in ipairs(nodes.ids) do
     if id ~= leader then clients[#clients + 1] = nodes:client(id, { timeout_ms = ATTEMPT_MS }) end
@@ -31,7 +28,8 @@ local function ms_to_next_write(nodes, leader, round)
   local start_ns, attempt = uv.hrtime(), 0
   repeat
     attempt = attempt + 1
-    local done = acknowledged(clients[attempt % #clients + 1], ("round-%d"):format(round))
+    local done = acknowledged(clients[attempt % #clients + 1], "after")
+    assert(uv.hrtime() - start_ns < READY_MS * 1e6, "no write was acknowledged after the failover")
     if not done then loop.sleep(PAUSE_MS) end
   until done
   local ms = (uv.hrtime() - start_ns) / 1e6
@@ -51,26 +49,21 @@ local function rejoin(nodes, old_leader)
   assert(leader_now == leader and term_now == term, "the restart of the old leader caused an election")
 end
 
--- Writes `leases` keys with a TTL, then measures `rounds` failovers. Returns the sorted failover times in ms.
-local function measure(rounds, leases)
-  local nodes <close> = cluster.start { options = table.move(arg, 1, #arg, 4, { "--memory", "--log-level", "error" }) }
-  local times <const> = {}
-  fill.run(nodes.addresses[nodes:wait_leader()], leases, function() return LEASE_MS end)
-  for round = 1, rounds do
-    local leader = nodes:wait_leader()
-    local client <close> = nodes:client(leader)
-    assert(acknowledged(client, "before"))
-    times[round] = ms_to_next_write(nodes, leader, round)
-    if round < rounds then rejoin(nodes, leader) end
+local function failover(b)
+  for _, leases in ipairs { 0, b:keys(1000000) } do
+    local nodes <close>, killed = peers.kvserver {}, nil
+    fill.run(nodes.address, leases, { ttl_ms = function() return LEASE_MS end })
+    nodes:check()
+    local got <const> = b:rounds { { "own", run = function()
+      if killed then rejoin(nodes.cluster, killed) end
+      killed = nodes.cluster:wait_leader()
+      local client <close> = nodes.cluster:client(killed)
+      assert(acknowledged(client, "before"), "the leader has refused a write")
+      return { ms = ms_to_next_write(nodes.cluster, killed) }
+    end } }.own
+    local with <const> = leases > 0 and (", with %s leases"):format(results.number(leases)) or ""
+    b:row { "from kill -9 of the leader to the next write" .. with, "ms", got.ms, at_most = GOAL_MS }
   end
-  table.sort(times)
-  local texts = {}
-  for i, ms in ipairs(times) do texts[i] = ("%.0f"):format(ms) end
-  goals.note(("from kill -9 of the leader to the next write, %d leases"):format(leases),
-    table.concat(texts, " ") .. " ms")
-  return times
 end
 
-goals.at_most("median", goals.median(measure(ROUNDS, 0)), GOAL_MS, "%.0f ms")
-goals.at_most("median", goals.median(measure(LEASE_ROUNDS, LEASES)), GOAL_MS, "%.0f ms")
-os.exit(goals.all_met())
+return { { "failover", failover } }

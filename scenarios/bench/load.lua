@@ -1,10 +1,10 @@
 --- Generates the requests of wrk, which runs this file with LuaJIT (Lua 5.1):
 --
---   wrk ... -s load.lua URL -- METHOD KEYS VALUE_BYTES [PAUSE_MS]
+--   wrk ... -s load.lua URL -- METHOD KEYS VALUE [PAUSE_MS]
 --
--- METHOD is PUT, GET, ADD, ETCD_PUT (a put through the JSON gateway of etcd) or CONSUL_PUT. Each request picks one of
--- KEYS keys at random. PAUSE_MS is the pause between two requests on a connection. The last line of the output has the
--- results.
+-- METHOD is PUT, GET, ADD, ETCD_PUT (a put through the JSON gateway of etcd) or CONSUL_PUT. The requests repeat a list
+-- of 20,000 random choices from KEYS keys. The number of the key replaces the first 12 bytes of VALUE, as in fill.lua.
+-- PAUSE_MS is the pause between two requests on a connection. The last line of the output has the results.
 
 -- luacheck: globals wrk init request done delay
 
@@ -41,13 +41,14 @@ local makers = {
 
 function init(args)
   for name, value in pairs(wrk.headers) do headers[name] = value end -- option -H of wrk
-  local make, keys, value = makers[args[1]], tonumber(args[2]), ("v"):rep(tonumber(args[3]))
+  local make, keys, letters = makers[args[1]], tonumber(args[2]), args[3]:sub(13)
   local pause_ms = tonumber(args[4])
   if pause_ms then delay = function() return pause_ms end end
   math.randomseed(1)
   local names = {}
   for i = 1, requests_max do
-    names[i] = ("key-%012d"):format(math.random(keys))
+    names[i] = ("key-%012d"):format(math.random(keys) - 1)
+    local value = names[i]:sub(5) .. letters
     -- In Consul's API, a write of the stored value changes nothing. So each request of each run has its own value, and
     -- each key occurs at least twice before the requests repeat.
     if args[1] == "CONSUL_PUT" then
@@ -56,6 +57,8 @@ function init(args)
     end
     requests[i] = make(names[i], value)
   end
+  io.write("begins\n")
+  io.flush()
 end
 
 function request()

@@ -1,89 +1,100 @@
---- Measures, in a cluster with 1,000,000 keys:
---
---   * the speed of backups and restores
---   * the time until a new member becomes a voter
---   * how much a backup or a joining member slows down client writes
-
+--- Measures a backup, a restore and a joining member, in a durable cluster with 1,000,000 keys. The parts share one
+-- cluster per build.
+local files = require "kvserver.files"
 local fill = require "scenarios.bench.fill"
-local goals = require "scenarios.bench.goals"
 local peers = require "scenarios.bench.peers"
-local process = require "kvserver.process"
+local results = require "scenarios.bench.results"
 local task = require "kvserver.task"
 local uv = require "luv"
 local wrk = require "scenarios.bench.wrk"
 
-local ALL_KEYS <const> = 1000000
-local CONNECTIONS <const> = 8
--- Pause between two requests on a connection; all clients together send about 2,000 requests/s.
-local PAUSE_MS <const> = 3
-local LOAD_SECONDS <const> = 20
-local JOIN_MS <const> = 60000
-local MB <const> = 1e6
+local KEYS <const> = 1000000
 
-local nodes <close> = peers.durable(peers.disk(), 4, {}, 3)
-local leader <const> = nodes.cluster.addresses[nodes.leader]
-
-local function run_load(during)
-  return wrk.run(nodes.url, {
-    method = "PUT", connections = CONNECTIONS, seconds = LOAD_SECONDS, keys = ALL_KEYS, pause_ms = PAUSE_MS,
-  }, during)
+-- Returns the clusters, by build.
+local function clusters(b)
+  local all <const> = {}
+  for _, build in ipairs(b.builds) do
+    local nodes <const> = b:keep(build, peers.kvserver, { build = build, size = 4, founders = 3, durable = true })
+    if not nodes.keys then
+      nodes.keys = b:keys(KEYS)
+      nodes:fill(nodes.keys)
+      nodes:settle()
+      wrk.run(nodes, { method = "PUT", seconds = 1, keys = nodes.keys }) -- the first overwrite of a key is slower
+    end
+    all[build] = nodes
+  end
+  return all
 end
 
-local function seconds_of(f)
-  local start_ns <const> = uv.hrtime()
-  f()
-  return (uv.hrtime() - start_ns) / 1e9
+-- Sends about 2,000 PUTs per second, first for `seconds` to a quiet cluster, and then for as long as `work` runs.
+local function disturb(nodes, seconds, work)
+  local options <const> = { method = "PUT", connections = 8, pause_ms = 3, keys = nodes.keys, seconds = seconds }
+  local quiet <const> = wrk.run(nodes, options)
+  options.during = work
+  local busy <const> = wrk.run(nodes, options)
+  busy.quiet_p99_ms = quiet.p99_ms
+  return busy
 end
 
--- Runs a program, and returns its speed in MB/s. `bytes` is the amount of data that the program processes; if it is
--- nil, the program must print this number.
-local function speed_of(args, bytes)
-  local ended
-  local seconds <const> = seconds_of(function() ended = process.run { args = args, timeout_ms = JOIN_MS } end)
-  assert(ended.code == 0, ended.stderr)
-  return (bytes or tonumber(ended.stdout)) / MB / seconds
+-- Downloads a backup. Returns its size in MB.
+local function download(nodes, path)
+  return peers.execute("curl", "-sSf", "-o", path, "-w", "%{size_download}", nodes.url .. "/backup") / 1e6
 end
 
--- Downloads a backup to the file `path`. Returns the speed in MB/s. If `path` is nil, the backup is discarded, so that
--- the download does not slow down the disk of the nodes.
-local function back_up(path)
-  return speed_of { "curl", "-sSf", "-o", path or "/dev/null", "-w", "%{size_download}", leader .. "/backup" }
+local function backup(b)
+  local all <const> = clusters(b)
+  local got <const> = b:rounds { { "own", per_build = true, run = function(seconds, build)
+    local mb = 0
+    local busy <const> = disturb(all[build], seconds, function()
+      -- One backup can be too short for a p99. It is discarded, because a real client has its own disk.
+      local end_ms <const> = task.now_ms() + seconds * 1000
+      repeat mb = mb + download(all[build], "/dev/null") until task.now_ms() >= end_ms
+    end)
+    busy.speed = mb / busy.seconds
+    return busy
+  end } }.own
+  b:row { ("p99 of PUT while a backup of %s keys is downloaded"):format(results.number(b:keys(KEYS))), "ms",
+    got.p99_ms, "no backup", got.quiet_p99_ms, at_most = 2 }
+  b:row { "speed of this backup", "MB/s", got.speed, at_least = 50 }
 end
 
--- Downloads a backup and restores it. Returns the speed of the restore in MB/s.
-local function restore()
-  local path <const> = nodes.directory .. "/backup"
-  back_up(path)
-  -- Sync the backup now, so that the restore does not have to wait until the backup is on disk.
-  process.run { args = { "sync", "-f", path }, timeout_ms = JOIN_MS }
-  local restore_args <const> = { process.self(), "--restore", path, "--data", nodes.directory .. "/restored" }
-  return speed_of(restore_args, uv.fs_stat(path).size)
+local function join(b)
+  local all <const> = clusters(b)
+  local got <const> = b:rounds { { "own", per_build = true, run = function(seconds, build)
+    local nodes <const> = all[build]
+    local busy <const> = disturb(nodes, seconds, function() nodes:join "n4" end)
+    fill.check(setmetatable({ address = nodes.cluster.addresses.n4 }, { __index = nodes }), nodes.keys)
+    local admin <close> = nodes.cluster:client(nodes.leader)
+    assert(assert(admin:remove_member "n4").ok, "the new member was not removed")
+    nodes.cluster:kill "n4"
+    nodes.cluster:wipe "n4"
+    nodes:settle()
+    return busy
+  end } }.own
+  b:row { ("p99 of PUT while a member joins, %s keys"):format(results.number(b:keys(KEYS))), "ms", got.p99_ms,
+    "no join", got.quiet_p99_ms, at_most = 2 }
+  b:row { "time until this member is a voter", "s", got.seconds, at_most = 20 }
 end
 
-local function add_member()
-  nodes.cluster:spawn "n4"
-  assert(task.wait_until(function()
-    local client <close> = nodes.cluster:client("n4", { timeout_ms = 1000 })
-    local ready <const> = client:readyz()
-    return ready and ready.ok
-  end, JOIN_MS), "the new member did not become ready in time")
+local function restore(b)
+  local all <const> = clusters(b)
+  local got <const> = b:rounds { { "own", per_build = true, run = function(_, build)
+    local keys <const>, path <const> = all[build].keys, all[build].directory .. "/backup"
+    if not uv.fs_stat(path) then download(all[build], path) end
+    local node <close> = peers.kvserver { build = build, size = 1, durable = true, idle = true }
+    peers.sync()
+    local _, seconds <const> = peers.execute(build.program, "--restore", path, "--data", node.directory .. "/n1",
+      "--id", "n1", "--listen", node.address)
+    local _, write_s <const> = peers.execute("dd", "bs=1M", "conv=fsync", "if=" .. path, "of=" .. path .. ".copy")
+    files.remove_tree(path .. ".copy")
+    node:timed_start(keys) -- the first start of a restored node is slower, because the node listens for its old cluster
+    node:kill()
+    local restart_s <const> = node:timed_start(keys)
+    return { seconds = seconds, limit_s = restart_s + write_s, speed = uv.fs_stat(path).size / 1e6 / seconds }
+  end } }.own
+  b:row { ("--restore of %s keys"):format(results.number(b:keys(KEYS))), "s", got.seconds,
+    "a restart from this snapshot, plus dd with fsync", got.limit_s, at_most = 1 }
+  b:row { "speed of this restore", "MB/s", got.speed }
 end
 
-print(("members: %d keys"):format(ALL_KEYS))
-fill.run(leader, ALL_KEYS)
-goals.at_least("backup without load", back_up(), 200, "%.0f MB/s")
-goals.at_least("restore", restore(), 200, "%.0f MB/s")
-
-run_load()
-local before <const> = run_load()
-goals.note("rate of PUT under load", ("%.0f/s"):format(before.rate))
-local speed
-local during_backup <const> = run_load(function() speed = back_up() end)
-goals.at_least("backup under load", speed, 50, "%.0f MB/s")
-goals.at_most("p99 of PUT, ratio during/before a backup", during_backup.p99_us / before.p99_us, 2, "%.2fx")
-
-local seconds
-local during_join <const> = run_load(function() seconds = seconds_of(add_member) end)
-goals.at_most("time until a new member becomes a voter", seconds, 20, "%.1f s")
-goals.at_most("p99 of PUT, ratio during/before a join", during_join.p99_us / before.p99_us, 2, "%.2fx")
-os.exit(goals.all_met())
+return { { "backup", backup, shares = true }, { "restore", restore, shares = true }, { "join", join, shares = true } }

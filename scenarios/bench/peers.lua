@@ -1,151 +1,291 @@
---- Starts the servers that the benchmarks compare: kvserver, nginx, etcd, Consul and Redis. A function that starts a
--- server returns a `<close>` value that stops the server when it is closed.
+--- Starts the servers that the benchmarks compare: kvserver, nginx, etcd, Consul and Redis.
 --
---   local node <close> = peers.node()
---   print(node.url, peers.rss_bytes(node.process.pid))
-
+--     local nodes <close> = peers.kvserver { size = 3, durable = true }
+--
+-- A server is a `<close>` value with the fields `name`, `directory` and `url` (of the leader), and two methods: `pids`
+-- returns its processes, and `check` raises an error if a process has ended or an election has taken place.
 local cluster = require "kvserver.cluster"
+local files = require "kvserver.files"
 local fill = require "scenarios.bench.fill"
-local httpclient = require "kvserver.httpclient"
-local loop = require "kvserver.loop"
+local json = require "kvserver.json"
 local process = require "kvserver.process"
 local task = require "kvserver.task"
+local usage = require "scenarios.bench.usage"
 local uv = require "luv"
 
 local M = {}
 
-local Peer = {}
-Peer.__index = Peer
+local START_MS <const> = 60000
+local LONG_MS <const> = 900000
+local POLL_MS <const> = 10
 
--- Stops the server. Sends SIGTERM first, because a SIGKILL would end only the main process of nginx, not its worker.
-function Peer:__close()
-  self.process:kill("sigterm")
-  self.process:wait(5000)
-  self.process:kill()
-  if self.directory then os.execute(("rm -rf '%s'"):format(self.directory)) end
+local root -- all servers keep their data below this directory, so they use the same disk
+
+--- Creates the directory for the data of all servers, in TMPDIR or /tmp. The caller removes it.
+-- @treturn string the path
+function M.make_root()
+  root = assert(uv.fs_mkdtemp(uv.os_tmpdir() .. "/kvserver-bench-XXXXXX"))
+  return root
+end
+
+--- Runs a program. Raises an error if it fails.
+-- @param ... the program and its arguments
+-- @treturn string its output
+-- @treturn number its duration in seconds
+function M.execute(...)
+  local start_ns <const> = uv.hrtime()
+  local ended <const> = process.run { args = { ... }, timeout_ms = LONG_MS }
+  assert(ended.code == 0 and ended.signal == 0, ("%s has failed: %s%s"):format((...), ended.stderr, ended.stdout))
+  return ended.stdout, (uv.hrtime() - start_ns) / 1e9
 end
 
 --- Starts a program. The kernel sends SIGTERM to the program when the benchmark exits or is killed.
--- @param args the program and its arguments
+-- @tparam {string,...} args the program and its arguments
 -- @return the handle of the process (see kvserver.process)
 function M.spawn(args)
   return process.spawn { args = table.move(args, 1, #args, 4, { "setpriv", "--pdeathsig", "TERM" }) }
 end
 
---- Returns the resident memory of a process.
--- @param pid the id of the process
--- @return the current number of bytes
--- @return the highest number of bytes so far
-function M.rss_bytes(pid)
-  local file <close> = assert(io.open(("/proc/%d/status"):format(pid)))
-  local status = file:read("a")
-  return status:match("VmRSS:%s*(%d+) kB") * 1024, status:match("VmHWM:%s*(%d+) kB") * 1024
+--- Writes everything to the disk, so that earlier writes do not slow down the next measurement.
+function M.sync()
+  M.execute("sync", "-f", root)
 end
 
-local function start_node(args)
-  local self = setmetatable({}, Peer)
-  self.process = M.spawn(args)
-  self.url, self.address = self.process:wait_line("ready on (http://([%d.]+:%d+))\n", 5000)
-  return self
-end
+local Server = {}
 
---- Starts a kvserver node that keeps its data in memory.
--- @param ... further options of the node
--- @return a `<close>` value with the fields url, address (HOST:PORT) and process
-function M.node(...)
-  return start_node { process.self(), "--memory", "--listen", "127.0.0.1:0", "--log-level", "warn", ... }
-end
-
---- Starts a kvserver node that takes a snapshot after a signal: see snapshot_node.lua.
--- @param path the file for the snapshot
--- @return a `<close>` value with the fields url, address (HOST:PORT), process and jobs (the number of signals sent)
-function M.snapshot_node(path)
-  local self = start_node { process.self(), "scenarios/bench/snapshot_node.lua", path }
-  self.jobs = 0
-  return self
-end
-
-local function write_nginx_config(directory, values)
-  local template <close> = assert(io.open("scenarios/bench/nginx.conf"))
-  local config <close> = assert(io.open(directory .. "/nginx.conf", "w"))
-  config:write((template:read("a"):gsub("%u%u%u+", values)))
-end
-
-local function wait_for_response(peer)
-  local client <close> = httpclient.open { host = peer.host, port = peer.port }
-  for _ = 1, 100 do
-    local response = client:request { target = "/", timeout_ms = 1000 }
-    if response then return end
-    loop.sleep(50)
+local function new_server(name, methods, is_durable, parent)
+  if is_durable then
+    local kind <const> = M.execute("stat", "-f", "-c", "%T", root):match "%S+"
+    assert(kind ~= "tmpfs" and kind ~= "ramfs", root .. " is in memory; set TMPDIR to a directory on a disk")
   end
-  error("nginx does not respond")
+  return setmetatable({
+    name = name, processes = {}, host = cluster.own_host(),
+    directory = assert(uv.fs_mkdtemp((parent or root) .. "/kvserver-XXXXXX")),
+  }, { __index = function(_, key) return methods[key] or Server[key] end, __close = Server.close })
 end
 
---- Starts nginx with one worker and constant responses.
--- @return a `<close>` value with the fields url, host, port and process
-function M.nginx()
-  local self = setmetatable({
-    directory = assert(uv.fs_mkdtemp("/tmp/kvserver-bench-XXXXXX")), host = cluster.own_host(), port = 8080,
-  }, Peer)
-  self.url = ("http://%s:%d"):format(self.host, self.port)
-  write_nginx_config(self.directory, { ADDRESS = self.host, PORT = self.port, VALUE = ("v"):rep(fill.VALUE_BYTES) })
-  self.process = M.spawn { "nginx", "-p", self.directory, "-c", "nginx.conf" }
-  wait_for_response(self)
-  return self
+--- Returns the process ids.
+-- @treturn {integer,...}
+function Server:pids()
+  local pids <const> = {}
+  for _, child in pairs(self.processes) do pids[#pids + 1] = child.pid end
+  return pids
 end
 
-local function spawn_etcd(self, number, members)
-  local client = ("http://%s:%d"):format(self.host, self.port + number)
-  local peer = ("http://%s:%d"):format(self.host, self.port + 100 + number)
-  return M.spawn {
-    "etcd", "--name", "e" .. number, "--data-dir", self.directory .. "/e" .. number, "--logger", "zap", "--log-level",
-    "error", "--listen-client-urls", client, "--advertise-client-urls", client, "--listen-peer-urls", peer,
-    "--initial-advertise-peer-urls", peer, "--initial-cluster", members, "--initial-cluster-state", "new",
+--- Kills all processes with SIGKILL, also their children: the worker of nginx, and the fork of Redis.
+function Server:kill()
+  for key, child in pairs(self.processes) do
+    child:kill "sigstop" -- a stopped process makes no further child
+    for _, pid in ipairs(child.exit_status and {} or usage.children(child.pid)) do uv.kill(pid, "sigkill") end
+    child:destroy()
+    self.processes[key] = nil
+  end
+end
+
+--- Kills the server, and removes its data.
+function Server:close()
+  self:kill()
+  if self.cluster then self.cluster:close() end
+  files.remove_tree(self.directory)
+end
+
+local function check_processes(self)
+  for _, child in pairs(self.processes) do
+    if child.exit_status then error(("%s has ended: %s%s"):format(self.name, child.stderr, child.stdout), 0) end
+  end
+end
+
+--- Raises an error if a process has ended, or if an election has taken place since the start.
+function Server:check()
+  check_processes(self)
+  if self.term then assert(self:current_term() == self.term, self.name .. " has held an election during the run") end
+end
+
+--- Waits until a condition holds. Asks rarely, so that the questions do not slow down the server.
+-- @tparam string what the end of the error message "NAME did not ..."
+-- @tparam function condition
+-- @tparam[opt] integer timeout_ms (default: 15 minutes)
+-- @return the result of the condition
+function Server:await(what, condition, timeout_ms)
+  local deadline_ms <const> = task.now_ms() + (timeout_ms or LONG_MS)
+  while true do
+    local result <const> = condition()
+    if result then return result end
+    check_processes(self)
+    assert(task.now_ms() < deadline_ms, ("%s did not %s"):format(self.name, what))
+    task.sleep(POLL_MS)
+  end
+end
+
+--- Starts the only process of kvserver or Redis, and reads the last key until the server answers. Then checks the data.
+-- @tparam integer count the number of keys
+-- @tparam ?integer value_bytes
+-- @treturn number the seconds from the start of the process to the answer
+function Server:timed_start(count, value_bytes)
+  local start_ns <const> = uv.hrtime()
+  self:start()
+  local value <const> = self:await("answer a read", function() return self:get(fill.key(count - 1)) end)
+  local seconds <const> = (uv.hrtime() - start_ns) / 1e9
+  assert(value == fill.value(count - 1, value_bytes), self.name .. " has lost the last key")
+  fill.check(self, count, value_bytes)
+  return seconds
+end
+
+-- Calls `start`, and closes the server if the call fails.
+local function started(self, start)
+  local ok <const>, why <const> = pcall(start)
+  if ok then return self end
+  self:close()
+  error(why, 0)
+end
+
+-- Returns the body and the status of the response; nil if there is no response.
+local function ask(address, target, body)
+  local connection <close> = fill.connect(address)
+  local response <const> = connection:request {
+    method = body and "POST" or "GET", target = target, body = body, timeout_ms = START_MS,
   }
+  return response and response.body, response and response.status
 end
 
--- Returns the URL of the leader, or nil.
-local function etcd_leader(self)
-  for number = 1, #self.processes do
-    local client <close> = httpclient.open { host = self.host, port = self.port + number }
-    local question = { method = "POST", target = "/v3/maintenance/status", body = "{}", timeout_ms = 1000 }
-    local response = client:request(question)
-    local leader = response and response.body:match('"leader":"(%d+)"')
-    if leader and response.body:match('"member_id":"(%d+)"') == leader then
-      return ("http://%s:%d"):format(self.host, self.port + number)
+-- ---- kvserver ----
+
+local Nodes = {}
+
+function Nodes:current_term()
+  return select(2, self.cluster:wait_leader())
+end
+
+function Nodes:start()
+  self.cluster:spawn "n1"
+end
+
+-- Returns the value; "" if the key is missing; nil if the node does not serve reads yet.
+function Nodes:get(key)
+  local body <const>, status <const> = ask(self.address, "/kv/" .. key)
+  if not status or status == 503 or status == 504 then return nil end
+  assert(status == 200 or status == 404, body)
+  return json.decode(body).value or ""
+end
+
+function Nodes:count()
+  return math.tointeger(assert(ask(self.address, "/metrics")):match "\nkvserver_state_keys (%d+)")
+end
+
+function Nodes:fill(count, value_bytes)
+  fill.run(self.address, count, { value_bytes = value_bytes })
+end
+
+-- Returns the names of the snapshots of all nodes, and whether a node is writing one.
+function Nodes:snapshots()
+  local names <const>, is_writing = {}, false
+  for _, id in ipairs(self.cluster.ids) do
+    for _, name in ipairs(files.names(("%s/%s/snap"):format(self.directory, id))) do
+      if name:find "%.snap$" then names[#names + 1] = id .. "/" .. name end
+      is_writing = is_writing or name:find "^writing" ~= nil
     end
   end
-  return nil
+  return table.concat(names, " "), is_writing
 end
 
--- Several processes with one directory.
-local Group = {}
-Group.__index = Group
-
-function Group:__close()
-  for _, child in ipairs(self.processes) do child:kill("sigterm") end
-  for _, child in ipairs(self.processes) do child:wait(5000) end
-  for _, child in ipairs(self.processes) do child:kill() end
-  os.execute(("rm -rf '%s'"):format(self.directory))
+-- Starts a node that joins the cluster, and waits until it is a voter.
+function Nodes:join(id)
+  self.cluster:spawn(id)
+  self:await("make " .. id .. " a voter", function()
+    return select(2, ask(self.cluster.addresses[id], "/readyz")) == 200
+  end)
 end
 
---- Starts three nodes of etcd, and waits until they have elected a leader.
--- @param parent the directory for their data (default: /dev/shm, which is in memory)
--- @return a `<close>` value; its field url is the URL of the leader
-function M.etcd(parent)
-  local self = setmetatable({
-    directory = assert(uv.fs_mkdtemp((parent or "/dev/shm") .. "/kvserver-bench-XXXXXX")), host = cluster.own_host(),
-    port = 2300, processes = {},
-  }, Group)
-  local members = {}
-  for number = 1, 3 do members[number] = ("e%d=http://%s:%d"):format(number, self.host, self.port + 100 + number) end
-  for number = 1, 3 do self.processes[number] = spawn_etcd(self, number, table.concat(members, ",")) end
-  self.url = task.wait_until(function()
-    loop.sleep(50)
-    return etcd_leader(self)
-  end, 20000)
-  assert(self.url, "etcd has no leader")
-  return self
+--- Starts kvserver nodes, and waits for a leader.
+-- @tparam table spec `size`, `founders`, `host`, `access` and `idle` as for kvserver.cluster, and these fields:
+-- @tparam table spec.build an item of the builds of a Bench (default: this program)
+-- @tparam boolean spec.durable true: the nodes use the disk
+-- @tparam table|function spec.options further arguments of the nodes; or a function (id, directory) -> arguments
+-- @return a server with the further fields `cluster`, `leader` (its id) and `address` (its HOST:PORT)
+function M.kvserver(spec)
+  local self <const> = new_server("kvserver", Nodes, spec.durable)
+  return started(self, function()
+    self.cluster = cluster.start {
+      size = spec.size, founders = spec.founders, host = spec.host, access = spec.access, idle = spec.idle,
+      data = spec.durable and self.directory or nil, program = spec.build and function() return spec.build.program end,
+      env = function() return { KVSERVER_PARENT_PID = ("%d"):format(uv.os_getpid()) } end, -- also for another build
+      options = function(id)
+        local more <const> = type(spec.options) == "function" and spec.options(id, self.directory) or spec.options or {}
+        local all <const> = { "--log-level", "error", not spec.durable and "--memory" or nil }
+        return table.move(more, 1, #more, #all + 1, all)
+      end,
+    }
+    self.processes, self.leader = self.cluster.processes, "n1"
+    if not spec.idle then self.leader, self.term = self.cluster:wait_leader() end
+    self.address = self.cluster.addresses[self.leader]
+    self.url = "http://" .. self.address
+  end)
+end
+
+--- Waits until kvserver or Redis has finished the snapshots that earlier writes have caused.
+function Server:settle()
+  local quiet_since_ms = task.now_ms()
+  self:await("finish its snapshot", function()
+    if select(2, self:snapshots()) then quiet_since_ms = task.now_ms() end
+    return task.now_ms() - quiet_since_ms > 300
+  end)
+  M.sync()
+end
+
+-- ---- nginx ----
+
+--- Starts nginx with one worker and constant responses.
+-- @tparam[opt] string certificates a directory with cert.pem and key.pem; with it, nginx uses TLS
+-- @return a server
+function M.nginx(certificates)
+  local self <const> = new_server("nginx", {})
+  return started(self, function()
+    self.url = ("%s://%s:8080"):format(certificates and "https" or "http", self.host)
+    local template <close> = assert(io.open "scenarios/bench/nginx.conf")
+    local config <const> = assert(io.open(self.directory .. "/nginx.conf", "w"))
+    config:write((template:read("a"):gsub("%u%u%u+", {
+      ADDRESS = self.host .. ":8080", VALUE = fill.value(0),
+      ENCRYPTION = not certificates and "" or ("ssl; ssl_protocols TLSv1.3; ssl_certificate %s/cert.pem; "
+        .. "ssl_certificate_key %s/key.pem"):format(certificates, certificates),
+    })))
+    config:close()
+    self.processes[1] = M.spawn { "nginx", "-p", self.directory, "-c", "nginx.conf" }
+    self:await("respond", function() return ask(self.url, "/") end, START_MS)
+  end)
+end
+
+-- ---- etcd ----
+
+local Etcd = {}
+
+-- Returns the term if the node at `url` is the leader.
+function Etcd:current_term()
+  local body <const> = ask(self.url, "/v3/maintenance/status", "{}") or ""
+  return body:match '"leader":"(%d+)"' == body:match '"member_id":"(%d+)"' and body:match '"raftTerm":"(%d+)"'
+end
+
+--- Starts three nodes of etcd, and waits for a leader.
+-- @tparam[opt] boolean in_memory true: the data is on a tmpfs
+-- @return a server
+function M.etcd(in_memory)
+  local self <const> = new_server("etcd", Etcd, not in_memory, in_memory and "/dev/shm")
+  local function url(port) return ("http://%s:%d"):format(self.host, port) end
+  return started(self, function()
+    for number = 1, 3 do
+      self.processes[number] = M.spawn {
+        "etcd", "--name", "e" .. number, "--data-dir", self.directory .. "/e" .. number, "--logger", "zap",
+        "--log-level", "error", "--listen-client-urls", url(2300 + number), "--advertise-client-urls",
+        url(2300 + number), "--listen-peer-urls", url(2400 + number), "--initial-advertise-peer-urls",
+        url(2400 + number), "--initial-cluster", ("e1=%s,e2=%s,e3=%s"):format(url(2401), url(2402), url(2403)),
+      }
+    end
+    local attempt = 0
+    self.term = self:await("elect a leader", function()
+      attempt = attempt + 1
+      self.url = url(2301 + attempt % 3)
+      return self:current_term()
+    end, START_MS)
+  end)
 end
 
 -- ---- Consul ----
@@ -164,118 +304,98 @@ local CONSUL_CONFIG <const> = [[
   ports { http = 850$N, server = 830$N, serf_lan = 831$N, serf_wan = -1, dns = -1, grpc = -1 }
 ]]
 
---- Starts three Consul servers, and waits until they have elected a leader.
--- @param parent the directory for their data
--- @return a `<close>` value; its field url is the URL of the leader
-function M.consul(parent)
-  local self = setmetatable({
-    directory = assert(uv.fs_mkdtemp(parent .. "/kvserver-bench-XXXXXX")), host = cluster.own_host(), processes = {},
-  }, Group)
-  for number = 1, 3 do
-    self.processes[number] = M.spawn {
-      "consul", "agent", "-data-dir", self.directory .. "/c" .. number,
-      "-hcl", (CONSUL_CONFIG:gsub("%$(%u+)", { N = number, HOST = self.host })),
-    }
-  end
-  local client <close> = httpclient.open { host = self.host, port = 8501 }
-  local leader <const> = task.wait_until(function()
-    loop.sleep(50)
-    local response = client:request { target = "/v1/status/leader", timeout_ms = 1000 }
-    return response and response.body:match ':830(%d)"'
-  end, 60000)
-  assert(leader, "Consul has no leader: " .. self.processes[1].stdout .. self.processes[1].stderr)
-  self.url = ("http://%s:850%s"):format(self.host, leader)
-  return self
+local Consul = {}
+
+function Consul:current_term()
+  return (ask(self.host .. ":8501", "/v1/agent/self") or ""):match '"term":%s*"(%d+)"'
+end
+
+--- Starts three Consul servers, and waits for a leader.
+-- @return a server
+function M.consul()
+  local self <const> = new_server("Consul", Consul, true)
+  return started(self, function()
+    for number = 1, 3 do
+      self.processes[number] = M.spawn {
+        "consul", "agent", "-data-dir", self.directory .. "/c" .. number,
+        "-hcl", (CONSUL_CONFIG:gsub("%$(%u+)", { N = number, HOST = self.host })),
+      }
+    end
+    self.url = ("http://%s:850%s"):format(self.host, self:await("elect a leader", function()
+      return (ask(self.host .. ":8501", "/v1/status/leader") or ""):match ':830(%d)"'
+    end, START_MS))
+    self.term = assert(self:current_term(), "Consul does not report its term")
+  end)
 end
 
 -- ---- Redis ----
 
-local Redis = setmetatable({}, { __index = Peer })
-Redis.__index = Redis
-Redis.__close = Peer.__close
+local Redis = {}
 
-local function spawn_redis(self)
-  self.process = M.spawn {
-    "redis-server", "--bind", self.host, "--port", tostring(self.port), "--dir", self.directory, "--save", "",
-    "--appendonly", "yes", "--appendfsync", "always", "--loglevel", "warning", "--enable-debug-command", "yes",
+function Redis:start()
+  self.processes[1] = M.spawn {
+    "redis-server", "--bind", self.host, "--port", "6379", "--dir", self.directory, "--save", "", "--appendonly", "yes",
+    "--appendfsync", "always", "--loglevel", "warning",
   }
 end
 
---- Runs redis-cli with the given arguments, and returns its output.
-function Redis:cli(...)
-  local args = { "redis-cli", "-h", self.host, "-p", tostring(self.port), ... }
-  return process.run({ args = args, timeout_ms = 120000 }).stdout
+-- Sends commands over a new connection. `commands` is an iterator over their texts. Returns all replies; nil if Redis
+-- does not listen. Starting redis-cli for each read would take processor time from a Redis that loads its data.
+function Redis:send(commands)
+  local socket <const>, ended <const>, replies <const> = uv.new_tcp(), task.event(), {}
+  local _ <close> = setmetatable({}, { __close = function() socket:close() end })
+  local function succeeds(method, ...)
+    local done <const>, args <const> = task.event(), { ... }
+    args[#args + 1] = function(why) done:set(not why) end
+    return socket[method](socket, table.unpack(args)) and select(2, done:wait(START_MS))
+  end
+  if not succeeds("connect", self.host, 6379) then return nil end
+  socket:read_start(function(_, data)
+    if data then replies[#replies + 1] = data else ended:set() end
+  end)
+  for text in commands do assert(succeeds("write", text), "Redis does not accept a command") end
+  assert(succeeds("write", "QUIT\r\n") and ended:wait(START_MS), "Redis does not reply")
+  return table.concat(replies)
 end
 
-local function wait_for_redis(self)
-  local answers = task.wait_until(function() return self:cli("ping"):find("PONG") end, 60000)
-  assert(answers, "Redis does not respond")
+function Redis:call(line)
+  return self:send((line .. "\r\n"):gmatch ".+")
 end
 
---- Kills Redis, starts it again, and waits until it has loaded its data.
-function Redis:restart()
-  self.process:kill()
-  assert(self.process:wait(5000))
-  spawn_redis(self)
-  wait_for_redis(self)
+function Redis:get(key)
+  local reply <const> = self:call("GET " .. key)
+  if not reply or reply:find "^%-LOADING" then return nil end
+  return reply:match "^%$%d+\r\n(.-)\r\n" or ""
 end
 
---- Starts a Redis server that syncs each write to disk before it responds.
--- @param parent the directory for the data
--- @return a `<close>` value with the fields host, port and process
-function M.redis(parent)
-  local self = setmetatable({
-    directory = assert(uv.fs_mkdtemp(parent .. "/kvserver-bench-XXXXXX")), host = cluster.own_host(), port = 6379,
-  }, Redis)
-  spawn_redis(self)
-  wait_for_redis(self)
-  return self
+function Redis:count()
+  return math.tointeger(self:call("DBSIZE"):match "^:(%d+)")
 end
 
--- ---- kvserver on disk ----
-
-local Nodes = {}
-Nodes.__index = Nodes
-
-function Nodes:__close()
-  self.cluster:close()
-  os.execute(("rm -rf '%s'"):format(self.directory))
+function Redis:fill(count, value_bytes)
+  local batches <const> = fill.batches(count, value_bytes, "$16\r\n%s\r\n$" .. value_bytes .. "\r\n%s\r\n", "")
+  local replies <const> = assert(self:send(function()
+    local batch <const> = batches()
+    return batch and "*2001\r\n$4\r\nMSET\r\n" .. batch
+  end), "Redis does not listen")
+  assert(replies == ("+OK\r\n"):rep(count // 1000 + 1), "Redis has refused a write")
 end
 
---- Returns a list of the process ids of the nodes.
-function Nodes:pids()
-  local pids = {}
-  for number, id in ipairs(self.cluster.ids) do pids[number] = self.cluster.processes[id].pid end
-  return pids
+-- Returns the name of the snapshot with which the append-only file begins, and whether Redis is writing the next one.
+function Redis:snapshots()
+  local info <const> = self:call "INFO persistence"
+  return table.concat(files.names(self.directory .. "/appendonlydir"), " "):match "%d+%.base%.rdb",
+    not (info:find "aof_rewrite_in_progress:0" and info:find "aof_rewrite_scheduled:0")
 end
 
---- Starts kvserver nodes that store their data on disk, and waits for a leader.
--- @param parent the directory for the data
--- @param size the number of nodes
--- @param options additional command-line arguments for every node, or nil
--- @param founders the number of nodes that create the cluster (default: all); the other nodes are not started
--- @return a `<close>` value with the fields url (the URL of the leader), leader (the id of the leader), cluster (see
--- kvserver.cluster) and directory
-function M.durable(parent, size, options, founders)
-  local self = setmetatable({ directory = assert(uv.fs_mkdtemp(parent .. "/kvserver-bench-XXXXXX")) }, Nodes)
-  self.cluster = cluster.start {
-    size = size, founders = founders,
-    options = function(id)
-      local arguments = { "--data", self.directory .. "/" .. id, "--log-level", "error" }
-      return table.move(options or {}, 1, #(options or {}), #arguments + 1, arguments)
-    end,
-  }
-  self.leader = self.cluster:wait_leader()
-  self.url = "http://" .. self.cluster.addresses[self.leader]
-  return self
-end
-
---- Returns the directory for durable data: TMPDIR, or /tmp. Raises an error if the directory is on a tmpfs or ramfs.
-function M.disk()
-  local path <const> = os.getenv("TMPDIR") or "/tmp"
-  local kind = process.run { args = { "stat", "-f", "-c", "%T", path } }.stdout:match("%S+")
-  if kind == "tmpfs" or kind == "ramfs" then error(path .. " is in memory; set TMPDIR to a directory on a disk", 0) end
-  return path
+--- Starts a Redis server that syncs each write to its append-only file before it replies.
+-- @return a server; it has no `url`, and listens on port 6379 of its field `host`
+function M.redis()
+  local self <const> = new_server("Redis", Redis, true)
+  return started(self, function()
+    self:start()
+    self:await("respond", function() return self:get "a" end, START_MS)
+  end)
 end
 
 return M

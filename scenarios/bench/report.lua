@@ -1,10 +1,8 @@
 --- Measures how fast the report of a run with 100,000 events opens in Chromium, and how smoothly its diagram moves.
 -- Also measures how soon the page of a cluster shows a new leader.
-local browser = require "spec.support.browser"
 local cluster = require "kvserver.cluster"
-local directory = require "spec.support.directory"
-local goals = require "scenarios.bench.goals"
 local process = require "kvserver.process"
+local results = require "scenarios.bench.results"
 local uv = require "luv"
 
 local SCENARIO <const> = [[
@@ -22,7 +20,6 @@ kv.scenario("a long run", { nodes = 3 }, function(c)
   load:stop()
 end)
 ]]
-local EVENTS <const>, ROUNDS <const> = 100000, 5
 local RUN_TIMEOUT_MS <const> = 120000
 
 -- Drags the diagram back and forth for 60 frames. Returns the number of frames per second.
@@ -60,35 +57,31 @@ local function time_to_new_leader(b)
   return b:run "return noticed" - (seconds * 1000 + microseconds // 1000)
 end
 
-do -- The browser is closed at the end of this block, before the program exits.
-  local home <close> = directory.new()
-  home:write("long.lua", SCENARIO:format(EVENTS))
-  process.run {
+local function report(bench)
+  local events <const> = bench:keys(100000)
+  local home <close> = require("spec.support.directory").new()
+  home:write("long.lua", SCENARIO:format(events))
+  local ended <const> = process.run {
     args = { process.self(), "--script", home.path .. "/long.lua", "--seed", "1", "--quiet", "--report", home.path },
     timeout_ms = RUN_TIMEOUT_MS,
   }
-  local b <close> = browser.open()
-
-  -- Returns the median of several measurements.
-  local function median(measure)
-    local values = {}
-    for round = 1, ROUNDS do values[round] = measure() end
-    return goals.median(values)
-  end
-
-  goals.at_most("time to open a report of 100,000 events", median(function()
-    b:go "about:blank" -- otherwise the time would include closing the previous report
+  assert(ended.code == 0, "the scenario has failed: " .. ended.stdout .. ended.stderr)
+  local b <close> = require("spec.support.browser").open()
+  local got <const> = bench:rounds { { "own", run = function()
+    b:go "about:blank" -- otherwise the time would include closing the previous page
     b:go("file://" .. home.path .. "/latest/report.html")
     b:find "body[data-ready]"
-    return b:run "return Number(document.body.dataset.ready)"
-  end), 2000, "%.0f ms")
-  assert(b:run "return Number(document.body.dataset.events)" >= EVENTS)
-  for _, zoom in ipairs { "Whole run", "Zoom in", "Zoom in", "Zoom in" } do
-    b:click(zoom)
-    goals.at_least("frame rate while dragging the diagram: " .. zoom, median(function() return b:run(DRAG) end), 30,
-      "%.0f/s")
-  end
-  goals.at_most("time until the page shows a new leader", median(function() return time_to_new_leader(b) end), 2000,
-    "%.0f ms")
+    assert(b:run "return Number(document.body.dataset.events)" >= events, "the report lacks events")
+    local open_ms <const>, frames = b:run "return Number(document.body.dataset.ready)", math.huge
+    for _, zoom in ipairs { "Whole run", "Zoom in", "Zoom in", "Zoom in" } do
+      b:click(zoom)
+      frames = math.min(frames, b:run(DRAG))
+    end
+    return { open_ms = open_ms, frames = frames, leader_ms = time_to_new_leader(b) }
+  end } }.own
+  bench:row { ("time to open a report of %s events"):format(results.number(events)), "ms", got.open_ms, at_most = 2000 }
+  bench:row { "frames while its diagram is dragged, at the slowest of four zooms", "/s", got.frames, at_least = 30 }
+  bench:row { "time until the page of a cluster shows a new leader", "ms", got.leader_ms, at_most = 2000 }
 end
-os.exit(goals.all_met())
+
+return { { "report", report } }

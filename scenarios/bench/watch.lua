@@ -1,31 +1,25 @@
 --- Measures writes while 10,000 clients watch 1,000 prefixes. One write in a hundred changes a watched key. Of the
 -- clients, 1,000 never read from their connection. The other clients must get each change once, and in order.
-local cluster = require "kvserver.cluster"
 local fill = require "scenarios.bench.fill"
-local goals = require "scenarios.bench.goals"
-local httpclient = require "kvserver.httpclient"
 local peers = require "scenarios.bench.peers"
+local results = require "scenarios.bench.results"
 local task = require "kvserver.task"
+local usage = require "scenarios.bench.usage"
 local uv = require "luv"
 local wrk = require "scenarios.bench.wrk"
 
-local ROUNDS <const> = 5
 local WATCHED <const> = 1000
 local CLIENTS_PER_KEY <const> = 10 -- number of watchers of each key; the last watcher never reads
 local KEYS <const> = 100 * WATCHED
 local AT_ONCE <const> = 200        -- number of connections that are opened at the same time
 local SAMPLES <const> = 20         -- number of keys whose change count is checked against the leader's watch history
 local FOLLOWER_WRITES <const> = 50
-local LATE_ROUNDS <const> = 3
-local LATE_CHANGES <const> = 500000 -- number of changes that a late watcher has to catch up on
 local HEARTBEAT_MS <const> = 50
 local MEMORY_MB <const> = 256
 local TIMEOUT_MS <const> = 30000
-local OPTIONS <const> = {
-  "--memory", "--log-level", "error", "--max-connections", "12000", "--watch-history-bytes", tostring(256 << 20),
-}
+local OPTIONS <const> = { "--max-connections", "12000", "--watch-history-bytes", tostring(256 << 20) }
 
-local function name_of(number) return ("key-%012d"):format(number) end
+local function name_of(number) return fill.key(number - 1) end
 
 -- Watches the prefix `key`, which matches only one key. If `is_silent` is true, nothing is read from the connection.
 -- Returns a table with these fields:
@@ -79,13 +73,6 @@ local function watch_all(address)
   return watchers
 end
 
-local function resident_mb(address)
-  local host <const>, port <const> = address:match "^(.*):(%d+)$"
-  local connection <close> = httpclient.open { host = host, port = math.tointeger(tonumber(port)) }
-  local response <const> = assert(connection:request { method = "GET", target = "/metrics", timeout_ms = TIMEOUT_MS })
-  return response.body:match "\nprocess_resident_memory_bytes (%d+)" / (1 << 20)
-end
-
 -- Returns the number of watchers with missing, duplicate or reordered changes. Ignores the watchers that never read.
 local function count_wrong(client, watchers)
   local versions <const>, counts <const> = {}, {}
@@ -117,7 +104,7 @@ local function count_wrong(client, watchers)
 end
 
 -- Writes a key several times. Each time, measures the delay between the acknowledgement and the arrival of the change
--- at a watcher on a follower. Returns the delays, sorted.
+-- at a watcher on a follower. Returns the delays.
 local function delays_at_follower(nodes, leader)
   local follower <const> = leader == "n1" and "n2" or "n1"
   local client <close>, times <const> = nodes:client(leader), {}
@@ -132,52 +119,57 @@ local function delays_at_follower(nodes, leader)
     times[i] = math.max(0, changed_ns - done_ns) / 1e6
   end
   watcher.socket:close()
-  table.sort(times)
   return times
 end
 
-local function load(url)
-  return wrk.run(url, { method = "PUT", connections = 64, seconds = 5, keys = KEYS })
+local function start()
+  local nodes <const> = peers.kvserver { options = OPTIONS }
+  nodes:fill(KEYS)
+  return nodes
 end
 
-local nodes <close> = cluster.start { options = OPTIONS }
-local leader <const> = nodes:wait_leader()
-local url <const> = "http://" .. nodes.addresses[leader]
-local client <close> = nodes:client(leader)
-fill.run(nodes.addresses[leader], KEYS)
-local times <const> = delays_at_follower(nodes, leader)
-load(url) -- warm-up: the first run is slower
-local without <const>, with <const>, wrong, added_mb = {}, {}, 0, 0
-for round = 1, ROUNDS do
-  without[round] = load(url)
-  local before_mb <const>, started <const> = resident_mb(nodes.addresses[leader]), client:status().last_applied
-  local watchers <const> = watch_all(nodes.addresses[leader])
-  watchers.started = started
-  with[round] = load(url)
-  added_mb = math.max(added_mb, resident_mb(nodes.addresses[leader]) - before_mb)
-  wrong = wrong + count_wrong(client, watchers)
-  for _, watcher in ipairs(watchers) do watcher.socket:close() end
-  task.sleep(1000)
-  assert(client:status().watchers == 0, "the leader still has watchers")
+local function watchers(b)
+  local nodes <const> = b:keep("nodes", start)
+  local client <close> = nodes.cluster:client(nodes.leader)
+  local load <const> = wrk.runner(nodes, { method = "PUT", keys = KEYS })
+  local delays <const>, pid <const> = delays_at_follower(nodes.cluster, nodes.leader), nodes.processes[nodes.leader].pid
+  load(b.seconds) -- the first run is slower
+  local before_mb <const> = usage.memory_mb(pid) -- taken once, because later rounds reuse the memory of earlier ones
+  local got <const> = b:rounds { { "without", run = load }, { "with", run = function(seconds)
+    local started <const> = client:status().last_applied
+    local all <const> = watch_all(nodes.address)
+    all.started = started
+    local measured <const> = load(seconds)
+    measured.added_mb = usage.memory_mb(pid) - before_mb
+    local wrong <const> = count_wrong(client, all)
+    for _, watcher in ipairs(all) do watcher.socket:close() end
+    assert(wrong == 0, wrong .. " watchers have lost, duplicate or reordered changes")
+    nodes:await("end its watchers", function() return client:status().watchers == 0 end, TIMEOUT_MS)
+    return measured
+  end } }
+  b:row { "PUT while 10,000 clients watch keys", "/s", got.with.rate, "no watchers", got.without.rate, at_least = 0.8 }
+  b:row { "growth of the leader's memory, including the history of changes", "MB", got.with.added_mb,
+    at_most = MEMORY_MB }
+  b:row { "delay of a change at a watcher on a follower", "ms", delays, at_most = HEARTBEAT_MS }
 end
-wrk.show("PUT, without watchers", without)
-wrk.show(("PUT, with %d watchers"):format(WATCHED * CLIENTS_PER_KEY), with)
-goals.at_least("PUT rate, ratio with/without watchers", wrk.ratio(with, without, "rate"), 0.8, "%.2fx")
-goals.at_most("watchers with lost, duplicate or reordered changes", wrong, 0, "%d")
-goals.at_most("additional memory of the leader", added_mb, MEMORY_MB, "%.0f MB")
-goals.at_most("delay of a change at a follower, median", goals.median(times), HEARTBEAT_MS, "%.1f ms")
-goals.at_most("delay of a change at a follower, maximum", times[#times], 2 * HEARTBEAT_MS, "%.1f ms")
 
-local alone <const>, beside <const> = {}, {}
-for round = 1, LATE_ROUNDS do
-  alone[round] = load(url)
-  local after <const> = client:status().last_applied - LATE_CHANGES
-  local late <close> = peers.spawn {
-    "curl", "-sf", "-o", "/dev/null", "-H", "Accept: text/event-stream", url .. "/watch?prefix=&after=" .. after,
-  }
-  beside[round] = load(url)
-  assert(not late:wait(1), "the watcher that began far behind has ended")
+local function behind(b)
+  local nodes <const>, changes <const>, written = b:keep("nodes", start), b:keys(500000), 0
+  local load <const> = wrk.runner(nodes, { method = "PUT", keys = KEYS })
+  while written < changes do written = written + load(b.seconds).requests end
+  local got <const> = b:rounds { { "alone", run = load }, { "beside", run = function(seconds)
+    local after <const>, late = nodes.cluster:status(nodes.leader).last_applied - changes, nil
+    local _ <close> = setmetatable({}, { __close = function() return late and late:kill() end })
+    return wrk.run(nodes, { method = "PUT", keys = KEYS, during = function()
+      late = peers.spawn {
+        "curl", "-sf", "-o", "/dev/null", "-H", "Accept: text/event-stream",
+        nodes.url .. "/watch?prefix=&after=" .. after,
+      }
+      assert(not late:wait(seconds * 1000), "the watcher that began far behind has ended")
+    end })
+  end } }
+  b:row { ("p99 of PUT while a watcher catches up on %s changes"):format(results.number(changes)), "ms",
+    got.beside.p99_ms, "no watcher", got.alone.p99_ms, at_most = 2 }
 end
-goals.at_most(("p99 of PUT, with/without a watcher %d behind"):format(LATE_CHANGES),
-  wrk.ratio(beside, alone, "p99_us"), 2, "%.2fx")
-os.exit(goals.all_met())
+
+return { { "watchers", watchers }, { "behind", behind } }

@@ -1,75 +1,77 @@
---- Measures a server with the program wrk.
+--- Measures a server with the program wrk. A failed request or an election raises an error.
 --
---   local results = wrk.run(url, { method = "PUT", connections = 64, seconds = 5, keys = 1000 })
---   print(results.rate, results.p99_us)
-
+--     local results = wrk.run(nodes, { method = "PUT", seconds = 2 })
+--     print(results.rate, results.p99_ms, results.cpu_us)
 local fill = require "scenarios.bench.fill"
-local goals = require "scenarios.bench.goals"
 local peers = require "scenarios.bench.peers"
+local task = require "kvserver.task"
+local usage = require "scenarios.bench.usage"
+local uv = require "luv"
 
 local M = {}
 
---- Sends requests for `options.seconds` seconds. Raises an error if a request fails.
--- @param url the URL of the server
--- @param options a table with these fields:
---   * method: PUT, GET, ADD, ETCD_PUT or CONSUL_PUT
---   * connections: the number of connections
---   * seconds: the duration
---   * keys: the number of keys; each request picks one at random
---   * pause_ms: the pause between two requests on a connection (default: 0)
---   * token: the secret of an access token
--- @param during nil, or a function to call while wrk runs. Its argument is the wrk process (see kvserver.process)
--- @return a table with the fields rate (requests per second), requests, p50_us, p99_us, max_us
-function M.run(url, options, during)
+M.KEYS = 10000
+local SECONDS_MAX <const> = 900
+local TIMEOUT_MS <const> = 30000
+local SETTLE_MS <const> = 100 -- time for wrk to connect and to install its handler of SIGINT
+
+--- Sends requests.
+-- @param server a server of peers.lua
+-- @tparam table options
+-- @tparam string options.method PUT, GET, ADD, ETCD_PUT or CONSUL_PUT (see load.lua)
+-- @tparam integer options.seconds the duration
+-- @tparam function options.during instead of `seconds`: the load lasts as long as this function runs, so that quiet
+-- seconds do not hide its effect on the percentiles
+-- @tparam integer options.connections (default: 64)
+-- @tparam integer options.keys the number of keys from which the requests pick (default: M.KEYS)
+-- @tparam integer options.pause_ms the pause between two requests on a connection (default: none)
+-- @tparam string options.token the secret of an access token
+-- @tparam string options.url (default: the field `url` of the server)
+-- @treturn table requests, rate (per second), p50_ms, p99_ms, max_ms, cpu_us (of all processes, per request), seconds
+function M.run(server, options)
+  local seconds <const> = options.during and SECONDS_MAX or options.seconds
   local args <const> = {
-    "wrk", "-t1", "-c" .. options.connections, "-d" .. options.seconds .. "s", "-s", "scenarios/bench/load.lua", url,
-    "--", options.method, tostring(options.keys), tostring(fill.VALUE_BYTES),
-    options.pause_ms and tostring(options.pause_ms),
+    "wrk", "-t1", "-c" .. (options.connections or 64), "-d" .. seconds .. "s", "--timeout", "10s", "-s",
+    "scenarios/bench/load.lua", options.url or server.url, "--", options.method, tostring(options.keys or M.KEYS),
+    fill.value(0), options.pause_ms and tostring(options.pause_ms),
   }
   if options.token then table.insert(args, 2, "-HX-Token: " .. options.token) end
   local load <close> = peers.spawn(args)
-  if during then during(load) end
-  local results = {}
-  local result = load:wait_line("result (.-)\n", (options.seconds + 10) * 1000)
-  for name, value in result:gmatch("(%S+)=(%d+)") do results[name] = math.tointeger(value) end
-  if results.failed > 0 then error(("%d requests failed"):format(results.failed)) end
-  results.rate = results.requests / (results.duration_us / 1e6)
-  return results
+  load:wait_line("begins\n", TIMEOUT_MS)
+  local pids <const>, during_s = server:pids(), nil
+  local cpu_s <const> = usage.cpu_s(pids)
+  if options.during then
+    task.sleep(SETTLE_MS)
+    local start_ns <const> = uv.hrtime()
+    options.during()
+    during_s = (uv.hrtime() - start_ns) / 1e9
+    assert(not load.exit_status, "wrk has ended too early")
+    load:kill "sigint"
+  end
+  local got <const> = {}
+  for name, value in load:wait_line("result (.-)\n", seconds * 1000 + TIMEOUT_MS):gmatch "(%S+)=(%d+)" do
+    got[name] = tonumber(value)
+  end
+  local used_s <const> = usage.cpu_s(pids) - cpu_s
+  assert(got.failed == 0, ("%d requests to %s have failed"):format(got.failed, server.name))
+  assert(got.requests > 0, server.name .. " has answered no request")
+  server:check() -- wrk takes a redirect for a success
+  return {
+    requests = got.requests, rate = got.requests * 1e6 / got.duration_us, cpu_us = used_s * 1e6 / got.requests,
+    p50_ms = got.p50_us / 1000, p99_ms = got.p99_us / 1000, max_ms = got.max_us / 1000,
+    seconds = during_s or got.duration_us / 1e6,
+  }
 end
 
---- Returns the median of one measured value over several rounds.
--- @param rounds a list of the results of `run`
--- @param name the name of a result field, such as "rate"
--- @return the median
-function M.median(rounds, name)
-  local numbers = {}
-  for i, results in ipairs(rounds) do numbers[i] = results[name] end
-  return goals.median(numbers)
-end
-
---- Compares two setups that were measured in turn. Each round is compared with the baseline round of the same
--- number, because the speed of a shared machine changes from minute to minute.
--- @param rounds a list of the results of `run`
--- @param baseline a list of the same length, for the setup to compare with
--- @param name the name of a result field, such as "rate"
--- @return the median of the ratios of the rounds
-function M.ratio(rounds, baseline, name)
-  local ratios = {}
-  for i, results in ipairs(rounds) do ratios[i] = results[name] / baseline[i][name] end
-  return goals.median(ratios)
-end
-
---- Prints the results of several rounds.
--- @param name the label
--- @param rounds a list of the results of `run`
-function M.show(name, rounds)
-  local rates, p99s = {}, {}
-  for i, results in ipairs(rounds) do rates[i], p99s[i] = ("%.0f"):format(results.rate), results.p99_us end
-  goals.note(name, ("%.0f/s"):format(M.median(rounds, "rate")))
-  goals.note("  p50, p99 and slowest request, medians", ("%d, %d, %d us"):format(M.median(rounds, "p50_us"),
-    M.median(rounds, "p99_us"), M.median(rounds, "max_us")))
-  goals.note("  requests per second in each round", table.concat(rates, " "))
-  goals.note("  p99 in each round", table.concat(p99s, " ") .. " us")
+--- Returns a function for the field `run` of a contestant (see rounds.lua).
+-- @param server a server, or a function build -> server
+-- @tparam table options those of M.run, without `seconds`
+-- @treturn function
+function M.runner(server, options)
+  return function(seconds, build)
+    options.seconds = seconds
+    return M.run(type(server) == "function" and server(build) or server, options)
+  end
 end
 
 return M

@@ -1,0 +1,123 @@
+--- Turns measured rounds into the table of `make bench`. This module has no side effects.
+--
+--     local rows = { { figure = "PUT", unit = "/s", own = { 800, 900 }, peer_name = "etcd", peer = { 100, 150 },
+--       at_least = 8 } }
+--     print(results.markdown(rows))
+--
+-- A series is a list with one number per round. Its field `before` is the series of another build of kvserver. An empty
+-- series has the field `absent`, which says why nothing was measured. A row has these fields:
+--
+--   figure             what was measured
+--   unit               the unit of `own` and `peer`
+--   own                the series of kvserver
+--   peer, peer_name    the series that `own` is compared with, and its name; both are optional
+--   at_least, at_most  the goal: for the ratio if the row has a peer, otherwise for `own`; both are optional
+--   broken             the reason why the run gave no result; such a row has no series
+local M = {}
+
+--- Returns the median, the lowest and the highest number of a list.
+-- @tparam {number,...} numbers
+-- @treturn number
+-- @treturn number
+-- @treturn number
+function M.median(numbers)
+  local sorted <const> = table.move(numbers, 1, #numbers, 1, {})
+  table.sort(sorted)
+  return (sorted[(#sorted + 1) // 2] + sorted[#sorted // 2 + 1]) / 2, sorted[1], sorted[#sorted]
+end
+
+--- Divides each round by the round of the same number, because the speed of a machine changes from minute to minute.
+-- @tparam ?{number,...} own
+-- @tparam ?{number,...} other
+-- @treturn ?{number,...} nil if a series is missing or empty, or if a divisor is 0
+function M.ratios(own, other)
+  if not (own and own[1] and other and other[1]) then return nil end
+  assert(#own == #other, "two series with different numbers of rounds cannot be compared")
+  local ratios <const> = {}
+  for round, value in ipairs(own) do
+    if other[round] == 0 then return nil end
+    ratios[round] = value / other[round]
+  end
+  return ratios
+end
+
+--- Writes a number with at most two decimals, fewer if it is large, and with commas between the thousands.
+-- @tparam number number
+-- @treturn string
+function M.number(number)
+  local size <const> = math.abs(number)
+  local text <const> = (size >= 99.95 and "%.0f" or size >= 9.995 and "%.1f" or "%.2f"):format(number)
+  local sign <const>, whole <const>, fraction <const> = text:match "^(%-?)(%d+)(.*)$"
+  return sign .. whole:reverse():gsub("%d%d%d", "%0,"):gsub(",$", ""):reverse() .. fraction
+end
+
+local function with_unit(number, unit)
+  return M.number(number) .. ((unit == "x" or unit:find "^/") and "" or " ") .. unit
+end
+
+-- Writes the median of a series, and its spread.
+local function summary(series, unit)
+  if not series or not series[1] then return series and series.absent or "" end
+  local median <const>, lowest <const>, highest <const> = M.median(series)
+  if lowest == highest then return with_unit(median, unit) end
+  return ("%s (%s to %s)"):format(with_unit(median, unit), M.number(lowest), M.number(highest))
+end
+
+--- Compares a row with its goal.
+-- @tparam table row
+-- @treturn string "met", "missed by N %" (of the goal), "not measured", "BROKEN: REASON", or "" without a goal
+function M.verdict(row)
+  if row.broken then return "BROKEN: " .. row.broken end
+  local goal <const> = row.at_least or row.at_most
+  if not goal then return "" end
+  local series = row.own
+  if row.peer then series = M.ratios(row.own, row.peer) end
+  if not series or not series[1] then return "not measured" end
+  local excess <const> = (M.median(series) - goal) * (row.at_least and -1 or 1)
+  return excess <= 0 and "met" or ("missed by %d %%"):format(math.ceil(100 * excess / goal - 1e-9))
+end
+
+--- Returns the exit code of a run: 1 if a row is broken, otherwise 0. A missed goal is a result, not a failure.
+-- @tparam {table,...} rows
+-- @treturn integer
+function M.exit_code(rows)
+  for _, row in ipairs(rows) do
+    if row.broken then return 1 end
+  end
+  return 0
+end
+
+local function cells_of(row)
+  local goal <const>, before <const> = row.at_least or row.at_most, row.own and row.own.before
+  return {
+    row.figure, summary(row.own, row.unit), row.peer and row.peer_name .. ": " .. summary(row.peer, row.unit) or "",
+    summary(M.ratios(row.own, row.peer), "x"),
+    goal and ("%s %g%s"):format(row.at_least and "≥" or "≤", goal, row.peer and "x" or " " .. row.unit) or "",
+    M.verdict(row), summary(before, row.unit),
+    summary(M.ratios(before, row.peer and (row.peer.before or row.peer)), "x"), summary(M.ratios(row.own, before), "x"),
+  }
+end
+
+local HEADINGS <const> = {
+  "figure", "kvserver", "peer", "ratio", "goal", "result", "before", "ratio before", "kvserver to before",
+}
+local COLUMNS_WITHOUT_BEFORE <const> = 6
+
+--- Writes the table as Markdown. The columns about another build appear only if a row has such a series.
+-- @tparam {table,...} rows
+-- @treturn string
+function M.markdown(rows)
+  local columns = COLUMNS_WITHOUT_BEFORE
+  for _, row in ipairs(rows) do
+    if row.own and row.own.before then columns = #HEADINGS end
+  end
+  local lines <const> = { "| " .. table.concat(HEADINGS, " | ", 1, columns) .. " |", ("|---"):rep(columns) .. "|" }
+  for _, row in ipairs(rows) do
+    local cells <const> = cells_of(row)
+    for i, cell in ipairs(cells) do cells[i] = cell:gsub("%c+", " "):gsub("[\\|<`]", "\\%0") end
+    lines[#lines + 1] = "| " .. table.concat(cells, " | ", 1, columns) .. " |"
+  end
+  return table.concat(lines, "\n") .. "\n"
+end
+
+return M

@@ -1,0 +1,123 @@
+--- Runs the benchmarks, and prints one table. The exit code is 1 if a run is broken. See spec/BENCHMARKS.md.
+--
+--     build/kvserver --script scenarios/bench/run.lua --only main --before ../old/build/kvserver
+local arguments = require "kvserver.arguments"
+local files = require "kvserver.files"
+local json = require "kvserver.json"
+local mistake = require "kvserver.mistake"
+local options = require "kvserver.options"
+local peers = require "scenarios.bench.peers"
+local process = require "kvserver.process"
+local results = require "scenarios.bench.results"
+local rounds = require "scenarios.bench.rounds"
+local uv = require "luv"
+
+-- Each benchmark is a file that returns a list of parts (see rounds.lua).
+local BENCHMARKS <const> = {
+  "durable", "restart", "members", "sizing", "http", "cluster", "failover", "leases", "watch", "catchup", "report",
+  "tls", "consul", "transfer",
+}
+local MAIN <const> = { durable = true, restart = true, members = true, sizing = true }
+local USAGE <const> = "kvserver --script scenarios/bench/run.lua [OPTIONS]"
+
+local function parse_scale(text)
+  local scale <const> = tonumber(text)
+  if scale and scale > 0 and scale <= 100 then return scale end
+  return nil, "a number above 0, and at most 100"
+end
+
+local function parse_program(text)
+  local path <const> = uv.fs_realpath(text)
+  if path and uv.fs_stat(path).type == "file" and uv.fs_access(path, "X") then return path end
+  return nil, "the path of a program"
+end
+
+local OPTIONS <const> = {
+  { flag = "--only", argument = "NAME,...", is_list = true,
+    help = "Benchmarks, or parts of them. main stands for durable, restart, members and sizing (default: all)" },
+  { flag = "--before", argument = "PROGRAM", parse = parse_program,
+    help = "Another build of kvserver, which takes part in each round of the main benchmarks" },
+  { flag = "--rounds", argument = "N", parse = options.integer(1, 100), help = "Number of rounds (default: 5)" },
+  { flag = "--seconds", argument = "N", parse = options.integer(1, 60),
+    help = "Duration of a round that measures a rate (default: 2)" },
+  { flag = "--scale", argument = "FACTOR", parse = parse_scale, help = "Multiplies the numbers of keys (default: 1)" },
+  { flag = "--no-peers", help = "Do not run nginx, etcd, Consul and Redis" },
+  { flag = "--output", argument = "PATH",
+    help = "Write the table to PATH.md, and all rounds to PATH.json (default: build/bench)" },
+}
+local given <const> = arguments.read_script(OPTIONS, arg, USAGE)
+local output <const> = given.output or "build/bench"
+
+local function fail(why)
+  arguments.fail(why, arguments.help(OPTIONS, USAGE))
+end
+
+-- Returns a list of the selected parts for each benchmark.
+local function select_parts()
+  local wanted <const>, known <const>, names <const>, selected <const> = {}, { main = true }, { "main" }, {}
+  for name in (given.only or ""):gmatch "[^,]+" do wanted[name] = true end
+  for i, benchmark in ipairs(BENCHMARKS) do
+    local is_whole <const> = not next(wanted) or wanted[benchmark] or wanted.main and MAIN[benchmark]
+    selected[i], known[benchmark], names[#names + 1] = {}, true, benchmark
+    for _, part in ipairs(require("scenarios.bench." .. benchmark)) do
+      if not known[part[1]] then known[part[1]], names[#names + 1] = true, part[1] end
+      if is_whole or wanted[part[1]] then table.insert(selected[i], part) end
+    end
+  end
+  for name in pairs(wanted) do
+    if not known[name] then fail("--only: " .. mistake.unknown("benchmark", name, names)) end
+  end
+  return selected
+end
+
+-- Replaces a file in one step, so that an interruption leaves the rows that were finished.
+local function replace(path, text)
+  local file <const> = assert(io.open(path .. ".tmp", "w"))
+  assert(file:write(text))
+  assert(file:close())
+  assert(os.rename(path .. ".tmp", path))
+end
+
+local selected <const>, start_ns <const> = select_parts(), uv.hrtime()
+local b <const> = rounds.new {
+  count = given.rounds or 5, seconds = given.seconds or 2, scale = given.scale or 1,
+  builds = { { name = "own", program = process.self() }, given.before and { name = "before", program = given.before } },
+  why_absent = function(program)
+    if given.no_peers then return "left out by --no-peers" end
+    local is_installed <const> = process.run { args = { "sh", "-c", 'command -v "$0"', program } }.code == 0
+    return not is_installed and program .. " is not installed" or nil
+  end,
+  log = function(line) io.stderr:write(("%4.0f s  %s\n"):format((uv.hrtime() - start_ns) / 1e9, line)) end,
+}
+
+local function text_of(rows)
+  return ("%s\nRounds: %d, of %d s for a rate. Scale of the data: %g. Processors: %d.\n"):format(results.markdown(rows),
+    b.count, b.seconds, b.scale, #uv.cpu_info())
+end
+
+function b.on_row(rows)
+  local raw <const> = json.array {}
+  local function list(series) return series and json.array(table.move(series, 1, #series, 1, {})) end
+  for i, row in ipairs(rows) do
+    raw[i] = {
+      part = row.part, figure = row.figure, unit = row.unit, result = results.verdict(row), peer_name = row.peer_name,
+      own = list(row.own), own_before = list(row.own and row.own.before), peer = list(row.peer),
+      peer_before = list(row.peer and row.peer.before),
+    }
+  end
+  replace(output .. ".md", text_of(rows))
+  replace(output .. ".json", json.encode(raw) .. "\n")
+end
+
+local is_writable <const>, why <const> = pcall(b.on_row, b.rows)
+if not is_writable then fail("--output: " .. why:gsub("^.-:%d+: ", "")) end
+do
+  local root <const> = peers.make_root()
+  local _ <close> = setmetatable({}, { __close = function() files.remove_tree(root) end })
+  for _, parts in ipairs(selected) do
+    for _, part in ipairs(parts) do b:run(part) end
+    b:release()
+  end
+end
+io.write(text_of(b.rows))
+os.exit(results.exit_code(b.rows), true)
