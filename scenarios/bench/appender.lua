@@ -5,7 +5,7 @@ local task = require "kvserver.task"
 local uv = require "luv"
 
 local FILE_BYTES <const> = 16 << 20
-local PAGE_BYTES <const> = 4096 -- larger writes make larger pages in the cache, which each sync would write as a whole
+local PAGE_BYTES <const> = 4096
 local MODE <const> = 384 -- rw-------
 
 local path <const>, bytes <const>, seconds <const> = arg[1], math.tointeger(tonumber(arg[2])), tonumber(arg[3])

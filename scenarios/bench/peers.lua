@@ -332,11 +332,14 @@ end
 
 local Redis = {}
 
+-- A restarted Redis can begin a rewrite at once, which would make the next restart easier. So only the first process
+-- rewrites its file, at the default growth of 100 %.
 function Redis:start()
   self.processes[1] = M.spawn {
     "redis-server", "--bind", self.host, "--port", "6379", "--dir", self.directory, "--save", "", "--appendonly", "yes",
-    "--appendfsync", "always", "--loglevel", "warning",
+    "--appendfsync", "always", "--loglevel", "warning", "--auto-aof-rewrite-percentage", self.has_run and "0" or "100",
   }
+  self.has_run = true
 end
 
 -- Sends commands over a new connection. `commands` is an iterator over their texts. Returns all replies; nil if Redis
@@ -384,7 +387,8 @@ end
 -- Returns the name of the snapshot with which the append-only file begins, and whether Redis is writing the next one.
 function Redis:snapshots()
   local info <const> = self:call "INFO persistence"
-  return table.concat(files.names(self.directory .. "/appendonlydir"), " "):match "%d+%.base%.rdb",
+  local manifest <close> = assert(io.open(self.directory .. "/appendonlydir/appendonly.aof.manifest"))
+  return assert(manifest:read "a":match "file (%S+) seq %d+ type b", "Redis has no base file"),
     not (info:find "aof_rewrite_in_progress:0" and info:find "aof_rewrite_scheduled:0")
 end
 

@@ -8,29 +8,28 @@ local usage = require "scenarios.bench.usage"
 
 local VALUE_BYTES <const> = 100
 
-local function peak_mb(server)
-  return select(2, usage.memory_mb(server:pids()[1]))
-end
-
 -- Returns a function for the field `run` of a contestant. Its first call starts and fills the server.
 local function restarts(b, count, open)
   return function(_, build)
     local server <const> = b:keep(("%p %d %s"):format(open, count, build.name), open, build)
     if not server.filled then
+      b.log(("    writing %s keys to %s"):format(results.number(count), server.name))
       server:fill(count, VALUE_BYTES)
+      b.log "    waiting for the disk"
       server:settle()
       fill.check(server, count, VALUE_BYTES)
-      server.filled = { peak_mb = peak_mb(server), snapshots = server:snapshots() }
+      server.filled = { peak_mb = select(2, usage.memory_mb(server:pids()[1])), snapshots = server:snapshots() }
       server.filled.disk_bytes = files.tree_bytes(server.directory) / count
       server:kill()
     end
     local seconds <const> = server:timed_start(count, VALUE_BYTES)
-    local restarted_mb <const>, snapshots <const> = peak_mb(server), server:snapshots()
+    local now_mb <const>, restarted_mb <const> = usage.memory_mb(server:pids()[1])
+    local snapshots <const> = server:snapshots()
     server:kill()
     assert(snapshots == server.filled.snapshots, server.name .. " has taken a snapshot, which makes a restart easier")
     return {
       seconds = seconds, filled_mb = server.filled.peak_mb, restarted_mb = restarted_mb,
-      disk_bytes = server.filled.disk_bytes,
+      disk_bytes = server.filled.disk_bytes, memory_bytes = now_mb * 1e6 / count,
     }
   end
 end
@@ -39,7 +38,7 @@ local function node(build, options)
   return peers.kvserver { build = build, size = 1, durable = true, options = options }
 end
 
-local function restart(b)
+local function recovery(b)
   local few <const> = b:keys(1000000)
   local many <const> = 10 * few
   local got <const> = b:rounds {
@@ -57,7 +56,8 @@ local function restart(b)
     at_most = 0.85 }
   b:row { "peak memory with these keys, after the restart", "MB", got.many.restarted_mb, "Redis",
     got.redis.restarted_mb, at_most = 0.85 }
-  b:row { "disk per key, with these keys", "bytes", got.many.disk_bytes, "Redis", got.redis.disk_bytes }
+  b:row { "memory per key, once the restart is over", "bytes", got.many.memory_bytes, "Redis", got.redis.memory_bytes }
+  b:row { "disk per key", "bytes", got.many.disk_bytes, "Redis", got.redis.disk_bytes }
 end
 
 local function replay(b)
@@ -68,4 +68,4 @@ local function replay(b)
     at_most = 1 }
 end
 
-return { { "recovery", restart }, { "replay", replay } }
+return { { "recovery", recovery }, { "replay", replay } }

@@ -51,16 +51,16 @@ function M.number(number)
   return sign .. whole:reverse():gsub("%d%d%d", "%0,"):gsub(",$", ""):reverse() .. fraction
 end
 
-local function with_unit(number, unit)
-  return M.number(number) .. ((unit == "x" or unit:find "^/") and "" or " ") .. unit
+local function with_unit(text, unit)
+  return text .. ((unit == "x" or unit:find "^/") and "" or " ") .. unit
 end
 
 -- Writes the median of a series, and its spread.
 local function summary(series, unit)
   if not series or not series[1] then return series and series.absent or "" end
   local median <const>, lowest <const>, highest <const> = M.median(series)
-  if lowest == highest then return with_unit(median, unit) end
-  return ("%s (%s to %s)"):format(with_unit(median, unit), M.number(lowest), M.number(highest))
+  if lowest == highest then return with_unit(M.number(median), unit) end
+  return ("%s (%s to %s)"):format(with_unit(M.number(median), unit), M.number(lowest), M.number(highest))
 end
 
 --- Compares a row with its goal.
@@ -92,7 +92,7 @@ local function cells_of(row)
   return {
     row.figure, summary(row.own, row.unit), row.peer and row.peer_name .. ": " .. summary(row.peer, row.unit) or "",
     summary(M.ratios(row.own, row.peer), "x"),
-    goal and ("%s %g%s"):format(row.at_least and "≥" or "≤", goal, row.peer and "x" or " " .. row.unit) or "",
+    goal and with_unit(("%s %g"):format(row.at_least and "≥" or "≤", goal), row.peer and "x" or row.unit) or "",
     M.verdict(row), summary(before, row.unit),
     summary(M.ratios(before, row.peer and (row.peer.before or row.peer)), "x"), summary(M.ratios(row.own, before), "x"),
   }
