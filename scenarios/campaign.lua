@@ -539,8 +539,10 @@ local function check_nodes(run)
 end
 
 local function check_history(run)
-  local verdict <const>, why = linear.check_world(run.world)
-  if verdict == "fail" then fail("not linearizable: %s", why) end
+  local verdict <const>, why, id = linear.check_world(run.world)
+  if verdict == "fail" then
+    error({ failed = "not linearizable: " .. why, rule = "linearizability", operations = { id } }, 0)
+  end
   if verdict == "undecided" then execution.undecided "the history is too complex to be checked in time" end
 end
 

@@ -110,12 +110,14 @@ end
 -- @tparam[opt] integer steps the maximum number of search steps (see M.check)
 -- @treturn string "pass", "fail" or "undecided"
 -- @treturn ?string after "fail": the description that M.check returns, with times in microseconds
+-- @treturn ?string after "fail": the id that the recording has for the described operation
 function M.check_world(world, steps)
   local verdict, report = world:check_history(steps)
   if verdict ~= "fail" then return verdict end
   local states = {}
   for i, number in ipairs(report.states) do states[i] = number ~= 0 and number or nil end
-  return verdict, M.explain(from_world(world:history()[report.op]), states, #report.states)
+  local op <const> = world:history()[report.op]
+  return verdict, M.explain(from_world(op), states, #report.states), "load-" .. op.id
 end
 
 return M

@@ -24,6 +24,7 @@ enum {
   /* fraction of cas operations that expect the key to be missing, even if the client has seen a value */
   BLIND_CAS_PPM = 100000,
   HISTORY_CAPACITY_MIN = 1024,
+  FIRST_BATCH = 1000000, /* in the recording; the clients of a scenario use the numbers below */
   NAME_BYTES_MAX = 16,
   VALUE_ID_BYTES = 8,
   LARGE_ONE_IN = 64,
@@ -52,7 +53,9 @@ struct sim_operation {
   /* The type of a lease operation; 0 for other operations. A lease operation is a command for the client's lease, or a
    * put of a key with this lease. It is not part of the history, because only the state checks see its effects. */
   enum op_type lease_op;
-  uint64_t record_id; /* id in the recording of the operation on keys[0]; keys[i] has record_id + i */
+  uint64_t record_id;    /* id in the recording of the operation on keys[0]; keys[i] has record_id + i */
+  uint64_t modified;     /* the index of a write that has changed its key; 0: unknown */
+  size_t attempts_count; /* of the client's `attempts` */
 };
 
 struct sim_client {
@@ -65,6 +68,7 @@ struct sim_client {
   uint64_t next_seq;
   uint8_t leader; /* node for the next write; SIM_NO_NODE: any node */
   struct sim_operation operation;
+  struct sim_attempt *attempts;                  /* owned; those of `operation`, while the recorder is on */
   uint8_t node;                                  /* the node that got the last attempt */
   uint64_t request;                              /* sim_request_hash of the last write */
   uint64_t sent_acked_index, sent_applied_index; /* these members of struct sim_check when the attempt was sent */
@@ -91,7 +95,8 @@ struct sim_load {
   uint64_t async_writes;
   uint64_t answered_reads;
   uint64_t operations;
-  struct buffer value, expected, items;
+  uint64_t answered_us, longest_gap_us; /* the time of the last result, and the longest time between two results */
+  struct buffer value, expected, saw, items;
 };
 
 struct sim_load_options sim_load_default(void) {
@@ -145,27 +150,87 @@ static struct bytes value_bytes(const struct sim_load *load, uint64_t value, str
   return buffer_view(out);
 }
 
+static struct linear_op linear_op_of(const struct sim_client *client, uint32_t position) {
+  const struct sim_operation *operation = &client->operation;
+  return (struct linear_op){.id = operation->record_id + position,
+                            .client = client->number,
+                            .key = operation->keys[position],
+                            .kind = operation->kind,
+                            .outcome = LINEAR_UNKNOWN,
+                            .value = operation->value,
+                            .expected = operation->expected,
+                            .called = client->called_us};
+}
+
+/* Adds the current operation of a client to the recording. */
+static void note(const struct sim_client *client, const struct linear_op *op, bool has_ended, uint8_t node) {
+  struct sim_load *load = client->world->load;
+  if (!client->world->recorder.is_on) return;
+  const struct sim_operation *operation = &client->operation;
+  sim_record_operation(client->world, &(struct sim_recorded_operation){
+                                          .op = op,
+                                          .has_ended = has_ended,
+                                          .node = node,
+                                          .seq = operation->seq,
+                                          .batch = operation->keys_count > 1 ? FIRST_BATCH + operation->record_id : 0,
+                                          .modified = operation->modified,
+                                          .value = value_bytes(load, op->value, &load->value),
+                                          .expected = value_bytes(load, op->expected, &load->expected),
+                                          .saw = value_bytes(load, op->kind == LINEAR_GET ? op->saw : 0, &load->saw),
+                                          .attempts = client->attempts,
+                                          .attempts_count = operation->attempts_count});
+}
+
+static void note_pending(const struct sim_client *client) {
+  for (uint32_t i = 0; i < client->operation.keys_count && client->operation.lease_op == 0; i++) {
+    const struct linear_op op = linear_op_of(client, i);
+    note(client, &op, false, SIM_NO_NODE);
+  }
+}
+
+void sim_load_record_pending(const struct sim_load *load) {
+  for (uint32_t i = 0; i < load->options.clients_count; i++)
+    if (load->clients[i].busy) note_pending(&load->clients[i]);
+}
+
 /* Adds the operation on keys[position] to the history. `node` is the node that responded, or SIM_NO_NODE. */
 static void record(struct sim_world *world, uint32_t number, uint32_t position, enum linear_outcome outcome,
                    uint64_t saw, uint8_t node) {
   const struct sim_client *client = client_of(world, number);
-  const struct sim_operation *operation = &client->operation;
   struct sim_load *load = world->load;
   if (load->history_count == load->history_capacity) {
     load->history_capacity = load->history_capacity == 0 ? HISTORY_CAPACITY_MIN : 2 * load->history_capacity;
     load->history = xrealloc(load->history, load->history_capacity * sizeof load->history[0]);
   }
-  load->history[load->history_count++] = (struct linear_op){.client = number,
-                                                            .key = operation->keys[position],
-                                                            .kind = operation->kind,
-                                                            .outcome = outcome,
-                                                            .value = operation->value,
-                                                            .expected = operation->expected,
-                                                            .saw = saw,
-                                                            .called = client->called_us,
-                                                            .returned = world->now_us};
-  sim_record_operation(world, operation->record_id + position, operation->seq, &load->history[load->history_count - 1],
-                       true, node);
+  struct linear_op *op = &load->history[load->history_count++];
+  *op = linear_op_of(client, position);
+  op->outcome = outcome;
+  op->saw = saw;
+  op->returned = world->now_us;
+  note(client, op, true, node);
+  if (outcome != LINEAR_OK) return;
+  uint64_t gap_us = load->answered_us == 0 ? 0 : world->now_us - load->answered_us;
+  if (gap_us > load->longest_gap_us) load->longest_gap_us = gap_us;
+  load->answered_us = world->now_us;
+}
+
+/* Keeps the attempt that a client is sending, for the recording. */
+static void keep_attempt(struct sim_client *client) {
+  if (!client->world->recorder.is_on || client->asking) return;
+  size_t count = ++client->operation.attempts_count;
+  client->attempts = xrealloc(client->attempts, count * sizeof client->attempts[0]);
+  client->attempts[count - 1] = (struct sim_attempt){.at_us = client->world->now_us, .node = client->node};
+}
+
+static void keep_response(struct sim_client *client, enum status status, const struct http_message *response) {
+  if (client->operation.attempts_count == 0) return;
+  struct sim_attempt *attempt = &client->attempts[client->operation.attempts_count - 1];
+  struct bytes text = status == STATUS_OK        ? sim_http_field(response, "err_code")
+                      : status == STATUS_IO      ? bytes_of("connect")
+                      : status == STATUS_TIMEOUT ? bytes_of("timeout")
+                                                 : bytes_of("closed");
+  if (text.len == 0) text = bytes_of("ok");
+  snprintf(attempt->response, sizeof attempt->response, "%.*s", (int)text.len, (const char *)text.data);
 }
 
 static void rest(struct sim_world *world, uint32_t number) {
@@ -215,6 +280,7 @@ static void end_write(struct sim_client *client, const struct http_message *resp
   if (operation->lease_op != 0 && (!ok || operation->lease_op == OP_RELEASE)) client->lease = 0;
   if (operation->lease_op == 0) {
     bool deletes = operation->kind == LINEAR_DELETE;
+    if (ok && !deletes && !is_replay) client->operation.modified = index;
     record(world, client->number, 0, LINEAR_OK, deletes ? sim_http_number(sim_http_field(response, "deleted")) : ok,
            client->node);
     if (ok) client->seen[key] = deletes ? 0 : operation->value;
@@ -343,6 +409,7 @@ static void on_response(void *context, enum status status, const struct http_mes
                                       .numbers = {client->number, client->operation.seq,
                                                   status == STATUS_OK ? (uint64_t)response->status : 0,
                                                   status == STATUS_OK ? header_number(response, "X-Raft-Index") : 0}});
+  keep_response(client, status, response);
   if (status == STATUS_OK) check_cluster(client, response);
   if (status == STATUS_OK)
     take_response(client, response);
@@ -454,6 +521,7 @@ static void send_attempt(struct sim_world *world, uint32_t number) {
                                       .peer = SIM_NO_NODE,
                                       .numbers = {number, operation->seq, operation->keys[0], ++client->attempt}});
   load->attempts_count++;
+  keep_attempt(client);
   sim_clients_send(&load->machine, client->node, &request, on_response, client);
 }
 
@@ -505,17 +573,8 @@ static void begin(struct sim_world *world, uint32_t number) {
   client->busy = true;
   client->called_us = world->now_us;
   operation->record_id = load->next_record;
-  load->next_record += operation->keys_count;
-  for (uint32_t i = 0; i < operation->keys_count && operation->lease_op == 0; i++) {
-    const struct linear_op called = {.client = number,
-                                     .key = operation->keys[i],
-                                     .kind = operation->kind,
-                                     .outcome = LINEAR_UNKNOWN,
-                                     .value = operation->value,
-                                     .expected = operation->expected,
-                                     .called = world->now_us};
-    sim_record_operation(world, operation->record_id + i, operation->seq, &called, false, SIM_NO_NODE);
-  }
+  if (operation->lease_op == 0) load->next_record += operation->keys_count;
+  note_pending(client);
   send_attempt(world, number);
 }
 
@@ -580,6 +639,8 @@ void sim_load_stats(const struct sim_load *load, struct sim_stats *out) {
   out->async_writes = load->async_writes;
   out->answered_reads = load->answered_reads;
   out->operations = load->operations;
+  out->load_operations = load->next_record;
+  out->load_gap_us = load->longest_gap_us;
   out->unanswered = load->attempts_count;
 }
 
@@ -589,7 +650,10 @@ void sim_load_destroy(struct sim_load *load) {
   sim_text_deinit(&load->text);
   buffer_deinit(&load->value);
   buffer_deinit(&load->expected);
+  buffer_deinit(&load->saw);
   buffer_deinit(&load->items);
+  for (uint32_t i = 0; i < load->options.clients_count; i++)
+    free(load->clients[i].attempts);
   free(load->history);
   free(load);
 }

@@ -133,36 +133,60 @@ static void add_ms(struct buffer *out, const char *name, uint64_t us) {
   append_ms(out, us);
 }
 
-/* The values of the load are numbers; 0 means that the key does not exist. */
-static void add_value(struct buffer *out, const char *name, uint64_t value) {
-  if (value == 0) return;
+static void add_value(struct buffer *out, const char *name, struct bytes value) {
+  if (value.len == 0) return;
   add_name(out, name);
-  buffer_append_format(out, "\"%llu\"", (unsigned long long)value);
+  json_write_string(out, value);
 }
 
-void sim_record_operation(struct sim_world *world, uint64_t id, uint64_t seq, const struct linear_op *op,
-                          bool has_ended, uint8_t node) {
+static void add_attempts(struct buffer *out, const struct sim_attempt *attempts, size_t count) {
+  add_name(out, "attempts");
+  buffer_append_byte(out, '[');
+  for (size_t i = 0; i < count; i++) {
+    buffer_append_text(out, i == 0 ? "{\"at\":" : ",{\"at\":");
+    append_ms(out, attempts[i].at_us);
+    add_node(out, "node", attempts[i].node);
+    add_value(out, "response", bytes_of(attempts[i].response));
+    add_value(out, "answer", bytes_of(attempts[i].response)); /* the former name */
+    buffer_append_byte(out, '}');
+  }
+  buffer_append_byte(out, ']');
+}
+
+void sim_record_operation(struct sim_world *world, const struct sim_recorded_operation *operation) {
   static const char *const kinds[] = {"get", "put", "cas", "delete"}; /* indexed by enum linear_kind */
   static const char *const outcomes[] = {"ok", "fail", "unknown"};    /* indexed by enum linear_outcome */
   if (!is_on(world)) return;
+  const struct linear_op *op = operation->op;
   struct buffer *out = begin(world, "operation");
-  buffer_append_format(out, ",\"operation\":{\"id\":\"load-%llu\",\"client\":\"c%u\",\"key\":\"k%u\"",
-                       (unsigned long long)id, op->client, op->key);
-  if (seq != 0) add_number(out, "seq", seq);
+  add_name(out, "operation");
+  size_t start = out->len;
+  buffer_append_format(out, "{\"id\":\"load-%llu\",\"client\":\"c%u\",\"key\":\"k%u\"", (unsigned long long)op->id,
+                       op->client, op->key);
+  if (operation->seq != 0) add_number(out, "seq", operation->seq);
+  if (operation->batch != 0) add_number(out, "batch", operation->batch);
+  if (operation->modified != 0) add_number(out, "modified", operation->modified);
   add_text(out, "kind", kinds[op->kind]);
-  add_value(out, "value", op->value);
-  add_value(out, "expected", op->expected);
+  add_value(out, "value", operation->value);
+  add_value(out, "expected", operation->expected);
   add_text(out, "outcome", outcomes[op->outcome]);
   add_ms(out, "called", op->called);
-  if (has_ended && op->outcome != LINEAR_UNKNOWN) add_ms(out, "returned", op->returned);
-  add_node(out, "node", node);
-  if (op->outcome == LINEAR_OK && op->kind == LINEAR_GET) add_value(out, "saw", op->saw);
+  if (operation->has_ended && op->outcome != LINEAR_UNKNOWN) add_ms(out, "returned", op->returned);
+  add_node(out, "node", operation->node);
+  add_value(out, "saw", operation->saw);
   if (op->outcome == LINEAR_OK && (op->kind == LINEAR_CAS || op->kind == LINEAR_DELETE)) {
     add_name(out, "saw");
     buffer_append_text(out, op->saw != 0 ? "true" : "false");
   }
+  add_attempts(out, operation->attempts, operation->attempts_count);
   buffer_append_byte(out, '}');
+  buffer_append(&world->recorder.operations, out->data + start, out->len - start);
+  buffer_append_byte(&world->recorder.operations, '\n');
   end(world);
+}
+
+struct bytes sim_world_recorded_operations(struct sim_world *world) {
+  return buffer_view(&world->recorder.operations);
 }
 
 void sim_world_note(struct sim_world *world, const char *kind, struct bytes fields) {
@@ -396,6 +420,7 @@ void sim_record_violation(struct sim_world *world) {
   if (!is_on(world) || !sim_check_failed(check)) return;
   for (uint8_t i = 0; i < world->config.nodes_count; i++)
     sim_record_node(world, i);
+  if (world->load != NULL) sim_load_record_pending(world->load);
   struct buffer *out = begin(world, "violation");
   add_text(out, "text", check->violation);
   add_text(out, "rule", sim_rule_name(check->violated_rule));
@@ -421,6 +446,7 @@ uint64_t sim_world_recording(struct sim_world *world, uint64_t after, struct byt
 void sim_recorder_deinit(struct sim_recorder *recorder) {
   buffer_deinit(&recorder->older);
   buffer_deinit(&recorder->newer);
+  buffer_deinit(&recorder->operations);
   for (int i = 0; i < SIM_NODES_MAX; i++)
     free(recorder->nodes[i].terms);
 }

@@ -8,6 +8,13 @@
 
 #include "sim/world_state.h"
 
+/* One HTTP request of an operation. */
+struct sim_attempt {
+  uint64_t at_us;
+  uint8_t node;
+  char response[23]; /* "ok", an err_code, "connect", "closed" or "timeout"; empty: none yet */
+};
+
 /* Reserves an id for a message that leaves its sender, and records the message. */
 uint64_t sim_record_sent(struct sim_world *world, uint8_t from, uint8_t to, const struct raft_message *message);
 void sim_record_received(struct sim_world *world, uint64_t id);
@@ -16,10 +23,20 @@ void sim_record_lost(struct sim_world *world, uint64_t id, const char *why);
 void sim_record_node(struct sim_world *world, uint8_t number);
 /* Records an entry that a leader has created. */
 void sim_record_entry(struct sim_world *world, uint8_t number, const struct log_entry *entry);
-/* Records that an operation of the load begins or ends. Both records have the same `id`. `seq` is 0 if the client has
- * no id. */
-void sim_record_operation(struct sim_world *world, uint64_t id, uint64_t seq, const struct linear_op *op,
-                          bool has_ended, uint8_t node);
+
+/* An operation of the load, with the texts that its client has sent and received. */
+struct sim_recorded_operation {
+  const struct linear_op *op;
+  bool has_ended;
+  uint8_t node;                      /* the node that responded, or SIM_NO_NODE */
+  uint64_t seq, batch, modified;     /* 0: none */
+  struct bytes value, expected, saw; /* empty: none */
+  const struct sim_attempt *attempts;
+  size_t attempts_count;
+};
+
+/* Records that an operation of the load begins or ends. Both records have the same id. Borrows `operation`. */
+void sim_record_operation(struct sim_world *world, const struct sim_recorded_operation *operation);
 /* Records a violation, if there is one, and the state of all nodes at this moment. The simulator still finishes the
  * current event, but the recorder ignores everything that happens after the violation. */
 void sim_record_violation(struct sim_world *world);

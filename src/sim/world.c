@@ -211,6 +211,10 @@ uint64_t sim_world_next_event_us(const struct sim_world *world) {
   return world->events.count > 0 ? world->events.heap[0].at_us : UINT64_MAX;
 }
 
+const char *sim_world_violated_rule(const struct sim_world *world) {
+  return sim_check_failed(&world->check) ? sim_rule_name(world->check.violated_rule) : NULL;
+}
+
 const char *sim_world_violation(const struct sim_world *world) {
   return sim_check_failed(&world->check) ? world->check.violation : NULL;
 }

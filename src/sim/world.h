@@ -66,9 +66,11 @@ struct sim_stats {
   uint64_t acked_writes; /* acknowledged writes; this and the next four counters only cover the load */
   uint64_t async_writes; /* number of asynchronous writes in acked_writes */
   uint64_t answered_reads;
-  uint64_t operations;     /* finished operations, with any outcome */
-  uint64_t unanswered;     /* requests that a client of the load or a node has not completed yet */
-  uint64_t leases_expired; /* expired leases: the highest count among the running nodes */
+  uint64_t operations;      /* finished operations, with any outcome */
+  uint64_t unanswered;      /* requests that a client of the load or a node has not completed yet */
+  uint64_t load_operations; /* operations on keys that the load has begun; an mget counts once for each key */
+  uint64_t load_gap_us;     /* the longest time between two results of the load */
+  uint64_t leases_expired;  /* expired leases: the highest count among the running nodes */
   struct raft_snapshot_metrics snapshots;
   uint64_t faults[SIM_FAULTS];
 };
@@ -99,6 +101,7 @@ const char *sim_world_console_secret(const struct sim_world *world, uint8_t numb
 uint64_t sim_world_now_us(const struct sim_world *world);
 uint64_t sim_world_next_event_us(const struct sim_world *world); /* UINT64_MAX: there is none */
 const char *sim_world_violation(const struct sim_world *world);     /* NULL: none */
+const char *sim_world_violated_rule(const struct sim_world *world); /* its name; NULL: none */
 uint64_t sim_world_random(struct sim_world *world, uint64_t bound); /* returns 0 .. bound - 1 */
 
 /* ---- views ---- */
@@ -151,6 +154,9 @@ void sim_world_note(struct sim_world *world, const char *kind, struct bytes fiel
  * the next run. Returns the size of the whole recording. To limit its memory, the recorder removes the oldest records:
  * `parts` does not contain them, but the returned size includes them. */
 uint64_t sim_world_recording(struct sim_world *world, uint64_t after, struct bytes parts[2]);
+/* Returns the field `operation` of each record of the load, one per line, borrowed until the next run. The recorder
+ * never removes these lines. */
+struct bytes sim_world_recorded_operations(struct sim_world *world);
 /* Returns election `number`, counted from 1, borrowed until the next run. Returns NULL if there was no such election
  * yet, or if SIM_ELECTIONS_KEPT later ones have replaced it. */
 const struct sim_election *sim_world_election(const struct sim_world *world, uint64_t number);

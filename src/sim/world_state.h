@@ -236,6 +236,8 @@ bool sim_is_copy_known(struct sim_world *world, uint8_t number);
 struct sim_load;
 void sim_load_destroy(struct sim_load *load);
 void sim_load_wake(struct sim_world *world, const struct sim_event *event);
+/* Records the operations that have not ended, with their attempts so far. */
+void sim_load_record_pending(const struct sim_load *load);
 void sim_load_stats(const struct sim_load *load, struct sim_stats *out);
 
 /* ---- recorder.c ---- */
@@ -269,6 +271,7 @@ struct sim_recorder {
   bool has_violation;
   uint64_t messages_count; /* number of messages, including those sent while the recorder is off */
   struct buffer older, newer;
+  struct buffer operations; /* see sim_world_recorded_operations */
   uint64_t removed_bytes;
   struct sim_recorded_node nodes[SIM_NODES_MAX];
 };

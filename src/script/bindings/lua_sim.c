@@ -306,6 +306,11 @@ static int world_random(lua_State *L) {
   return 1;
 }
 
+static int world_violated_rule(lua_State *L) {
+  lua_pushstring(L, sim_world_violated_rule(lua_sim_check(L)));
+  return 1;
+}
+
 static int world_violation(lua_State *L) {
   lua_pushstring(L, sim_world_violation(lua_sim_check(L))); /* nil when NULL */
   return 1;
@@ -444,6 +449,8 @@ static int world_stats(lua_State *L) {
   lua_set_integer(L, "answered_reads", stats.answered_reads);
   lua_set_integer(L, "operations", stats.operations);
   lua_set_integer(L, "unanswered", stats.unanswered);
+  lua_set_integer(L, "load_operations", stats.load_operations);
+  lua_set_integer(L, "load_gap_us", stats.load_gap_us);
   lua_set_integer(L, "leases_expired", stats.leases_expired);
   push_snapshots(L, &stats.snapshots);
   lua_setfield(L, -2, "snapshots");
@@ -518,6 +525,12 @@ static int world_note(lua_State *L) {
   return 0;
 }
 
+static int world_recorded_operations(lua_State *L) {
+  struct bytes lines = sim_world_recorded_operations(lua_sim_check(L));
+  lua_pushlstring(L, lines.len > 0 ? (const char *)lines.data : "", lines.len);
+  return 1;
+}
+
 static int world_recording(lua_State *L) {
   struct sim_world *world = lua_sim_check(L);
   lua_Integer after = luaL_optinteger(L, 2, 0);
@@ -588,6 +601,7 @@ static const luaL_Reg world_methods[] = {{"run", world_run},
                                          {"step", world_step},
                                          {"random", world_random},
                                          {"violation", world_violation},
+                                         {"violated_rule", world_violated_rule},
                                          {"digest", world_digest},
                                          {"leader", world_leader},
                                          {"state", world_state},
@@ -604,6 +618,7 @@ static const luaL_Reg world_methods[] = {{"run", world_run},
                                          {"record", world_record},
                                          {"note", world_note},
                                          {"recording", world_recording},
+                                         {"recorded_operations", world_recorded_operations},
                                          {"leaders", world_leaders},
                                          {"configure", world_configure},
                                          {"close", world_close},

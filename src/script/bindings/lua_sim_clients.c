@@ -92,7 +92,8 @@ static int world_stop_load(lua_State *L) {
 /* ---- histories ---- */
 
 static void push_op(lua_State *L, const struct linear_op *op) {
-  lua_createtable(L, 0, 9);
+  lua_createtable(L, 0, 10);
+  lua_set_integer(L, "id", op->id);
   lua_set_integer(L, "client", op->client);
   lua_set_integer(L, "key", op->key);
   lua_set_string(L, "kind", kind_names[op->kind]);

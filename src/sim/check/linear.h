@@ -31,6 +31,7 @@ struct linear_op {
   uint64_t saw;
   uint64_t called;
   uint64_t returned; /* time of the response; only for LINEAR_OK */
+  uint64_t id;       /* identifies the operation for the caller; the check does not use it */
 };
 
 enum linear_verdict { LINEAR_PASS, LINEAR_VIOLATED, LINEAR_UNDECIDED };
