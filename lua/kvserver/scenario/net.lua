@@ -27,6 +27,11 @@ local function type_of(which)
   return which.type ~= "any" and which.type or nil
 end
 
+-- Adds a fault of a link to the recording. The worlds record only cuts themselves.
+local function note(self, fault, from, to)
+  self.world:note("fault", { fault = fault, node = to.id, peer = from.id })
+end
+
 local function cut(self, from, to)
   self.cluster:need "net.cut"
   self.cuts[from.id .. " " .. to.id] = true
@@ -98,6 +103,7 @@ function Net:link(from, to, options)
   end
   self.touched[from.id .. " " .. to.id] = { from, to }
   self.world:link(from.id, to.id, link)
+  note(self, next(link) and "bad_link" or "normal_link", from, to)
   self.cluster.log("from %s to %s: %s", from.id, to.id, table.concat(parts, ", "))
 end
 
@@ -107,6 +113,7 @@ end
 function Net:drop_next(which)
   self.cluster:need "net.drop_next"
   self.world:drop_next(which.from.id, which.to.id, type_of(which))
+  note(self, "drop_next", which.from, which.to)
   self.cluster.log("the next %s from %s to %s is lost", type_of(which) or "message", which.from.id, which.to.id)
 end
 
@@ -129,13 +136,17 @@ function Net:hold(which)
   self.held = self.held or {}
   self.held[#self.held + 1] = which
   self.world:hold(which.from.id, which.to.id, type_of(which))
+  note(self, "hold", which.from, which.to)
   self.cluster.log("messages from %s to %s are held back", which.from.id, which.to.id)
 end
 
 --- Delivers all messages that were held back, in order.
 -- @verb c.net:release()
 function Net:release()
-  for _, which in ipairs(self.held or {}) do self.world:release(which.from.id, which.to.id) end
+  for _, which in ipairs(self.held or {}) do
+    self.world:release(which.from.id, which.to.id)
+    note(self, "release", which.from, which.to)
+  end
   if self.held then self.cluster.log "the messages that were held back are delivered" end
   self.held = nil
 end
@@ -150,7 +161,10 @@ function Net:heal()
       if from ~= to then self.world:reconnect(from.id, to.id) end
     end
   end
-  for _, link in pairs(self.touched) do self.world:link(link[1].id, link[2].id, nil) end
+  for _, link in pairs(self.touched) do
+    self.world:link(link[1].id, link[2].id, nil)
+    note(self, "normal_link", link[1], link[2])
+  end
   self.touched, self.cuts = {}, {}
   self.cluster.log "the network works again"
 end

@@ -15,6 +15,7 @@ local faults = require "kvserver.world.faults"
 local files = require "kvserver.files"
 local json = require "kvserver.json"
 local options = require "kvserver.options"
+local recorder = require "kvserver.world.recorder"
 local requests = require "kvserver.world.requests"
 local sim = require "kvserver.sim"
 local socket = require "kvserver.world.socket"
@@ -87,6 +88,7 @@ function M.open(class, spec, own)
   self.random = sim.prng(self.seed + FLIP_SEED_OFFSET)
   self.requests = requests.new(self.addresses, function(id) return self.console_tokens[id] end)
   self.faults = faults.new(function(...) self:pass_on(...) end)
+  if spec.record then recorder.attach(self) end
   return self
 end
 
