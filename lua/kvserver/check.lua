@@ -26,6 +26,8 @@ local GUARANTEES <const> = {
   ["exactly once"] = "A write takes effect at most once, although its client may have sent it several times.",
   ["acknowledged writes"] = "An acknowledged write is never lost.",
   watch = "A watcher gets each change once, in the order of the log.",
+  availability = "The clients never wait longer than max_gap for the next response.",
+  ["same state"] = "Nodes that have applied the same entries are in the same state.",
 }
 
 -- Fails the scenario because `operations` violate the guarantee named `rule`. The report marks these operations.
@@ -451,8 +453,11 @@ function M.availability(history, options)
   local longest, at = histories.longest_gap(history, options.kind)
   if not longest then fail "availability: expected a history with at least two responses" end
   if longest > limit then
-    fail("no client received a response for %.0f ms, from %.1f ms on; expected at most %s between two responses",
-      longest, at, max_gap)
+    failure.raise {
+      failed = ("no client received a response for %.0f ms, from %.1f ms on; expected at most %s between two responses")
+        :format(longest, at, max_gap),
+      rule = "availability", guarantee = GUARANTEES.availability, from = at, to = at + longest,
+    }
   end
   passed("the longest time without a response was %.0f ms", longest)
   return longest
@@ -492,8 +497,8 @@ function M.same_state(cluster, options)
   end)
   for _, one in ipairs(list) do
     if differ(one, list[1]) then
-      fail("%s and %s have applied the same %d entries, but are in different states: %s and %s", list[1].node.id,
-        one.node.id, one.index, list[1].digest, one.digest)
+      refuse("same state", {}, "%s and %s have applied the same %d entries, but are in different states: %s and %s",
+        list[1].node.id, one.node.id, one.index, list[1].digest, one.digest)
     end
   end
   passed("%d nodes are in the same state, at index %d", #list, list[1].index)

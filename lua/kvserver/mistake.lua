@@ -10,6 +10,7 @@ local types = require "kvserver.types"
 local M = {}
 
 local HANDLER_FRAMES_MAX <const> = 3 -- the frames of an error handler lie above the function that has failed
+local TRACE_LEVELS_MAX <const> = 200 -- after a stack overflow, reading all levels would take minutes
 local OWN_FOLDER <const> = debug.getinfo(1, "S").source:match "^(.*)kvserver/mistake%.lua$"
 
 local last_message, last_text -- the last mistake, with and without its position
@@ -32,6 +33,41 @@ local function position(thread, level)
     if frame.currentline > 0 and not is_own(frame.source) then return position_of(frame), called end
     level, called = level + 1, frame.name
   end
+end
+
+-- The program contains luassert. Under busted, both libraries can also come from the system.
+local function is_assertion_library(source)
+  local installed <const> = source:match "/lua/5%.%d/(%a+)[/.]"
+  return installed == "luassert" or installed == "busted" or source:find(OWN_FOLDER .. "luassert", 1, true) == 1
+end
+
+--- Returns the functions of the user that a coroutine is running. Those of kvserver, luassert and busted are left out.
+-- @tparam[opt] thread thread default: the running coroutine
+-- @treturn table a list of {file=, line=, path=}, the innermost function first; `path` is nil if the code is not from
+-- a file. The field `thread` is the coroutine
+function M.trace(thread)
+  local trace <const> = { thread = thread or coroutine.running() }
+  for level = 0, TRACE_LEVELS_MAX do
+    local frame <const> = debug.getinfo(trace.thread, level, "Sl")
+    if not frame then break end
+    if frame.currentline > 0 and not is_own(frame.source) and not is_assertion_library(frame.source) then
+      trace[#trace + 1] = { file = frame.short_src, line = frame.currentline, path = frame.source:match "^@(.*)" }
+    end
+  end
+  return trace
+end
+
+--- Makes the message of an error begin with a position in the user's code, if it begins with one in kvserver or
+-- luassert. An error of the Lua runtime can be a bug of kvserver, so it keeps the name of the module at its end.
+-- @tparam string message
+-- @tparam ?table trace the result of M.trace
+-- @treturn string
+function M.at_user(message, trace)
+  local file <const>, line <const>, text <const> = message:match "^([^\n:]+):(%d+): (.*)$"
+  if not file or not is_own("@" .. file) and not is_assertion_library("@" .. file) then return message end
+  local frame <const> = trace and trace[1]
+  local module <const> = text:find "^attempt to " and (" (in %s, line %s)"):format(file:match "[^/]*$", line) or ""
+  return (frame and ("%s:%d: "):format(frame.file, frame.line) or "") .. text .. module
 end
 
 local function remember(where, text)

@@ -89,7 +89,7 @@ describe("--report in sim", function()
     assert.equal("", result.stderr)
     assert.equal("held \\xff", lines_of(dir, "latest/verdict.json")[1].why)
     assert.matches("a \\xff mark\n", dir:read "latest/account.txt")
-    assert.matches('<failure message="fail">held \\xff</failure>', dir:read "junit.xml")
+    assert.matches('<failure message="held \\xff">held \\xff\nat ', dir:read "junit.xml")
     assert.matches("\n  seed 1: held \\xff\n", child.run({ "--script", file.path, "--seeds", "1..2" }).stdout)
   end)
 
@@ -136,7 +136,7 @@ describe("a world of real nodes", function()
     end
     local kinds = {}
     for _, record in ipairs(lines_of(dir, "trace.jsonl")) do kinds[record.kind] = true end
-    assert.same({ run = true, mark = true, operation = true, violation = true }, kinds)
+    assert.same({ run = true, node = true, mark = true, operation = true, violation = true }, kinds)
   end)
 
   it("saves the files of a passed run only with --report", function()

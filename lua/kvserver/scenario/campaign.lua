@@ -7,6 +7,7 @@ local process = require "kvserver.process"
 local task = require "kvserver.task"
 local texts = require "kvserver.texts"
 local uv = require "luv"
+local verdicts = require "kvserver.scenario.verdict"
 
 local M = {}
 
@@ -34,8 +35,8 @@ function M.work(list, options, run_once)
       result = run_once(list[1], options, seed)
     end
     print(JSON_PREFIX .. json.encode {
-      seed = seed, verdict = result.verdict, why = result.why and tostring(result.why), ms = result.ms,
-      operations = #result.history, happened = result.happened, kept = result.kept,
+      seed = seed, verdict = result.verdict, why = verdicts.text(result), ms = result.ms,
+      operations = result.operations, happened = result.happened, kept = result.kept,
       counts = result.counts, gap_ms = result.gap_ms,
     })
     if result.verdict == "fail" then return 1 end

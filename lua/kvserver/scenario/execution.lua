@@ -7,12 +7,14 @@ local history = require "kvserver.scenario.history"
 local mistake = require "kvserver.mistake"
 local sandbox = require "kvserver.scenario.sandbox"
 local texts = require "kvserver.texts"
+local verdict = require "kvserver.scenario.verdict"
 
 local M = {}
 
 local WATCH_MS <const> = { sim = 10, inproc = 20, child = 50 }
--- Polling interval of the task `watch` if there are no conditions. The task then only prints new leaders.
-local IDLE_WATCH_MS <const> = 200
+-- Polling interval of the task `watch` if there are no conditions. The task then only prints new leaders. The
+-- recording of real nodes gets their roles and terms from these requests.
+local IDLE_WATCH_MS <const> = { sim = 200, inproc = 50, child = 50 }
 local CHECK_WAIT_MS <const> = 5000 -- how long the last check of the conditions waits for the previous check
 local NODES <const> = 3
 local TIMEOUT <const> = "120s"
@@ -110,13 +112,32 @@ function Run:log(text, ...)
   return line
 end
 
+local function with_trace(why)
+  return { why = why, trace = mistake.trace() }
+end
+
+-- Checks the declared conditions. Returns the error with which the run fails, or nil.
 local function broken(self)
   for _, property in ipairs(self.properties) do
-    local ok, holds, why = pcall(property.f)
-    if not ok then return ("%s: %s"):format(property.name, tostring(holds)) end
-    if property.kind == "always" and not holds then return ("%s: %s"):format(property.name, why or "does not hold") end
-    if property.kind == "never" and holds then return ("%s happened"):format(property.name) end
-    if property.kind == "sometimes" and holds then self.happened[property.name] = true end
+    local ok, holds, why = xpcall(property.f, with_trace)
+    local trace, text = property.trace, nil
+    if not ok then
+      trace = holds.trace[1] and holds.trace or trace
+      text = ("%s: %s"):format(property.name, verdict.message(holds.why, trace))
+    elseif property.kind == "always" and not holds then
+      text = ("%s: %s"):format(property.name, why or "does not hold")
+    elseif property.kind == "never" and holds then
+      text = ("%s happened"):format(property.name)
+    elseif property.kind == "sometimes" and holds then
+      self.happened[property.name] = true
+    end
+    if text then
+      local details <const> = not ok and type(holds.why) == "table" and holds.why or {}
+      return {
+        failed = text, trace = trace, rule = details.rule, guarantee = details.guarantee,
+        operations = details.operations,
+      }
+    end
   end
 end
 
@@ -137,11 +158,11 @@ local function watch(self)
     local is_idle = true
     for _, run in ipairs(world.virtual and #open > 1 and M.runs() or { self }) do
       local why <const> = check(run)
-      if why then return world:fail(failure.new { failed = why }) end
+      if why then return world:fail(failure.new(why)) end
       is_idle = is_idle and #run.properties == 0
     end
     self.is_idle = is_idle
-    world:sleep(is_idle and IDLE_WATCH_MS or WATCH_MS[world.name])
+    world:sleep((is_idle and IDLE_WATCH_MS or WATCH_MS)[world.name])
     self.is_idle = false
   end
 end
@@ -156,7 +177,9 @@ end
 local function end_in_time(self)
   local world <const> = self.cluster.world
   while world:now() < self.deadline do world:sleep(self.deadline - world:now()) end
-  world:fail { failed = "timeout: the scenario is still running after " .. texts.duration(world:now()) }
+  world:fail {
+    failed = "timeout: the scenario is still running after " .. texts.duration(world:now()), rule = "timeout",
+  }
 end
 
 -- Implements kv.duration.
@@ -170,7 +193,9 @@ end
 -- Implements kv.always, kv.never and kv.sometimes. `kind` is the name of the function.
 function Run:watch(kind, name, f)
   if kind == "sometimes" then self.happened[name] = self.happened[name] or false end
-  self.properties[#self.properties + 1] = { kind = kind, name = name, f = f, owner = M.host and M.host.owner() }
+  self.properties[#self.properties + 1] = {
+    kind = kind, name = name, f = f, owner = M.host and M.host.owner(), trace = mistake.trace(),
+  }
   for _, run in ipairs(M.runs()) do
     if run.is_idle then run:start_watcher() end
   end
@@ -208,7 +233,7 @@ function Run:conclude(options)
   if not world.virtual then world:wait_until(function() return not self.is_checking end, CHECK_WAIT_MS) end
   if world.tasks.failure then failure.raise(world.tasks.failure) end
   local why <const> = broken(self)
-  if why then failure.raise { failed = why } end
+  if why then failure.raise(why) end
 end
 
 --- Implements c:destroy for the cluster of a scenario: ends its nodes, conditions and tasks, but not its world.
@@ -230,34 +255,10 @@ function M.close_rest()
   end
 end
 
--- Ends the recording with the verdict. If the scenario has failed, also adds a record of the reason, unless the
--- simulator has already recorded a violation.
-local function note_verdict(self, header, result, why)
-  local world <const> = self.cluster.world
-  if result.verdict == "fail" and not (world.violation and world:violation()) then
-    local details <const> = type(why) == "table" and why or {}
-    world:note("violation", {
-      text = result.why, rule = details.rule, guarantee = details.guarantee, operations = details.operations,
-    })
-  end
-  header.verdict, header.why, header.ms = result.verdict, result.why, world:now()
-  world:note("run", header)
-end
-
-local function judge(self, ok, why, trace)
-  local violation <const> = self.cluster and self.cluster.world.violation and self.cluster.world:violation()
-  if violation then return "fail", violation end
-  if ok then return self.doubt and "undecided" or "pass", self.doubt end
-  if type(why) == "table" and why.skipped then return "skipped", why.skipped end
-  if type(why) == "table" and why.failed then return "fail", why.failed end
-  local text <const> = type(why) == "table" and tostring(why.message or why.why or why) or tostring(why)
-  return "fail", trace and not mistake.text_of(text) and text .. "\n" .. trace or text
-end
-
 --- Judges the run, and ends its recording.
 -- @tparam boolean ok false if there was an error
 -- @param why the error
--- @tparam ?string trace its stack trace
+-- @tparam ?table trace where it was raised (mistake.trace)
 -- @treturn table the result, as `run` describes it
 function Run:result(ok, why, trace)
   local header <const> = self.header
@@ -266,15 +267,17 @@ function Run:result(ok, why, trace)
     happened = self.happened,
   }
   header.name, header.replay = self.name, self.replay
-  result.verdict, result.why = judge(self, ok, why, trace)
-  result.why = result.why and texts.printable(tostring(result.why))
+  verdict.judge(result, self.cluster, { ok = ok, why = why, trace = trace, doubt = self.doubt })
+  local world <const> = self.cluster and self.cluster.world
+  local stats <const> = world and world.inner and world.inner:stats()
   result.cluster = self.cluster
   result.history = self.cluster and self.cluster.history or {}
+  result.operations = #result.history + (stats and stats.load_operations or 0)
   result.counts = self.cluster and self.cluster.counts or {}
-  result.gap_ms = self.cluster and history.longest_gap(self.cluster.history) or nil
-  result.ms = self.cluster and self.cluster.world:now() or 0
-  result.events = self.cluster and self.cluster.world.events and self.cluster.world:events() or nil
-  if self.cluster then note_verdict(self, header, result, why) end
+  result.gap_ms = stats and stats.load_gap_us > 0 and stats.load_gap_us / 1000 or history.longest_gap(result.history)
+  result.ms, result.events = world and world:now() or 0, stats and stats.events
+  header.verdict, header.why, header.ms = result.verdict, result.why, result.ms
+  if world then world:note("run", header) end
   return result
 end
 
@@ -335,8 +338,12 @@ end
 --   name, world, seed, replay
 --   verdict   "pass", "fail", "undecided" or "skipped"
 --   why       the reason for the verdict
+--   rule      after a failure: the name of the check that failed, if it has one
+--   file, line, source   after a failure: the innermost line of the user's code, and its text. A rule of the simulator
+--             has none. `callers` lists the outer lines, each with the same three fields
 --   lines     the output
---   history   the operations of all clients
+--   history   the operations of the scenario's clients
+--   operations   their number, plus the number of operations of the simulator's own load
 --   happened  name of a kv.sometimes event -> whether it happened
 --   ms        the duration, measured on the scenario's clock
 --   counts    name -> count, for elected leaders and for each kind of fault

@@ -44,7 +44,10 @@ local History = {}
 History.__index = History
 
 function M.new(cluster)
-  return setmetatable({ cluster = cluster, count = 0, batches = 0, watches = {}, client_ids = {} }, History)
+  return setmetatable({
+    cluster = cluster, count = 0, batches = 0, watches = {}, client_ids = {},
+    latest = setmetatable({}, { __mode = "k" }), -- the coroutine of a task -> its last operation
+  }, History)
 end
 
 --- Adds an operation that begins now. When the operation ends, the caller sets the fields of its result.
@@ -53,7 +56,7 @@ end
 function History:begin(op)
   self.count = self.count + 1
   op.id, op.outcome, op.called = self.count, "unknown", self.cluster.world:now()
-  self[self.count] = op
+  self[self.count], self.latest[coroutine.running()] = op, op
   self:note(op)
   return op
 end

@@ -19,6 +19,7 @@ local released = require "kvserver.released"
 local types = require "kvserver.types"
 local ui = require "kvserver.ui"
 local uv = require "luv"
+local verdict = require "kvserver.scenario.verdict"
 
 local M = {}
 
@@ -76,9 +77,20 @@ local function write_lines(path, lines)
   write_file(path, #lines > 0 and table.concat(lines, "\n") .. "\n" or "")
 end
 
-local function history_lines(history)
-  local lines = {}
-  for i, op in ipairs(history) do lines[i] = json.encode(histories.fields(op)) end
+-- Returns the lines of history.jsonl. The operations of the simulator's own load get the ids after those of the
+-- scenario's clients.
+local function history_lines(history, world)
+  local ops <const>, places <const> = {}, {}
+  for i, op in ipairs(history) do ops[i] = histories.fields(op) end
+  for line in (world and world.inner and world.inner:recorded_operations() or ""):gmatch "[^\n]+" do
+    local op <const> = assert(json.decode(line))
+    local place <const> = places[op.id] or #ops + 1 -- a later line replaces an earlier one
+    places[op.id], ops[place] = place, op
+    op.id, op.attempts = place, json.array(op.attempts)
+  end
+  table.sort(ops, function(a, b) return a.called < b.called or a.called == b.called and a.id < b.id end)
+  local lines <const> = {}
+  for i, op in ipairs(ops) do lines[i] = json.encode(op) end
   return lines
 end
 
@@ -118,14 +130,15 @@ function M.write(folder, result)
   if not folder or folder.temporary and not needs_report[result.verdict] then return end
   write_lines(folder.path .. "/verdict.json", { json.encode {
     name = result.name, world = result.world, seed = result.seed, verdict = result.verdict, why = result.why,
-    ms = result.ms, operations = #result.history, happened = result.happened, counts = result.counts,
+    ms = result.ms, operations = result.operations, happened = result.happened, counts = result.counts,
     gap_ms = result.gap_ms, replay = result.replay, figures = result.counts,
+    rule = result.rule, file = result.file, line = result.line, source = result.source, callers = result.callers,
   } })
   local account = {}
   for i, line in ipairs(result.lines) do account[i] = M.line_text(line) end
   write_lines(folder.path .. "/account.txt", account)
-  write_lines(folder.path .. "/history.jsonl", history_lines(result.history))
   local world <const> = result.cluster and result.cluster.world
+  write_lines(folder.path .. "/history.jsonl", history_lines(result.history, world))
   if not world then return end
   local recording <const> = world:recording()
   write_file(folder.path .. "/trace.jsonl", released.trace(recording))
@@ -154,8 +167,9 @@ local function test_case(result, options)
     escape(result.name), escape(result.world), (result.wall_ms or 0) / 1000)
   local tag <const> = ({ fail = "failure", undecided = "skipped", skipped = "skipped" })[result.verdict]
   if not tag then return open .. "/>" end
-  return ('%s>\n    <%s message="%s">%s</%s>\n  </testcase>'):format(open, tag, escape(result.verdict),
-    escape(result.why or ""), tag)
+  local text <const> = verdict.text(result) or ""
+  local message <const> = tag == "failure" and text:match "[^\n]*" or result.verdict
+  return ('%s>\n    <%s message="%s">%s</%s>\n  </testcase>'):format(open, tag, escape(message), escape(text), tag)
 end
 
 --- Writes the verdicts as JUnit XML.

@@ -7,6 +7,7 @@ local report = require "kvserver.scenario.report"
 local execution = require "kvserver.scenario.execution"
 local texts = require "kvserver.texts"
 local uv = require "luv"
+local verdict = require "kvserver.scenario.verdict"
 local worlds = require "kvserver.world"
 
 local M = {}
@@ -110,7 +111,8 @@ local function run_once(scenario, options, seed)
   local worlds_of <const> = scenario.options.worlds
   if worlds_of and not is_in(worlds_of, options.world) then
     return { name = scenario.name, world = options.world, seed = seed, verdict = "skipped", lines = {}, history = {},
-      happened = {}, counts = {}, ms = 0, why = "this scenario runs only in: " .. table.concat(worlds_of, ", ") }
+      happened = {}, counts = {}, ms = 0, operations = 0,
+      why = "this scenario runs only in: " .. table.concat(worlds_of, ", ") }
   end
   local folder <close> = report.open(options, scenario, seed)
   local result = execution.run(scenario.name, scenario.options, scenario.f, {
@@ -128,8 +130,8 @@ end
 local function print_verdict(result, wall_ms)
   print(("%s: %s, %s of scenario time, ran in %s"):format(result.verdict:upper(), result.name,
     texts.duration(result.ms), texts.duration(wall_ms)))
-  if result.why then print((tostring(result.why):gsub("[^\n]+", "  %0"))) end
-  if #result.history > 0 then print("  " .. texts.counts(result.counts, #result.history, result.gap_ms)) end
+  if result.why then print((verdict.text(result):gsub("[^\n]+", "  %0"))) end
+  if result.operations > 0 then print("  " .. texts.counts(result.counts, result.operations, result.gap_ms)) end
 end
 
 local function run_and_print(scenario, options, seed)

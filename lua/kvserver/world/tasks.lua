@@ -47,7 +47,7 @@ end
 
 local function with_trace(why)
   why = mistake.recognize(why, coroutine.running()) or why
-  return { why = why, trace = type(why) == "string" and debug.traceback("", 2):sub(2) or nil }
+  return { why = why, trace = mistake.trace() }
 end
 
 --- Starts a task. An error in the task also ends the main task.
@@ -85,7 +85,7 @@ end
 
 --- Ends the main task with an error. Later calls do nothing.
 -- @param why the error, which must not be nil or false
--- @tparam[opt] string trace the stack trace
+-- @tparam[opt] table trace the result of mistake.trace
 function Tasks:fail(why, trace)
   if self.failure then return end
   self.failure = failure.new(why)
@@ -115,7 +115,7 @@ end
 -- @tparam function f
 -- @treturn boolean whether there was no error
 -- @return the error, if there was one
--- @treturn ?string the stack trace
+-- @treturn ?table the result of mistake.trace
 function Tasks:run(f)
   self.over = task.event()
   local main <const> = task.spawn(run_main, self.over, f)

@@ -122,8 +122,8 @@ local function step(self, task)
     task.results = table.pack(table.unpack(results, 2, results.n))
   else
     task.error = mistake.recognize(results[2], task.co) or results[2]
-    if type(task.error) == "string" then task.trace = debug.traceback(task.co) end
-    if task ~= self.main then self:fail(task.error) end
+    task.trace = mistake.trace(task.co)
+    if task ~= self.main then self:fail(task.error, task.trace) end
   end
   end_task(self, task)
 end
@@ -215,8 +215,8 @@ function Virtual:sleep(ms)
 end
 
 --- Makes the main task raise an error at its next wait. Later calls do nothing.
-function Virtual:fail(why)
-  self.failure = self.failure or failure.new(why)
+function Virtual:fail(why, trace)
+  if not self.failure then self.failure, self.trace = failure.new(why), trace end
 end
 
 --- Forgets the failure, so that code outside the tasks can wait again.
@@ -239,7 +239,7 @@ end
 
 --- Runs f as the main task. When f has ended, cancels all other tasks.
 -- @tparam function f
--- @return the same results as pcall; after an error, also the stack trace
+-- @return the same results as pcall; after an error, also the result of mistake.trace
 function Virtual:run(f)
   self.main = self:spawn(f)
   local main <const> = self.main
@@ -248,7 +248,7 @@ function Virtual:run(f)
   drive(self, wait)
   self.main = nil
   self:close()
-  if main.error then return false, main.error, main.trace end
+  if main.error then return false, main.error, main.error == self.failure and self.trace or main.trace end
   return true, table.unpack(main.results, 1, main.results.n)
 end
 
