@@ -85,6 +85,7 @@ Lab.__close = Lab.close
 
 local COMMANDS <const> = {
   look = function() return true end,
+  preview = function(lab) return lab.session.event > 0 or lab.session:preview() end,
   step = function(lab) return lab.session:step() end,
   back = function(lab) return lab.session:go(math.max(0, lab.session.event - 1)) end,
   go = function(lab, command)
@@ -165,7 +166,7 @@ end
 -- @treturn string the new records, one per line
 function Lab:execute(command)
   local before <const>, execute <const> = self.session, COMMANDS[command["do"]]
-  local ok, why = nil, "do: expected look, step, back, go, run, jump, act, undo, restart, scenario or lesson"
+  local ok, why = nil, "do: expected look, preview, step, back, go, run, jump, act, undo, restart, scenario or lesson"
   if execute then ok, why = execute(self, command) end
   local is_current <const> = command.revision == self.revision and self.session == before
   self.revision = self.revision + 1

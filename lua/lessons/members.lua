@@ -8,7 +8,7 @@ The list of members is an entry of the log, like a write. So all nodes agree on 
 
 If a new node could vote at once, it would count for the majority although it has no data yet. So it begins as a
 learner: it gets all entries, but has no vote. When it has caught up, the leader makes it a voter.]],
-  task = "Run the cluster until a node leads. Then add n4 to the cluster.",
+  task = "Add n4 to the cluster.",
 }, function(c)
   local leader = c:wait_leader { within = "24h" }
   kv.eventually("n4 is a voter", "24h", function() return c:members().n4 == "voter" end)

@@ -9,9 +9,7 @@ have failed or only the network. So nodes in both parts could believe that they 
 
 If both parts accepted writes, the same key would have two different values. Raft allows only one part to continue:
 the part with a majority.]],
-  task = [[
-Run the cluster until a node leads. Then cut off the leader from the others, and run the cluster until another node
-leads.]],
+  task = "Cut off the leader from the others, and run the cluster until another node leads.",
 }, function(c)
   local old <const> = c:wait_leader { within = "24h" }
   local new <const> = c:wait_leader { among = c:others(old), within = "24h" }

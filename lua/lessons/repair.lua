@@ -18,8 +18,8 @@ has entries that no other node has. Figure 7 of the Raft paper shows such logs.
 
 These entries were never committed, so no client got a response for them. They can be removed.]],
   task = [[
-Run the cluster until a node leads. Cut off the leader, and write a key through it at once, before it notices. Then
-run the cluster until another node leads.]],
+Cut off the leader, and write a key through it at once, before it notices. Then run the cluster until another node
+leads.]],
 }, function(c)
   local old <const> = c:wait_leader { within = "24h" }
   local new, index

@@ -24,8 +24,7 @@ majority has the entry on disk, it is committed: no failure of a minority can un
 its response.
 
 Choose a moment in the diagram to see the log of each node.]],
-  task = [[
-Run the cluster until a node leads. Then write a key, and follow the messages until the client gets its response.]],
+  task = "Write a key, run the cluster, and follow the messages until the client gets its response.",
 }, function(c)
   local first <const> = wait_put(c, "a write succeeds", 0, function(op) return op.outcome == "ok" end)
   kv.mark([[

@@ -8,7 +8,7 @@ The log cannot grow forever. From time to time, each node writes its state to a 
 log entries that the snapshot covers. Here this happens after 40 entries. Real clusters wait much longer.
 
 A node that was down for a long time can need entries that all other nodes have removed.]],
-  task = "Run the cluster until a node leads. Then kill one of the other nodes.",
+  task = "Kill a node that does not lead, and run the cluster.",
 }, function(c)
   local leader <const> = c:wait_leader { within = "24h" }
   local away

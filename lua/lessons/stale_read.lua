@@ -20,8 +20,8 @@ would see old values.
 Clients can allow this with the option "The value may be old". Then any node can answer at once. All other reads are
 linearizable: they see every write that was acknowledged before.]],
   task = [[
-Run the cluster until a node leads, and write a value. Then cut off the leader, run the cluster until another node
-leads, and write another value to the same key.]],
+Write a value, and run the cluster until the client has its response. Then cut off the leader, run the cluster until
+another node leads, and write another value to the same key.]],
 }, function(c)
   local old <const> = c:wait_leader { within = "24h" }
   local first <const> = wait_op(c, "a write succeeds", 0, function(op)

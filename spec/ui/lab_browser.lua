@@ -30,9 +30,8 @@ local function act(node, state, action)
   b:click(action)
 end
 
--- Runs the cluster until it has a leader. Returns the leader's id, and the ids of two other nodes.
-local function elect()
-  b:click "election"
+-- Returns the leader's id, and the ids of two other nodes.
+local function roles()
   local leader <const> = wait_for "leader"
   return leader, ("n1 n2 n3"):gsub(leader, ""):match "(n%d) +(n%d)"
 end
@@ -76,7 +75,7 @@ local LESSONS <const> = {
     act(wait_for "leader", "leader", "Kill")
   end },
   { "A write", function()
-    local leader <const>, one, other = elect()
+    local leader <const>, one, other = roles()
     send("write", leader, "1")
     run_until "Now kill a node that does not lead"
     act(one, "follower", "Kill")
@@ -89,7 +88,7 @@ local LESSONS <const> = {
     send("write", leader, "4")
   end },
   { "A divided network", function()
-    local old <const> = elect()
+    local old <const> = roles()
     act(old, "leader", "Cut off from all others")
     run_until "leads now"
     local new <const> = b:text():match "(n%d) leads now"
@@ -99,7 +98,7 @@ local LESSONS <const> = {
     act(new, "leader", "Repair all links")
   end },
   { "Repairing a log", function()
-    local old <const> = elect()
+    local old <const> = roles()
     act(old, "leader", "Cut off from all others")
     send("write", old, "1")
     run_until "Compare the logs"
@@ -113,7 +112,7 @@ local LESSONS <const> = {
     act(other, "down", "Start")
   end },
   { "A stale read", function()
-    local old <const>, other = elect()
+    local old <const>, other = roles()
     send("write", old, "1")
     run_until "put a = 1: acknowledged"
     b:click "⏸ Pause"
@@ -129,7 +128,7 @@ local LESSONS <const> = {
     send("read", old)
   end },
   { "Snapshots", function()
-    local leader <const>, away = elect()
+    local leader <const>, away = roles()
     act(away, "follower", "Kill")
     run_until "Now write 200 keys"
     send("write many", leader, "1")
@@ -137,7 +136,6 @@ local LESSONS <const> = {
     act(away, "down", "Start")
   end },
   { "Changing the members", function()
-    elect()
     act("n4", "down", "Add to the cluster")
     run_until "Now remove the leader"
     act(wait_for "leader", "leader", "Remove from the cluster")
@@ -155,7 +153,7 @@ describe("the laboratory", function()
   end)
 
   it("saves all actions of the user as a scenario, which replays exactly the same events", function()
-    local first <const> = elect()
+    local first <const> = roles()
     b:fill("Value", "<script>document.title = 1</script>")
     b:click "Send"
     b:click "commit"
@@ -194,6 +192,7 @@ describe("the laboratory", function()
     local title <const>, solve = table.unpack(lesson)
     it(("guides a user through the lesson %q, and says when it is solved"):format(title), function()
       b:choose("Scenario", title)
+      b:find "main"
       b:wait "Your task"
       solve()
       run_until "Solved."
@@ -205,18 +204,31 @@ describe("the laboratory", function()
     end)
   end
 
+  it("opens on an election, and shows the logs of each lesson without scrolling", function()
+    b:show { width = 1280, height = 720 }
+    finally(function() b:show {} end)
+    wait_for "leader"
+    for _, title in ipairs { "A write", "Repairing a log", "An entry of an earlier term", "Snapshots" } do
+      b:choose("Scenario", title)
+      b:find ".moment-cell"
+      assert.matches(title .. " .*Your task", b:text())
+      assert.is_true(b:run [[return ["#logs", ".diagram-label:last-of-type"].every(css =>
+        scrollY + document.querySelector(css).getBoundingClientRect().bottom <= innerHeight)]], title)
+    end
+  end)
+
   it("says that it is busy until it shows the result of a command", function()
     b:run [[const real = fetch;
       fetch = (...all) => new Promise(resume => { window.release = resume; }).then(() => real(...all))]]
-    b:click "election"
+    b:click "Send"
     assert.equal("true", b:run "return document.body.getAttribute('aria-busy')")
     b:run "release()"
     b:find "main"
-    assert.is_true(b:run "return document.querySelector('.diagram-label[data-state=leader]') !== null")
+    assert.matches("put a = 1", b:text())
   end)
 
   it("cuts a link that the user selects by dragging from one node to another", function()
-    local leader <const>, other = elect()
+    local leader <const>, other = roles()
     b:drag(leader .. " leader", other .. " follower")
     b:wait(("From %s to %s"):format(leader, other))
     b:click "Cut this direction"
@@ -225,8 +237,6 @@ describe("the laboratory", function()
   end)
 
   it("can be used without a mouse", function()
-    tab_to "election"
-    b:press(browsers.ENTER)
     local leader <const> = wait_for "leader"
     tab_to(leader)
     b:press(browsers.ENTER)
@@ -238,7 +248,6 @@ describe("the laboratory", function()
   it("loads nothing from other hosts, fits on a phone, and has no serious accessibility violations", function()
     local axe <const> = browsers.axe()
     if not axe then return pending "axe-core is not installed" end
-    b:click "election"
     b:click "Send"
     b:click "commit"
     b:find "main"

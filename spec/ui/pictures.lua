@@ -21,6 +21,7 @@ local SHOWN <const> = { -- maps the name of a picture in build/ui to its name in
 local BUILD <const>, DOCUMENTS <const> = "build/ui", "src/ui/pictures"
 local WRITES <const> = 6 -- tasks that write
 local LAB_START_MS <const> = 20000
+local LAB_EVENTS_MAX <const> = 40 -- between the first commit of a new leader and the response to a write
 
 local SETTINGS <const> = '{"theme":"dark","language":"en","notifications":{"email":true,"push":false},"limits":[10,50]}'
 local KEYS <const> = {
@@ -84,20 +85,10 @@ b:click "JSON"
 take("data", b)
 for number = 1, WRITES do tasks[number]:join() end
 
--- Takes pictures of the report of a failed run: a node wins an election, although the scenario forbids elections.
-local scenario <const> = dir.path .. "/scenario.lua"
-dir:write("scenario.lua", [[
-local kv = require "kvserver.scenario"
-kv.scenario("the leader stays while a client writes", { nodes = 3 }, function(c)
-  local leader = c:wait_leader()
-  c:load { clients = 3, keys = 5, think = "2ms" }
-  kv.sleep "100ms"
-  c.world.inner:expect "no_election"
-  leader:kill()
-  kv.sleep "5s"
-end)
-]])
-process.run { args = { process.self(), "--script", scenario, "--seed", "1", "--quiet", "--report", dir.path } }
+-- Takes pictures of the report of a failed run.
+process.run {
+  args = { process.self(), "--script", "spec/ui/failures/stale_read.lua", "--seed", "1", "--report", dir.path },
+}
 b:go("file://" .. dir.path .. "/latest/report.html")
 b:find "body[data-ready]"
 take("report", b)
@@ -106,13 +97,17 @@ take("report", b)
 local lab <const> = process.spawn { args = { process.self(), "--lab" }, stderr = "inherit" }
 b:show {} -- uses a wide screen; on a narrow one, the page would at first show a shorter time range
 b:go(lab:wait_line("ready on (http://127%.0%.0%.1:%d+)\n", LAB_START_MS))
-b:click "election"
-b:click "n3 leader"
+b:click "leader"
 b:click "Kill"
 b:click "election"
+b:choose("Through", "n2")
 b:click "Send"
 b:click "commit"
-b:click "commit"
+for _ = 1, LAB_EVENTS_MAX do
+  b:find "main"
+  if b:text():find "acknowledged" then break end
+  b:click "Event ▶"
+end
 b:wait "acknowledged"
 take("lab", b, function() b:run "scrollTo(0, 0)" end)
 lab:kill "sigterm"

@@ -42,6 +42,12 @@ kv.scenario("a long run", { nodes = 3 }, function(c)
   kv.sleep "5s"
 end)
 ]]
+local SCENARIO <const> = [[
+local kv = require "kvserver.scenario"
+kv.scenario("a failure", { nodes = 3 }, function(c)
+%s
+end)
+]]
 local RUN_TIMEOUT_MS <const> = 120000
 describe("report.html", function()
   local b, dir
@@ -55,16 +61,90 @@ describe("report.html", function()
   end)
   before_each(function() b:show {} end)
 
-  -- Runs a scenario, and opens its report.
-  local function open(source)
-    local file <close> = child.file(source)
+  -- Runs the scenario of a file, and opens its report.
+  local function open_file(path)
     process.run {
-      args = { process.self(), "--script", file.path, "--seed", "1", "--quiet", "--report", dir.path },
+      args = { process.self(), "--script", path, "--seed", "1", "--quiet", "--report", dir.path },
       timeout_ms = RUN_TIMEOUT_MS,
     }
     b:go("file://" .. dir.path .. "/latest/report.html")
     b:find "body[data-ready]"
   end
+
+  local function open(source)
+    local file <close> = child.file(source)
+    open_file(file.path)
+  end
+
+  -- Returns the texts of the elements that match a CSS selector.
+  local function texts(css)
+    return b:run([[return [...document.querySelectorAll(arguments[0])]
+      .map(element => element.innerText.replace(/\s+/g, " "))]], css)
+  end
+
+  -- Asserts that "How it happened" has exactly one step for each of the patterns.
+  local function assert_story(patterns)
+    local steps <const> = texts "#steps button > span"
+    assert.equal(#patterns, #steps, table.concat(steps, "\n"))
+    for i, pattern in ipairs(patterns) do assert.matches(pattern, steps[i]) end
+  end
+
+  it("explains a stale read with the write that it missed, the partition and the election, and no more", function()
+    open_file "spec/ui/failures/stale_read.lua"
+    assert.matches("^stale_read.lua:%d+: Expected objects to be equal", texts "#headline"[1])
+    assert.matches('^assert.equal%("10.0.0.9", service:get', texts "#source pre"[1])
+    assert_story {
+      "^operator: put database = 10.0.0.5", "^n%d is cut off from n%d and n%d$", "^n%d becomes leader of term 2",
+      "^operator: put database = 10.0.0.9", "saw 10.0.0.5 .* misses “put database = 10.0.0.9” .* only up to index",
+    }
+  end)
+
+  it("explains an assertion with the write whose outcome the client did not learn, and with its fault", function()
+    open_file "spec/ui/failures/workload.lua"
+    assert_story {
+      "^messages from n%d and n%d no longer reach n%d$", "^shop: add orders: .* but it is committed as entry",
+      "becomes leader of term 2", "takes effect twice$", "the sum is 21", "^shop: get orders: saw 21",
+    }
+  end)
+
+  it("explains a lost update", function()
+    open(SCENARIO:format [[
+      local function count(client) client:put("n", tostring((client:get "n".value or 0) + 1)) end
+      local other = kv.spawn(count, c:client())
+      count(c:client())
+      other:join()
+      assert.equal("2", c:client():get "n".value)]])
+    assert_story { "get n: saw nothing", "get n: saw nothing", "put n = 1", "loses the update of c%d$", "saw 1" }
+  end)
+
+  it("explains a time without responses with the faults of this time", function()
+    open(SCENARIO:format [[
+      local load = c:load { clients = 1, think = "20ms" }
+      kv.sleep "100ms"
+      local leader = c:leader()
+      leader:kill()
+      kv.sleep "2s"
+      leader:start()
+      c:followers()[1]:restart()
+      require "kvserver.check".availability(load.history, { max_gap = "200ms" })]])
+    assert_story { "^n%d is killed, and starts again at", "^c1: .* after %d+ attempts", "becomes leader of term 2" }
+  end)
+
+  it("shows a program's requests around its fault, its last output and its lane on the first screen", function()
+    b:show { height = 800 }
+    open_file "spec/ui/failures/program.lua"
+    assert.matches("^request 4, PUT /kv/count, was applied .* exited with 1$", texts "#headline"[1])
+    assert_story {
+      "^2: PUT", "^3: GET /kv/count n%d: 200 the value 1$",
+      "^4: PUT /kv/count %(count = 2%) n%d: 200.* fault: lose response$",
+      "^request 4, .* was lost$", "^5: GET", "^6: PUT", "^7: GET", "^app.py exits with 1$",
+    }
+    assert.matches("counted <b>one</b> .* AssertionError: 3, expected 2$", texts "#last-output pre"[1])
+    assert.equal(2, select(2, texts "#programs"[1]:gsub("stdout counted", "")))
+    assert.same({ "app.py" }, texts ".diagram-clients")
+    assert.is_true(b:run 'return document.querySelector(".diagram-stage").getBoundingClientRect().bottom < innerHeight')
+    assert.same({}, b:errors())
+  end)
 
   it("says which rule was broken, by which node, when, and how", function()
     open(VIOLATION)
@@ -73,7 +153,7 @@ describe("report.html", function()
     assert.matches("Who n%d When %d%.%d+ s Event %d+", text)
     assert.matches("How it happened.*n%d is killed.*n%d becomes leader of term 2", text)
     local node <const> = text:match "Who (n%d)"
-    assert.matches(("Event %%d+ %s leads in term 2, although"):format(node), text)
+    assert.matches(("%s leads in term 2, although"):format(node), text)
     assert.matches(("%s becomes a candidate in term 2 %%(its log ends at index %%d+, term 1%%)"):format(node), text)
     assert.matches(("sends its vote for term 2 to %s %%(its own log ends at index %%d+, term 1%%)"):format(node), text)
     assert.matches(("Event %%d+.*%s is leader"):format(node), text)
@@ -164,7 +244,7 @@ describe("report.html", function()
     for _, width in ipairs { 1280, 390 } do
       for _, dark in ipairs { false, true } do
         b:show { width = width, dark = dark }
-        open(VIOLATION)
+        if dark then open(VIOLATION) else open_file "spec/ui/failures/program.lua" end
         b:run(axe)
         assert.equal("", b:run [[return axe.run().then(({ violations }) =>
           violations.filter(({ impact }) => impact === "serious" || impact === "critical")

@@ -10,6 +10,21 @@ const FAULT_TEXTS = {
   rot_found: "finds damage on its disk and does not start", cut_short: "stops in the middle of a disk write",
   start_cut: "loses power while it starts", full_start: "cannot start, because its disk is full",
   untold: "finds more log entries on its disk than it knew to be durable", clock_rate: "changes its clock rate",
+  stop: "is stopped", swap_disk: "gets the disk of another node", campaign: "is made to start an election",
+};
+
+// The faults of the link from `peer` to `node`.
+const LINK_TEXTS = {
+  cut: (node, peer) => `${node} no longer receives messages from ${peer}`,
+  reconnect: (node, peer) => `${node} receives messages from ${peer} again`,
+  transfer: (node, peer) => `${node} begins to transfer its leadership to ${peer}`,
+  link_down: (node, peer) => `${node} loses its connection to ${peer}`,
+  bad_link: (node, peer) => `the link from ${peer} to ${node} becomes slow or unreliable`,
+  normal_link: (node, peer) => `the link from ${peer} to ${node} works normally again`,
+  hold: (node, peer) => `messages from ${peer} to ${node} are held back`,
+  release: (node, peer) => `the held messages from ${peer} to ${node} are delivered`,
+  drop_next: (node, peer) => `the next message from ${peer} to ${node} is dropped`,
+  delayed: (node, peer) => `a message from ${peer} to ${node} is delayed`,
 };
 
 const LOSSES = {
@@ -17,8 +32,8 @@ const LOSSES = {
   connection: "its connection broke", down: "the receiver is down",
 };
 
-export function timeText(ms) {
-  return (ms / 1000).toFixed(6) + " s";
+export function timeText(ms, digits = 6) {
+  return (ms / 1000).toFixed(digits) + " s";
 }
 
 export function isHeartbeat(message) {
@@ -56,9 +71,10 @@ export function messageText(message) {
   }
 }
 
-function valueText(value) {
-  const text = value === undefined || value === null ? "nothing" : String(value);
-  return text.length > 40 ? text.slice(0, 37) + "..." : text;
+export function valueText(value, lengthMax = 40) {
+  const text = value === undefined || value === null ? "nothing"
+    : String(value).replace(/([a-z])\1{7,}$/, "$1$1…"); // the values of the simulator's load end with a filler
+  return text.length > lengthMax ? text.slice(0, lengthMax - 3) + "..." : text;
 }
 
 // Describes an operation, such as "put k3 = c1-7".
@@ -69,7 +85,7 @@ export function operationText(fields) {
   if (fields.kind === "cas")
     return "cas " + fields.key + ": " + valueText(fields.expected ?? fields.expected_base64) + " → " +
       valueText(value);
-  return fields.kind + " " + fields.key;
+  return (fields.stale ? "stale " : "") + fields.kind + " " + fields.key + (fields.is_prefix ? "*" : "");
 }
 
 export function outcomeText(fields) {
@@ -79,6 +95,7 @@ export function outcomeText(fields) {
   if (fields.outcome !== "ok") return fields.returned === undefined ? "no response yet" : "unknown outcome";
   if (fields.kind === "get") return "saw " + valueText(fields.saw ?? fields.saw_base64) + where;
   if (fields.kind === "cas") return (fields.saw ? "done" : "refused: different value") + where;
+  if (fields.kind === "add" && fields.saw) return "the sum is " + valueText(fields.value) + where;
   if (fields.kind === "delete") return (fields.saw ? "removed it" : "found nothing") + where;
   return (fields.saw === false ? "refused: condition is false" : "acknowledged") + where;
 }
@@ -108,7 +125,7 @@ function stateChangeText(record) {
 export function violationText({ text, rule, node }) {
   const rest = text.replace(/^at [\d.]+ s: (n\d+: )?/, "");
   const sentence = rest.startsWith(rule + ": ") ? rest.slice(rule.length + 2) : rest;
-  return node ? sentence.replace(/^the node\b/, node) : sentence;
+  return node ? sentence.replace(/^([a-z ]+: )?the node\b/, "$1" + node) : sentence;
 }
 
 // Describes any record in one line.
@@ -128,11 +145,8 @@ export function recordText(record) {
     return record.node + " creates entry " + record.index + ": " + record.text +
       (record.client ? " (client " + record.client + ", seq " + record.seq + ")" : "");
   case "fault":
-    if (record.fault === "cut") return record.node + " no longer receives messages from " + record.peer;
-    if (record.fault === "reconnect") return record.node + " receives messages from " + record.peer + " again";
     if (record.fault === "heal") return "all links work again";
-    if (record.fault === "transfer") return record.node + " begins to transfer its leadership to " + record.peer;
-    if (record.fault === "link_down") return record.node + " loses its connection to " + record.peer;
+    if (record.fault in LINK_TEXTS) return LINK_TEXTS[record.fault](record.node, record.peer);
     return (record.node ?? "") + " " + (FAULT_TEXTS[record.fault] ?? record.fault.replaceAll("_", " "));
   case "operation": {
     const fields = (record.item ?? record).fields ?? record.operation;
@@ -140,7 +154,8 @@ export function recordText(record) {
     return now.client + ": " + operationText(now) + ": " +
       (now.outcome === "unknown" && now.returned === undefined ? "begins" : outcomeText(now));
   }
-  case "mark": return record.text;
+  case "mark": case "program": return record.text;
+  case "request_fault": case "output": return record.client + ": " + record.text;
   case "violation": return "broken: " + violationText(record);
   case "run": return record.verdict ? "the scenario ends: " + record.verdict : "the scenario begins";
   default: return record.kind;

@@ -10,6 +10,8 @@ import { watchPointer } from "./pointer.js";
 import { isHeartbeat, operationText, recordText, timeText } from "./describe.js";
 
 const AXIS_HEIGHT = 30, LANE_HEIGHT = 78, ROW_HEIGHT = 15, ROWS_MAX = 10, OVERVIEW_HEIGHT = 34;
+const LOW_LANE_HEIGHT = 58, LOW_WINDOW_HEIGHT = 860; // in a lower window, the lanes are closer together
+const OWN_ROWS_MAX = 2, OTHER_ROWS_MAX = 3; // the rows of a client with its own lane, and those of all others then
 const SPAN_MIN = 0.05; // the shortest time in view, in milliseconds
 // From this number of visible messages on, their lines have no arrowheads and are at most one pixel wide. Without a
 // GPU, wider lines take much longer to draw.
@@ -19,6 +21,7 @@ const LINES_MAX = 3000;
 const PATH_LINES = 128; // many short paths are drawn faster than one long path
 const LONG = 420, STUB = 26; // of a message that takes more than LONG pixels, only STUB pixels at each end are drawn
 const NARROW = 4; // the bar of an operation is always solid if it has at most this many pixels
+const TEXT_WIDTH_MIN = 90; // a narrower bar has no space for its text
 const PALE = 0.12; // the opacity of operations that do not match the filter
 const NEAR = 9; // how close the pointer must be to an item, in pixels
 
@@ -40,7 +43,7 @@ const LEGEND = [
   "“7–9” are log entries, “✓9” acknowledges them, and “✗” refuses them. “vote?” is a pre-vote, and “vote! t2” is a " +
     "request for a vote in term 2.",
   "A bar at the top is an operation of a client. Solid: it succeeded. Empty: it was not applied. Dashed: it has no " +
-    "response.",
+    "response. Red frames mark the operations of “How it happened”.",
 ];
 
 const groupOfType = new Map();
@@ -89,7 +92,8 @@ export class Diagram {
     this.hidden = new Set(); // names of message groups
     this.hiddenNodes = new Set();
     this.isMatch = null; // a function record -> boolean; other operations are pale, other messages hidden
-    this.marked = new Set(); // ids of operations that prove the violation
+    this.marked = new Set(); // ids of operations that explain the violation
+    this.ownLanes = []; // the names of the clients that have their own lanes
     this.root = element("div", "diagram", parent);
     this.overview = element("canvas", "diagram-overview", this.root);
     this.overview.setAttribute("aria-hidden", "true");
@@ -140,30 +144,53 @@ export class Diagram {
     }
     this.#placeOperations();
     this.#makeLabels();
-    this.marked = new Set(run.violation?.operations ?? []);
     if (this.at === undefined || this.at > run.end) this.at = run.end;
     this.overviewImage = null;
     this.#resize();
   }
 
   // Gives each operation an end and a row, so that concurrent operations do not cover each other. An operation
-  // without a response ends when its client begins the next one.
+  // without a response ends when its client gives up, or begins the next one.
   #placeOperations() {
     const newest = new Map(), ends = [];
     for (const operation of this.run.operations) {
       const { client, returned } = operation.fields, previous = newest.get(client);
-      operation.end = returned ?? this.run.end;
+      operation.end = returned ?? (operation.noted > operation.at ? operation.noted : this.run.end);
       operation.isRead = operation.fields.kind === "get";
-      if (previous?.fields.returned === undefined && previous?.at < operation.at) previous.end = operation.at;
+      if (previous?.fields.returned === undefined && previous?.at < operation.at)
+        previous.end = Math.min(previous.end, operation.at);
       newest.set(client, operation);
     }
+    const lanes = new Map(this.ownLanes.map((client) => [client, []])); // like `ends`: the end of each row
     for (const operation of this.run.operations) {
-      let row = ends.findIndex((end) => end <= operation.at);
-      if (row < 0) row = ends.length;
-      ends[row] = operation.end;
-      operation.row = row;
+      const own = lanes.get(operation.fields.client), rows = own ?? ends, rowsMax = own ? OWN_ROWS_MAX : this.rowsMax;
+      let row = rows.findIndex((end) => end <= operation.at);
+      if (row < 0) row = rows.length;
+      rows[row] = operation.end;
+      operation.row = row % rowsMax;
+      operation.isCovered = row >= rowsMax;
     }
-    this.rows = Math.min(ROWS_MAX, ends.length);
+    this.firstRows = new Map(); // a client with its own lane -> the row of its texts, above the rows of its operations
+    this.sharedRow = 0;
+    for (const [client, rows] of lanes) {
+      this.firstRows.set(client, this.sharedRow);
+      this.sharedRow += 1 + Math.max(1, Math.min(OWN_ROWS_MAX, rows.length));
+    }
+    for (const operation of this.run.operations)
+      operation.row += this.firstRows.get(operation.fields.client) + 1 || this.sharedRow;
+    this.rows = this.sharedRow + Math.min(this.rowsMax, ends.length);
+  }
+
+  // The number of rows that the clients without their own lane share.
+  get rowsMax() {
+    return this.ownLanes.length > 0 ? OTHER_ROWS_MAX : ROWS_MAX;
+  }
+
+  // Gives some clients their own lanes, and marks some operations.
+  emphasize(clients, operations) {
+    this.ownLanes = clients;
+    this.marked = new Set(operations.map((operation) => operation.fields.id));
+    this.update();
   }
 
   #makeLabels() {
@@ -182,9 +209,15 @@ export class Diagram {
       button.remove();
       this.buttons.delete(id);
     }
-    this.clients ??= element("div", "diagram-clients", this.labels);
-    this.clients.textContent = "clients";
-    this.clients.hidden = this.rows === 0;
+    for (const label of this.labels.querySelectorAll(".diagram-clients")) label.remove();
+    const addLabel = (text, row, className) => {
+      const label = element("div", className, this.labels);
+      label.textContent = label.title = text;
+      label.style.top = this.#rowY(row) - 2 + "px";
+    };
+    for (const [client, row] of this.firstRows) addLabel(client, row + 1, "diagram-clients own");
+    if (this.rows > this.sharedRow)
+      addLabel(this.sharedRow > 0 ? "others" : "clients", this.sharedRow, "diagram-clients");
   }
 
   // Shows the time from `from` to `to`, in milliseconds.
@@ -262,9 +295,10 @@ export class Diagram {
     if (width === 0) return;
     this.ratio = window.devicePixelRatio || 1;
     this.gutter = width < 600 ? 72 : 104;
-    this.top = AXIS_HEIGHT + (this.rows > 0 ? this.rows * ROW_HEIGHT + 26 : 8);
+    this.top = AXIS_HEIGHT + (this.rows > 0 ? this.rows * ROW_HEIGHT + 16 : 8);
     this.width = width;
-    this.height = this.top + this.run.nodes.length * LANE_HEIGHT + 8;
+    this.laneHeight = innerHeight < LOW_WINDOW_HEIGHT ? LOW_LANE_HEIGHT : LANE_HEIGHT;
+    this.height = this.top + this.run.nodes.length * this.laneHeight + 8;
     this.stage.style.height = this.height + "px";
     for (const [canvas, height] of [[this.canvas, this.height], [this.overview, OVERVIEW_HEIGHT]]) {
       canvas.width = width * this.ratio;
@@ -272,16 +306,15 @@ export class Diagram {
       canvas.style.height = height + "px";
     }
     this.narrowBars.width = width;
-    this.narrowBars.height = ROWS_MAX;
-    this.clients.style.top = AXIS_HEIGHT + 4 + "px";
+    this.narrowBars.height = Math.max(1, this.rows);
     let lane = 0;
-    for (const button of this.buttons.values()) button.style.top = this.#laneY(lane++) - 29 + "px";
+    for (const button of this.buttons.values()) button.style.top = this.#laneY(lane++) - 28 + "px";
     this.overviewImage = null;
     this.draw();
   }
 
   #laneY(lane) {
-    return this.top + LANE_HEIGHT * lane + LANE_HEIGHT / 2;
+    return this.top + this.laneHeight * (lane + 0.5);
   }
 
   #x(at) {
@@ -293,7 +326,7 @@ export class Diagram {
   }
 
   #rowY(row) {
-    return AXIS_HEIGHT + 8 + row % ROWS_MAX * ROW_HEIGHT;
+    return AXIS_HEIGHT + 8 + row * ROW_HEIGHT;
   }
 
   // ---- drawing ----
@@ -331,6 +364,7 @@ export class Diagram {
     this.#drawMessages(context);
     for (const [text, x, y, colour] of texts) this.#drawText(context, text, x, y, colour);
     this.#drawOperations(context);
+    this.#drawOwnLanes(context);
     this.#drawFaults(context);
     this.#drawMarks(context);
     this.#drawSelection(context);
@@ -443,7 +477,7 @@ export class Diagram {
       context.beginPath();
       let lines = 0;
       for (const i of chosen[number]) {
-        if (!isDense && run.messages[i].arrived === undefined) continue;
+        if (run.messages[i].arrived === undefined) continue;
         const x1 = this.#x(starts[i]), y1 = this.#laneY(lanes[i] >> 4);
         const x2 = this.#x(ends[i]), y2 = this.#laneY(lanes[i] & 15);
         if (++lines % PATH_LINES === 0) {
@@ -495,7 +529,7 @@ export class Diagram {
       if (message.arrived === undefined) {
         // A lost message ends with a cross, before the next lane. One that has not arrived yet has no cross.
         const isLost = message.lost !== undefined;
-        const middle = y1 + Math.sign(y2 - y1) * LANE_HEIGHT * 0.45;
+        const middle = y1 + Math.sign(y2 - y1) * this.laneHeight * 0.45;
         const end = isLost ? x1 + Math.min(STUB, Math.max(7, (this.#x(message.lost) - x1) / 2)) : x1 + STUB;
         context.strokeStyle = isLost ? colours.bad : colours.muted;
         context.lineWidth = 1.2;
@@ -540,7 +574,7 @@ export class Diagram {
             : { install: "snapshot", read: "read?", timeout_now: "transfer" }[message.type];
     if (text === undefined) return;
     const width = context.measureText(text).width;
-    const part = 0.45 * LANE_HEIGHT / Math.abs(y2 - y1); // between two lanes
+    const part = 0.45 * this.laneHeight / Math.abs(y2 - y1); // between two lanes
     const x = message.arrived === undefined ? x1 - width - 2 : x1 + (x2 - x1) * part - width / 2;
     const y = y1 + (y2 - y1) * part;
     if (this.texts.some((other) => Math.abs(other.y - y) < 13 && x < other.end + 4 && x + width > other.x - 4)) return;
@@ -556,7 +590,7 @@ export class Diagram {
   #drawOperations(context) {
     const { colours, run, from, to, gutter, width, isMatch, narrowBars } = this;
     if (this.rows === 0) return;
-    const image = new ImageData(width, ROWS_MAX), pixels = new Int32Array(image.data.buffer);
+    const image = new ImageData(width, this.rows), pixels = new Int32Array(image.data.buffer);
     const [read, write, paleRead, paleWrite] = [1, PALE].flatMap((alpha) =>
       [pixelOf(colours["operation-read"], alpha), pixelOf(colours["operation-write"], alpha)]);
     const scale = (width - gutter) / (to - from);
@@ -570,7 +604,7 @@ export class Diagram {
       }
       const isPale = isMatch !== null && !isMatch(operation);
       const pixel = operation.isRead ? isPale ? paleRead : read : isPale ? paleWrite : write;
-      const left = Math.round(gutter + (operation.at - from) * scale), line = operation.row % ROWS_MAX * width;
+      const left = Math.round(gutter + (operation.at - from) * scale), line = operation.row * width;
       const right = Math.min(width, left + Math.max(2, Math.round(length)));
       for (let x = left; x < right; x++) if (!isPale || pixels[line + x] === 0) pixels[line + x] = pixel;
     }
@@ -603,13 +637,13 @@ export class Diagram {
       context.strokeRect(x + 0.5, y + 0.5, width - 1, ROW_HEIGHT - 4);
       context.setLineDash([]);
     }
-    // Rows from ROWS_MAX on share their place with earlier rows, so their texts would be unreadable.
-    if (width > 46 && (operation.row < ROWS_MAX || isMarked))
+    // If there are too few rows, bars cover each other, and their texts would be unreadable.
+    if (width > TEXT_WIDTH_MIN && (!operation.isCovered || isMarked))
       this.#drawBarText(context, operation, x, y, width, isSolid);
     if (!isMarked) return;
     context.strokeStyle = colours.bad;
-    context.lineWidth = 2.5;
-    context.strokeRect(x - 2, y - 2, width + 4, ROW_HEIGHT + 1);
+    context.lineWidth = 1.5;
+    context.strokeRect(x - 1.5, y - 1.5, width + 3, ROW_HEIGHT);
   }
 
   #drawBarText(context, operation, x, y, width, isSolid) {
@@ -621,8 +655,57 @@ export class Diagram {
     context.font = "9.5px " + this.font;
     context.fillStyle = isSolid ? this.colours["operation-text"] : this.colours.ink;
     const sign = { unknown: " ?", fail: " ✗", ok: "" }[operation.fields.outcome];
-    context.fillText(operation.fields.client + " " + operationText(operation.fields) + sign, left + 3, y + 6.5);
+    const { client, number } = operation.fields;
+    const name = !this.firstRows.has(client) ? client + " " : number ? number + ": " : "";
+    context.fillText(name + operationText(operation.fields) + sign, left + 3, y + 6.5);
     context.restore();
+  }
+
+  // Draws what a client with its own lane has above its bars: the faults of its requests, the pauses and the end of a
+  // program, and the texts of narrow bars. A text is left out if a more important one has its place.
+  #drawOwnLanes(context) {
+    const { colours, run } = this;
+    for (const [client, row] of this.firstRows) {
+      const y = this.#rowY(row) + 6, taken = [];
+      const isShown = (record) => record.client === client && record.at >= this.from && record.at <= this.to;
+      const write = (text, at, colour, offset) => {
+        const width = context.measureText(text).width, x = this.#x(at);
+        const isFree = (left) => left >= this.gutter && left + width <= this.width &&
+          !taken.some(([from, to]) => left < to + 4 && left + width + 4 > from);
+        const left = x + offset + width <= this.width ? x + offset : x - offset - width;
+        if (!isFree(left)) return;
+        taken.push([left, left + width]);
+        this.#drawText(context, text, left, y, colour);
+      };
+      const faults = run.requestFaults.filter(isShown);
+      for (const { at } of faults) {
+        this.#drawTriangle(context, this.#x(at), y - 1);
+        taken.push([this.#x(at) - 4, this.#x(at) + 4]);
+      }
+      context.font = "bold 11px " + this.font;
+      for (const { at, fault } of faults) write(String(fault).replaceAll("_", " "), at, colours.bad, 9);
+      context.font = "11px " + this.font;
+      for (const { at, state } of run.programs.filter(isShown)) {
+        context.fillStyle = colours.ink;
+        context.fillRect(this.#x(at) - 1, y + 6, 2, ROW_HEIGHT + 2);
+        if (state === "paused") write(state, at, colours.bad, 0);
+      }
+      for (const id of this.marked) {
+        const { fields, at, end } = run.operationsById.get(id);
+        if (!isShown({ client: fields.client, at }) || this.#x(end) - this.#x(at) > TEXT_WIDTH_MIN) continue;
+        if (fields.number) write(String(fields.number), at, colours.ink, 0); // the story has the same numbers
+        else write(operationText(fields), at, colours.ink, 0);
+      }
+    }
+  }
+
+  #drawTriangle(context, x, top) {
+    context.fillStyle = this.colours.bad;
+    context.beginPath();
+    context.moveTo(x, top + 8);
+    context.lineTo(x - 4.5, top);
+    context.lineTo(x + 4.5, top);
+    context.fill();
   }
 
   #drawFaults(context) {
@@ -636,16 +719,14 @@ export class Diagram {
       const lane = lanes.get(fault.node);
       if (lane === undefined) continue;
       const x = this.#x(fault.at), y = this.#laneY(lane) - 17;
-      context.fillStyle = colours.bad;
-      context.beginPath();
-      context.moveTo(x, y + 12);
-      context.lineTo(x - 4.5, y + 4);
-      context.lineTo(x + 4.5, y + 4);
-      context.fill();
-      const text = fault.fault === "cut" ? "✂ " + fault.peer : fault.fault === "reconnect" ? "+ " + fault.peer
-        : fault.fault.replaceAll("_", " ");
+      this.#drawTriangle(context, x, y + 4);
       if (x < (used.get(lane) ?? 0)) continue;
-      context.fillText(text, x - 4, y - 3);
+      const sign = { cut: "✂ ", reconnect: "+ " }[fault.fault];
+      const together = run.faults.slice(i, firstAfter(run.faults, this.#time(x + NEAR)))
+        .filter((other) => other.fault === fault.fault && other.node === fault.node);
+      const text = sign ? sign + [...new Set(together.map(({ peer }) => peer))].join(" ")
+        : fault.fault.replaceAll("_", " ");
+      this.#drawText(context, text, x - 4, y - 3, colours.bad);
       used.set(lane, x + context.measureText(text).width + 6);
     }
     context.font = "11px " + this.font;
@@ -681,16 +762,8 @@ export class Diagram {
       context.arc(x, this.#laneY(lane), 13, 0, 7);
       context.stroke();
     }
-    for (const operation of this.run.operations) {
-      if (!this.marked.has(operation.fields.id)) continue;
-      const end = this.#x(operation.end), y = this.#rowY(operation.row) + 5;
-      context.lineWidth = 1.5;
-      context.beginPath();
-      context.moveTo(x, this.top - 8);
-      context.quadraticCurveTo((x + end) / 2, this.top - 2, end, y);
-      context.stroke();
-    }
-    const text = violation.rule ? "broken rule: " + violation.rule : "the check fails";
+    const text = violation.rule ? "broken rule: " + violation.rule
+      : violation.client ? violation.client + " fails" : "the scenario fails";
     context.font = "bold 11px " + this.font;
     const width = context.measureText(text).width + 12;
     const left = Math.max(this.gutter, Math.min(x - width / 2, this.width - width));
@@ -801,6 +874,10 @@ export class Diagram {
       return best;
     }
     if (y < this.top - 6) {
+      for (const record of [...run.requestFaults, ...run.programs]) {
+        const isInRow = Math.abs(this.#rowY(this.firstRows.get(record.client)) + 6 - y) < NEAR;
+        if (isInRow) take(record, record.at, Math.abs(this.#x(record.at) - x));
+      }
       for (const operation of run.operations) {
         if (operation.at > this.to) break;
         const top = this.#rowY(operation.row);

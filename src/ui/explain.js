@@ -1,13 +1,22 @@
-// Finds the events that led to a violation:
-// - the events about the terms, log entries and requests that the text of the violation mentions;
-// - the operations that prove the violation;
-// - the latest faults.
+// Finds the events that a failure depends on, and describes each in a sentence. The story begins with what the failure
+// names, and follows it:
+//
+// 1. The operations: those that prove a broken rule, the last requests of a failed program, or the last operations
+//    before an assertion (operations.js). For a rule of Raft: the elections and entries that its message names.
+// 2. Each of these events concerns some nodes during some time. The story gets the faults that affected these nodes
+//    then, the elections of that time, and the fault that caused each election (faults.js).
+//
+// Each step has a rank. If there are too many steps, those of the lowest rank are left out, the oldest first.
 
-import { operationText, recordText } from "./describe.js";
+import { timeText } from "./describe.js";
+import { findFaults } from "./faults.js";
+import { RANKS, tellOperations } from "./operations.js";
 import { lastAfter, logLast, termAt } from "./run.js";
 
-const STEPS_MAX = 16, FAULTS_MAX = 4;
-const MINOR_FAULTS = ["untold", "reconnect"]; // these would displace the faults that explain a violation
+const STEPS_MAX = 14, MINOR_STEPS_MAX = 5; // only a short story has space for minor faults
+const NEAR_MS = 100; // the diagram of a rule of Raft shows the steps of this last time, so that messages are readable
+const RECENT_MS = 1000; // a failure that names nothing concerns this last time
+const CAUSE_MS = 2000; // a fault of a leader can cause an election for this long after the fault has ended
 
 function numbersIn(text, pattern) {
   return [...new Set([...text.matchAll(pattern)].flatMap((match) => match.slice(1)).filter(Boolean).map(Number))];
@@ -17,7 +26,7 @@ function numbersIn(text, pattern) {
 export function namesIn(text) {
   const requests = [...text.matchAll(/seq (\d+) of client ([^\s,]+)|client ([^\s,]+), seq (\d+)/g)];
   return {
-    terms: numbersIn(text, /\bterm (?:is |decreases from )?(\d+)(?: to (\d+))?/g),
+    terms: numbersIn(text, /\bterm (?:is |decreases from )?(\d+)(?: to (\d+))?\b(?!, applied)/g),
     indices: numbersIn(text, /\b(?:index|indices|entries up to|those up to) (\d+)(?: and (\d+))?/g),
     requests: requests.map((match) => ({ client: match[2] ?? match[3], seq: Number(match[1] ?? match[4]) })),
   };
@@ -69,37 +78,102 @@ function addEntry(run, index, node, add) {
   }
 }
 
-function addRequest(run, { client, seq }, add) {
-  for (const operation of run.operations) {
-    if (operation.fields.client === client && operation.fields.seq === seq)
-      add(operation, client + " begins: " + operationText(operation.fields));
+class Story {
+  constructor(run) {
+    this.run = run;
+    this.steps = new Map(); // record -> {record, at, text, cells, tone, rank, order (among steps of the same time)}
+    this.concerns = []; // {from, to, nodes, rank}; without `nodes`, all nodes are concerned
   }
-  for (const record of run.records) {
-    if (record.kind === "entry" && record.client === client && record.seq === seq)
-      add(record, record.node + " creates entry " + record.index + " for this request, in term " + record.term);
+
+  // Adds a step. If the story already has this record, keeps the step with the higher rank. Several steps of one
+  // record need different values in `step.key`.
+  add(record, rank, step) {
+    const isNew = rank > (this.steps.get(step.key ?? record)?.rank ?? -1);
+    if (isNew && record.at <= this.run.violation.at)
+      this.steps.set(step.key ?? record, { record, at: record.at, rank, ...step });
+  }
+
+  // Says that faults and elections between two times matter.
+  concern(from, to, nodes, rank = RANKS.related) {
+    this.concerns.push({ from, to, nodes, rank });
   }
 }
 
-// Returns the steps that led to the violation, in chronological order: [{record, text}].
+// Returns each change of the leader: {record, term, previous}.
+function electionsOf(run) {
+  const elections = [];
+  for (const record of run.records) {
+    if (record.kind !== "node" || record.role !== "leader") continue;
+    const { term } = run.node(record.node, record.at), last = elections.at(-1);
+    if (term > (last?.term ?? 0)) elections.push({ record, term, previous: last?.record.node });
+  }
+  return elections;
+}
+
+function tellFaults(story) {
+  const { run } = story, end = run.violation.at;
+  const faults = findFaults(run.faults, run.nodes).filter((fault) => fault.record.at <= end);
+  const during = (from, to, nodes) => faults.filter((fault) => fault.record.at <= to && fault.until >= from &&
+    (!nodes || fault.nodes.some((node) => nodes.includes(node))));
+  const add = ({ record, text, until, ending }, rank) => {
+    const isOver = ending !== undefined && until <= end;
+    const whole = isOver ? `${text}, and ${ending} at ${timeText(until, 3)}` : text;
+    story.add(record, rank, { text: whole, tone: "fault", order: -1 });
+  };
+  const elections = electionsOf(run);
+  for (const { from, to, nodes, rank } of story.concerns) {
+    const leader = elections.findLast(({ record }) => record.at <= from)?.record.node;
+    for (const fault of during(from, to, nodes && [...nodes, leader])) add(fault, fault.isMinor ? RANKS.minor : rank);
+    for (const { record, term, previous } of elections) {
+      if (record.at < from || record.at > to || previous === undefined) continue;
+      const instead = previous !== record.node ? ", in place of " + previous : "";
+      story.add(record, rank, { text: `${record.node} becomes leader of term ${term}${instead}` });
+      const cause = during(record.at - CAUSE_MS, record.at, [previous]).findLast((fault) => !fault.isMinor);
+      if (cause) add(cause, rank);
+    }
+  }
+  if (story.steps.size > 0) return;
+  for (const fault of faults.slice(-2)) add(fault, RANKS.minor);
+}
+
+// Adds the elections and the entries that the message of a violation names. Returns whether there were any.
+function tellRaft(story) {
+  const { run } = story, { violation } = run, { terms, indices } = namesIn(violation.text);
+  const records = [];
+  const add = (record, text) => {
+    if (record.at > violation.at) return;
+    story.add(record, RANKS.related, { text });
+    records.push(record);
+  };
+  for (const term of terms.slice(0, 2)) addElections(run, term, add);
+  for (const index of indices.slice(0, 2)) addEntry(run, index, violation.node, add);
+  if (records.length === 0) return false;
+  const nodes = records.map((record) => record.node ?? record.from);
+  story.concern(Math.min(...records.map((record) => record.at)), violation.at, [violation.node, ...nodes]);
+  return true;
+}
+
+// Returns the story of the violation:
+// - steps: [{record, at, text or cells, tone}], in the order of time;
+// - operations: the operations among the steps;
+// - from, to: the time that the diagram should show.
 export function explain(run) {
   const { violation } = run;
-  if (!violation) return [];
-  const steps = new Map();
-  const add = (record, text) => {
-    if (record.at <= violation.at && !steps.has(record)) steps.set(record, text);
-  };
-  const { terms, indices, requests } = namesIn(violation.text);
-  for (const request of requests) addRequest(run, request, add);
-  if (requests.length === 0) {
-    for (const term of terms.slice(0, 2)) addElections(run, term, add);
-    for (const index of indices.slice(0, 2)) addEntry(run, index, violation.node, add);
-  }
-  for (const id of violation.operations ?? []) {
-    const operation = run.operationsById.get(id);
-    if (operation) add(operation, recordText(operation));
-  }
-  const faults = run.faults.filter((fault) => fault.at <= violation.at && !MINOR_FAULTS.includes(fault.fault));
-  for (const fault of faults.slice(-FAULTS_MAX)) add(fault, recordText(fault));
-  return [...steps].map(([record, text]) => ({ record, text })).sort((a, b) => a.record.at - b.record.at)
-    .slice(-STEPS_MAX);
+  if (!violation) return { steps: [], operations: [] };
+  const story = new Story(run);
+  const named = run.nodes.filter((id) => id === violation.node || new RegExp(`\\b${id}\\b`).test(violation.text));
+  const isProven = tellOperations(story, namesIn(violation.text));
+  const isOfRaft = !isProven && tellRaft(story);
+  if (violation.from !== undefined) story.concern(violation.from, violation.to, undefined, RANKS.cause);
+  else if (!isProven && !isOfRaft) story.concern(violation.at - RECENT_MS, violation.at, named[0] && named);
+  tellFaults(story);
+  const steps = [...story.steps.values()].sort((a, b) => b.rank - a.rank || b.at - a.at)
+    .filter(({ rank }, i) => i < (rank === RANKS.minor ? MINOR_STEPS_MAX : STEPS_MAX))
+    .sort((a, b) => a.at - b.at || (a.order ?? 0) - (b.order ?? 0));
+  const operations = [...new Set(steps.map(({ record }) => record).filter(({ kind }) => kind === "operation"))];
+  const shown = isOfRaft ? steps.filter(({ at }) => violation.at - at < NEAR_MS) : steps;
+  const from = Math.min(shown[0]?.record.at ?? violation.at - NEAR_MS / 4, violation.from ?? Infinity);
+  const last = Math.max(from, violation.to ?? 0, ...shown.map(({ at, record }) => record.fields?.returned ?? at));
+  const isEndNear = !violation.rule || violation.node !== undefined || violation.at - last < (last - from) / 2;
+  return { steps, operations, from, to: isEndNear || steps.length === 0 ? violation.at : last };
 }

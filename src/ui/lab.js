@@ -65,10 +65,20 @@ async function execute(command) {
   show(before);
 }
 
+// Sends a command that opens a run. A run is empty before its first event, so the page shows its first election.
+async function openRun(command) {
+  pause();
+  unfinishedCount++; // keeps the page busy between the two commands
+  await send(command);
+  unfinishedCount--;
+  if (state.message) showBusy();
+  else await send({ do: "preview" });
+}
+
 // ---- the run ----
 
 let span = SPAN_MS, isFollowing = false;
-const moment = new MomentTable(byId("moment"), run, (entry) => diagram.select(entry));
+const moment = new MomentTable(byId("moment"), run, (entry) => diagram.select(entry), byId("logs"));
 const diagram = new Diagram(byId("diagram"), run, {
   onselect(item) {
     if (item) byId("selected").textContent = timeText(diagram.moment) + ": " + recordText(item);
@@ -127,10 +137,7 @@ for (const button of document.querySelectorAll("[data-jump]")) {
     send({ do: "jump", kind: button.dataset.jump });
   });
 }
-const restart = () => {
-  pause();
-  send({ do: "restart", seed: Number(byId("seed").value) });
-};
+const restart = () => openRun({ do: "restart", seed: Number(byId("seed").value) });
 byId("restart").addEventListener("click", restart);
 byId("seed").addEventListener("change", restart);
 byId("closer").addEventListener("click", () => diagram.zoom(0.5));
@@ -334,8 +341,7 @@ function nextLesson() {
 }
 
 function openLesson(name) {
-  pause();
-  return send({ do: "lesson", name });
+  return openRun({ do: "lesson", name });
 }
 
 // Fills the drop-down list: first the scenarios of the scenario file, if there is such a file, then the lessons.
@@ -351,11 +357,9 @@ function showLessons() {
 
 byId("lesson").addEventListener("change", () => {
   const { value } = byId("lesson");
-  if (!Number(value)) return openLesson(value);
-  pause();
-  return send({ do: "scenario", number: Number(value) });
+  return Number(value) ? openRun({ do: "scenario", number: Number(value) }) : openLesson(value);
 });
 byId("next-lesson").addEventListener("click", () => openLesson(nextLesson()));
 
-await send({ do: "look" });
+await send({ do: "preview" });
 document.body.dataset.ready = "true";

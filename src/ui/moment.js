@@ -9,8 +9,8 @@ const ROWS = [
   ["Term", (node) => node.term],
   ["Voted for", (node) => node.vote ?? "–"],
   ["Leader it knows", (node) => node.leader ?? "–"],
-  ["Log ends at", (node) => logLast(node.log)],
-  ["On disk up to", (node) => node.durable],
+  ["Log ends at", (node) => node.last ?? logLast(node.log)],
+  ["On disk up to", (node) => node.last === undefined ? node.durable : "–"],
   ["Committed", (node) => node.commit],
   ["Applied", (node) => node.applied],
   ["Snapshot", (node) => node.snapshot || "–"],
@@ -18,6 +18,7 @@ const ROWS = [
     .map(([id, role]) => role === "voter" ? id : id + " (" + role + ")").join(", ") || "–"],
   ["Receives nothing from", (node) => node.cut || "–"],
 ];
+const OPTIONAL_ROWS = ["On disk up to", "Members", "Receives nothing from"]; // left out if no node has a value
 
 function add(parent, name, text, className) {
   const made = document.createElement(name);
@@ -28,8 +29,8 @@ function add(parent, name, text, className) {
 }
 
 export class MomentTable {
-  // onentry(record) is called when the user chooses a log entry.
-  constructor(parent, run, onentry) {
+  // onentry(record) is called when the user chooses a log entry. The logs are shown in `logsParent`.
+  constructor(parent, run, onentry, logsParent) {
     this.run = run;
     this.onentry = onentry;
     const scroll = add(parent, "div", undefined, "scroll");
@@ -37,11 +38,11 @@ export class MomentTable {
     scroll.setAttribute("role", "region");
     scroll.setAttribute("aria-label", "State of the nodes");
     this.facts = add(scroll, "table", undefined, "moment-facts");
-    add(parent, "h3", "The end of each log");
-    this.logs = add(parent, "div", undefined, "moment-logs");
+    add(logsParent, "h3", "The end of each log");
+    this.logs = add(logsParent, "div", undefined, "moment-logs");
     this.logs.addEventListener("keydown", (event) => this.#key(event));
     addEventListener("resize", () => this.showLogsAgain?.()); // the number of cells depends on the width
-    add(parent, "p", "Each cell is an entry with its term. Solid: committed. Framed: on disk. Dashed: only in memory.",
+    add(logsParent, "p", "A cell shows the term of an entry. Solid: committed. Framed: on disk. Dashed: in memory.",
       "hint");
   }
 
@@ -62,7 +63,7 @@ export class MomentTable {
     const body = add(this.facts, "tbody");
     for (const [name, textOf] of ROWS) {
       const texts = nodes.map(textOf);
-      if (name === "Receives nothing from" && texts.every((text) => text === "–")) continue;
+      if (OPTIONAL_ROWS.includes(name) && texts.every((text) => text === "–")) continue;
       const row = add(body, "tr");
       add(row, "th", name).scope = "row";
       texts.forEach((text, i) => {

@@ -3,10 +3,13 @@
 import { Run } from "./run.js";
 import { Diagram, MESSAGE_GROUPS } from "./diagram.js";
 import { MomentTable } from "./moment.js";
-import { recordText, timeText, violationText } from "./describe.js";
+import { recordText, timeText, valueText, violationText } from "./describe.js";
+import { h } from "./dom.js";
 import { explain, namesIn } from "./explain.js";
 
-const CONTEXT_MS = 25; // the time in view before a violation, if its explanation does not say more
+const CONTEXT_MS = 25; // the time in view before and after the moment that a link names
+const MESSAGE_LINES = 6, OUTPUT_LINES = 5, OUTPUT_LINE_LENGTH = 160; // limits for the first screen
+const STORY_LANES_MAX = 3, LANES_MAX = 8; // limits for the clients that have their own lanes
 const PIECE_CHARACTERS = 65536; // a multiple of 4, so that each piece of the recording is valid base64
 const byId = (id) => document.getElementById(id);
 
@@ -61,7 +64,7 @@ async function copyText(button, text) {
 
 const run = await readRun();
 const { info, violation } = run;
-const steps = explain(run);
+const story = explain(run);
 const namedIndex = violation ? namesIn(violation.text).indices[0] ?? 0 : 0;
 
 // ---- the head ----
@@ -74,7 +77,8 @@ verdict.className = "verdict";
 verdict.dataset.verdict = info.verdict;
 byId("facts").append(" " + [
   info.world === "sim" ? "simulated" : info.world, "seed " + info.seed, run.nodes.length + " nodes",
-  (run.end / 1000).toFixed(3) + " s", run.operations.length + " operations", run.messages.length + " messages",
+  (run.end / 1000).toFixed(3) + " s", run.operations.length + " operations",
+  ...info.world === "sim" ? [run.messages.length + " messages"] : [],
 ].join(" · "));
 if (info.replay) {
   byId("replay").textContent = info.replay;
@@ -84,7 +88,7 @@ if (info.replay) {
 
 // ---- the diagram and the state of the nodes ----
 
-const moment = new MomentTable(byId("moment"), run, (entry) => diagram.select(entry));
+const moment = new MomentTable(byId("moment"), run, (entry) => diagram.select(entry), byId("logs"));
 
 function showEvent(item) {
   const list = byId("event"), event = item?.event;
@@ -114,37 +118,67 @@ const diagram = new Diagram(byId("diagram"), run, {
   },
 });
 
-function addStep(list, record, text) {
-  const button = addItem(addItem(list, "li"), "button");
-  button.type = "button";
-  addItem(button, "time", timeText(record.at));
-  addItem(button, "span", text);
-  button.addEventListener("click", () => diagram.select(record));
+function addStep(list, { record, at = record.at, text, cells, tone = "" }) {
+  const button = h("button", { type: "button", className: tone, onclick: () => diagram.select(record, at) },
+    h("time", {}, timeText(at, 3)),
+    cells ? h("span", { className: "request" }, cells.map((cell) => h("span", {}, cell))) : h("span", {}, text));
+  list.append(h("li", {}, button));
 }
 
+// ---- the failure ----
+
 function showViolation() {
-  const near = steps.filter((step) => violation.at - step.record.at < 4 * CONTEXT_MS).slice(-6);
-  const before = near.length > 1 ? Math.max(CONTEXT_MS / 8, violation.at - near[0].record.at) : CONTEXT_MS;
-  diagram.show(violation.at - before * 1.15, violation.at + before * 0.15);
-  diagram.select(violation);
+  const { from, to } = story, margin = Math.max(to - from, CONTEXT_MS / 8) * 0.1;
+  diagram.show(from - margin, to + margin);
+  diagram.select(violation.at <= to ? violation : story.steps.at(-1).record);
+}
+
+// Shows the message, and the lines of the scenario. The rest of a long message is further down on the page.
+function showHeadline() {
+  const text = violationText(violation), { rule, file, line, source, callers = [] } = violation;
+  const [first, ...rest] = text.replace(/:\n(?=\()/g, ": ").split("\n"); // luassert puts each value on a new line
+  const position = /^[^:]*:\d+: /.exec(first)?.[0];
+  const isAssertion = position?.endsWith(`${file?.split("/").at(-1)}:${line}: `);
+  const title = isAssertion ? `${file.split("/").at(-1)}:${line}: ${first.slice(position.length)}` : first;
+  if (violation.client) rest.length = 0; // these lines are the last output of the program, which has its own place
+  const details = rule ? [first.replace(/:$/, "")] : rest.slice(0, MESSAGE_LINES);
+  byId("headline").textContent = rule ? "Broken rule: " + rule : title;
+  byId("guarantee").textContent = violation.guarantee ?? "";
+  byId("why").textContent = details.join("\n");
+  if (rule && first.endsWith(":")) byId("why").append(":\n" + (rest[0] ?? "").trim());
+  byId("message").textContent = text;
+  byId("message-section").hidden = rest.length <= (rule ? 0 : MESSAGE_LINES);
+  for (const [i, place] of (file ? [{ file, line, source }, ...callers.slice(0, 2)] : []).entries()) {
+    byId("source").append(h("p", { className: "hint" }, `${i > 0 ? "called from " : ""}${place.file}:${place.line}`));
+    if (place.source) byId("source").append(h("pre", { className: "code" }, place.source));
+  }
+  for (const [name, fact] of [["Who", violation.node], ["When", timeText(violation.at)], ["Event", violation.event]])
+    if (fact !== undefined) byId("where").append(h("div", {}, h("dt", {}, name), h("dd", {}, String(fact))));
+}
+
+function outputOf(client) {
+  return run.outputs.filter((output) => output.client === client);
 }
 
 if (violation) {
   byId("violation").hidden = byId("to-violation").hidden = false;
-  byId("rule").textContent = violation.rule ? "Broken rule: " + violation.rule : "The scenario failed";
-  byId("guarantee").textContent = violation.guarantee ?? "";
-  byId("why").textContent = violationText(violation);
-  for (const [name, text] of [["Who", violation.node], ["When", timeText(violation.at)], ["Event", violation.event]]) {
-    if (text === undefined) continue;
-    const fact = addItem(byId("where"), "div");
-    addItem(fact, "dt", name);
-    addItem(fact, "dd", text);
-  }
-  byId("story").hidden = steps.length === 0;
-  for (const { record, text } of steps) addStep(byId("steps"), record, text);
-  byId("steps").scrollTop = byId("steps").scrollHeight;
+  showHeadline();
+  const last = outputOf(violation.client).slice(-OUTPUT_LINES), [title, lines] = byId("last-output").children;
+  byId("last-output").hidden = last.length === 0;
+  title.textContent = "Last output of " + violation.client;
+  lines.textContent = last.map((output) => valueText(output.text, OUTPUT_LINE_LENGTH)).join("\n");
+  byId("story").hidden = story.steps.length === 0;
+  byId("request-titles").hidden = !story.steps.some((step) => step.cells);
+  for (const step of story.steps) addStep(byId("steps"), step);
   byId("to-violation").addEventListener("click", showViolation);
 }
+
+// Programs, and clients with faults or with a part in the story, have their own lanes.
+const owners = [violation?.client, ...story.operations.map(({ fields }) => fields.client).reverse(),
+  ...[...run.programs, ...run.requestFaults].map(({ client }) => client)].filter(Boolean);
+const laned = new Set([...new Set(owners)].slice(0, STORY_LANES_MAX));
+for (const { client } of [...run.programs, ...run.requestFaults]) if (laned.size < LANES_MAX) laned.add(client);
+diagram.emphasize([...laned].sort(), story.operations);
 
 function showAddress() {
   const at = Number(/at=([\d.]+)/.exec(location.hash)?.[1] ?? NaN);
@@ -154,8 +188,7 @@ function showAddress() {
   return true;
 }
 
-// The recordings of real nodes do not contain their states.
-byId("moment-section").hidden = !run.records.some((record) => record.kind === "node");
+byId("logs").hidden = info.world !== "sim"; // the recording of real nodes does not contain their logs
 showEvent(null);
 if (!showAddress()) {
   if (violation) showViolation();
@@ -204,8 +237,14 @@ function addFilter(parent, text, className, onchange) {
 // ---- the output of the scenario ----
 
 byId("output-section").hidden = run.marks.length === 0;
-for (const mark of run.marks) addStep(byId("output"), mark, mark.text);
+for (const mark of run.marks) addStep(byId("output"), { record: mark, text: mark.text });
 if (violation) byId("output").scrollTop = byId("output").scrollHeight;
+
+for (const client of new Set(run.outputs.map((output) => output.client))) {
+  const lines = outputOf(client).map(({ at, stream, text }) => `${timeText(at, 3)}  ${stream}  ${text}`);
+  byId("programs").append(h("section", {}, h("h2", {}, "Output of " + client),
+    h("pre", { className: "code" }, lines.join("\n"))));
+}
 
 // ---- filters ----
 
@@ -224,7 +263,7 @@ keyInput.placeholder = "all keys";
 const keyList = addItem(keys, "datalist");
 keyList.id = "keys";
 keyList.hidden = true;
-for (const key of [...new Set(run.operations.map((operation) => operation.fields.key))].sort())
+for (const key of [...new Set(run.operations.map((operation) => operation.fields.key).filter(Boolean))].sort())
   addItem(keyList, "option").value = key;
 keyInput.addEventListener("input", () => {
   const key = keyInput.value;

@@ -110,6 +110,9 @@ export class Run {
     this.operationsById = new Map();
     this.entries = new Map(); // "index:term" -> the `entry` record
     this.faults = [];
+    this.requestFaults = []; // the `request_fault` records
+    this.programs = []; // the `program` records
+    this.outputs = []; // the `output` records
     this.marks = [];
     this.violation = null;
     this.begin = 0;
@@ -167,6 +170,15 @@ export class Run {
     case "fault":
       this.faults.push(record);
       break;
+    case "request_fault":
+      this.requestFaults.push(record);
+      break;
+    case "program":
+      this.programs.push(record);
+      break;
+    case "output":
+      this.outputs.push(record);
+      break;
     case "mark":
       this.marks.push(record);
       break;
@@ -189,6 +201,7 @@ export class Run {
       this.operations.push(operation);
       this.operationsById.set(id, operation);
     }
+    operation.noted = operation.fields ? record.at : operation.at; // when `fields` were replaced last
     operation.fields = record.operation;
     record.item = operation;
   }

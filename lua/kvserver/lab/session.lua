@@ -25,6 +25,8 @@ local M = {}
 local RUN_FOR_REAL_NS <const> = 40e6 -- limit for one call of `run_for`; checked before each event
 local JUMP_VIRTUAL_MS <const> = 60000 -- maximum virtual time for which `jump` searches for an event
 local JUMP_REAL_NS <const> = 5e9 -- maximum real time for which `jump` searches for an event
+local PREVIEW_MS <const> = 5000 -- maximum virtual time for which `preview` waits for a commit
+local PREVIEW_COMMITTED_MS <const> = 4 -- `preview` continues for this time after the first commit
 
 local Session = {}
 Session.__index = Session
@@ -253,6 +255,26 @@ function Session:jump(kind)
   if ok and not found and not self:is_over() then
     return nil, ("The simulation ran for a while, but there was no %s."):format(kind)
   end
+  return ok, why
+end
+
+--- Goes to a moment of a new session at which there is something to see: the first leader has just committed its
+-- first entries. This moment is before the first call of kv.mark, and before the end of the scenario. If a lesson
+-- comments on the first election, the moment is just before that election is won.
+function Session:preview()
+  local world <const>, deadline <const> = self.cluster.world, uv.hrtime() + JUMP_REAL_NS
+  local last_ms, undecided_event, last_event = PREVIEW_MS, 0, 0
+  run_until(self, function(event)
+    if marks_of(self) > 0 or world:now() > last_ms or uv.hrtime() > deadline then return true end
+    local stats <const> = world.inner:stats()
+    if stats.elections == 0 then undecided_event = event end
+    if stats.commits > 0 then last_ms = math.min(last_ms, world:now() + PREVIEW_COMMITTED_MS) end
+    last_event = event
+    return false
+  end)
+  local is_about_election <const> = self.declared.options.at_once and marks_of(self) > 0
+  local ok <const>, why = replay_until(self, is_about_election and undecided_event or last_event)
+  self.sent, self.truncated = 0, 0 -- the page has none of the replayed records
   return ok, why
 end
 
