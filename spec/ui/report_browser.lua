@@ -109,7 +109,11 @@ describe("report.html", function()
 
   it("explains a lost update", function()
     open(SCENARIO:format [[
-      local function count(client) client:put("n", tostring((client:get "n".value or 0) + 1)) end
+      local function count(client)
+        local old = client:get "n".value or 0
+        kv.sleep "50ms"
+        client:put("n", tostring(old + 1))
+      end
       local other = kv.spawn(count, c:client())
       count(c:client())
       other:join()

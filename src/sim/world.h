@@ -99,7 +99,7 @@ struct bytes sim_world_node_log(const struct sim_world *world, uint8_t number);
 /* Returns the secret with which the console of a running node uses its API; NULL if the node has no --tokens. */
 const char *sim_world_console_secret(const struct sim_world *world, uint8_t number);
 uint64_t sim_world_now_us(const struct sim_world *world);
-uint64_t sim_world_next_event_us(const struct sim_world *world); /* UINT64_MAX: there is none */
+uint64_t sim_world_next_event_us(const struct sim_world *world);    /* UINT64_MAX: there is none */
 const char *sim_world_violation(const struct sim_world *world);     /* NULL: none */
 const char *sim_world_violated_rule(const struct sim_world *world); /* its name; NULL: none */
 uint64_t sim_world_random(struct sim_world *world, uint64_t bound); /* returns 0 .. bound - 1 */

@@ -133,8 +133,8 @@ local function broken(self)
     end
     if text then
       local details <const> = not ok and type(holds.why) == "table" and holds.why or {}
-      return {
-        failed = text, trace = trace, rule = details.rule, guarantee = details.guarantee,
+      return { -- without the coroutine of the trace, because busted can write an error as JSON
+        failed = text, trace = { table.unpack(trace) }, rule = details.rule, guarantee = details.guarantee,
         operations = details.operations,
       }
     end

@@ -52,7 +52,7 @@ function M.message(why, trace)
 end
 
 local function note_violation(cluster, result, details, trace)
-  local latest <const> = trace and cluster.history.latest[trace.thread]
+  local latest <const> = trace and trace.thread and cluster.history.latest[trace.thread]
   cluster.world:note("violation", {
     text = result.why, rule = details.rule, guarantee = details.guarantee, operations = details.operations,
     client = details.client, from = details.from, to = details.to, last_operation = latest and latest.id,
