@@ -34,7 +34,7 @@ _G.assert = require "luassert"
 
 local Cluster = cluster.Cluster
 Cluster.client, Cluster.load, Cluster.nemesis, Cluster.calm = client.new, load.start, nemesis.start, nemesis.calm
-Cluster.program, Cluster.endpoints, Cluster.fault = program.start, program.endpoints, fault.add
+Cluster.program, Cluster.endpoints, Cluster.fault = program.start, program.endpoints, fault.new
 
 local function expect_run(run)
   return run or mistake.raise "this function works only inside a scenario, or while a cluster of kv.cluster exists"

@@ -70,7 +70,9 @@ kv.scenario("Patroni never has two primaries", { nodes = 3, timeout = "10m" }, f
     PATH = BIN .. ":" .. os.getenv "PATH", PGHOST = HOST, PGUSER = "postgres", PGPASSWORD = PASSWORD,
     PGCONNECT_TIMEOUT = 2,
   } }
-  kv.never("a moment at which both databases accept writes", function() return writer:output():find "pg1 pg2" end)
+  kv.always("one primary", function()
+    return not writer:output():find "pg1 pg2", "both databases have accepted a write"
+  end)
 
   local function await_primary(number)
     kv.eventually(("pg%d accepts writes"):format(number), "90s", function()

@@ -9,10 +9,12 @@ end
 
 -- Returns a table that maps the prefix of a verb, such as "c.net" in c.net:heal, to the object that has the verb.
 local function owners(c)
+  local fault <const> = c:fault { kind = "503" }
+  fault:stop()
   return {
     kv = kv, check = require "kvserver.check", observer = require "kvserver.observer", c = c, n = c:node(1),
     ["c.net"] = c.net, ["n.disk"] = c:node(1).disk, ["n.clock"] = c:node(1).clock, client = c:client(), load = c:load(),
-    nemesis = c:nemesis {},
+    nemesis = c:nemesis {}, program = c:program { "true" }, fault = fault,
   }
 end
 
@@ -52,6 +54,7 @@ describe("the reference of verbs", function()
     local named = {
       ["kv.finish"] = true, ["c.await"] = true, ["c.log_leader"] = true, ["c.count"] = true, ["client.changes"] = true,
       ["c.at_end"] = true, ["c.run_last_steps"] = true, ["c.on_destroy"] = true, ["c.discard"] = true,
+      ["c.net.mute"] = true,
     }
     for _, verb in ipairs(reference.verbs()) do named[verb.owner .. "." .. verb.name] = true end
     for name, owner in pairs(owners(c)) do

@@ -231,7 +231,7 @@ end
 -- @tparam number spec.times the number of matching requests in a row that the fault hits; can be math.huge
 -- @tparam table spec.client only the requests of this program or client
 -- @return the fault. Its field `text` tells what it has done
-function M.add(cluster, spec)
+function M.new(cluster, spec)
   local kind <const> = kinds[spec.kind]
   for _, option in ipairs { "after", "lasts", "node" } do
     if spec[option] and kind.takes ~= option then
