@@ -23,6 +23,7 @@
 local kv = require "kvserver.scenario"
 local linear = require "kvserver.linear"
 local nemesis = require "kvserver.scenario.nemesis"
+local plans = require "kvserver.scenario.plan"
 local sim = require "kvserver.sim"
 local execution = require "kvserver.scenario.execution"
 local types = require "kvserver.types"
@@ -49,6 +50,7 @@ local SEGMENTS_MAX <const> = 8    -- maximum number of segments in a log, includ
 local DISK_BYTES_SLACK <const> = 200000
 local BALLAST_BYTES <const> = 131072
 local TASKS <const> = 3
+local CLIENTS_MIN <const> = 8     -- with fewer clients, all of them could wait for an unavailable node
 local OPERATIONS_MIN <const> = 100
 -- Estimated number of bytes that clients write during one round trip between nodes. Clients rarely write more.
 local ROUND_TRIP_BYTES <const> = 1024
@@ -103,7 +105,7 @@ end
 
 local function draw_load(random)
   return {
-    clients = random(8, 16), nameless = random(0, 2), keys = random(4, 16), think_ms = random(20, 200),
+    clients = random(CLIENTS_MIN, 16), nameless = random(0, 2), keys = random(4, 16), think_ms = random(20, 200),
     timeout_ms = random(500, 4000), value_bytes_max = random(4) == 1 and 4096 or 256,
     mix = {
       put = random(10, 40), get = random(10, 40), cas = random(5, 30), delete = random(0, 15), mget = random(0, 15),
@@ -577,6 +579,7 @@ kv.scenario("the guarantees of Raft hold under random faults", OPTIONS, function
     for node = 1, run.config.nodes do assert(run.world:copy_on_write(node)) end
   end
   run.load = draw_load(run.random)
+  run.load.clients = plans.clients(c, run.load.clients, CLIENTS_MIN)
   run.world:load(run.load)
   random_faults(run)
   run:await_writes_and_reads()

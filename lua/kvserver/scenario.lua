@@ -16,6 +16,7 @@ local load = require "kvserver.scenario.load"
 local mistake = require "kvserver.mistake"
 local nemesis = require "kvserver.scenario.nemesis"
 local execution = require "kvserver.scenario.execution"
+local plans = require "kvserver.scenario.plan"
 local signature = require "kvserver.signature"
 local task = require "kvserver.task"
 local texts = require "kvserver.texts"
@@ -90,6 +91,25 @@ function M.by_hand(name, seed, f)
     end
   end
   mistake.raise(("kv.by_hand: the file declares no scenario with the name %q"):format(name))
+end
+
+--- Declares a scenario whose nemesis causes the given faults instead of random ones. `--shrink` writes this call. Other
+-- scenarios of the file do not run.
+-- @verb kv.with_faults(name, {seed=, faults=, nodes=, clients=, duration=, slack=}, function() ... end)
+-- @tparam string name the name of a scenario that f declares
+-- @tparam table plan
+-- @tparam integer plan.seed the seed of the run, unless the command line gives a seed
+-- @tparam table plan.faults a list of `{at=, fault=, lasts=, seed=, nemesis=1}`: the time since the start of the
+-- scenario, the name of the fault, its duration, the seed that chooses its nodes and other details, and the number of
+-- the call of c:nemesis that causes it
+-- @tparam integer plan.nodes replaces the number of nodes
+-- @tparam integer plan.clients the highest number of clients of each c:load
+-- @tparam string plan.duration the default of `--for`
+-- @tparam string plan.slack the default of `--slack`
+-- @tparam function f calls kv.scenario, or loads a file that does
+function M.with_faults(name, plan, f)
+  f()
+  M.list = { plans.declare(M.list, name, plan, nemesis.names()) }
 end
 
 --- Runs the declared scenarios. Returns the exit code.

@@ -12,7 +12,8 @@ local M = {}
 
 local SEEDS_PER_CHILD <const> = 10
 local CHILD_TIMEOUT_MS <const> = 600000
--- In a campaign with at least this many seeds, each event of kv.sometimes must happen at least once.
+-- In a campaign with at least this many seeds, each event of kv.sometimes must happen at least once. This does
+-- not apply to a shrunk scenario, which has too few faults.
 local SOMETIMES_SEEDS_MIN <const> = 50
 local PROGRESS_MS <const> = 1000
 -- Prefix that distinguishes the lines of JSON from other lines that a scenario prints.
@@ -155,7 +156,7 @@ end
 local function verdict_of(self)
   if self.failure then return "fail", ("seed %d: %s"):format(self.failure.seed, self.failure.why) end
   if self.skipped then return "skipped", self.skipped end
-  local missing <const> = self.done >= SOMETIMES_SEEDS_MIN and never_happened(self)
+  local missing <const> = self.done >= SOMETIMES_SEEDS_MIN and not self.scenario.plan and never_happened(self)
   if missing then return "fail", ("this did not happen with any seed: %s"):format(missing) end
   return self.verdicts.undecided and "undecided" or "pass",
     self.verdicts.undecided and ("%d seeds are undecided"):format(self.verdicts.undecided) or nil
@@ -164,9 +165,9 @@ end
 --- Runs a scenario with many seeds. Prints the totals.
 -- @tparam table scenario
 -- @tparam table options the options of the runner, including `seeds`
--- @tparam function replay seed -> the command line that repeats the run with this seed
+-- @tparam function commands seed -> the command line that repeats the run with this seed, and the one that shrinks it
 -- @treturn table name, world, verdict, why, wall_ms
-function M.run(scenario, options, replay)
+function M.run(scenario, options, commands)
   local self = setmetatable({
     scenario = scenario, options = options, next_seed = options.seeds.first, last = options.seeds.last,
     count = options.seeds.last - options.seeds.first + 1, done = 0, ms = 0, operations = 0, verdicts = {},
@@ -187,7 +188,7 @@ function M.run(scenario, options, replay)
   print_sum(self, wall_ms / 1000)
   print(("%s: %s"):format(verdict:upper(), scenario.name))
   if why then print((why:gsub("[^\n]+", "  %0"))) end
-  if self.failure then print("  run again: " .. replay(self.failure.seed)) end
+  if self.failure then print(("  run again: %s\n  shrink: %s"):format(commands(self.failure.seed))) end
   if self.failure and self.failure.kept then print("  report: " .. self.failure.kept .. "/report.html") end
   return { name = scenario.name, world = "sim", verdict = verdict, why = why, wall_ms = wall_ms }
 end

@@ -154,6 +154,7 @@ end
 --   name, world, seed, replay
 --   verdict   "pass", "fail", "undecided" or "skipped"
 --   why       the reason for the verdict
+--   rule      the name of the violated guarantee, if the failed check gives one
 --   lines     the output
 --   history   the operations of all clients
 --   happened  name of a kv.sometimes event -> whether it happened
@@ -208,6 +209,7 @@ function M.run(name, options, f, how)
   sandbox.leave()
   result.verdict, result.why = judge(self, ok, why, trace)
   result.why = result.why and texts.printable(tostring(result.why))
+  result.rule = type(why) == "table" and why.rule or nil
   result.cluster = self.cluster
   result.history = self.cluster and self.cluster.history or {}
   result.counts = self.cluster and self.cluster.counts or {}

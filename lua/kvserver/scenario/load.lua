@@ -1,6 +1,7 @@
 --- The load of a scenario: clients that read and write a few keys until the scenario stops them.
 local client = require "kvserver.scenario.client"
 local mistake = require "kvserver.mistake"
+local plans = require "kvserver.scenario.plan"
 local signature = require "kvserver.signature"
 local sim = require "kvserver.sim"
 local texts = require "kvserver.texts"
@@ -212,7 +213,7 @@ function M.start(cluster, options)
     timeout = options.timeout, operations = 0, workers = {}, watchers = {},
     think_ms = texts.ms(options.think, THINK), prefix = options.prefix or "k", from = cluster.world:now(),
   }, Load)
-  for i = 1, options.clients or 8 do
+  for i = 1, plans.clients(cluster, options.clients or 8) do
     local seed <const> = cluster.world.seed * 10000 + cluster.loads_count * 1000 + i
     local worker = setmetatable({
       load = self, random = sim.prng(seed), known = {}, versions = {}, written = 0,

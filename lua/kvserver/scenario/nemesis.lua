@@ -1,8 +1,15 @@
 --- Causes random faults in a scenario, until nemesis:stop.
 --
--- The table `faults` has a function for each fault. Such a function causes the fault, and returns:
+-- A nemesis draws a series of faults, each with a time, a name, a duration and a seed. A plan (kvserver.scenario.plan)
+-- can replace this series.
+--
+-- The table `faults` has a function for each name. Its first argument is the nemesis, with two more fields: `random`
+-- returns the random numbers of this fault, and `describe` takes the comment that the fault gets in a shrunk scenario.
+-- The function causes the fault, and returns:
 --   * a function that ends the fault; or nil if the fault is not possible at the moment, or ends by itself
 --   * the affected node, if the fault makes a node unavailable
+local config = require "kvserver.config"
+local plans = require "kvserver.scenario.plan"
 local signature = require "kvserver.signature"
 local sim = require "kvserver.sim"
 local texts = require "kvserver.texts"
@@ -16,6 +23,8 @@ Nemesis.__index = Nemesis
 local CALM_WITHIN <const> = "30s"
 local CHANGE_MS <const> = 1000 -- time to wait for the leader to commit a membership change
 local EVERY <const> = "2s"
+local FAULT_SEED_MAX <const> = 999999
+local IDLE_MS <const> = 3600000
 local LASTS <const> = "1s"
 local RETRANSMIT_US <const> = 400000
 
@@ -73,6 +82,7 @@ local faults = {}
 function faults.kill(self, options)
   local node <const> = claim(self)
   if not node then return nil end
+  self.describe(options.keep and "%s is killed" or "%s loses power", node.id)
   node:kill { lose_unsynced = not options.keep and self.cluster:can "lose_unsynced" }
   return function() node:start() end, node
 end
@@ -80,8 +90,15 @@ end
 function faults.pause(self)
   local node <const> = claim(self)
   if not node then return nil end
+  self.describe("%s is paused", node.id)
   node:pause()
   return function() node:resume() end, node
+end
+
+local function ids(nodes)
+  local list <const> = {}
+  for i, node in ipairs(nodes) do list[i] = node.id end
+  return table.concat(list, " ")
 end
 
 local function heal(self)
@@ -89,12 +106,15 @@ local function heal(self)
 end
 
 function faults.isolate(self)
-  self.cluster.net:isolate(draw_any(self))
+  local node <const> = draw_any(self)
+  self.describe("%s is separated from the others", node.id)
+  self.cluster.net:isolate(node)
   return heal(self)
 end
 
 function faults.oneway(self)
   local node <const> = draw_any(self)
+  self.describe("%s receives no messages", node.id)
   for _, other in ipairs(self.cluster:others(node)) do self.cluster.net:oneway(other, node) end
   return heal(self)
 end
@@ -106,12 +126,14 @@ function faults.halves(self)
     nodes[i], nodes[j] = nodes[j], nodes[i]
   end
   for i, node in ipairs(nodes) do table.insert(groups[i <= #nodes // 2 and 1 or 2], node) end
+  self.describe("the network is cut: %s | %s", ids(groups[1]), ids(groups[2]))
   self.cluster.net:partition(groups)
   return heal(self)
 end
 
 function faults.flaky(self)
   local node <const> = draw_any(self)
+  self.describe("messages from %s are slow, and some are lost", node.id)
   for _, other in ipairs(self.cluster:others(node)) do
     self.cluster.net:link(node, other, { delay = "5ms", jitter = "20ms", drop = 0.2 })
   end
@@ -121,6 +143,7 @@ end
 function faults.slow(self, options)
   local node <const> = claim(self)
   if not node then return nil end
+  self.describe("the disk of %s is slow", node.id)
   node.disk:slow(options.by or "50ms")
   return function() node.disk:restore() end, node
 end
@@ -128,6 +151,7 @@ end
 function faults.full(self)
   local node <const> = claim(self)
   if not node then return nil end
+  self.describe("the disk of %s is full", node.id)
   node.disk:full()
   return function() node.disk:restore() end, node
 end
@@ -189,16 +213,19 @@ end
 function faults.crash(self)
   local node <const> = claim(self)
   if not node then return nil end
+  self.describe("%s crashes", node.id)
   crash(self, node)
   return function() restart(self, node) end, node
 end
 
 function faults.crash_and_restart(self)
   local node <const> = draw_any(self)
+  self.describe("%s crashes and starts at once", node.id)
   if crash(self, node) then restart(self, node) end
 end
 
 function faults.power_cut(self)
+  self.describe "all nodes crash and start again"
   for _, node in ipairs(self.cluster:nodes()) do
     if crash(self, node) then later(self, self.random(10, 1500), function() restart(self, node) end) end
   end
@@ -207,6 +234,7 @@ end
 function faults.wipe(self)
   local node <const> = claim(self)
   if not node then return nil end
+  self.describe("%s crashes, and loses its disk if the others have the data", node.id)
   crash(self, node)
   self.sim:wipe(node.number) -- does nothing if too few other nodes have data
   return function() restart(self, node) end, node
@@ -217,6 +245,7 @@ end
 function faults.old_copy(self)
   local node <const> = claim(self)
   if not node then return nil end
+  self.describe("%s crashes, and may start with an old copy of its disk", node.id)
   crash(self, node)
   self.sim:use_copy(node.number) -- does nothing if the other nodes would be unable to detect the old copy
   restart(self, node)
@@ -239,6 +268,8 @@ function faults.change_members(self)
   elseif role then
     request.op, request.role = "update", role == "reader" and "voter" or "reader"
   end
+  self.describe("%s is asked to %s %s%s", leader.id, request.op, node.id,
+    request.op == "remove" and "" or " as a " .. request.role)
   local ms <const>, world <const> = self.random(500, 2000), self.cluster.world
   -- After a timeout, the leader may still make the change within another `ms` milliseconds, because the leader's clock
   -- may run at half speed.
@@ -249,6 +280,7 @@ end
 function faults.bit_rot(self)
   local node <const> = claim(self)
   if not node then return nil end
+  self.describe("%s crashes, and one of its files may be damaged", node.id)
   crash(self, node)
   self.sim:rot(node.number)
   return function() restart(self, node) end, node
@@ -257,17 +289,21 @@ end
 function faults.oneway_link(self)
   local from <const> = draw_any(self)
   local to <const> = draw(self, self.cluster:others(from))
+  self.describe("%s receives no messages from %s", to.id, from.id)
   self.cluster.net:oneway(from, to)
   return function() self.cluster.world:reconnect(from.id, to.id) end
 end
 
 function faults.link_down(self)
   local node <const> = draw_any(self)
-  self.sim:link_down(node.number, draw(self, self.cluster:others(node)).number)
+  local other <const> = draw(self, self.cluster:others(node))
+  self.describe("the connection between %s and %s breaks", node.id, other.id)
+  self.sim:link_down(node.number, other.number)
 end
 
 function faults.slow_disk(self)
   local node <const> = draw_any(self)
+  self.describe("the disk of %s is slow", node.id)
   self.sim:slow_disk(node.number, self.random(5, 400))
   return function() self.sim:slow_disk(node.number, 0) end
 end
@@ -279,6 +315,7 @@ local FAILING_CALLS <const> = { "sync", "write", "sync_directory", "rename", "re
 function faults.fail_disk(self)
   local node <const> = claim(self)
   if not node then return nil end
+  self.describe("the disk of %s fails", node.id)
   self.sim:fail_disk(node.number, {
     after = self.random(0, 20), call = FAILING_CALLS[self.random(#FAILING_CALLS + 3)], once = self.random(3) == 1,
   })
@@ -290,6 +327,7 @@ end
 function faults.full_disk(self)
   local nodes = self.random(3) == 1 and self.cluster:nodes() or { draw_any(self) }
   local is_small <const> = self.random(3) == 1
+  self.describe("little or no disk space is left on %s", ids(nodes))
   for _, node in ipairs(nodes) do
     local bytes <const> = is_small and self.random(50000, 500000) or self.random(0, 3) * self.random(50000)
     self.sim:set_free_space(node.number, bytes)
@@ -301,15 +339,21 @@ function faults.full_disk(self)
 end
 
 function faults.clock_rate(self)
-  draw(self, self.cluster:nodes()).clock:rate(0.5 + 1.5 * self.random())
+  local node <const>, rate <const> = draw(self, self.cluster:nodes()), 0.5 + 1.5 * self.random()
+  self.describe("the clock of %s runs at %.2f times the normal speed", node.id, rate)
+  node.clock:rate(rate)
 end
 
 function faults.transfer(self)
   local leader <const> = self.cluster:leader()
-  if leader then leader:transfer(draw(self, self.cluster:others(leader))) end
+  if not leader then return end
+  local to <const> = draw(self, self.cluster:others(leader))
+  self.describe("%s transfers its leadership to %s", leader.id, to.id)
+  leader:transfer(to)
 end
 
 function faults.storm(self)
+  self.describe "all links are slow and unreliable"
   set_net(self, {
     delay_us = self.random(100, 20000), jitter_us = self.random(100, 60000), loss = 0.3 * self.random(),
     duplicate = 0.3 * self.random(), reorder = self.random(), tail = 0.1 * self.random(),
@@ -326,7 +370,9 @@ end
 
 function faults.late_link(self)
   local from <const> = draw_any(self)
-  delay_link(self, from, draw(self, self.cluster:others(from)))
+  local to <const> = draw(self, self.cluster:others(from))
+  self.describe("messages from %s to %s are up to 3 s late", from.id, to.id)
+  delay_link(self, from, to)
   return reset_net(self)
 end
 
@@ -338,6 +384,7 @@ end
 function faults.slow_leader(self)
   local leader <const> = self.cluster:leader()
   if not leader then return nil end
+  self.describe("the leader %s has a slow clock, and its messages are lost", leader.id)
   leader.clock:rate(0.5)
   for _, node in ipairs(self.cluster:others(leader)) do
     local is_slow <const> = self.random(2) == 1
@@ -365,6 +412,7 @@ function faults.relapse(self)
   local old <const> = self.cluster:leader()
   if not old then return nil end
   local follower <const>, world <const> = draw(self, self.cluster:others(old)), self.cluster.world
+  self.describe("%s loses and regains the leadership; replies of %s are late", old.id, follower.id)
   delay_link(self, follower, old)
   self.cluster.net:partition { { old, follower }, self.cluster:others(old, follower) }
   local deadline <const>, has_joined = world:now() + self.random(2000, 4000), false
@@ -387,6 +435,7 @@ end
 
 -- For up to 4 s, kills every new leader soon after its election, and restarts the node after a short time.
 function faults.hunt(self)
+  self.describe "for up to 4 s, each leader crashes and starts again"
   local world <const>, last_term = self.cluster.world, 0
   local deadline <const> = world:now() + self.random(500, 4000)
   while not self.stopped and world:now() < deadline do
@@ -420,13 +469,78 @@ local MIXED <const> = {
 }
 local NAMES <const> = { "kill", "partition", "pause", "disk", "mixed" }
 local NEEDS <const> = { pause = "pause", partition = "net.cut", disk = "disk.slow", mixed = "clock" }
+local KIND_OF <const> = {}
+for kind, names in pairs(KINDS) do
+  for _, name in ipairs(names) do KIND_OF[name] = kind end
+end
 
-local function strike(self, fault, ms, options)
-  local undo, node = faults[fault](self, options)
-  if not undo then return false end
-  wait(self, ms)
-  undo()
-  if node then self.disturbed[node] = nil end
+--- Returns the sorted names of all faults that a plan can have.
+function M.names()
+  return config.sorted_keys(faults)
+end
+
+-- Returns a function that draws the next fault of one kind. These faults do not overlap.
+local function series(self, kind, options, random)
+  local every <const>, lasts <const> = texts.ms(options.every, EVERY), texts.ms(options.lasts, LASTS)
+  local list, at = {}, math.ceil(self.cluster.world:now())
+  for _, name in ipairs(options.kinds or KINDS[kind]) do
+    if kind ~= "disk" or self.cluster:can("disk." .. name) then list[#list + 1] = name end
+  end
+  return function()
+    if #list == 0 then return nil end
+    local fault <const> = {
+      at = at + 1 + math.floor(every * (0.5 + random())), name = list[random(#list)],
+      lasts = math.ceil(lasts * (0.5 + random())),
+    }
+    at = fault.at + fault.lasts
+    return fault
+  end
+end
+
+-- Returns a function that draws the next fault from the table MIXED. Several of these faults can be active at the same
+-- time.
+local function mixed_series(self, _, options, random)
+  local every <const>, urn = texts.ms(options.every, EVERY), {}
+  local at = math.ceil(self.cluster.world:now())
+  for _, row in ipairs(MIXED) do
+    for _ = 1, row[2] do urn[#urn + 1] = row end
+  end
+  return function()
+    local name <const>, _, min, max = table.unpack(urn[random(#urn)])
+    at = at + math.ceil(every * 2 * random())
+    return { at = at, name = name, lasts = min and random(min, max) }
+  end
+end
+
+-- Returns a function that returns the next random fault, in the order of time. The faults depend only on the seed and
+-- on the start of the nemesis, not on the state of the cluster.
+local function random_faults(self)
+  local random <const>, all <const> = sim.prng(self.cluster.world.seed + 7 * self.number), {}
+  for _, kind in ipairs(NAMES) do
+    if self.spec[kind] then
+      local next_fault <const> = (kind == "mixed" and mixed_series or series)(self, kind, self.spec[kind], random)
+      all[#all + 1] = { next_fault = next_fault, fault = next_fault() }
+    end
+  end
+  return function()
+    local first
+    for _, one in ipairs(all) do
+      if one.fault and (not first or one.fault.at < first.fault.at) then first = one end
+    end
+    if not first then return nil end
+    local fault <const> = first.fault
+    first.fault, fault.seed, fault.nemesis = first.next_fault(), random(FAULT_SEED_MAX), self.number
+    return fault
+  end
+end
+
+-- Returns a function that returns the next fault of a plan.
+local function planned_faults(self, list)
+  local i = 0
+  return function()
+    repeat i = i + 1 until not list[i] or list[i].nemesis == self.number
+    return list[i]
+  end
 end
 
 local function count(self, name)
@@ -434,33 +548,32 @@ local function count(self, name)
   self.cluster:count(name)
 end
 
-local function work(self, kind, options)
-  local every <const>, lasts <const> = texts.ms(options.every, EVERY), texts.ms(options.lasts, LASTS)
-  local list = {}
-  for _, fault in ipairs(options.kinds or KINDS[kind]) do
-    if kind ~= "disk" or self.cluster:can("disk." .. fault) then list[#list + 1] = fault end
-  end
-  while not self.stopped do
-    wait(self, every * (0.5 + self.random()))
-    if self.stopped then return end
-    local fault <const> = draw(self, list)
-    if fault and strike(self, fault, lasts * (0.5 + self.random()), options) ~= false then count(self, kind) end
-  end
+-- Causes one fault, and ends it. The fault has its own random numbers, so that its choices stay the same if other
+-- faults are removed from the plan.
+local function strike(nemesis, fault)
+  if nemesis.stopped then return end
+  local kind <const> = KIND_OF[fault.name]
+  local options <const> = nemesis.spec[kind]
+  if not kind then nemesis.cluster:need(NEEDS.mixed) end
+  local self <const> = setmetatable({ random = sim.prng(fault.seed) }, { __index = nemesis })
+  self.describe = plans.begin_fault(self.cluster, fault)
+  if not options then count(self, fault.name) end
+  local undo, node = faults[fault.name](self, options or {})
+  if not undo then return end
+  if options then count(self, kind) end
+  wait(self, fault.lasts or 0)
+  undo()
+  if node then self.disturbed[node] = nil end
 end
 
--- Starts random faults from the table MIXED. Each fault has its own task, so several faults can be active at the same
--- time.
-local function work_mixed(self, _, options)
-  local every <const>, urn = texts.ms(options.every, EVERY), {}
-  for _, row in ipairs(MIXED) do
-    for _ = 1, row[2] do urn[#urn + 1] = row end
-  end
+-- Starts a task for each fault, at the time of the fault. Waits for nemesis:stop even after the last fault, so that
+-- the tasks run in the same order with random faults as with a plan of these faults.
+local function work(self, next_fault)
+  local world <const> = self.cluster.world
   while not self.stopped do
-    wait(self, every * 2 * self.random())
-    if self.stopped then return end
-    local fault <const>, _, min, max = table.unpack(draw(self, urn))
-    count(self, fault)
-    self.tasks[#self.tasks + 1] = self.cluster.world:spawn(strike, self, fault, min and self.random(min, max) or 0, {})
+    local fault <const> = next_fault()
+    wait(self, fault and math.max(0, fault.at - world:now()) or IDLE_MS)
+    if fault and not self.stopped then self.tasks[#self.tasks + 1] = world:spawn(strike, self, fault) end
   end
 end
 
@@ -481,23 +594,23 @@ end
 -- time, and they sometimes affect a majority of the nodes. The only option is `every`
 -- @return the nemesis: `counts`, `:stop()`
 function M.start(cluster, spec)
+  cluster.nemeses_count = (cluster.nemeses_count or 0) + 1
   local self = setmetatable({
-    cluster = cluster, disturbed = {}, counts = {}, tasks = {}, sleepers = {},
-    random = sim.prng(cluster.world.seed + 7),
+    cluster = cluster, number = cluster.nemeses_count, spec = {}, disturbed = {}, counts = {}, tasks = {},
+    sleepers = {},
   }, Nemesis)
-  if spec.mixed and cluster:can(NEEDS.mixed) then
-    local config <const> = cluster.world.config
-    self.is_mixed, self.sim, self.net, self.has_connections = true, cluster.world.inner, config.net or {},
-      config.connections
-  end
   for _, kind in ipairs(NAMES) do
     local can <const> = not NEEDS[kind] or cluster:can(NEEDS[kind])
     if spec[kind] and not can then cluster.log("this world does not support the fault %s", kind) end
-    if spec[kind] and can then
-      local f <const> = kind == "mixed" and work_mixed or work
-      self.tasks[#self.tasks + 1] = cluster.world:spawn(f, self, kind, spec[kind])
-    end
+    self.spec[kind] = can and spec[kind] or nil
   end
+  if cluster:can(NEEDS.mixed) then
+    local world <const> = cluster.world
+    self.is_mixed, self.sim, self.net, self.has_connections = self.spec.mixed ~= nil, world.inner,
+      world.config.net or {}, world.config.connections
+  end
+  local planned <const> = plans.begin_nemesis(cluster)
+  self.tasks[1] = cluster.world:spawn(work, self, planned and planned_faults(self, planned) or random_faults(self))
   return self
 end
 

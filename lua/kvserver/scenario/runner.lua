@@ -1,10 +1,12 @@
 --- Runs the scenarios of a file according to the command line, and prints the results.
 local arguments = require "kvserver.arguments"
 local campaign = require "kvserver.scenario.campaign"
+local candidate = require "kvserver.scenario.shrink.candidate"
 local options_table = require "kvserver.options"
 local prompt = require "kvserver.scenario.prompt"
 local report = require "kvserver.scenario.report"
 local execution = require "kvserver.scenario.execution"
+local shrink = require "kvserver.scenario.shrink"
 local texts = require "kvserver.texts"
 local uv = require "luv"
 local worlds = require "kvserver.world"
@@ -13,6 +15,7 @@ local M = {}
 
 local USAGE <const> = "kvserver --script FILE [OPTIONS]"
 local JOBS_MAX <const> = 1024
+local EXIT_INTERRUPTED <const> = 130
 
 --- Parses a range of seeds, "A..B". Returns a table with first and last; or nil and what was expected.
 function M.range(text)
@@ -32,8 +35,10 @@ M.options = {
     help = "Seed of all random choices (default: random, and printed)" },
   { flag = "--seeds", argument = "A..B", parse = M.range,
     help = "Run each scenario with these seeds, until a seed fails; only in sim" },
+  { flag = "--shrink",
+    help = "Reduce the failure of --seed to few faults, and write a scenario with them, shrunk.lua; only in sim" },
   { flag = "--jobs", argument = "N", parse = options_table.integer(1, JOBS_MAX),
-    help = "Number of seeds to run in parallel (default: one per processor)" },
+    help = "Number of parallel runs of --seeds or --shrink (default: one per processor)" },
   { flag = "--only", argument = "PATTERN", help = "Run only the scenarios whose name matches this Lua pattern" },
   { flag = "--until", argument = "EVENT", parse = options_table.integer(1, math.maxinteger),
     help = "Stop before the event with this number, and open a Lua prompt; only in sim" },
@@ -47,6 +52,7 @@ M.options = {
   { flag = "--quiet", help = "Print results only" },
   { flag = "--no-report", hidden = true, help = "With --seeds: do not repeat a failed seed to write its report" },
   { flag = "--worker", hidden = true, help = "Print a line of JSON for each seed" },
+  { flag = "--candidate", hidden = true, help = "Run the candidate of --shrink that stdin describes" },
 }
 
 -- ---- arguments ----
@@ -64,7 +70,16 @@ local function read(list)
   if options.seed and options.seeds then usage "--seed and --seeds: expected only one of them" end
   if options["until"] and not options.seed then usage "--until: expected together with --seed" end
   if options.worker and not options.seeds then usage "--worker: expected together with --seeds" end
-  if options.jobs and not options.seeds then arguments.warn "--jobs: has no effect without --seeds" end
+  if options.shrink and options.world ~= "sim" then
+    usage "--shrink: requires --world sim, because only the simulator repeats a run exactly"
+  end
+  if options.shrink and not options.seed then
+    usage "--shrink: expected together with --seed; to find a seed that fails, run --seeds without --shrink"
+  end
+  if options.shrink and options["until"] then usage "--shrink and --until: expected only one of them" end
+  if options.jobs and not options.seeds and not options.shrink then
+    arguments.warn "--jobs: has no effect without --seeds or --shrink"
+  end
   return options
 end
 
@@ -85,17 +100,26 @@ local function quoted(text)
   return "'" .. text:gsub("'", [['\'']]) .. "'"
 end
 
+-- Returns a command line that runs one scenario of the file, with `words` as its first options.
+local function command_line(options, name, words)
+  local file <const> = options.file:find "^[%w_./+-]+$" and options.file or quoted(options.file)
+  local only <const> = options.alone and "" or " --only " .. quoted("^" .. name:gsub("%p", "%%%0") .. "$")
+  local how_long <const> = options["for"] and " --for " .. options["for"] or ""
+  local slack <const> = options.slack and " --slack " .. options.slack or ""
+  return ("kvserver --script %s %s%s"):format(file, words, how_long .. slack .. only)
+end
+
+local function shrink_line(options, name, seed)
+  return command_line(options, name,
+    ("--seed %d --shrink --report %s"):format(seed, texts.shell_word(options.report or "reports")))
+end
+
 --- Returns the command line that replays a run.
 -- @tparam table options the options of the run, with `file` and `alone` (true: the file has only one scenario)
 -- @tparam table result seed, name
 -- @treturn string
 function M.replay_line(options, result)
-  local file <const> = options.file:find "^[%w_./+-]+$" and options.file or quoted(options.file)
-  local only <const> = options.alone and "" or " --only " .. quoted("^" .. result.name:gsub("%p", "%%%0") .. "$")
-  local how_long <const> = options["for"] and " --for " .. options["for"] or ""
-  local slack <const> = options.slack and " --slack " .. options.slack or ""
-  return ("kvserver --script %s --world %s --seed %d%s"):format(file, options.world, result.seed,
-    how_long .. slack .. only)
+  return command_line(options, result.name, ("--world %s --seed %d"):format(options.world, result.seed))
 end
 
 local function is_in(list, item)
@@ -105,8 +129,9 @@ local function is_in(list, item)
   return false
 end
 
--- Runs a scenario once, writes its report, and closes its world.
-local function run_once(scenario, options, seed)
+-- Runs a scenario once, writes its report, and closes its world. `listener` gets the lines of output, if they are not
+-- printed.
+local function run_once(scenario, options, seed, listener)
   local worlds_of <const> = scenario.options.worlds
   if worlds_of and not is_in(worlds_of, options.world) then
     return { name = scenario.name, world = options.world, seed = seed, verdict = "skipped", lines = {}, history = {},
@@ -117,7 +142,7 @@ local function run_once(scenario, options, seed)
     world = options.world, seed = seed, directory = folder and folder.path, record = folder ~= nil,
     replay = M.replay_line(options, { name = scenario.name, seed = seed }), stop_at = options["until"],
     on_stop = prompt.run, for_time = options["for"], by_hand = scenario.by_hand, slack = options.slack,
-    listener = not options.quiet and function(line) print(report.line_text(line)) end or nil,
+    listener = not options.quiet and function(line) print(report.line_text(line)) end or listener,
   })
   report.write(folder, result)
   if result.cluster then result.cluster:destroy() end
@@ -144,6 +169,10 @@ local function run_and_print(scenario, options, seed)
       print(("  add --until %d to stop just before the end"):format(result.events))
     end
   end
+  local had_random_faults <const> = result.cluster and result.cluster.nemeses_count and not scenario.plan
+  if result.verdict == "fail" and options.world == "sim" and had_random_faults then
+    print("  shrink: " .. shrink_line(options, scenario.name, seed))
+  end
   local aim <const> = options["until"]
   if aim and result.events and result.events < aim - 1 then print(("  the run ended before event %d"):format(aim)) end
   if result.kept then print("  report: " .. result.kept .. "/report.html") end
@@ -163,11 +192,12 @@ end
 --- Runs scenarios. Ends the program if the arguments are invalid.
 -- @tparam table list the declared scenarios: {{name=, options=, f=}, ...}
 -- @tparam {string,...} given the arguments
--- @treturn integer the exit code: 1 if a scenario failed, otherwise 0
+-- @treturn integer the exit code: 1 if a scenario failed, 130 if Ctrl-C ended --shrink, otherwise 0
 function M.run(list, given)
   io.stdout:setvbuf("line")
   local options <const> = read(given)
   options.file, options.alone = arg and arg[0] or "FILE", #list == 1
+  if options.candidate then return candidate.work(list, options, run_once) end
   local chosen <const> = choose(list, options.only)
   if options.worker then return campaign.work(chosen, options, run_once) end
   if options.junit then -- a wrong path must not be noticed only after a long run
@@ -178,8 +208,11 @@ function M.run(list, given)
   for i, scenario in ipairs(chosen) do
     if options.seeds then
       results[i] = campaign.run(scenario, options, function(seed)
-        return M.replay_line(options, { name = scenario.name, seed = seed })
+        return M.replay_line(options, { name = scenario.name, seed = seed }), shrink_line(options, scenario.name, seed)
       end)
+    elseif options.shrink then
+      results[i] = shrink.run(scenario, options)
+      if results[i].is_interrupted then return EXIT_INTERRUPTED end
     else
       results[i] = run_and_print(scenario, options, options.seed or scenario.seed or math.random(1 << 31))
     end

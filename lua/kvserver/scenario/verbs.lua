@@ -38,6 +38,12 @@ M.kv = {
     worlds = { items = WORLD }, sim = "function",
   }).kind), F },
   by_hand = { NAME, required("seed", "integer"), F },
+  with_faults = { NAME, required("plan", { needs = { "faults" }, fields = {
+    seed = "integer", nodes = NODES_COUNT, clients = "count", duration = "duration", slack = "duration",
+    faults = { items = { needs = { "at", "fault" }, fields = {
+      at = "duration", fault = "string", lasts = "duration", seed = "integer", nemesis = "count",
+    } } },
+  } }), F },
   cluster = { options(CLUSTER, {
     world = WORLD, seed = "integer", directory = "string", record = "boolean", sim = "table", log = "function",
   }) },
