@@ -149,7 +149,8 @@ end
 
 --- Returns a text that identifies the failed check. Two runs fail in the same way if their texts are equal. The text is
 -- the first of these that exists: the name of the condition, the violated rule, the file and line of the assertion, and
--- the first line of the message without its numbers, quotations and parentheses.
+-- the first line of the message without its numbers, quotations and parentheses. A rule of the simulator has several
+-- checks, so its violations are compared by their messages.
 -- @tparam table outcome verdict, why, rule, condition, has_crashed
 -- @treturn ?string nil unless the run has failed
 function M.check_of(outcome)
@@ -159,7 +160,7 @@ function M.check_of(outcome)
     local rest <const> = line:sub(#outcome.condition + 3)
     return ("condition %s %s"):format(outcome.condition, position_of(rest) or "")
   end
-  if outcome.rule then return "rule " .. outcome.rule end
+  if outcome.rule and not line:find "^at [%d.]+ s: " then return "rule " .. outcome.rule end
   if outcome.has_crashed then return line end
   return position_of(line) or (line:gsub("%b()", ""):gsub('%b""', "0"):gsub("%d m?s%f[%W]", "0")
     :gsub("[%w_./-]*%d[%w_./-]*", "#"):gsub("#[#, ]*", "# "))

@@ -23,9 +23,10 @@ end
 -- Returns the absolute templates of package.path with which the text finds the user's own modules.
 local function module_templates(text, folder)
   local templates <const>, seen <const> = {}, {}
+  local path <const> = ("%s/?.lua;%s/?/init.lua;%s"):format(folder, folder, package.path)
   for name in text:gmatch "require[%s(]*[\"']([^\"'\n]+)" do
     local is_built_in <const> = package.preload[name] or type(package.searchers[EMBEDDED_SEARCHER](name)) == "function"
-    for template in (is_built_in and "" or package.path .. ";" .. folder .. "/?.lua"):gmatch "[^;]+" do
+    for template in (is_built_in and "" or path):gmatch "[^;]+" do
       if package.searchpath(name, template) then
         local absolute <const> = template:find "^/" and template or uv.cwd() .. "/" .. template:gsub("^%./", "")
         if not seen[absolute] then templates[#templates + 1], seen[absolute] = absolute, true end

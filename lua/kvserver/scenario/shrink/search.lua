@@ -22,6 +22,7 @@ local DELAY_MS_MAX <const> = 200    -- by which a variant is later
 local SEED_MAX <const> = 9999
 local MARGIN_MS <const>, MARGIN_SHARE <const> = 2000, 0.25 -- how much later than expected a candidate may fail
 local TAIL_MAX <const> = 8
+local TAIL_MS <const> = 12000       -- a failure that comes later after the last fault is found by a check at the end
 local LEAD_MS <const> = { 100, 1000, 2000, 4000 } -- times from the start of the nemesis to the first fault
 local GAP_MS <const> = 1000         -- a longer time between two faults is worth shortening
 local NODES_MIN <const> = 3         -- a smaller cluster tolerates no fault, so it fails for other reasons
@@ -151,6 +152,7 @@ end
 -- Many failures need only the last few faults. At the start of a run, these faults are cheap to try.
 local function keep_last(self)
   local faults <const>, count = self.best.faults, 1
+  if #faults == 0 or self.outcome.ms - faults[#faults].at > TAIL_MS then return end
   while count <= TAIL_MAX and count < #faults do
     local list <const> = {}
     for _, lead_ms in ipairs(LEAD_MS) do
@@ -164,9 +166,11 @@ end
 local function remove_chunks(self)
   local size = #self.best.faults // 2
   while size > 0 do
-    local faults <const>, list <const> = self.best.faults, {}
+    local faults <const>, list <const>, ms <const> = self.best.faults, {}, self.outcome.ms
     for first = 1, #faults, size do list[#list + 1] = with_faults(self, without(faults, first, first + size - 1)) end
-    size = try(self, list) and math.min(size, #self.best.faults // 2) or size // 2
+    local is_smaller <const> = try(self, list)
+    if self.outcome.ms < ms - TAIL_MS then keep_last(self) end -- the failure has other last faults
+    size = is_smaller and math.min(size, #self.best.faults // 2) or size // 2
   end
 end
 
