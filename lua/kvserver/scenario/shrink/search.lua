@@ -16,8 +16,9 @@ local task = require "kvserver.task"
 
 local M = {}
 
-local VARIANTS_MAX <const> = 9
-local RUNS_PER_STEP <const> = 48    -- a step with many candidates tries fewer variants of each
+local VARIANTS_MAX <const> = 12
+local STEP_MS <const> = 1200000     -- the virtual time that the runs of one step may take if it has variants
+local START_MS <const> = 6000       -- the start of a process costs as much as this virtual time
 local DELAY_MS_MAX <const> = 200    -- by which a variant is later
 local SEED_MAX <const> = 9999
 local MARGIN_MS <const>, MARGIN_SHARE <const> = 2000, 0.25 -- how much later than expected a candidate may fail
@@ -116,10 +117,14 @@ local function variant(self, candidate, number)
   return changed(candidate, { plan = changed(candidate.plan, { faults = faults }) })
 end
 
--- Like accept_first, but also tries variants of the candidates.
+-- Like accept_first, but also tries variants of the candidates: many if the runs are few and short.
 local function try(self, candidates, is_better)
   local list <const> = table.move(candidates, 1, #candidates, 1, {})
-  for number = 2, math.min(VARIANTS_MAX, RUNS_PER_STEP // math.max(1, #candidates)) do
+  local cost_ms = 1
+  for _, candidate in ipairs(candidates) do
+    cost_ms = cost_ms + START_MS + (limit_of(self, candidate) or self.outcome.ms)
+  end
+  for number = 2, math.min(VARIANTS_MAX, STEP_MS // cost_ms) do
     for _, candidate in ipairs(candidates) do list[#list + 1] = variant(self, candidate, number) end
   end
   return accept_first(self, list, is_better)
@@ -164,13 +169,19 @@ local function keep_last(self)
 end
 
 local function remove_chunks(self)
-  local size = #self.best.faults // 2
+  local size, place = #self.best.faults // 2, 1
   while size > 0 do
     local faults <const>, list <const>, ms <const> = self.best.faults, {}, self.outcome.ms
-    for first = 1, #faults, size do list[#list + 1] = with_faults(self, without(faults, first, first + size - 1)) end
-    local is_smaller <const> = try(self, list)
+    local chunks <const> = (#faults + size - 1) // size
+    for i = 1, chunks do -- begins where the last chunk was removed, because the chunks before it have just been tried
+      local first <const> = ((place - 1) // size + i - 1) % chunks * size + 1
+      list[i] = with_faults(self, without(faults, first, first + size - 1))
+      list[i].first = first
+    end
+    local found <const> = try(self, list)
+    place = found and found.first or 1
     if self.outcome.ms < ms - TAIL_MS then keep_last(self) end -- the failure has other last faults
-    size = is_smaller and math.min(size, #self.best.faults // 2) or size // 2
+    size = found and math.min(size, #self.best.faults // 2) or size // 2
   end
 end
 
