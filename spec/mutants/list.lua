@@ -116,7 +116,7 @@ local mutants = {
   {
     name = "compares-durable-log", seen = "canonical/raft#386",
     bug = "a voter compares the candidate's log only with the entries that are on the voter's disk",
-    expect = { "completeness", "commitment", "state machine safety", "assertion" },
+    expect = { "completeness", "commitment", "state machine safety", "log matching", "assertion" },
     edits = { { CORE .. "election.c",
       "  if (vote->last_term != raft->last_term) return vote->last_term > raft->last_term;\n"
         .. "  return vote->last_index >= raft->last_index;",

@@ -119,7 +119,7 @@ local function print_summary(search, first, wall_ms)
   end
   local parts <const> = file.settings(search.best)
   if not search.outcome.has_crashed then table.insert(parts, 1, "fails at " .. texts.duration(search.outcome.ms)) end
-  parts[#parts + 1] = ("%d runs in %s"):format(search.runs + 1, texts.duration(wall_ms))
+  parts[#parts + 1] = ("%d run%s in %s"):format(search.runs + 1, search.runs > 0 and "s" or "", texts.duration(wall_ms))
   print("  " .. table.concat(parts, ", "))
 end
 
