@@ -779,7 +779,7 @@ local mutants = {
   {
     name = "snapshot-name-not-durable", seen = "etcd#6368",
     bug = "the directory is not synced when a snapshot gets its name",
-    expect = { "disk" },
+    expect = { "disk", "tokens" },
     edits = { { STORE .. "snapshot_files.c", "  status = disk->ops->sync_directory(disk, SNAPSHOT_DIRECTORY, err);\n",
       "" } },
   },
@@ -831,7 +831,7 @@ local mutants = {
   {
     name = "sessions-not-restored", seen = "redisraft#568",
     bug = "the dedupe table is lost when a node starts from a snapshot",
-    expect = { "exactly once", "state machine safety" },
+    expect = { "exactly once", "state machine safety", "disk" },
     edits = { { "src/kvsm/kvsm_restore.c", "    kvsm_replace_state(sm, restore->state);",
       "    kvmap_destroy(restore->state->clients);\n    restore->state->clients = kvmap_create();\n"
         .. "    kvmap_destroy(restore->state->by_index);\n    restore->state->by_index = kvmap_create();\n"
