@@ -116,7 +116,7 @@ local mutants = {
   {
     name = "compares-durable-log", seen = "canonical/raft#386",
     bug = "a voter compares the candidate's log only with the entries that are on the voter's disk",
-    expect = { "completeness", "commitment", "state machine safety", "assertion" },
+    expect = { "completeness", "commitment", "state machine safety", "log matching", "assertion" },
     edits = { { CORE .. "election.c",
       "  if (vote->last_term != raft->last_term) return vote->last_term > raft->last_term;\n"
         .. "  return vote->last_index >= raft->last_index;",
@@ -779,7 +779,7 @@ local mutants = {
   {
     name = "snapshot-name-not-durable", seen = "etcd#6368",
     bug = "the directory is not synced when a snapshot gets its name",
-    expect = { "disk" },
+    expect = { "disk", "tokens" },
     edits = { { STORE .. "snapshot_files.c", "  status = disk->ops->sync_directory(disk, SNAPSHOT_DIRECTORY, err);\n",
       "" } },
   },
@@ -831,7 +831,7 @@ local mutants = {
   {
     name = "sessions-not-restored", seen = "redisraft#568",
     bug = "the dedupe table is lost when a node starts from a snapshot",
-    expect = { "exactly once", "state machine safety" },
+    expect = { "exactly once", "state machine safety", "disk" },
     edits = { { "src/kvsm/kvsm_restore.c", "    kvsm_replace_state(sm, restore->state);",
       "    kvmap_destroy(restore->state->clients);\n    restore->state->clients = kvmap_create();\n"
         .. "    kvmap_destroy(restore->state->by_index);\n    restore->state->by_index = kvmap_create();\n"

@@ -2,6 +2,7 @@
 local client = require "kvserver.scenario.client"
 local config = require "kvserver.config"
 local mistake = require "kvserver.mistake"
+local plans = require "kvserver.scenario.plan"
 local signature = require "kvserver.signature"
 local sim = require "kvserver.sim"
 local texts = require "kvserver.texts"
@@ -239,7 +240,7 @@ function M.start(cluster, options)
     think_ms = texts.ms(options.think, THINK), prefix = options.prefix or "k", from = cluster.world:now(),
   }, Load)
   for _, choice in ipairs(choices) do self.done[choice.name] = 0 end
-  for i = 1, options.clients or 8 do
+  for i = 1, plans.clients(cluster, options.clients or 8) do
     local seed <const> = cluster.world.seed * 10000 + cluster.loads_count * 1000 + i
     local worker = setmetatable({
       load = self, random = sim.prng(seed), known = {}, versions = {}, written = 0,
