@@ -116,7 +116,9 @@ describe("each declared function", function()
       nemesis = c:nemesis {}, ["client:"] = c:client(), watch = c:client():watch { prefix = "", after = 1 },
       client = client, Client = client.connect("127.0.0.1:" .. node:port()), process = process, Process = child,
       cluster = require "kvserver.cluster", Cluster = cluster, admin_client = admin_client,
+      program = c:program { "true" }, fault = c:fault { kind = "503", path = "/unused" },
     }
+    owners.fault:stop()
     local in_c <const> = {
       ["server.start"] = server.start,
       ["httpclient.open"] = httpclient.open, ["httpserver.open"] = require("kvserver.httpserver").open,
