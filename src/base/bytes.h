@@ -38,17 +38,19 @@ static inline int bytes_compare(struct bytes a, struct bytes b) {
 
 /* Stores the lowest `bytes` bytes of `value`. Returns the address after the stored bytes. */
 static inline uint8_t *le_store(uint8_t *at, uint64_t value, size_t bytes) {
-#pragma GCC unroll 8 /* with a constant size, the loop becomes one instruction */
-  for (size_t i = 0; i < bytes; i++)
-    at[i] = (uint8_t)(value >> (8 * i));
+#if __BYTE_ORDER__ == __ORDER_BIG_ENDIAN__
+  value = __builtin_bswap64(value);
+#endif
+  memcpy(at, &value, bytes); /* with a constant size, this is one instruction */
   return at + bytes;
 }
 
 static inline uint64_t le_load(const uint8_t *at, size_t bytes) {
   uint64_t value = 0;
-#pragma GCC unroll 8 /* with a constant size, the loop becomes one instruction */
-  for (size_t i = 0; i < bytes; i++)
-    value |= (uint64_t)at[i] << (8 * i);
+  memcpy(&value, at, bytes);
+#if __BYTE_ORDER__ == __ORDER_BIG_ENDIAN__
+  value = __builtin_bswap64(value);
+#endif
   return value;
 }
 

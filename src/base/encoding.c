@@ -104,6 +104,8 @@ size_t utf8_valid_prefix(struct bytes view) {
   while (at < view.len) {
     while (view.len - at >= 32 && ascii32(view.data + at))
       at += 32;
+    while (view.len - at >= 8 && (le_load(view.data + at, 8) & UINT64_C(0x8080808080808080)) == 0)
+      at += 8;
     while (at < view.len && view.data[at] < 0x80)
       at++;
     if (at == view.len) break;

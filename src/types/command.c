@@ -98,7 +98,7 @@ static void append_head(struct buffer *out, const struct command *command) {
 /* Each take_* function reads a value and moves the cursor to the byte after it. Returns false if the value is
  * incomplete or invalid; then the position of the cursor is undefined. */
 
-static bool take_counted(struct bytes *cursor, struct bytes *out) {
+static inline bool take_counted(struct bytes *cursor, struct bytes *out) {
   uint64_t len;
   return bytes_take_le(cursor, 4, &len) && bytes_take(cursor, (size_t)len, out);
 }

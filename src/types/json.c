@@ -235,14 +235,15 @@ static bool read_colon(struct json_reader *reader) {
 
 /* ---- strings ---- */
 
-/* Returns whether any of the 16 bytes must be escaped. The compiler uses SIMD instructions for the vector type. */
-static bool must_escape16(const uint8_t *at) {
+/* Returns how many of the 16 bytes precede the first one that must be escaped. The compiler uses SIMD instructions for
+ * the vector type. */
+static size_t plain_of_16(const uint8_t *at) {
   uint8_t __attribute__((vector_size(16))) bytes;
-  uint64_t halves[2];
   memcpy(&bytes, at, sizeof bytes);
   int8_t __attribute__((vector_size(16))) found = (bytes < 0x20) | (bytes == '"') | (bytes == '\\');
-  memcpy(halves, &found, sizeof halves);
-  return (halves[0] | halves[1]) != 0;
+  uint64_t low = le_load((const uint8_t *)&found, 8), high = le_load((const uint8_t *)&found + 8, 8);
+  if ((low | high) == 0) return 16;
+  return low != 0 ? (size_t)__builtin_ctzll(low) / 8 : 8 + (size_t)__builtin_ctzll(high) / 8;
 }
 
 static bool must_escape(uint8_t c) {
@@ -251,8 +252,10 @@ static bool must_escape(uint8_t c) {
 
 size_t json_plain_bytes(struct bytes text) {
   size_t at = 0;
-  while (text.len - at >= 16 && !must_escape16(text.data + at))
-    at += 16;
+  for (; text.len - at >= 16; at += 16) {
+    size_t plain = plain_of_16(text.data + at);
+    if (plain < 16) return at + plain;
+  }
   while (at < text.len && !must_escape(text.data[at]))
     at++;
   return at;
