@@ -318,13 +318,35 @@ describe("kvsm", function()
       apply { op = "put", key = "k", value = "old" }
       local entries = {}
       for i = 1, 5000 do entries[i] = { key = "k" .. i, value = "v" } end
-      for _ = 1, 15 do assert.is_nil(sm:apply_part(2, { op = "mput", entries = entries })) end
+      for _ = 1, 12 do assert.is_nil(sm:apply_part(2, { op = "mput", entries = entries })) end
       assert(sm:restore(other:snapshot()))
       assert.same(other:stats(), sm:stats())
       apply { op = "delete", key = "k" }
       assert.same({}, (sm:scan {}))
       repeat until not sm:reclaim(1000)
     end)
+
+    it("change the right keys of a state that is large enough for prefetching", seeded.run(function(random)
+      local sm <close>, apply = machine()
+      local model, entries = {}, {}
+      for i = 1, 20481 do entries[i] = { key = ("k%05d"):format(2 * i), value = "old" } end -- a last leaf with one key
+      for round = 1, 4 do
+        apply { op = "mput", entries = entries }
+        for _, entry in ipairs(entries) do model[entry.key] = entry.value end
+        local keys = { "a", "k", "z" }
+        for i = #keys + 1, 1421 + round do keys[i] = ("k%05d"):format(random.int(41000)) end
+        apply { op = "mdelete", keys = table.move(keys, 1, 500, 1, {}) }
+        for i = 1, 500 do model[keys[i]] = nil end
+        entries = {}
+        for i = 400, #keys do entries[#entries + 1] = { key = keys[i], value = ("v"):rep(random.int(20)) } end
+      end
+      local count = 0
+      for key, value in pairs(model) do
+        if sm:get(key) ~= value then error("wrong value of " .. key) end
+        count = count + 1
+      end
+      assert.equal(count, sm:stats().keys)
+    end))
 
     it("keep the last value if an mput has the same key twice", function()
       local sm <close>, apply = machine()

@@ -30,9 +30,8 @@ local NO_DEDUPE <const> = {
   { KVSM, "if (!has_used_seq(own, command->seq))", "if (own->last_seq <= command->seq)" },
 }
 local FORGETS_LAST <const> = {
-  { KVSM, "    else\n      kvsm_put_key(sm->state, index, key, value, kvsm_grant_item(sm, index, command, lease));",
-    "else if (rest->len > 0)\n"
-      .. " kvsm_put_key(sm->state, index, key, value, kvsm_grant_item(sm, index, command, lease));" },
+  { KVSM, "      else\n        kvsm_put_key(sm->state, index, keys[i],",
+    "else if (rest->len > 0 || i + 1 < count)\n kvsm_put_key(sm->state, index, keys[i]," },
 }
 local CURRENT <const> = "found ? key_versions_split(old, NULL) : no_bytes"
 local COMPARES_LENGTHS <const> = {

@@ -39,6 +39,25 @@ void *xrealloc(void *memory, size_t bytes) {
   return moved;
 }
 
+/* Maps twice the size, and keeps the highest aligned part. That part usually touches the previous mapping, so the
+ * kernel merges the two, and the process stays far below its limit of mappings. */
+void *memory_map(size_t bytes) {
+  uint8_t *mapped = mmap(NULL, 2 * bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+  CHECK(mapped != MAP_FAILED);
+  size_t after = (uintptr_t)mapped % bytes, before = bytes - after;
+  memory_unmap(mapped, before);
+  if (after > 0) memory_unmap(mapped + before + bytes, after);
+  return mapped + before;
+}
+
+void memory_unmap(void *pages, size_t bytes) {
+  (void)munmap(pages, bytes);
+}
+
+void memory_populate(void *pages, size_t bytes) {
+  (void)madvise(pages, bytes, MADV_POPULATE_WRITE);
+}
+
 /* Maps the pages of a large block, and frees the block. malloc then takes the next small blocks from this memory. */
 void memory_warm(void) {
   uint8_t *block = malloc(MEMORY_WARM_BYTES);
@@ -46,7 +65,7 @@ void memory_warm(void) {
   size_t page_bytes = (size_t)sysconf(_SC_PAGESIZE);
   size_t skipped = (page_bytes - (uintptr_t)block % page_bytes) % page_bytes;
   size_t whole_pages = (MEMORY_WARM_BYTES - skipped) / page_bytes;
-  (void)madvise(block + skipped, whole_pages * page_bytes, MADV_POPULATE_WRITE);
+  memory_populate(block + skipped, whole_pages * page_bytes);
   free(block);
 }
 
@@ -54,8 +73,4 @@ void memory_trim(void) {
 #ifdef __GLIBC__ /* musl has no such function, and returns memory by itself */
   (void)malloc_trim(0);
 #endif
-}
-
-size_t memory_size_of(const void *block) {
-  return malloc_usable_size((void *)block);
 }

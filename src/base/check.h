@@ -21,12 +21,17 @@ void *xmalloc(size_t bytes);
 void *xcalloc(size_t count, size_t bytes);
 void *xrealloc(void *memory, size_t bytes);
 
-size_t memory_size_of(const void *block);
 /* Returns freed memory to the kernel. Until then, malloc gives it only to the thread that had allocated it. */
 void memory_trim(void);
 
-/* Makes the kernel map the next MEMORY_WARM_BYTES of the heap in one step, which is faster than one page fault for
- * every 4 KiB. Call this before many small allocations, and again after every MEMORY_WARM_BYTES of allocations. */
+/* Returns memory directly from the kernel, aligned to its size, which must be a multiple of the page size. Aborts the
+ * process if memory runs out. memory_unmap frees it. */
+void *memory_map(size_t bytes);
+void memory_unmap(void *pages, size_t bytes);
+/* Makes the kernel map whole pages in one step, which is faster than one page fault for every 4 KiB. */
+void memory_populate(void *pages, size_t bytes);
+/* Populates the next MEMORY_WARM_BYTES of the heap. Call this before many small allocations, and again after every
+ * MEMORY_WARM_BYTES of allocations. */
 void memory_warm(void);
 /* The number of bytes that memory_warm maps. It is below 128 KiB, because malloc puts blocks of that size or more
  * outside the heap. */

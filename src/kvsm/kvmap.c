@@ -1,12 +1,4 @@
-/* A copy-on-write B+tree.
- *
- * The tree. A leaf has up to 64 pointers to entries, in the order of their keys. An entry is one piece of memory with
- * a key and its value. An inner node has up to 64 children. Between two children is a separator: an entry without a
- * value. Its key is greater than all keys on its left, and not greater than any key on its right.
- *
- * Searches. Entries are spread over the heap, so reading an entry costs a cache miss. Therefore, a node stores a head
- * for each of its keys: the four bytes after the prefix that all its keys share. A search compares heads, and usually
- * reads only one entry.
+/* Changes a copy-on-write B+tree; kvmap_tree.h describes its nodes.
  *
  * Snapshots. The map has a generation number, and each node and entry stores the generation in which it was created.
  * A snapshot is a pointer to the root; taking a snapshot starts a new generation. All nodes and entries of older
@@ -27,112 +19,31 @@
 #include <stdlib.h>
 
 #include "base/check.h"
-#include "base/list.h"
+#include "kvsm/kvmap_tree.h"
+#include "kvsm/slabs.h"
 #include "types/limits.h"
 
 enum {
-  NODE_SLOTS = 64,       /* maximum number of entries in a leaf, or of children of an inner node */
   NODE_SLOTS_LOW = 16,   /* number of slots below which a delete merges or refills a node */
   NODE_MERGED_MAX = 48,  /* maximum number of slots in a merged node; leaves room for inserts */
   LENGTH_VARINT_MAX = 5, /* maximum size of an encoded length: 32 bits, 7 in each byte */
   RECLAIMED_PER_KEPT = 2 /* number of steps of kvmap_reclaim for each item that is kept for a snapshot */
 };
 
-struct kvmap_entry {
-  uint32_t birth;  /* the generation in which the entry was created; must be the first member (see birth_of) */
-  uint8_t bytes[]; /* varint key length, varint value length, key, value */
-};
-
-struct kvmap_node {
+/* An entry or a node that the map no longer needs. */
+struct garbage {
+  void *memory;
+  uint32_t bytes;
   uint32_t birth;
-  uint8_t count;
-  uint8_t level;             /* 0: a leaf */
-  uint16_t skip;             /* length of a prefix that all keys share */
-  uint32_t head[NODE_SLOTS]; /* the four bytes of each key after the prefix, big endian, padded with zeros */
-  struct kvmap_entry *entry[NODE_SLOTS]; /* leaf: entries; inner node: separators, entry[0] is NULL */
-};
-
-struct kvmap_inner {
-  struct kvmap_node node;
-  struct kvmap_node *child[NODE_SLOTS];
 };
 
 struct dead_chunk {
   struct dead_chunk *next;
   uint32_t count;
-  void *item[509]; /* retired entries and nodes; with 509 pointers, the size of a chunk is 4 KiB */
-};
-
-struct kvmap_snapshot {
-  struct list link;              /* node in the list kvmap.snapshots or kvmap.released */
-  const struct kvmap_node *root; /* NULL when empty */
-  uint64_t count;
-  uint32_t generation; /* the newest generation of nodes and entries that the snapshot needs */
-  /* Garbage that this snapshot needs (see Garbage above); only the thread that owns the map may use this list. */
-  struct dead_chunk *dead;
-};
-
-struct kvmap {
-  struct kvmap_node *root;
-  uint64_t count;
-  uint64_t bytes;
-  uint32_t generation;
-  uint32_t shared; /* the newest generation that is shared with a snapshot; 0: none */
-  bool changed;
-  uint64_t kept_bytes;
-  struct list snapshots; /* oldest first */
-  struct list released;  /* released snapshots whose `dead` is not empty */
+  struct garbage item[254]; /* with 254 items, the size of a chunk is 4 KiB */
 };
 
 static const struct bytes no_bytes;
-
-static inline struct kvmap_node **node_children(struct kvmap_node *node) {
-  return ((struct kvmap_inner *)node)->child;
-}
-
-static inline struct kvmap_node *node_child(const struct kvmap_node *node, uint32_t slot) {
-  return ((const struct kvmap_inner *)node)->child[slot];
-}
-
-static inline const uint8_t *length_read(const uint8_t *at, size_t *out) {
-  size_t byte = *at++;
-  size_t length = byte & 0x7f;
-  for (unsigned shift = 7; (byte & 0x80) != 0; shift += 7) {
-    byte = *at++;
-    length |= (byte & 0x7f) << shift;
-  }
-  *out = length;
-  return at;
-}
-
-static inline void entry_view(const struct kvmap_entry *entry, struct bytes *key, struct bytes *value) {
-  const uint8_t *data = length_read(length_read(entry->bytes, &key->len), &value->len);
-  key->data = data;
-  value->data = data + key->len;
-}
-
-static inline struct bytes entry_key(const struct kvmap_entry *entry) {
-  struct bytes key, value;
-  entry_view(entry, &key, &value);
-  return key;
-}
-
-static inline uint32_t node_first_key(const struct kvmap_node *node) {
-  return node->level == 0 ? 0 : 1;
-}
-
-/* Returns the head of a key: the four bytes after the first `skip` bytes. If two keys have the same first `skip`
- * bytes and different heads, the order of the heads is the order of the keys. */
-static inline uint32_t key_head(struct bytes key, size_t skip) {
-  uint32_t head = 0;
-  for (size_t at = skip; at < skip + sizeof(head); at++)
-    head = head << 8 | (at < key.len ? key.data[at] : 0u);
-  return head;
-}
-
-static inline struct kvmap_node *cursor_node(const struct kvmap_cursor *cursor, uint32_t depth) {
-  return (struct kvmap_node *)cursor->node[depth];
-}
 
 static inline bool kvmap_is_shared(const struct kvmap *map, uint32_t birth) {
   return birth <= map->shared;
@@ -140,15 +51,11 @@ static inline bool kvmap_is_shared(const struct kvmap *map, uint32_t birth) {
 
 /* ---- garbage ---- */
 
-static uint32_t birth_of(const void *item) {
-  return *(const uint32_t *)item; /* `birth` is the first member of entries and nodes */
-}
-
 static struct kvmap_snapshot *snapshot_of(struct list *link) {
   return (struct kvmap_snapshot *)link; /* `link` is the first member */
 }
 
-static void dead_push(struct kvmap_snapshot *snapshot, void *item) {
+static void dead_push(struct kvmap_snapshot *snapshot, struct garbage item) {
   struct dead_chunk *chunk = snapshot->dead;
   if (chunk == NULL || chunk->count == sizeof(chunk->item) / sizeof(chunk->item[0])) {
     chunk = xmalloc(sizeof(*chunk));
@@ -159,10 +66,9 @@ static void dead_push(struct kvmap_snapshot *snapshot, void *item) {
   chunk->item[chunk->count++] = item;
 }
 
-static void *dead_pop(struct kvmap_snapshot *snapshot) {
+static struct garbage dead_pop(struct kvmap_snapshot *snapshot) {
   struct dead_chunk *chunk = snapshot->dead;
-  if (chunk == NULL) return NULL;
-  void *item = chunk->item[--chunk->count];
+  struct garbage item = chunk->item[--chunk->count];
   if (chunk->count == 0) {
     snapshot->dead = chunk->next;
     free(chunk);
@@ -170,16 +76,31 @@ static void *dead_pop(struct kvmap_snapshot *snapshot) {
   return item;
 }
 
-/* Frees an entry or a node that the map no longer needs, or keeps it for a snapshot. `item` may be NULL. */
-static void kvmap_retire(struct kvmap *map, void *item) {
-  if (item == NULL) return;
-  if (kvmap_is_shared(map, birth_of(item))) {
-    map->kept_bytes += memory_size_of(item);
+/* Frees an entry or a node that the map no longer needs, or keeps it for a snapshot. */
+static void retire(struct kvmap *map, struct garbage item) {
+  if (kvmap_is_shared(map, item.birth)) {
+    map->kept_bytes += item.bytes + sizeof item;
     dead_push(snapshot_of(map->snapshots.prev), item);
     kvmap_reclaim(map, RECLAIMED_PER_KEPT);
   } else {
-    free(item);
+    slabs_free(map->slabs, item.memory, item.bytes);
   }
+}
+
+static size_t node_bytes(uint8_t level) {
+  return level == 0 ? sizeof(struct kvmap_node) : sizeof(struct kvmap_inner);
+}
+
+static void node_retire(struct kvmap *map, struct kvmap_node *node) {
+  retire(map, (struct garbage){node, (uint32_t)node_bytes(node->level), node->birth});
+}
+
+/* `entry` may be NULL. */
+static void entry_retire(struct kvmap *map, struct kvmap_entry *entry) {
+  if (entry == NULL) return;
+  struct bytes key, value;
+  entry_view(entry, &key, &value);
+  retire(map, (struct garbage){entry, (uint32_t)(value.data + value.len - (const uint8_t *)entry), entry->birth});
 }
 
 /* ---- entries and nodes ---- */
@@ -206,19 +127,11 @@ static struct kvmap_entry *entry_create(const struct kvmap *map, struct bytes ke
                                         struct bytes value) {
   size_t value_bytes = head.len + value.len;
   size_t frame_bytes = sizeof(struct kvmap_entry) + length_bytes(key.len) + length_bytes(value_bytes);
-  struct kvmap_entry *entry = xmalloc(frame_bytes + key.len + value_bytes);
+  struct kvmap_entry *entry = slabs_allocate(map->slabs, frame_bytes + key.len + value_bytes);
   entry->birth = map->generation;
   uint8_t *at = length_write(length_write(entry->bytes, key.len), value_bytes);
   copy_bytes(copy_bytes(copy_bytes(at, key), head), value);
   return entry;
-}
-
-static size_t common_prefix(struct bytes a, struct bytes b) {
-  size_t end = a.len < b.len ? a.len : b.len;
-  size_t common = 0;
-  while (common < end && a.data[common] == b.data[common])
-    common++;
-  return common;
 }
 
 /* Creates the shortest key that is greater than `before` and not greater than `after`. */
@@ -229,12 +142,8 @@ static struct kvmap_entry *separator_create(const struct kvmap *map, const struc
   return entry_create(map, bytes_make(high.data, common_prefix(low, high) + 1), no_bytes, no_bytes);
 }
 
-static size_t node_bytes(uint8_t level) {
-  return level == 0 ? sizeof(struct kvmap_node) : sizeof(struct kvmap_inner);
-}
-
 static struct kvmap_node *node_create(const struct kvmap *map, uint8_t level) {
-  struct kvmap_node *node = xmalloc(node_bytes(level));
+  struct kvmap_node *node = slabs_allocate(map->slabs, node_bytes(level));
   node->birth = map->generation;
   node->count = 0;
   node->level = level;
@@ -288,7 +197,7 @@ static void set_head(struct kvmap_node *node, uint32_t slot) {
 
 static void node_insert_slot(struct kvmap_node *node, uint32_t slot, struct kvmap_entry *entry,
                              struct kvmap_node *child) {
-  node_move_slots(node, slot + 1, node, slot, node->count - slot);
+  if (slot < node->count) node_move_slots(node, slot + 1, node, slot, node->count - slot);
   node->entry[slot] = entry;
   if (node->level > 0) node_children(node)[slot] = child;
   node->count++;
@@ -305,7 +214,7 @@ static struct kvmap_node *own_link(struct kvmap *map, struct kvmap_node **link) 
   struct kvmap_node *node = *link;
   if (!kvmap_is_shared(map, node->birth)) return node;
   *link = node_copy(map, node);
-  kvmap_retire(map, node);
+  node_retire(map, node);
   return *link;
 }
 
@@ -314,131 +223,14 @@ static struct kvmap_node *node_own_child(struct kvmap *map, struct kvmap_node *p
 }
 
 static void kvmap_own_path(struct kvmap *map, struct kvmap_cursor *cursor) {
+  /* If no snapshot shares the leaf, none shares a node above it. */
+  if (!kvmap_is_shared(map, cursor_node(cursor, cursor->depth - 1)->birth)) return;
   struct kvmap_node *node = own_link(map, &map->root);
   cursor->node[0] = node;
   for (uint32_t depth = 1; depth < cursor->depth; depth++) {
     node = node_own_child(map, node, cursor->slot[depth - 1]);
     cursor->node[depth] = node;
   }
-}
-
-/* ---- search, and iteration in byte order ---- */
-
-static int compare_to_prefix(struct bytes key, size_t skip, struct bytes any_key) {
-  return bytes_compare(bytes_make(key.data, key.len < skip ? key.len : skip), bytes_make(any_key.data, skip));
-}
-
-/* Continues node_lower_bound for the slots with the same head as `key`, by comparing whole keys. */
-static uint32_t tied_lower_bound(const struct kvmap_node *node, uint32_t slot, uint32_t head, struct bytes key,
-                                 bool *equal) {
-  for (; slot < node->count && node->head[slot] == head; slot++) {
-    int order = bytes_compare(entry_key(node->entry[slot]), key);
-    *equal = order == 0;
-    if (order >= 0) return slot;
-  }
-  return slot;
-}
-
-static uint32_t node_lower_bound(const struct kvmap_node *node, struct bytes key, bool *equal) {
-  uint32_t first = node_first_key(node);
-  uint32_t slot = first;
-  *equal = false;
-  if (first == node->count) return first;
-  uint32_t head = key_head(key, node->skip);
-  for (uint32_t end = node->count; slot < end;) {
-    uint32_t middle = (slot + end) / 2;
-    if (node->head[middle] < head) {
-      slot = middle + 1;
-    } else {
-      end = middle;
-    }
-  }
-  uint32_t any = slot < node->count ? slot : node->count - 1u;
-  int order = compare_to_prefix(key, node->skip, entry_key(node->entry[any]));
-  if (order != 0) return order < 0 ? first : node->count;
-  return tied_lower_bound(node, slot, head, key, equal);
-}
-
-/* Returns the slot of the child to which `key` belongs. */
-static uint32_t inner_slot(const struct kvmap_node *node, struct bytes key) {
-  bool equal;
-  uint32_t slot = node_lower_bound(node, key, &equal);
-  return equal ? slot : slot - 1;
-}
-
-/* Moves the cursor to the first key >= `key`. Returns true if this key equals `key`. */
-static bool tree_find(const struct kvmap_node *root, struct bytes key, struct kvmap_cursor *cursor,
-                      struct bytes *value) {
-  cursor->depth = 0;
-  cursor->found = false;
-  if (root == NULL) return false;
-  const struct kvmap_node *node = root;
-  for (; node->level > 0; cursor->depth++) {
-    uint32_t slot = inner_slot(node, key);
-    cursor->node[cursor->depth] = node;
-    cursor->slot[cursor->depth] = slot;
-    node = node_child(node, slot);
-  }
-  uint32_t slot = node_lower_bound(node, key, &cursor->found);
-  cursor->node[cursor->depth] = node;
-  cursor->slot[cursor->depth++] = slot;
-  if (!cursor->found) return false;
-  struct bytes stored_key;
-  entry_view(node->entry[slot], &stored_key, value);
-  return true;
-}
-
-static void tree_find_end(const struct kvmap_node *root, struct kvmap_cursor *cursor) {
-  cursor->depth = 0;
-  cursor->found = false;
-  if (root == NULL) return;
-  const struct kvmap_node *node = root;
-  for (; node->level > 0; node = node_child(node, node->count - 1u)) {
-    cursor->node[cursor->depth] = node;
-    cursor->slot[cursor->depth++] = node->count - 1u;
-  }
-  cursor->node[cursor->depth] = node;
-  cursor->slot[cursor->depth++] = node->count;
-}
-
-static bool cursor_next_leaf(struct kvmap_cursor *cursor) {
-  uint32_t depth = cursor->depth - 1;
-  do {
-    if (depth == 0) {
-      cursor->depth = 0;
-      return false;
-    }
-    depth--;
-    cursor->slot[depth]++;
-  } while (cursor->slot[depth] == cursor_node(cursor, depth)->count);
-  for (; depth + 1 < cursor->depth; depth++) {
-    cursor->node[depth + 1] = node_child(cursor_node(cursor, depth), cursor->slot[depth]);
-    cursor->slot[depth + 1] = 0;
-  }
-  return true;
-}
-
-void kvmap_seek(const struct kvmap *map, struct bytes key, struct kvmap_cursor *cursor) {
-  struct bytes value;
-  tree_find(map->root, key, cursor, &value);
-}
-
-void kvmap_snapshot_seek(const struct kvmap_snapshot *snapshot, struct bytes key, struct kvmap_cursor *cursor) {
-  struct bytes value;
-  tree_find(snapshot->root, key, cursor, &value);
-}
-
-bool kvmap_snapshot_get(const struct kvmap_snapshot *snapshot, struct bytes key, struct bytes *value) {
-  struct kvmap_cursor cursor;
-  return tree_find(snapshot->root, key, &cursor, value);
-}
-
-bool kvmap_next(struct kvmap_cursor *cursor, struct bytes *key, struct bytes *value) {
-  if (cursor->depth == 0) return false;
-  uint32_t leaf = cursor->depth - 1;
-  if (cursor->slot[leaf] == cursor_node(cursor, leaf)->count && !cursor_next_leaf(cursor)) return false;
-  entry_view(cursor_node(cursor, leaf)->entry[cursor->slot[leaf]++], key, value);
-  return true;
 }
 
 /* ---- insert ---- */
@@ -523,13 +315,13 @@ static void merge_children(struct kvmap *map, struct kvmap_node *parent, uint32_
   node_move_slots(left, left_count, right, 0, right->count);
   left->count = (uint8_t)(left_count + right->count);
   if (left->level == 0) {
-    kvmap_retire(map, parent->entry[slot]);
+    entry_retire(map, parent->entry[slot]);
   } else {
     left->entry[left_count] = parent->entry[slot];
   }
   node_refresh_heads(left);
   node_remove_slot(parent, slot);
-  kvmap_retire(map, right);
+  node_retire(map, right);
 }
 
 static void even_out(struct kvmap_node *left, struct kvmap_node *right) {
@@ -554,7 +346,7 @@ static void balance_children(struct kvmap *map, struct kvmap_node *parent, uint3
   struct kvmap_node *right = node_own_child(map, parent, slot);
   if (left->level == 0) {
     even_out(left, right);
-    kvmap_retire(map, parent->entry[slot]);
+    entry_retire(map, parent->entry[slot]);
     parent->entry[slot] = separator_create(map, left->entry[left->count - 1], right->entry[0]);
   } else {
     right->entry[0] = parent->entry[slot];
@@ -571,13 +363,13 @@ static void balance_children(struct kvmap *map, struct kvmap_node *parent, uint3
 static void drop_child(struct kvmap *map, struct kvmap_node *parent, uint32_t slot) {
   struct kvmap_node *child = node_child(parent, slot);
   if (slot > 0) {
-    kvmap_retire(map, parent->entry[slot]);
+    entry_retire(map, parent->entry[slot]);
   } else if (parent->count > 1) {
-    kvmap_retire(map, parent->entry[1]);
+    entry_retire(map, parent->entry[1]);
     parent->entry[1] = NULL;
   }
   node_remove_slot(parent, slot);
-  kvmap_retire(map, child);
+  node_retire(map, child);
 }
 
 /* Refills, merges or removes a child that has too few slots. Returns true if the parent may now have too few slots.
@@ -602,12 +394,12 @@ static void shrink_root(struct kvmap *map) {
   struct kvmap_node *root = map->root;
   while (root->level > 0 && root->count == 1) {
     map->root = node_child(root, 0);
-    kvmap_retire(map, root);
+    node_retire(map, root);
     root = map->root;
   }
   if (root->count == 0) {
     map->root = NULL;
-    kvmap_retire(map, root);
+    node_retire(map, root);
   }
 }
 
@@ -631,9 +423,16 @@ struct kvmap *kvmap_create(void) {
   return map;
 }
 
+struct kvmap *kvmap_create_large(void) {
+  struct kvmap *map = kvmap_create();
+  map->slabs = slabs_create();
+  return map;
+}
+
 void kvmap_destroy(struct kvmap *map) {
   kvmap_reclaim(map, SIZE_MAX);
   kvmap_dismantle(map, SIZE_MAX);
+  slabs_destroy(map->slabs);
   free(map);
 }
 
@@ -649,60 +448,42 @@ uint64_t kvmap_kept_bytes(const struct kvmap *map) {
   return map->kept_bytes;
 }
 
-bool kvmap_get(const struct kvmap *map, struct bytes key, struct bytes *value) {
-  struct kvmap_cursor cursor;
-  return tree_find(map->root, key, &cursor, value);
-}
-
 void kvmap_put(struct kvmap *map, struct bytes key, struct bytes value) {
   struct kvmap_cursor cursor;
   struct bytes old;
-  tree_find(map->root, key, &cursor, &old);
+  kvmap_find(map, key, &cursor, &old);
   kvmap_put_at(map, &cursor, key, no_bytes, value);
 }
 
 bool kvmap_delete(struct kvmap *map, struct bytes key) {
   struct kvmap_cursor cursor;
   struct bytes old;
-  if (!tree_find(map->root, key, &cursor, &old)) return false;
+  if (!kvmap_find(map, key, &cursor, &old)) return false;
   kvmap_delete_at(map, &cursor);
   return true;
 }
 
-bool kvmap_last(const struct kvmap *map, struct bytes *key, struct bytes *value) {
-  if (map->root == NULL) return false;
-  struct kvmap_cursor cursor;
-  tree_find_end(map->root, &cursor);
-  uint32_t leaf = cursor.depth - 1;
-  entry_view(cursor_node(&cursor, leaf)->entry[cursor.slot[leaf] - 1], key, value);
-  return true;
-}
-
 /* Frees up to *steps entries of a subtree, greatest keys first. Returns true if the whole subtree was freed. */
-static bool node_dismantle(struct kvmap_node *node, size_t *steps) {
+static bool node_dismantle(struct kvmap *map, struct kvmap_node *node, size_t *steps) {
   for (; node->count > 0; node->count--) {
     uint32_t slot = node->count - 1u;
-    if (node->level > 0 && !node_dismantle(node_child(node, slot), steps)) return false;
+    if (node->level > 0 && !node_dismantle(map, node_child(node, slot), steps)) return false;
     if (node->level == 0) {
       if (*steps == 0) return false;
       (*steps)--;
     }
-    free(node->entry[slot]);
+    entry_retire(map, node->entry[slot]);
   }
-  free(node);
+  node_retire(map, node);
   return true;
 }
 
 bool kvmap_dismantle(struct kvmap *map, size_t steps_max) {
   CHECK(list_empty(&map->snapshots));
   if (map->root == NULL) return false;
-  if (!node_dismantle(map->root, &steps_max)) return true;
+  if (!node_dismantle(map, map->root, &steps_max)) return true;
   map->root = NULL;
   return false;
-}
-
-bool kvmap_find(const struct kvmap *map, struct bytes key, struct kvmap_cursor *cursor, struct bytes *value) {
-  return tree_find(map->root, key, cursor, value);
 }
 
 static struct bytes stored_value(const struct kvmap_entry *entry) {
@@ -728,7 +509,7 @@ static struct bytes overwrite_at(struct kvmap *map, struct kvmap_cursor *cursor,
   struct kvmap_entry *entry = entry_create(map, key, head, value);
   kvmap_own_path(map, cursor);
   cursor_node(cursor, leaf)->entry[slot] = entry;
-  kvmap_retire(map, old);
+  entry_retire(map, old);
   return stored_value(entry);
 }
 
@@ -762,16 +543,18 @@ void kvmap_delete_at(struct kvmap *map, struct kvmap_cursor *cursor) {
   map->count--;
   map->bytes -= key.len + value.len;
   kvmap_remove_at(map, cursor);
-  kvmap_retire(map, entry);
+  entry_retire(map, entry);
 }
 
 struct bytes kvmap_append(struct kvmap *map, struct bytes key, struct bytes head, struct bytes value) {
   check_lengths(key, head, value);
-  struct bytes last_key, last_value;
-  if (kvmap_last(map, &last_key, &last_value)) CHECK(bytes_compare(last_key, key) < 0);
   struct kvmap_cursor cursor;
+  kvmap_find_end(map, &cursor);
+  if (cursor.depth > 0) {
+    const struct kvmap_node *leaf = cursor_node(&cursor, cursor.depth - 1);
+    CHECK(bytes_compare(entry_key(leaf->entry[leaf->count - 1]), key) < 0);
+  }
   map->changed = true;
-  tree_find_end(map->root, &cursor);
   return insert_at(map, &cursor, key, head, value);
 }
 
@@ -814,15 +597,15 @@ static struct kvmap_snapshot *older_neighbour(struct kvmap *map, const struct kv
 
 /* Removes up to `steps_max` items from the list `dead` of a released snapshot. An item that the next older snapshot
  * needs moves to that snapshot; the others are freed. Returns the number of removed items. */
-static size_t drop_dead(struct kvmap_snapshot *snapshot, struct kvmap_snapshot *older, size_t steps_max) {
+static size_t drop_dead(struct kvmap *map, struct kvmap_snapshot *snapshot, size_t steps_max) {
+  struct kvmap_snapshot *older = older_neighbour(map, snapshot);
   size_t steps = 0;
-  for (; steps < steps_max; steps++) {
-    void *item = dead_pop(snapshot);
-    if (item == NULL) break;
-    if (older != NULL && birth_of(item) <= older->generation) {
+  for (; steps < steps_max && snapshot->dead != NULL; steps++) {
+    struct garbage item = dead_pop(snapshot);
+    if (older != NULL && item.birth <= older->generation) {
       dead_push(older, item);
     } else {
-      free(item);
+      slabs_free(map->slabs, item.memory, item.bytes);
     }
   }
   return steps;
@@ -831,7 +614,7 @@ static size_t drop_dead(struct kvmap_snapshot *snapshot, struct kvmap_snapshot *
 bool kvmap_reclaim(struct kvmap *map, size_t steps_max) {
   while (!list_empty(&map->released)) {
     struct kvmap_snapshot *snapshot = snapshot_of(map->released.next);
-    steps_max -= drop_dead(snapshot, older_neighbour(map, snapshot), steps_max);
+    steps_max -= drop_dead(map, snapshot, steps_max);
     if (snapshot->dead != NULL) return true;
     list_remove(&snapshot->link);
     free(snapshot);

@@ -1,5 +1,5 @@
 /* An ordered map from bytes to bytes. Taking a snapshot costs O(1), and the map can change while a snapshot is read.
- * kvmap.c explains the data structure.
+ * kvmap_tree.h explains the data structure.
  *
  * Threads: only one thread at a time may use the map, and take or release snapshots. Other threads may read a
  * snapshot at the same time, with kvmap_snapshot_count, kvmap_snapshot_get, kvmap_snapshot_seek and kvmap_next. */
@@ -11,7 +11,10 @@
 struct kvmap;
 struct kvmap_snapshot;
 
-struct kvmap *kvmap_create(void);      /* returns owned, empty */
+struct kvmap *kvmap_create(void); /* returns owned, empty */
+/* Like kvmap_create, for a map that may get millions of entries. They need less memory and time (kvsm/slabs.h), but
+ * the first entry costs some system calls. */
+struct kvmap *kvmap_create_large(void);
 void kvmap_destroy(struct kvmap *map); /* release all snapshots first */
 
 uint64_t kvmap_count(const struct kvmap *map);
@@ -73,6 +76,11 @@ enum { KVMAP_HEAD_BYTES_MAX = 16 };
 struct bytes kvmap_put_at(struct kvmap *map, struct kvmap_cursor *cursor, struct bytes key, struct bytes head,
                           struct bytes value);
 void kvmap_delete_at(struct kvmap *map, struct kvmap_cursor *cursor); /* the key must exist */
+
+/* Loads the parts of the map into the processor's cache that searches for these keys will read. In a large map, a
+ * search mostly waits for memory; this function waits only once for all keys. It does nothing in a small map. */
+enum { KVMAP_PREFETCH_KEYS = 16 };
+void kvmap_prefetch(const struct kvmap *map, const struct bytes *keys, size_t count);
 
 /* Like kvmap_put_at, for a key that is greater than all keys in the map. Restores use this function, because it is
  * fast and fills the leaves completely. */

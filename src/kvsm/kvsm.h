@@ -50,6 +50,8 @@ struct apply_result kvsm_apply(struct kvsm *sm, uint64_t index, const struct com
  * call this function again with the same index and command, before anything else is applied. Until it returns true,
  * views and all other reads return the state before the command, and `result` is not valid. */
 bool kvsm_apply_part(struct kvsm *sm, uint64_t index, const struct command *command, struct apply_result *result);
+/* Announces up to KVMAP_PREFETCH_KEYS keys of the next commands, so that these commands wait less for memory. */
+void kvsm_prefetch(struct kvsm *sm, const struct bytes *keys, size_t count);
 /* If the client has already used the seq of `command`, sets *out to the stored result and returns true. The command
  * must have a client_id and a seq. */
 bool kvsm_replay(struct kvsm *sm, const struct command *command, struct apply_result *out);

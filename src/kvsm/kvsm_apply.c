@@ -4,7 +4,12 @@
 #include "base/mutex.h"
 #include "kvsm/kvsm_internal.h"
 
-enum { RESULTS_KEEP_BYTES = 65536 }; /* maximum capacity that kvsm.results keeps for the next command */
+enum {
+  RESULTS_KEEP_BYTES = 65536, /* maximum capacity that kvsm.results keeps for the next command */
+  /* The number of items of an mput or mdelete that one part executes. A batch in several parts costs much more, because
+   * the map must copy every leaf that it changes. The common batch of 1,000 items avoids this. */
+  BATCH_PART_ITEMS = 2 * PART_ITEMS
+};
 
 static const struct bytes no_bytes;
 
@@ -154,17 +159,24 @@ uint64_t kvsm_grant_item(struct kvsm *sm, uint64_t index, const struct command *
   return id;
 }
 
-/* Executes up to PART_ITEMS items of a batch. */
+/* Executes up to BATCH_PART_ITEMS items of a batch, in groups whose keys are prefetched together. */
 static void execute_items(struct kvsm *sm, uint64_t index, const struct command *command, struct bytes *rest) {
   enum op_type op = command->op;
-  struct bytes key, value;
-  for (uint32_t i = 0; i < PART_ITEMS; i++) {
-    uint64_t lease = command_item_lease(op, *rest);
-    if (!command_next_item(op, rest, &key, &value)) break;
-    if (op == OP_BATCH_DELETE)
-      sm->parts.deleted += kvsm_delete_key(sm->state, key, CHANGE_DELETE);
-    else
-      kvsm_put_key(sm->state, index, key, value, kvsm_grant_item(sm, index, command, lease));
+  struct bytes keys[KVMAP_PREFETCH_KEYS], values[KVMAP_PREFETCH_KEYS];
+  uint64_t leases[KVMAP_PREFETCH_KEYS];
+  for (size_t group = 0; group < BATCH_PART_ITEMS / KVMAP_PREFETCH_KEYS && rest->len > 0; group++) {
+    size_t count = 0;
+    for (; count < KVMAP_PREFETCH_KEYS; count++) {
+      leases[count] = command_item_lease(op, *rest);
+      if (!command_next_item(op, rest, &keys[count], &values[count])) break;
+    }
+    kvmap_prefetch(sm->state->entries, keys, count);
+    for (size_t i = 0; i < count; i++) {
+      if (op == OP_BATCH_DELETE)
+        sm->parts.deleted += kvsm_delete_key(sm->state, keys[i], CHANGE_DELETE);
+      else
+        kvsm_put_key(sm->state, index, keys[i], values[i], kvsm_grant_item(sm, index, command, leases[i]));
+    }
   }
 }
 
@@ -695,7 +707,7 @@ static bool execute_part(struct kvsm *sm, uint64_t index, const struct command *
     *result = lease_failure(lease_fault);
     return true;
   }
-  if (command->items_count > PART_ITEMS) kvsm_keep_before(sm);
+  if (command->items_count > (command->op == OP_TXN ? PART_ITEMS : BATCH_PART_ITEMS)) kvsm_keep_before(sm);
   if (parts->executed_bytes == 0 && command->ttl_ms != 0)
     kvsm_grant_item(sm, index, command, LEASE_NEW + command->ttl_ms);
   struct bytes rest = bytes_from(command->items, parts->executed_bytes);
@@ -770,6 +782,12 @@ struct apply_result kvsm_apply(struct kvsm *sm, uint64_t index, const struct com
   while (!kvsm_apply_part(sm, index, command, &result))
     continue;
   return result;
+}
+
+void kvsm_prefetch(struct kvsm *sm, const struct bytes *keys, size_t count) {
+  mutex_lock(&sm->mutex);
+  kvmap_prefetch(sm->state->entries, keys, count);
+  mutex_unlock(&sm->mutex);
 }
 
 bool kvsm_is_applying(struct kvsm *sm) {

@@ -7,7 +7,7 @@
 
 #include <pthread.h>
 
-enum { PART_ITEMS = 512 }; /* maximum number of items or keys that are handled in one part of a command */
+enum { PART_ITEMS = 512 }; /* maximum number of items or keys in one part of a command; see also BATCH_PART_ITEMS */
 
 /* The progress of a command that is applied in parts. A batch or a transaction goes through these phases:
  *   1. All items are validated.

@@ -31,15 +31,15 @@ static bool line_at_end(const struct line *line) {
 }
 
 static bool line_take_number(struct line *line, uint64_t max, uint64_t *out) {
-  const uint8_t *first = line->at;
+  const uint8_t *first = line->at, *at = first;
   uint64_t number = 0;
-  for (; line->at < line->end && *line->at >= '0' && *line->at <= '9'; line->at++) {
-    uint64_t digit = *line->at - (uint64_t)'0';
-    if (digit > max || number > (max - digit) / 10) return false;
+  for (; at < line->end && *at >= '0' && *at <= '9'; at++) {
+    uint64_t digit = *at - (uint64_t)'0';
+    if (number >= UINT64_MAX / 10 && (number > UINT64_MAX / 10 || digit > UINT64_MAX % 10)) return false;
     number = number * 10 + digit;
   }
-  size_t digits = (size_t)(line->at - first);
-  if (digits == 0 || (digits > 1 && *first == '0')) return false;
+  if (at == first || (at - first > 1 && *first == '0') || number > max) return false;
+  line->at = at;
   *out = number;
   return true;
 }
@@ -168,6 +168,7 @@ struct kvsm_restore {
   uint64_t skipped_keys; /* number of keys that were checked and removed again */
   uint64_t line_number;
   uint64_t last_lease;   /* the lease in the previous line; 0: none */
+  struct bytes last_key; /* the key in the previous line, borrowed from the state; empty: none */
   size_t cold_bytes;     /* bytes read since the last call of memory_warm */
   struct buffer partial; /* the beginning of a line that continues in the next chunk */
   struct buffer key;     /* scratch, for escapes */
@@ -455,9 +456,9 @@ static const char *convert_entry(struct kvsm_restore *restore, struct bytes key,
 
 /* Removes the previous key if keys are skipped. It was kept until now to check the order of the keys. */
 static void skip_last_key(struct kvsm_restore *restore) {
-  struct bytes key, value;
-  if (restore->state->lacks_keys && kvmap_last(restore->state->entries, &key, &value))
-    restore->skipped_keys += kvmap_delete(restore->state->entries, key);
+  if (!restore->state->lacks_keys) return;
+  restore->skipped_keys += kvmap_delete(restore->state->entries, restore->last_key);
+  restore->last_key = bytes_make(NULL, 0);
 }
 
 static const char *read_entry(struct kvsm_restore *restore, struct line *line) {
@@ -468,7 +469,7 @@ static const char *read_entry(struct kvsm_restore *restore, struct line *line) {
   if (!line_take_string(line, &restore->key, &key)) return "key: expected a string with only the necessary escapes";
   const char *fault = key_validate(key);
   if (fault != NULL) return fault;
-  if (!is_next(restore->state->entries, key)) return "key: expected a greater key than in the previous line";
+  if (bytes_compare(restore->last_key, key) >= 0) return "key: expected a greater key than in the previous line";
   fault = read_value(restore, line, &value);
   if (fault != NULL) return fault;
   uint8_t versions[KEY_VERSIONS_BYTES];
@@ -485,7 +486,8 @@ static const char *read_entry(struct kvsm_restore *restore, struct line *line) {
   if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
   if (lease != 0) leases_attach(&restore->state->leases, lease, key, is_guest);
   skip_last_key(restore);
-  kvsm_state_append(restore->state, STATE_ENTRIES, key, bytes_make(versions, sizeof versions), value);
+  restore->last_key =
+      kvsm_state_append(restore->state, STATE_ENTRIES, key, bytes_make(versions, sizeof versions), value);
   return NULL;
 }
 

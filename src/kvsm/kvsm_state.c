@@ -65,7 +65,7 @@ struct bytes key_versions_split(struct bytes stored, struct key_versions *versio
 struct kvsm_state *kvsm_state_create(void) {
   struct kvsm_state *state = xcalloc(1, sizeof(*state));
   list_init(&state->link);
-  state->entries = kvmap_create();
+  state->entries = kvmap_create_large();
   state->clients = kvmap_create();
   state->by_index = kvmap_create();
   leases_init(&state->leases);
@@ -128,10 +128,11 @@ void kvsm_state_delete(struct kvsm_state *state, enum state_table table, struct 
   kvmap_delete_at(table_map(state, table), cursor);
 }
 
-void kvsm_state_append(struct kvsm_state *state, enum state_table table, struct bytes key, struct bytes head,
-                       struct bytes value) {
+struct bytes kvsm_state_append(struct kvsm_state *state, enum state_table table, struct bytes key, struct bytes head,
+                               struct bytes value) {
   struct bytes stored = kvmap_append(table_map(state, table), key, head, value);
   hash128_add(table_digest(state, table), content_hash(table, key.len, stored));
+  return bytes_make(kvmap_content(key.len, stored).data, key.len);
 }
 
 static struct hash128 members_hash(uint64_t index, const struct members *members) {

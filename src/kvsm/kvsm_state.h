@@ -130,9 +130,10 @@ void kvsm_state_put(struct kvsm_state *state, enum state_table table, struct kvm
 void kvsm_state_delete(struct kvsm_state *state, enum state_table table, struct kvmap_cursor *cursor, struct bytes old,
                        struct bytes key);
 /* Appends an entry to a table, and updates the digest. Only restores use this function. The key must be greater than
- * all others of the table. The stored value is `head` followed by `value`. */
-void kvsm_state_append(struct kvsm_state *state, enum state_table table, struct bytes key, struct bytes head,
-                       struct bytes value);
+ * all others of the table. The stored value is `head` followed by `value`. Returns the stored key,
+ * borrowed until it is written or deleted. */
+struct bytes kvsm_state_append(struct kvsm_state *state, enum state_table table, struct bytes key, struct bytes head,
+                               struct bytes value);
 
 enum { INDEX_KEY_BYTES = 8 };
 struct bytes kvsm_index_key(uint64_t index, uint8_t out[INDEX_KEY_BYTES]);

@@ -6,7 +6,7 @@
 #include "base/log.h"
 
 enum {
-  READ_BYTES = 1 << 20,
+  READ_BYTES = 1 << 18,  /* a piece fits into the processor's cache */
   KEY_MEMORY_BYTES = 64, /* approximate memory for a key, in addition to the key and its value */
   RECLAIM_STEPS = 512    /* number of allocations that are freed between two looks at the clock */
 };

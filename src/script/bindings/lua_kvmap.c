@@ -61,7 +61,7 @@ int lua_kvmap_new(lua_State *L) {
   luaL_setmetatable(L, MAP_TYPE);
   handle->shared = xcalloc(1, sizeof(*handle->shared));
   handle->shared->users = 1;
-  handle->shared->map = kvmap_create();
+  handle->shared->map = kvmap_create_large();
   return 1;
 }
 
