@@ -2,6 +2,8 @@
 
 #include "base/check.h"
 
+enum { PREFETCHED_COMMAND_BYTES_MAX = 4096 };
+
 /* Applies an entry. Returns false if the entry is not applied completely, for one of these reasons:
  * - The time slice has ended. The next turn continues with this entry.
  * - Only a newer version of the program understands the entry. The node is then marked as failed. */
@@ -33,6 +35,19 @@ static bool apply_entry(struct applier *applier, const struct log_entry *entry) 
   return true;
 }
 
+/* Announces the keys of the next entries to the state machine. Large commands are not worth decoding twice. */
+static void prefetch_keys(struct kvsm *sm, struct bytes entries) {
+  struct bytes keys[KVMAP_PREFETCH_KEYS];
+  size_t count = 0;
+  struct log_entry entry;
+  struct command command;
+  for (int i = 0; i < KVMAP_PREFETCH_KEYS && log_entry_next(&entries, &entry); i++) {
+    if (entry.command.len > PREFETCHED_COMMAND_BYTES_MAX) continue;
+    if (command_decode(entry.command, &command) == STATUS_OK && command.key.len > 0) keys[count++] = command.key;
+  }
+  if (count > 0) kvsm_prefetch(sm, keys, count);
+}
+
 static void forget_entries(struct applier *applier) {
   buffer_shrink(&applier->entries, (size_t)NODE_APPLY_BYTES_MAX * 4);
   applier->applied_bytes = 0;
@@ -57,6 +72,7 @@ void applier_run(struct applier *applier) {
   struct log_entry entry;
   raft_context_begin_slice(context);
   for (entry.index = first; log_entry_next(&rest, &entry); entry.index++) {
+    if ((entry.index - first) % KVMAP_PREFETCH_KEYS == 0) prefetch_keys(context->sm, rest);
     if (!apply_entry(applier, &entry)) break;
     applier->applied_bytes = entries->len - rest.len;
     if (raft_context_slice_is_over(context)) break;
