@@ -94,6 +94,26 @@ describe("a write-ahead log as the storage of a node", function()
     end
   end)
 
+  it("finds each of a thousand entries, wherever a suffix or a prefix was deleted", function()
+    local terms = {}
+    local function append_up_to(last, term)
+      for index = w:last_index() + 1, last do
+        assert(w:append(entries(index, term, tostring(index))))
+        terms[index] = term
+      end
+    end
+    for term, index in ipairs { 254, 255, 256, 257, 511, 1023 } do -- the positions are stored in blocks of 256
+      append_up_to(index + 300, 2 * term)
+      assert(w:delete_from(index + 1))
+      assert(w:truncate_prefix(index))
+      append_up_to(index + 300, 2 * term + 1)
+      local expected = {}
+      for at = index + 1, index + 300 do expected[at - index] = entries(at, terms[at], tostring(at))[1] end
+      assert.same(expected, w:read(index + 1, index + 300))
+      assert.equal(terms[index], w:term_at(index))
+    end
+  end)
+
   it("keeps the term and the vote, also after a restart", function()
     w:set_current_term(7)
     w:vote(3)

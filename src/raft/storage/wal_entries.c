@@ -8,7 +8,8 @@
 
 enum {
   READ_BYTES_MAX = 1 << 18, /* maximum size of the entries that are read from the disk together */
-  RING_MIN = 64
+  RING_MIN = 64,
+  BLOCK_SLOTS = 256
 };
 
 /* Moves the items first .. end - 1 to a ring with a different capacity. Capacities are powers of two. */
@@ -38,25 +39,42 @@ static void forget_batch(struct wal_entries *entries) {
   free(batch);
 }
 
+static struct wal_slot **block_at(const struct wal_entries *entries, uint64_t number) {
+  return &entries->blocks[number & (entries->blocks_capacity - 1)];
+}
+
+static void add_block(struct wal_entries *entries) {
+  uint64_t count = entries->next_block - entries->first_block;
+  if (count == entries->blocks_capacity) {
+    size_t capacity = count == 0 ? RING_MIN : (size_t)count * 2;
+    entries->blocks = resize_ring(entries->blocks, sizeof(struct wal_slot *), entries->blocks_capacity, capacity,
+                                  entries->first_block, entries->next_block);
+    entries->blocks_capacity = capacity;
+  }
+  *block_at(entries, entries->next_block++) = xmalloc(BLOCK_SLOTS * sizeof(struct wal_slot));
+}
+
+static void free_blocks_before(struct wal_entries *entries, uint64_t number) {
+  for (; entries->first_block < number; entries->first_block++)
+    free(*block_at(entries, entries->first_block));
+}
+
 void wal_entries_deinit(struct wal_entries *entries) {
   while (entries->first_batch != entries->next_batch)
     forget_batch(entries);
   free(entries->batches);
-  free(entries->slots);
+  free_blocks_before(entries, entries->next_block);
+  free(entries->blocks);
 }
 
 static struct wal_slot *slot_at(const struct wal_entries *entries, uint64_t index) {
   CHECK(index > entries->base_index && index <= entries->last_index);
-  return &entries->slots[index & (entries->slots_capacity - 1)];
-}
-
-static void resize_slots(struct wal_entries *entries, size_t capacity) {
-  entries->slots = resize_ring(entries->slots, sizeof entries->slots[0], entries->slots_capacity, capacity,
-                               entries->base_index + 1, entries->last_index + 1);
-  entries->slots_capacity = capacity;
+  return &(*block_at(entries, index / BLOCK_SLOTS))[index % BLOCK_SLOTS];
 }
 
 void wal_entries_reset(struct wal_entries *entries, uint64_t index, uint64_t term) {
+  free_blocks_before(entries, entries->next_block);
+  entries->first_block = entries->next_block = (index + 1) / BLOCK_SLOTS;
   entries->base_index = entries->last_index = index;
   entries->base_term = term;
   entries->cached_from = index + 1;
@@ -72,8 +90,8 @@ void wal_entries_append(struct wal_entries *entries, uint64_t segment, uint64_t 
   CHECK(log_entry_next(&rest, &entry) && rest.len == 0);
   uint64_t count = entries->last_index - entries->base_index;
   uint64_t before = count == 0 ? 0 : slot_at(entries, entries->last_index)->end;
-  if (count == entries->slots_capacity) resize_slots(entries, count == 0 ? RING_MIN : (size_t)count * 2);
   entries->last_index++;
+  if (entries->last_index / BLOCK_SLOTS == entries->next_block) add_block(entries);
   *slot_at(entries, entries->last_index) =
       (struct wal_slot){.term = entry.term,
                         .end = before + encoded.len,
@@ -99,10 +117,7 @@ void wal_entries_drop(struct wal_entries *entries, uint64_t index) {
   entries->base_term = slot_at(entries, index)->term;
   entries->base_index = index;
   if (entries->cached_from <= index) entries->cached_from = index + 1;
-  size_t capacity = entries->slots_capacity;
-  while (capacity > RING_MIN && capacity / 4 > entries->last_index - index)
-    capacity /= 2;
-  if (capacity != entries->slots_capacity) resize_slots(entries, capacity);
+  free_blocks_before(entries, (index + 1) / BLOCK_SLOTS);
 }
 
 void wal_entries_move(struct wal_entries *entries, uint64_t from, uint64_t offset, uint64_t to, uint64_t to_offset) {

@@ -37,14 +37,18 @@ struct wal_slot {
   uint32_t check;           /* low half of the encoded entry's XXH3-64; reveals damage when the entry is read */
 };
 
-/* The entries of the log. Both arrays are rings. The slot of an entry is slots[index & (slots_capacity - 1)]. */
+/* The entries of the log. The slots are stored in blocks, so a log of millions of entries grows without copying them,
+ * and keeps no unused memory. The block with the number n has the slots of the indices from n * BLOCK_SLOTS on. */
 struct wal_entries {
   uint64_t base_index; /* index up to which entries were removed */
   uint64_t base_term;  /* term of the entry at base_index */
   uint64_t last_index;
   uint64_t cached_from;
-  struct wal_slot *slots; /* owned */
-  size_t slots_capacity;
+
+  struct wal_slot **blocks; /* ring of the blocks first_block .. next_block - 1; the ring and the blocks are owned */
+  size_t blocks_capacity;
+  uint64_t first_block;
+  uint64_t next_block;
 
   struct wal_batch **batches; /* ring of the batches in memory; the ring and the batches are owned */
   size_t batches_capacity;
