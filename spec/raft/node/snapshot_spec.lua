@@ -120,6 +120,23 @@ describe("a snapshot", function()
     assert.is_true(n.storage[1]:bytes(n[1]:status().first_index, n[1]:status().last_index) < 13000)
   end)
 
+  it("waits after a restart until the node has applied its log", function()
+    n:__close()
+    n = nodes.new(1, { snapshot_threshold = 10, work_us = 500 }) -- a turn applies only a few entries
+    n:elect(1)
+    local function run_turns()
+      for _ = 1, 40 do n:heartbeat(1) end
+    end
+    write(n, 1, 1, 40)
+    run_turns()
+    n:restart(1) -- the job that writes the snapshot has not run
+    n:elect(1)
+    run_turns()
+    assert.is_true(n[1]:work())
+    n:settle()
+    assert.is_true(n[1]:status().snapshot_index > 40)
+  end)
+
   it("is never taken automatically if the threshold is 0", function()
     n:__close()
     n = nodes.new(1, { snapshot_threshold = 0 })

@@ -196,7 +196,9 @@ void snapshot_taker_run(struct snapshot_taker *taker) {
   if (taker->view != NULL || context->now_ms < taker->retry_ms) return;
   uint64_t bytes = storage->log->ops->bytes(storage->log, covered + 1, applied);
   bool enough = applied - covered >= options->threshold || bytes >= options->threshold_bytes;
-  bool due = (enough && bytes >= context->snapshot_bytes) || storage->ops->is_short(storage, applied);
+  /* A snapshot in the middle of the replay after a start would be outdated at once, and keep old values in memory. */
+  bool is_replaying = applied < taker->start_last_index && applied < context->core.commit_index;
+  bool due = (enough && bytes >= context->snapshot_bytes && !is_replaying) || storage->ops->is_short(storage, applied);
   if (due && applied > covered) (void)snapshot_taker_begin(taker);
 }
 
@@ -207,6 +209,7 @@ void snapshot_taker_init(struct snapshot_taker *taker, struct raft_context *cont
   taker->work = (struct raft_work){.run = run, .done = done};
   taker->context = context;
   taker->sender = sender;
+  taker->start_last_index = context->storage->log->ops->last_index(context->storage->log);
   if (newest.index == 0) return;
   struct snapshot_reader *reader;
   uint64_t bytes = 0; /* stays 0 if the snapshot cannot be opened; then the next snapshot may be taken early */

@@ -20,6 +20,7 @@ struct snapshot_taker {
   uint64_t recorded_state_bytes; /* size of the state at the newest snapshot; 0: unknown */
   uint64_t reserved_index;       /* index of the snapshot for which the storage has reserved space */
   uint64_t kept_until;           /* the last entry that is kept only for members that are catching up; 0: none */
+  uint64_t start_last_index;     /* the last index of the log when the node started */
   uint64_t retry_ms;             /* the earliest time for the next snapshot */
   uint32_t failures;             /* number of failed snapshots since the last success */
   bool failure_logged;           /* a failure was logged since the last success */
