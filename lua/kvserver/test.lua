@@ -4,6 +4,7 @@ local arguments = require "kvserver.arguments"
 local files = require "kvserver.files"
 local json = require "kvserver.json"
 local node_options = require "kvserver.options"
+local program = require "kvserver.program"
 local report = require "kvserver.scenario.report"
 local run = require "kvserver.test.run"
 local searches = require "kvserver.test.search"
@@ -23,6 +24,7 @@ local FOR <const>, LIMIT <const> = "60s", "60s"
 local JOBS_MIN <const>, JOBS_MAX <const> = 4, 1024
 local JOBS_PER_PROCESSOR <const> = 2 -- a run mostly waits
 local PROGRESS_MS <const> = 200
+local EXIT_CODES <const> = { sighup = 129, sigterm = 143 }
 
 M.options = {
   { flag = "--for", argument = "DURATION", parse = node_options.duration, default = FOR,
@@ -63,7 +65,7 @@ local function read(list)
     local ok, problem = files.make_directory(options.report)
     if not ok then arguments.fail("--report: " .. problem, help()) end
   end
-  options.limit = options.worker or options.timeout or LIMIT
+  options["for"], options.limit = options["for"] or FOR, options.worker or options.timeout or LIMIT
   options.jobs = options.jobs or math.max(JOBS_MIN, JOBS_PER_PROCESSOR * uv.available_parallelism())
   return options
 end
@@ -118,6 +120,17 @@ end
 
 -- ---- the modes ----
 
+-- Makes SIGTERM and SIGHUP act like Ctrl-C, which removes the temporary files.
+local function exit_on_signals()
+  for name, code in pairs(EXIT_CODES) do
+    if name ~= "sighup" or not program.ignores_hangup() then
+      local signal <const> = uv.new_signal()
+      signal:start(name, function() task.spawn(os.exit, code, true) end)
+      signal:unref()
+    end
+  end
+end
+
 -- Moves the report of a worker's run to where the user expects it.
 local function publish(options, result)
   local folder <close> = report.open({ report = options.report, world = "sim" }, result, run.SEED)
@@ -137,12 +150,14 @@ local function find_failure(options, search)
   local first <const> = search:begin()
   if first.verdict == "fail" then
     publish(options, first)
+    search:close()
     print_failure(first, "this was the run without faults")
     return first
   end
   print(("without faults: your program passed, with %s"):format(counted(#first.requests, "request")))
-  local failure <const>, has_repeated <const> = find_with_progress(search, started_ms + texts.ms(options["for"], FOR))
+  local failure <const>, has_repeated <const> = find_with_progress(search, started_ms + texts.ms(options["for"]))
   if failure or options.report then publish(options, failure or first) end
+  search:close() -- with `| head`, the next line of output ends this process
   if failure then
     print_failure(failure, not has_repeated and "the same run passed when it ran alone, so the failure depends on "
       .. "timing, or on something that the runs share; try --jobs 1")
@@ -186,6 +201,7 @@ function M.run(list)
     return 0
   end
   if options.worker then return work(options) end
+  exit_on_signals()
   local results, has_failed
   if options.fault then
     results = { run_with_fault(options) }

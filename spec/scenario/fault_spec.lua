@@ -136,6 +136,20 @@ describe("a fault of a request", function()
       end)
     end)
   end
+
+  it("of the kind pause_overlap lets two clients learn at the same time that they have a lock", function()
+    run(function(c)
+      local fault <const> = c:fault { kind = "pause_overlap", path = "/kv/lock" }
+      local options <const> = { ttl = "3s", if_none_match = "*" }
+      local next_holder <const> = kv.spawn(function()
+        fault:wait()
+        kv.sleep "4s"
+        return c:client():put("lock", "second", options).ok and c.world:now()
+      end)
+      assert.is_true(c:client { timeout = "60s" }:put("lock", "first", options).ok)
+      assert.near(c.world:now(), next_holder:join(), 10)
+    end)
+  end)
 end)
 
 describe("c:fault", function()

@@ -188,6 +188,18 @@ describe("the end of a program", function()
     assert.matches('"kind":"output"', result.recording)
   end)
 
+  it("names a redirect that was the answer to its last write", function()
+    for flags, remark in pairs {
+      ["-s"] = "\nits last write, request 1, DELETE /kv/k, got a redirect to the leader (307)", ["-sL"] = "",
+    } do
+      local result <const> = try(function(c)
+        shell(c, ("curl %s -o /dev/null -X DELETE $KVSERVER_URL/kv/k; exit 1"):format(flags),
+          { via = c:others(c:wait_leader())[1] }):wait()
+      end)
+      assert.equal("sh exited with 1" .. remark, result.why)
+    end
+  end)
+
   it("names a command that does not exist", function()
     local result <const> = try(function(c) c:program { "no-such-command" }:wait() end, { nodes = 1 })
     assert.matches("no%-such%-command exited with 127\n.*cannot execute no%-such%-command", result.why)

@@ -2,6 +2,7 @@
 local directory = require "spec.support.directory"
 local is_alive = require "spec.support.is_alive"
 local process = require "kvserver.process"
+local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
 local TIMEOUT_MS <const> = 600000
@@ -33,7 +34,8 @@ describe("kvserver --test", function()
   after_each(function() dir:remove() end)
 
   it("prints the first fault that breaks the program, and a command that repeats it", function()
-    local done <const> = test(dir, with("--report", "r", "--junit", "j.xml"), ADD_ONCE)
+    -- The first four faults all break this program. With more jobs, a run that passes could end first.
+    local done <const> = test(dir, with("--jobs", "4", "--report", "r", "--junit", "j.xml"), ADD_ONCE)
     local headline <const> = "request 1, POST /kv/add, was applied and its response was lost; then your program "
       .. "exited with 4"
     assert.equal(1, done.code, done.stderr)
@@ -93,12 +95,29 @@ describe("kvserver --test", function()
     assert.matches("UNDECIDED: the fault 503 for request 7 never happened", done.stdout)
   end)
 
-  it("ends the program after Ctrl-C", function()
-    local run <close> = start(dir, GENEROUS, "echo $$ >pid.new; mv pid.new pid; exec sleep 1000")
-    wait_until(function() return dir:names()[1] == "pid" end)
-    run:kill "sigint"
-    assert.equal(130, run:wait().code)
-    wait_until(function() return not is_alive(tonumber(dir:read "pid")) end)
+  for signal, code in pairs { sigint = 130, sigterm = 143, sighup = 129 } do
+    it("ends the program and removes its temporary files after " .. signal, function()
+      local run <close> = start(dir, GENEROUS, "echo $$ $TMPDIR >pid.new; mv pid.new pid; exec sleep 1000")
+      wait_until(function() return dir:names()[1] == "pid" end)
+      run:kill(signal)
+      assert.equal(code, run:wait().code)
+      local pid <const>, folder <const> = dir:read "pid":match "(%d+) (%S+)"
+      assert.is_nil((uv.fs_stat(folder)))
+      wait_until(function() return not is_alive(tonumber(pid)) end)
+    end)
+  end
+
+  it("removes its temporary files if its output is closed after the first line", function()
+    -- The first run passes. The later ones end only when the reader has gone.
+    dir:write("app.sh", [[
+      echo $TMPDIR >folder; curl -s $KVSERVER_URL/kv/k && exit
+      until test -e closed; do sleep 0.01; done; exit 1]])
+    process.run {
+      args = { "sh", "-c", '"$0" --test --for 10m --timeout 5m --jobs 1 --report r -- sh app.sh '
+        .. "| { read -r line; exec <&-; touch closed; }", process.self() },
+      cwd = dir.path, timeout_ms = TIMEOUT_MS,
+    }
+    assert.is_nil((uv.fs_stat(dir:read "folder":match "%S+")))
   end)
 
   it("refuses a wrong command line before the first run", function()

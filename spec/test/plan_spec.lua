@@ -34,11 +34,12 @@ describe("the plan", function()
 
   it("pauses only a program that has a lease which can end soon", function()
     local list <const> = trials_of {
-      { "PUT /kv/a", lease_ms_after = 1000 }, { "PUT /kv/b", lease_ms = 1000 }, { "PUT /kv/c", lease_ms = 86400000 },
+      { "PUT /kv/a", lease_ms_after = 1000, takes_lock = true }, { "PUT /kv/b", lease_ms = 1000 },
+      { "PUT /kv/c", lease_ms = 86400000 },
     }
     local pauses <const> = {}
     for _, text in ipairs(list) do pauses[#pauses + 1] = text:match "^pause.*" end
-    assert.same({ "pause:1:PUT:/kv/b", "pause_after:1:PUT:/kv/a" }, pauses)
+    assert.same({ "pause:1:PUT:/kv/b", "pause_after:1:PUT:/kv/a", "pause_overlap:1:PUT:/kv/a" }, pauses)
   end)
 
   it("makes the node of a stale read lag, breaks a stream at each event, and lets a write be overtaken", function()
@@ -53,6 +54,15 @@ describe("the plan", function()
     end
     assert.is_nil(list["lag=n3:1:PUT:/kv/a"])
   end)
+
+  it("relates a write only to the next hundred requests", function()
+    local requests <const> = {}
+    for i = 1, 100 do requests[i] = { "PUT /kv/" .. i, overwrites = true } end
+    table.move({ { "GET /kv/other" }, { "PUT /kv/1" }, { "PUT /kv/3" } }, 1, 3, 101, requests)
+    local list <const> = trials_of(requests)
+    assert.is_nil(list["late=102:1:PUT:/kv/1"])
+    assert.truthy(list["late=101:1:PUT:/kv/3"])
+  end)
 end)
 
 describe("a fault on the command line", function()
@@ -65,7 +75,7 @@ describe("a fault on the command line", function()
     for text, expected in pairs {
       ["lose_respons:1"] = "did you mean lose_response", ["503"] = "KIND:COUNT", ["503:0"] = "KIND:COUNT",
       ["503:1:PUT:kv"] = "KIND:COUNT", ["503=1:1"] = "503 without =", ["lag=n9:1"] = "n1, n2 or n3",
-      ["late=soon:1"] = "a number after late=",
+      ["late=soon:1"] = "a number after late=", ["late=0:1"] = "1 or more after late=",
     } do
       assert.matches(expected, select(2, specs.parse(text)), 1, true)
     end

@@ -65,7 +65,7 @@ M.slow = { takes = "lasts", apply = function(faults, fault, request)
   return faults:deliver(request)
 end }
 
-local function is_retry(request, other)
+local function is_similar(request, other)
   return other.method == request.method and other.target:match "^[^?]*" == request.target:match "^[^?]*"
 end
 
@@ -77,7 +77,7 @@ M.late = { takes = "after", apply = function(faults, fault, request)
   faults:tell(fault, request, "got stuck on its way, and its connection broke")
   table.insert(faults.observers, function(other, response)
     if other == request or other.sender ~= request.sender or not response or response.status == REDIRECT then return end
-    if fault.after or is_retry(request, other) then left = left - 1 else return end
+    if fault.after or is_similar(request, other) then left = left - 1 else return end
     if left ~= 0 then return end
     local late <const> = not request.meaning.waits and faults:deliver(request) or nil
     faults:tell(fault, request, ("got no response, but arrived after %s, and %s"):format(faults:name(other),
@@ -218,8 +218,6 @@ local function await_expiry(cluster, ms)
   until left <= 0
 end
 
--- Pauses the sender. Afterwards, the request or its response still waits until other clients have had their turn,
--- because they can be threads of the same program.
 local function pause(faults, fault, request, lease_ms, moment)
   local sender <const>, world <const> = request.sender, faults.world
   local lasts <const> = fault.lasts or not lease_ms and PAUSE_WITHOUT_LEASE
@@ -229,20 +227,45 @@ local function pause(faults, fault, request, lease_ms, moment)
   if lasts then world:sleep(texts.ms(lasts)) else await_expiry(faults.cluster, lease_ms) end
   if sender.resume then sender:resume() end
   sender.is_held = false
+end
+
+-- After a pause, a request or its response still waits until other clients have had their turn, because they can be
+-- threads of the same program.
+local function await_others(faults)
   local writes_count <const> = faults.writes_count
-  world:wait_until(function()
-    return faults.writes_count > writes_count and world:now() - faults.answered_at >= QUIET_MS
+  faults.world:wait_until(function()
+    return faults.writes_count > writes_count and faults.world:now() - faults.answered_at >= QUIET_MS
   end, OTHERS_MS_MAX)
 end
 
 M.pause = { takes = "lasts", apply = function(faults, fault, request)
   pause(faults, fault, request, request.lease_ms, "left only after %s had been paused %s")
+  await_others(faults)
   return faults:deliver(request)
 end }
 
-M.pause_after = { takes = "lasts", apply = function(faults, fault, request)
+local function pause_after(faults, fault, request)
   local response <const>, why = faults:deliver(request)
   pause(faults, fault, request, request.lease_ms_after, done(request, response) .. ", and %s was paused %s")
+  return response, why
+end
+
+M.pause_after = { takes = "lasts", apply = function(faults, fault, request)
+  local response <const>, why = pause_after(faults, fault, request)
+  await_others(faults)
+  return response, why
+end }
+
+-- The sender learns that it has a lock just when the next holder does. So both work at the same time, even if that work
+-- sends no request at which a pause could begin.
+M.pause_overlap = { takes = "lasts", apply = function(faults, fault, request)
+  local response <const>, why = pause_after(faults, fault, request)
+  local is_taken = false
+  table.insert(faults.observers, function(other, its_response) -- at the latest, it ends with the paused request
+    is_taken = is_similar(request, other) and its_response and its_response.status < 300
+    return is_taken or other == request
+  end)
+  faults.world:wait_until(function() return is_taken end, OTHERS_MS_MAX)
   return response, why
 end }
 

@@ -124,6 +124,7 @@ end
 local function failure_of(self, what)
   local story <const> = fault.story(self)
   local headline <const> = ("%s%s %s"):format(story and story .. "; then " or "", self.name, what)
+    .. (self.redirected and ("\nits last write, %s, got a redirect to the leader (307)"):format(self.redirected) or "")
   local lines <const> = self.out:last_lines(SHOWN_LINES)
   return { failed = headline .. (lines[1] and "\n| " .. table.concat(lines, "\n| ") or ""), client = self.name }
 end

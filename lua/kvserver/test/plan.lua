@@ -8,6 +8,7 @@ local M = {}
 
 local REDIRECT <const> = 307
 local LEASE_MS_MAX <const> = 300000 -- simulating a longer pause would take seconds
+local LOOK_AHEAD <const> = 100 -- requests; without a limit, a long program would take minutes to plan
 local SEQ_FACTOR <const> = 1.5 -- a write with a seq is less likely to be mishandled
 
 -- The costs of the faults that need no option, by the class of the request.
@@ -22,7 +23,7 @@ local COSTS <const> = {
 }
 local PAUSE <const> = { write = 1.1, read = 5 }
 local PAUSE_AFTER <const> = { write = 2, read = 2 }
-local LAG_BEFORE_STALE_READ <const>, LOSE_EVENT <const> = 1, 1
+local LAG_BEFORE_STALE_READ <const>, LOSE_EVENT <const>, OVERLAP <const> = 1, 1, 2
 local LATE_AFTER_NEXT <const>, OVERTAKEN <const> = 4, 3
 
 local function class_of(request)
@@ -41,7 +42,7 @@ end
 -- Returns after how many requests, counting its retry, a write has been overwritten by the next write of its key.
 local function overtaken_after(requests, at)
   if not requests[at].overwrites or requests[at].has_seq then return nil end
-  for i = at + 1, #requests do
+  for i = at + 1, math.min(at + LOOK_AHEAD, #requests) do
     if requests[i].writes and has_key_of(requests[at], requests[i]) then return i - at + 1 end
   end
 end
@@ -49,7 +50,7 @@ end
 -- Returns the nodes that answer stale reads between this write and the next one.
 local function stale_readers(requests, at)
   local nodes <const> = {}
-  for i = at + 1, #requests do
+  for i = at + 1, math.min(at + LOOK_AHEAD, #requests) do
     if requests[i].stale then nodes[requests[i].node] = true end
     if requests[i].writes and next(nodes) then break end
     if requests[i].writes and has_key_of(requests[at], requests[i]) then break end
@@ -65,6 +66,7 @@ local function add_faults(requests, at, add)
   if (request.lease_ms or math.huge) <= LEASE_MS_MAX and PAUSE[class] then add(PAUSE[class], "pause") end
   if (request.lease_ms_after or math.huge) <= LEASE_MS_MAX and PAUSE_AFTER[class] then
     add(PAUSE_AFTER[class], "pause_after")
+    if request.takes_lock then add(OVERLAP, "pause_overlap") end
   end
   for after = 0, (request.events or 0) - 1 do
     add(LOSE_EVENT * (after == 0 and 2 or after), "lose_event", { after = after })

@@ -14,11 +14,12 @@ Search.__index = Search
 
 local LIMIT_MS <const>, LIMIT_FACTOR <const> = 15000, 5 -- for the command, from its time without faults
 local WORKER_MARGIN_MS <const> = 120000
-local REPEATS <const>, REPEAT_MS_MAX <const> = 2, 5000
+local REPEATS <const> = 2
+local REPEATS_MS <const>, REPEATS_SHARE <const> = 5000, 0.1 -- they may take this time, or this share of --for
 local POLL_MS <const> = 100
 
 --- Creates a search.
--- @tparam table options the options of `kvserver --test`, with `limit` (the time for the first run) and `jobs`
+-- @tparam table options the options of `kvserver --test`, with `limit` (the time for the first run), `for` and `jobs`
 -- @return the search, a `<close>` value. `results` lists the runs that have ended, and `trials` the planned ones.
 -- `tried` is the number of trials that are done, and `unreached` of those whose fault never happened
 function M.new(options)
@@ -28,9 +29,12 @@ function M.new(options)
   }, Search)
 end
 
-function Search:__close()
+--- Removes the files of the runs.
+function Search:close()
   files.remove_tree(self.folder)
 end
+
+Search.__close = Search.close
 
 local function worker_arguments(self, fault, folder)
   local list <const> = { process.self() }
@@ -116,8 +120,9 @@ end
 
 -- Returns whether a failure happens again while no other run is active. A slow run is not repeated.
 local function repeats(self, suspect)
+  local budget_ms <const> = math.max(REPEATS_MS, REPEATS_SHARE * texts.ms(self.options["for"]))
   for count = 1, REPEATS do
-    if count * suspect.result.wall_ms > REPEAT_MS_MAX then break end
+    if count * suspect.result.wall_ms > budget_ms then break end
     if run_worker(self, suspect.fault).verdict ~= "fail" then return false end
   end
   return true

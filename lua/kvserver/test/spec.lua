@@ -44,6 +44,7 @@ function M.parse(text)
   if option == "" then return fault end
   if not kind.takes then return nil, ("%s without ="):format(name) end
   fault[kind.takes] = OPTIONS[kind.takes][2](option)
+  if name == "late" and fault.after == 0 then return nil, "1 or more after late=" end
   if not fault[kind.takes] then return nil, ("%s after %s="):format(OPTIONS[kind.takes][1], name) end
   return fault
 end

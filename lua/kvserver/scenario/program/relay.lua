@@ -94,6 +94,9 @@ local function handle(self, message)
   local request <const>, entry <const> = begin(self, message)
   self.request = request
   local response <const> = self.faults:pass(request)
+  if request.meaning.writes then
+    self.sender.redirected = response and response.status == REDIRECT and self.faults:name(request)
+  end
   if not request.is_delivered and not request.is_late then entry:finish("connect", request.fault) end
   if response and response.next_event then
     write_events(self, request, response, not message.http_1_0)
