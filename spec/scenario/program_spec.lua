@@ -200,6 +200,15 @@ describe("the end of a program", function()
     end
   end)
 
+  it("does not show a token of the request that a fault has hit", function()
+    local result <const> = try(function(c)
+      c:fault { kind = "503" }
+      shell(c, 'curl -sf "$CONSUL_HTTP_ADDR/v1/kv/k?raw&token=hunter2"'):wait()
+    end, { nodes = 1 })
+    assert.matches("request 1, GET /v1/kv/k?raw&token=..., got 500", result.why, 1, true)
+    assert.is_nil(result.recording:find "hunter2")
+  end)
+
   it("names a command that does not exist", function()
     local result <const> = try(function(c) c:program { "no-such-command" }:wait() end, { nodes = 1 })
     assert.matches("no%-such%-command exited with 127\n.*cannot execute no%-such%-command", result.why)

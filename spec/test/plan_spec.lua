@@ -4,7 +4,7 @@ local specs = require "kvserver.test.spec"
 
 local function trials_of(requests)
   for i, request in ipairs(requests) do
-    request.method, request.target = request[1]:match "(%u+) (.*)"
+    request.method, request.target = request[1]:match "(%S+) (.*)"
     request.number, request.status, request.node = i, request.status or 200, request.node or "n1"
     request.writes, request.keys = request.method ~= "GET", { request.target:match "^/kv/([^?]*)" }
   end
@@ -30,6 +30,13 @@ describe("the plan", function()
     local list <const> = trials_of { { "PUT /kv/a%2Fb%20*", status = 307 }, { "PUT /kv/a%2Fb%20*" } }
     assert.truthy(list["503:1:PUT:/kv/a/b%20%2A"])
     assert.is_nil(list["503:2:PUT:/kv/a/b%20%2A"])
+  end)
+
+  it("leaves out a path that --fault does not take, or that is very long", function()
+    local list <const> = trials_of {
+      { "OPTIONS *" }, { "M-SEARCH /" }, { "PUT /kv/a" }, { "PUT /kv/" .. ("k"):rep(999) },
+    }
+    for _, text in ipairs { "503:1:OPTIONS", "503:1:M-SEARCH:/", "503:2:PUT" } do assert.truthy(list[text], text) end
   end)
 
   it("pauses only a program that has a lease which can end soon", function()

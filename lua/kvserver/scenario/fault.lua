@@ -20,6 +20,7 @@ local kinds = require "kvserver.scenario.fault_kinds"
 local mistake = require "kvserver.mistake"
 local signature = require "kvserver.signature"
 local texts = require "kvserver.texts"
+local traffic_http = require "kvserver.scenario.traffic.http"
 local verbs = require "kvserver.scenario.verbs"
 
 local M = {}
@@ -29,7 +30,6 @@ Faults.__index, Fault.__index = Faults, Fault
 
 local WAIT_WITHIN <const> = "30s"
 local STORY_MAX <const> = 3 -- the number of faults that the failure of a program names
-local TARGET_BYTES_MAX <const> = 80
 
 --- Returns the fields that each sender has.
 -- @tparam string name
@@ -114,12 +114,11 @@ end
 
 -- ---- passing ----
 
---- Names a request.
+--- Names a request, without the secrets in its target.
 -- @tparam table request
 -- @treturn string such as "request 3, PUT /kv/count"
 function Faults.name(_, request)
-  return ("request %d, %s %s"):format(request.number, request.method,
-    texts.terminal(texts.short(request.target, TARGET_BYTES_MAX, TARGET_BYTES_MAX - 3)))
+  return ("request %d, %s"):format(request.number, texts.terminal(traffic_http.parse(request).line))
 end
 
 --- Tells what a fault has done to a request. In the story of the sender, this replaces what was told of it before.

@@ -9,6 +9,7 @@ local M = {}
 local REDIRECT <const> = 307
 local LEASE_MS_MAX <const> = 300000 -- simulating a longer pause would take seconds
 local LOOK_AHEAD <const> = 100 -- requests; without a limit, a long program would take minutes to plan
+local PATH_BYTES_MAX <const> = 200
 local SEQ_FACTOR <const> = 1.5 -- a write with a seq is less likely to be mishandled
 
 -- The costs of the faults that need no option, by the class of the request.
@@ -79,8 +80,10 @@ local function add_faults(requests, at, add)
 end
 
 -- Returns the path in the form that c:fault takes, without characters that are special there or in a shell.
+-- Returns nil for a target such as `*`, and for a path that is too long for a command line that people copy.
 local function path_of(request)
-  local path <const> = request.target:match "^[^?]*"
+  local path <const> = request.target:match "^/[^?]*"
+  if not path or #path > PATH_BYTES_MAX then return nil end
   return ((http.percent_decode(path) or path):gsub("[^%w/._-]", function(byte)
     return ("%%%02X"):format(byte:byte())
   end))
@@ -124,7 +127,8 @@ function M.trials(all)
   for _, request in ipairs(requests) do count_up(totals, shape_of(request)) end
   for at, request in ipairs(requests) do
     local method <const>, path <const>, shape <const> = request.method, path_of(request), shape_of(request)
-    local count <const>, method_count <const> = count_up(of_path, method .. path), count_up(of_method, method)
+    local method_count <const> = count_up(of_method, method)
+    local count <const> = path and count_up(of_path, method .. path) or method_count
     local place <const> = count_up(of_shape, shape)
     local rank <const> = place == 1 and 1 or place == totals[shape] and 2 or place + 0.5 -- the last one comes second
     add_faults(requests, at, function(cost, kind, options)

@@ -40,7 +40,7 @@ function M.parse(text)
     kind = name, count = count and count_of(count, 1), method = method ~= "" and method or nil,
     path = path ~= "" and path or nil,
   }
-  if not fault.count or not method:find "^%a*$" or fault.path and not path:find "^/[^?]*$" then return nil, FORM end
+  if not fault.count or not method:find "^[%a_-]*$" or fault.path and not path:find "^/[^?]*$" then return nil, FORM end
   if option == "" then return fault end
   if not kind.takes then return nil, ("%s without ="):format(name) end
   fault[kind.takes] = OPTIONS[kind.takes][2](option)
