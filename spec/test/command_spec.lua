@@ -1,6 +1,7 @@
 -- Tests `kvserver --test` with small shell scripts. They have no timeouts, so a busy machine only makes them slower.
 local directory = require "spec.support.directory"
 local is_alive = require "spec.support.is_alive"
+local json = require "kvserver.json"
 local process = require "kvserver.process"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
@@ -78,6 +79,14 @@ describe("kvserver --test", function()
     done = test(dir, {}, "true")
     assert.equal(0, done.code)
     assert.matches("nothing was tested", done.stdout)
+  end)
+
+  it("has nodes that take a large value in a fraction of a simulated second", function()
+    local done <const> = test(dir, { "--fault", "none", "--timeout", "5m", "--report", "r" },
+      "yes | head -c 1000000 | curl -sf -T - $KVSERVER_URL/kv/k?raw")
+    assert.equal(0, done.code, done.stdout)
+    local put <const> = json.decode(dir:read "r/latest/history.jsonl")
+    assert.is_true(put.returned - put.called < 200)
   end)
 
   it("says so if a failure does not repeat", function()

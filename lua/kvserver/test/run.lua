@@ -15,7 +15,11 @@ local M = {}
 M.SEED = 1
 
 local NAME <const> = "your program"
-local SCENARIO <const> = { nodes = 3, timeout = "24h" } -- the program has a limit of its own
+local BYTE_NS <const> = 4 -- as at a real node; with the simulator's default, a megabyte would take over a second
+local SCENARIO <const> = {
+  timeout = "24h", -- the program has a limit of its own
+  sim = function(seed) return { nodes = 3, seed = seed, connections = true, options = {}, byte_ns = BYTE_NS } end,
+}
 
 --- Returns the command line that runs the command with some faults.
 -- @tparam table options `words` (the command) and `timeout`
