@@ -31,7 +31,7 @@ end
 -- @tparam integer kept_max the maximum number of bytes that a truncated text keeps; "..." is appended to them
 -- @treturn string
 function M.short(bytes, bytes_max, kept_max)
-  local text <const> = M.printable(bytes)
+  local text <const> = M.printable(bytes:sub(1, bytes_max + 4)) -- enough for a whole character beyond the limit
   if #text <= bytes_max then return text end
   return text:sub(1, utf8.offset(text, 0, kept_max + 1) - 1) .. "..."
 end
