@@ -18,6 +18,8 @@ void io_lower_priority(void) {
 
 /* ---- a thread ---- */
 
+/* Each side releases the mutex before it wakes the other side. The woken thread often takes over the processor at
+ * once, and would then only wait for the mutex. */
 struct real_thread {
   struct io_thread base; /* must be the first member */
   uv_async_t finished;   /* wakes the loop after a job; several finished jobs can share one wake-up */
@@ -41,7 +43,9 @@ static void *run_jobs(void *context) {
     job->work(job);
     mutex_lock(&thread->mutex);
     list_push_back(&thread->over, &job->link);
+    mutex_unlock(&thread->mutex);
     CHECK(uv_async_send(&thread->finished) == 0);
+    mutex_lock(&thread->mutex);
   }
   mutex_unlock(&thread->mutex);
   return NULL;
@@ -79,8 +83,8 @@ static void thread_run(struct io_thread *base, struct io_job *job) {
   struct real_thread *thread = (struct real_thread *)(void *)base;
   mutex_lock(&thread->mutex);
   list_push_back(&thread->waiting, &job->link);
-  CHECK(pthread_cond_signal(&thread->arrived) == 0);
   mutex_unlock(&thread->mutex);
+  CHECK(pthread_cond_signal(&thread->arrived) == 0);
 }
 
 static void free_thread(uv_handle_t *handle) {
