@@ -61,6 +61,25 @@ describe("loop", function()
     assert.same({ "first", "second" }, fired)
   end)
 
+  it("needs another turn for a due hook only if the hook has already run in this turn", function()
+    local loop <close> = native_loop.create()
+    local due
+    local earlier <close> = loop:hook(function() end)
+    local middle <close> = loop:hook(function() if due then due:make_due() end end)
+    local later <close> = loop:hook(function() end)
+    due = later
+    assert.is_false(loop:turn())
+    due = earlier
+    assert.is_true(loop:turn())
+    due = nil
+    local timer <close> = loop:timer(function() due = middle end)
+    timer:arm(60000)
+    loop:turn(true)
+    assert.is_nil(due) -- the turn did not wait for the timer
+    timer:disarm()
+    assert.is_false(loop:turn())
+  end)
+
   it("reports after a turn whether there is still an event to wait for", function()
     local loop <close> = native_loop.create()
     local timer <close> = loop:timer(function() end)

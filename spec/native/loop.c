@@ -2,6 +2,7 @@
  *
  *   local loop = require("native.loop").create()
  *   local hook = loop:hook(function() ... end)      runs the function at the end of each turn; hook:remove()
+ *   hook:make_due()                                 sets io_hook.is_due
  *   local timer = loop:timer(function() ... end)    timer:arm(ms)  timer:disarm()
  *   local workers = loop:thread()                   one thread; or loop:pool()
  *   workers:run(ms, function() ... end)             runs a job that takes `ms`, then calls the function on the loop
@@ -107,6 +108,12 @@ static int loop_hook(lua_State *L) {
   luaL_setmetatable(L, hook_type);
   io_hook_add(loop, &hook->hook);
   return 1;
+}
+
+static int hook_make_due(lua_State *L) {
+  struct hook *hook = luaL_checkudata(L, 1, hook_type);
+  hook->hook.is_due = true;
+  return 0;
 }
 
 static int hook_remove(lua_State *L) {
@@ -288,7 +295,8 @@ int luaopen_native_loop(lua_State *L) {
                                           {"__close", loop_close},
                                           {"close", loop_close},
                                           {NULL, NULL}};
-  static const luaL_Reg hook_methods[] = {{"remove", hook_remove}, {"__close", hook_remove}, {NULL, NULL}};
+  static const luaL_Reg hook_methods[] = {
+      {"make_due", hook_make_due}, {"remove", hook_remove}, {"__close", hook_remove}, {NULL, NULL}};
   static const luaL_Reg timer_methods[] = {
       {"arm", timer_arm}, {"disarm", timer_disarm}, {"remove", timer_remove}, {"__close", timer_remove}, {NULL, NULL}};
   static const luaL_Reg workers_methods[] = {{"run", workers_run},

@@ -107,6 +107,8 @@ struct io_backend {
 
 /* ---- loop.c ---- */
 
+/* Returns whether the next turn must begin without waiting for events. Do not call this from a hook. */
+bool io_loop_has_work(const struct io_loop *loop);
 /* Initializes a zeroed loop. The timers of the back end must work already. */
 void io_loop_init(struct io_loop *loop, const struct io_backend *backend);
 /* Creates a timer that lets the loop end although it is armed. Returns owned. */

@@ -128,10 +128,17 @@ static void run_hooks(struct io_loop *loop) {
     list_remove(&cursor);
     list_push_back(hook->link.next, &cursor);
     const char *name = hook->name; /* the hook can free itself */
+    hook->is_due = false;
     hook->run(hook);
     end_part(loop, name);
   }
   list_remove(&cursor);
+}
+
+bool io_loop_has_work(const struct io_loop *loop) {
+  for (const struct list *item = loop->hooks.next; item != &loop->hooks; item = item->next)
+    if (((const struct io_hook *)item)->is_due) return true;
+  return loop->wake || !list_empty(&loop->deferred);
 }
 
 bool io_loop_turn(struct io_loop *loop, enum io_turn mode) {
@@ -141,7 +148,7 @@ bool io_loop_turn(struct io_loop *loop, enum io_turn mode) {
   loop->longest_ns = 0;
   loop->longest = "nothing";
   end_part(loop, "scripts");
-  run_callbacks(loop, mode == IO_TURN_BLOCK && !loop->wake);
+  run_callbacks(loop, mode == IO_TURN_BLOCK && !io_loop_has_work(loop));
   end_part(loop, "callbacks");
   loop->wake = false; /* a wake-up from a callback needs no extra turn, because this turn's hooks run next */
   struct list *item;
@@ -153,7 +160,7 @@ bool io_loop_turn(struct io_loop *loop, enum io_turn mode) {
     LOG_WARN("loop", "slow_turn", LOG_U64("ms", loop->turn_ns / NS_PER_MS), LOG_STR("longest", loop->longest),
              LOG_U64("longest_ms", loop->longest_ns / NS_PER_MS));
   loop->in_turn = false;
-  return loop->wake || loop->backend->is_alive(loop);
+  return io_loop_has_work(loop) || loop->backend->is_alive(loop);
 }
 
 bool io_loop_in_turn(const struct io_loop *loop) {
@@ -169,6 +176,7 @@ void io_loop_log_slow(struct io_loop *loop, uint32_t slow_ms) {
 }
 
 void io_hook_add(struct io_loop *loop, struct io_hook *hook) {
+  hook->is_due = false;
   list_push_back(&loop->hooks, &hook->link);
 }
 
@@ -182,5 +190,4 @@ void io_loop_wake(struct io_loop *loop) {
 
 void io_defer(struct io_loop *loop, struct io_hook *hook) {
   list_push_back(&loop->deferred, &hook->link);
-  io_loop_wake(loop);
 }

@@ -40,6 +40,9 @@ struct io_hook {
   struct list link;
   const char *name;
   void (*run)(struct io_hook *hook);
+  /* Set this when a hook of io_hook_add has work. The loop does not wait for events until the hook has run. Unlike
+   * io_loop_wake, this costs no extra turn if the hook is still to run in the current turn. */
+  bool is_due;
 };
 void io_hook_add(struct io_loop *loop, struct io_hook *hook); /* keeps `hook` until it is removed */
 void io_hook_remove(struct io_hook *hook);

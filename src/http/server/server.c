@@ -154,11 +154,11 @@ static void on_writable(void *context) {
 }
 
 /* Marks a connection as ready when it has a new response. A response can appear after end_of_turn or between turns, so
- * this function also wakes the loop. */
+ * this function also asks for another run of that hook. */
 void http_server_on_response(void *context) {
   struct connection *connection = context;
   http_server_mark_ready(connection);
-  io_loop_wake(connection->server->loop);
+  connection->server->end_of_turn.is_due = true;
 }
 
 /* ---- the end of a turn ---- */

@@ -55,7 +55,7 @@ static void timer_destroy(struct io_timer *timer) {
 
 uint64_t io_virtual_next_ms(const struct io_loop *loop) {
   const struct list *timers = &((const struct virtual_loop *)(const void *)loop)->timers;
-  if (loop->wake) return 0;
+  if (io_loop_has_work(loop)) return 0;
   return list_empty(timers) ? UINT64_MAX : timer_at(timers->next)->due_ms;
 }
 
