@@ -63,7 +63,8 @@ static int run(lua_State *L) {
   const struct node_address address = {.id = "n1", .host = "127.0.0.1", .port = 1};
   struct mem_storage *storage = mem_storage_create();
   struct kvsm *sm = kvsm_create();
-  struct raft_transport transport = {NULL}; /* a single node sends nothing */
+  static const struct raft_transport_ops no_ops = {0}; /* a single node sends nothing */
+  struct raft_transport transport = {&no_ops};
   struct raft_node_options options = {.self = address,
                                       .number = 1,
                                       .start = start_make(1, 0),

@@ -158,7 +158,7 @@ static void transport_reply(struct raft_transport *transport, const struct node_
   record((struct node_handle *)(void *)transport, to, message, token, bytes_make(NULL, 0));
 }
 
-static const struct raft_transport_ops transport_ops = {transport_send, transport_reply};
+static const struct raft_transport_ops transport_ops = {.send = transport_send, .reply = transport_reply};
 
 static void push_sent(lua_State *L, const struct sent_head *head, struct bytes entries) {
   if (head->no_reply) {

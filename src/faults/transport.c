@@ -271,6 +271,10 @@ static void transport_reply(struct raft_transport *base, const struct node_addre
     post(transport, direction, to, message, bytes_make(NULL, 0), token);
 }
 
+static void transport_flush(struct raft_transport *base) {
+  raft_transport_flush(transport_of(base)->inner);
+}
+
 /* ---- setting faults ---- */
 
 /* Limits the due time of all waiting messages to `latest_ms`. Keeps their order. */
@@ -330,7 +334,8 @@ struct fault_counts fault_transport_counts(const struct fault_transport *transpo
 /* ---- creating and destroying ---- */
 
 struct fault_transport *fault_transport_create(struct io_loop *loop, struct raft_transport *inner, uint64_t seed) {
-  static const struct raft_transport_ops ops = {.send = transport_send, .reply = transport_reply};
+  static const struct raft_transport_ops ops = {
+      .send = transport_send, .reply = transport_reply, .flush = transport_flush};
   struct fault_transport *transport = xcalloc(1, sizeof *transport);
   transport->base.ops = &ops;
   transport->loop = loop;

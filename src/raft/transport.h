@@ -23,10 +23,17 @@ struct raft_transport_ops {
    * `to` is the address of the receiver; NULL: unknown. */
   void (*reply)(struct raft_transport *transport, const struct node_address *to, void *token,
                 const struct raft_message *message);
+  /* Transmits the requests that `send` has collected now, instead of in the next turn of the loop. NULL: the transport
+   * collects none. */
+  void (*flush)(struct raft_transport *transport);
 };
 
 struct raft_transport {
   const struct raft_transport_ops *ops;
 };
+
+static inline void raft_transport_flush(struct raft_transport *transport) {
+  if (transport->ops->flush != NULL) transport->ops->flush(transport);
+}
 
 #endif

@@ -236,8 +236,7 @@ static void end_starting(struct server *server, uint64_t now_ms) {
 }
 
 /* Runs the Raft node's part of a turn. For an in-memory node, a sync is complete as soon as it is requested, and can
- * commit more entries. So the loop repeats until no sync completes. The messages are sent at the end, while the disk
- * is still writing. */
+ * commit more entries. So the loop repeats until no sync completes. */
 static void on_raft_turn(struct io_hook *hook) {
   struct server *server = CONTAINER_OF(hook, struct server, raft_hook);
   uint64_t now_ms = io_loop_now_ms(server->loop);
@@ -245,7 +244,6 @@ static void on_raft_turn(struct io_hook *hook) {
   do
     raft_node_turn(server->raft, now_ms);
   while (complete_syncs(server, now_ms));
-  transporthttp_flush(server->transport);
   if (raft_node_is_outdated(server->raft)) storage_reset_starts(server->storage);
   if (server->starting_until_ms != 0) end_starting(server, now_ms);
   httpapi_wake_watchers(server->api);

@@ -396,7 +396,7 @@ static void transport_reply(struct raft_transport *transport, const struct node_
   }
 }
 
-const struct raft_transport_ops sim_transport_ops = {transport_send, transport_reply};
+const struct raft_transport_ops sim_transport_ops = {.send = transport_send, .reply = transport_reply};
 
 /* ---- messages arrive ---- */
 

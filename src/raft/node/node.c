@@ -213,6 +213,7 @@ void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
   reads_start(&node->reads);
   raft_context_step(context, (struct raft_event){.type = RAFT_EVENT_FLUSH}); /* sends AppendEntries */
   snapshot_sender_run(&node->sender);
+  raft_transport_flush(context->transport); /* the followers have the longer way to their disks, so they come first */
   step_begin_sync(node);
 
   if (context->failed) {

@@ -227,6 +227,13 @@ static void transport_send(struct raft_transport *base, const struct node_addres
   link_send(&peer->links[raft_lane_of(message)], message, entries);
 }
 
+static void transport_flush(struct raft_transport *base) {
+  struct transporthttp *transport = (struct transporthttp *)(void *)base;
+  for (size_t i = 0; i < PEERS_MAX; i++)
+    for (int lane = 0; lane < RAFT_LANES && transport->peers[i].at.port != 0; lane++)
+      http_client_flush(transport->peers[i].links[lane].client);
+}
+
 /* ---- incoming requests ---- */
 
 static void refuse(struct transporthttp *transport, struct http_exchange *exchange, int status, const char *code,
@@ -362,7 +369,8 @@ void transporthttp_handle(struct transporthttp *transport, const struct http_mes
 }
 
 struct transporthttp *transporthttp_create(const struct transporthttp_options *options) {
-  static const struct raft_transport_ops ops = {.send = transport_send, .reply = transport_reply};
+  static const struct raft_transport_ops ops = {
+      .send = transport_send, .reply = transport_reply, .flush = transport_flush};
   struct transporthttp *transport = xcalloc(1, sizeof *transport);
   transport->base.ops = &ops;
   transport->options = *options;
@@ -387,10 +395,4 @@ struct raft_transport *transporthttp_base(struct transporthttp *transport) {
 
 void transporthttp_start(struct transporthttp *transport, const struct transporthttp_events *events) {
   transport->events = *events;
-}
-
-void transporthttp_flush(struct transporthttp *transport) {
-  for (size_t i = 0; i < PEERS_MAX; i++)
-    for (int lane = 0; lane < RAFT_LANES && transport->peers[i].at.port != 0; lane++)
-      http_client_flush(transport->peers[i].links[lane].client);
 }

@@ -56,8 +56,6 @@ void transporthttp_destroy(struct transporthttp *transport);
 struct raft_transport *transporthttp_base(struct transporthttp *transport);
 /* Starts sending messages and passing incoming messages to `events`. Before this call, all messages are dropped. */
 void transporthttp_start(struct transporthttp *transport, const struct transporthttp_events *events);
-/* Sends the messages that were queued in this turn of the loop, with one write per connection. */
-void transporthttp_flush(struct transporthttp *transport);
 
 /* Returns true if requests for this path must be passed to transporthttp_handle. The HTTP server must classify these
  * requests as writes (HTTP_EFFECT_WRITE). */
