@@ -7,6 +7,8 @@
 #include "types/command.h"
 
 enum {
+  /* Batches whose entries were removed are freed a few at a time, so that the next batches reuse their memory. */
+  UNUSED_BATCHES_PER_CALL = 2,
   READ_BYTES_MAX = 1 << 18, /* maximum size of the entries that are read from the disk together */
   RING_MIN = 64,
   BLOCK_SLOTS = 256
@@ -247,6 +249,12 @@ static uint64_t memory_of(const struct wal_batch *batch) {
   return sizeof *batch + batch->bytes.capacity;
 }
 
+/* Returns whether the oldest batch in memory has an entry that is still in the log. */
+static bool first_batch_is_used(const struct wal_entries *entries) {
+  return entries->cached_from <= entries->last_index &&
+         slot_at(entries, entries->cached_from)->source == entries->first_batch;
+}
+
 void wal_entries_durable(struct wal_entries *entries, uint64_t cache_bytes_max) {
   struct wal_batch *batch = wal_entries_oldest(entries);
   struct buffer *bytes = &batch->bytes;
@@ -256,11 +264,12 @@ void wal_entries_durable(struct wal_entries *entries, uint64_t cache_bytes_max) 
   }
   entries->durable_bytes += memory_of(batch);
   entries->first_waiting++;
-  while (entries->first_batch != entries->first_waiting && entries->durable_bytes > cache_bytes_max) {
+  for (int freed = 0; entries->first_batch != entries->first_waiting; freed++) {
+    bool is_needless = freed < UNUSED_BATCHES_PER_CALL && !first_batch_is_used(entries);
+    if (!is_needless && entries->durable_bytes <= cache_bytes_max) return;
     batch = batch_at(entries, entries->first_batch);
-    for (; entries->cached_from <= entries->last_index; entries->cached_from++) {
+    for (; first_batch_is_used(entries); entries->cached_from++) {
       struct wal_slot *slot = slot_at(entries, entries->cached_from);
-      if (slot->source != entries->first_batch) break;
       slot->source = (uint32_t)batch->sequence;
       slot->offset += (uint32_t)batch->offset;
     }

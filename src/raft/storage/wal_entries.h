@@ -2,8 +2,8 @@
  *
  * Each entry has a slot with its term and position. The newest entries are also in memory, from `cached_from` on.
  * They are stored in batches, exactly as they are written to the disk. A batch stays in memory until it is durable,
- * and then serves as a cache. The oldest durable batches are freed when the cache exceeds its limit; their entries
- * are then read from the segments.
+ * and then serves as a cache. The oldest durable batches are freed when their entries were removed from the log.
+ * They are also freed when the cache exceeds its limit; their entries are then read from the segments.
  *
  * After wal_open, only the loop thread calls these functions. A job on the log thread may read the bytes of a closed
  * batch. */
@@ -93,7 +93,7 @@ struct wal_batch *wal_entries_oldest(const struct wal_entries *entries);
 struct wal_batch *wal_entries_begin(struct wal_entries *entries); /* adds an empty batch */
 uint64_t wal_entries_waiting_bytes(const struct wal_entries *entries);
 /* Marks the oldest waiting batch as durable. Then frees the oldest durable batches until the remaining durable
- * batches use at most `cache_bytes_max` bytes of memory. */
+ * batches use at most `cache_bytes_max` bytes of memory. Also frees a few batches whose entries were removed. */
 void wal_entries_durable(struct wal_entries *entries, uint64_t cache_bytes_max);
 
 #endif
