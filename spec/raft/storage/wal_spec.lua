@@ -4,6 +4,7 @@ local members = require "native.members"
 local types = require "native.types"
 local uv = require "luv"
 local wal = require "native.wal"
+local wal_bytes = require "spec.raft.storage.wal_bytes"
 local wal_world = require "spec.raft.storage.wal_world"
 
 local OPTIONS <const> = { segment_bytes = 4096, cache_bytes = 1 << 20, seed = 3 }
@@ -338,6 +339,33 @@ describe("a write-ahead log's jobs", function()
     local newest
     for number in function() return w:take_completed() end do newest = number end
     assert.equal(4, newest)
+  end)
+end)
+
+describe("a batch of a write-ahead log", function()
+  local SEGMENT <const> = "wal/0000000000000001.wal"
+  local HEADS_BYTES <const> = 24 + 21 + 12 -- the heads of a batch, of its record and of its entry
+
+  it("fills a page that it begins with zeros, but only within the segment, and leaves no gap", function()
+    local d <close> = disk.simulate { seed = 1 }
+    local options <const> = with { segment_bytes = 3 * 4096 - 512 }
+    local w <close> = assert(wal.open(d, options))
+    wal_bytes.overwrite(d, SEGMENT, 512, ("?"):rep(options.segment_bytes - 512))
+    local written = {}
+    local function bytes_after_batch(bytes)
+      written[#written + 1] = entries(#written + 1, 1, ("x"):rep(bytes - HEADS_BYTES))[1]
+      w:append { written[#written] }
+      w:sync(#written)
+      settle(w)
+      return wal_bytes.read(d, SEGMENT):match "[^x]*$"
+    end
+    assert.equal(("?"):rep(options.segment_bytes - 1512), bytes_after_batch(1000))
+    assert.equal(("\0"):rep(8192 - 4512) .. ("?"):rep(4096 - 512), bytes_after_batch(3000))
+    assert.equal(("\0"):rep(8192 - 5512) .. ("?"):rep(4096 - 512), bytes_after_batch(1000))
+    assert.equal(("?"):rep(options.segment_bytes - 8512), bytes_after_batch(3000))
+    local copy <close> = d:clone()
+    local reopened <close> = assert(wal.open(copy, options))
+    assert.same(written, reopened:read(1, 4))
   end)
 end)
 

@@ -13,6 +13,7 @@
 
 enum {
   US_PER_MS = 1000,
+  PAGE_BYTES = 4096,
   /* The space for entries in a starved log (wal_segments.h). It is enough for the first entry of a new leader, without
    * which the leader could not answer reads. */
   STARVED_SPACE_BYTES = 256
@@ -24,6 +25,7 @@ struct wal_job {
   struct disk_file *file; /* file of the current segment; a job that starts a segment stores the new file here */
   uint64_t offset;
   struct bytes data;
+  size_t zeros_bytes;      /* number of zeros that follow `data` in memory, and are written with it */
   size_t unpadded_bytes;   /* size of the batch before it got its padding */
   uint64_t previous_check; /* checksum of the last durable batch, or of the head if there is no batch */
   bool starts_segment;
@@ -153,6 +155,18 @@ static void enter_segment(struct wal *wal, const struct wal_head *head, uint64_t
   wal->check = head->check;
 }
 
+/* If the batch at wal->offset ends in a new page of the file, puts zeros for the rest of that page after the batch, and
+ * returns their number. A new page is usually not in the kernel's cache. To change only a part of it, the kernel would
+ * first read it from the disk. */
+static size_t add_zeros(const struct wal *wal, struct buffer *batch) {
+  uint64_t end = wal->offset + batch->len;
+  uint64_t page_end = (end + PAGE_BYTES - 1) / PAGE_BYTES * PAGE_BYTES;
+  if (page_end - PAGE_BYTES < wal->offset || page_end > wal->bytes) return 0;
+  size_t count = (size_t)(page_end - end);
+  memset(buffer_reserve(batch, count), 0, count);
+  return count;
+}
+
 /* Returns false if the batch must wait for a spare job. */
 static bool prepare_job(struct wal *wal, struct wal_batch *batch) {
   uint64_t need = wal_align(batch->bytes.len);
@@ -175,6 +189,7 @@ static bool prepare_job(struct wal *wal, struct wal_batch *batch) {
   wal->check = wal_batch_close(&batch->bytes, wal->segment_id, wal->check);
   batch->sequence = wal->sequence;
   batch->offset = job->offset = wal->offset;
+  job->zeros_bytes = add_zeros(wal, &batch->bytes);
   job->data = buffer_view(&batch->bytes);
   wal->offset += batch->bytes.len;
   wal->submitted = batch->after;
@@ -195,10 +210,11 @@ static void submit_oldest_batch(struct wal *wal) {
 void wal_job_run(struct wal_job *job) {
   struct disk *disk = job->disk;
   uint64_t start_us = job->clock_us != NULL ? job->clock_us() : 0;
+  struct bytes data = bytes_make(job->data.data, job->data.len + job->zeros_bytes);
   if (job->starts_segment)
-    job->status = wal_segment_start(disk, job->spare.number, &job->head, job->data, &job->file, &job->err);
+    job->status = wal_segment_start(disk, job->spare.number, &job->head, data, &job->file, &job->err);
   else
-    job->status = disk->ops->write(disk, job->file, job->offset, job->data, &job->err);
+    job->status = disk->ops->write(disk, job->file, job->offset, data, &job->err);
   uint64_t written_us = job->clock_us != NULL ? job->clock_us() : 0;
   job->write_us = written_us - start_us;
   if (job->status == STATUS_OK && !job->starts_segment) {

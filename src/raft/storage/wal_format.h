@@ -43,7 +43,8 @@
  * WRITING
  *
  *   If a batch fits into the current segment, the job writes it and calls fdatasync. After a crash, this batch is
- *   complete, incomplete (torn) or missing.
+ *   complete, incomplete (torn) or missing. The write can include zeros up to the next multiple of 4,096 bytes in the
+ *   file. They are not part of the batch, and the next batch overwrites them.
  *   If it does not fit, the job writes a new head and the batch to a spare, calls fdatasync, renames the spare to the
  *   next segment, and calls fsync for the directory. After a crash, the file is either a spare or a complete segment.
  *   If the disk has no space for the write or the fdatasync, a later job writes the batch to a new segment. The head of
