@@ -201,9 +201,10 @@ describe("the end of a program", function()
   end)
 
   it("does not show a token of the request that a fault has hit", function()
+    local script <const> = 'curl -sf "$CONSUL_HTTP_ADDR/v1/kv/k?raw&token=hunter2"' -- a report quotes the failing line
     local result <const> = try(function(c)
       c:fault { kind = "503" }
-      shell(c, 'curl -sf "$CONSUL_HTTP_ADDR/v1/kv/k?raw&token=hunter2"'):wait()
+      shell(c, script):wait()
     end, { nodes = 1 })
     assert.matches("request 1, GET /v1/kv/k?raw&token=..., got 500", result.why, 1, true)
     assert.is_nil(result.recording:find "hunter2")
