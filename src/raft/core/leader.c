@@ -415,12 +415,14 @@ static void send_control(struct raft *raft, uint8_t position, struct raft_output
   peer->sent_round = raft->round;
 }
 
-static void send_entries(struct raft *raft, uint8_t position, struct raft_output *out) {
+static void send_entries(struct raft *raft, uint8_t position, uint64_t allowance, struct raft_output *out) {
   struct raft_peer *peer = &raft->peers[position];
   const struct raft_log_view *log = &raft->config.log;
-  for (int sent = 0; sent < RAFT_BATCHES_MAX; sent++) {
+  uint64_t bytes_max = raft_min(allowance, raft->config.message_bytes_max);
+  int batches_max = allowance == UINT64_MAX ? RAFT_BATCHES_MAX : allowance > 0;
+  for (int sent = 0; sent < batches_max; sent++) {
     if (peer->next_index > raft->last_index || peer->inflight_count >= peer->window) return;
-    uint64_t last = log->batch_end(log->context, peer->next_index, raft->last_index, raft->config.message_bytes_max);
+    uint64_t last = log->batch_end(log->context, peer->next_index, raft->last_index, bytes_max);
     CHECK(last >= peer->next_index && last <= raft->last_index);
     if (send_append(raft, position, peer->next_index - 1, last, out) == NULL) return;
     uint32_t slot = (peer->inflight_first + peer->inflight_count++) % RAFT_INFLIGHT_MAX;
@@ -443,7 +445,7 @@ static void check_arrival(struct raft *raft, uint8_t position, struct raft_outpu
   peer->check_ms = raft->now_ms + raft_min(raft->now_ms - peer->entries_ms, raft->config.election_max_ms);
 }
 
-void raft_flush(struct raft *raft, struct raft_output *out) {
+void raft_flush(struct raft *raft, const uint64_t *allowance, struct raft_output *out) {
   if (raft->role != RAFT_LEADER) return;
   for (uint8_t i = 0; i < raft->members.count; i++) {
     struct raft_peer *peer = &raft->peers[i];
@@ -458,7 +460,7 @@ void raft_flush(struct raft *raft, struct raft_output *out) {
   }
   for (uint8_t i = 0; i < raft->members.count; i++) {
     if (is_self(raft, i) || raft->peers[i].state != RAFT_PEER_REPLICATE) continue;
-    send_entries(raft, i, out);
+    send_entries(raft, i, allowance != NULL ? allowance[i] : UINT64_MAX, out);
     check_arrival(raft, i, out);
   }
 }

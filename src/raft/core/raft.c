@@ -258,7 +258,7 @@ static void dispatch(struct raft *raft, const struct raft_event *event, struct r
     raft_read(raft, out);
     break;
   case RAFT_EVENT_FLUSH:
-    raft_flush(raft, out);
+    raft_flush(raft, event->allowance, out);
     break;
   case RAFT_EVENT_SYNCED:
     synced(raft, event->sync, event->index, out);

@@ -152,6 +152,9 @@ struct raft_event {
   uint64_t term;
   bool disk_full;
   bool disk_hangs;
+  /* FLUSH: for each member, about how many bytes of entries it may get, in one message. UINT64_MAX, or a NULL array:
+   * only the member's window limits the entries. */
+  const uint64_t *allowance;
 };
 
 /* ---- outputs ---- */
