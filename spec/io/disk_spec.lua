@@ -21,4 +21,46 @@ describe("the real disk", function()
     assert.same({ "fsync " .. parent, "fdatasync " .. parent .. "/data/a", "fsync " .. parent .. "/data" },
       around:syncs())
   end)
+
+  -- Runs `code` with the disk `d`, which has the file "a" of 5 MiB. Returns the names of the synced files.
+  local function syncs_of(code)
+    local dir <close> = directory.new()
+    local around <close> = surroundings.new {}
+    local path <const> = assert(uv.fs_realpath(dir.path))
+    local result = child.run({ "-", path }, [[
+      local d <close> = assert(require("native.disk").open(arg[1]))
+      local created <const> = assert(d:open("a", "create"))
+      assert(created:truncate(5 << 20))
+      created:close()
+    ]] .. code, around.env)
+    assert.same({ 0, "" }, { result.code, result.stderr })
+    local syncs <const> = around:syncs()
+    for i, sync in ipairs(syncs) do syncs[i] = sync:match "^%a+" .. " " .. (sync:match "/(a) %(deleted%)$" or ".") end
+    return syncs
+  end
+
+  it("frees a large file in steps, after its removal is durable", function()
+    assert.same({ "fsync .", "fdatasync a", "fdatasync a" }, syncs_of 'assert(d:remove "a")')
+  end)
+
+  it("frees a removed file only when its last reader closes it", function()
+    assert.same({ "fsync .", "fdatasync a", "fdatasync a" }, syncs_of [[
+      local first <const>, last <const> = assert(d:open("a", "read")), assert(d:open("a", "read"))
+      assert(d:remove "a")
+      first:close()
+      assert(last:size() == 5 << 20)
+      last:close()
+    ]])
+  end)
+
+  it("does not shrink a removed file that has another name, or that other code has open", function()
+    assert.same({ "fsync .", "fsync ." }, syncs_of [[
+      local uv = require "luv"
+      assert(uv.fs_link(arg[1] .. "/a", arg[1] .. "/b"))
+      assert(d:remove "a")
+      local other <close> = assert(io.open(arg[1] .. "/b"))
+      assert(d:remove "b")
+      assert(other:seek "end" == 5 << 20)
+    ]])
+  end)
 end)

@@ -166,7 +166,7 @@ static int spare_job(lua_State *L) {
 static int run_spare_job(lua_State *L) {
   struct wal_handle *handle = check_handle(L);
   if (handle->spare_job_phase != JOB_SUBMITTED) luaL_error(L, "run_spare_job: the log has submitted no spare job");
-  wal_spare_job_run(handle->spare_job);
+  wal_spare_job_run(handle->spare_job, UINT32_MAX);
   handle->spare_job_phase = JOB_RAN;
   return 0;
 }

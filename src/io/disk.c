@@ -20,6 +20,9 @@
 enum { DIRECTORY_MODE = 0700, FILE_MODE = 0600, PID_CHARS = 16 };
 enum { ALMOST_FULL_BYTES = 32 << 20 }; /* free space below which a disk counts as almost full */
 
+/* A removed file is freed in steps of at least SHRINK_BYTES; see close_gradually. */
+enum { SHRINK_BYTES = 2 << 20, SHRINK_STEPS_MAX = 256, SHRINK_PAUSE_US = 4000 };
+
 #define LOCK_NAME "LOCK"
 
 struct io_disk {
@@ -113,10 +116,40 @@ static enum status open_file(struct disk *disk, const char *name, enum disk_open
   return take_file(fd, name, out, err);
 }
 
+static bool is_idle(struct disk *disk) {
+  const struct io_disk_watch *watch = io_disk_of(disk)->watch;
+  return watch != NULL && !atomic_load(&watch->has_log);
+}
+
+/* Frees the space of a large removed file in steps, and closes `fd`. Freeing it at once can block the syncs of the log
+ * for a large fraction of a second, above all if the file system discards the blocks. The file stays whole if it still
+ * has a name, or if any process has it open: the kernel grants a write lease only for the sole descriptor of a file. If
+ * a call fails, closing the file frees the rest. */
+static void close_gradually(struct disk *disk, int fd) {
+  struct stat about;
+  if (fstat(fd, &about) != 0 || about.st_nlink > 0 || about.st_size <= SHRINK_BYTES || is_idle(disk)) {
+    close(fd);
+    return;
+  }
+  char path[sizeof "/proc/self/fd/" + PID_CHARS];
+  snprintf(path, sizeof path, "/proc/self/fd/%d", fd);
+  int writable = open_at(AT_FDCWD, path, O_WRONLY);
+  close(fd);
+  if (writable < 0) return;
+  /* By default, the kernel would end this process with SIGIO if another one opened the file during the lease. */
+  bool ok = fcntl(writable, F_SETSIG, SIGURG) == 0 && fcntl(writable, F_SETLEASE, F_WRLCK) == 0 &&
+            fcntl(writable, F_SETLEASE, F_UNLCK) == 0;
+  off_t step = about.st_size / SHRINK_STEPS_MAX > SHRINK_BYTES ? about.st_size / SHRINK_STEPS_MAX : SHRINK_BYTES;
+  for (off_t size = about.st_size - step; ok && size > 0 && !is_idle(disk); size -= step) {
+    ok = ftruncate(writable, size) == 0 && fdatasync(writable) == 0;
+    usleep(SHRINK_PAUSE_US);
+  }
+  close(writable);
+}
+
 /* Does not retry `close` if a signal interrupts it, because Linux closes the descriptor anyway. */
 static void close_file(struct disk *disk, struct disk_file *file) {
-  (void)disk;
-  close(file->fd);
+  close_gradually(disk, file->fd);
   free(file);
 }
 
@@ -191,10 +224,6 @@ static enum status rename_file(struct disk *disk, const char *from, const char *
   return renameat(root, from, root, to) == 0 ? STATUS_OK : failed(err, "rename", from);
 }
 
-static enum status remove_file(struct disk *disk, const char *name, struct error *err) {
-  return unlinkat(root_of(disk), name, 0) == 0 ? STATUS_OK : failed(err, "remove", name);
-}
-
 static enum status make_directory(struct disk *disk, const char *name, struct error *err) {
   if (mkdirat(root_of(disk), name, DIRECTORY_MODE) == 0) return STATUS_OK;
   if (errno != EEXIST) return failed(err, "make_directory", name);
@@ -218,6 +247,27 @@ static enum status sync_directory_at(int root, const char *name, struct error *e
 
 static enum status sync_directory(struct disk *disk, const char *name, struct error *err) {
   return sync_directory_at(root_of(disk), name, err);
+}
+
+/* The removal of a large file is made durable before the file shrinks. Otherwise a power cut could bring back the name
+ * with a part of the content. */
+static enum status remove_file(struct disk *disk, const char *name, struct error *err) {
+  int root = root_of(disk);
+  struct stat about;
+  bool is_large =
+      fstatat(root, name, &about, AT_SYMLINK_NOFOLLOW) == 0 && S_ISREG(about.st_mode) && about.st_size > SHRINK_BYTES;
+  int fd = is_large && !is_idle(disk) ? open_inside(root, name, O_RDONLY | O_NONBLOCK) : -1;
+  enum status status = unlinkat(root, name, 0) == 0 ? STATUS_OK : failed(err, "remove", name);
+  if (fd < 0) return status;
+  const char *slash = strrchr(name, '/');
+  char directory[DISK_NAME_BYTES_MAX + 1] = ".";
+  if (slash != NULL) snprintf(directory, sizeof directory, "%.*s", (int)(slash - name), name);
+  enum status synced = status == STATUS_OK ? sync_directory_at(root, directory, err) : status;
+  if (synced == STATUS_OK)
+    close_gradually(disk, fd);
+  else
+    close(fd);
+  return synced == STATUS_IO ? synced : status; /* on a full disk, the name is gone although the sync has failed */
 }
 
 static enum status visit_names(DIR *directory, const char *name, disk_name *visit, void *context, struct error *err) {

@@ -24,7 +24,8 @@ enum status io_disk_make_private(struct disk *disk, bool *changed, struct error 
 
 /* Lets other threads monitor and stop long-running work on a disk. */
 struct io_disk_watch {
-  atomic_bool stop; /* stop request; while it is set, reads and writes return STATUS_CLOSED */
+  atomic_bool has_log; /* a running log uses the disk; if false, removed files are freed at once, not in steps */
+  atomic_bool stop;    /* stop request; while it is set, reads and writes return STATUS_CLOSED */
   atomic_uint_fast64_t got_bytes;
 };
 /* Attaches `watch` to the disk, which keeps `watch` until io_disk_close. Call this before the disk is used. */

@@ -37,6 +37,11 @@ struct storage {
   struct io_thread *thread;
   struct io_pool *pool;
   struct io_timer *space_timer;
+  struct io_timer *pace_timer; /* ends a pause of spare_job */
+
+  struct wal_spare_job *spare_job;
+  uint32_t spare_pieces; /* how many pieces this run of spare_job fills */
+  struct pace pace;
 
   struct io_job job;
   struct wal_job *wal_job; /* NULL: none */
@@ -93,18 +98,38 @@ static void on_space_timer(void *context) {
 }
 
 static void run_spare(void *subject) {
-  wal_spare_job_run(subject);
+  const struct storage *storage = subject;
+  wal_spare_job_run(storage->spare_job, storage->spare_pieces);
 }
+
+static void start_spare(void *context);
 
 static void on_spare_done(void *owner, void *subject) {
   struct storage *storage = owner;
-  wal_spare_job_done(storage->wal, subject);
-  watch_free_space(storage);
+  struct pace_progress progress;
+  uint64_t now_ms = io_loop_now_ms(storage->loop);
+  (void)subject;
+  if (!wal_spare_job_continues(storage->wal, storage->spare_job, &progress)) {
+    wal_spare_job_done(storage->wal, storage->spare_job);
+    watch_free_space(storage);
+  } else if (pace_pauses(&storage->pace, now_ms, progress)) {
+    io_timer_arm(storage->pace_timer, storage->pace.resume_ms - now_ms);
+  } else {
+    start_spare(storage);
+  }
+}
+
+static void start_spare(void *context) {
+  struct storage *storage = context;
+  storage->spare_pieces = pace_pieces(&storage->pace);
+  io_pool_run(storage->pool, run_spare, on_spare_done, storage, storage);
 }
 
 static void submit_spare(void *context, struct wal_spare_job *job) {
   struct storage *storage = context;
-  if (!storage->closing) io_pool_run(storage->pool, run_spare, on_spare_done, storage, job);
+  storage->spare_job = job;
+  storage->pace = (struct pace){0};
+  if (!storage->closing) start_spare(storage);
 }
 
 static enum status open_disk(struct storage *storage, const struct config *config, struct error *err) {
@@ -183,9 +208,11 @@ uint64_t storage_opening_bytes(const struct storage *storage) {
 void storage_start(struct storage *storage, struct io_loop *loop) {
   if (storage->memory != NULL) return;
   storage->loop = loop;
+  atomic_store(&storage->watch.has_log, true);
   storage->thread = io_thread_create(loop);
   storage->pool = io_pool_create(loop);
   storage->space_timer = io_timer_create(loop, on_space_timer, storage);
+  storage->pace_timer = io_timer_create(loop, start_spare, storage);
   wal_make_space(storage->wal);
 }
 
@@ -228,12 +255,14 @@ static void close_log(struct storage *storage, bool clean) {
 void storage_close(struct storage *storage, bool clean) {
   if (storage->loop != NULL) {
     storage->closing = true;
+    atomic_store(&storage->watch.has_log, false);
     if (storage->faults != NULL) fault_disk_end_delay(storage->faults);
     io_thread_destroy(storage->thread);
     atomic_store(&storage->watch.stop, true); /* work in the pool ends at its next read or write */
     io_pool_destroy(storage->pool);
     atomic_store(&storage->watch.stop, false);
     io_timer_destroy(storage->space_timer);
+    io_timer_destroy(storage->pace_timer);
   }
   if (storage->wal != NULL) close_log(storage, clean && storage->loop != NULL);
   if (storage->snapshots != NULL) snapshot_files_close(storage->snapshots);

@@ -238,7 +238,7 @@ end)
 describe("a new member", function()
   -- Returns how many milliseconds a learner needs to install a snapshot of a few pieces.
   local function join(clients_write)
-    local n <close> = nodes.new(4, { nodes = 3, snapshot_threshold = 30, snapshot_tail = 2, install_bytes = 200 },
+    local n <close> = nodes.new(4, { nodes = 3, snapshot_threshold = 30, snapshot_tail = 2, install_bytes = 80 },
       { [4] = { joins = true } })
     n:elect(1)
     write(n, 1, 1, 30)

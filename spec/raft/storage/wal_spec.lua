@@ -45,6 +45,33 @@ describe("a write-ahead log as the storage of a node", function()
     w = assert(wal.open(d, OPTIONS))
   end
 
+  it("makes a missing spare before it removes the segments of an earlier start", function()
+    for index = 1, 8 do
+      w:append(entries(index, 1, ("v"):rep(3000)))
+      w:sync(index)
+      settle(w)
+    end
+    again()
+    w:make_space()
+    settle(w)
+    w:record_snapshot(8, 1)
+    w:sync(1)
+    settle(w)
+    local function count(pattern)
+      return select(2, table.concat(d:list "wal", " "):gsub(pattern, ""))
+    end
+    w:truncate_prefix(8)
+    for index = 9, 10 do -- uses up the spare, while the removal of the first segment is not complete
+      w:append(entries(index, 1, ("v"):rep(3000)))
+      w:sync(index)
+      while w:step() do end
+    end
+    assert.equal(0, count "spare")
+    assert.is_true(w:step_spare() and w:step_spare())
+    assert.equal(1, count "spare")
+    assert.is_true(count "%.wal" > 5)
+  end)
+
   it("starts empty and without a vote", function()
     assert.same({ 1, 0 }, { w:first_index(), w:last_index() })
     assert.same({ term = 0 }, w:load())

@@ -4,6 +4,7 @@
 #define KV_RAFT_NODE_INTERNAL_H
 
 #include "base/prng.h"
+#include "raft/backlog.h"
 #include "raft/members/member_request.h"
 #include "raft/members/rivals.h"
 #include "raft/node.h"
@@ -29,6 +30,7 @@ struct raft_node {
   struct snapshot_taker taker;
   struct snapshot_receiver receiver;
   struct snapshot_sender sender;
+  struct backlogs backlogs;
   struct readiness readiness;
   struct freshness freshness;
 

@@ -211,7 +211,8 @@ void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
   if (!proposals_append(&node->proposals) && disk_is_full(node))
     proposals_refuse_queued(&node->proposals, STATUS_DISK_FULL);
   reads_start(&node->reads);
-  raft_context_step(context, (struct raft_event){.type = RAFT_EVENT_FLUSH}); /* sends AppendEntries */
+  const uint64_t *allowance = backlogs_allowance(&node->backlogs, context);
+  raft_context_step(context, (struct raft_event){.type = RAFT_EVENT_FLUSH, .allowance = allowance}); /* sends entries */
   snapshot_sender_run(&node->sender);
   raft_transport_flush(context->transport); /* the followers have the longer way to their disks, so they come first */
   step_begin_sync(node);
@@ -244,6 +245,8 @@ uint64_t raft_node_deadline_ms(const struct raft_node *node) {
                            rivals_deadline_ms(&node->rivals),
                            node->reads.retry_ms,
                            snapshot_sender_deadline_ms(&node->sender),
+                           snapshot_taker_deadline_ms(&node->taker),
+                           backlogs_deadline_ms(&node->backlogs, context),
                            rivals_allow_messages(&node->rivals) ? discovery_deadline_ms(&node->discovery) : UINT64_MAX,
                            member_request_deadline_ms(&node->member_request),
                            lease_clock_deadline_ms(&node->lease_clock)};

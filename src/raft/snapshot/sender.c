@@ -4,11 +4,9 @@
 
 #include "base/check.h"
 #include "base/log.h"
+#include "base/pace.h"
 
-enum {
-  WAIT_MS_MAX = 2000,   /* maximum wait before a piece is sent again, if there is no progress */
-  LEARNER_PAUSE_MS = 20 /* the time between two pieces for a learner while clients write */
-};
+enum { WAIT_MS_MAX = 2000 /* maximum wait before a piece is sent again, if there is no progress */ };
 
 /* The transfer of one snapshot to one member. Once `reader` is open, the snapshot stays readable even if a newer one
  * replaces it. */
@@ -24,10 +22,10 @@ struct transfer {
   uint64_t piece_offset;
   enum status status;
   struct error err;
-  bool reading; /* a worker thread is reading a piece, and uses the members above */
+  bool reading; /* a worker thread reads a piece or closes `reader`, and uses the members above */
   bool opened;  /* `reader` and `bytes` are set */
 
-  uint64_t to;       /* the disk number of the receiving member */
+  uint64_t to;       /* the disk number of the receiving member; RAFT_NONE: the transfer has ended */
   uint64_t start;    /* raft_message.start of the member's last reply; 0: none yet */
   uint64_t held;     /* how many bytes the member has received */
   uint64_t next;     /* offset of the next piece; the bytes from `held` to `next` were sent, and have no reply yet */
@@ -36,9 +34,8 @@ struct transfer {
   uint32_t stalls;   /* number of times the transfer was rewound to `replied` since the last progress */
   uint64_t retry_ms; /* time at which the transfer is rewound to `replied` */
 
-  uint64_t pause_ms;   /* the earliest time for sending the next piece */
-  uint64_t last_index; /* the last index of the log when the previous piece was sent */
-  uint64_t log_bytes;  /* size of the log entries after the snapshot when the transfer began */
+  struct pace pace;
+  uint64_t log_bytes; /* size of the log entries after the snapshot when the transfer began */
 };
 
 /* ---- worker thread ---- */
@@ -55,6 +52,13 @@ static void run(struct raft_work *work) {
                                       context->options.snapshots.install_bytes, &transfer->piece_bytes, &transfer->err);
 }
 
+static void close_reader(struct raft_work *work) {
+  struct transfer *transfer = (struct transfer *)(void *)work;
+  struct snapshot_store *store = transfer->sender->context->storage->snapshots;
+  if (transfer->reader != NULL) store->ops->close(store, transfer->reader);
+  transfer->reader = NULL;
+}
+
 /* ---- loop thread ---- */
 
 static struct transfer *transfer_of(struct list *link) {
@@ -62,17 +66,32 @@ static struct transfer *transfer_of(struct list *link) {
 }
 
 static struct transfer *find(const struct snapshot_sender *sender, uint64_t to) {
+  if (to == RAFT_NONE) return NULL;
   for (struct list *link = sender->transfers.next; link != &sender->transfers; link = link->next)
     if (transfer_of(link)->to == to) return transfer_of(link);
   return NULL;
 }
 
-static void end(struct transfer *transfer) {
-  struct snapshot_store *store = transfer->sender->context->storage->snapshots;
+static void destroy(struct raft_work *work) {
+  struct transfer *transfer = (struct transfer *)(void *)work;
   list_remove(&transfer->link);
-  if (transfer->reader != NULL) store->ops->close(store, transfer->reader);
+  close_reader(work);
   free(transfer->piece);
   free(transfer);
+}
+
+/* Ends a transfer. If a newer snapshot has replaced the file, closing the reader frees the file's space. That takes
+ * long, so a worker thread does it, unless the file has only one piece. */
+static void end(struct transfer *transfer) {
+  const struct raft_node_options *options = &transfer->sender->context->options;
+  if (transfer->bytes <= options->snapshots.install_bytes) {
+    destroy(&transfer->work);
+    return;
+  }
+  transfer->to = RAFT_NONE;
+  transfer->reading = true;
+  transfer->work = (struct raft_work){.run = close_reader, .done = destroy};
+  options->worker.submit(options->worker.context, &transfer->work);
 }
 
 void snapshot_sender_init(struct snapshot_sender *sender, struct raft_context *context) {
@@ -82,7 +101,7 @@ void snapshot_sender_init(struct snapshot_sender *sender, struct raft_context *c
 
 void snapshot_sender_deinit(struct snapshot_sender *sender) {
   while (!list_empty(&sender->transfers))
-    end(transfer_of(sender->transfers.next));
+    destroy(&transfer_of(sender->transfers.next)->work);
 }
 
 static bool is_in_contact(const struct raft_context *context, const struct raft_peer *peer) {
@@ -117,20 +136,16 @@ static uint64_t kept_bytes_max(const struct raft_context *context) {
   return bytes_max > context->snapshot_bytes ? bytes_max : context->snapshot_bytes;
 }
 
-/* Returns true if the next piece should be delayed. Only a transfer to a learner is throttled, and only while clients
- * write: the learner's vote is not needed yet, and the transfer competes with the clients for disk and CPU time. But
- * the transfer must end before the log reaches kept_bytes_max. So pieces are delayed only while the transfer is more
- * than twice as fast as necessary. */
-static bool should_throttle(const struct raft_context *context, struct transfer *transfer) {
-  const struct member *to = members_find_number(&context->members, transfer->to);
-  uint64_t last = context->storage->log->ops->last_index(context->storage->log);
-  bool clients_write = last > transfer->last_index;
-  transfer->last_index = last;
+/* Delays the next piece while clients write. Only a transfer to a learner pauses, because the learner's vote is not
+ * needed yet. The transfer must end before the log reaches kept_bytes_max. */
+static void keep_pace(const struct raft_context *context, struct transfer *transfer) {
   uint64_t log_bytes = log_bytes_after(context, transfer->mark.index), bytes_max = kept_bytes_max(context);
   bool is_shorter = log_bytes < transfer->log_bytes; /* old entries were removed, so the transfer may be urgent */
-  if (!clients_write || to->role != MEMBER_LEARNER || is_shorter || log_bytes >= bytes_max) return false;
-  double used = (double)(log_bytes - transfer->log_bytes) / (double)(bytes_max - transfer->log_bytes);
-  return used * 2 < (double)transfer->next / (double)transfer->bytes;
+  const struct member *to = members_find_number(&context->members, transfer->to);
+  if (to->role != MEMBER_LEARNER || is_shorter || log_bytes >= bytes_max) return;
+  (void)pace_pauses(&transfer->pace, context->now_ms,
+                    (struct pace_progress){context->core.last_index, transfer->next, transfer->bytes,
+                                           log_bytes - transfer->log_bytes, bytes_max - transfer->log_bytes});
 }
 
 static void send_piece(struct raft_context *context, struct transfer *transfer) {
@@ -141,7 +156,7 @@ static void send_piece(struct raft_context *context, struct transfer *transfer) 
                                              .offset = transfer->piece_offset,
                                              .done = piece_end == transfer->bytes};
   if (transfer->next < piece_end) transfer->next = piece_end;
-  if (should_throttle(context, transfer)) transfer->pause_ms = context->now_ms + LEARNER_PAUSE_MS;
+  keep_pace(context, transfer);
   if (transfer->retry_ms == UINT64_MAX) transfer->retry_ms = context->now_ms + context->options.election_max_ms;
   context->metrics.snapshot_sent_bytes += transfer->piece_bytes;
   const struct member *to = members_find_number(&context->members, transfer->to);
@@ -194,7 +209,7 @@ static void advance(struct raft_context *context, struct transfer *transfer) {
   uint64_t under_way = transfer->next - transfer->held;
   uint64_t window = transfer->window_open ? context->options.snapshots.install_window : 1;
   bool all_sent = transfer->opened && transfer->next == transfer->bytes;
-  if (under_way >= window || all_sent || context->now_ms < transfer->pause_ms) return;
+  if (under_way >= window || all_sent || context->now_ms < transfer->pace.resume_ms) return;
   transfer->piece_offset = transfer->next;
   transfer->reading = true;
   context->options.worker.submit(context->options.worker.context, &transfer->work);
@@ -265,8 +280,8 @@ uint64_t snapshot_sender_deadline_ms(const struct snapshot_sender *sender) {
     const struct transfer *transfer = transfer_of(link);
     if (transfer->reading) continue;
     if (transfer->retry_ms < deadline_ms) deadline_ms = transfer->retry_ms;
-    bool pauses = sender->context->now_ms < transfer->pause_ms;
-    if (pauses && transfer->pause_ms < deadline_ms) deadline_ms = transfer->pause_ms;
+    uint64_t resume_ms = pace_deadline_ms(&transfer->pace, sender->context->now_ms);
+    if (resume_ms < deadline_ms) deadline_ms = resume_ms;
   }
   return deadline_ms;
 }

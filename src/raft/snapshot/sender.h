@@ -19,7 +19,7 @@
 
 struct snapshot_sender {
   struct raft_context *context;
-  struct list transfers; /* struct transfer; at most one for each member */
+  struct list transfers; /* struct transfer; at most one for each member, and those that have ended */
 };
 
 void snapshot_sender_init(struct snapshot_sender *sender, struct raft_context *context);

@@ -8,33 +8,41 @@
 enum { KEY_BYTES = 24, CLIENT_BYTES = 120 };
 #define EXPECTED_MARGIN 1.125
 
+enum { FIRST_DOUBLINGS = 4 }; /* a snapshot of up to 16 pieces is written in one job */
+
 /* ---- worker thread ---- */
 
-static enum status write_chunk(void *context, struct bytes chunk) {
-  struct snapshot_taker *taker = context;
-  if (atomic_load(&taker->context->stopping)) return error_set(&taker->err, STATUS_CLOSED, "the node stops");
-  struct snapshot_store *store = taker->context->storage->snapshots;
-  taker->bytes += chunk.len;
-  return store->ops->write(store, taker->writer, chunk, &taker->err);
-}
-
-static enum status write_snapshot(struct snapshot_taker *taker) {
-  struct snapshot_store *store = taker->context->storage->snapshots;
-  enum status status = store->ops->create(store, taker->expected_bytes, &taker->writer, &taker->err);
+/* Writes the next pieces of the snapshot. After the last piece, publishes the snapshot. */
+static enum status write_pieces(struct snapshot_taker *taker) {
+  const struct raft_context *context = taker->context;
+  struct snapshot_store *store = context->storage->snapshots;
+  enum status status = STATUS_OK;
+  if (taker->writer == NULL) status = store->ops->create(store, taker->expected_bytes, &taker->writer, &taker->err);
   if (status != STATUS_OK) return status;
-  status = kvsm_snapshot_write(taker->view, write_chunk, taker);
+  bool more = true;
+  for (uint32_t i = 0; i < taker->pieces && more && status == STATUS_OK; i++) {
+    buffer_clear(&taker->piece);
+    more = kvsm_writer_next(&taker->source, context->options.snapshots.install_bytes, &taker->piece);
+    taker->bytes += taker->piece.len;
+    status = atomic_load(&context->stopping)
+                 ? error_set(&taker->err, STATUS_CLOSED, "the node stops")
+                 : store->ops->write(store, taker->writer, buffer_view(&taker->piece), &taker->err);
+  }
+  if (status == STATUS_OK && more) return STATUS_OK;
+  struct snapshot_writer *writer = taker->writer;
+  taker->writer = NULL;
   if (status != STATUS_OK) {
-    store->ops->discard(store, taker->writer);
+    store->ops->discard(store, writer);
     return status;
   }
-  status = store->ops->publish(store, taker->writer, taker->mark, &taker->err);
+  status = store->ops->publish(store, writer, taker->mark, &taker->err);
   if (status == STATUS_OK) status = store->ops->remove_before(store, taker->mark.index, &taker->err);
   return status;
 }
 
 static void run(struct raft_work *work) {
   struct snapshot_taker *taker = (struct snapshot_taker *)(void *)work;
-  taker->status = write_snapshot(taker);
+  taker->status = write_pieces(taker);
 }
 
 /* ---- loop thread ---- */
@@ -131,11 +139,45 @@ static uint64_t expected_bytes(struct snapshot_taker *taker) {
   return (uint64_t)((double)state * share * EXPECTED_MARGIN);
 }
 
+static uint64_t log_bytes_after_mark(const struct snapshot_taker *taker) {
+  struct log_store *log = taker->context->storage->log;
+  return log->ops->bytes(log, taker->mark.index + 1, log->ops->last_index(log));
+}
+
+static void submit(struct snapshot_taker *taker) {
+  const struct raft_worker *worker = &taker->context->options.worker;
+  taker->is_paused = false;
+  taker->pieces = pace_pieces(&taker->pace);
+  worker->submit(worker->context, &taker->work);
+}
+
+/* Continues an unfinished snapshot, at once or after a pause. The snapshot is urgent if the log waits for its space,
+ * or if a snapshot from a leader has replaced the state: then the loader waits for the memory of the old state. */
+static void keep_pace(struct snapshot_taker *taker) {
+  const struct raft_context *context = taker->context;
+  struct raft_storage *storage = context->storage;
+  struct pace_progress progress = {context->core.last_index, taker->bytes, taker->expected_bytes, 0, 0};
+  if (taker->mark.index > context->snapshot.index && !storage->ops->is_short(storage, context->last_applied)) {
+    uint64_t log_bytes = log_bytes_after_mark(taker);
+    progress.growth_bytes = log_bytes > taker->log_bytes ? log_bytes - taker->log_bytes : 0;
+    progress.growth_bytes_max = taker->expected_bytes / PACE_GROWTH_DIVISOR;
+  }
+  taker->is_paused = pace_pauses(&taker->pace, context->now_ms, progress);
+  if (!taker->is_paused) submit(taker);
+}
+
+uint64_t snapshot_taker_deadline_ms(const struct snapshot_taker *taker) {
+  return taker->is_paused ? taker->pace.resume_ms : UINT64_MAX;
+}
+
 static void done(struct raft_work *work) {
   struct snapshot_taker *taker = (struct snapshot_taker *)(void *)work;
   struct raft_context *context = taker->context;
   if (context->failed) {
     /* the node no longer writes anything */
+  } else if (taker->writer != NULL) {
+    keep_pace(taker);
+    return;
   } else if (taker->status != STATUS_OK) {
     give_up(taker);
   } else if (taker->mark.index > context->snapshot.index) { /* false if a leader has sent a newer snapshot */
@@ -152,7 +194,11 @@ static void done(struct raft_work *work) {
 }
 
 void snapshot_taker_deinit(struct snapshot_taker *taker) {
+  struct snapshot_store *store = taker->context->storage->snapshots;
+  if (taker->writer != NULL) store->ops->abandon(store, taker->writer);
   if (taker->view != NULL) kvsm_snapshot_release(taker->context->sm, taker->view);
+  buffer_deinit(&taker->piece);
+  taker->writer = NULL;
   taker->view = NULL;
 }
 
@@ -169,7 +215,10 @@ enum status snapshot_taker_begin(struct snapshot_taker *taker) {
   taker->bytes = 0;
   taker->view = kvsm_snapshot_take(context->sm);
   CHECK(kvsm_snapshot_index(taker->view) == taker->mark.index);
-  context->options.worker.submit(context->options.worker.context, &taker->work);
+  kvsm_writer_begin(&taker->source, taker->view);
+  taker->log_bytes = log_bytes_after_mark(taker);
+  taker->pace = (struct pace){.last_index = context->core.last_index, .doublings = FIRST_DOUBLINGS};
+  submit(taker);
   return STATUS_OK;
 }
 
@@ -188,6 +237,7 @@ void snapshot_taker_run(struct snapshot_taker *taker) {
   const struct raft_node_snapshots *options = &context->options.snapshots;
   struct raft_storage *storage = context->storage;
   uint64_t covered = context->snapshot.index, applied = context->last_applied;
+  if (context->now_ms >= snapshot_taker_deadline_ms(taker)) submit(taker);
   bool caught_up = taker->kept_until > 0 && snapshot_sender_needed_after(taker->sender) >= taker->kept_until;
   if (caught_up || storage->ops->is_short(storage, covered)) cut_log(taker);
   if (options->threshold == 0 || context->lacks_keys) return; /* without the keys, expected_bytes would be wrong */

@@ -1,15 +1,16 @@
 /* Takes snapshots of the state machine, and removes the log entries that they cover.
  *
  * When the log has grown enough, the state machine provides an immutable view of its state. A worker thread writes
- * this view to a file, while the node continues to work. When the file is durable, the storage records the
- * snapshot. Only then does the node remove the covered log entries. It keeps the last of these entries for members
- * that were unreachable for a short time.
+ * this view to a file, while the node continues to work. While clients write, the snapshot pauses between its pieces
+ * (base/pace.h). When the file is durable, the storage records the snapshot. Only then does the node remove the
+ * covered log entries. It keeps the last of these entries for members that were unreachable for a short time.
  *
  * If the node crashes before the snapshot is recorded, raft_restart records it. If the disk has no space for a
  * snapshot, the node retries later. Any other disk error stops the node. */
 #ifndef KV_RAFT_SNAPSHOT_TAKER_H
 #define KV_RAFT_SNAPSHOT_TAKER_H
 
+#include "base/pace.h"
 #include "raft/snapshot/sender.h"
 
 struct snapshot_taker {
@@ -30,10 +31,17 @@ struct snapshot_taker {
   struct snapshot_mark mark;
   uint64_t start_us;
   uint64_t expected_bytes;
-  struct snapshot_writer *writer;
+  struct kvsm_writer source;
+  struct buffer piece;
+  uint32_t pieces;                /* how many pieces the next job writes */
+  struct snapshot_writer *writer; /* NULL: the file is not created yet, or the snapshot has ended */
   uint64_t bytes;
   enum status status;
   struct error err;
+
+  struct pace pace;
+  uint64_t log_bytes; /* size of the log entries after `mark` when the snapshot began */
+  bool is_paused;     /* the next job waits for `pace` */
 };
 
 /* Initializes `taker`, and removes the log entries that are no longer needed. */
@@ -42,6 +50,8 @@ void snapshot_taker_init(struct snapshot_taker *taker, struct raft_context *cont
 void snapshot_taker_deinit(struct snapshot_taker *taker);
 /* Takes a snapshot and removes covered log entries when necessary. Call this once per turn. */
 void snapshot_taker_run(struct snapshot_taker *taker);
+/* Returns when a paused snapshot continues; UINT64_MAX: none is paused. */
+uint64_t snapshot_taker_deadline_ms(const struct snapshot_taker *taker);
 /* Implements raft_node_create_snapshot. */
 enum status snapshot_taker_begin(struct snapshot_taker *taker);
 /* Records a new durable snapshot, and removes covered entries. The log must have the last entry that the snapshot

@@ -287,6 +287,16 @@ void wal_job_done(struct wal *wal, struct wal_job *job) {
   keep_spares(wal, false);
 }
 
+/* The spare must be ready before the current segment is full. It is urgent if entries wait, or if space is short. */
+bool wal_spare_job_continues(const struct wal *wal, const struct wal_spare_job *job, struct pace_progress *out) {
+  if (job->unfilled_bytes == 0) return false;
+  bool is_urgent = needed_spare_bytes(wal) > 0 || wal->segments.announced_bytes > 0 || wal_disk_full(wal) ||
+                   job->spare.bytes < job->usual_bytes;
+  *out = (struct pace_progress){wal->now.last_index, job->spare.bytes - job->unfilled_bytes, job->spare.bytes,
+                                wal->offset, is_urgent ? 0 : wal->bytes};
+  return true;
+}
+
 void wal_spare_job_done(struct wal *wal, struct wal_spare_job *job) {
   CHECK(job == &wal->segments.job);
   bool was_full = wal_disk_full(wal);

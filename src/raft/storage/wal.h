@@ -29,6 +29,7 @@
 #ifndef KV_RAFT_STORAGE_WAL_H
 #define KV_RAFT_STORAGE_WAL_H
 
+#include "base/pace.h"
 #include "metrics/histogram.h"
 #include "raft/storage/disk.h"
 #include "raft/storage/storage.h"
@@ -92,7 +93,10 @@ struct raft_storage *wal_base(struct wal *wal);
 
 void wal_job_run(struct wal_job *job);
 void wal_job_done(struct wal *wal, struct wal_job *job);
-void wal_spare_job_run(struct wal_spare_job *job);
+/* Runs a spare job, but fills at most `pieces` pieces of a spare. */
+void wal_spare_job_run(struct wal_spare_job *job, uint32_t pieces);
+/* Returns true and sets *out if the job must run again before wal_spare_job_done. Call this after each run. */
+bool wal_spare_job_continues(const struct wal *wal, const struct wal_spare_job *job, struct pace_progress *out);
 void wal_spare_job_done(struct wal *wal, struct wal_spare_job *job);
 
 /* Returns the newest complete sync, and the last index of the log when that sync was requested. Returns false if no

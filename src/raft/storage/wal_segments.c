@@ -112,12 +112,12 @@ static enum status run_release(struct wal_spare_job *job) {
 
 /* ---- making spares ---- */
 
-static enum status fill(struct disk *disk, struct disk_file *file, uint64_t bytes, struct error *err) {
-  const uint64_t piece = bytes < FILL_BYTES ? bytes : FILL_BYTES;
+static enum status fill(struct disk *disk, struct disk_file *file, uint64_t from, uint64_t to, struct error *err) {
+  const uint64_t piece = to - from < FILL_BYTES ? to - from : FILL_BYTES;
   uint8_t *zeros = xcalloc(1, (size_t)piece);
   enum status status = STATUS_OK;
-  for (uint64_t at = 0; at < bytes && status == STATUS_OK; at += piece) {
-    uint64_t len = bytes - at < piece ? bytes - at : piece;
+  for (uint64_t at = from; at < to && status == STATUS_OK; at += piece) {
+    uint64_t len = to - at < piece ? to - at : piece;
     status = disk->ops->write(disk, file, at, bytes_make(zeros, (size_t)len), err);
     if (status == STATUS_OK) status = disk->ops->sync(disk, file, err);
   }
@@ -125,14 +125,17 @@ static enum status fill(struct disk *disk, struct disk_file *file, uint64_t byte
   return status;
 }
 
-static enum status make_spare(struct disk *disk, const struct wal_spare *spare, struct error *err) {
+/* Fills a part of a spare with zeros. The first part creates the file, and the last part gives it its final name. */
+static enum status make_spare(struct disk *disk, const struct wal_spare *spare, uint64_t from, uint64_t to,
+                              struct error *err) {
   struct wal_name filling = wal_name_of(WAL_FILE_FILLING, spare->number);
   struct disk_file *file;
-  enum status status = disk->ops->open(disk, filling.text, DISK_CREATE_IN_PLACE, &file, err);
+  enum status status =
+      disk->ops->open(disk, filling.text, from == 0 ? DISK_CREATE_IN_PLACE : DISK_OPEN_WRITE, &file, err);
   if (status != STATUS_OK) return status;
-  status = fill(disk, file, spare->bytes, err);
+  status = fill(disk, file, from, to, err);
   disk->ops->close(disk, file);
-  if (status == STATUS_OK)
+  if (status == STATUS_OK && to == spare->bytes)
     status = disk->ops->rename(disk, filling.text, wal_name_of(WAL_FILE_SPARE, spare->number).text, err);
   /* Removing the unfinished file frees its space at once. If this fails, recovery removes the file. */
   if (status != STATUS_OK) (void)disk->ops->remove(disk, filling.text, NULL);
@@ -159,8 +162,8 @@ static uint64_t starved_size(uint64_t need) {
   return need + WAL_SEGMENT_BYTES_MIN;
 }
 
-/* Makes a new spare. This job is retried while the disk is full, so it checks the free space before it writes. */
-static enum status run_make(struct wal_spare_job *job, uint64_t *free_bytes) {
+/* Chooses the size of a new spare. A job is retried while the disk is full, so it checks the free space first. */
+static enum status plan_spare(struct wal_spare_job *job, uint64_t *free_bytes) {
   struct disk *disk = job->disk;
   uint64_t usable = *free_bytes + job->replaced.bytes;
   uint64_t bytes = spare_size(job->usual_bytes, job->least_bytes, without_reserve(job, usable));
@@ -177,12 +180,19 @@ static enum status run_make(struct wal_spare_job *job, uint64_t *free_bytes) {
     *free_bytes = usable;
     job->replaced.bytes = 0;
   }
-  struct wal_spare spare = {job->spare.number, bytes};
-  enum status status = make_spare(disk, &spare, &job->err);
-  if (status != STATUS_OK) return status;
-  job->spare = spare;
-  *free_bytes -= bytes < *free_bytes ? bytes : *free_bytes;
+  job->spare.bytes = job->unfilled_bytes = bytes;
   return STATUS_OK;
+}
+
+static enum status run_make(struct wal_spare_job *job, uint32_t pieces, uint64_t *free_bytes) {
+  enum status status = job->unfilled_bytes == 0 ? plan_spare(job, free_bytes) : STATUS_OK;
+  if (status != STATUS_OK) return status;
+  uint64_t from = job->spare.bytes - job->unfilled_bytes, bytes = (uint64_t)pieces * FILL_BYTES;
+  if (bytes > job->unfilled_bytes) bytes = job->unfilled_bytes;
+  status = make_spare(job->disk, &job->spare, from, from + bytes, &job->err);
+  job->unfilled_bytes = status == STATUS_OK ? job->unfilled_bytes - bytes : 0;
+  if (status == STATUS_OK) *free_bytes -= bytes < *free_bytes ? bytes : *free_bytes;
+  return status;
 }
 
 /* Removes the segment job->retired. If job->reuse is set and the segment is about as large as a new spare, the segment
@@ -213,13 +223,13 @@ static enum status run_fill(struct wal_spare_job *job, uint64_t *free_bytes) {
   return status;
 }
 
-void wal_spare_job_run(struct wal_spare_job *job) {
+void wal_spare_job_run(struct wal_spare_job *job, uint32_t pieces) {
   uint64_t free_bytes;
   bool known = job->disk->ops->free_bytes(job->disk, &free_bytes, NULL) == STATUS_OK;
   if (!known) free_bytes = UINT64_MAX / 2;
   switch (job->task) {
   case WAL_MAKE_SPARE:
-    job->status = run_make(job, &free_bytes);
+    job->status = run_make(job, pieces, &free_bytes);
     break;
   case WAL_RETIRE_SEGMENT:
     job->status = run_retire(job, &free_bytes);
@@ -286,6 +296,14 @@ static void retire_oldest(struct wal_segments *segments, struct wal_spare_job *j
   memmove(segments->list, segments->list + 1, segments->count * sizeof segments->list[0]);
 }
 
+/* Returns true if a missing spare is made before the oldest segment is retired. Segments that were found at startup do
+ * not become spares, and removing many of them takes so long that the log could run out of space meanwhile. */
+static bool spare_comes_first(const struct wal_segments *segments) {
+  bool has_space =
+      !segments->disk_full && !wal_segments_starved(segments) && segments->left_bytes / 4 >= segments->usual_bytes;
+  return segments->list[0].found && has_space;
+}
+
 struct wal_spare_job *wal_segments_next_job(struct wal_segments *segments, uint64_t covered, uint64_t waiting_bytes,
                                             bool retry) {
   if (segments->job_busy) return NULL;
@@ -316,7 +334,7 @@ struct wal_spare_job *wal_segments_next_job(struct wal_segments *segments, uint6
     if (must_wait) return NULL;
     job->task = WAL_RETIRE_SEGMENT;
     job->retired = segments->unretired;
-  } else if (is_covered(segments, 0, covered)) {
+  } else if (is_covered(segments, 0, covered) && (enough || !spare_comes_first(segments))) {
     retire_oldest(segments, job);
   } else if (segments->ballast != WAL_BALLAST_WHOLE && may_fill) {
     job->task = WAL_FILL_BALLAST;
@@ -433,7 +451,7 @@ static enum status first_spare(struct wal_segments *segments, uint64_t bytes, st
   if (wal_segments_take(segments, bytes, out)) return STATUS_OK;
   out->number = segments->next_number++;
   enum status status = first_size(segments, bytes, &out->bytes, err);
-  return status == STATUS_OK ? make_spare(segments->disk, out, err) : status;
+  return status == STATUS_OK ? make_spare(segments->disk, out, 0, out->bytes, err) : status;
 }
 
 enum status wal_segments_start_first(struct wal_segments *segments, struct wal_head *head, struct bytes batch,

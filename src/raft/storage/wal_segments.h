@@ -5,7 +5,7 @@
  * prepared file is a spare. When the current segment is full, the log thread renames a spare to the next segment.
  *
  * Spare jobs run on a worker thread, one at a time. A job makes a new spare, or it removes or reuses the oldest
- * segment if a snapshot covers all its entries.
+ * segment if a snapshot covers all its entries. A large spare takes several runs of its job, with pauses between them.
  *
  * The log notices a full disk when it makes a spare, usually before a sync depends on that spare. Old segments can be
  * removed only after a new snapshot, which needs space on the same disk. So the log leaves `reserve_bytes` free for
@@ -56,6 +56,7 @@ struct wal_spare_job {
   bool reuse;                 /* the old segment can become a spare */
   struct wal_spare replaced;  /* a spare that is too small, and is replaced by the new one */
   struct wal_spare spare;     /* the resulting spare */
+  uint64_t unfilled_bytes;    /* the part of `spare` that the next run of this job must fill */
   uint64_t left_bytes;        /* disk space for more spares after the job; UINT64_MAX: unknown */
   enum status status;
   struct error err;
