@@ -67,8 +67,9 @@ void httpapi_set_stopping(struct httpapi *api);
 
 /* Releases the oldest views of the state if views keep too much memory in use. Call this once per turn of the loop. */
 void httpapi_release_views(struct httpapi *api);
-/* Ends the oldest backup if its client reads too slowly. Call this once per turn of the loop. */
-void httpapi_end_slow_backup(struct httpapi *api);
+/* Continues the backups that have yielded to other requests, and ends the oldest backup if its client reads too slowly.
+ * Call this once per turn of the loop. If it returns true, the next turn must begin within a millisecond. */
+bool httpapi_run_backups(struct httpapi *api);
 
 /* Reloads the tokens if they have changed, and wakes the clients that watch changed keys. Call this after entries were
  * applied. */

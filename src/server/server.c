@@ -82,6 +82,7 @@ struct server {
   struct http_server *http;       /* the HTTP server; NULL: the address could not be bound */
   struct loopback_check loopback;
   struct io_hook end_hook;
+  struct io_timer *backup_timer; /* timer that only wakes the loop, for a paused backup */
 
   void (*failed)(void *context); /* callback for a failure of the node; NULL: not set, or already called */
   void *failed_context;
@@ -350,11 +351,15 @@ static void create_raft(struct server *server) {
 
 /* ---- serving ---- */
 
+static void on_backup_timer(void *context) {
+  (void)context;
+}
+
 static void on_turn_end(struct io_hook *hook) {
   struct server *server = CONTAINER_OF(hook, struct server, end_hook);
   dkv_expire(&server->dkv);
   httpapi_release_views(server->api);
-  httpapi_end_slow_backup(server->api);
+  if (httpapi_run_backups(server->api)) io_timer_arm(server->backup_timer, 1);
   bool more = kvsm_reclaim(server->sm, RECLAIM_STEPS_PER_TURN);
   /* The HTTP server may have queued requests after the Raft node's part of the turn. These requests need another
    * turn. */
@@ -489,6 +494,7 @@ enum status server_serve(struct server *server, struct error *err) {
                                         httpapi_handler(server->api), &server->limits, &server->http, err);
   server->end_hook = (struct io_hook){.run = on_turn_end, .name = "reclaim"};
   io_hook_add(server->loop, &server->end_hook);
+  server->backup_timer = io_timer_create(server->loop, on_backup_timer, server);
   if (status != STATUS_OK) return status;
   if (server->tls != NULL) http_server_use_tls(server->http, server->tls, config->tls_required);
   config->listen_port = http_server_port(server->http);
@@ -508,6 +514,7 @@ void server_destroy(struct server *server) {
     httpapi_destroy(server->api);
     forwarder_destroy(server->forwarder);
     io_hook_remove(&server->end_hook);
+    io_timer_destroy(server->backup_timer);
     io_hook_remove(&server->raft_hook);
     io_timer_destroy(server->raft_timer);
     raft_node_stop_work(server->raft);

@@ -1,6 +1,10 @@
 /* GET /backup: a snapshot of the state as a file. The file is generated in pieces while the client reads it. All pieces
  * come from one immutable copy of the state. The node continues to work meanwhile.
  *
+ * The loop thread makes the pieces. At full speed, a backup would delay each step of a write or a read, and other
+ * threads would wait for the processor that the loop occupies. So while clients are active, a backup makes only a few
+ * pieces per millisecond.
+ *
  * Keys and values that are overwritten or deleted during a backup stay in memory for this copy. A client is too slow if
  * this memory exceeds both KEPT_BYTES_MIN and half the size of the current state. Then the oldest backup ends, and its
  * connection is reset. The client can recognize an incomplete backup, because the last line is missing. */
@@ -9,14 +13,17 @@
 
 #include "base/check.h"
 #include "base/log.h"
+#include "base/pace.h"
 #include "httpapi/access/trust.h"
 #include "httpapi/routes/routes.h"
 
 #define API_LINES "application/x-ndjson"
 
 enum {
-  BACKUPS_MAX = 4,         /* maximum number of concurrent backups; further requests get a 503 */
-  KEPT_BYTES_MIN = 1 << 26 /* size of the overwritten data that a backup may always keep in memory */
+  BUSY_PIECES_PER_MS = 2,   /* limit while a write or a read waits: 130 MB/s */
+  ACTIVE_PIECES_PER_MS = 8, /* limit for PACE_ACTIVE_MS afterwards: 520 MB/s */
+  BACKUPS_MAX = 4,          /* maximum number of concurrent backups; further requests get a 503 */
+  KEPT_BYTES_MIN = 1 << 26  /* size of the overwritten data that a backup may always keep in memory */
 };
 
 struct backup {
@@ -24,6 +31,11 @@ struct backup {
   struct httpapi *api;
   struct kvsm_snapshot *snapshot; /* the state that is sent; NULL after the backup was ended */
   struct kvsm_writer writer;
+  struct http_exchange *exchange;
+  uint64_t piece_ms;        /* the time of the last piece */
+  uint32_t pieces;          /* the number of pieces that were made at `piece_ms` */
+  uint64_t active_until_ms; /* until when clients count as active */
+  bool is_paused;
 };
 
 static void release(struct backup *backup) {
@@ -33,9 +45,22 @@ static void release(struct backup *backup) {
   list_remove(&backup->link);
 }
 
+static bool must_yield(struct backup *backup) {
+  const struct httpapi *api = backup->api;
+  uint64_t now_ms = api->options.now_ms(api->options.context);
+  if (now_ms != backup->piece_ms) backup->pieces = 0;
+  backup->piece_ms = now_ms;
+  if (!list_empty(&api->inflight)) backup->active_until_ms = now_ms + PACE_ACTIVE_MS;
+  if (now_ms >= backup->active_until_ms) return false;
+  return backup->pieces >= (list_empty(&api->inflight) ? ACTIVE_PIECES_PER_MS : BUSY_PIECES_PER_MS);
+}
+
 static enum http_next next_piece(void *context, struct buffer *out) {
   struct backup *backup = context;
   if (backup->snapshot == NULL) return HTTP_NEXT_FAILED;
+  backup->is_paused = must_yield(backup);
+  if (backup->is_paused) return HTTP_NEXT_LATER;
+  backup->pieces++;
   return kvsm_writer_next(&backup->writer, HTTP_STEP_BYTES, out) ? HTTP_NEXT_MORE : HTTP_NEXT_LAST;
 }
 
@@ -48,7 +73,7 @@ static void end(void *context) {
 
 static const struct http_source source = {next_piece, end};
 
-void httpapi_end_slow_backup(struct httpapi *api) {
+static void end_slow_backup(struct httpapi *api) {
   if (list_empty(&api->backups)) return;
   struct backup *oldest = (struct backup *)api->backups.next;
   uint64_t kept = kvsm_snapshot_bytes(api->dkv->sm, oldest->snapshot);
@@ -59,6 +84,22 @@ void httpapi_end_slow_backup(struct httpapi *api) {
   LOG_WARN("http", "backup_too_slow", LOG_U64("index", kvsm_snapshot_index(oldest->snapshot)),
            LOG_U64("kept_bytes", kept));
   release(oldest);
+  http_exchange_wake(oldest->exchange);
+}
+
+bool httpapi_run_backups(struct httpapi *api) {
+  end_slow_backup(api);
+  bool any_paused = false;
+  for (struct list *link = api->backups.next; link != &api->backups; link = link->next) {
+    struct backup *backup = (struct backup *)link;
+    if (!backup->is_paused) continue;
+    backup->is_paused = must_yield(backup);
+    if (backup->is_paused)
+      any_paused = true;
+    else
+      http_exchange_wake(backup->exchange);
+  }
+  return any_paused;
 }
 
 struct backup_call {
@@ -88,6 +129,7 @@ static void finish_backup(struct call *call) {
   }
   struct backup *backup = xcalloc(1, sizeof *backup);
   backup->api = api;
+  backup->exchange = call->exchange;
   backup->snapshot = kvsm_snapshot_take(sm);
   list_push_back(&api->backups, &backup->link);
   api->backups_count++;
