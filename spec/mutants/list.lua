@@ -841,7 +841,7 @@ local mutants = {
     name = "install-forgets-applied", seen = "etcd PR 13933",
     bug = "after a snapshot was installed, entries are applied from the old index on",
     expect = { "assertion", "state machine safety", "storage failed", "applied", "snapshots" },
-    edits = { { NODE .. "applier.c", "  applier->context->last_applied = index;\n", "" } },
+    edits = { { NODE .. "applier.c", "  applier->context->last_applied = mark.index;\n", "" } },
   },
   {
     name = "pieces-accepted-anywhere", seen = "logcabin#174",

@@ -81,8 +81,8 @@ void applier_run(struct applier *applier) {
   if (applier->applied_bytes == entries->len) forget_entries(applier);
 }
 
-void applier_skip_to(struct applier *applier, uint64_t index) {
+void applier_skip_to(struct applier *applier, struct snapshot_mark mark) {
   forget_entries(applier);
-  applier->context->last_applied = index;
-  proposals_skip(applier->proposals, index);
+  applier->context->last_applied = mark.index;
+  proposals_skip(applier->proposals, mark.index, mark.term);
 }

@@ -18,8 +18,8 @@ struct applier {
 };
 
 void applier_run(struct applier *applier);
-/* Skips the entries up to `index`. Writes that wait for these entries end with STATUS_TIMEOUT. Call this when a
+/* Skips the entries up to `mark`. Writes that wait for these entries end with STATUS_TIMEOUT. Call this when a
  * snapshot that covers these entries has replaced the state. */
-void applier_skip_to(struct applier *applier, uint64_t index);
+void applier_skip_to(struct applier *applier, struct snapshot_mark mark);
 
 #endif

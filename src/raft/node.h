@@ -9,7 +9,7 @@
  *
  * If a leader loses its leadership, the writes in its log keep waiting. Such a write ends with
  *   - STATUS_OK when its entry is applied on this node,
- *   - STATUS_NOT_LEADER when a different entry is applied at its index,
+ *   - STATUS_NOT_LEADER when a different entry is applied at its index, or an entry of a later term before its index,
  *   - STATUS_TIMEOUT at its deadline, or when a snapshot replaces its entry; the outcome is then unknown.
  *
  * After a storage error, raft_node_failed returns true, and the node acknowledges nothing. All functions run on the

@@ -231,14 +231,32 @@ void proposals_orphan_from(struct proposals *proposals, uint64_t index) {
   }
 }
 
+/* Ends the orphans from before `term`, the term of an applied entry. They all have a higher index than that entry, and
+ * the terms in a log never decrease, so they can never be committed. Without new writes, no entry would ever be
+ * applied at their indices. */
+static void end_outdated(struct proposals *proposals, uint64_t term) {
+  if (term <= proposals->applied_term) return;
+  proposals->applied_term = term;
+  struct list outdated;
+  list_init(&outdated);
+  for (struct list *link = proposals->orphans.next, *next; link != &proposals->orphans; link = next) {
+    next = link->next;
+    if (raft_wait_of(link)->term >= term) continue;
+    list_remove(link);
+    list_push_back(&outdated, link);
+  }
+  end_all(proposals, &outdated, STATUS_NOT_LEADER);
+}
+
 static void skip(struct proposals *proposals, struct list *waits, uint64_t index) {
   while (!list_empty(waits) && raft_wait_of(waits->next)->index <= index)
     proposals_end(proposals, raft_wait_of(waits->next), STATUS_TIMEOUT, NULL);
 }
 
-void proposals_skip(struct proposals *proposals, uint64_t index) {
+void proposals_skip(struct proposals *proposals, uint64_t index, uint64_t term) {
   skip(proposals, &proposals->orphans, index);
   skip(proposals, &proposals->appended, index);
+  end_outdated(proposals, term);
 }
 
 void proposals_give_up(struct proposals *proposals, uint64_t index) {
@@ -259,4 +277,5 @@ void proposals_applied(struct proposals *proposals, uint64_t index, uint64_t ter
       proposals_end(proposals, wait, applied ? STATUS_OK : STATUS_NOT_LEADER, applied ? result : NULL);
     }
   }
+  end_outdated(proposals, term);
 }

@@ -28,8 +28,9 @@ struct proposals {
   uint64_t leases_max;   /* sum of command_leases_max for the commands since the queue was last empty */
   struct lease_clock *lease_clock;
 
-  struct list appended; /* struct raft_wait, sorted by index: writes whose entries are in the log */
-  struct list orphans;  /* sorted by index: writes whose entries were removed, but may still be committed */
+  struct list appended;  /* struct raft_wait, sorted by index: writes whose entries are in the log */
+  struct list orphans;   /* sorted by index: writes whose entries were removed, but may still be committed */
+  uint64_t applied_term; /* the term of the last applied entry */
 
   struct timed_batch batches[NODE_TIMED_BATCHES_MAX]; /* ring of the uncommitted batches, sorted by index */
   uint32_t batches_first;
@@ -58,10 +59,12 @@ void proposals_give_up(struct proposals *proposals, uint64_t index);
 /* Updates the metric for the commit latency (the time from append to commit). */
 void proposals_measure_commits(struct proposals *proposals);
 /* Ends the writes that wait for `index`, after the entry (index, term) was applied with `result`. A write from a
- * different term ends with STATUS_NOT_LEADER, because its entry was replaced by the applied entry. */
+ * different term ends with STATUS_NOT_LEADER, because its entry was replaced by the applied entry. So do the later
+ * writes from earlier terms. */
 void proposals_applied(struct proposals *proposals, uint64_t index, uint64_t term, const struct apply_result *result);
-/* Ends the writes up to `index` with STATUS_TIMEOUT, because a snapshot has replaced their entries and results. */
-void proposals_skip(struct proposals *proposals, uint64_t index);
+/* Ends the writes up to `index` with STATUS_TIMEOUT, because a snapshot has replaced their entries and results. Ends
+ * the later writes from before `term`, the term of the snapshot's last entry, with STATUS_NOT_LEADER. */
+void proposals_skip(struct proposals *proposals, uint64_t index, uint64_t term);
 /* Ends a write whose deadline has passed. */
 void proposals_end_late(struct proposals *proposals, struct raft_wait *wait);
 void proposals_end(struct proposals *proposals, struct raft_wait *wait, enum status status,

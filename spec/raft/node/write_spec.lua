@@ -247,44 +247,17 @@ describe("a proposal", function()
       assert.equal("new", n[1]:get("k"))
     end)
 
-    it("ends with not_leader as soon as its own entry is replaced, whatever happens to other proposals", function()
+    it("ends with not_leader as soon as an earlier entry of a later term is applied, without further writes", function()
       local waits = { wait }
-      local function propose(count)
-        for _ = 1, count do waits[#waits + 1] = n[1]:propose(put("k", "old")) end
-        n:turn(1)
-      end
-      local function waiting()
-        local count = 0
-        for _, each in ipairs(waits) do
-          local outcome = n[1]:outcome(each)
-          assert.is_true(outcome == nil or outcome == "not_leader")
-          if outcome == nil then count = count + 1 end
-        end
-        return count
-      end
-      local function replace() -- node 2 becomes leader, and its no-op replaces the first uncommitted entry
-        n:elect(2)
-        n.down = {}
-        n:heartbeat(2)
-        n:heartbeat(2)
-      end
-      propose(3) -- now there are proposals at indices 2 to 5
-      replace()
-      assert.equal(3, waiting())
-      n:elect(1) -- the no-op of node 1 is at index 3
-      assert.equal(2, waiting())
-      n.down[1] = true
-      propose(3) -- the new proposals are at indices 4 to 6
-      replace()
-      assert.equal(3, waiting()) -- two proposals at index 5, one at index 6
-      n[2]:propose(put("k", "new"))
-      n:settle()
+      for i = 2, 4 do waits[i] = n[1]:propose(put("k", "old")) end -- now there are proposals at indices 2 to 5
+      n:turn(1)
+      n:elect(2) -- its no-op replaces the first of them
+      for _, each in ipairs(waits) do assert.is_nil(n[1]:outcome(each)) end
+      n.down = {}
       n:heartbeat(2)
-      assert.equal(1, waiting())
-      n[2]:propose(put("k", "new"))
-      n:settle()
       n:heartbeat(2)
-      assert.equal(0, waiting())
+      assert.is_true(n[1]:status().last_applied < 5)
+      for _, each in ipairs(waits) do assert.equal("not_leader", (n[1]:outcome(each))) end
     end)
 
     it("still has no outcome when the leader steps down", function()

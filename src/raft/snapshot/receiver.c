@@ -93,7 +93,7 @@ void snapshot_receiver_install(struct snapshot_receiver *receiver, enum raft_ins
   context->lacks_keys = receiver->skips_keys;
   context->metrics.snapshots.installed++;
   LOG_INFO("raft", "snapshot_installed", LOG_U64("index", mark.index), LOG_U64("bytes", receiver->processed_bytes));
-  applier_skip_to(receiver->applier, mark.index);
+  applier_skip_to(receiver->applier, mark);
   const struct raft_observer *observer = &context->options.observer;
   if (observer->installed != NULL) observer->installed(observer->context, mark);
 }
