@@ -48,9 +48,15 @@ return {
     "  if (status == STATUS_OK) status = disk->ops->sync_directory(disk, WAL_DIRECTORY, &job->err);\n", ""),
   without("sync-of-wal-directory", "the new directory wal/ is not durable", WAL .. "wal.c",
     [[  if (status == STATUS_OK) status = disk->ops->sync_directory(disk, ".", err);]] .. "\n", ""),
-  without("sync-of-names-found", "a restarted node relies on names of segments that might not be durable",
-    WAL .. "wal.c",
-    "  status = disk->ops->sync_directory(disk, WAL_DIRECTORY, err); /* must", "  /* must"),
+  { -- torture.lua finds this bug only in some runs
+    name = "no-sync-of-names-found", seen = "etcd#6368",
+    bug = "a restarted node relies on names of segments that might not be durable",
+    spec = "spec/raft/storage/wal_crash_spec.lua",
+    expect = { "syncs the directory before it writes into a segment that a killed process has renamed" },
+    edits = {
+      { WAL .. "wal.c", "  status = disk->ops->sync_directory(disk, WAL_DIRECTORY, err); /* must", "  /* must" },
+    },
+  },
   without("sync-of-snapshot", "the bytes of a snapshot are not durable", WAL .. "snapshot_files.c",
     "  return disk->ops->sync(disk, writer->file, err);", "  (void)disk;\n  (void)err;\n  return STATUS_OK;"),
   without("sync-of-snapshot-name", "the name of a new snapshot is not durable", WAL .. "snapshot_files.c",
