@@ -4,5 +4,6 @@
 --     assert.is_false(is_alive(node.pid))
 return function(pid)
   local file <close> = io.open(("/proc/%d/stat"):format(pid))
-  return file ~= nil and file:read("a"):match "%) (%a)" ~= "Z"
+  local state <const> = (file and file:read "a" or ""):match "%) (%a)" -- a read fails if the process has just ended
+  return state ~= nil and state ~= "Z" and state ~= "X"
 end
