@@ -80,23 +80,24 @@ kv.scenario("Patroni never has two primaries", { nodes = 3, timeout = "10m" }, f
     end)
     kv.mark("pg%d accepts writes", number)
   end
-  local function await_replica(patroni)
-    local from <const> = #patroni:output()
-    kv.eventually(patroni.name .. " follows", "90s", function()
-      return patroni:output():find("a secondary, and following a leader", from, true)
+  -- Patroni does not promote a replica that has not received the log of the primary.
+  local function await_replica(patroni, times)
+    kv.eventually(patroni.name .. " replicates", "90s", function()
+      return select(2, patroni:output():gsub("started streaming WAL", "")) >= times
     end)
   end
 
-  start_patroni(c, home, 1) -- pg1 uses n1, and pg2 uses n2
+  local pg1 <const> = start_patroni(c, home, 1) -- pg1 uses n1, and pg2 uses n2
   await_primary(1)
   local pg2 <const> = start_patroni(c, home, 2)
-  await_replica(pg2)
+  await_replica(pg2, 1)
 
   kv.mark "the node of the primary is cut off from the other nodes"
   c.net:isolate(c:node(1))
   await_primary(2)
   kv.sleep "5s"
   c.net:heal()
+  await_replica(pg1, 1)
 
   kv.mark "a node that no Patroni uses leads, and is cut off"
   if c:wait_leader() ~= c:node(3) then c:leader():transfer(c:node(3)) end
@@ -111,6 +112,6 @@ kv.scenario("Patroni never has two primaries", { nodes = 3, timeout = "10m" }, f
   local cut <const> = c:fault { kind = "time_out", client = pg2, times = math.huge }
   await_primary(1)
   cut:stop()
-  await_replica(pg2)
+  await_replica(pg2, 2)
   check.linearizable(c.history)
 end)
