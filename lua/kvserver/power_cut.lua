@@ -211,7 +211,10 @@ end
 local function tear(writes)
   for _, write in ipairs(writes) do
     if assert(uv.fs_fstat(write.file.fd)).nlink > 1 then
-      return write.file:restore(write.offset, write.bytes:sub(1, math.random(#write.bytes - 1)))
+      -- The log pads a write with zeros. A cut among them would leave the batch whole.
+      local zeros_count <const> = #write.bytes:reverse():match "^\0*"
+      local kept_max <const> = #write.bytes - 1 - (#write.bytes - zeros_count > 1 and zeros_count or 0)
+      return write.file:restore(write.offset, write.bytes:sub(1, math.random(kept_max)))
     end
   end
 end

@@ -201,6 +201,16 @@ describe("after a power cut", function()
     assert.matches("^oldn+$", read_all(w.reopen(), "a"))
     assert.is_true(#read_all(w.disk, "a") < 1003)
   end)
+
+  it("a torn write loses more than the zeros at its end", function()
+    local w <close> = world()
+    local file = durable(w.disk, "a", "old")
+    file:write(3, "nn" .. ("\0"):rep(4000))
+    w.disk:set_faults { torn_next = true }
+    w.disk:lose()
+    file:close()
+    assert.equal("oldn", read_all(w.reopen(), "a"))
+  end)
 end)
 
 describe("a removed file", function()
