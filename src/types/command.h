@@ -88,7 +88,7 @@ static inline bool op_is_consul(enum op_type op) {
  * this level, and uses the new commands only after that. A node that does not understand the level in an OP_LEVEL stops
  * with an error message. The encoding and the effect of a command never change after its level was released
  * (spec/kvsm/level_*_spec.lua). */
-enum { COMMAND_LEVEL = 5 };
+enum { COMMAND_LEVEL = 6 };
 enum {
   MEMBERS_SEQ_LEVEL = 3,  /* the command level that an OP_MEMBERS with a client_id needs */
   FINGERPRINT_LEVEL = 4,  /* the command level that a command with a fingerprint needs */
