@@ -2,6 +2,7 @@
 -- lua_check_signature (src/script/bindings/lua_values.h) with its name in `checkers`. The C code checks the ranges of
 -- the values.
 local signature = require "kvserver.signature"
+local sim = require "kvserver.sim"
 
 local required <const> = signature.required
 
@@ -26,11 +27,11 @@ local NET <const> = {
 local WORLD <const> = {
   nodes = "integer", founders = "integer", down = "boolean", seed = "integer", options = "table",
   segment_bytes = "integer", snapshot_threshold = "integer", fixed_leader = "integer", command_level = "integer",
-  inflight_max = "integer", message_bytes_max = "integer", cache_bytes = "integer",
-  snapshot_threshold_bytes = "integer", snapshot_tail = "integer", snapshot_tail_bytes = "integer",
-  catch_up_bytes = "integer", install_bytes = "integer", install_window = "integer", turn_us = "integer",
-  byte_ns = "integer", sync_us = "integer", connections = "boolean", net = { fields = NET },
+  inflight_max = "integer", snapshot_threshold_bytes = "integer", snapshot_tail = "integer",
+  snapshot_tail_bytes = "integer", catch_up_bytes = "integer", turn_us = "integer", byte_ns = "integer",
+  key_ns = "integer", copy_ns = "integer", sync_us = "integer", connections = "boolean", net = { fields = NET },
 }
+for _, row in ipairs(sim.thresholds()) do WORLD[row.name] = "integer" end
 local LOAD <const> = {
   clients = "integer", nameless = "integer", keys = "integer", think_ms = "integer", timeout_ms = "integer",
   async = "number", forward = "number", value_bytes_max = "integer",

@@ -7,16 +7,12 @@
 
 enum { NS_PER_US = 1000, NS_PER_MS = 1000000, NS_PER_SECOND = 1000000000 };
 
-static _Thread_local struct machine *current;
+_Thread_local struct machine *machine_of_thread;
 
 struct machine *machine_use(struct machine *machine) {
-  struct machine *previous = current;
-  current = machine;
+  struct machine *previous = machine_of_thread;
+  machine_of_thread = machine;
   return previous;
-}
-
-struct machine *machine_current(void) {
-  return current;
 }
 
 static uint64_t read_clock_ns(clockid_t clock) {
@@ -26,6 +22,7 @@ static uint64_t read_clock_ns(clockid_t clock) {
 }
 
 uint64_t machine_clock_ns(void) {
+  struct machine *current = machine_current();
   return current != NULL ? current->clock_ns(current) : read_clock_ns(CLOCK_MONOTONIC);
 }
 
@@ -34,10 +31,12 @@ uint64_t machine_clock_us(void) {
 }
 
 uint64_t machine_wall_ms(void) {
+  struct machine *current = machine_current();
   return current != NULL ? current->wall_ms(current) : read_clock_ns(CLOCK_REALTIME) / NS_PER_MS;
 }
 
 uint64_t machine_random(void) {
+  struct machine *current = machine_current();
   uint64_t number;
   if (current != NULL)
     number = current->random(current);

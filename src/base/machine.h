@@ -1,10 +1,15 @@
 /* What a program gets from its machine, and what therefore differs between two runs: clocks and random numbers. The
- * simulator replaces the machine while it runs the code of a node, and then also gets the node's log. Any thread may
- * call these functions; a replacement applies only to the calling thread. */
+ * simulator replaces the machine while it runs the code of a node. It then also gets the node's log, counts its work,
+ * and sets its thresholds. Any thread may call these functions; a replacement applies only to the calling thread. */
 #ifndef KV_BASE_MACHINE_H
 #define KV_BASE_MACHINE_H
 
 #include "base/bytes.h"
+
+struct machine_work {
+  uint64_t keys;  /* keys that were searched, visited or freed */
+  uint64_t bytes; /* bytes that were copied */
+};
 
 struct machine {
   uint64_t (*clock_ns)(struct machine *machine);
@@ -12,12 +17,29 @@ struct machine {
   uint64_t (*random)(struct machine *machine);
   void (*log)(struct machine *machine,
               struct bytes line); /* borrows the line, which ends with a newline; may be NULL */
+  const uint64_t *thresholds;     /* indexed by enum threshold (base/thresholds.h); NULL: those of production */
+  struct machine_work work;
 };
+
+extern _Thread_local struct machine *machine_of_thread; /* only for the functions of this header */
 
 /* Makes the calling thread use `machine`; NULL: the real one. Returns the previous machine, so that the caller can
  * restore it. */
 struct machine *machine_use(struct machine *machine);
-struct machine *machine_current(void); /* NULL: the real one */
+
+/* Returns NULL for the real machine. */
+static inline struct machine *machine_current(void) {
+  return machine_of_thread;
+}
+
+/* Reports work whose amount depends on the size of the data. A simulated machine advances its clock for this work, so
+ * that time slices end. The real machine ignores the call. */
+static inline void machine_count_work(uint64_t keys, uint64_t bytes) {
+  struct machine *machine = machine_of_thread;
+  if (machine == NULL) return;
+  machine->work.keys += keys;
+  machine->work.bytes += bytes;
+}
 
 uint64_t machine_clock_ns(void); /* monotonic time */
 uint64_t machine_clock_us(void);

@@ -19,6 +19,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "base/machine.h"
 #include "kvsm/kvmap_tree.h"
 #include "kvsm/slabs.h"
 #include "types/limits.h"
@@ -471,6 +472,7 @@ static bool node_dismantle(struct kvmap *map, struct kvmap_node *node, size_t *s
     if (node->level == 0) {
       if (*steps == 0) return false;
       (*steps)--;
+      machine_count_work(1, 0);
     }
     entry_retire(map, node->entry[slot]);
   }
@@ -529,6 +531,7 @@ static void check_lengths(struct bytes key, struct bytes head, struct bytes valu
 struct bytes kvmap_put_at(struct kvmap *map, struct kvmap_cursor *cursor, struct bytes key, struct bytes head,
                           struct bytes value) {
   check_lengths(key, head, value);
+  machine_count_work(0, key.len + value.len);
   map->changed = true;
   return cursor->found ? overwrite_at(map, cursor, key, head, value) : insert_at(map, cursor, key, head, value);
 }
@@ -608,6 +611,7 @@ static size_t drop_dead(struct kvmap *map, struct kvmap_snapshot *snapshot, size
       slabs_free(map->slabs, item.memory, item.bytes);
     }
   }
+  machine_count_work(steps, 0);
   return steps;
 }
 

@@ -1,5 +1,6 @@
 /* Finds keys in a map or a snapshot, and reads entries in byte order; kvmap_tree.h describes the data structure. */
 #include "base/check.h"
+#include "base/machine.h"
 #include "kvsm/kvmap_tree.h"
 
 enum {
@@ -55,6 +56,7 @@ static bool tree_find(const struct kvmap_node *root, struct bytes key, struct kv
   cursor->depth = 0;
   cursor->found = false;
   if (root == NULL) return false;
+  machine_count_work(1, 0);
   const struct kvmap_node *node = root;
   for (; node->level > 0; cursor->depth++) {
     uint32_t slot = inner_slot(node, key);
@@ -123,6 +125,7 @@ bool kvmap_next(struct kvmap_cursor *cursor, struct bytes *key, struct bytes *va
   if (cursor->slot[leaf] == cursor_node(cursor, leaf)->count && !cursor_next_leaf(cursor)) return false;
   const struct kvmap_node *node = cursor_node(cursor, leaf);
   uint32_t slot = cursor->slot[leaf]++;
+  machine_count_work(1, 0);
   if (slot + ENTRIES_AHEAD < node->count) prefetch(node->entry[slot + ENTRIES_AHEAD], ENTRY_PREFETCH_BYTES);
   entry_view(node->entry[slot], key, value);
   return true;

@@ -4,12 +4,10 @@
 #include "base/mutex.h"
 #include "kvsm/kvsm_internal.h"
 
-enum {
-  RESULTS_KEEP_BYTES = 65536, /* maximum capacity that kvsm.results keeps for the next command */
-  /* The number of items of an mput or mdelete that one part executes. A batch in several parts costs much more, because
-   * the map must copy every leaf that it changes. The common batch of 1,000 items avoids this. */
-  BATCH_PART_ITEMS = 2 * PART_ITEMS
-};
+enum { RESULTS_KEEP_BYTES = 65536 }; /* maximum capacity that kvsm.results keeps for the next command */
+/* The number of items of an mput or mdelete that one part executes. A batch in several parts costs much more, because
+ * the map must copy every leaf that it changes. The common batch of 1,000 items avoids this. */
+#define BATCH_PART_ITEMS (2 * PART_ITEMS)
 
 static const struct bytes no_bytes;
 
@@ -229,7 +227,7 @@ static bool end_lease_part(struct kvsm *sm, uint64_t id, enum change_kind kind) 
   struct kvsm_state *state = sm->state;
   struct buffer copy = {0}; /* a copy of `key`, because kvsm_delete_key frees the memory of `key` */
   struct bytes key;
-  for (int i = 0; i < PART_ITEMS && leases_first_key(&state->leases, id, &key); i++) {
+  for (uint32_t i = 0; i < PART_ITEMS && leases_first_key(&state->leases, id, &key); i++) {
     buffer_clear(&copy);
     buffer_append_bytes(&copy, key);
     sm->parts.deleted += kvsm_delete_key(state, buffer_view(&copy), kind);
@@ -572,6 +570,7 @@ static struct txn_result txn_get(struct kvsm *sm, struct bytes key) {
     result.value = no_bytes;
   }
   parts->read_bytes += result.value.len;
+  machine_count_work(0, result.value.len);
   return result;
 }
 

@@ -3,11 +3,13 @@
 #ifndef KV_KVSM_KVSM_INTERNAL_H
 #define KV_KVSM_KVSM_INTERNAL_H
 
+#include "base/thresholds.h"
 #include "kvsm/kvsm_state.h"
 
 #include <pthread.h>
 
-enum { PART_ITEMS = 512 }; /* maximum number of items or keys in one part of a command; see also BATCH_PART_ITEMS */
+/* The maximum number of items or keys in one part of a command; see also BATCH_PART_ITEMS. */
+#define PART_ITEMS ((uint32_t)threshold(THRESHOLD_PART_ITEMS))
 
 /* The progress of a command that is applied in parts. A batch or a transaction goes through these phases:
  *   1. All items are validated.

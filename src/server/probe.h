@@ -8,11 +8,9 @@
 #include "raft/storage/wal.h"
 #include "types/config.h"
 
-/* The sizes that no option sets. The simulator makes them small, so that little data reaches the limits. */
+/* The limits that the simulator can set beyond what the options allow. The sizes of pieces are in base/thresholds.h. */
 struct server_sizes {
-  uint32_t inflight_max;      /* see struct raft_node_options */
-  uint64_t message_bytes_max; /* see struct raft_node_options */
-  uint64_t cache_bytes_max;   /* maximum size of the durable entries in memory; older ones are read from the disk */
+  uint32_t inflight_max; /* see struct raft_node_options */
   struct raft_node_snapshots snapshots;
 };
 

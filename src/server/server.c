@@ -9,6 +9,7 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/machine.h"
+#include "base/thresholds.h"
 #include "http/server/server.h"
 #include "httpapi/httpapi.h"
 #include "io/tcp.h"
@@ -34,10 +35,6 @@ enum {
   SLOW_TURN_MS = 50, /* threshold for logging a turn as slow; a slow turn delays all requests and heartbeats */
 
   INFLIGHT_MAX = HTTP_PIPELINE_MAX / 2,    /* maximum number of AppendEntries in flight per member */
-  MESSAGE_BYTES_MAX = 1 << 20,             /* maximum size of the entries in one AppendEntries */
-  CACHE_BYTES_MAX = 64 << 20,              /* see struct server_sizes */
-  INSTALL_BYTES = 1 << 18,                 /* size of the pieces in which a snapshot is sent to another member */
-  INSTALL_WINDOW = 1 << 22,                /* limit for snapshot bytes in flight: 50 MB/s at a round trip of 80 ms */
   SNAPSHOT_LOG_BYTES = 1 << 26,            /* log size that triggers a snapshot, whatever the number of entries */
   LOG_TAIL_DIVISOR = 10,                   /* log kept after a snapshot = snapshot threshold / this divisor */
   CATCH_UP_BYTES = 2 * SNAPSHOT_LOG_BYTES, /* bytes of log that a leader keeps for members that catch up */
@@ -100,15 +97,11 @@ static uint64_t get_now_ms(void *context) {
 
 struct server_sizes server_sizes_of(const struct config *config) {
   return (struct server_sizes){.inflight_max = INFLIGHT_MAX,
-                               .message_bytes_max = MESSAGE_BYTES_MAX,
-                               .cache_bytes_max = CACHE_BYTES_MAX,
                                .snapshots = {.threshold = config->snapshot_threshold,
                                              .threshold_bytes = SNAPSHOT_LOG_BYTES,
                                              .tail = config->snapshot_threshold / LOG_TAIL_DIVISOR,
                                              .tail_bytes = SNAPSHOT_LOG_BYTES / LOG_TAIL_DIVISOR,
-                                             .catch_up_bytes = CATCH_UP_BYTES,
-                                             .install_bytes = INSTALL_BYTES,
-                                             .install_window = INSTALL_WINDOW}};
+                                             .catch_up_bytes = CATCH_UP_BYTES}};
 }
 
 struct server *server_create(struct io_loop *loop, const struct config *config, struct server_probe *probe) {
@@ -117,9 +110,11 @@ struct server *server_create(struct io_loop *loop, const struct config *config, 
   server->config = *config;
   server->probe = probe;
   server->sizes = probe != NULL ? probe->sizes : server_sizes_of(config);
+  server->sizes.snapshots.install_bytes = (uint32_t)threshold(THRESHOLD_INSTALL_BYTES);
+  server->sizes.snapshots.install_window = (uint32_t)threshold(THRESHOLD_INSTALL_WINDOW);
   server->sm = kvsm_create();
   kvsm_keep_history(server->sm, config->watch_history_bytes);
-  server->storage = storage_create(config, server->sizes.cache_bytes_max, probe);
+  server->storage = storage_create(config, threshold(THRESHOLD_CACHE_BYTES), probe);
   return server;
 }
 
@@ -330,7 +325,7 @@ static void create_raft(struct server *server) {
                                       .election_min_ms = config->election_min_ms,
                                       .election_max_ms = config->election_max_ms,
                                       .inflight_max = server->sizes.inflight_max,
-                                      .message_bytes_max = server->sizes.message_bytes_max,
+                                      .message_bytes_max = threshold(THRESHOLD_MESSAGE_BYTES_MAX),
                                       .seed = seeds.high,
                                       .snapshots = server->sizes.snapshots,
                                       .worker = {server, submit_work},

@@ -245,7 +245,8 @@ static void send_request(struct sim_world *world, struct sim_packet *packet) {
   struct sim_connection *connection = &world->connections[packet->from][packet->to][raft_lane_of(&packet->message)];
   size_t bytes = packet->entries.len;
   bool has_space = connection->count < HTTP_PIPELINE_MAX &&
-                   (bytes == 0 || connection->bytes <= INFLIGHT_BYTES_FACTOR * world->config.sizes.message_bytes_max);
+                   (bytes == 0 ||
+                    connection->bytes <= INFLIGHT_BYTES_FACTOR * world->config.thresholds[THRESHOLD_MESSAGE_BYTES_MAX]);
   if (world->now_us < connection->retry_us || !has_space) {
     world->faults[SIM_FAULT_LOST]++;
     sim_packet_free(world, packet);

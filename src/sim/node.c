@@ -37,8 +37,15 @@ static uint64_t local_us_at(const struct sim_node *node, uint64_t at_us) {
   return clock->base_local_us + (at_us - clock->base_us) * clock->rate_ppm / SIM_MILLION;
 }
 
+/* Returns the processing time of the current turn so far. */
+static uint64_t spent_us(const struct sim_node *node) {
+  const struct sim_config *config = &node->world->config;
+  const struct machine_work *work = &node->machine.work;
+  return node->spent_us + (work->keys * config->key_ns + work->bytes * config->copy_ns) / 1000;
+}
+
 uint64_t sim_node_now_ms(const struct sim_node *node) {
-  return local_us_at(node, node->world->now_us + node->spent_us) / US_PER_MS;
+  return local_us_at(node, node->world->now_us + spent_us(node)) / US_PER_MS;
 }
 
 /* Returns the virtual time at which the node's clock shows `ms`, rounded up. */
@@ -52,7 +59,7 @@ static uint64_t when_local(const struct sim_node *node, uint64_t ms) {
 
 static uint64_t clock_ns(struct machine *machine) {
   const struct sim_node *node = CONTAINER_OF(machine, struct sim_node, machine);
-  return local_us_at(node, node->world->now_us + node->spent_us) * 1000;
+  return local_us_at(node, node->world->now_us + spent_us(node)) * 1000;
 }
 
 static uint64_t wall_ms(struct machine *machine) {
@@ -108,7 +115,7 @@ void sim_node_schedule(struct sim_node *node) {
 
 /* The delay is not random, so that a script gets the response to its write before a watch reports the write. */
 static uint64_t delay_us(struct io_host *host) {
-  return node_of(host)->spent_us + PACKET_US;
+  return spent_us(node_of(host)) + PACKET_US;
 }
 
 /* The cuts between nodes also block the requests that they forward. Clients reach every node. */
@@ -280,7 +287,9 @@ static void end_job(struct sim_node *node, struct io_virtual_job *job) {
   if (node->disk_hangs) return;
   node->jobs_count--;
   memmove(&node->jobs[position], &node->jobs[position + 1], (node->jobs_count - position) * sizeof node->jobs[0]);
+  struct machine_work before = node->machine.work; /* the work of another thread does not delay the loop */
   io_virtual_job_run(job);
+  node->machine.work = before;
   sim_storage_note_snapshot(&node->storage);
   sim_ledger_boundary(&node->storage.ledger);
   io_virtual_job_done(job);
@@ -323,8 +332,9 @@ static void turn(struct sim_node *node) {
   trace_state(node);
   sim_record_node(world, node->number);
   node->busy_until_us =
-      world->now_us + TURN_US + sim_below(&world->node_random, world->config.turn_us) + node->spent_us;
+      world->now_us + TURN_US + sim_below(&world->node_random, world->config.turn_us) + spent_us(node);
   node->spent_us = 0;
+  node->machine.work = (struct machine_work){0};
   if (node->has_stopped) sim_world_crash(world, node->number, SIM_WORK_NOT_BEGUN, false);
   sim_node_schedule(node);
 }
@@ -373,7 +383,7 @@ void sim_node_init(struct sim_world *world, uint8_t number) {
   struct sim_node *node = &world->nodes[number];
   *node = (struct sim_node){.world = world,
                             .number = number,
-                            .machine = {clock_ns, wall_ms, draw, keep_line},
+                            .machine = {clock_ns, wall_ms, draw, keep_line, world->config.thresholds, {0}},
                             .host = {.network = &world->network,
                                      .address = SIM_NETWORK + number + 1u,
                                      .wake_at = wake_at,
@@ -470,6 +480,7 @@ static void close_server(struct sim_node *node) {
   node->raft = NULL;
   node->sm = NULL;
   node->spent_us = 0;
+  node->machine.work = (struct machine_work){0};
   sim_storage_detach(&node->storage);
 }
 
@@ -486,6 +497,7 @@ enum status sim_node_start(struct sim_node *node, struct error *err) {
     return status;
   }
   node->raft = server_raft(node->server);
+  node->machine.work = (struct machine_work){0};
   if (copies) keep_copy(node);
   node->up = true;
   node->paused = node->is_stopping = node->has_stopped = false;

@@ -15,6 +15,7 @@
 
 #include "base/bytes.h"
 #include "base/hash.h"
+#include "base/thresholds.h"
 #include "distributedkv/distributedkv.h"
 #include "raft/node.h"
 #include "server/probe.h"
@@ -48,10 +49,13 @@ struct sim_config {
    * the node's first restart. */
   struct config options;
   struct server_sizes sizes;
+  uint64_t thresholds[THRESHOLDS];
   uint32_t turn_us; /* upper bound for the random time of a turn; the time for its events is added */
   /* Time to read or write a byte of JSON. A byte of a log entry takes a quarter of this time. Simulations use small
    * values, so by default a byte is 256 times slower than in production: 4 kB take as long as 1 MiB does there. */
   uint32_t byte_ns;
+  uint32_t key_ns;  /* time for each key that the loop thread visits (machine_count_work) */
+  uint32_t copy_ns; /* time for each byte that it copies */
   uint32_t sync_us; /* upper bound for the random time of a sync; other disk jobs take longer */
   bool connections; /* messages travel over connections, as in production: see network.c */
   struct sim_net net;

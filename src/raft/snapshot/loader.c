@@ -4,9 +4,9 @@
 
 #include "base/check.h"
 #include "base/log.h"
+#include "base/thresholds.h"
 
 enum {
-  READ_BYTES = 1 << 18,  /* a piece fits into the processor's cache */
   KEY_MEMORY_BYTES = 64, /* approximate memory for a key, in addition to the key and its value */
   RECLAIM_STEPS = 512    /* number of allocations that are freed between two looks at the clock */
 };
@@ -20,7 +20,8 @@ enum status snapshot_loader_read(struct snapshot_store *store, struct snapshot_m
   enum status status = store->ops->open(store, mark, &reader, &total, err);
   if (status != STATUS_OK) return status;
   struct kvsm_restore *restore = kvsm_restore_begin();
-  const size_t len = total < READ_BYTES ? (size_t)total + 1 : READ_BYTES;
+  const size_t piece_bytes = (size_t)threshold(THRESHOLD_LOAD_PIECE_BYTES);
+  const size_t len = total < piece_bytes ? (size_t)total + 1 : piece_bytes;
   uint8_t *piece = xmalloc(len);
   size_t got = len;
   for (uint64_t offset = 0; status == STATUS_OK && got == len; offset += got) {

@@ -42,7 +42,8 @@
  *   sim.prng(seed) -> random; random(n) -> 1 .. n; random(a, b) -> a .. b; random() -> 0 <= x < 1
  *   sim.linear(operations [, steps]) -> verdict, report      for kvserver.linear
  *
- * Faults are in lua_sim_faults.c, clients and requests in lua_sim_clients.c, sim.walk in lua_sim_walk.c. */
+ * Faults are in lua_sim_faults.c, clients and requests in lua_sim_clients.c, sim.walk in lua_sim_walk.c, and
+ * the thresholds in lua_sim_thresholds.c. */
 #include "script/bindings/lua_sim.h"
 
 #include <lauxlib.h>
@@ -143,16 +144,16 @@ static void read_sizes(lua_State *L, struct sim_config *config) {
   sizes->inflight_max = lua_sim_field_u32(L, 1, "inflight_max", sizes->inflight_max);
   luaL_argcheck(L, sizes->inflight_max >= 1 && sizes->inflight_max <= RAFT_INFLIGHT_MAX, 1,
                 "inflight_max: expected 1 to 64");
-  sizes->message_bytes_max = field_u64(L, "message_bytes_max", sizes->message_bytes_max / SCALE);
-  sizes->cache_bytes_max = field_u64(L, "cache_bytes", CACHE_BYTES);
   snapshots->threshold_bytes = field_u64(L, "snapshot_threshold_bytes", snapshots->threshold_bytes);
   snapshots->tail = field_u64(L, "snapshot_tail", snapshots->tail);
   snapshots->tail_bytes = field_u64(L, "snapshot_tail_bytes", snapshots->tail_bytes);
   snapshots->catch_up_bytes = field_u64(L, "catch_up_bytes", snapshots->catch_up_bytes);
-  snapshots->install_bytes = lua_sim_field_u32(L, 1, "install_bytes", INSTALL_BYTES);
-  snapshots->install_window = lua_sim_field_u32(L, 1, "install_window", snapshots->install_window / SCALE);
-  luaL_argcheck(L, snapshots->install_bytes >= 1 && snapshots->install_bytes <= RAFT_PIECE_BYTES_MAX, 1,
-                "install_bytes: expected 1 to 4194304");
+  uint64_t *values = config->thresholds;
+  values[THRESHOLD_MESSAGE_BYTES_MAX] = threshold(THRESHOLD_MESSAGE_BYTES_MAX) / SCALE;
+  values[THRESHOLD_CACHE_BYTES] = CACHE_BYTES;
+  values[THRESHOLD_INSTALL_BYTES] = INSTALL_BYTES;
+  values[THRESHOLD_INSTALL_WINDOW] = threshold(THRESHOLD_INSTALL_WINDOW) / SCALE;
+  lua_sim_read_thresholds(L, 1, values);
 }
 
 static void read_config(lua_State *L, struct sim_config *config) {
@@ -170,6 +171,8 @@ static void read_config(lua_State *L, struct sim_config *config) {
   read_sizes(L, config);
   config->turn_us = lua_sim_field_u32(L, 1, "turn_us", 100);
   config->byte_ns = lua_sim_field_u32(L, 1, "byte_ns", 1000);
+  config->key_ns = lua_sim_field_u32(L, 1, "key_ns", 0);
+  config->copy_ns = lua_sim_field_u32(L, 1, "copy_ns", 0);
   config->sync_us = lua_sim_field_u32(L, 1, "sync_us", 2000);
   lua_getfield(L, 1, "connections");
   config->connections = lua_toboolean(L, -1);
@@ -627,8 +630,13 @@ static const luaL_Reg world_methods[] = {{"run", world_run},
                                          {NULL, NULL}};
 
 int luaopen_kvserver_sim(lua_State *L) {
-  static const luaL_Reg functions[] = {
-      {"world", make_world}, {"prng", make_prng}, {"linear", lua_sim_linear}, {"walk", lua_sim_walk}, {NULL, NULL}};
+  static const luaL_Reg functions[] = {{"world", make_world},
+                                       {"prng", make_prng},
+                                       {"linear", lua_sim_linear},
+                                       {"walk", lua_sim_walk},
+                                       {"thresholds", lua_sim_thresholds},
+                                       {"draw_thresholds", lua_sim_draw_thresholds},
+                                       {NULL, NULL}};
   luaL_newmetatable(L, PRNG_TYPE);
   lua_pushcfunction(L, prng_call);
   lua_setfield(L, -2, "__call");

@@ -29,8 +29,14 @@ void lua_sim_read_net(lua_State *L, int table, struct sim_net *net);
 void lua_sim_add_faults(lua_State *L);
 void lua_sim_add_clients(lua_State *L);
 
-/* The Lua functions sim.linear and sim.walk. */
+/* Reads the thresholds from the table at `table`. An absent one keeps its value; if that is 0, it gets the value of
+ * production. */
+void lua_sim_read_thresholds(lua_State *L, int table, uint64_t values[THRESHOLDS]);
+
+/* The Lua functions sim.linear, sim.walk, sim.thresholds and sim.draw_thresholds. */
 int lua_sim_linear(lua_State *L);
 int lua_sim_walk(lua_State *L);
+int lua_sim_thresholds(lua_State *L);
+int lua_sim_draw_thresholds(lua_State *L);
 
 #endif

@@ -1,0 +1,45 @@
+/* The constants that separate small from large. A real node uses the values of the column `production`. The simulator
+ * gives its nodes smaller ones (struct machine), so that a little data takes the paths of much data. The campaign draws
+ * each value from `least` to `most`.
+ *
+ * All nodes of a simulation have the same values during the whole run. So a threshold may affect the replicated state;
+ * its value for production is then part of the meaning of log entries, and must not change.
+ *
+ * To add a threshold, add a row. Its name in lower case is a field of sim.world. Any thread may read a threshold. */
+#ifndef KV_BASE_THRESHOLDS_H
+#define KV_BASE_THRESHOLDS_H
+
+#include "base/machine.h"
+
+/* ROW(NAME, production, least, most) */
+#define THRESHOLD_ROWS(ROW)                                                                                              \
+  /* The items or keys in one part of a command. Affects the state: an OP_TIME ends this many leases and keys. */        \
+  ROW(PART_ITEMS, 512, 8, 64)                                                                                            \
+  /* The size of the entries in one AppendEntries. */                                                                    \
+  ROW(MESSAGE_BYTES_MAX, 1 << 20, 1 << 7, 1 << 16)                                                                       \
+  /* The size of the durable entries in memory; older ones are read from the disk. */                                    \
+  ROW(CACHE_BYTES, 64 << 20, 1 << 9, 1 << 16)                                                                            \
+  /* The pieces in which a snapshot is written, and sent to another member. */                                           \
+  ROW(INSTALL_BYTES, 1 << 18, 1 << 7, 1 << 13)                                                                           \
+  /* The bytes of a snapshot in flight: 50 MB/s at a round trip of 80 ms. Also the size of a state above which a node  \
+   * loads the keys of a received snapshot from its file (raft/snapshot/loader.h). */ \
+  ROW(INSTALL_WINDOW, 1 << 22, 1 << 7, 1 << 15)                                                                          \
+  /* The pieces in which a snapshot is loaded from its file. A piece fits into the processor's cache. */                 \
+  ROW(LOAD_PIECE_BYTES, 1 << 18, 1 << 8, 1 << 14)                                                                        \
+  /* The pieces in which a spare segment is filled with zeros. */                                                        \
+  ROW(SPARE_PIECE_BYTES, 1 << 18, 1 << 13, 1 << 18)
+
+#define THRESHOLD_NAME(name, production, least, most) THRESHOLD_##name,
+enum threshold { THRESHOLD_ROWS(THRESHOLD_NAME) THRESHOLDS };
+#undef THRESHOLD_NAME
+
+/* Returns the value of a threshold for the machine of the calling thread. */
+static inline uint64_t threshold(enum threshold which) {
+#define THRESHOLD_PRODUCTION(name, production, least, most) production,
+  static const uint64_t production[] = {THRESHOLD_ROWS(THRESHOLD_PRODUCTION)};
+#undef THRESHOLD_PRODUCTION
+  const struct machine *machine = machine_current();
+  return machine != NULL && machine->thresholds != NULL ? machine->thresholds[which] : production[which];
+}
+
+#endif
