@@ -13,6 +13,8 @@
 
 /* ROW(NAME, production, least, most) */
 #define THRESHOLD_ROWS(ROW)                                                                                              \
+  /* How far from its end a counter of less than 64 bits starts; 0: at its beginning. See counter_start. */              \
+  ROW(COUNTER_HEADROOM, 0, 4, 1 << 10)                                                                                   \
   /* The items or keys in one part of a command. Affects the state: an OP_TIME ends this many leases and keys. */        \
   ROW(PART_ITEMS, 512, 8, 64)                                                                                            \
   /* The size of the entries in one AppendEntries. */                                                                    \
@@ -40,6 +42,13 @@ static inline uint64_t threshold(enum threshold which) {
 #undef THRESHOLD_PRODUCTION
   const struct machine *machine = machine_current();
   return machine != NULL && machine->thresholds != NULL ? machine->thresholds[which] : production[which];
+}
+
+/* Returns the first value of a counter that runs from `first` to `last`. A simulated node can start near the end, as if
+ * it had run for years. */
+static inline uint64_t counter_start(uint64_t first, uint64_t last) {
+  uint64_t headroom = threshold(THRESHOLD_COUNTER_HEADROOM);
+  return headroom == 0 || headroom > last - first ? first : last - headroom;
 }
 
 #endif

@@ -28,8 +28,8 @@ static struct row row_of(int which) {
 /* Specs set some thresholds below the range of the campaign. */
 static uint64_t lowest_of(int which) {
   if (which == THRESHOLD_INSTALL_BYTES) return 1;
-  bool is_free =
-      which == THRESHOLD_MESSAGE_BYTES_MAX || which == THRESHOLD_CACHE_BYTES || which == THRESHOLD_INSTALL_WINDOW;
+  bool is_free = rows[which].production == 0 || which == THRESHOLD_MESSAGE_BYTES_MAX ||
+                 which == THRESHOLD_CACHE_BYTES || which == THRESHOLD_INSTALL_WINDOW;
   return is_free ? 0 : rows[which].least;
 }
 
