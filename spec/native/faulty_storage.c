@@ -154,13 +154,18 @@ static bool faulty_is_short(struct raft_storage *base, uint64_t index) {
   return storage->is_short && index > storage->memory.state.log.base_index;
 }
 
+static uint64_t faulty_progress(struct raft_storage *base) {
+  (void)base;
+  return 0;
+}
+
 static bool faulty_failed(struct raft_storage *base) {
   return of_faulty(base)->failed;
 }
 
-static const struct raft_storage_ops faulty_ops = {faulty_sync,     faulty_record_snapshot, storage_snapshot,
-                                                   faulty_space,    faulty_want_space,      faulty_full,
-                                                   storage_reserve, faulty_is_short,        faulty_failed};
+static const struct raft_storage_ops faulty_ops = {
+    faulty_sync, faulty_record_snapshot, storage_snapshot, faulty_space,    faulty_want_space,
+    faulty_full, storage_reserve,        faulty_is_short,  faulty_progress, faulty_failed};
 
 void faulty_storage_set_space(struct faulty_storage *storage, uint64_t bytes, bool full, bool is_short) {
   storage->space = bytes;

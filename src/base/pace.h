@@ -5,11 +5,17 @@
  * the work must end before the log has grown too much. So the work pauses only while it is more than twice as fast as
  * necessary. A pause has a fixed length, so the work ends in bounded time. No lock or thread is held during a pause.
  *
- * Only the loop thread uses a pace. A zeroed pace is valid. */
+ * Only the loop thread uses a pace. A zeroed pace is valid.
+ *
+ * Background work also syncs after each piece, so that a sync of the log never waits for many bytes. On a disk that
+ * needs 30 ms for any sync, that would limit the work to 8 MB/s. So a stride measures the syncs, and makes the pieces
+ * larger as long as this hardly makes a sync longer. A disk that is slow because of its bandwidth keeps small pieces.
+ * A stride belongs to the thread that does the work. */
 #ifndef KV_BASE_PACE_H
 #define KV_BASE_PACE_H
 
 #include <stdbool.h>
+#include <stddef.h>
 #include <stdint.h>
 
 enum {
@@ -47,5 +53,27 @@ static inline uint32_t pace_pieces(const struct pace *pace) {
 static inline uint64_t pace_deadline_ms(const struct pace *pace, uint64_t now_ms) {
   return now_ms < pace->resume_ms ? pace->resume_ms : UINT64_MAX;
 }
+
+enum {
+  STRIDE_SLOW_US = 5000,   /* a sync that takes less time is no reason for larger pieces */
+  STRIDE_DOUBLINGS_MAX = 6 /* pieces of 256 KiB grow to at most 16 MiB */
+};
+
+/* The number of bytes between two syncs. A zeroed stride is valid, and never grows. */
+struct stride {
+  uint64_t (*clock_us)(void);
+  uint64_t begin_us;   /* when the current sync began */
+  uint64_t latency_us; /* the shortest sync since the last one of a smallest piece */
+  uint32_t doublings;
+};
+
+/* Returns the size of the next piece; `least_bytes` is the size on a fast disk. */
+static inline uint64_t stride_bytes(const struct stride *stride, uint64_t least_bytes) {
+  return least_bytes << stride->doublings;
+}
+
+/* Call these functions before and after the sync of a piece. stride_end returns the duration of the sync. */
+void stride_begin(struct stride *stride);
+uint64_t stride_end(struct stride *stride);
 
 #endif

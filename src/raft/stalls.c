@@ -12,9 +12,10 @@ void stalls_update(struct stalls *stalls, const struct raft_context *context, bo
   uint64_t passed_ms = context->now_ms - stalls->now_ms;
   if (passed_ms > context->options.election_min_ms) passed_ms = context->options.election_min_ms;
   stalls->now_ms = context->now_ms;
-  update(&stalls->sync, core->synced + 1 < core->sync_next, core->synced, passed_ms);
-  update(&stalls->behind, leads && core->durable_index < core->commit_index, core->synced, passed_ms);
-  update(&stalls->queue, leads && has_queued, core->last_index, passed_ms);
+  uint64_t parts = context->storage->ops->progress(context->storage);
+  update(&stalls->sync, core->synced + 1 < core->sync_next, core->synced + parts, passed_ms);
+  update(&stalls->behind, leads && core->durable_index < core->commit_index, core->synced + parts, passed_ms);
+  update(&stalls->queue, leads && has_queued, core->last_index + parts, passed_ms);
   update(&stalls->commit, leads && core->commit_index < core->last_index, core->commit_index, passed_ms);
 }
 

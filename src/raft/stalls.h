@@ -1,7 +1,8 @@
 /* Notices when writes stand still although nothing has failed. A disk that hangs reports no error, and its node still
  * answers heartbeats. So only the time shows that the leader should hand over, and that a node is not ready.
  *
- * Each kind of work is stalled when it has waited for STALL_TIMEOUTS election timeouts without any progress. */
+ * Each kind of work is stalled when it has waited for STALL_TIMEOUTS election timeouts without any progress. A
+ * slow disk makes progress: each batch and each piece of a spare segment counts. */
 #ifndef KV_RAFT_STALLS_H
 #define KV_RAFT_STALLS_H
 

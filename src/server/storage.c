@@ -154,6 +154,7 @@ static enum status open_directory(struct storage *storage, const struct config *
   while (status == STATUS_DISK_FULL && ballast_release(storage->disk, config->segment_bytes, 0, NULL) == STATUS_OK);
   if (status == STATUS_OK) status = snapshot_files_open(storage->disk, &storage->snapshots, err);
   if (status != STATUS_OK) return status;
+  snapshot_files_time_syncs(storage->snapshots, machine_clock_us);
   struct wal_options options = {.segment_bytes = config->segment_bytes,
                                 .cache_bytes_max = storage->cache_bytes_max,
                                 .snapshots = snapshot_files_base(storage->snapshots),

@@ -167,6 +167,11 @@ static bool storage_is_short(struct raft_storage *base, uint64_t index) {
   return inner->ops->is_short(inner, index);
 }
 
+static uint64_t storage_progress(struct raft_storage *base) {
+  struct raft_storage *inner = of_base(base)->inner;
+  return inner->ops->progress(inner);
+}
+
 static bool storage_full(struct raft_storage *base) {
   struct raft_storage *inner = of_base(base)->inner;
   return inner->ops->full(inner);
@@ -210,6 +215,7 @@ void sim_storage_init(struct sim_storage *storage, struct sim_node *node) {
                                                       .full = storage_full,
                                                       .reserve = storage_reserve,
                                                       .is_short = storage_is_short,
+                                                      .progress = storage_progress,
                                                       .failed = storage_failed};
   *storage = (struct sim_storage){.node = node, .stable.ops = &stable_ops, .log.ops = &log_ops};
   storage->base = (struct raft_storage){.ops = &storage_ops, .stable = &storage->stable, .log = &storage->log};

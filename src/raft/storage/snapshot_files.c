@@ -10,6 +10,7 @@
 
 #include "base/check.h"
 #include "base/mutex.h"
+#include "base/pace.h"
 
 enum { NUMBER_CHARS = 16, DECIMAL_CHARS_MAX = 20 };
 
@@ -26,6 +27,7 @@ struct snapshot_writer {
   struct disk_file *file;
   uint64_t bytes;
   uint64_t unsynced_bytes;
+  struct stride stride;
   bool failed;
   /* These members are used only if snapshot_files_sync_behind was called. */
   struct disk *disk; /* the disk that `thread` syncs; NULL: the writer has no thread */
@@ -43,6 +45,7 @@ struct snapshot_files {
   struct snapshot_store base; /* must be the first member */
   struct disk *disk;
   uint64_t sync_bytes;
+  uint64_t (*clock_us)(void); /* NULL: syncs are not timed */
   bool syncs_behind;
   pthread_mutex_t directory_mutex; /* held while files are renamed or removed; lock it before `mutex` */
   pthread_mutex_t mutex;
@@ -156,6 +159,7 @@ static enum status create(struct snapshot_store *store, uint64_t bytes, struct s
   struct snapshot_writer *writer = xcalloc(1, sizeof *writer);
   writer->name = name;
   writer->file = file;
+  writer->stride.clock_us = files->clock_us;
   if (files->syncs_behind) {
     writer->disk = files->disk;
     CHECK(pthread_create(&writer->thread, NULL, sync_behind, writer) == 0);
@@ -176,12 +180,16 @@ static enum status write(struct snapshot_store *store, struct snapshot_writer *w
   struct disk *disk = files->disk;
   enum status status = STATUS_OK;
   while (chunk.len > 0 && status == STATUS_OK) {
-    uint64_t due = files->sync_bytes - writer->unsynced_bytes;
+    uint64_t due = stride_bytes(&writer->stride, files->sync_bytes) - writer->unsynced_bytes;
     size_t len = chunk.len < due ? chunk.len : (size_t)due;
     status = disk->ops->write(disk, writer->file, writer->bytes, bytes_make(chunk.data, len), err);
     writer->bytes += len;
     writer->unsynced_bytes += len;
-    if (status == STATUS_OK && len == due) status = sync_writer(disk, writer, err);
+    if (status == STATUS_OK && len == due) {
+      stride_begin(&writer->stride);
+      status = sync_writer(disk, writer, err);
+      stride_end(&writer->stride);
+    }
     chunk = bytes_make(chunk.data + len, chunk.len - len);
   }
   if (status != STATUS_OK) writer->failed = true;
@@ -390,6 +398,10 @@ enum status snapshot_files_open(struct disk *disk, struct snapshot_files **out, 
   else
     snapshot_files_close(files);
   return status;
+}
+
+void snapshot_files_time_syncs(struct snapshot_files *files, uint64_t (*clock_us)(void)) {
+  files->clock_us = clock_us;
 }
 
 void snapshot_files_sync_behind(struct snapshot_files *files) {

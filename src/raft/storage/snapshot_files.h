@@ -14,8 +14,8 @@
  * the rename leaves a writing-N.tmp. A crash between the rename and the fsync leaves one of the two names, and in
  * both cases the state is valid.
  *
- * While a snapshot is written, fdatasync is called after every SNAPSHOT_SYNC_BYTES. Without this, an fdatasync of the
- * log on the same disk could have to wait for the whole snapshot.
+ * While a snapshot is written, fdatasync is called after every SNAPSHOT_SYNC_BYTES, or less often on a slow disk
+ * (base/pace.h). Without this, an fdatasync of the log on the same disk could have to wait for the whole snapshot.
  *
  * An error or a full disk only affects the snapshot that is being written. If the fsync of the directory fails, the
  * new file is removed, unless it has replaced a file with the same name.
@@ -37,6 +37,8 @@ struct snapshot_files;
 /* Creates the directory if necessary, and removes unfinished snapshots. Keeps `disk`. Returns owned in *out.
  * STATUS_CORRUPT: there is an unknown file, or one index has two snapshots. */
 enum status snapshot_files_open(struct disk *disk, struct snapshot_files **out, struct error *err);
+/* Makes the store time its syncs with a monotonic clock, and sync less often if they are slow. */
+void snapshot_files_time_syncs(struct snapshot_files *files, uint64_t (*clock_us)(void));
 /* Makes another thread call fdatasync repeatedly while a snapshot is written, so that the snapshot is complete
  * sooner. Call this only if no log is on the same disk. */
 void snapshot_files_sync_behind(struct snapshot_files *files);

@@ -167,6 +167,9 @@ struct raft_storage_ops {
   /* Returns true if the disk has little space left, and a snapshot at `index` would free a large part of the log. */
   bool (*is_short)(struct raft_storage *storage, uint64_t index);
 
+  /* Returns a number that grows whenever the disk completes a part of its work for the log. A sync, or the allocation of
+   * space, can consist of many parts. */
+  uint64_t (*progress)(struct raft_storage *storage);
   bool (*failed)(struct raft_storage *storage);
 };
 struct raft_storage {

@@ -65,6 +65,7 @@ struct wal {
   struct wal_job job;
   bool job_busy;
   struct wal_sync completed; /* newest complete sync, until wal_take_completed returns it */
+  uint64_t progress;         /* the number of successful jobs, and runs of spare jobs */
   struct wal_metrics metrics;
   bool failed;
   struct error failure;
@@ -274,6 +275,7 @@ static void finish_job(struct wal *wal) {
   }
   struct wal_batch *batch = wal_entries_oldest(&wal->entries);
   measure(wal, batch);
+  wal->progress++;
   wal->segments.batch_refused = false;
   wal->durable = batch->after;
   if (batch->sync.number > 0) wal->completed = batch->sync;
@@ -288,8 +290,10 @@ void wal_job_done(struct wal *wal, struct wal_job *job) {
 }
 
 /* The spare must be ready before the current segment is full. It is urgent if entries wait, or if space is short. */
-bool wal_spare_job_continues(const struct wal *wal, const struct wal_spare_job *job, struct pace_progress *out) {
+bool wal_spare_job_continues(struct wal *wal, const struct wal_spare_job *job, struct pace_progress *out) {
+  if (job->status == STATUS_OK) wal->progress++;
   if (job->unfilled_bytes == 0) return false;
+  wal_segments_hurry(&wal->segments, needed_spare_bytes(wal));
   bool is_urgent = needed_spare_bytes(wal) > 0 || wal->segments.announced_bytes > 0 || wal_disk_full(wal) ||
                    job->spare.bytes < job->usual_bytes;
   *out = (struct pace_progress){wal->now.last_index, job->spare.bytes - job->unfilled_bytes, job->spare.bytes,
@@ -546,13 +550,17 @@ static bool storage_is_short(struct raft_storage *base, uint64_t index) {
   return bytes / 2 > wal->segments.left_bytes && bytes >= wal->segments.reserve_bytes / WAL_WORTH_SHARE;
 }
 
+static uint64_t storage_progress(struct raft_storage *base) {
+  return wal_of(base)->progress;
+}
+
 static bool storage_failed(struct raft_storage *base) {
   return wal_of(base)->failed;
 }
 
-static const struct raft_storage_ops storage_ops = {storage_sync,    storage_record_snapshot, storage_snapshot,
-                                                    storage_space,   storage_want_space,      storage_full,
-                                                    storage_reserve, storage_is_short,        storage_failed};
+static const struct raft_storage_ops storage_ops = {
+    storage_sync, storage_record_snapshot, storage_snapshot, storage_space,    storage_want_space,
+    storage_full, storage_reserve,         storage_is_short, storage_progress, storage_failed};
 
 struct raft_storage *wal_base(struct wal *wal) {
   return &wal->base;
@@ -657,6 +665,7 @@ enum status wal_open(struct disk *disk, const struct wal_options *options, const
   wal->disk = wal->segments.disk = disk;
   wal->options = *options;
   wal->segments.usual_bytes = options->segment_bytes;
+  wal->segments.stride.clock_us = options->clock_us;
   wal->segments.ballast = disk->copies_on_write ? WAL_BALLAST_UNCHECKED : WAL_BALLAST_WHOLE;
   wal->owner = *owner;
   prng_init(&wal->prng, options->seed);

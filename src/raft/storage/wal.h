@@ -55,7 +55,7 @@ struct wal_options {
   uint64_t cache_bytes_max;         /* maximum size of the durable entries that are kept in memory */
   uint64_t seed;                    /* seed for the random numbers in segments; should differ at each start */
   struct snapshot_store *snapshots; /* the store that becomes wal_base(wal)->snapshots; kept; may be NULL */
-  uint64_t (*clock_us)(void);       /* a monotonic clock for metrics, which any thread may call; may be NULL */
+  uint64_t (*clock_us)(void);       /* a monotonic clock to time syncs, which any thread may call; may be NULL */
 };
 
 struct wal_metrics {
@@ -93,10 +93,10 @@ struct raft_storage *wal_base(struct wal *wal);
 
 void wal_job_run(struct wal_job *job);
 void wal_job_done(struct wal *wal, struct wal_job *job);
-/* Runs a spare job, but fills at most `pieces` pieces of a spare. */
+/* Runs a spare job, but fills at most `pieces` pieces of a spare; fewer if the syncs are slow. */
 void wal_spare_job_run(struct wal_spare_job *job, uint32_t pieces);
 /* Returns true and sets *out if the job must run again before wal_spare_job_done. Call this after each run. */
-bool wal_spare_job_continues(const struct wal *wal, const struct wal_spare_job *job, struct pace_progress *out);
+bool wal_spare_job_continues(struct wal *wal, const struct wal_spare_job *job, struct pace_progress *out);
 void wal_spare_job_done(struct wal *wal, struct wal_spare_job *job);
 
 /* Returns the newest complete sync, and the last index of the log when that sync was requested. Returns false if no

@@ -6,8 +6,11 @@
 #include "base/check.h"
 #include "raft/storage/ballast.h"
 
-/* A spare is filled in pieces of this size, each with an fdatasync, so that a write to the log does not wait long. */
-enum { FILL_BYTES = 1 << 18 };
+enum {
+  FILL_BYTES = 1 << 18, /* the smallest piece (base/pace.h) in which a spare is filled */
+  RUN_US = 100000,      /* a run of a job begins no further piece when its syncs have taken this long */
+  AWAITED_US = 200000   /* how long writes wait for a spare of the usual size */
+};
 
 void wal_segments_deinit(struct wal_segments *segments) {
   for (size_t i = 0; i < segments->readers_count; i++)
@@ -112,31 +115,41 @@ static enum status run_release(struct wal_spare_job *job) {
 
 /* ---- making spares ---- */
 
-static enum status fill(struct disk *disk, struct disk_file *file, uint64_t from, uint64_t to, struct error *err) {
-  const uint64_t piece = to - from < FILL_BYTES ? to - from : FILL_BYTES;
-  uint8_t *zeros = xcalloc(1, (size_t)piece);
+/* Fills the next pieces of job->spare. Ends early on a slow disk, so that the loop sees the progress. */
+static enum status fill(struct wal_spare_job *job, struct disk_file *file, uint32_t pieces) {
+  struct disk *disk = job->disk;
+  struct error *err = &job->err;
+  const uint64_t least = FILL_BYTES;
+  uint8_t *zeros = xcalloc(1, (size_t)least);
   enum status status = STATUS_OK;
-  for (uint64_t at = from; at < to && status == STATUS_OK; at += piece) {
-    uint64_t len = to - at < piece ? to - at : piece;
-    status = disk->ops->write(disk, file, at, bytes_make(zeros, (size_t)len), err);
+  job->run_us = 0;
+  for (; pieces > 0 && job->unfilled_bytes > 0 && job->run_us < RUN_US && status == STATUS_OK; pieces--) {
+    const uint64_t piece = stride_bytes(&job->stride, least);
+    for (uint64_t done = 0; done < piece && job->unfilled_bytes > 0 && status == STATUS_OK; done += least) {
+      size_t len = (size_t)(job->unfilled_bytes < least ? job->unfilled_bytes : least);
+      status = disk->ops->write(disk, file, job->spare.bytes - job->unfilled_bytes, bytes_make(zeros, len), err);
+      job->unfilled_bytes -= len;
+    }
+    stride_begin(&job->stride);
     if (status == STATUS_OK) status = disk->ops->sync(disk, file, err);
+    job->run_us += stride_end(&job->stride);
   }
   free(zeros);
   return status;
 }
 
 /* Fills a part of a spare with zeros. The first part creates the file, and the last part gives it its final name. */
-static enum status make_spare(struct disk *disk, const struct wal_spare *spare, uint64_t from, uint64_t to,
-                              struct error *err) {
-  struct wal_name filling = wal_name_of(WAL_FILE_FILLING, spare->number);
+static enum status make_spare(struct wal_spare_job *job, uint32_t pieces) {
+  struct disk *disk = job->disk;
+  struct wal_name filling = wal_name_of(WAL_FILE_FILLING, job->spare.number);
+  enum disk_open how = job->unfilled_bytes == job->spare.bytes ? DISK_CREATE_IN_PLACE : DISK_OPEN_WRITE;
   struct disk_file *file;
-  enum status status =
-      disk->ops->open(disk, filling.text, from == 0 ? DISK_CREATE_IN_PLACE : DISK_OPEN_WRITE, &file, err);
+  enum status status = disk->ops->open(disk, filling.text, how, &file, &job->err);
   if (status != STATUS_OK) return status;
-  status = fill(disk, file, from, to, err);
+  status = fill(job, file, pieces);
   disk->ops->close(disk, file);
-  if (status == STATUS_OK && to == spare->bytes)
-    status = disk->ops->rename(disk, filling.text, wal_name_of(WAL_FILE_SPARE, spare->number).text, err);
+  if (status == STATUS_OK && job->unfilled_bytes == 0)
+    status = disk->ops->rename(disk, filling.text, wal_name_of(WAL_FILE_SPARE, job->spare.number).text, &job->err);
   /* Removing the unfinished file frees its space at once. If this fails, recovery removes the file. */
   if (status != STATUS_OK) (void)disk->ops->remove(disk, filling.text, NULL);
   return status;
@@ -187,10 +200,10 @@ static enum status plan_spare(struct wal_spare_job *job, uint64_t *free_bytes) {
 static enum status run_make(struct wal_spare_job *job, uint32_t pieces, uint64_t *free_bytes) {
   enum status status = job->unfilled_bytes == 0 ? plan_spare(job, free_bytes) : STATUS_OK;
   if (status != STATUS_OK) return status;
-  uint64_t from = job->spare.bytes - job->unfilled_bytes, bytes = (uint64_t)pieces * FILL_BYTES;
-  if (bytes > job->unfilled_bytes) bytes = job->unfilled_bytes;
-  status = make_spare(job->disk, &job->spare, from, from + bytes, &job->err);
-  job->unfilled_bytes = status == STATUS_OK ? job->unfilled_bytes - bytes : 0;
+  uint64_t before = job->unfilled_bytes;
+  status = make_spare(job, pieces);
+  uint64_t bytes = before - job->unfilled_bytes;
+  if (status != STATUS_OK) job->unfilled_bytes = 0;
   if (status == STATUS_OK) *free_bytes -= bytes < *free_bytes ? bytes : *free_bytes;
   return status;
 }
@@ -296,12 +309,16 @@ static void retire_oldest(struct wal_segments *segments, struct wal_spare_job *j
   memmove(segments->list, segments->list + 1, segments->count * sizeof segments->list[0]);
 }
 
-/* Returns true if a missing spare is made before the oldest segment is retired. Segments that were found at startup do
- * not become spares, and removing many of them takes so long that the log could run out of space meanwhile. */
-static bool spare_comes_first(const struct wal_segments *segments) {
-  bool has_space =
-      !segments->disk_full && !wal_segments_starved(segments) && segments->left_bytes / 4 >= segments->usual_bytes;
-  return segments->list[0].found && has_space;
+static bool has_much_space(const struct wal_segments *segments) {
+  return !segments->disk_full && !wal_segments_starved(segments) && segments->left_bytes / 4 >= segments->usual_bytes;
+}
+
+/* Returns true if a missing spare is made before the oldest segment is retired. Small segments, and segments that were
+ * found at startup, do not become spares. Removing many of them takes so long that the log could run out of space
+ * meanwhile. `need` is the size of the spare for which writes wait; 0: none. */
+static bool spare_comes_first(const struct wal_segments *segments, uint64_t need) {
+  const struct wal_segment *oldest = &segments->list[0];
+  return (oldest->found || (need > 0 && oldest->bytes < segments->usual_bytes)) && has_much_space(segments);
 }
 
 struct wal_spare_job *wal_segments_next_job(struct wal_segments *segments, uint64_t covered, uint64_t waiting_bytes,
@@ -320,11 +337,13 @@ struct wal_spare_job *wal_segments_next_job(struct wal_segments *segments, uint6
                                 .reserve_bytes = segments->reserve_bytes,
                                 .waiting_bytes = waiting_bytes,
                                 .starved = starved,
+                                .stride = segments->stride,
                                 .spare = {segments->next_number, 0}};
   bool enough = smallest_spare(segments, need) != NULL || (starved && waiting_bytes == 0);
   if (enough && retry) segments->disk_full = false;
   bool must_wait = segments->disk_full && !retry;
   bool may_fill = waiting_bytes == 0 && !segments->batch_refused && (retry || !starved);
+  if (!enough && has_much_space(segments)) may_fill = false; /* the ballast needs many syncs, and is not urgent now */
   if (segments->release_bytes > 0) {
     if (must_wait) return NULL;
     job->task = WAL_RELEASE_BALLAST;
@@ -334,7 +353,7 @@ struct wal_spare_job *wal_segments_next_job(struct wal_segments *segments, uint6
     if (must_wait) return NULL;
     job->task = WAL_RETIRE_SEGMENT;
     job->retired = segments->unretired;
-  } else if (is_covered(segments, 0, covered) && (enough || !spare_comes_first(segments))) {
+  } else if (is_covered(segments, 0, covered) && (enough || !spare_comes_first(segments, need))) {
     retire_oldest(segments, job);
   } else if (segments->ballast != WAL_BALLAST_WHOLE && may_fill) {
     job->task = WAL_FILL_BALLAST;
@@ -349,6 +368,19 @@ struct wal_spare_job *wal_segments_next_job(struct wal_segments *segments, uint6
   return job;
 }
 
+void wal_segments_hurry(struct wal_segments *segments, uint64_t waiting_bytes) {
+  struct wal_spare_job *job = &segments->job;
+  uint64_t need = waiting_bytes > segments->announced_bytes ? waiting_bytes : segments->announced_bytes;
+  if (need > 0) job->awaited_us += job->run_us;
+  if (job->awaited_us < AWAITED_US) return;
+  uint64_t filled = job->spare.bytes - job->unfilled_bytes, bytes = filled + stride_bytes(&job->stride, FILL_BYTES);
+  if (bytes < job->least_bytes) bytes = job->least_bytes;
+  if (bytes < need) bytes = need;
+  if (bytes >= job->spare.bytes) return;
+  job->spare.bytes = bytes;
+  job->unfilled_bytes = bytes - filled;
+}
+
 static void add_spare(struct wal_segments *segments, struct wal_spare spare) {
   if (spare.bytes > 0) segments->spares[segments->spares_count++] = spare;
 }
@@ -359,6 +391,7 @@ enum status wal_segments_job_done(struct wal_segments *segments) {
   CHECK(segments->job_busy);
   segments->job_busy = false;
   segments->left_bytes = job->left_bytes;
+  segments->stride = job->stride;
   if (makes) segments->announced_bytes = 0;
   segments->disk_full = makes && job->status == STATUS_DISK_FULL;
   switch (job->task) {
@@ -451,7 +484,13 @@ static enum status first_spare(struct wal_segments *segments, uint64_t bytes, st
   if (wal_segments_take(segments, bytes, out)) return STATUS_OK;
   out->number = segments->next_number++;
   enum status status = first_size(segments, bytes, &out->bytes, err);
-  return status == STATUS_OK ? make_spare(segments->disk, out, 0, out->bytes, err) : status;
+  if (status != STATUS_OK) return status;
+  struct wal_spare_job job = {
+      .disk = segments->disk, .spare = *out, .unfilled_bytes = out->bytes, .stride = segments->stride};
+  while (status == STATUS_OK && job.unfilled_bytes > 0)
+    status = make_spare(&job, UINT32_MAX);
+  segments->stride = job.stride;
+  return status == STATUS_OK ? status : error_set(err, status, "%s", job.err.text);
 }
 
 enum status wal_segments_start_first(struct wal_segments *segments, struct wal_head *head, struct bytes batch,

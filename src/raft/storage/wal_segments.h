@@ -6,6 +6,7 @@
  *
  * Spare jobs run on a worker thread, one at a time. A job makes a new spare, or it removes or reuses the oldest
  * segment if a snapshot covers all its entries. A large spare takes several runs of its job, with pauses between them.
+ * If writes wait for such a job on a slow disk, the job ends early, and the spare is smaller than usual.
  *
  * The log notices a full disk when it makes a spare, usually before a sync depends on that spare. Old segments can be
  * removed only after a new snapshot, which needs space on the same disk. So the log leaves `reserve_bytes` free for
@@ -57,6 +58,9 @@ struct wal_spare_job {
   struct wal_spare replaced;  /* a spare that is too small, and is replaced by the new one */
   struct wal_spare spare;     /* the resulting spare */
   uint64_t unfilled_bytes;    /* the part of `spare` that the next run of this job must fill */
+  struct stride stride;       /* the size of the pieces in which the spare is filled */
+  uint64_t run_us;            /* how long the last run has waited for syncs */
+  uint64_t awaited_us;        /* the sum of run_us over the runs for which writes have waited */
   uint64_t left_bytes;        /* disk space for more spares after the job; UINT64_MAX: unknown */
   enum status status;
   struct error err;
@@ -89,6 +93,7 @@ struct wal_segments {
 
   struct wal_spare_job job;
   bool job_busy;
+  struct stride stride;     /* what the last job has learned about the disk */
   uint64_t announced_bytes; /* size of the spare for entries that want_space has announced (storage.h); 0: none */
   uint64_t reserve_bytes;
   uint64_t left_bytes; /* disk space for more spares after the last job */
@@ -140,6 +145,9 @@ enum status wal_segment_start(struct disk *disk, uint64_t spare, struct wal_head
  * full, or the ballast is short, a new attempt is made only if `retry` is true. */
 struct wal_spare_job *wal_segments_next_job(struct wal_segments *segments, uint64_t covered, uint64_t waiting_bytes,
                                             bool retry);
+/* Call this after each run of a job that is unfinished. If writes have waited too long for the spare, the job fills only
+ * as much as they need. `waiting_bytes` is as in wal_segments_next_job. */
+void wal_segments_hurry(struct wal_segments *segments, uint64_t waiting_bytes);
 /* Handles a finished spare job, and returns its status. If the job has set `disk_full` or the log is starved,
  * STATUS_DISK_FULL is temporary. */
 enum status wal_segments_job_done(struct wal_segments *segments);
