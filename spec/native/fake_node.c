@@ -275,8 +275,9 @@ static int set_not_ready(lua_State *L) {
 /* set_freshness(contact, is_whole [, pending_index]): sets the fields of struct raft_freshness. */
 static int set_freshness(lua_State *L) {
   struct fake *fake = check_fake(L);
-  fake->freshness =
-      (struct raft_freshness){check_status(L, 2), lua_toboolean(L, 3), (uint64_t)luaL_optinteger(L, 4, 0)};
+  fake->freshness = (struct raft_freshness){.contact = check_status(L, 2),
+                                            .is_whole = lua_toboolean(L, 3),
+                                            .pending_index = (uint64_t)luaL_optinteger(L, 4, 0)};
   io_loop_wake(fake->loop);
   return 0;
 }

@@ -80,6 +80,8 @@ struct raft_status {
   char granted[RAFT_PEERS_MAX][NODE_ID_BYTES_MAX + 1];
 };
 
+#define RAFT_AGE_UNKNOWN UINT64_MAX
+
 /* What a node knows about the age of its state, without asking other members. */
 struct raft_freshness {
   /* STATUS_OK: the node follows the log. STATUS_REMOVED: it is no longer a member. STATUS_NO_LEADER: for several
@@ -87,6 +89,10 @@ struct raft_freshness {
   enum status contact;
   /* The node has caught up since its start, and has applied all entries that it knows to be committed. */
   bool is_whole;
+  /* The time since the state last had all entries that a leader had committed. 0 at a leader that has contact with a
+   * majority. RAFT_AGE_UNKNOWN until the node has caught up since its start. */
+  uint64_t age_ms;
+  uint64_t idle_ms; /* for how long the node has not followed the log; `contact` changes when this reaches a limit */
   /* Leader: an index to wait for, if entries of earlier leaders or writes before the last fence are not applied yet.
    * Otherwise, and at other nodes: 0. */
   uint64_t pending_index;

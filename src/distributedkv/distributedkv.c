@@ -214,16 +214,9 @@ enum status dkv_write(struct distributedkv *dkv, struct dkv_request *request, co
                                            : propose(dkv, command, &request->wait);
 }
 
-/* Ends a read. If the read has succeeded, the response contains the last applied index. The client can send this index
- * as min_index with a later read, so that no node returns an older state. */
 static void on_readable(struct raft_wait *wait, enum status status, const struct apply_result *result) {
   struct dkv_request *request = request_of(wait);
   (void)result;
-  if (status == STATUS_OK) {
-    struct kvsm_stats stats;
-    kvsm_stats(request->dkv->sm, &stats);
-    request->index = stats.last_applied;
-  }
   request->done(request, status, NULL);
 }
 
@@ -268,10 +261,6 @@ enum status dkv_read(struct distributedkv *dkv, struct dkv_request *request, enu
   request->wait.index = 0;
   request->wait.done = on_read_index;
   return dkv->node->ops->read_index(dkv->node, &request->wait);
-}
-
-bool dkv_get(struct distributedkv *dkv, struct bytes key, struct buffer *out, struct key_versions *versions) {
-  return kvsm_get(dkv->sm, key, out, versions);
 }
 
 void dkv_cancel(struct dkv_request *request) {

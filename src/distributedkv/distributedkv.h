@@ -29,7 +29,7 @@ struct dkv_options {
 
 struct distributedkv {
   struct consensus *node; /* keeps */
-  struct kvsm *sm;        /* keeps */
+  struct kvsm *sm;        /* keeps; reads get it from gate.h */
   struct dkv_options options;
   struct opcache *cache;     /* owned */
   struct list async_pending; /* struct async_write */
@@ -52,9 +52,9 @@ struct dkv_request {
   uint32_t client;           /* in, asynchronous writes: hash of the client (http_exchange_client) */
   struct op_id op_id;        /* out, asynchronous writes */
   uint64_t owner;            /* in, asynchronous writes: number of the access token (op_result.owner) */
-  uint64_t index;            /* out: log index of the write, or last applied index of a read; 0: unknown */
-  /* Runs when the request ends. A write with STATUS_OK has a `result`. If a read ends with STATUS_OK, this callback
-   * must either call dkv_get, or take a view of dkv->sm (kvsm/kvsm.h) to read the state later. */
+  uint64_t index;            /* out, writes: the log index; 0: unknown */
+  /* Runs when the request ends. A write with STATUS_OK has a `result`. After a read has ended with STATUS_OK,
+   * gate_enter (gate.h) provides the state. */
   void (*done)(struct dkv_request *request, enum status status, const struct apply_result *result);
 };
 
@@ -81,8 +81,6 @@ void dkv_operations(struct distributedkv *dkv, struct opcache_metrics *out);
 
 /* Starts a read. `done` runs when the state of this node is new enough for `policy` and request->min_index. */
 enum status dkv_read(struct distributedkv *dkv, struct dkv_request *request, enum read_policy policy);
-/* Reads a key, like kvsm_get. Call this only in the `done` callback of a read. */
-bool dkv_get(struct distributedkv *dkv, struct bytes key, struct buffer *out, struct key_versions *versions);
 
 /* Cancels a request; its `done` will not run. A cancelled write may still be applied. */
 void dkv_cancel(struct dkv_request *request);

@@ -9,6 +9,7 @@
 #ifndef KV_HTTPAPI_API_H
 #define KV_HTTPAPI_API_H
 
+#include "distributedkv/gate.h"
 #include "httpapi/httpapi.h"
 #include "kvsm/kvmap.h"
 #include "tls/secret.h"
@@ -284,6 +285,10 @@ struct access_pass {
   char secret[SECRET_CHARS];
 };
 
+/* Reads the state and responds. Borrows `state`, which has passed the gate. call->request.index is its index. */
+struct call;
+typedef void call_reader(struct call *call, struct kvsm *state);
+
 /* A request whose response is sent later. */
 struct call {
   struct dkv_request request;
@@ -292,7 +297,8 @@ struct call {
   struct http_exchange *exchange;
   struct buffer kept; /* owns the bytes of the request that the call needs later */
   struct {
-    void (*finish)(struct call *call); /* reads the state and responds; NULL for a write */
+    call_reader *finish;   /* NULL for a write */
+    struct gate_need need; /* all zeros at first; call_read clears the age if the read is linearizable */
     struct access_pass pass;
   } read;
   struct {
@@ -327,7 +333,8 @@ void call_end(struct call *call);
 /* Cancels the calls in flight, and frees all calls. */
 void calls_destroy(struct httpapi *api);
 /* Begins a call for a read. After call_read, `finish` runs when the state is up to date, and must respond. */
-struct call *call_begin_read(const struct request *request, void (*finish)(struct call *call));
+struct call *call_begin_read(const struct request *request, call_reader *finish);
+/* A stale read becomes linearizable if the state is too old for call->read.need. */
 void call_read(struct call *call, enum read_policy policy);
 /* Begins a call for a write, whose write.finish is call_respond. */
 struct call *call_begin_write(const struct request *request);
@@ -410,8 +417,9 @@ struct fingerprint params_admin_fingerprint(const struct request *request);
 #define API_OLD_STATE                                                                                                  \
   "the state of this node may be old, because it has no leader or is behind the leader; nothing was done, try again "  \
   "or use another node"
-#define API_JSON "application/json"
-#define API_RAW  "application/octet-stream"
+#define API_LOADING "the node is loading a snapshot; nothing was done, try again or use another node"
+#define API_JSON    "application/json"
+#define API_RAW     "application/octet-stream"
 
 #define API_UNKNOWN_TOKEN "token: unknown or expired; check the secret, or ask an admin for a new one"
 #define API_EMPTY_RANGE   "is greater than max, so no sum would be allowed"

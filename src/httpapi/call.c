@@ -60,17 +60,35 @@ static void call_fail(struct call *call, enum status status, const char *why) {
   call_end(call);
 }
 
+static uint64_t last_applied(const struct httpapi *api) {
+  struct kvsm_stats stats;
+  kvsm_stats(api->dkv->sm, &stats);
+  return stats.last_applied;
+}
+
 static void answer_read(void *context) {
   struct call *call = context;
   struct httpapi *api = call->api;
+  struct kvsm *state;
   if (!http_exchange_alive(call->exchange)) {
     call_fail(call, STATUS_CLOSED, NULL);
     return;
   }
+  enum gate_verdict verdict = gate_enter(api->dkv, call->read.need, &state);
+  if (verdict != GATE_OPEN) {
+    /* The applied index never decreases, so a linearizable read needs no second confirmation. */
+    call->request.min_index = verdict == GATE_APPLYING ? last_applied(api) + 1 : 0;
+    list_remove(&call->link);
+    list_push_back(&api->inflight, &call->link);
+    call_read(call, READ_POLICY_STALE);
+    return;
+  }
+  /* The client can send this index as min_index with a later read, so that no node returns an older state. */
+  call->request.index = last_applied(api);
   /* A client can delay a read for hours by not reading earlier responses. It must not see data that were written after
    * its token was removed. */
   if (access_is_valid(api, &call->read.pass))
-    call->read.finish(call);
+    call->read.finish(call, state);
   else
     access_refuse_token(api, call->exchange);
   call_end(call);
@@ -82,7 +100,9 @@ static void answer_read(void *context) {
 static void on_readable(struct dkv_request *request, enum status status, const struct apply_result *result) {
   struct call *call = (struct call *)(void *)request;
   (void)result;
-  if (status != STATUS_OK)
+  if (status == STATUS_TIMEOUT && gate_enter(call->api->dkv, (struct gate_need){0}, NULL) == GATE_LOADING)
+    call_fail(call, status, API_LOADING);
+  else if (status != STATUS_OK)
     call_fail(call, status, NULL);
   else if (http_exchange_wait_for_space(call->exchange, answer_read, call))
     list_remove(&call->link);
@@ -112,15 +132,19 @@ static void set_deadline(struct call *call) {
 }
 
 void call_read(struct call *call, enum read_policy policy) {
+  struct gate_need *need = &call->read.need;
+  if (need->age_ms_max > 0 && gate_enter(call->api->dkv, *need, NULL) == GATE_TOO_OLD) policy = READ_POLICY_READINDEX;
+  if (policy == READ_POLICY_READINDEX) need->age_ms_max = 0;
   set_deadline(call);
   call->request.done = on_readable;
   enum status status = dkv_read(call->api->dkv, &call->request, policy);
   if (status != STATUS_OK) call_fail(call, status, NULL);
 }
 
-struct call *call_begin_read(const struct request *request, void (*finish)(struct call *call)) {
+struct call *call_begin_read(const struct request *request, call_reader *finish) {
   struct call *call = call_begin(request->api, request->exchange);
   call->read.finish = finish;
+  call->read.need = (struct gate_need){0};
   call->request.min_index = request->params.min_index;
   access_keep(request, &call->read.pass);
   return call;

@@ -9,9 +9,35 @@ bool freshness_receive(struct freshness *freshness, const struct raft_message *m
   const struct raft *core = &freshness->context->core;
   if (core->leader != message->from || message->term != core->hard_state.term) return false;
   freshness->leader_term = message->term;
+  freshness->heard_ms = freshness->context->now_ms;
   if (message->as.append.commit_index > freshness->leader_commit)
     freshness->leader_commit = message->as.append.commit_index;
   return true;
+}
+
+/* Returns whether this node and the members in `repliers` are a majority of the voters. */
+static bool is_majority(const struct raft *core, uint64_t repliers) {
+  uint32_t voters = 0, count = 0;
+  for (uint8_t i = 0; i < core->members.count; i++) {
+    if (core->members.list[i].role != MEMBER_VOTER) continue;
+    voters++;
+    count += core->members.list[i].number == core->config.self || (repliers >> i & 1) != 0;
+  }
+  return count > voters / 2;
+}
+
+/* raft_peer.contact_ms does not serve here: it leaves out the time for which this node was paused. */
+void freshness_receive_reply(struct freshness *freshness, const struct raft_message *message) {
+  const struct raft_context *context = freshness->context;
+  const struct raft *core = &context->core;
+  if (!raft_leads(core) || message->type != RAFT_APPEND_REPLY || message->term != core->hard_state.term) return;
+  int position = raft_position_of(&core->members, message->from);
+  if (position < 0 || core->members.list[position].role != MEMBER_VOTER) return;
+  if (freshness->repliers == 0) freshness->replied_ms = context->now_ms;
+  freshness->repliers |= UINT64_C(1) << position;
+  if (!is_majority(core, freshness->repliers)) return;
+  if (freshness->replied_ms > freshness->heard_ms) freshness->heard_ms = freshness->replied_ms;
+  freshness->repliers = 0;
 }
 
 uint64_t freshness_lag(const struct freshness *freshness) {
@@ -38,6 +64,20 @@ static bool has_applied_this_term(const struct raft_context *context) {
   return context->core.leader != RAFT_NONE && term == context->core.hard_state.term;
 }
 
+static void update_age(struct freshness *freshness) {
+  const struct raft_context *context = freshness->context;
+  const struct raft *core = &context->core;
+  if (!raft_leads(core)) freshness->repliers = 0;
+  if (raft_leads(core) && is_majority(core, 0)) freshness->heard_ms = context->now_ms;
+  if (context->last_applied < freshness->goal_index) return;
+  freshness->current_ms = freshness->goal_ms;
+  if (freshness->applied_term != core->hard_state.term && !has_applied_this_term(context)) return;
+  freshness->applied_term = core->hard_state.term;
+  freshness->goal_index = context->last_applied + freshness_lag(freshness);
+  freshness->goal_ms = freshness->heard_ms;
+  if (freshness->goal_index == context->last_applied) freshness->current_ms = freshness->goal_ms;
+}
+
 void freshness_update(struct freshness *freshness, bool has_queued) {
   const struct raft_context *context = freshness->context;
   const struct raft *core = &context->core;
@@ -53,6 +93,7 @@ void freshness_update(struct freshness *freshness, bool has_queued) {
   bool knows_commit = raft_leads(core) || freshness->leader_commit > 0;
   if (!freshness->has_caught_up)
     freshness->has_caught_up = knows_commit && freshness_lag(freshness) == 0 && has_applied_this_term(context);
+  update_age(freshness);
 
   if (freshness->is_fence_queued && !has_queued) {
     freshness->is_fence_queued = false;
@@ -65,12 +106,16 @@ void freshness_fence(struct freshness *freshness) {
   freshness->is_fence_queued = true;
 }
 
+static uint64_t idle_ms(const struct freshness *freshness) {
+  uint64_t seen_ms = freshness->leader_seen_ms, followed_ms = freshness->followed_ms;
+  return freshness->context->now_ms - (seen_ms < followed_ms ? seen_ms : followed_ms);
+}
+
 static enum status check_contact(const struct freshness *freshness) {
   const struct raft_context *context = freshness->context;
   uint64_t limit_ms = (uint64_t)NODE_LEADERLESS_TIMEOUTS * context->options.election_max_ms;
   if (context->is_removed) return STATUS_REMOVED;
-  if (context->now_ms - freshness->leader_seen_ms >= limit_ms) return STATUS_NO_LEADER;
-  return context->now_ms - freshness->followed_ms < limit_ms ? STATUS_OK : STATUS_NO_LEADER;
+  return idle_ms(freshness) < limit_ms ? STATUS_OK : STATUS_NO_LEADER;
 }
 
 static uint64_t pending_index(const struct freshness *freshness) {
@@ -82,8 +127,20 @@ static uint64_t pending_index(const struct freshness *freshness) {
   return index > context->last_applied ? index : 0;
 }
 
+static uint64_t age_ms(const struct freshness *freshness) {
+  const struct raft_context *context = freshness->context;
+  if (!freshness->has_caught_up) return RAFT_AGE_UNKNOWN;
+  uint64_t passed_ms = context->now_ms - freshness->current_ms;
+  /* No member votes for another leader so soon after it has heard from this one. */
+  bool is_sole_leader = raft_leads(&context->core) && freshness->applied_term == context->core.hard_state.term &&
+                        passed_ms < context->options.election_min_ms;
+  return is_sole_leader ? 0 : passed_ms;
+}
+
 struct raft_freshness freshness_get(const struct freshness *freshness) {
   return (struct raft_freshness){.contact = check_contact(freshness),
                                  .is_whole = freshness->has_caught_up && freshness_lag(freshness) == 0,
+                                 .age_ms = age_ms(freshness),
+                                 .idle_ms = idle_ms(freshness),
                                  .pending_index = pending_index(freshness)};
 }

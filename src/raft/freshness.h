@@ -25,11 +25,23 @@ struct freshness {
   bool is_fence_queued;    /* a write before the fence may not be in the log yet */
   uint64_t fence_index;    /* the last log index before the fence */
   uint64_t fence_term;     /* the term in which fence_index was set */
+
+  /* For the age of the state. A busy node always lags a little, so it notes what was committed when, and takes this
+   * time as `current_ms` when it has applied that far. */
+  uint64_t heard_ms;   /* when this node last learned the commit index from a leader, or led a majority that replied */
+  uint64_t goal_index; /* the commit index at `goal_ms` */
+  uint64_t goal_ms;    /* an earlier value of `heard_ms` */
+  uint64_t current_ms; /* the state has all entries that were committed at this time */
+  uint64_t applied_term; /* the last term in which this node has applied an entry of its leader */
+  uint64_t repliers;     /* leader: a bit for each position in members.list that has replied since `replied_ms` */
+  uint64_t replied_ms;
 };
 
 void freshness_init(struct freshness *freshness, struct raft_context *context);
 /* Call this after the core has handled an AppendEntries. Returns whether the message is from the current leader. */
 bool freshness_receive(struct freshness *freshness, const struct raft_message *message);
+/* Call this after the core has handled any other message. */
+void freshness_receive_reply(struct freshness *freshness, const struct raft_message *message);
 /* Returns the number of committed entries that are not applied. It uses the commit index in the leader's messages. The
  * node's own commit index would hide the lag, because it never exceeds the end of the node's log. */
 uint64_t freshness_lag(const struct freshness *freshness);

@@ -51,9 +51,9 @@ static void write_peers(const struct raft_status *raft, struct buffer *out) {
   }
 }
 
-static void write_leases(struct kvsm *sm, struct buffer *out) {
+static void write_leases(struct distributedkv *dkv, struct buffer *out) {
   struct kvsm_lease_stats leases;
-  kvsm_lease_stats(sm, &leases);
+  kvsm_lease_stats(dkv->sm, &leases);
   metrics_gauge(out, "kvserver_leases", "Leases, including those of keys with a TTL.", leases.leases);
   metrics_counter(out, "kvserver_leases_expired_total", "Leases that have expired.", leases.ended);
   metrics_family(out, "kvserver_leases_late_seconds", METRIC_GAUGE,
@@ -90,7 +90,7 @@ static void write_status(const struct metrics_sources *sources, struct buffer *o
   metrics_gauge(out, "kvserver_state_keys", "Keys in the state.", state.keys);
   metrics_gauge(out, "kvserver_state_bytes", "Total size of all keys and values in the state.", state.bytes);
   metrics_gauge(out, "kvserver_state_clients", "Clients in the deduplication table.", state.clients);
-  write_leases(sources->dkv->sm, out);
+  write_leases(sources->dkv, out);
 }
 
 static void write_refused(const struct raft_node_metrics *raft, struct buffer *out) {

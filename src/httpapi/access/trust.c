@@ -179,8 +179,10 @@ static bool is_linearizable(const struct request *request) {
   struct request copy = *request;
   struct bytes stale;
   bool is_stale = true; /* an encoded value counts as stale, which is the safe side */
-  if (request->route->is_foreign)
+  if (request->route->is_foreign) {
+    if (http_query_find(request->http->query, "max_stale", &stale)) return false;
     return !http_query_find(request->http->query, "stale", &stale) || (boolean_parse(stale, &is_stale) && !is_stale);
+  }
   copy.exchange = NULL;
   return params_read(&copy, PARAMS_READ) && copy.params.policy == READ_POLICY_READINDEX;
 }

@@ -17,12 +17,13 @@ enum { RETRY_MS = 25, US_PER_MS = 1000 };
 struct consul *consul_create(void) {
   struct consul *consul = xcalloc(1, sizeof *consul);
   list_init(&consul->session_readers);
+  list_init(&consul->held_readers);
   list_init(&consul->viewers);
   return consul;
 }
 
 void consul_destroy(struct consul *consul) {
-  CHECK(list_empty(&consul->session_readers) && list_empty(&consul->viewers));
+  CHECK(list_empty(&consul->session_readers) && list_empty(&consul->held_readers) && list_empty(&consul->viewers));
   free(consul);
 }
 

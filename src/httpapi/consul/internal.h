@@ -14,6 +14,8 @@ struct consul {
   const struct request *current;
   struct list session_readers; /* struct reader (read.c): blocking reads of sessions */
   uint64_t sessions_index;     /* kvsm_sessions_index when these were last woken */
+  struct list held_readers;    /* struct reader: reads that wait until they may use the state */
+  bool has_loading_readers;    /* some of these wait only for the keys of a snapshot */
   struct list viewers;         /* struct reader: responses that have a view, oldest first */
 };
 
@@ -31,6 +33,7 @@ enum consul_param {
   QUERY_INDEX,
   QUERY_WAIT,
   QUERY_STALE,
+  QUERY_MAX_STALE,
   QUERY_CONSISTENT,
   QUERY_DC,
   QUERY_NS,
@@ -39,7 +42,7 @@ enum consul_param {
   CONSUL_PARAMS
 };
 #define QUERY(name) (1u << QUERY_##name)
-enum { QUERY_READS = QUERY(INDEX) | QUERY(WAIT) | QUERY(STALE) | QUERY(CONSISTENT) };
+enum { QUERY_READS = QUERY(INDEX) | QUERY(WAIT) | QUERY(STALE) | QUERY(MAX_STALE) | QUERY(CONSISTENT) };
 
 struct consul_query {
   uint32_t present; /* QUERY of each parameter that was sent; of a boolean only if it is true */
@@ -47,7 +50,8 @@ struct consul_query {
   uint64_t flags;
   uint64_t index;
   uint64_t wait_ms;
-  struct bytes text; /* the session of `acquire` or `release`, or the separator; a view of httpapi.after */
+  uint64_t age_ms_max; /* from `stale` and `max_stale`, for struct gate_need; 0: the read is linearizable */
+  struct bytes text;   /* the session of `acquire` or `release`, or the separator; a view of httpapi.after */
 };
 
 /* Reads the query of a route that takes the parameters in `taken`. Like the following functions, refuses the request
@@ -78,6 +82,13 @@ void consul_append_failure(struct buffer *out, const struct consul_op *op, const
 
 /* Holds the current request for a short time, and then handles it again. Returns false if it cannot wait any longer. */
 bool consul_wait_for_leader(struct httpapi *api, struct http_exchange *exchange);
+
+/* ---- read.c ---- */
+
+/* Like call_read, with the consistency that the query asks for. */
+void consul_call_read(struct call *call, const struct consul_query *query);
+/* Appends the header lines X-Consul-KnownLeader and X-Consul-LastContact for a read with this call.read.need. */
+void consul_append_age(struct httpapi *api, struct gate_need need, struct buffer *lines);
 
 /* ---- write.c ---- */
 

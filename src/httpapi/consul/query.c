@@ -22,6 +22,7 @@ static const char *const names[CONSUL_PARAMS] = {[QUERY_CAS] = "cas",
                                                  [QUERY_INDEX] = "index",
                                                  [QUERY_WAIT] = "wait",
                                                  [QUERY_STALE] = "stale",
+                                                 [QUERY_MAX_STALE] = "max_stale",
                                                  [QUERY_CONSISTENT] = "consistent",
                                                  [QUERY_DC] = "dc",
                                                  [QUERY_NS] = "ns",
@@ -56,6 +57,10 @@ static bool read_value(const struct request *request, enum consul_param param, s
   case QUERY_WAIT:
     if (value.len > 0 && !duration_parse_ms(value, UINT64_MAX, &query->wait_ms))
       return request_refuse(request, ERR_BAD_REQUEST, "Invalid wait time");
+    break;
+  case QUERY_MAX_STALE:
+    if (value.len > 0 && !duration_parse_ms(value, GATE_ANY_AGE_MS, &query->age_ms_max))
+      return request_refuse(request, ERR_BAD_REQUEST, "Invalid max_stale value: expected a duration such as 5s");
     break;
   case QUERY_ACQUIRE:
   case QUERY_RELEASE:
@@ -151,7 +156,8 @@ bool consul_read_query(const struct request *request, uint32_t taken, struct con
   }
   if (out->wait_ms == 0) out->wait_ms = WAIT_MS_DEFAULT;
   if (out->wait_ms > WAIT_MS_MAX) out->wait_ms = WAIT_MS_MAX;
-  return (out->present & QUERY(STALE)) == 0 || (out->present & QUERY(CONSISTENT)) == 0 ||
+  if ((out->present & QUERY(STALE)) != 0 && out->age_ms_max == 0) out->age_ms_max = GATE_ANY_AGE_MS;
+  return out->age_ms_max == 0 || (out->present & QUERY(CONSISTENT)) == 0 ||
          request_refuse(request, ERR_BAD_REQUEST, "Cannot specify ?stale with ?consistent, conflicting semantics.");
 }
 

@@ -4,6 +4,9 @@
  * or until its time is up. Then the response is built in pieces from one view of the state. If a slow client makes its
  * view keep too much memory, the connection is reset, so a listing is never cut silently.
  *
+ * A read is held while the gate refuses it, or while its node has lost the leader and would hide changes. If this
+ * lasts for the request timeout, the read fails.
+ *
  * X-Consul-Index is the `modified` of an existing key, which clients use for `cas`. For all other reads it is the
  * applied index. Either way, a read with this index blocks until the next change, so clients do not spin:
  *   - An existing key has changed if its `modified` is greater than the index.
@@ -18,16 +21,12 @@
 
 #include <stdlib.h>
 
-enum {
-  ITEM_WORK_BYTES = 128, /* the cost of finding the next item, as a number of bytes written */
-  LOADING_MS = 50        /* interval at which a read checks whether the keys of a snapshot are loaded */
-};
+enum { ITEM_WORK_BYTES = 128 }; /* the cost of finding the next item, as a number of bytes written */
 
 enum subject { READ_KEY, READ_RAW, READ_TREE, READ_NAMES, READ_SESSION, READ_SESSIONS, READ_SESSIONS_OF_NODE };
 
 struct read_params {
   enum subject subject;
-  bool is_stale;
   uint64_t index; /* 0: the read does not block */
   uint64_t wait_ms;
   size_t key_bytes; /* the text of a read is its key, prefix or node, followed by the separator */
@@ -38,6 +37,7 @@ struct reader {
   struct httpapi *api;
   struct http_exchange *exchange;
   struct access_pass pass;
+  struct gate_need need;
   struct read_params params;
   struct buffer text;
   struct bytes key; /* a view of `text` */
@@ -45,6 +45,9 @@ struct reader {
   struct watcher *watcher; /* set while the read blocks */
   bool has_waited;
   struct list session_link; /* link in consul.session_readers while a read of sessions blocks */
+
+  struct list held_link;  /* link in consul.held_readers */
+  uint64_t held_until_ms; /* when the read fails for want of a leader; 0: it does not wait for one */
 
   bool has_begun;         /* the head of the response is decided */
   struct kvsm_view *view; /* NULL before that, and after the view was taken away */
@@ -57,6 +60,10 @@ struct reader {
 
 static bool reads_sessions(enum subject subject) {
   return subject >= READ_SESSION;
+}
+
+static bool is_stale(struct gate_need need) {
+  return need.age_ms_max > 0;
 }
 
 static bool reads_one_key(enum subject subject) {
@@ -156,36 +163,38 @@ static enum http_next fail(const struct reader *reader, enum err_code code, cons
   return HTTP_NEXT_LAST;
 }
 
+void consul_append_age(struct httpapi *api, struct gate_need need, struct buffer *lines) {
+  struct leader_hint leader;
+  if (!is_stale(need)) {
+    buffer_append_text(lines, CONSUL_LEADER_HEADERS);
+    return;
+  }
+  struct raft_freshness freshness = dkv_freshness(api->dkv);
+  dkv_leader_hint(api->dkv, &leader);
+  bool knows_leader = freshness.contact == STATUS_OK && leader.leader_id[0] != '\0';
+  buffer_append_format(lines, "X-Consul-KnownLeader: %s\r\nX-Consul-LastContact: %llu\r\n",
+                       knows_leader ? "true" : "false", (unsigned long long)freshness.age_ms);
+}
+
 static void add_headers(const struct reader *reader, uint64_t index) {
   struct httpapi *api = reader->api;
   struct buffer *lines = &api->extra;
   api_headers(api, kvsm_view_index(reader->view), "X-Consul-Index: ");
   buffer_append_u64_decimal(lines, index > 0 ? index : 1); /* with index 0, the next read would not block */
   buffer_append_text(lines, "\r\n");
-  if (reader->params.is_stale) {
-    struct raft_status raft;
-    struct kvsm_stats stats;
-    struct leader_hint leader;
-    dkv_status(api->dkv, &raft, &stats);
-    dkv_leader_hint(api->dkv, &leader);
-    buffer_append_format(lines, "X-Consul-KnownLeader: %s\r\nX-Consul-LastContact: %llu\r\n",
-                         api->contact == STATUS_OK && leader.leader_id[0] != '\0' ? "true" : "false",
-                         (unsigned long long)raft.leader_silent_ms);
-  } else {
-    buffer_append_text(lines, CONSUL_LEADER_HEADERS);
-  }
+  consul_append_age(api, reader->need, lines);
   /* A browser must not run a value as a page of this node. */
   if (reader->params.subject == READ_RAW) buffer_append_text(lines, "X-Content-Type-Options: nosniff\r\n");
   http_exchange_add_headers(reader->exchange, buffer_view(lines));
 }
 
 /* Takes the view, decides the status and the headers, and writes the first piece. */
-static enum http_next begin_response(struct reader *reader, struct buffer *out) {
+static enum http_next begin_response(struct reader *reader, struct kvsm *state, struct buffer *out) {
   struct httpapi *api = reader->api;
   enum subject subject = reader->params.subject;
   struct session session;
   reader->has_begun = true;
-  reader->view = kvsm_view_take(api->dkv->sm);
+  reader->view = kvsm_view_take(state);
   list_push_back(&api->consul->viewers, &reader->view_link);
   uint64_t index = kvsm_view_index(reader->view);
   bool exists = true;
@@ -211,8 +220,7 @@ static enum http_next begin_response(struct reader *reader, struct buffer *out) 
 
 /* ---- blocking ---- */
 
-static enum watch_news find_news(struct reader *reader) {
-  struct kvsm *sm = reader->api->dkv->sm;
+static enum watch_news find_news(struct reader *reader, struct kvsm *sm) {
   const struct read_params *params = &reader->params;
   if (reads_sessions(params->subject)) return kvsm_sessions_index(sm) > params->index ? WATCH_CHANGED : WATCH_UNCHANGED;
   if (reads_one_key(params->subject)) {
@@ -233,24 +241,70 @@ static void stop_blocking(struct reader *reader) {
   list_remove(&reader->session_link);
 }
 
+/* ---- holding ---- */
+
+/* Pauses a response until release_held or `until_ms`. */
+static enum http_next hold(struct reader *reader, uint64_t until_ms) {
+  list_push_back(&reader->api->consul->held_readers, &reader->held_link);
+  http_exchange_wake_at(reader->exchange, until_ms);
+  return HTTP_NEXT_LATER;
+}
+
+static bool can_wait(const struct reader *reader) {
+  return !reader->api->stopping && !http_exchange_input_ended(reader->exchange);
+}
+
+/* The wait for a leader counts from the moment at which the node has missed it, as for a read that came then. */
+static enum http_next await_leader(struct reader *reader, struct buffer *out) {
+  struct httpapi *api = reader->api;
+  uint64_t now_ms = dkv_now_ms(api->dkv);
+  if (reader->held_until_ms == 0) {
+    uint64_t idle_ms = dkv_freshness(api->dkv).idle_ms, silence_ms = api->config->election_min_ms;
+    uint64_t waited_ms = api->contact != STATUS_OK && idle_ms > silence_ms ? idle_ms - silence_ms : 0;
+    reader->held_until_ms = now_ms - waited_ms + api->config->request_timeout_ms;
+  }
+  if (now_ms >= reader->held_until_ms || !can_wait(reader)) return fail(reader, ERR_NO_LEADER, API_OLD_STATE, out);
+  return hold(reader, reader->held_until_ms);
+}
+
+/* Wakes the held reads that can go on. A node that has found a leader again first applies what it has missed. */
+static void release_held(struct httpapi *api) {
+  struct list *held = &api->consul->held_readers;
+  if (list_empty(held) || gate_enter(api->dkv, (struct gate_need){0}, NULL) != GATE_OPEN) return;
+  struct raft_freshness freshness = dkv_freshness(api->dkv);
+  bool follows = freshness.contact == STATUS_OK && freshness.age_ms < api->config->election_max_ms;
+  if (!follows && !api->consul->has_loading_readers) return;
+  api->consul->has_loading_readers = false;
+  for (struct list *link = held->next, *next; link != held; link = next) {
+    struct reader *reader = CONTAINER_OF(link, struct reader, held_link);
+    next = link->next;
+    if (follows && gate_enter(api->dkv, reader->need, NULL) == GATE_OPEN) reader->held_until_ms = 0;
+    if (reader->held_until_ms != 0) continue;
+    list_remove(link);
+    http_exchange_wake(reader->exchange);
+  }
+}
+
 static enum http_next next_piece(void *context, struct buffer *out) {
   struct reader *reader = context;
   struct httpapi *api = reader->api;
+  struct kvsm *state;
   if (reader->has_begun) return reader->view != NULL ? write_items(reader, out) : HTTP_NEXT_FAILED;
+  list_remove(&reader->held_link);
   if (!access_is_valid(api, &reader->pass)) return fail(reader, ERR_UNAUTHORIZED, API_UNKNOWN_TOKEN, out);
-  if (kvsm_lacks_keys(api->dkv->sm)) { /* a snapshot was installed after the read had begun */
-    if (api->stopping || http_exchange_input_ended(reader->exchange))
-      return fail(reader, ERR_NOT_READY, "the node is loading a snapshot; try another node", out);
-    http_exchange_wake_at(reader->exchange, dkv_now_ms(api->dkv) + LOADING_MS);
-    return HTTP_NEXT_LATER;
+  if (api->contact == STATUS_REMOVED && (reader->watcher != NULL || reader->held_until_ms != 0))
+    return fail(reader, ERR_REMOVED, dkv_write_failure(api->contact, false).err_msg, out);
+  if (reader->held_until_ms != 0) return await_leader(reader, out);
+  /* A node that has lost its leader would hide changes. Only a stale read accepts that. */
+  if (reader->watcher != NULL && api->contact != STATUS_OK && !is_stale(reader->need)) return await_leader(reader, out);
+  if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN) {
+    if (!can_wait(reader)) return fail(reader, ERR_NOT_READY, API_LOADING, out);
+    api->consul->has_loading_readers = true;
+    return hold(reader, UINT64_MAX);
   }
   if (reader->watcher != NULL) {
-    enum watch_news news = find_news(reader);
+    enum watch_news news = find_news(reader, state);
     if (news == WATCH_UNDECIDED) return HTTP_NEXT_MORE;
-    /* A node that has lost its leader would hide changes. Only a stale read accepts that, and not for good. */
-    if (api->contact == STATUS_REMOVED)
-      return fail(reader, ERR_REMOVED, dkv_write_failure(api->contact, false).err_msg, out);
-    if (api->contact != STATUS_OK && !reader->params.is_stale) return fail(reader, ERR_NO_LEADER, API_OLD_STATE, out);
     /* A stopping node waits for nothing. Clients pause only after an error, so a normal response would make them spin. */
     if (news == WATCH_UNCHANGED && api->stopping && !reader->has_waited)
       return fail(reader, ERR_NOT_READY, "the node is stopping; try another node", out);
@@ -258,7 +312,9 @@ static enum http_next next_piece(void *context, struct buffer *out) {
     if (news == WATCH_UNCHANGED && watch_wait(reader->watcher)) return HTTP_NEXT_LATER;
     stop_blocking(reader);
   }
-  return begin_response(reader, out);
+  /* The age matters only now: a stale read may block at a node that is too old for a while. */
+  if (gate_enter(api->dkv, reader->need, &state) != GATE_OPEN) return await_leader(reader, out);
+  return begin_response(reader, state, out);
 }
 
 /* ---- readers ---- */
@@ -272,6 +328,7 @@ static void release_view(struct reader *reader) {
 static void end_reader(void *context) {
   struct reader *reader = context;
   stop_blocking(reader);
+  list_remove(&reader->held_link);
   release_view(reader);
   buffer_deinit(&reader->text);
   free(reader);
@@ -282,6 +339,7 @@ static const struct http_source source = {next_piece, end_reader};
 void consul_turn(struct httpapi *api) {
   struct consul *consul = api->consul;
   struct list *readers = &consul->session_readers;
+  release_held(api);
   if (!list_empty(readers) && consul->sessions_index != kvsm_sessions_index(api->dkv->sm)) {
     consul->sessions_index = kvsm_sessions_index(api->dkv->sm);
     for (struct list *link = readers->next; link != readers; link = link->next)
@@ -294,19 +352,22 @@ void consul_turn(struct httpapi *api) {
   }
 }
 
-static void finish_read(struct call *call) {
+static void finish_read(struct call *call, struct kvsm *state) {
   static const uint8_t no_key[] = {0}; /* keys contain no NUL, so no write wakes a read of sessions */
   struct httpapi *api = call->api;
   const struct read_params *params = CALL_DATA(call, struct read_params);
   struct reader *reader = xcalloc(1, sizeof *reader);
+  (void)state; /* next_piece runs later, so it passes the gate itself */
   reader->api = api;
   reader->exchange = call->exchange;
   reader->pass = call->read.pass;
+  reader->need = call->read.need;
   reader->params = *params;
   buffer_reserve(&reader->text, call->kept.len);
   buffer_append_bytes(&reader->text, buffer_view(&call->kept));
   reader->key = bytes_make(reader->text.data, params->key_bytes);
   list_init(&reader->session_link);
+  list_init(&reader->held_link);
   list_init(&reader->view_link);
   if (params->index > 0) {
     bool of_sessions = reads_sessions(params->subject);
@@ -318,16 +379,20 @@ static void finish_read(struct call *call) {
                        HTTP_LENGTH_UNKNOWN, &source, reader);
 }
 
+void consul_call_read(struct call *call, const struct consul_query *query) {
+  call->read.need.age_ms_max = query->age_ms_max;
+  call_read(call, is_stale(call->read.need) ? READ_POLICY_STALE : READ_POLICY_READINDEX);
+}
+
 /* Starts the read of request->params.key, or of the session `id`. */
 static void start_read(const struct request *request, const struct consul_query *query, enum subject subject,
                        struct session_id id) {
   struct call *call = call_begin_read(request, finish_read);
-  bool is_stale = (query->present & QUERY(STALE)) != 0;
   *CALL_DATA(call, struct read_params) =
-      (struct read_params){subject, is_stale, query->index, query->wait_ms, request->params.key.len, id};
+      (struct read_params){subject, query->index, query->wait_ms, request->params.key.len, id};
   buffer_append_bytes(&call->kept, request->params.key);
   buffer_append_bytes(&call->kept, query->text);
-  call_read(call, is_stale ? READ_POLICY_STALE : READ_POLICY_READINDEX);
+  consul_call_read(call, query);
 }
 
 /* ---- routes ---- */

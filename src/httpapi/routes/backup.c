@@ -106,22 +106,9 @@ struct backup_call {
   bool is_unconfirmed; /* the state may lack acknowledged writes */
 };
 
-static void finish_backup(struct call *call) {
+static void finish_backup(struct call *call, struct kvsm *state) {
   const struct backup_call *own = CALL_DATA(call, struct backup_call);
   struct httpapi *api = call->api;
-  struct kvsm *sm = api->dkv->sm;
-  /* The state cannot be copied in the middle of a batch, so the backup waits for the end of the batch. */
-  if (kvsm_is_applying(sm)) {
-    struct call *next = call_begin(api, call->exchange);
-    struct kvsm_stats stats;
-    kvsm_stats(sm, &stats);
-    next->read.finish = finish_backup;
-    next->read.pass = call->read.pass;
-    *CALL_DATA(next, struct backup_call) = *own;
-    next->request.min_index = stats.last_applied + 1;
-    call_read(next, READ_POLICY_STALE);
-    return;
-  }
   if (api->backups_count == BACKUPS_MAX) {
     api_write_error(api, call->exchange, ERR_OVERLOADED,
                     "4 backups are being sent, which is the limit; try again later");
@@ -130,7 +117,7 @@ static void finish_backup(struct call *call) {
   struct backup *backup = xcalloc(1, sizeof *backup);
   backup->api = api;
   backup->exchange = call->exchange;
-  backup->snapshot = kvsm_snapshot_take(sm);
+  backup->snapshot = kvsm_snapshot_take(state);
   list_push_back(&api->backups, &backup->link);
   api->backups_count++;
   kvsm_writer_begin(&backup->writer, backup->snapshot);
@@ -147,6 +134,7 @@ static void finish_backup(struct call *call) {
 void route_backup(struct request *request) {
   enum read_policy policy = request->params.policy;
   struct call *call = call_begin_read(request, finish_backup);
+  call->read.need.is_copy = true;
   CALL_DATA(call, struct backup_call)->is_unconfirmed =
       !trust_is_confirmed(request->api, request->exchange) && policy != READ_POLICY_READINDEX;
   call_read(call, policy);

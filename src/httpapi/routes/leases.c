@@ -48,11 +48,11 @@ struct lease_call {
   size_t limit;
 };
 
-static void finish_get(struct call *call) {
+static void finish_get(struct call *call, struct kvsm *state) {
   const struct lease_call *get = CALL_DATA(call, struct lease_call);
   struct httpapi *api = call->api;
   struct kvsm_lease lease;
-  if (!kvsm_lease(api->dkv->sm, get->lease, &lease)) {
+  if (!kvsm_lease(state, get->lease, &lease)) {
     api_write_error(api, call->exchange, ERR_LEASE_NOT_FOUND, API_NO_LEASE);
     return;
   }
@@ -69,7 +69,7 @@ static void finish_get(struct call *call) {
                        "{\"ok\":true,\"lease\":%" PRIu64 ",\"ttl_ms\":%" PRIu64 ",\"expires_in_ms\":%" PRIu64
                        ",\"keys_count\":%" PRIu64 ",\"keys\":[",
                        get->lease, lease.ttl_ms, lease.expires_in_ms, lease.keys);
-  kvsm_lease_keys(api->dkv->sm, get->lease, get->after, append_key, &list);
+  kvsm_lease_keys(state, get->lease, get->after, append_key, &list);
   size_t end = out->len;
   buffer_append_text(out, "],\"next\":");
   if (list.more) {

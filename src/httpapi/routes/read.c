@@ -212,7 +212,7 @@ struct get_call {
   bool raw;
 };
 
-static void finish_get(struct call *call) {
+static void finish_get(struct call *call, struct kvsm *state) {
   static const struct apply_result missing = {.err_code = ERR_NOT_FOUND, .err_msg = "key: does not exist"};
   struct httpapi *api = call->api;
   struct key_versions versions;
@@ -220,7 +220,7 @@ static void finish_get(struct call *call) {
   struct bytes key = get->key, required = get->required, known = get->known;
   buffer_clear(&api->value);
   buffer_clear(&api->reply);
-  if (!dkv_get(api->dkv, key, &api->value, &versions)) {
+  if (!kvsm_get(state, key, &api->value, &versions)) {
     api_append_result(api, &missing, &api->reply);
     api_write_json(api, call->exchange, 404, call->request.index, KEY_HEADERS, buffer_view(&api->reply));
     return;
@@ -240,7 +240,7 @@ static void finish_get(struct call *call) {
     http_exchange_reply(call->exchange, 304, NULL, headers, bytes_make(NULL, 0));
   } else if (value.len >= HTTP_STEP_BYTES) {
     struct pieces pieces = {.api = api,
-                            .view = kvsm_view_take(api->dkv->sm),
+                            .view = kvsm_view_take(state),
                             .start = get->raw ? "" : "{\"ok\":true,",
                             .next_item = next_of_one,
                             .key = key,
@@ -303,11 +303,11 @@ struct scan_call {
   bool keys_only;
 };
 
-static void finish_scan(struct call *call) {
+static void finish_scan(struct call *call, struct kvsm *state) {
   struct httpapi *api = call->api;
   const struct scan_call *scan = CALL_DATA(call, struct scan_call);
   struct pieces pieces = {
-      .api = api, .view = kvsm_view_take(api->dkv->sm), .start = "{\"ok\":true,\"entries\":[", .next_item = next_entry};
+      .api = api, .view = kvsm_view_take(state), .start = "{\"ok\":true,\"entries\":[", .next_item = next_entry};
   kvsm_scan_begin(&pieces.scan, pieces.view, scan->prefix, scan->after, scan->limit, SCAN_BYTES_MAX);
   pieces.scan.keys_only = scan->keys_only;
   respond(call, &pieces, api_headers(api, kvsm_view_index(pieces.view), ""));
@@ -406,10 +406,10 @@ static enum http_next next_found(struct pieces *pieces, struct buffer *out) {
   return HTTP_NEXT_MORE;
 }
 
-static void finish_mget(struct call *call) {
+static void finish_mget(struct call *call, struct kvsm *state) {
   struct httpapi *api = call->api;
   struct pieces pieces = {.api = api,
-                          .view = kvsm_view_take(api->dkv->sm),
+                          .view = kvsm_view_take(state),
                           .start = "{\"ok\":true,\"values\":{",
                           .next_item = next_found,
                           .items = buffer_view(&call->kept)};

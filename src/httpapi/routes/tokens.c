@@ -42,11 +42,11 @@ static void append_token(struct buffer *out, const struct token *token, uint64_t
   buffer_append_byte(out, '}');
 }
 
-static void finish_list(struct call *call) {
+static void finish_list(struct call *call, struct kvsm *state) {
   struct httpapi *api = call->api;
   struct buffer list = {0};
   struct token token;
-  kvsm_tokens(api->dkv->sm, 0, &list);
+  kvsm_tokens(state, 0, &list);
   struct bytes rest = buffer_view(&list);
   buffer_clear(&api->reply);
   buffer_append_text(&api->reply, "{\"ok\":true,\"tokens\":[");

@@ -327,14 +327,14 @@ static void refuse_without_contact(struct call *call) {
     api_write_status(call, call->api->contact, NULL);
 }
 
-static void finish_watch(struct call *call) {
+static void finish_watch(struct call *call, struct kvsm *state) {
   struct httpapi *api = call->api;
   const struct watch_params *params = CALL_DATA(call, struct watch_params);
   if (api->stopping) {
     api_write_status(call, STATUS_CLOSED, NULL);
     return;
   }
-  uint64_t last = history_last(kvsm_history(api->dkv->sm));
+  uint64_t last = history_last(kvsm_history(state));
   if (api->contact != STATUS_OK && (!params->has_after || params->after >= last)) {
     refuse_without_contact(call);
     return;

@@ -124,6 +124,7 @@ void raft_node_receive(struct raft_node *node, const struct raft_message *messag
     struct raft_event event = {.type = RAFT_EVENT_MESSAGE, .message = message};
     step_core(&node->context, &event, entries, token);
     digests_receive(&node->digests, message);
+    freshness_receive_reply(&node->freshness, message);
     if (message->type == RAFT_INSTALL_REPLY) snapshot_sender_receive(&node->sender, message);
   }
 }
