@@ -301,6 +301,8 @@ static enum status get_free_bytes(struct disk *disk, uint64_t *out, struct error
     result = fstatvfs(root_of(disk), &about);
   while (result != 0 && errno == EINTR);
   if (result != 0) return failed(err, "free_bytes", ".");
+  /* Some file systems, such as ramfs, report all sizes as 0. */
+  if (about.f_blocks == 0) return error_set(err, STATUS_UNSUPPORTED, "the file system does not report its free space");
   *out = (uint64_t)about.f_bavail * about.f_frsize;
   /* btrfs reports freed space only after its next commit, which can be 30 s away. This commits at once, so that the
    * next call sees the space. */

@@ -184,10 +184,11 @@ struct kvsm_stats {
   uint64_t last_applied;
   uint64_t keys;
   uint64_t clients;
-  uint64_t bytes;             /* size of all keys and values */
-  uint32_t level;             /* level of the commands that the cluster uses (COMMAND_LEVEL) */
-  struct hash128 digest;      /* digest of the complete state */
-  struct hash128 keys_digest; /* digest of the keys with their values and versions */
+  uint64_t bytes;              /* size of all keys and values */
+  uint64_t snapshot_bytes_max; /* a close upper bound on the size of a snapshot of this state */
+  uint32_t level;              /* level of the commands that the cluster uses (COMMAND_LEVEL) */
+  struct hash128 digest;       /* digest of the complete state */
+  struct hash128 keys_digest;  /* digest of the keys with their values and versions */
 };
 void kvsm_stats(struct kvsm *sm, struct kvsm_stats *out);
 

@@ -3,6 +3,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "kvsm/snapshot_size.h"
 
 static bool has_lease_ms(enum client_reply reply) {
   return reply == CLIENT_REPLY_LEASE || reply == CLIENT_REPLY_LEASED_PUT;
@@ -114,24 +115,34 @@ static struct hash128 *table_digest(struct kvsm_state *state, enum state_table t
   return table == STATE_ENTRIES ? &state->keys_digest : &state->rest_digest;
 }
 
+/* These two functions keep the digest and `string_bytes` up to date. `stored` is a value in the map. */
+static void count_added(struct kvsm_state *state, enum state_table table, size_t key_bytes, struct bytes stored) {
+  hash128_add(table_digest(state, table), content_hash(table, key_bytes, stored));
+  state->string_bytes += snapshot_size_of_strings(table, bytes_make(stored.data - key_bytes, key_bytes), stored);
+}
+
+static void count_removed(struct kvsm_state *state, enum state_table table, struct bytes key, struct bytes stored) {
+  hash128_sub(table_digest(state, table), content_hash(table, key.len, stored));
+  state->string_bytes -= snapshot_size_of_strings(table, key, stored);
+}
+
 void kvsm_state_put(struct kvsm_state *state, enum state_table table, struct kvmap_cursor *cursor, struct bytes old,
                     struct bytes key, struct bytes head, struct bytes value) {
-  struct hash128 *digest = table_digest(state, table);
-  if (cursor->found) hash128_sub(digest, content_hash(table, key.len, old));
+  if (cursor->found) count_removed(state, table, key, old);
   struct bytes stored = kvmap_put_at(table_map(state, table), cursor, key, head, value);
-  hash128_add(digest, content_hash(table, key.len, stored));
+  count_added(state, table, key.len, stored);
 }
 
 void kvsm_state_delete(struct kvsm_state *state, enum state_table table, struct kvmap_cursor *cursor, struct bytes old,
                        struct bytes key) {
-  hash128_sub(table_digest(state, table), content_hash(table, key.len, old));
+  count_removed(state, table, key, old);
   kvmap_delete_at(table_map(state, table), cursor);
 }
 
 struct bytes kvsm_state_append(struct kvsm_state *state, enum state_table table, struct bytes key, struct bytes head,
                                struct bytes value) {
   struct bytes stored = kvmap_append(table_map(state, table), key, head, value);
-  hash128_add(table_digest(state, table), content_hash(table, key.len, stored));
+  count_added(state, table, key.len, stored);
   return bytes_make(kvmap_content(key.len, stored).data, key.len);
 }
 
@@ -201,6 +212,7 @@ void kvsm_state_stats(const struct kvsm_state *state, struct kvsm_stats *out) {
       .keys = kvmap_count(state->entries),
       .clients = kvmap_count(state->clients),
       .bytes = kvmap_bytes(state->entries) - kvmap_count(state->entries) * KEY_VERSIONS_BYTES,
+      .snapshot_bytes_max = snapshot_size_max(state),
       .level = state->level,
       .digest = kvsm_state_digest(state),
       .keys_digest = state->keys_digest,

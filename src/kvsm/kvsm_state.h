@@ -101,6 +101,7 @@ struct kvsm_state {
   uint64_t sessions_index;    /* see kvsm_sessions_index; not part of the replicated state */
   struct hash128 keys_digest; /* digest of `entries` */
   struct hash128 rest_digest; /* digest of `clients`, `members`, `level` and `tokens` */
+  uint64_t string_bytes;      /* size of the strings of `entries` and `clients` in a snapshot (snapshot_size.h) */
   struct members members;     /* the configuration of the cluster; cluster 0: none yet */
   uint64_t members_index;     /* log index of the command that last set `members`; 0: none */
   struct buffer tokens;       /* the encoded list of access tokens (types/tokens.h) */

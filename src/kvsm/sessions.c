@@ -1,6 +1,7 @@
 #include "kvsm/sessions.h"
 
 #include "base/check.h"
+#include "types/json.h"
 
 enum { FIRST_SEED = 9, MARKS_BYTES = 16 + SESSION_ID_BYTES, TIME_BYTES = 8 };
 
@@ -23,13 +24,23 @@ static struct hash128 content_hash(enum session_map map, size_t key_bytes, struc
   return hash128_of(kvmap_content(key_bytes, value), (uint64_t)(FIRST_SEED + map) << 32 | key_bytes);
 }
 
+static uint64_t string_bytes(enum session_map map, struct bytes key, struct bytes value) {
+  struct session session;
+  if (map != SESSIONS_BY_ID) return map == SESSIONS_DELAYS ? json_text_bytes(key) : 0;
+  CHECK(session_decode(value, &session));
+  return json_text_bytes(session.name) + json_text_bytes(session.node) + json_text_bytes(session.ttl_text);
+}
+
 /* Changes an entry of a stored map, and updates the digest. An empty value deletes the entry. */
 static void store(struct sessions *sessions, enum session_map map, struct bytes key, struct bytes value) {
   struct kvmap_cursor cursor;
   struct bytes old;
-  if (kvmap_find(sessions->maps[map], key, &cursor, &old))
+  if (kvmap_find(sessions->maps[map], key, &cursor, &old)) {
     hash128_sub(&sessions->digest, content_hash(map, key.len, old));
+    sessions->string_bytes -= string_bytes(map, key, old);
+  }
   if (value.len > 0) {
+    sessions->string_bytes += string_bytes(map, key, value);
     struct bytes stored = kvmap_put_at(sessions->maps[map], &cursor, key, no_bytes, value);
     hash128_add(&sessions->digest, content_hash(map, key.len, stored));
   } else if (cursor.found) {

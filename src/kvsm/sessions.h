@@ -32,8 +32,9 @@ enum { SESSION_STORED_MAPS = SESSIONS_KEYS }; /* number of maps that are not der
 struct sessions {
   struct kvmap *maps[SESSION_MAPS];
   struct hash128 digest;
-  struct buffer key;    /* scratch */
-  struct buffer record; /* scratch */
+  uint64_t string_bytes; /* size of the strings of all sessions and lock delays in a snapshot (snapshot_size.h) */
+  struct buffer key;     /* scratch */
+  struct buffer record;  /* scratch */
 };
 
 void sessions_init(struct sessions *sessions);

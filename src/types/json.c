@@ -612,6 +612,63 @@ void json_write_bytes_field(struct buffer *out, const char *name, struct bytes v
   buffer_append_byte(out, '"');
 }
 
+typedef int8_t lanes __attribute__((vector_size(16)));
+
+static lanes lanes_at(const uint8_t *at) {
+  lanes bytes;
+  memcpy(&bytes, at, sizeof bytes);
+  return bytes;
+}
+
+/* Returns true if the text is ASCII and needs no escapes. Every write of a key asks this, so it has few branches. */
+static bool is_plain_ascii(struct bytes text) {
+  lanes bytes, found = {0};
+  if (text.len >= sizeof bytes) {
+    for (size_t at = 0; at + sizeof bytes < text.len; at += sizeof bytes) {
+      bytes = lanes_at(text.data + at);
+      found |= (bytes < 0x20) | (bytes == '"') | (bytes == '\\');
+    }
+    bytes = lanes_at(text.data + text.len - sizeof bytes);
+  } else if (text.len >= 8) {
+    uint64_t __attribute__((vector_size(16))) halves = {le_load(text.data, 8), le_load(text.data + text.len - 8, 8)};
+    bytes = (lanes)halves;
+  } else {
+    size_t at = 0;
+    while (at < text.len && text.data[at] < 0x80 && !must_escape(text.data[at]))
+      at++;
+    return at == text.len;
+  }
+  found |= (bytes < 0x20) | (bytes == '"') | (bytes == '\\');
+  return (le_load((const uint8_t *)&found, 8) | le_load((const uint8_t *)&found + 8, 8)) == 0;
+}
+
+/* Returns how many bytes the escapes add to 16 bytes of text. */
+static size_t escapes_of_16(lanes bytes) {
+  lanes is_control = (bytes & -0x20) == 0;
+  lanes has_letter = (bytes >= '\b') & (bytes <= '\r') & (bytes != '\v');
+  lanes added = ((is_control | (bytes == '"') | (bytes == '\\')) & 1) | (is_control & ~has_letter & 4);
+  uint64_t sums = le_load((const uint8_t *)&added, 8) + le_load((const uint8_t *)&added + 8, 8);
+  return sums * UINT64_C(0x0101010101010101) >> 56;
+}
+
+static size_t escaped_bytes(struct bytes text) {
+  size_t bytes = text.len, at = 0;
+  for (; text.len - at >= sizeof(lanes); at += sizeof(lanes))
+    bytes += escapes_of_16(lanes_at(text.data + at));
+  lanes rest = (lanes){0} + ' ';
+  memcpy(&rest, text.data + at, text.len - at);
+  return bytes + escapes_of_16(rest);
+}
+
+size_t json_text_bytes(struct bytes text) {
+  return is_plain_ascii(text) ? text.len : escaped_bytes(text);
+}
+
+size_t json_value_bytes(struct bytes value) {
+  if (is_plain_ascii(value)) return value.len;
+  return utf8_valid(value) ? escaped_bytes(value) : strlen("_base64") + (value.len + 2) / 3 * 4;
+}
+
 void json_write_error(struct buffer *out, const char *code, const char *text) {
   struct bytes whole = bytes_of(text);
   whole.len = utf8_valid_prefix(whole);

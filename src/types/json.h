@@ -62,6 +62,10 @@ void json_write_string(struct buffer *out, struct bytes value);
 void json_write_text(struct buffer *out, struct bytes part);
 /* Appends `"name":"value"` or, when the value is not UTF-8, `"name_base64":"..."`. `name` needs no escapes. */
 void json_write_bytes_field(struct buffer *out, const char *name, struct bytes value);
+/* Returns how many bytes json_write_text appends. */
+size_t json_text_bytes(struct bytes text);
+/* Returns how many more bytes json_write_bytes_field appends for `value` than for an empty value. */
+size_t json_value_bytes(struct bytes value);
 
 /* Appends `{"ok":false,"err_code":"CODE","err_msg":"TEXT"`, the beginning of every error response. The caller adds
  * more fields, or the closing brace. An incomplete UTF-8 character at the end of `text` is left out. */

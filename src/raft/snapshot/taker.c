@@ -3,11 +3,8 @@
 #include "base/check.h"
 #include "base/log.h"
 
-/* Constants for estimating the size of a snapshot: the overhead per key and per client in bytes, and a safety
- * factor. */
-enum { KEY_BYTES = 24, CLIENT_BYTES = 120 };
-#define EXPECTED_MARGIN 1.125
-
+/* The reserve for the next snapshot has a margin of this share, for the entries that the log can still take. */
+enum { RESERVE_MARGIN_SHARE = 8 };
 enum { FIRST_DOUBLINGS = 4 }; /* a snapshot of up to 16 pieces is written in one job */
 
 /* ---- worker thread ---- */
@@ -88,7 +85,6 @@ static void cut_log(struct snapshot_taker *taker) {
 static void set_newest(struct snapshot_taker *taker, struct snapshot_mark mark, uint64_t bytes) {
   taker->context->snapshot = mark;
   taker->context->snapshot_bytes = bytes;
-  taker->recorded_state_bytes = 0;
   cut_log(taker);
 }
 
@@ -127,16 +123,24 @@ static void give_up(struct snapshot_taker *taker) {
   if (taker->status == STATUS_IO) raft_context_fail(taker->context);
 }
 
-/* Estimates the size of a snapshot of the current state, from the size of the newest snapshot. */
-static uint64_t expected_bytes(struct snapshot_taker *taker) {
-  uint64_t last_bytes = taker->context->snapshot_bytes;
-  struct kvsm_stats stats;
-  kvsm_stats(taker->context->sm, &stats);
-  uint64_t state = stats.bytes + stats.keys * KEY_BYTES + stats.clients * CLIENT_BYTES;
-  if (taker->recorded_state_bytes == 0) taker->recorded_state_bytes = state;
-  bool known = last_bytes > 0 && taker->recorded_state_bytes > 0;
-  double share = known ? (double)last_bytes / (double)taker->recorded_state_bytes : 1;
-  return (uint64_t)((double)state * share * EXPECTED_MARGIN);
+/* Returns an upper bound on the size of a snapshot of the current state. */
+static uint64_t state_bytes(struct snapshot_taker *taker) {
+  if (taker->measured_index != taker->context->last_applied) {
+    struct kvsm_stats stats;
+    kvsm_stats(taker->context->sm, &stats);
+    taker->measured_index = taker->context->last_applied;
+    taker->measured_bytes = stats.snapshot_bytes_max;
+  }
+  return taker->measured_bytes;
+}
+
+/* Returns how much of the disk the log must leave free for snapshots. A running snapshot needs only the space that it
+ * has not used yet, and its end frees the space of the previous snapshot for the next one. */
+static uint64_t reserve_bytes(struct snapshot_taker *taker) {
+  uint64_t next = state_bytes(taker), freed = taker->context->snapshot_bytes;
+  next += next / RESERVE_MARGIN_SHARE;
+  if (taker->view == NULL) return next;
+  return taker->unwritten_bytes + (next > freed ? next - freed : 0);
 }
 
 static uint64_t log_bytes_after_mark(const struct snapshot_taker *taker) {
@@ -176,6 +180,7 @@ static void done(struct raft_work *work) {
   if (context->failed) {
     /* the node no longer writes anything */
   } else if (taker->writer != NULL) {
+    taker->unwritten_bytes = taker->expected_bytes > taker->bytes ? taker->expected_bytes - taker->bytes : 0;
     keep_pace(taker);
     return;
   } else if (taker->status != STATUS_OK) {
@@ -211,7 +216,7 @@ enum status snapshot_taker_begin(struct snapshot_taker *taker) {
   taker->mark.index = context->last_applied;
   CHECK(log->ops->term_at(log, taker->mark.index, &taker->mark.term) == STATUS_OK);
   taker->start_us = raft_context_clock_us(context);
-  taker->expected_bytes = expected_bytes(taker);
+  taker->expected_bytes = taker->unwritten_bytes = state_bytes(taker);
   taker->bytes = 0;
   taker->view = kvsm_snapshot_take(context->sm);
   CHECK(kvsm_snapshot_index(taker->view) == taker->mark.index);
@@ -229,9 +234,12 @@ bool snapshot_taker_can_free_space(const struct snapshot_taker *taker) {
          context->storage->ops->is_short(context->storage, context->last_applied);
 }
 
-/* A snapshot is taken only when the log is at least as large as the newest snapshot. So the cost of snapshots stays in
- * proportion to the cost of writing the log, even if the state is large. If disk space is low, a snapshot is taken
- * earlier. */
+/* A snapshot is due in three cases:
+ * - The log is at least as large as the newest snapshot. So the cost of snapshots stays in proportion to the cost of
+ *   writing the log, even if the state is large.
+ * - The state has shrunk, so that a snapshot frees at least as many bytes as it writes. Otherwise deleted data would
+ *   stay on the disk, and be loaded at each start, until as much was written again.
+ * - Disk space is low. */
 void snapshot_taker_run(struct snapshot_taker *taker) {
   struct raft_context *context = taker->context;
   const struct raft_node_snapshots *options = &context->options.snapshots;
@@ -240,15 +248,17 @@ void snapshot_taker_run(struct snapshot_taker *taker) {
   if (context->now_ms >= snapshot_taker_deadline_ms(taker)) submit(taker);
   bool caught_up = taker->kept_until > 0 && snapshot_sender_needed_after(taker->sender) >= taker->kept_until;
   if (caught_up || storage->ops->is_short(storage, covered)) cut_log(taker);
-  if (options->threshold == 0 || context->lacks_keys) return; /* without the keys, expected_bytes would be wrong */
-  if (taker->reserved_index != applied) storage->ops->reserve(storage, expected_bytes(taker));
-  taker->reserved_index = applied;
+  if (options->threshold == 0 || context->lacks_keys) return; /* without the keys, state_bytes would be wrong */
+  storage->ops->reserve(storage, reserve_bytes(taker));
   if (taker->view != NULL || context->now_ms < taker->retry_ms) return;
   uint64_t bytes = storage->log->ops->bytes(storage->log, covered + 1, applied);
   bool enough = applied - covered >= options->threshold || bytes >= options->threshold_bytes;
   /* A snapshot in the middle of the replay after a start would be outdated at once, and keep old values in memory. */
   bool is_replaying = applied < taker->start_last_index && applied < context->core.commit_index;
-  bool due = (enough && bytes >= context->snapshot_bytes && !is_replaying) || storage->ops->is_short(storage, applied);
+  bool has_grown = enough && bytes >= context->snapshot_bytes;
+  uint64_t stored = context->snapshot_bytes + bytes, next = state_bytes(taker);
+  bool has_shrunk = stored / 2 >= next && stored - next >= options->threshold_bytes;
+  bool due = ((has_grown || has_shrunk) && !is_replaying) || storage->ops->is_short(storage, applied);
   if (due && applied > covered) (void)snapshot_taker_begin(taker);
 }
 

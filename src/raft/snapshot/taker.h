@@ -18,13 +18,13 @@ struct snapshot_taker {
   struct raft_context *context;
   const struct snapshot_sender *sender;
 
-  uint64_t recorded_state_bytes; /* size of the state at the newest snapshot; 0: unknown */
-  uint64_t reserved_index;       /* index of the snapshot for which the storage has reserved space */
-  uint64_t kept_until;           /* the last entry that is kept only for members that are catching up; 0: none */
-  uint64_t start_last_index;     /* the last index of the log when the node started */
-  uint64_t retry_ms;             /* the earliest time for the next snapshot */
-  uint32_t failures;             /* number of failed snapshots since the last success */
-  bool failure_logged;           /* a failure was logged since the last success */
+  uint64_t measured_index;   /* the applied index for which `measured_bytes` holds */
+  uint64_t measured_bytes;   /* upper bound on the size of a snapshot at this index */
+  uint64_t kept_until;       /* the last entry that is kept only for members that are catching up; 0: none */
+  uint64_t start_last_index; /* the last index of the log when the node started */
+  uint64_t retry_ms;         /* the earliest time for the next snapshot */
+  uint32_t failures;         /* number of failed snapshots since the last success */
+  bool failure_logged;       /* a failure was logged since the last success */
 
   /* The snapshot that is being taken. The worker thread uses these members while `view` is set. */
   struct kvsm_snapshot *view; /* the state to write; NULL: no snapshot is being taken */
@@ -40,8 +40,9 @@ struct snapshot_taker {
   struct error err;
 
   struct pace pace;
-  uint64_t log_bytes; /* size of the log entries after `mark` when the snapshot began */
-  bool is_paused;     /* the next job waits for `pace` */
+  uint64_t log_bytes;       /* size of the log entries after `mark` when the snapshot began */
+  uint64_t unwritten_bytes; /* the part of `expected_bytes` that was not written when the last job ended */
+  bool is_paused;           /* the next job waits for `pace` */
 };
 
 /* Initializes `taker`, and removes the log entries that are no longer needed. */

@@ -17,6 +17,7 @@
  *   sm:members() -> the index of the configuration, and the encoded configuration if there is one
  *   sm:snapshot() -> text       sm:restore(text [, piece_bytes]) -> true | nil, message
  *   sm:snapshot_view() -> view  view:index()  view:write() -> text  view:release()
+ *   sm:snapshot_bytes_max() -> an upper bound on the size of sm:snapshot()
  *   sm:reclaim(steps) -> more   frees memory in small steps; `more` is true if there is more to do
  *   sm:close()
  *   kvsm.map() -> map           see lua_kvmap.h */
@@ -400,6 +401,13 @@ static int machine_stats(lua_State *L) {
 
 /* ---- snapshots ---- */
 
+static int machine_snapshot_bytes_max(lua_State *L) {
+  struct kvsm_stats stats;
+  kvsm_stats(check_machine(L), &stats);
+  lua_pushinteger(L, (lua_Integer)stats.snapshot_bytes_max);
+  return 1;
+}
+
 static enum status append_chunk(void *context, struct bytes chunk) {
   buffer_append_bytes(context, chunk);
   return STATUS_OK;
@@ -507,6 +515,7 @@ static const luaL_Reg machine_methods[] = {{"apply", machine_apply},
                                            {"members", machine_members},
                                            {"stats", machine_stats},
                                            {"snapshot", machine_snapshot},
+                                           {"snapshot_bytes_max", machine_snapshot_bytes_max},
                                            {"snapshot_view", machine_snapshot_view},
                                            {"restore", machine_restore},
                                            {"reclaim", machine_reclaim},
