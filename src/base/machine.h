@@ -19,6 +19,7 @@ struct machine {
               struct bytes line); /* borrows the line, which ends with a newline; may be NULL */
   const uint64_t *thresholds;     /* indexed by enum threshold (base/thresholds.h); NULL: those of production */
   struct machine_work work;
+  int64_t memory_bytes, memory_bytes_peak; /* see machine_count_memory */
 };
 
 extern _Thread_local struct machine *machine_of_thread; /* only for the functions of this header */
@@ -39,6 +40,15 @@ static inline void machine_count_work(uint64_t keys, uint64_t bytes) {
   if (machine == NULL) return;
   machine->work.keys += keys;
   machine->work.bytes += bytes;
+}
+
+/* Reports memory for the data of the state: a positive number when it is allocated, a negative one when it is freed.
+ * The real machine ignores the call. */
+static inline void machine_count_memory(int64_t bytes) {
+  struct machine *machine = machine_of_thread;
+  if (machine == NULL) return;
+  machine->memory_bytes += bytes;
+  if (machine->memory_bytes > machine->memory_bytes_peak) machine->memory_bytes_peak = machine->memory_bytes;
 }
 
 uint64_t machine_clock_ns(void); /* monotonic time */

@@ -39,9 +39,7 @@ static uint64_t local_us_at(const struct sim_node *node, uint64_t at_us) {
 
 /* Returns the processing time of the current turn so far. */
 static uint64_t spent_us(const struct sim_node *node) {
-  const struct sim_config *config = &node->world->config;
-  const struct machine_work *work = &node->machine.work;
-  return node->spent_us + (work->keys * config->key_ns + work->bytes * config->copy_ns) / 1000;
+  return node->spent_us + sim_work_us(node);
 }
 
 uint64_t sim_node_now_ms(const struct sim_node *node) {
@@ -170,6 +168,7 @@ static void on_applied(void *context, const struct log_entry *entry, const struc
   struct kvsm_stats stats;
   kvsm_stats(node->sm, &stats);
   spend(node, entry->command.len / BINARY_SPEEDUP);
+  node->backlog.applied_term = entry->term;
   sim_check_stepped(check, node->number, raft_node_core(node->raft));
   sim_check_applied(check, node->number, entry, result, stats.digest);
   struct kvsm_lease_stats leases;
@@ -328,6 +327,7 @@ static void turn(struct sim_node *node) {
   struct machine *outer = machine_use(&node->machine);
   io_loop_turn(node->loop, IO_TURN_NOWAIT);
   machine_use(outer);
+  sim_work_check(node);
   check_now(node);
   trace_state(node);
   sim_record_node(world, node->number);
@@ -383,7 +383,11 @@ void sim_node_init(struct sim_world *world, uint8_t number) {
   struct sim_node *node = &world->nodes[number];
   *node = (struct sim_node){.world = world,
                             .number = number,
-                            .machine = {clock_ns, wall_ms, draw, keep_line, world->config.thresholds, {0}},
+                            .machine = {.clock_ns = clock_ns,
+                                        .wall_ms = wall_ms,
+                                        .random = draw,
+                                        .log = keep_line,
+                                        .thresholds = world->config.thresholds},
                             .host = {.network = &world->network,
                                      .address = SIM_NETWORK + number + 1u,
                                      .wake_at = wake_at,
@@ -486,6 +490,8 @@ static void close_server(struct sim_node *node) {
 
 enum status sim_node_start(struct sim_node *node, struct error *err) {
   node->start++;
+  node->backlog = (struct sim_backlog){0};
+  node->machine.memory_bytes = 0;
   bool copies = !node->storage.damaged && !node->is_on_copy && sim_chance(&node->world->disk_random, COPY_PPM);
   node->next_copy = copies ? simdisk_clone(node->storage.files) : NULL;
   struct machine *outer = machine_use(&node->machine);

@@ -231,7 +231,9 @@ void sim_world_node(struct sim_world *world, uint8_t number, struct sim_node_vie
                                 .faulty = node->storage.faulty,
                                 .is_on_copy = node->is_on_copy,
                                 .disk_full = sim_storage_is_full(&node->storage),
-                                .disk_bytes = simdisk_used_bytes(node->storage.files)};
+                                .disk_bytes = simdisk_used_bytes(node->storage.files),
+                                .memory_bytes = (uint64_t)node->machine.memory_bytes,
+                                .memory_bytes_peak = (uint64_t)node->machine.memory_bytes_peak};
   if (!node->up) return;
   const struct raft_members *members = &raft_node_core(node->raft)->members;
   bool is_committed = members->is_founded && members->index <= raft_node_core(node->raft)->commit_index;
@@ -331,6 +333,8 @@ void sim_world_stats(const struct sim_world *world, struct sim_stats *out) {
                             .elections = world->check.elections,
                             .leader_changes = world->check.leader_changes,
                             .leases_expired = count_expired(world),
+                            .longest_work_us = world->longest_work_us,
+                            .longest_backlog_us = world->longest_backlog_us,
                             .snapshots = count_snapshots(world)};
   memcpy(out->faults, world->faults, sizeof out->faults);
   if (world->load != NULL) sim_load_stats(world->load, out);

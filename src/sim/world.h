@@ -54,10 +54,12 @@ struct sim_config {
   /* Time to read or write a byte of JSON. A byte of a log entry takes a quarter of this time. Simulations use small
    * values, so by default a byte is 256 times slower than in production: 4 kB take as long as 1 MiB does there. */
   uint32_t byte_ns;
-  uint32_t key_ns;  /* time for each key that the loop thread visits (machine_count_work) */
-  uint32_t copy_ns; /* time for each byte that it copies */
-  uint32_t sync_us; /* upper bound for the random time of a sync; other disk jobs take longer */
-  bool connections; /* messages travel over connections, as in production: see network.c */
+  uint32_t key_ns;       /* time for each key that the loop thread visits (machine_count_work) */
+  uint32_t copy_ns;      /* time for each byte that it copies */
+  uint32_t turn_work_ms; /* the time that these keys and bytes may take in one turn; 0: any */
+  uint32_t backlog_ms;   /* the time that a leader may need to apply what it has committed; 0: any */
+  uint32_t sync_us;      /* upper bound for the random time of a sync; other disk jobs take longer */
+  bool connections;      /* messages travel over connections, as in production: see network.c */
   struct sim_net net;
 };
 
@@ -70,11 +72,13 @@ struct sim_stats {
   uint64_t acked_writes; /* acknowledged writes; this and the next four counters only cover the load */
   uint64_t async_writes; /* number of asynchronous writes in acked_writes */
   uint64_t answered_reads;
-  uint64_t operations;      /* finished operations, with any outcome */
-  uint64_t unanswered;      /* requests that a client of the load or a node has not completed yet */
-  uint64_t load_operations; /* operations on keys that the load has begun; an mget counts once for each key */
-  uint64_t load_gap_us;     /* the longest time between two results of the load */
-  uint64_t leases_expired;  /* expired leases: the highest count among the running nodes */
+  uint64_t operations;         /* finished operations, with any outcome */
+  uint64_t unanswered;         /* requests that a client of the load or a node has not completed yet */
+  uint64_t load_operations;    /* operations on keys that the load has begun; an mget counts once for each key */
+  uint64_t load_gap_us;        /* the longest time between two results of the load */
+  uint64_t leases_expired;     /* expired leases: the highest count among the running nodes */
+  uint64_t longest_work_us;    /* the most time that one turn has spent on keys and bytes */
+  uint64_t longest_backlog_us; /* the most time that a leader has needed to apply what it had committed */
   struct raft_snapshot_metrics snapshots;
   uint64_t faults[SIM_FAULTS];
 };
@@ -113,11 +117,13 @@ uint64_t sim_world_random(struct sim_world *world, uint64_t bound); /* returns 0
 struct sim_node_view {
   bool up;
   bool paused;
-  bool faulty;         /* an injected fault makes disk calls fail, now or later */
-  bool failed;         /* the node has stopped, because its disk has failed or because it runs on an older copy */
-  bool is_on_copy;     /* the disk is an older copy, so the other nodes refuse this node's messages */
-  bool disk_full;      /* the node's log found no space for a spare segment */
-  uint64_t disk_bytes; /* size of all files */
+  bool faulty;           /* an injected fault makes disk calls fail, now or later */
+  bool failed;           /* the node has stopped, because its disk has failed or because it runs on an older copy */
+  bool is_on_copy;       /* the disk is an older copy, so the other nodes refuse this node's messages */
+  bool disk_full;        /* the node's log found no space for a spare segment */
+  uint64_t disk_bytes;   /* size of all files */
+  uint64_t memory_bytes; /* memory of the state's maps, including what views and replaced states keep */
+  uint64_t memory_bytes_peak; /* its maximum, over all starts */
 
   /* Only valid while the node is up: */
   bool votes; /* the node knows that its newest configuration is committed, and its disk is a voter in it */

@@ -156,6 +156,13 @@ struct sim_job {
   bool hangs; /* the job is due, but the disk hangs */
 };
 
+/* The measurement of the committed work that a leader has not applied (work.c). */
+struct sim_backlog {
+  uint64_t applied_term; /* the term of the last applied entry */
+  uint64_t index;        /* the commit index at the beginning of the measurement; 0: there is none */
+  uint64_t since_us;     /* the time that the node had spent on applying by then */
+};
+
 struct sim_node {
   struct sim_world *world;
   uint8_t number;
@@ -200,6 +207,7 @@ struct sim_node {
   uint64_t wake_us;      /* time of the next SIM_WAKE; UINT64_MAX: none */
   uint64_t wake;         /* its sequence number */
   uint64_t seen_state;   /* role, term and leader in the newest trace record */
+  struct sim_backlog backlog;
 };
 
 void sim_node_init(struct sim_world *world, uint8_t number);
@@ -220,6 +228,11 @@ void sim_node_resume(struct sim_node *node, enum io_virtual_turn first_turn);
 void sim_node_set_rate(struct sim_node *node, uint64_t rate_ppm);
 /* Advances the node's clock to `local_ms`. Has no effect if the clock already shows a later time. */
 void sim_node_set_clock(struct sim_node *node, uint64_t local_ms);
+
+/* ---- work.c ---- */
+
+uint64_t sim_work_us(const struct sim_node *node); /* the time for the counted work of the current turn so far */
+void sim_work_check(struct sim_node *node);        /* call this at the end of each turn */
 
 /* ---- loss.c ---- */
 
@@ -296,7 +309,8 @@ struct sim_world {
   uint64_t stop_at; /* number of the event before which runs stop; 0: none */
   uint64_t messages_count;
   uint64_t faults[SIM_FAULTS];
-  struct raft_snapshot_metrics snapshots; /* snapshot metrics, summed over the earlier starts of all nodes */
+  uint64_t longest_work_us, longest_backlog_us; /* see struct sim_stats */
+  struct raft_snapshot_metrics snapshots;       /* snapshot metrics, summed over the earlier starts of all nodes */
   struct io_network network;
   struct sim_clients scripts; /* the machine from which scripts send requests */
   struct sim_load *load;      /* owned; NULL: no load */

@@ -173,6 +173,8 @@ static void read_config(lua_State *L, struct sim_config *config) {
   config->byte_ns = lua_sim_field_u32(L, 1, "byte_ns", 1000);
   config->key_ns = lua_sim_field_u32(L, 1, "key_ns", 0);
   config->copy_ns = lua_sim_field_u32(L, 1, "copy_ns", 0);
+  config->turn_work_ms = lua_sim_field_u32(L, 1, "turn_work_ms", 0);
+  config->backlog_ms = lua_sim_field_u32(L, 1, "backlog_ms", 0);
   config->sync_us = lua_sim_field_u32(L, 1, "sync_us", 2000);
   lua_getfield(L, 1, "connections");
   config->connections = lua_toboolean(L, -1);
@@ -359,6 +361,8 @@ static int world_status(lua_State *L) {
   lua_set_boolean(L, "on_copy", view.is_on_copy);
   lua_set_boolean(L, "disk_full", view.disk_full);
   lua_set_integer(L, "disk_bytes", view.disk_bytes);
+  lua_set_integer(L, "memory_bytes", view.memory_bytes);
+  lua_set_integer(L, "memory_bytes_peak", view.memory_bytes_peak);
   lua_set_boolean(L, "votes", view.votes);
   if (!view.up) return 1;
   lua_set_raft_status(L, &view.status);
@@ -455,6 +459,8 @@ static int world_stats(lua_State *L) {
   lua_set_integer(L, "load_operations", stats.load_operations);
   lua_set_integer(L, "load_gap_us", stats.load_gap_us);
   lua_set_integer(L, "leases_expired", stats.leases_expired);
+  lua_set_integer(L, "longest_work_us", stats.longest_work_us);
+  lua_set_integer(L, "longest_backlog_us", stats.longest_backlog_us);
   push_snapshots(L, &stats.snapshots);
   lua_setfield(L, -2, "snapshots");
   lua_createtable(L, 0, SIM_FAULTS);

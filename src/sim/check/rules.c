@@ -45,6 +45,8 @@ static const struct {
     [SIM_RULE_REPLIES] = {"replies", "Every request gets a reply with a known status."},
     [SIM_RULE_STORAGE] = {"storage", "Only a disk fault can make a node stop or fail to start. A node's log contains "
                                      "the entries that the node has written."},
+    [SIM_RULE_WORK] = {"work", "The work of one turn has a bound, whatever the size of the data. So has the work that "
+                               "a leader has committed, but not applied."},
 };
 
 const char *sim_rule_name(enum sim_rule rule) {
