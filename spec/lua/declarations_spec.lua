@@ -164,6 +164,7 @@ describe("each declared function", function()
       :gmatch '"([%l%d_]+)"' do
       read[name] = true
     end
+    for name in source_of("src", "%.[ch]$"):gmatch "THRESHOLD_([%u_]+)" do read[name:lower()] = true end
     local function check(name, parameters)
       each_option_table(parameters, function(fields)
         for field in pairs(fields) do assert(read[field], ("%s: no code reads %s"):format(name, field)) end
