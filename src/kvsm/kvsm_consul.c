@@ -61,7 +61,8 @@ static bool end_session_part(struct kvsm_state *state, uint64_t index, struct se
 }
 
 bool kvsm_has_due_sessions(const struct kvsm_state *state, uint64_t time_ms) {
-  return sessions_count_due(&state->sessions, time_ms, 1) > 0;
+  struct session_timer timer;
+  return sessions_first_timer(&state->sessions, &timer) && timer.deadline_ms < time_ms;
 }
 
 bool kvsm_end_due_sessions(struct kvsm *sm, uint64_t index) {
@@ -78,6 +79,8 @@ bool kvsm_end_due_sessions(struct kvsm *sm, uint64_t index) {
     } else if (end_session_part(state, index, timer.id, CHANGE_EXPIRE, &work)) {
       sm->sessions_expired++;
     } else {
+      /* This session is the last one, so that writes get their turn between large sessions. */
+      if (state->level >= SESSION_ENDINGS_LEVEL) sm->parts.timers = PART_ITEMS - 1;
       return false;
     }
   }

@@ -184,6 +184,13 @@ uint64_t leases_count_endings(const struct leases *leases, uint64_t work_max, ui
   return commands;
 }
 
+bool leases_next_due(const struct leases *leases, struct kvmap_cursor *cursor, uint64_t time_ms, struct lease *out) {
+  struct bytes key, nothing;
+  if (!kvmap_next(cursor, &key, &nothing) || load_big(key.data) >= time_ms) return false;
+  CHECK(leases_find(leases, load_big(key.data + ID_BYTES), out));
+  return true;
+}
+
 /* ---- keys of leases ---- */
 
 uint64_t leases_of_key(const struct leases *leases, struct bytes key) {

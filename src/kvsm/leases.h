@@ -78,6 +78,9 @@ bool leases_first(const struct leases *leases, uint64_t *id, uint64_t *deadline_
 /* Returns about how many commands are needed to end the leases whose deadline has passed, if a command ends
  * `work_max` leases and keys, or one larger lease. Stops counting at `commands_max`. */
 uint64_t leases_count_endings(const struct leases *leases, uint64_t work_max, uint64_t commands_max);
+/* Returns the lease at a cursor on LEASES_BY_DEADLINE, and moves to the next one. Returns false at the end, and if the
+ * deadline of the lease is not before `time_ms`. */
+bool leases_next_due(const struct leases *leases, struct kvmap_cursor *cursor, uint64_t time_ms, struct lease *out);
 
 /* Returns the lease of a key; 0: none. */
 uint64_t leases_of_key(const struct leases *leases, struct bytes key);

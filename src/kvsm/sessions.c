@@ -66,7 +66,7 @@ static void move_timer(struct sessions *sessions, bool is_delay, struct bytes na
   if (to_ms != 0) kvmap_put(timers, timer_key(sessions, to_ms, is_delay, name), no_bytes);
 }
 
-static bool next_timer(struct kvmap_cursor *cursor, struct session_timer *out) {
+bool sessions_next_timer(struct kvmap_cursor *cursor, struct session_timer *out) {
   struct bytes key, nothing;
   if (!kvmap_next(cursor, &key, &nothing)) return false;
   *out = (struct session_timer){.deadline_ms = __builtin_bswap64(le_load(key.data, TIME_BYTES)),
@@ -82,7 +82,7 @@ static bool next_timer(struct kvmap_cursor *cursor, struct session_timer *out) {
 bool sessions_first_timer(const struct sessions *sessions, struct session_timer *out) {
   struct kvmap_cursor cursor;
   kvmap_seek(sessions->maps[SESSIONS_TIMERS], no_bytes, &cursor);
-  return next_timer(&cursor, out);
+  return sessions_next_timer(&cursor, out);
 }
 
 uint64_t sessions_count_due(const struct sessions *sessions, uint64_t time_ms, uint64_t max) {
@@ -90,7 +90,7 @@ uint64_t sessions_count_due(const struct sessions *sessions, uint64_t time_ms, u
   struct session_timer timer;
   uint64_t count = 0;
   kvmap_seek(sessions->maps[SESSIONS_TIMERS], no_bytes, &cursor);
-  while (count < max && next_timer(&cursor, &timer) && timer.deadline_ms < time_ms)
+  while (count < max && sessions_next_timer(&cursor, &timer) && timer.deadline_ms < time_ms)
     count++;
   return count;
 }

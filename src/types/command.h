@@ -90,11 +90,12 @@ static inline bool op_is_consul(enum op_type op) {
  * (spec/kvsm/level_*_spec.lua). */
 enum { COMMAND_LEVEL = 6 };
 enum {
-  MEMBERS_SEQ_LEVEL = 3,  /* the command level that an OP_MEMBERS with a client_id needs */
-  FINGERPRINT_LEVEL = 4,  /* the command level that a command with a fingerprint needs */
-  LEASE_GUESTS_LEVEL = 4, /* the command level from which a lease can have guests (kvsm/leases.h) */
-  SESSIONS_LEVEL = 5,     /* the command level that the commands for Consul's API need */
-  ADD_LEVEL = 5           /* the command level that OP_ADD and TXN_ADD need */
+  MEMBERS_SEQ_LEVEL = 3,     /* the command level that an OP_MEMBERS with a client_id needs */
+  FINGERPRINT_LEVEL = 4,     /* the command level that a command with a fingerprint needs */
+  LEASE_GUESTS_LEVEL = 4,    /* the command level from which a lease can have guests (kvsm/leases.h) */
+  SESSIONS_LEVEL = 5,        /* the command level that the commands for Consul's API need */
+  SESSION_ENDINGS_LEVEL = 6, /* the command level from which an OP_TIME ends at most one large session */
+  ADD_LEVEL = 5              /* the command level that OP_ADD and TXN_ADD need */
 };
 
 const char *op_type_name(enum op_type op);     /* "put", "mdelete", ...; "unknown" for an invalid op */
@@ -195,6 +196,9 @@ void command_append_leased_item(struct buffer *items, uint64_t lease, struct byt
 
 static inline bool command_is_members(struct bytes encoded) {
   return encoded.len > 1 && encoded.data[1] == OP_MEMBERS;
+}
+static inline bool command_is_tokens(struct bytes encoded) {
+  return encoded.len > 1 && encoded.data[1] == OP_TOKENS;
 }
 /* Returns an upper bound on the number of leases or sessions that the command grants, renews or uses. Unless this is 0,
  * the command needs an exact cluster time. Takes constant time. */
