@@ -464,6 +464,7 @@ static enum status open_server(struct sim_node *node, struct error *err) {
   enum status status =
       node->copy_starts++ > 0 && node->is_on_copy ? datadir_reset_starts(node->probe.disk, err) : STATUS_OK;
   if (status == STATUS_OK) status = server_open(node->server, err);
+  node->machine.work = (struct machine_work){0}; /* a worker thread opens the data directory */
   if (status != STATUS_OK) return status;
   kvsm_stats(node->sm, &stats);
   if (stats.last_applied < node->storage.ledger.published.index)
@@ -503,7 +504,6 @@ enum status sim_node_start(struct sim_node *node, struct error *err) {
     return status;
   }
   node->raft = server_raft(node->server);
-  node->machine.work = (struct machine_work){0};
   if (copies) keep_copy(node);
   node->up = true;
   node->paused = node->is_stopping = node->has_stopped = false;
