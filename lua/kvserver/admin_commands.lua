@@ -265,7 +265,10 @@ local NO_SNAPSHOT <const> = {
   overloaded = "another snapshot is being taken, or a large command is being applied; try again",
   invalid = "the newest snapshot covers all applied entries", io = "the node has failed, or is stopping",
 }
-local NO_TRANSFER <const> = { not_found = "expected the id of a voter", invalid = "this node is already the leader" }
+local NO_TRANSFER <const> = {
+  not_found = "expected the id of a voter", invalid = "this node is already the leader",
+  overloaded = "this member cannot serve as the leader now; its /readyz names the cause; wait, or choose another one",
+}
 
 local function raft_snapshot(context)
   local begun <const>, why = context.node:snapshot()

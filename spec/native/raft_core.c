@@ -185,7 +185,7 @@ static const char *const event_names[] = {
     [RAFT_EVENT_READ] = "read",           [RAFT_EVENT_FLUSH] = "flush",       [RAFT_EVENT_SYNCED] = "synced",
     [RAFT_EVENT_PEER_DOWN] = "peer_down", [RAFT_EVENT_TRANSFER] = "transfer", [RAFT_EVENT_LEARN] = "learn",
     [RAFT_EVENT_SNAPSHOT] = "snapshot",   [RAFT_EVENT_DISK] = "disk",         [RAFT_EVENT_CHANGE] = "change",
-    [RAFT_EVENT_MEMBERS] = "members",     [RAFT_EVENT_HANG] = "hang",         [RAFT_EVENT_DISK + 1] = NULL};
+    [RAFT_EVENT_MEMBERS] = "members",     [RAFT_EVENT_FITNESS] = "fitness",   [RAFT_EVENT_DISK + 1] = NULL};
 
 static enum raft_event_type check_event_type(lua_State *L) {
   lua_getfield(L, 2, "type");
@@ -231,7 +231,8 @@ static void check_event(lua_State *L, const struct core_handle *core, struct raf
                                .index = lua_raft_integer(L, 2, "index"),
                                .term = lua_raft_integer(L, 2, "term"),
                                .disk_full = lua_raft_boolean(L, 2, "disk_full"),
-                               .disk_hangs = lua_raft_boolean(L, 2, "disk_hangs")};
+                               .disk_hangs = lua_raft_boolean(L, 2, "disk_hangs"),
+                               .is_unfit = lua_raft_boolean(L, 2, "is_unfit")};
   if (event->now_ms < raft->now_ms) luaL_error(L, "now: expected a time that is not earlier than the previous time");
   if (event->type == RAFT_EVENT_SYNCED && event->sync >= raft->sync_next)
     luaL_error(L, "sync: expected the number of an earlier sync");

@@ -42,6 +42,7 @@
  *     These functions start a request. They return the number of the request, or nil and the name of an error.
  *   node:outcome(number) -> status, index, result      returns nothing while the request is in progress
  *   node:cancel(number)
+ *   node:leave()                                       see raft_node_leave
  *   node:transfer(n)  node:create_snapshot()           return true, or nil and the name of a status
  *
  * State:
@@ -425,6 +426,11 @@ static int node_peer_down(lua_State *L) {
   return 0;
 }
 
+static int node_leave(lua_State *L) {
+  raft_node_leave(check_node(L)->node);
+  return 0;
+}
+
 static int node_transfer(lua_State *L) {
   struct node_handle *handle = check_node(L);
   struct node_address target = address_of((uint64_t)luaL_checkinteger(L, 2));
@@ -712,6 +718,7 @@ static const luaL_Reg node_methods[] = {{"jobs_count", node_jobs_count},
                                         {"synced", node_synced},
                                         {"peer_down", node_peer_down},
                                         {"transfer", node_transfer},
+                                        {"leave", node_leave},
                                         {"propose", node_propose},
                                         {"read", node_read},
                                         {"wait_applied", node_wait_applied},

@@ -65,6 +65,8 @@ uint64_t raft_node_deadline_ms(const struct raft_node *node);
  * - STATUS_NOT_LEADER: this node has failed, does not lead, or is already transferring the leadership; or the cluster
  *   has a fixed leader. */
 enum status raft_node_transfer(struct raft_node *node, const char *id, uint64_t now_ms);
+/* Notes that the node will stop soon, so that it does not become the leader. It still votes and stores entries. */
+void raft_node_leave(struct raft_node *node);
 /* Takes a snapshot now, even if the threshold is not reached. Errors:
  * - STATUS_OVERLOADED: another snapshot is being taken, or a large command is only partly applied.
  * - STATUS_INVALID: the newest snapshot already covers all applied entries.

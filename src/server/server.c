@@ -168,6 +168,7 @@ void server_stop(struct server *server, uint32_t grace_ms, void (*stopped)(void 
   server->stop_deadline_ms = now_ms + grace_ms;
   /* Reports `stopping` on /readyz first, so that load balancers have time to choose another node. */
   httpapi_set_stopping(server->api);
+  raft_node_leave(server->raft);
   server->is_transferring = transfer_leadership(server, now_ms);
   if (!server->is_transferring) {
     drain(server);
@@ -554,6 +555,9 @@ enum status server_create_snapshot(struct server *server) {
 }
 
 enum status server_transfer(struct server *server, const char *id) {
+  const struct member *target = members_find(raft_node_members(server->raft), id);
+  bool is_voter = target != NULL && target->role == MEMBER_VOTER;
+  if (is_voter && raft_reports_unfit(raft_node_core(server->raft), target->number)) return STATUS_OVERLOADED;
   io_loop_wake(server->loop);
   return raft_node_transfer(server->raft, id, io_loop_now_ms(server->loop));
 }

@@ -69,7 +69,8 @@ struct distributedkv *server_dkv(struct server *server);
 
 /* Takes a snapshot now. The errors are those of raft_node_create_snapshot (raft/node.h). */
 enum status server_create_snapshot(struct server *server);
-/* Transfers the leadership to the member `id`. The errors are those of raft_node_transfer (raft/node.h). */
+/* Transfers the leadership to the member `id`. STATUS_OVERLOADED: this member has reported that it cannot serve. The
+ * other errors are those of raft_node_transfer (raft/node.h). */
 enum status server_transfer(struct server *server, const char *id);
 /* Returns this node's current membership configuration, borrowed. Its `cluster` field is 0 if the node has no
  * configuration yet. */

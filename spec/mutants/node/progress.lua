@@ -28,7 +28,7 @@ return {
     name = "hung-leader-stays", seen = "this project",
     bug = "a leader whose disk hangs keeps its leadership",
     expect = { "liveness" },
-    edits = { { CORE .. "leader.c", "!raft->disk_full && !raft->disk_hangs", "!raft->disk_full" } },
+    edits = { { CORE .. "leader.c", "= raft->disk_full || raft->disk_hangs;", "= raft->disk_full;" } },
   },
   {
     name = "pause-counts-as-hang", seen = "this project",

@@ -34,8 +34,8 @@ describe("a node", function()
   it("sends and answers pre-vote requests without waiting for the disk", function()
     local c = cluster.new()
     for number = 1, 3 do c:slow_disk(number) end
-    c:give { type = "vote", from = 3, to = 1, term = 4 }
-    c:give { type = "vote", from = 3, to = 2, term = 4 }
+    c:give { type = "append", from = 3, to = 1, term = 4 }
+    c:give { type = "append", from = 3, to = 2, term = 4 }
     c:advance(1000)
     c:timeout(1, 0)
     c:deliver { pre = true }

@@ -223,6 +223,17 @@ describe("the binary format of Raft messages", function()
     end
   end)
 
+  it("keeps `unfit` in the byte of `disk_full`, so that older versions can decode a reply without it", function()
+    for flags = 0, 3 do
+      local message <const> = { type = "append_reply", from = 2, to = 1, term = 1, success = true }
+      message.disk_full, message.unfit = flags & 1 > 0, flags > 1
+      local body <const> = raftrpc.encode("binary", cluster, message)
+      assert.same({ 116, flags }, { #body, body:byte(-17) })
+      local decoded <const> = raftrpc.decode("binary", cluster, "append_reply", body)
+      assert.same({ message.disk_full, message.unfit }, { decoded.disk_full, decoded.unfit or false })
+    end
+  end)
+
   it("contains a snapshot piece unchanged", function()
     local body = raftrpc.encode("binary", cluster, rpc.messages.install, rpc.piece)
     assert.equal(("<s4"):pack(rpc.piece), body:sub(-#rpc.piece - 4))

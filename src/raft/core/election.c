@@ -6,6 +6,10 @@
  * 3. If a majority votes for the node, it becomes the LEADER. If the node gets no majority in step 2 or 3, it tries
  *    again at the next election timeout. This timeout is random.
  *
+ * A slow disk can make an election take longer than the timeout. It must still end, so:
+ * - While a node stores its vote, it starts no election and grants no pre-vote. The time does not count for its timer.
+ * - A candidate that has timed out still counts the votes of its term, until it begins a new term.
+ *
  * A cluster is founded by an election that needs the votes of all founders. The winner is the first leader (leader.c).
  * Founders whose log already belongs to a cluster refuse their vote.
  *
@@ -32,11 +36,19 @@ bool raft_may_campaign(const struct raft *raft) {
 void raft_reset_election_timer(struct raft *raft) {
   uint64_t range = raft->config.election_max_ms - raft->config.election_min_ms;
   raft->election_deadline_ms = raft->now_ms + raft->config.election_min_ms + raft->random % range;
-  /* Learners, readers and nodes with a full disk wait longer, so that a voter with free disk space wins. */
-  if (raft->disk_full || is_learner_or_reader(raft)) raft->election_deadline_ms += raft->config.election_max_ms;
+  /* Learners, readers, unfit nodes and nodes with a full disk wait longer, so that a voter that can serve wins. */
+  bool yields = raft->disk_full || raft->is_unfit || is_learner_or_reader(raft);
+  if (yields) raft->election_deadline_ms += raft->config.election_max_ms;
   /* If no other node can lead, the election begins at once. */
   bool leads_without_votes = raft->members.fixed_leader == raft->config.self && !raft_is_founding(raft);
   if (leads_without_votes || raft_can_decide(raft, raft_own_bit(raft))) raft->election_deadline_ms = raft->now_ms;
+}
+
+/* Starts the timer again if the disk has used up a noticeable part of it. */
+void raft_vote_stored(struct raft *raft) {
+  raft->is_storing_vote = false;
+  if (raft->election_deadline_ms + raft->config.heartbeat_ms < raft->now_ms + raft->config.election_min_ms)
+    raft_reset_election_timer(raft);
 }
 
 bool raft_leader_is_alive(const struct raft *raft) {
@@ -57,6 +69,7 @@ void raft_become_follower(struct raft *raft, struct raft_output *out, uint64_t t
   if (raft->role != RAFT_FOLLOWER || raft->leader != leader) out->leader_changed = true;
   if (raft->role == RAFT_LEADER) raft->verified_index = raft->commit_index;
   raft->role = RAFT_FOLLOWER;
+  raft->earlier_votes = 0;
   raft->leader = leader;
   raft->transfer_to = RAFT_NONE;
 }
@@ -118,6 +131,7 @@ void raft_election_timeout(struct raft *raft, struct raft_output *out) {
     return;
   }
   raft_reset_election_timer(raft);
+  if (raft->role == RAFT_CANDIDATE) raft->earlier_votes = raft->votes;
   if (raft->role != RAFT_PRE_CANDIDATE || raft->leader != RAFT_NONE) out->leader_changed = true;
   raft->role = RAFT_PRE_CANDIDATE;
   raft->leader = RAFT_NONE;
@@ -152,6 +166,7 @@ void raft_handle_pre_vote(struct raft *raft, const struct raft_message *message,
   struct raft_message *reply = vote_reply(raft, message, out);
   reply->as.vote_reply.granted =
       message->term > raft->hard_state.term && !raft_leader_is_alive(raft) && log_is_acceptable(raft, message);
+  if (raft->is_storing_vote) reply->as.vote_reply.granted = false;
 }
 
 void raft_handle_vote(struct raft *raft, const struct raft_message *message, struct raft_output *out) {
@@ -171,6 +186,12 @@ void raft_handle_vote_reply(struct raft *raft, const struct raft_message *messag
   enum raft_role asking = reply->pre ? RAFT_PRE_CANDIDATE : RAFT_CANDIDATE;
   uint64_t asked_term = raft->hard_state.term + (reply->pre ? 1 : 0);
   int position = raft_position_of(&raft->members, message->from);
+  bool is_late = !reply->pre && reply->granted && reply->vote_term == asked_term && raft->earlier_votes != 0;
+  if (is_late) { /* the election of this term is still going on */
+    raft->role = RAFT_CANDIDATE;
+    raft->votes = raft->earlier_votes;
+    raft->earlier_votes = 0;
+  }
   if (raft->role != asking || reply->vote_term != asked_term || !reply->granted || position < 0) return;
   raft->votes |= UINT64_C(1) << position;
   if (!raft_can_decide(raft, raft->votes)) return;

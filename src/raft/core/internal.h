@@ -42,6 +42,7 @@ static inline uint64_t raft_max(uint64_t a, uint64_t b) {
 
 void raft_become_follower(struct raft *raft, struct raft_output *out, uint64_t term, uint64_t leader);
 void raft_reset_election_timer(struct raft *raft);
+void raft_vote_stored(struct raft *raft);
 void raft_election_timeout(struct raft *raft, struct raft_output *out);
 bool raft_may_campaign(const struct raft *raft);
 /* Returns true if this node knows of a leader that is alive. The node then refuses to vote (thesis 4.2.3, 9.6), unless

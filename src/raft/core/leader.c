@@ -102,15 +102,33 @@ bool raft_has_contact(const struct raft *raft) {
   return raft_can_decide(raft, members);
 }
 
+/* How well a peer would do as the leader, worst first. */
+enum rank { RANK_FULL, RANK_UNFIT, RANK_UNKNOWN, RANK_SERVES };
+
+static enum rank rank_of(const struct raft_peer *peer) {
+  if (peer->disk_full) return RANK_FULL;
+  if (peer->is_unfit || peer->state == RAFT_PEER_SNAPSHOT) return RANK_UNFIT;
+  return peer->state == RAFT_PEER_REPLICATE && peer->match_index > 0 ? RANK_SERVES : RANK_UNKNOWN;
+}
+
+static bool is_better_successor(const struct raft_peer *peer, const struct raft_peer *other) {
+  if (rank_of(peer) != rank_of(other)) return rank_of(peer) > rank_of(other);
+  if (peer->match_index != other->match_index) return peer->match_index > other->match_index;
+  return peer->contact_ms > other->contact_ms;
+}
+
+bool raft_reports_unfit(const struct raft *raft, uint64_t peer) {
+  int position = raft_position_of(&raft->members, peer);
+  return raft_leads(raft) && position >= 0 && (raft->peers[position].is_unfit || raft->peers[position].disk_full);
+}
+
 uint64_t raft_successor(const struct raft *raft, uint64_t round) {
   const struct raft_peer *best = NULL;
   for (uint8_t i = 0; i < raft->members.count && raft_leads(raft); i++) {
     const struct raft_peer *peer = &raft->peers[i];
     if (is_self(raft, i) || raft->members.list[i].role != MEMBER_VOTER) continue;
     if (peer->acked_round < round || raft->now_ms - peer->contact_ms >= raft->config.election_min_ms) continue;
-    if (best == NULL || peer->match_index > best->match_index ||
-        (peer->match_index == best->match_index && peer->contact_ms > best->contact_ms))
-      best = peer;
+    if (best == NULL || is_better_successor(peer, best)) best = peer;
   }
   return best == NULL ? RAFT_NONE : raft->members.list[best - raft->peers].number;
 }
@@ -285,6 +303,7 @@ void raft_set_members(struct raft *raft, const struct raft_members *members, str
   memcpy(raft->peers, peers, members->count * sizeof peers[0]);
   raft->members = *members;
   raft->votes = votes;
+  raft->earlier_votes = 0;
   if (raft->role != RAFT_LEADER)
     raft_reset_election_timer(raft);
   else if (raft_is_founding(raft) && !same)
@@ -297,20 +316,21 @@ void raft_set_members(struct raft *raft, const struct raft_members *members, str
 
 /* Transfers the leadership if this node should not lead, for one of these reasons:
  * - It is not a voter.
- * - Its disk is full or hangs, and a majority of the voters has free space. */
+ * - Its disk is full or hangs, and a majority of the voters has free space.
+ * - It is unfit, and another voter can serve. */
 static void give_up_leadership(struct raft *raft, struct raft_output *out) {
-  if (is_voter(raft) && !raft->disk_full && !raft->disk_hangs) return;
-  uint64_t with_space = 0;
-  int best = -1;
+  bool has_bad_disk = raft->disk_full || raft->disk_hangs;
+  if (is_voter(raft) && !has_bad_disk && !raft->is_unfit) return;
+  uint64_t successor = raft_successor(raft, 0), with_space = 0;
+  if (successor == RAFT_NONE) return;
   for (uint8_t i = 0; i < raft->members.count; i++) {
     const struct raft_peer *peer = &raft->peers[i];
-    if (is_self(raft, i) || raft->members.list[i].role != MEMBER_VOTER || peer->disk_full) continue;
-    if (raft->now_ms - peer->contact_ms >= raft->config.election_min_ms) continue;
-    with_space |= bit(i);
-    if (best < 0 || peer->match_index > raft->peers[best].match_index) best = i;
+    if (!is_self(raft, i) && !peer->disk_full && raft->now_ms - peer->contact_ms < raft->config.election_min_ms)
+      with_space |= bit(i);
   }
-  if (best >= 0 && (!is_voter(raft) || raft_can_decide(raft, with_space)))
-    raft_transfer(raft, raft->members.list[best].number, out);
+  enum rank rank = rank_of(&raft->peers[raft_position_of(&raft->members, successor)]);
+  bool helps = has_bad_disk ? raft_can_decide(raft, with_space) : rank == RANK_SERVES;
+  if (is_voter(raft) ? helps : rank != RANK_FULL) raft_transfer(raft, successor, out);
 }
 
 /* Adds the delay of a late heartbeat to the contact times of the peers. During this delay, the leader was paused or
@@ -536,7 +556,12 @@ void raft_handle_append_reply(struct raft *raft, const struct raft_message *mess
   struct raft_peer *peer = &raft->peers[position];
   const struct raft_append_reply *reply = &message->as.append_reply;
   peer->contact_ms = raft->now_ms;
-  if (reply->round >= peer->acked_round) peer->disk_full = reply->disk_full;
+  if (reply->round >= peer->acked_round) {
+    /* If the target of a transfer has just become unfit, writes need not wait for the end of the transfer. */
+    if (reply->is_unfit && !peer->is_unfit && raft->transfer_to == message->from) raft->transfer_to = RAFT_NONE;
+    peer->disk_full = reply->disk_full;
+    peer->is_unfit = reply->is_unfit;
+  }
   if (reply->round <= raft->round) peer->acked_round = raft_max(peer->acked_round, reply->round);
   raft->confirmed_round = raft_max(raft->confirmed_round, decided_value(raft, raft->round, true));
   if (peer->start != message->start) restarted(raft, peer, message->start);

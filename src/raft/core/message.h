@@ -49,6 +49,7 @@ struct raft_append_reply {
   uint64_t conflict_term;  /* refusal: the term of the entry at conflict_index; 0: the log is too short */
   uint64_t round;          /* round of the request; 0 if the request has an earlier term */
   bool disk_full;          /* the sender's disk has no space for entries */
+  bool is_unfit;           /* the sender could not serve clients as the leader (raft/fitness.h) */
   uint64_t digest_index;   /* the newest index with a digest (raft/digests.h); 0: none */
   uint64_t digest;         /* digest of the sender's state after this index */
 };

@@ -83,6 +83,8 @@ void raft_set_hard_state(struct raft *raft, struct raft_output *out, uint64_t te
   *state = (struct raft_hard_state){term, voted_for};
   out->hard_state_changed = true;
   raft->term_sync = raft_sync_number(raft, out);
+  raft->is_storing_vote = voted_for != RAFT_NONE;
+  raft->earlier_votes = 0;
 }
 
 void raft_advance_commit(struct raft *raft, uint64_t index) {
@@ -118,10 +120,14 @@ void raft_init(struct raft *raft, const struct raft_config *config, const struct
   raft_reset_election_timer(raft);
 }
 
+static uint64_t election_deadline(const struct raft *raft) {
+  return raft_may_campaign(raft) && !raft->is_storing_vote ? raft->election_deadline_ms : UINT64_MAX;
+}
+
 static void timeout(struct raft *raft, struct raft_output *out) {
   if (raft->role == RAFT_LEADER) {
     raft_leader_timeout(raft, out);
-  } else if (raft_may_campaign(raft) && raft->now_ms >= raft->election_deadline_ms) {
+  } else if (raft->now_ms >= election_deadline(raft)) {
     raft_election_timeout(raft, out);
   }
 }
@@ -212,6 +218,7 @@ static void handle_message(struct raft *raft, const struct raft_message *message
 static void synced(struct raft *raft, uint64_t sync, uint64_t index, struct raft_output *out) {
   CHECK(sync < raft->sync_next);
   raft->synced = raft_max(raft->synced, sync);
+  if (raft->is_storing_vote && sync >= raft->term_sync) raft_vote_stored(raft);
   if (raft->truncate_low != 0) {
     if (sync >= raft->truncate_sync) {
       raft->truncate_low = 0;
@@ -234,7 +241,7 @@ static uint64_t deadline(const struct raft *raft) {
     if (raft->transfer_to == RAFT_NONE) return raft->heartbeat_deadline_ms;
     return raft_min(raft->heartbeat_deadline_ms, raft->transfer_deadline_ms);
   }
-  return raft_may_campaign(raft) ? raft->election_deadline_ms : UINT64_MAX;
+  return election_deadline(raft);
 }
 
 static void dispatch(struct raft *raft, const struct raft_event *event, struct raft_output *out) {
@@ -275,8 +282,9 @@ static void dispatch(struct raft *raft, const struct raft_event *event, struct r
   case RAFT_EVENT_SNAPSHOT:
     raft_snapshot(raft, event->index, event->term, out);
     break;
-  case RAFT_EVENT_HANG:
+  case RAFT_EVENT_FITNESS:
     raft->disk_hangs = event->disk_hangs;
+    raft->is_unfit = event->is_unfit;
     break;
   case RAFT_EVENT_DISK:
     raft->disk_full = event->disk_full;

@@ -135,7 +135,7 @@ enum raft_event_type {
   RAFT_EVENT_TRANSFER,  /* transfer the leadership to `peer` (3.10) */
   RAFT_EVENT_LEARN,     /* a read reply has shown that the leader of `term` has committed `index` */
   RAFT_EVENT_SNAPSHOT,  /* a snapshot up to the entry (`index`, `term`) is durable on this node */
-  RAFT_EVENT_HANG,      /* this leader's disk hangs, or no longer does; see `disk_hangs` */
+  RAFT_EVENT_FITNESS,   /* `disk_hangs` or `is_unfit` has changed */
   RAFT_EVENT_DISK       /* the disk has become full, or has space for entries again; see `disk_full` */
 };
 
@@ -152,6 +152,7 @@ struct raft_event {
   uint64_t term;
   bool disk_full;
   bool disk_hangs;
+  bool is_unfit;
   /* FLUSH: for each member, about how many bytes of entries it may get, in one message. UINT64_MAX, or a NULL array:
    * only the member's window limits the entries. */
   const uint64_t *allowance;
@@ -229,6 +230,7 @@ struct raft_peer {
   uint64_t probe_round; /* round of the newest probe; refusals from earlier rounds are ignored */
   bool heartbeat_due;
   bool disk_full;      /* the peer's last reply reported a full disk */
+  bool is_unfit;       /* the peer's last reply reported that it could not serve as the leader */
   uint64_t entries_ms; /* REPLICATE: when the last entries were sent */
   uint64_t check_ms;   /* REPLICATE: when to check whether these entries have arrived */
   uint32_t window;     /* REPLICATE: how many messages with entries can be in flight, 1 .. inflight_max */
@@ -262,6 +264,8 @@ struct raft {
   uint64_t leader_contact_ms; /* follower: time of the last message from the leader; 0: none */
   uint64_t heartbeat_deadline_ms;
   uint64_t votes; /* candidate, pre-candidate: the members that granted their vote, one bit per index in members.list */
+  uint64_t earlier_votes; /* pre-candidate: its votes in the current term, if it was a candidate in it; otherwise 0 */
+  bool is_storing_vote;   /* the vote in hard_state is not durable yet */
 
   uint64_t term_first_index; /* leader: index of the no-op entry of its term */
   uint64_t voters_index;     /* leader: index of its last entry that has changed the voters; 0: none */
@@ -271,6 +275,7 @@ struct raft {
   bool transfer_sent;
   bool disk_full;  /* this node has no space for entries */
   bool disk_hangs; /* this node's disk makes no progress, so another voter should lead */
+  bool is_unfit;   /* this node could not serve clients as the leader now (raft/fitness.h) */
   uint64_t transfer_deadline_ms;
   uint64_t now_ms;
   uint64_t random;
@@ -292,8 +297,11 @@ bool raft_has_contact(const struct raft *raft);
  * target must be a voter that has replied
  * - within the shortest election timeout, and
  * - to the read round `round` (0: any round).
- * The voter with the longest log is chosen. If several have the same length, the one that replied last is chosen. */
+ * Voters that can serve clients come first, then voters with free disk space. Among equals, the voter with the longest
+ * log is chosen, and then the one that replied last. */
 uint64_t raft_successor(const struct raft *raft, uint64_t round);
+/* Returns whether `peer` has told this leader that it could not serve clients, or that its disk is full. */
+bool raft_reports_unfit(const struct raft *raft, uint64_t peer);
 /* Returns whether this leader should return to the configuration `settled`, because the last change cannot be
  * committed: too few voters reply. See raft_change in leader.c. */
 bool raft_must_take_back(const struct raft *raft);

@@ -239,12 +239,18 @@ static void hand_over(struct member_request *request, const struct member *self)
   }
 }
 
-/* Transfers the leadership to `member` once that member has replied. Tries only once, because a transfer blocks
- * writes. */
+static bool is_unfit_target(const struct member_request *request) {
+  const struct member *member = members_find(&request->context->members, request->change.at.id);
+  return request->change.kind == MEMBER_LEAD && member != NULL &&
+         raft_reports_unfit(&request->context->core, member->number);
+}
+
+/* Transfers the leadership to `member` once that member has replied, and can serve. Tries only once, because a transfer
+ * blocks writes. */
 static void make_leader(struct member_request *request, const struct member *member) {
   if (member == NULL || member->role != MEMBER_VOTER) {
     refuse(request, ERR_NOT_FOUND, "id: expected the id of a voter");
-  } else if (!request->has_transferred && is_running(request, member)) {
+  } else if (!request->has_transferred && is_running(request, member) && !is_unfit_target(request)) {
     raft_context_step(request->context, (struct raft_event){.type = RAFT_EVENT_TRANSFER, .peer = member->number});
     request->has_transferred = true;
     set_deadline(request);
@@ -304,6 +310,9 @@ static void give_up(struct member_request *request) {
            "id: this member did not become the leader in time; try again when it has caught up");
   else if (!hands_over && !is_settled)
     refuse(request, ERR_CHANGE_IN_PROGRESS, "an earlier change is not committed yet; try again when it is done");
+  else if (is_unfit_target(request))
+    refuse(request, ERR_UNREACHABLE,
+           "id: this member cannot serve as the leader now; its /readyz names the cause; wait, or choose another one");
   else if (request->change.kind == MEMBER_LEAD)
     refuse(request, ERR_UNREACHABLE, "id: this member does not reply; start it, or choose another member");
   else if (is_moving(request) && request->found.number == 0)

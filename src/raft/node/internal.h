@@ -5,6 +5,7 @@
 
 #include "base/prng.h"
 #include "raft/backlog.h"
+#include "raft/fitness.h"
 #include "raft/members/member_request.h"
 #include "raft/members/rivals.h"
 #include "raft/node.h"
@@ -33,6 +34,7 @@ struct raft_node {
   struct backlogs backlogs;
   struct readiness readiness;
   struct freshness freshness;
+  struct fitness fitness;
 
   struct prng prng;
   struct raft_output out;         /* the output of the last step */

@@ -30,16 +30,6 @@ static void check_space(struct raft_node *node) {
   set_disk_full(node, full && storage->ops->space(storage) < node->space_wanted);
 }
 
-/* Tells the core whether to hand over the leadership because the disk hangs. */
-static void check_stalls(struct raft_node *node) {
-  struct raft_context *context = &node->context;
-  stalls_update(&node->readiness.stalls, context, node->proposals.queued_count > 0);
-  bool hangs = stalls_should_hand_over(&node->readiness.stalls, context);
-  if (hangs == context->core.disk_hangs || context->failed) return;
-  if (hangs) LOG_WARN("raft", "disk_hangs", LOG_STR("effect", "this node transfers its leadership, if it can"));
-  raft_context_step(context, (struct raft_event){.type = RAFT_EVENT_HANG, .disk_hangs = hangs});
-}
-
 /* Returns true if received entries must be dropped, because the disk has no space for them. Informs the core if the
  * disk is full.
  *
@@ -114,6 +104,8 @@ void raft_node_receive(struct raft_node *node, const struct raft_message *messag
     step_update_members(node);
   } else if (!discovery_accepts(&node->discovery, message, token)) {
     return;
+  } else if (message->type == RAFT_TIMEOUT_NOW && node->fitness.is_leaving) {
+    raft_context_reply(&node->context, token, NULL); /* the leader has not heard yet that this node stops */
   } else if (message->type == RAFT_READ) {
     reads_receive_request(&node->reads, message, token);
   } else if (message->type == RAFT_READ_REPLY) {
@@ -157,6 +149,11 @@ enum status raft_node_transfer(struct raft_node *node, const char *id, uint64_t 
   return raft_context_step(&node->context, event)->accepted ? STATUS_OK : STATUS_NOT_LEADER;
 }
 
+void raft_node_leave(struct raft_node *node) {
+  node->fitness.is_leaving = true;
+  node->context.has_work = true;
+}
+
 enum status raft_node_create_snapshot(struct raft_node *node, uint64_t now_ms) {
   node->context.now_ms = now_ms;
   return snapshot_taker_begin(&node->taker);
@@ -198,7 +195,8 @@ void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
     work->done(work);
   }
   check_space(node);
-  check_stalls(node);
+  stalls_update(&node->readiness.stalls, context, node->proposals.queued_count > 0);
+  fitness_update(&node->fitness, context, &node->freshness, &node->readiness.stalls);
   rivals_run(&node->rivals);
   if (now_ms >= node->core_deadline_ms && rivals_allow_election(&node->rivals))
     raft_context_step(context, (struct raft_event){.type = RAFT_EVENT_TIMEOUT});

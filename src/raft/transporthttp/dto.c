@@ -36,6 +36,7 @@ static const struct dto_field append_reply_fields[] = {
     {"prev_log_index", DTO_NUMBER, false, AT(as.append_reply.prev_index)},
     {"round", DTO_WORD, false, AT(as.append_reply.round)},
     {"disk_full", DTO_FLAG, false, AT(as.append_reply.disk_full)},
+    {"unfit", DTO_SECOND_FLAG, false, AT(as.append_reply.is_unfit)},
     {"digest_index", DTO_NUMBER, false, AT(as.append_reply.digest_index)},
     {"digest", DTO_WORD, false, AT(as.append_reply.digest)},
 };
