@@ -28,6 +28,8 @@
   ROW(INSTALL_WINDOW, 1 << 22, 1 << 7, 1 << 15)                                                                          \
   /* The pieces in which a snapshot is loaded from its file. A piece fits into the processor's cache. */                 \
   ROW(LOAD_PIECE_BYTES, 1 << 18, 1 << 8, 1 << 14)                                                                        \
+  /* The unsent output of a connection. At this size, reading pauses, and further responses wait for space. */           \
+  ROW(OUTPUT_BYTES_MAX, 1 << 22, 1 << 10, 1 << 17)                                                                       \
   /* The pieces in which a spare segment is filled with zeros. */                                                        \
   ROW(SPARE_PIECE_BYTES, 1 << 18, 1 << 13, 1 << 18)
 

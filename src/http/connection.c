@@ -19,6 +19,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "base/thresholds.h"
 #include "http/connection_internal.h"
 
 enum {
@@ -41,7 +42,7 @@ static bool may_have_more_requests(const struct http_connection *connection) {
 static bool can_take_requests(const struct http_connection *connection) {
   return !connection->closing && !connection->has_pending_request && connection->yielded == NULL &&
          list_empty(&connection->body_claim.link) && may_have_more_requests(connection) &&
-         unsent_bytes(connection) + connection->held_bytes < HTTP_OUTPUT_BYTES_MAX;
+         unsent_bytes(connection) + connection->held_bytes < threshold(THRESHOLD_OUTPUT_BYTES_MAX);
 }
 
 /* ---- requests ---- */

@@ -13,8 +13,8 @@
  * answered.
  *
  * Backpressure: parsing stops while a request must wait, while HTTP_PIPELINE_MAX requests are in flight, or while
- * HTTP_OUTPUT_BYTES_MAX bytes are unsent. Then http_connection_wants_input returns false, and the owner must stop
- * reading. A connection holds at most HTTP_OUTPUT_BYTES_MAX bytes of output and two further responses. */
+ * THRESHOLD_OUTPUT_BYTES_MAX bytes are unsent. Then http_connection_wants_input returns false, and the owner must stop
+ * reading. A connection holds at most this many bytes of output and two further responses. */
 #ifndef KV_HTTP_CONNECTION_H
 #define KV_HTTP_CONNECTION_H
 

@@ -9,6 +9,7 @@
 
 #include "base/check.h"
 #include "base/machine.h"
+#include "base/thresholds.h"
 
 enum { RETRY_AFTER_MS = 1000 }; /* the time in HTTP_RETRY_AFTER */
 
@@ -42,7 +43,7 @@ static struct http_exchange *exchange_of_space_link(struct list *link) {
 static bool may_respond(const struct http_exchange *exchange) {
   const struct http_connection *connection = exchange->connection;
   size_t held = is_first(exchange) ? 0 : connection->held_bytes;
-  return unsent_bytes(connection) + held < HTTP_OUTPUT_BYTES_MAX;
+  return unsent_bytes(connection) + held < threshold(THRESHOLD_OUTPUT_BYTES_MAX);
 }
 
 /* Stops counting a request as in flight. Call this once, when the request is answered or will never be answered. */

@@ -133,8 +133,9 @@ static void set_deadline(struct call *call) {
 
 void call_read(struct call *call, enum read_policy policy) {
   struct gate_need *need = &call->read.need;
-  if (need->age_ms_max > 0 && gate_enter(call->api->dkv, *need, NULL) == GATE_TOO_OLD) policy = READ_POLICY_READINDEX;
-  if (policy == READ_POLICY_READINDEX) need->age_ms_max = 0;
+  if (policy == READ_POLICY_STALE && gate_enter(call->api->dkv, *need, NULL) == GATE_TOO_OLD)
+    policy = READ_POLICY_READINDEX;
+  if (policy == READ_POLICY_READINDEX) *need = (struct gate_need){.is_copy = need->is_copy};
   set_deadline(call);
   call->request.done = on_readable;
   enum status status = dkv_read(call->api->dkv, &call->request, policy);

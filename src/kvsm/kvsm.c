@@ -67,6 +67,7 @@ struct kvsm_view {
 
 static struct kvsm_view *take_view(struct kvsm *sm) {
   struct kvsm_state *state = sm->state;
+  CHECK(!state->lacks_keys);
   struct kvsm_view *view = sm->view;
   if (view == NULL || view->state != state || view->index != state->last_applied) {
     view = xmalloc(sizeof *view);
@@ -224,6 +225,7 @@ void kvsm_end_parts(struct kvsm *sm) {
 bool kvsm_get(struct kvsm *sm, struct bytes key, struct buffer *out, struct key_versions *versions) {
   struct bytes stored;
   mutex_lock(&sm->mutex);
+  CHECK(!sm->state->lacks_keys);
   const struct kvsm_view *before = sm->parts.before;
   bool found =
       before != NULL ? kvmap_snapshot_get(before->entries, key, &stored) : kvmap_get(sm->state->entries, key, &stored);
@@ -325,7 +327,7 @@ void kvsm_stats(struct kvsm *sm, struct kvsm_stats *out) {
 struct kvsm_snapshot *kvsm_snapshot_take(struct kvsm *sm) {
   struct kvsm_snapshot *snapshot = xmalloc(sizeof(*snapshot));
   mutex_lock(&sm->mutex);
-  CHECK(sm->parts.index == 0);
+  CHECK(sm->parts.index == 0 && !sm->state->lacks_keys);
   struct kvsm_state *state = sm->state;
   *snapshot = (struct kvsm_snapshot){
       .state = state,

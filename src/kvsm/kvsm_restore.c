@@ -165,7 +165,6 @@ struct kvsm_restore {
   struct kvsm_state *state; /* owned */
   enum phase phase;
   bool failed;
-  uint64_t skipped_keys; /* number of keys that were checked and removed again */
   uint64_t line_number;
   uint64_t last_lease;   /* the lease in the previous line; 0: none */
   struct bytes last_key; /* the key in the previous line, borrowed from the state; empty: none */
@@ -456,8 +455,10 @@ static const char *convert_entry(struct kvsm_restore *restore, struct bytes key,
 
 /* Removes the previous key if keys are skipped. It was kept until now to check the order of the keys. */
 static void skip_last_key(struct kvsm_restore *restore) {
-  if (!restore->state->lacks_keys) return;
-  restore->skipped_keys += kvmap_delete(restore->state->entries, restore->last_key);
+  struct kvsm_state *state = restore->state;
+  if (!state->lacks_keys) return;
+  state->skipped_bytes += kvmap_bytes(state->entries);
+  state->skipped_keys += kvmap_delete(state->entries, restore->last_key);
   restore->last_key = bytes_make(NULL, 0);
 }
 
@@ -627,7 +628,7 @@ static const char *read_trailer(struct kvsm_restore *restore, struct line *line)
   hash128_add(&restore->digest_1, state->rest_digest);
   hash128_hex(restore->is_version_1 ? restore->digest_1 : kvsm_state_digest(state), digest);
   skip_last_key(restore);
-  if (!take_exactly(line, "{\"keys\":", kvmap_count(state->entries) + restore->skipped_keys))
+  if (!take_exactly(line, "{\"keys\":", kvmap_count(state->entries) + state->skipped_keys))
     return "keys: expected the number of keys in the snapshot";
   if (!take_exactly(line, ",\"clients\":", kvmap_count(state->clients))) {
     return "clients: expected the number of clients in the snapshot";

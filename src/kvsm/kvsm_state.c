@@ -207,11 +207,12 @@ struct bytes kvsm_index_key(uint64_t index, uint8_t out[INDEX_KEY_BYTES]) {
 }
 
 void kvsm_state_stats(const struct kvsm_state *state, struct kvsm_stats *out) {
+  uint64_t keys = kvmap_count(state->entries) + state->skipped_keys;
   *out = (struct kvsm_stats){
       .last_applied = state->last_applied,
-      .keys = kvmap_count(state->entries),
+      .keys = keys,
       .clients = kvmap_count(state->clients),
-      .bytes = kvmap_bytes(state->entries) - kvmap_count(state->entries) * KEY_VERSIONS_BYTES,
+      .bytes = kvmap_bytes(state->entries) + state->skipped_bytes - keys * KEY_VERSIONS_BYTES,
       .snapshot_bytes_max = snapshot_size_max(state),
       .level = state->level,
       .digest = kvsm_state_digest(state),

@@ -48,9 +48,7 @@ enum {
   HTTP_REQUESTS_MAX = 49152,
   /* Minimum speed at which a client must send a request body. If memory is short, the client must also read responses
    * at this speed. */
-  HTTP_BYTES_PER_MS_MIN = 16,
-  /* Maximum size of the unsent responses on one connection. At this limit, reading pauses. */
-  HTTP_OUTPUT_BYTES_MAX = 4194304
+  HTTP_BYTES_PER_MS_MIN = 16
 };
 
 /* Returns whether one client (an address or an access token) holds too much of a shared resource, such as connections.

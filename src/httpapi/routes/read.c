@@ -190,6 +190,12 @@ void httpapi_release_views(struct httpapi *api) {
   }
 }
 
+/* A read with min_index waits for this index anyway. */
+static void read_keys(struct call *call, const struct request *request) {
+  call->read.need.is_of_keys = request->params.min_index == 0;
+  call_read(call, request->params.policy);
+}
+
 /* ---- GET /kv/{key} ---- */
 
 #define KEY_HEADERS "Vary: Accept\r\n"
@@ -268,7 +274,7 @@ void route_kv_get(struct request *request) {
   *CALL_DATA(call, struct get_call) =
       (struct get_call){bytes_make(kept->data, key_end), bytes_make(kept->data + key_end, required_end - key_end),
                         bytes_make(kept->data + required_end, kept->len - required_end), request->params.raw};
-  call_read(call, request->params.policy);
+  read_keys(call, request);
 }
 
 /* ---- GET /kv ---- */
@@ -321,7 +327,7 @@ void route_kv_scan(struct request *request) {
   *CALL_DATA(call, struct scan_call) = (struct scan_call){
       bytes_make(call->kept.data, params->key.len), bytes_make(call->kept.data + params->key.len, params->after.len),
       (size_t)params->limit, params->keys_only};
-  call_read(call, params->policy);
+  read_keys(call, request);
 }
 
 /* ---- POST /kv/mget ---- */
@@ -421,5 +427,5 @@ void route_kv_mget(struct request *request) {
   struct buffer keys = request->body->items; /* swaps the buffers, because the keys can have many megabytes */
   request->body->items = call->kept;
   call->kept = keys;
-  call_read(call, request->params.policy);
+  read_keys(call, request);
 }

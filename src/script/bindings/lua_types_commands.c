@@ -7,6 +7,7 @@
 #include <lua.h>
 
 #include "base/hash.h"
+#include "base/thresholds.h"
 #include "script/bindings/bindings.h"
 #include "script/bindings/lua_command.h"
 #include "script/bindings/lua_values.h"
@@ -119,7 +120,7 @@ static void set_limits(lua_State *L) {
   lua_set_integer(L, "http_head_bytes_max", HTTP_HEAD_BYTES_MAX);
   lua_set_integer(L, "http_headers_max", HTTP_HEADERS_MAX);
   lua_set_integer(L, "http_pipeline_max", HTTP_PIPELINE_MAX);
-  lua_set_integer(L, "http_output_bytes_max", HTTP_OUTPUT_BYTES_MAX);
+  lua_set_integer(L, "http_output_bytes_max", threshold(THRESHOLD_OUTPUT_BYTES_MAX));
   lua_setfield(L, -2, "limits");
 }
 
