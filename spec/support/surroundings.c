@@ -7,6 +7,8 @@
  *                             address, the lookup of its name never returns, as if the name server did not answer.
  *                             The file is read at every lookup. The system resolves all other names.
  *   SURROUNDINGS_HANG=FILE    while this file exists, the disk hangs: no fdatasync returns
+ *   SURROUNDINGS_SLOW=FILE    while this file exists, each fsync or fdatasync takes as many more milliseconds as the
+ *                             file has bytes
  *   SURROUNDINGS_SYNCS=FILE   each fsync or fdatasync appends a line to this file: the function name and the path
  *   SURROUNDINGS_FULL=FILE    all file systems pretend to be btrfs. While this file exists, they are full: a pwrite,
  *                             even over existing bytes, can use only the space that this process has freed with
@@ -33,7 +35,7 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 
-enum { LINE_CHARS = 1024, HANG_STEP_US = 1000 };
+enum { LINE_CHARS = 1024, HANG_STEP_US = 1000, US_PER_MS = 1000 };
 
 static void *next_of(const char *name) {
   void *found = dlsym(RTLD_NEXT, name);
@@ -104,10 +106,17 @@ static void log_sync(const char *call, int fd) {
   fclose(log);
 }
 
+static void delay_sync(void) {
+  const char *file = getenv("SURROUNDINGS_SLOW");
+  struct stat about;
+  if (file != NULL && stat(file, &about) == 0) usleep((useconds_t)about.st_size * US_PER_MS);
+}
+
 int fsync(int fd) {
   int (*real)(int);
   *(void **)&real = next_of("fsync");
   log_sync("fsync", fd);
+  delay_sync();
   return real(fd);
 }
 
@@ -118,6 +127,7 @@ int fdatasync(int fd) {
   const char *file = getenv("SURROUNDINGS_HANG");
   while (file != NULL && access(file, F_OK) == 0)
     usleep(HANG_STEP_US);
+  delay_sync();
   return real(fd);
 }
 

@@ -25,6 +25,12 @@ function Surroundings:hang_disk()
   self.dir:write("hang", "")
 end
 
+--- Delays each sync.
+-- @tparam integer ms 0 ends the delay
+function Surroundings:slow_disk(ms)
+  self.dir:write("slow", ("."):rep(ms))
+end
+
 --- Makes the disk full, or gives it free space again. Needs the option `copy_on_write`.
 function Surroundings:fill_disk(full)
   if full then self.dir:write("full", "") else assert(os.remove(self.dir.path .. "/full")) end
@@ -55,6 +61,7 @@ function M.new(options)
     ASAN_OPTIONS = "verify_asan_link_order=0", -- surroundings.so is loaded before the ASan runtime
     SURROUNDINGS_NAMES = dir.path .. "/names", SURROUNDINGS_HIDE = options.hide,
     SURROUNDINGS_HANG = dir.path .. "/hang", SURROUNDINGS_SYNCS = dir.path .. "/syncs",
+    SURROUNDINGS_SLOW = dir.path .. "/slow",
     SURROUNDINGS_FULL = options.copy_on_write and dir.path .. "/full" or nil,
   }
   return self
