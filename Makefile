@@ -154,7 +154,7 @@ FUZZ_TARGETS := $(patsubst spec/fuzz/%.c,$(BUILD)/%,$(sort $(wildcard spec/fuzz/
 
 # ---- the program ----
 
-.PHONY: all program native run test specs check mutants torture scenarios reference fuzz fuzz-now bench install clean
+.PHONY: all program native run test specs check mutants torture soak scenarios reference fuzz fuzz-now bench install clean
 .PHONY: help requirements lint-scripts FORCE
 .PHONY: lint lint-clang lint-format lint-includes lint-purity lint-words lint-lua lint-js lint-tidy
 .PHONY: deps deps-lint deps-fuzz deps-bench deps-ui test-ui test-openapi ui-pictures deps-proxies test-proxies
@@ -331,6 +331,10 @@ torture: deps
 	+@$(AGAIN) all
 	@$(BUILD)/kvserver --script scenarios/torture.lua $(ARGS)
 
+soak: deps
+	+@$(AGAIN) all
+	@KVSERVER_SPEC_CPATH="$(BUILD)/spec/?.so" $(BUILD)/kvserver --script scenarios/soak.lua $(ARGS)
+
 # Without ARGS, the specs that use random numbers run first, with a new seed.
 scenarios: deps
 	+@$(AGAIN) $(if $(ARGS),program,all)
@@ -471,8 +475,9 @@ $(BUILD)/kvserver.service: lua/install/kvserver.service.in $(BUILD)/prefix.stamp
 
 MANUAL = README.md $(shell find src lua scenarios spec -name '*.md') $(wildcard src/ui/pictures/*.png)
 EXAMPLES := $(wildcard lua/install/alerts.yml lua/install/kubernetes/*)
-# The two scenarios that are left out need the source tree.
-EXAMPLE_SCENARIOS := $(filter-out %/torture.lua %/kubernetes.lua,$(wildcard scenarios/*.lua scenarios/campaign/*.lua))
+# The scenarios that are left out need the source tree.
+EXAMPLE_SCENARIOS := $(filter-out %/torture.lua %/soak.lua %/kubernetes.lua, \
+                       $(wildcard scenarios/*.lua scenarios/campaign/*.lua))
 
 # $(call install_documents,FOLDER,FILES,PREFIX) installs files with their paths, from which it removes the prefix.
 define install_documents
@@ -556,6 +561,7 @@ make lint         check the warnings, the format and the include rules, run the 
 make check        make lint, then make test three times: normally, with SAN=address, with SAN=thread
 make mutants      add known bugs to a copy of the code, one at a time; the tests must find each   ARGS="--only NAME"
 make torture      kill nodes under load and cut their power; acknowledged writes must survive   ARGS="--rounds 200"
+make soak         run real nodes with 1 GB through 30 minutes of changing workloads and restarts   ARGS="--for 8h"
 make scenarios    run all scenarios, simulated with new seeds, then with processes   ARGS="--seeds 1..1000 --only chaos"
 make reference    write lua/MODULES.md, and the generated parts of scenarios/README.md and lua/README.md
 make fuzz         test the parsers with random input   FUZZ_SECONDS=60 (for each parser)
