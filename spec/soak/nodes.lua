@@ -250,7 +250,11 @@ end
 
 local function await_ready(self, id)
   local connection <close> = self:connect()
-  M.await(id .. " to be ready", function() return (connection:ask(id, "GET", "/readyz") or {}).status == 200 end)
+  M.await(id .. " to be ready", function()
+    local ended <const> = self.processes.processes[id].exit_status
+    if ended then fail("%s has ended with exit code %d", id, ended.code) end
+    return (connection:ask(id, "GET", "/readyz") or {}).status == 200
+  end)
   self.ready[id] = true
 end
 

@@ -4,6 +4,7 @@ local nodes = require "spec.soak.nodes"
 local sizing = require "spec.soak.sizing"
 
 local WAIT_MS <const> = 60000
+local CALM <const> = "4000-5000" -- a stall of the machine causes no election
 
 -- Starts a cluster, calls `cause`, and returns the reason why the run ends.
 local function failure_after(options, cause)
@@ -17,7 +18,7 @@ end
 
 describe("a soak run", function()
   it("fails on a refused write", function()
-    local why = failure_after({ "--fixed-leader", "n1", "--max-value-bytes", "4" }, function(_, connection)
+    local why = failure_after({ "--election-ms", CALM, "--max-value-bytes", "4" }, function(_, connection)
       connection:write("PUT", "/kv/a?raw", "1234")
       connection:write("PUT", "/kv/b?raw", "12345")
     end)
@@ -34,7 +35,7 @@ describe("a soak run", function()
       local rule = sizing[what .. "_bytes"]
       finally(function() sizing[what .. "_bytes"] = rule end)
       sizing[what .. "_bytes"] = function() return 1 end
-      assert.matches("^n%d uses %d+ MB of " .. what, failure_after({ "--fixed-leader", "n1" }, function() end))
+      assert.matches("^n%d uses %d+ MB of " .. what, failure_after({ "--election-ms", CALM }, function() end))
     end)
   end
 end)
