@@ -23,7 +23,7 @@ local ADVICE <const> = "move the data directory away and start the node again: i
 
 local OURS <const> = {
   LOCK = true, FORMAT = true, ["FORMAT.tmp"] = true, wal = true, snap = true, ["admin.sock"] = true,
-  ["lost+found"] = true,
+  ["lost+found"] = true, BALLAST = true, LOG_END = true,
 }
 
 local function list() return json.array {} end
@@ -192,6 +192,7 @@ local function scan(path, how)
   local log = {
     verdict = found.verdict, segments = seen.segments, spares = #found.spares, half_made = #found.fillings,
     file = found.file, offset = found.offset, reason = found.what, error = found.error,
+    end_is_damaged = found.end_is_damaged or nil,
   }
   if found.verdict == "torn" then log.cut_bytes = found.cut_bytes end
   if seen.segments[1] then
@@ -330,6 +331,10 @@ function M.look(path, options)
   if log and not log.error then problems[#problems + 1] = check_coverage(log, found) end
   report.empty = not format and #report.log.segments == 0 and #found == 0 and #report.others == 0
   if not format and not report.empty then table.insert(problems, 1, wrong) end
+  if format and format.format == FORMAT_VERSION then
+    local is_intact <const>, _, damage = datadir.check_format(path)
+    if not is_intact then problems[#problems + 1] = damage end
+  end
   report.ok = #problems == 0
   return report, records
 end

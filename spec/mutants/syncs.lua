@@ -46,7 +46,7 @@ return {
     "  if (status == STATUS_OK) status = disk->ops->sync_directory(disk, WAL_DIRECTORY, err);\n", ""),
   without("sync-of-reused-name", "the new name of a reused segment is not durable", WAL .. "wal_segments.c",
     "  if (status == STATUS_OK) status = disk->ops->sync_directory(disk, WAL_DIRECTORY, &job->err);\n", ""),
-  without("sync-of-wal-directory", "the new directory wal/ is not durable", WAL .. "wal.c",
+  without("sync-of-wal-directory", "the new directory wal/ is not durable", WAL .. "wal_segments.c",
     [[  if (status == STATUS_OK) status = disk->ops->sync_directory(disk, ".", err);]] .. "\n", ""),
   { -- torture.lua finds this bug only in some runs
     name = "no-sync-of-names-found", seen = "etcd#6368",
@@ -56,6 +56,12 @@ return {
     edits = {
       { WAL .. "wal.c", "  status = disk->ops->sync_directory(disk, WAL_DIRECTORY, err); /* must", "  /* must" },
     },
+  },
+  {
+    name = "no-sync-of-log-end", seen = "nats-server#7549", bug = "LOG_END is never durable",
+    spec = "spec/raft/storage/wal_end_spec.lua",
+    expect = { "is durable after a check of the files" },
+    edits = { { WAL .. "wal_end.c", "    status = disk->ops->sync(disk, file, err);\n", "" } },
   },
   without("sync-of-snapshot", "the bytes of a snapshot are not durable", WAL .. "snapshot_files.c",
     "  return disk->ops->sync(disk, writer->file, err);", "  (void)disk;\n  (void)err;\n  return STATUS_OK;"),

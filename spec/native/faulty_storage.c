@@ -164,8 +164,8 @@ static bool faulty_failed(struct raft_storage *base) {
 }
 
 static const struct raft_storage_ops faulty_ops = {
-    faulty_sync, faulty_record_snapshot, storage_snapshot, faulty_space,    faulty_want_space,
-    faulty_full, storage_reserve,        faulty_is_short,  faulty_progress, faulty_failed};
+    faulty_sync,     faulty_record_snapshot, storage_snapshot, faulty_space,          faulty_want_space, faulty_full,
+    storage_reserve, faulty_is_short,        faulty_progress,  storage_damaged_until, faulty_failed};
 
 void faulty_storage_set_space(struct faulty_storage *storage, uint64_t bytes, bool full, bool is_short) {
   storage->space = bytes;

@@ -2,7 +2,7 @@
  * spec runs them. So a spec can act while a job is unfinished.
  *
  *   local wal = require "native.wal"
- *   local w <close> = wal.open(disk [, {segment_bytes =, cache_bytes =, seed =}])     or nil, status, message
+ *   local w <close> = wal.open(disk [, {segment_bytes =, cache_bytes =, seed =, records_end =}])     or nil, status, message
  *   w has the methods of all storages: see raft_storage.c
  *   w:step() -> boolean          runs the submitted job and reports its completion to the log; false if there is none
  *   w:job() -> boolean           true while a submitted job is not complete
@@ -11,6 +11,8 @@
  *   w:take_completed() -> number, last index | nil     the newest completed sync; nil if there is no new one
  *   w:make_space()  w:disk_full() -> boolean  w:space() -> bytes  w:want_space(bytes)
  *   w:reserve(bytes)  w:is_short(index) -> boolean
+ *   w:check()                    runs a check of the files
+ *   w:damaged_until() -> index
  *   w:failure() -> error message | nil
  *   w:seal() -> true | nil, status, message      closes the log as in a clean shutdown
  *   w:close()                                    closes the log abruptly, as if the process were killed
@@ -89,6 +91,11 @@ static int open_wal(lua_State *L) {
   struct wal_options options = {.segment_bytes = option(L, "segment_bytes", SEGMENT_BYTES_DEFAULT),
                                 .cache_bytes_max = option(L, "cache_bytes", CACHE_BYTES_DEFAULT),
                                 .seed = option(L, "seed", 0)};
+  if (lua_istable(L, 2)) {
+    lua_getfield(L, 2, "records_end");
+    options.records_end = lua_toboolean(L, -1);
+    lua_pop(L, 1);
+  }
   struct wal_handle *handle = lua_newuserdatauv(L, sizeof *handle, 0);
   *handle = (struct wal_handle){0};
   luaL_setmetatable(L, WAL_TYPE);
@@ -129,6 +136,19 @@ static int seal_wal(lua_State *L) {
 
 static int job(lua_State *L) {
   lua_pushboolean(L, check_handle(L)->job_phase != JOB_NONE);
+  return 1;
+}
+
+static int check(lua_State *L) {
+  struct wal *wal = check_handle(L)->wal;
+  wal_check_run(wal_check_begin(wal));
+  wal_check_done(wal);
+  return 0;
+}
+
+static int damaged_until(lua_State *L) {
+  struct raft_storage *base = wal_base(check_handle(L)->wal);
+  lua_pushinteger(L, (lua_Integer)base->ops->damaged_until(base));
   return 1;
 }
 
@@ -241,6 +261,8 @@ static int failure(lua_State *L) {
 static const luaL_Reg methods[] = {{"step", step},
                                    {"job", job},
                                    {"run_job", run_job},
+                                   {"check", check},
+                                   {"damaged_until", damaged_until},
                                    {"job_done", job_done},
                                    {"step_spare", step_spare},
                                    {"spare_job", spare_job},

@@ -44,8 +44,9 @@ describe("a data directory", function()
     local made = { path = dir.path .. "/made" }
     stop(assert(start(made)))
     assert.equal(448, uv.fs_stat(made.path).mode & 511)
-    assert.same({ "FORMAT", "FORMAT.tmp", "LOCK", "snap", "wal" }, dir:names "made")
-    assert.matches('^{"format":2,"id":"n1","number":"%x+","starts":1,"fixed_leader":""} *\n$', dir:read "made/FORMAT")
+    assert.same({ "FORMAT", "FORMAT.tmp", "LOCK", "LOG_END", "snap", "wal" }, dir:names "made")
+    assert.matches('^{"format":2,"id":"n1","number":"%x+","starts":1,"fixed_leader":"",' ..
+      '"has_log":true,"check":"%x+"} *\n$', dir:read "made/FORMAT")
   end)
 
   it("has its own random disk number, which does not depend on --seed", function()
@@ -70,7 +71,7 @@ describe("a data directory", function()
     dir:write("admin.sock", "")
     assert(uv.fs_mkdir(dir.path .. "/lost+found", 448))
     stop(assert(start(dir)))
-    assert.same({ "FORMAT", "FORMAT.tmp", "LOCK", "admin.sock", "lost+found", "snap", "wal" }, dir:names())
+    assert.same({ "FORMAT", "FORMAT.tmp", "LOCK", "LOG_END", "admin.sock", "lost+found", "snap", "wal" }, dir:names())
   end)
 
   it("can be opened if FORMAT has unknown fields", function()

@@ -25,6 +25,11 @@ local function scan(dir)
   return report
 end
 
+-- Replaces wal/ with a file, so that the node cannot start a segment. The node can make the directory again meanwhile.
+local function block_log(dir)
+  wait_until(function() return os.execute(("cd '%s' && rm -rf wal && echo 2>&- > wal"):format(dir.path)) end)
+end
+
 describe("a node with a data directory", function()
   it("has all acknowledged writes after a crash, and accepts new writes", function()
     local dir <close> = directory.new()
@@ -86,7 +91,9 @@ describe("a node with a data directory", function()
     do
       local node <close> = node_on(dir)
       node:put("a", "1")
+      local log_end <const> = dir:read "LOG_END"
       node:put("b", "1")
+      dir:write("LOG_END", log_end) -- a torn batch was never durable
     end
     local batches = scan(dir).batches
     local last = batches[#batches]
@@ -154,14 +161,14 @@ describe("a node with a data directory", function()
     local waiting = task.spawn(function() return node.server:wait_failed() end)
     task.yield()
     assert.error_matches(function() node.server:wait_failed() end, "another task is already waiting")
-    os.execute(("rm -r '%s/wal'"):format(dir.path))
+    block_log(dir)
     local refused
     for _ = 1, 100 do
       refused = node:ask("PUT /kv/a", ('{"value":"%s"}'):format(("v"):rep(100)))
       if refused.status ~= 200 then break end
     end
     assert.is_true(refused.status == 504 or refused.status == 503, refused.body)
-    assert.matches("wal/%S+: No such file or directory$", waiting:join())
+    assert.matches("wal/%S+: Not a directory$", waiting:join())
     assert.equal(waiting:join(), node.server:wait_failed())
     assert.equal(503, node:ask("PUT /kv/a", '{"value":"v"}').status)
     local not_ready = node:ask("GET /readyz")
@@ -219,7 +226,7 @@ describe("kvserver with a data directory", function()
   it("exits with 1 when its disk fails", function()
     local dir <close> = directory.new()
     local node <close> = start(dir)
-    os.execute(("rm -r '%s/wal'"):format(dir.path))
+    block_log(dir)
     local result
     for i = 1, 1000 do
       result = node.client:put("k" .. i, ("v"):rep(100))
@@ -228,7 +235,7 @@ describe("kvserver with a data directory", function()
     assert.is_nil(result)
     local ended = assert(node:wait(DEADLINE_MS))
     assert.equal(1, ended.code)
-    assert.matches(("\nkvserver: %s: %%S+ wal/%%S+: No such file or directory\n$"):format(dir.path:gsub("%p", "%%%0")),
+    assert.matches(("\nkvserver: %s: %%S+ wal/%%S+: Not a directory\n$"):format(dir.path:gsub("%p", "%%%0")),
       ended.stderr)
   end)
 

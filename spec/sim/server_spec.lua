@@ -59,7 +59,7 @@ describe("a simulated node", function()
     assert.matches("leadership_handed_over", world:log(leader))
   end)
 
-  it("seals its log at a clean stop, so that damage to the last write is never taken for a torn write", function()
+  it("never takes damage to its last write for a torn write, after a clean stop or a kill", function()
     local function count_silent_losses(how)
       local losses = 0
       for seed = 1, 20 do
@@ -74,7 +74,8 @@ describe("a simulated node", function()
       end
       return losses
     end
-    assert.is_true(count_silent_losses "kill" > 0)
+    assert.is_true(count_silent_losses "crash" > 0) -- the power cut comes before LOG_END is durable
+    assert.equal(0, count_silent_losses "kill")
     assert.equal(0, count_silent_losses "stop")
   end)
 

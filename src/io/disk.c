@@ -418,12 +418,20 @@ static enum status lock_file(struct io_disk *system, int fd, int how, struct err
   return STATUS_OK;
 }
 
+/* Also locks the directory itself, because somebody can remove or replace LOCK while a node runs. Some network file
+ * systems cannot lock a directory. */
+static enum status lock_root(struct io_disk *system, int how, struct error *err) {
+  if (flock(system->root, how | LOCK_NB) == 0 || errno != EWOULDBLOCK) return STATUS_OK;
+  return error_set(err, STATUS_INVALID, "in use by another process");
+}
+
 enum status io_disk_lock(struct disk *disk, struct error *err) {
   struct io_disk *system = io_disk_of(disk);
   CHECK(system->lock < 0);
   int fd = open_inside(system->root, LOCK_NAME, O_RDWR | O_CREAT);
   if (fd < 0) return failed(err, "open", LOCK_NAME);
   enum status status = lock_file(system, fd, LOCK_EX, err);
+  if (status == STATUS_OK) status = lock_root(system, LOCK_EX, err);
   if (status == STATUS_OK) write_pid(fd);
   return status;
 }
@@ -432,6 +440,7 @@ enum status io_disk_lock_to_read(struct disk *disk, struct error *err) {
   struct io_disk *system = io_disk_of(disk);
   CHECK(system->lock < 0);
   int fd = open_inside(system->root, LOCK_NAME, O_RDONLY);
-  if (fd < 0 && errno == ENOENT) return STATUS_OK; /* without LOCK, no node has ever used the directory */
-  return fd < 0 ? failed(err, "open", LOCK_NAME) : lock_file(system, fd, LOCK_SH, err);
+  if (fd < 0 && errno != ENOENT) return failed(err, "open", LOCK_NAME);
+  enum status status = fd < 0 ? STATUS_OK : lock_file(system, fd, LOCK_SH, err);
+  return status == STATUS_OK ? lock_root(system, LOCK_SH, err) : status;
 }

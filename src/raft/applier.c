@@ -1,6 +1,7 @@
 #include "raft/applier.h"
 
 #include "base/check.h"
+#include "raft/damage.h"
 
 enum { PREFETCHED_COMMAND_BYTES_MAX = 4096 };
 
@@ -63,8 +64,9 @@ void applier_run(struct applier *applier) {
   if (entries->len == 0) {
     struct log_store *log = context->storage->log;
     uint64_t last = log->ops->batch_end(log, first, context->core.commit_index, NODE_APPLY_BYTES_MAX);
-    if (raft_context_read_entries(context, first, last, entries) != STATUS_OK) {
-      raft_context_fail(context);
+    enum status status = raft_context_read_entries(context, first, last, entries);
+    if (status != STATUS_OK) {
+      damage_give_up_log(context, first, last, status);
       return;
     }
   }

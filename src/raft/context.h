@@ -60,6 +60,7 @@ struct raft_context {
   uint64_t level;
   struct snapshot_mark snapshot; /* the newest snapshot that the storage has recorded; the snapshot taker sets it */
   uint64_t snapshot_bytes;       /* the size of the newest snapshot; 0: unknown */
+  bool snapshot_is_damaged;      /* the file of the newest snapshot must be replaced (damage.h) */
   bool failed;                   /* the node has failed: it no longer writes or acknowledges anything */
   bool is_removed;               /* a member has reported that this node was removed from the cluster */
   struct error refused;          /* error message if the node must not use its data directory; otherwise "" */

@@ -3,6 +3,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "raft/damage.h"
 
 void outbox_init(struct outbox *outbox, struct raft_context *context) {
   outbox->context = context;
@@ -31,7 +32,7 @@ static void deliver(struct outbox *outbox, const struct raft_message *message, v
         raft_context_read_entries(context, prev + 1, prev + message->as.append.entries_count, &outbox->entries);
     if (status == STATUS_NOT_FOUND) return; /* the entries were removed: the peer needs a snapshot */
     if (status != STATUS_OK) {
-      raft_context_fail(context);
+      damage_note_entries(context, prev + 1, prev + message->as.append.entries_count);
       return;
     }
   }

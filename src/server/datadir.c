@@ -2,9 +2,12 @@
 
 #include "base/bytes.h"
 #include "base/check.h"
+#include "base/hash.h"
 #include "base/log.h"
 #include "faults/disk.h"
 #include "raft/storage/snapshot_files.h"
+#include "raft/storage/wal_end.h"
+#include "raft/storage/wal_format.h"
 #include "types/json_object.h"
 
 #include <inttypes.h>
@@ -29,7 +32,14 @@ struct format {
   uint64_t number;
   uint64_t starts;
   char fixed_leader[NODE_ID_BYTES_MAX + 1]; /* "": elections */
+  bool has_log;
 };
+
+static uint64_t check_of(const struct format *format) {
+  uint64_t hash = hash64_of(bytes_of(format->id), format->number);
+  hash = hash64_of(bytes_of(format->fixed_leader), hash);
+  return hash64_mix(hash64_mix(hash, format->starts), format->has_log) | 1;
+}
 
 /* ---- writing ---- */
 
@@ -42,7 +52,8 @@ static void encode(const struct format *format, struct buffer *out) {
   buffer_append_u64_decimal(out, format->starts);
   buffer_append_text(out, ",\"fixed_leader\":");
   json_write_string(out, bytes_of(format->fixed_leader));
-  buffer_append_byte(out, '}');
+  if (format->has_log) buffer_append_text(out, ",\"has_log\":true");
+  buffer_append_format(out, ",\"check\":\"%016" PRIx64 "\"}", check_of(format));
   CHECK(out->len < FORMAT_BYTES);
   while (out->len < FORMAT_BYTES - 1)
     buffer_append_byte(out, ' ');
@@ -55,7 +66,10 @@ static enum status write_temporary(struct disk *disk, struct bytes text, struct 
   enum status status = disk->ops->open(disk, FORMAT_TEMPORARY, DISK_OPEN_WRITE, &file, err);
   if (status == STATUS_NOT_FOUND) status = disk->ops->open(disk, FORMAT_TEMPORARY, DISK_CREATE, &file, err);
   if (status != STATUS_OK) return status;
-  status = disk->ops->write(disk, file, 0, text, err);
+  uint64_t bytes = 0;
+  status = disk->ops->size(disk, file, &bytes, err);
+  if (status == STATUS_OK && bytes > text.len) status = disk->ops->truncate(disk, file, text.len, err);
+  if (status == STATUS_OK) status = disk->ops->write(disk, file, 0, text, err);
   if (status == STATUS_OK) status = disk->ops->sync(disk, file, err);
   disk->ops->close(disk, file);
   /* After a failed sync, a later sync of the same file can succeed without making anything durable. */
@@ -101,6 +115,8 @@ struct decoding {
   struct bytes id;
   struct bytes number;
   struct bytes fixed_leader;
+  bool has_log;
+  struct bytes check;
 };
 
 #define AT(member) .offset = offsetof(struct decoding, member)
@@ -110,6 +126,8 @@ static const struct json_field fields[] = {
     {"number", JSON_STRING, AT(number)},
     {"starts", JSON_NUMBER, AT(starts), .max = UINT32_MAX - 1},
     {"fixed_leader", JSON_STRING, AT(fixed_leader)},
+    {"has_log", JSON_BOOLEAN, AT(has_log)},
+    {"check", JSON_STRING, AT(check)},
 };
 static const struct json_shape shape = {fields, sizeof fields / sizeof fields[0], .required = JSON_BIT(0)};
 static const struct json_shape version_shape = {fields, 1, .required = JSON_BIT(0)};
@@ -147,9 +165,11 @@ static enum status decode(struct bytes text, struct format *out, struct error *e
     json_object_init(&decoding.object, &shape, &decoding, &strings, text.len);
     status = json_read(text, &json_object_events, &decoding.object, &why);
   }
-  *out = (struct format){.version = decoding.version, .starts = decoding.starts};
+  *out = (struct format){.version = decoding.version, .starts = decoding.starts, .has_log = decoding.has_log};
   bool valid = status == STATUS_OK && copy_id(out->id, decoding.id) && copy_number(&out->number, decoding.number) &&
                (decoding.fixed_leader.len == 0 || copy_id(out->fixed_leader, decoding.fixed_leader));
+  uint64_t check = 0;
+  bool matches = decoding.check.len == 0 || (copy_number(&check, decoding.check) && check == check_of(out));
   buffer_deinit(&strings);
   if (status != STATUS_OK) return damaged(why.text, err);
   if (out->version == 1)
@@ -161,12 +181,13 @@ static enum status decode(struct bytes text, struct format *out, struct error *e
                                  ", this version supports only %d; use the version "
                                  "that wrote it, or %s",
                      out->version, DATADIR_FORMAT, elsewhere);
-  return valid ? STATUS_OK : damaged("expected a valid id, number and fixed_leader", err);
+  if (!valid) return damaged("expected a valid id, number and fixed_leader", err);
+  return matches ? STATUS_OK : damaged("the checksum does not match the other fields", err);
 }
 
-static enum status read_format(struct disk *disk, struct format *out, struct error *err) {
+static enum status read_format(struct disk *disk, const char *name, struct format *out, struct error *err) {
   struct disk_file *file;
-  enum status status = disk->ops->open(disk, FORMAT_NAME, DISK_OPEN_READ, &file, err);
+  enum status status = disk->ops->open(disk, name, DISK_OPEN_READ, &file, err);
   if (status != STATUS_OK) return status;
   struct buffer text = {0};
   uint8_t *bytes = buffer_reserve(&text, FORMAT_BYTES_MAX);
@@ -198,9 +219,25 @@ static enum status check_format(const struct format *found, const struct config 
   return STATUS_OK;
 }
 
+static void on_log_name(void *context, const char *name) {
+  uint64_t number;
+  if (wal_name_parse(name, &number) == WAL_FILE_SEGMENT) *(bool *)context = true;
+}
+
+/* A node that has lost its whole log must not start as the same member, because it has forgotten its votes. */
+static enum status check_log(struct disk *disk, const struct format *format, struct error *err) {
+  bool has_segment = false;
+  if (!format->has_log) return STATUS_OK;
+  enum status status = disk->ops->list(disk, WAL_DIRECTORY, on_log_name, &has_segment, err);
+  if (status != STATUS_OK && status != STATUS_NOT_FOUND) return status;
+  return has_segment ? STATUS_OK
+                     : damaged("the node had a log, but all segments in " WAL_DIRECTORY "/ are missing", err);
+}
+
 struct names {
   bool has_format;
   bool has_temporary;
+  bool has_log_end;
   bool has_snapshots;                    /* the directory snap/ */
   char foreign[DISK_NAME_BYTES_MAX + 1]; /* name of an unexpected file in a directory without FORMAT; "": none */
 };
@@ -216,6 +253,8 @@ static void on_name(void *context, const char *name) {
     names->has_temporary = true;
   else if (strcmp(name, SNAPSHOT_DIRECTORY) == 0)
     names->has_snapshots = true;
+  else if (strcmp(name, WAL_END_NAME) == 0)
+    names->has_log_end = true;
   else
     snprintf(names->foreign, sizeof names->foreign, "%s", name);
 }
@@ -234,6 +273,8 @@ static enum status check_names(struct disk *disk, enum datadir_use use, struct e
   if (names.has_format)
     return error_set(err, STATUS_INVALID,
                      "the directory has the data of a node; choose an empty or new directory with --data");
+  if (names.has_log_end && use == DATADIR_FOR_NODE && strcmp(names.foreign, WAL_DIRECTORY) == 0)
+    return damaged("the file is missing, but the directory has the log of a node", err);
   if (names.foreign[0] != '\0')
     return error_set(
         err, STATUS_INVALID,
@@ -277,31 +318,67 @@ enum status datadir_open(const struct config *config, enum datadir_use use, stru
   return status;
 }
 
+/* Removes a LOG_END that was left when all other files of an earlier node were removed. */
+static enum status forget_log_end(struct disk *disk, struct error *err) {
+  enum status status = disk->ops->remove(disk, WAL_END_NAME, err);
+  return status == STATUS_NOT_FOUND ? STATUS_OK : status;
+}
+
+/* Takes the count of FORMAT.tmp if it is higher. The members would take the directory for an older copy otherwise. */
+static enum status take_newer_count(struct disk *disk, struct format *format, struct error *err) {
+  struct format copy;
+  enum status status = read_format(disk, FORMAT_TEMPORARY, &copy, err);
+  if (status != STATUS_OK) return status == STATUS_IO || status == STATUS_CLOSED ? status : STATUS_OK;
+  if (copy.number != format->number || copy.starts <= format->starts) return STATUS_OK;
+  LOG_WARN("server", "format_outdated", LOG_U64("starts", format->starts), LOG_U64("corrected", copy.starts));
+  format->starts = copy.starts;
+  return STATUS_OK;
+}
+
 enum status datadir_claim(struct disk *disk, const struct config *config, uint64_t random, struct datadir_identity *out,
                           struct error *err) {
   struct format format;
-  enum status status = read_format(disk, &format, err);
+  enum status status = read_format(disk, FORMAT_NAME, &format, err);
   if (status == STATUS_NOT_FOUND) {
     format = new_format(config, random);
+    status = forget_log_end(disk, err);
   } else {
     if (status == STATUS_OK) status = check_format(&format, config, err);
-    if (status != STATUS_OK) return status;
+    if (status == STATUS_OK) status = check_log(disk, &format, err);
+    if (status == STATUS_OK) status = take_newer_count(disk, &format, err);
   }
+  if (status != STATUS_OK) return status;
   format.starts++;
   *out = (struct datadir_identity){format.number, start_make((uint32_t)format.starts, (uint32_t)random)};
   return replace_format(disk, &format, err);
 }
 
+enum status datadir_note_log(struct disk *disk, struct error *err) {
+  struct format format;
+  enum status status = read_format(disk, FORMAT_NAME, &format, err);
+  if (status != STATUS_OK || format.has_log) return status;
+  format.has_log = true;
+  status = replace_format(disk, &format, err);
+  return status == STATUS_DISK_FULL ? STATUS_OK : status;
+}
+
+enum status datadir_check(struct disk *disk, struct error *err) {
+  struct format format;
+  enum status status = read_format(disk, FORMAT_NAME, &format, err);
+  return status == STATUS_OK ? check_log(disk, &format, err) : status;
+}
+
 enum status datadir_reset_starts(struct disk *disk, struct error *err) {
   struct format format;
-  enum status status = read_format(disk, &format, err);
+  enum status status = read_format(disk, FORMAT_NAME, &format, err);
   format.starts = 0;
   return status == STATUS_OK ? replace_format(disk, &format, err) : status;
 }
 
 enum status datadir_begin_restore(struct disk *disk, const struct config *config, uint64_t number, struct error *err) {
   struct format format = new_format(config, number);
-  enum status status = prepare_format(disk, &format, err);
+  enum status status = forget_log_end(disk, err);
+  if (status == STATUS_OK) status = prepare_format(disk, &format, err);
   return status == STATUS_OK ? disk->ops->sync_directory(disk, ".", err) : status;
 }
 

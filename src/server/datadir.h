@@ -2,12 +2,17 @@
  * prevents another process from using the directory, and FORMAT names the node that owns the directory. FORMAT is one
  * line of JSON:
  *
- *   {"format":2,"id":"n1","number":"9f86d081884c7d65","starts":3,"fixed_leader":""}
+ *   {"format":2,"id":"n1","number":"9f86d081884c7d65","starts":3,"fixed_leader":"","has_log":true,"check":"0a1b2c3d4e5f6071"}
+ *
+ * `has_log` is added when the first segment of the log is durable. `check` is a checksum of the other values. Older
+ * versions ignore both fields, and remove them.
  *
  * FORMAT counts the starts, so the node replaces it at each start (write FORMAT.tmp, fdatasync, rename, fsync of the
  * directory). The node then creates FORMAT.tmp again, so that the next start also works while the disk is full. A new
  * directory gets FORMAT before wal/ and snap/. So a directory without FORMAT has no data, and the next start treats it
- * as new. The only exception is an unfinished restore (see datadir_begin_restore). */
+ * as new. The only exception is an unfinished restore (see datadir_begin_restore).
+ *
+ * FORMAT.tmp is a second copy of the count. So a FORMAT that was replaced by an older one repeats no start. */
 #ifndef KV_SERVER_DATADIR_H
 #define KV_SERVER_DATADIR_H
 
@@ -27,7 +32,7 @@ struct datadir_identity {
 /* The functions below block on disk I/O. They return the errors of the disk, and these two errors, for which `err` says
  * what to do:
  *   STATUS_INVALID   the directory cannot be used
- *   STATUS_CORRUPT   FORMAT is damaged */
+ *   STATUS_CORRUPT   FORMAT is damaged, or the log that it announces is missing */
 
 enum datadir_use {
   DATADIR_FOR_NODE,
@@ -41,6 +46,11 @@ enum status datadir_open(const struct config *config, enum datadir_use use, stru
  * The lower half of `random` becomes a part of out->start. */
 enum status datadir_claim(struct disk *disk, const struct config *config, uint64_t random, struct datadir_identity *out,
                           struct error *err);
+
+/* Records that the directory has a log. Call this after the log is opened. Does nothing if the disk is full. */
+enum status datadir_note_log(struct disk *disk, struct error *err);
+/* Makes those checks of datadir_claim that do not depend on the options of the node. Changes nothing. */
+enum status datadir_check(struct disk *disk, struct error *err);
 
 /* Sets the number of starts to 0. Call this when the directory turned out to be an older copy. The other members
  * then recognize the copy, however often it is started. */

@@ -168,9 +168,10 @@ static enum status read_survivor(struct survivor *survivor, uint64_t *bytes) {
   const struct snapshot_mark *newest = &survivor->newest;
   struct snapshot_mark recorded;
   enum status status = disk->ops->list(disk, SNAPSHOT_DIRECTORY, find_newest, survivor, survivor->err);
-  if (status == STATUS_NOT_FOUND)
+  bool has_snapshots = status != STATUS_NOT_FOUND; /* a log that needs no snapshot is enough, as it is for a node */
+  if (status == STATUS_OK || !has_snapshots) status = scan(survivor, &noting, &recorded);
+  if (status == STATUS_NOT_FOUND && !has_snapshots)
     return error_set(survivor->err, STATUS_INVALID, "expected a data directory, or a backup file");
-  if (status == STATUS_OK) status = scan(survivor, &noting, &recorded);
   if (status != STATUS_OK) return status;
   survivor->follows = newest->index == recorded.index;
   if (survivor->is_ambiguous || newest->index < recorded.index || (survivor->follows && newest->term != recorded.term))

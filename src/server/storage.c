@@ -15,7 +15,10 @@
 
 #include <stdlib.h>
 
-enum { SPACE_RETRY_MS = 200 /* the time between two attempts to create a segment on a full disk */ };
+enum {
+  SPACE_RETRY_MS = 200, /* the time between two attempts to create a segment on a full disk */
+  CHECK_PAUSE_MS = 1000 /* the time between two checks of the files */
+};
 
 struct storage {
   struct datadir_identity identity;
@@ -42,6 +45,12 @@ struct storage {
   struct wal_spare_job *spare_job;
   uint32_t spare_pieces; /* how many pieces this run of spare_job fills */
   struct pace pace;
+
+  /* The check of the files. A worker thread uses `check` and `snapshot_file` while it runs. */
+  struct io_timer *check_timer;
+  struct wal_check *check;
+  struct storage_snapshot_file snapshot_file;
+  bool has_snapshot_file; /* storage_take_snapshot_file has not returned `snapshot_file` yet */
 
   struct io_job job;
   struct wal_job *wal_job; /* NULL: none */
@@ -132,6 +141,42 @@ static void submit_spare(void *context, struct wal_spare_job *job) {
   if (!storage->closing) start_spare(storage);
 }
 
+static void run_check(void *subject) {
+  struct storage *storage = subject;
+  struct snapshot_store *store = snapshot_files_base(storage->snapshots);
+  struct storage_snapshot_file *file = &storage->snapshot_file;
+  struct snapshot_reader *reader;
+  wal_check_run(storage->check);
+  if (file->mark.index == 0) return;
+  enum status status = store->ops->open(store, file->mark, &reader, &file->bytes, NULL);
+  if (status == STATUS_OK) store->ops->close(store, reader);
+  if (status != STATUS_OK && status != STATUS_NOT_FOUND) file->mark.index = 0; /* the size is unknown */
+}
+
+static void on_check_done(void *owner, void *subject) {
+  struct storage *storage = owner;
+  (void)subject;
+  wal_check_done(storage->wal);
+  storage->has_snapshot_file = storage->snapshot_file.mark.index > 0;
+  io_timer_arm(storage->check_timer, CHECK_PAUSE_MS);
+}
+
+static void start_check(void *context) {
+  struct storage *storage = context;
+  if (wal_failure(storage->wal) != NULL) return;
+  storage->check = wal_check_begin(storage->wal);
+  storage->has_snapshot_file = false;
+  storage->snapshot_file = (struct storage_snapshot_file){.mark = storage->base->ops->snapshot(storage->base)};
+  io_pool_run(storage->pool, run_check, on_check_done, storage, storage);
+}
+
+bool storage_take_snapshot_file(struct storage *storage, struct storage_snapshot_file *out) {
+  if (!storage->has_snapshot_file) return false;
+  storage->has_snapshot_file = false;
+  *out = storage->snapshot_file;
+  return true;
+}
+
 static enum status open_disk(struct storage *storage, const struct config *config, struct error *err) {
   if (storage->probe != NULL) {
     storage->disk = storage->probe->disk;
@@ -157,11 +202,13 @@ static enum status open_directory(struct storage *storage, const struct config *
   snapshot_files_time_syncs(storage->snapshots, machine_clock_us);
   struct wal_options options = {.segment_bytes = config->segment_bytes,
                                 .cache_bytes_max = storage->cache_bytes_max,
+                                .records_end = true,
                                 .snapshots = snapshot_files_base(storage->snapshots),
                                 .clock_us = machine_clock_us};
   struct wal_owner owner = {storage, submit, submit_spare};
   options.seed = machine_random();
   status = wal_open(storage->disk, &options, &owner, &storage->wal, err);
+  if (status == STATUS_OK) status = datadir_note_log(storage->disk, err);
   if (status != STATUS_OK) return status;
   storage->base = wal_base(storage->wal);
   if (storage->probe != NULL) status = storage->probe->opened(storage->probe, storage->wal, &storage->base, err);
@@ -214,6 +261,8 @@ void storage_start(struct storage *storage, struct io_loop *loop) {
   storage->pool = io_pool_create(loop);
   storage->space_timer = io_timer_create(loop, on_space_timer, storage);
   storage->pace_timer = io_timer_create(loop, start_spare, storage);
+  storage->check_timer = io_timer_create(loop, start_check, storage);
+  io_timer_arm(storage->check_timer, CHECK_PAUSE_MS);
   wal_make_space(storage->wal);
 }
 
@@ -264,6 +313,7 @@ void storage_close(struct storage *storage, bool clean) {
     atomic_store(&storage->watch.stop, false);
     io_timer_destroy(storage->space_timer);
     io_timer_destroy(storage->pace_timer);
+    io_timer_destroy(storage->check_timer);
   }
   if (storage->wal != NULL) close_log(storage, clean && storage->loop != NULL);
   if (storage->snapshots != NULL) snapshot_files_close(storage->snapshots);

@@ -56,4 +56,12 @@ const char *storage_failure(const struct storage *storage);
  * waiting writes and seals the log before closing. */
 void storage_close(struct storage *storage, bool clean);
 
+/* What the regular check of the files has found in place of a recorded snapshot. */
+struct storage_snapshot_file {
+  struct snapshot_mark mark;
+  uint64_t bytes; /* 0: the file is missing or empty */
+};
+/* Returns false if no check has ended since the last call. */
+bool storage_take_snapshot_file(struct storage *storage, struct storage_snapshot_file *out);
+
 #endif

@@ -172,6 +172,11 @@ static uint64_t storage_progress(struct raft_storage *base) {
   return inner->ops->progress(inner);
 }
 
+static uint64_t storage_damaged_until(struct raft_storage *base) {
+  struct raft_storage *inner = of_base(base)->inner;
+  return inner->ops->damaged_until(inner);
+}
+
 static bool storage_full(struct raft_storage *base) {
   struct raft_storage *inner = of_base(base)->inner;
   return inner->ops->full(inner);
@@ -216,6 +221,7 @@ void sim_storage_init(struct sim_storage *storage, struct sim_node *node) {
                                                       .reserve = storage_reserve,
                                                       .is_short = storage_is_short,
                                                       .progress = storage_progress,
+                                                      .damaged_until = storage_damaged_until,
                                                       .failed = storage_failed};
   *storage = (struct sim_storage){.node = node, .stable.ops = &stable_ops, .log.ops = &log_ops};
   storage->base = (struct raft_storage){.ops = &storage_ops, .stable = &storage->stable, .log = &storage->log};

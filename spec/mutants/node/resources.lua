@@ -15,7 +15,7 @@ return {
   -- ---- a disk that refuses writes inside prepared files ----
   bug("refused-batch-fails-log", "the node exits if the disk has no space for a batch in a prepared segment",
     LOG_SPEC, "loses nothing and continues, whichever call finds no space",
-    STORE .. "wal.c", "  if (job->status == STATUS_DISK_FULL) {", "  if (job->status == STATUS_TOO_LARGE) {"),
+    STORE .. "wal.c", "  if (job->status == STATUS_DISK_FULL ||", "  if (job->status == STATUS_TOO_LARGE ||"),
   bug("refused-batch-same-file", "a batch is written again to the file whose sync has failed",
     LOG_SPEC, "keeps a batch whose first sync found no space",
     STORE .. "wal.c", "  wal->bytes = wal->offset; /*",

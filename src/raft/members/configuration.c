@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "base/check.h"
+#include "raft/damage.h"
 
 bool configuration_is_founded(const struct raft_context *context) {
   struct log_store *log = context->storage->log;
@@ -41,9 +42,11 @@ void configuration_reset(struct configuration *configuration) {
   configuration->changed = true;
   configuration->before.count = 0;
   configuration->index = kvsm_members(context->sm, &configuration->in_force);
-  for (size_t i = 0; i < 2; i++)
-    if (indices[i] != 0 && log->ops->read_range(log, indices[i], indices[i], note_entry, configuration) != STATUS_OK)
-      raft_context_fail(context);
+  for (size_t i = 0; i < 2; i++) {
+    if (indices[i] == 0) continue;
+    enum status status = log->ops->read_range(log, indices[i], indices[i], note_entry, configuration);
+    if (status != STATUS_OK) damage_give_up_log(context, indices[i], indices[i], status);
+  }
 }
 
 void configuration_cut(struct configuration *configuration, uint64_t index) {

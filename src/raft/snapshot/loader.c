@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/log.h"
 #include "base/thresholds.h"
+#include "raft/damage.h"
 
 enum {
   KEY_MEMORY_BYTES = 64, /* approximate memory for a key, in addition to the key and its value */
@@ -62,7 +63,10 @@ static void done(struct raft_work *work) {
     context->lacks_keys = false;
   } else if (!atomic_load(&context->stopping)) {
     LOG_ERROR("raft", "snapshot_unreadable", LOG_U64("index", loader->mark.index), LOG_STR("why", loader->err.text));
-    raft_context_fail(context);
+    if (loader->status == STATUS_CORRUPT || loader->status == STATUS_NOT_FOUND || loader->status == STATUS_UNSUPPORTED)
+      damage_give_up_snapshot(context, loader->mark, loader->err.text);
+    else
+      raft_context_fail(context);
   }
 }
 

@@ -146,6 +146,8 @@ static void fail_transfer(struct snapshot_receiver *receiver) {
   if (!still_no_space)
     LOG_WARN("raft", "snapshot_refused", LOG_U64("index", receiver->mark.index), LOG_STR("why", receiver->err.text));
   if (no_space && receiver->least_bytes < bytes) receiver->least_bytes = bytes;
+  /* The leader replaces a damaged file, so the first retry is soon, however large the snapshot is. */
+  if (receiver->status == STATUS_CORRUPT && receiver->failures == 0) bytes = 1;
   receiver->retry_ms =
       receiver->context->now_ms + snapshot_retry_wait_ms(still_no_space ? 0 : bytes, &receiver->failures);
   receiver->processed_bytes = 0;

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/log.h"
 #include "base/pace.h"
+#include "raft/damage.h"
 
 enum { WAIT_MS_MAX = 2000 /* maximum wait before a piece is sent again, if there is no progress */ };
 
@@ -17,6 +18,9 @@ struct transfer {
   struct snapshot_mark mark;
   struct snapshot_reader *reader; /* the reader of the snapshot; NULL: not open yet */
   uint64_t bytes;
+  uint64_t written_bytes;       /* the size that the file must have; 0: unknown */
+  struct kvsm_restore *checker; /* has read the first `checked_bytes` of the file, without keeping its keys */
+  uint64_t checked_bytes;
   uint8_t *piece; /* owned; buffer for one piece; its size is raft_node_snapshots.install_bytes */
   size_t piece_bytes;
   uint64_t piece_offset;
@@ -40,6 +44,32 @@ struct transfer {
 
 /* ---- worker thread ---- */
 
+static void end_check(struct transfer *transfer) {
+  if (transfer->checker != NULL) kvsm_restore_abort(transfer->checker);
+  transfer->checker = NULL;
+}
+
+static enum status check_piece(struct transfer *transfer) {
+  uint64_t piece_end = transfer->piece_offset + transfer->piece_bytes;
+  if (transfer->piece_bytes == 0 || (transfer->written_bytes != 0 && transfer->bytes != transfer->written_bytes))
+    return error_set(&transfer->err, STATUS_CORRUPT, "the size of the file has changed");
+  if (transfer->piece_offset == 0) {
+    end_check(transfer);
+    transfer->checker = kvsm_restore_begin();
+    kvsm_restore_skip_keys(transfer->checker);
+    transfer->checked_bytes = 0;
+  }
+  if (transfer->checker == NULL || transfer->piece_offset != transfer->checked_bytes) return STATUS_OK;
+  transfer->checked_bytes = piece_end;
+  enum status status =
+      kvsm_restore_feed(transfer->checker, bytes_make(transfer->piece, transfer->piece_bytes), &transfer->err);
+  if (status != STATUS_OK || piece_end < transfer->bytes) return status;
+  bool is_whole =
+      kvsm_restore_complete(transfer->checker) && kvsm_restore_index(transfer->checker) == transfer->mark.index;
+  end_check(transfer);
+  return is_whole ? STATUS_OK : error_set(&transfer->err, STATUS_CORRUPT, "the file is not the whole snapshot");
+}
+
 static void run(struct raft_work *work) {
   struct transfer *transfer = (struct transfer *)(void *)work;
   const struct raft_context *context = transfer->sender->context;
@@ -50,6 +80,7 @@ static void run(struct raft_work *work) {
   if (transfer->status != STATUS_OK) return;
   transfer->status = store->ops->read(store, transfer->reader, transfer->piece_offset, transfer->piece,
                                       context->options.snapshots.install_bytes, &transfer->piece_bytes, &transfer->err);
+  if (transfer->status == STATUS_OK) transfer->status = check_piece(transfer);
 }
 
 static void close_reader(struct raft_work *work) {
@@ -57,6 +88,7 @@ static void close_reader(struct raft_work *work) {
   struct snapshot_store *store = transfer->sender->context->storage->snapshots;
   if (transfer->reader != NULL) store->ops->close(store, transfer->reader);
   transfer->reader = NULL;
+  end_check(transfer);
 }
 
 /* ---- loop thread ---- */
@@ -175,12 +207,7 @@ static void done(struct raft_work *work) {
     send_piece(context, transfer);
     return;
   }
-  /* STATUS_NOT_FOUND: the snapshot was removed, because there is a newer one. */
-  if (wanted && transfer->status != STATUS_NOT_FOUND) {
-    LOG_ERROR("raft", "snapshot_unreadable", LOG_U64("index", transfer->mark.index),
-              LOG_STR("why", transfer->err.text));
-    raft_context_fail(context);
-  }
+  if (wanted) damage_note_snapshot(context, transfer->mark, transfer->err.text);
   end(transfer);
 }
 
@@ -190,6 +217,7 @@ static struct transfer *begin(struct snapshot_sender *sender, const struct membe
   transfer->work = (struct raft_work){.run = run, .done = done};
   transfer->sender = sender;
   transfer->mark = context->snapshot;
+  transfer->written_bytes = context->snapshot_bytes;
   transfer->to = to->number;
   transfer->piece = xmalloc(context->options.snapshots.install_bytes);
   transfer->retry_ms = UINT64_MAX;
@@ -227,6 +255,7 @@ void snapshot_sender_run(struct snapshot_sender *sender) {
     const struct member *to = &context->members.list[i];
     if (!is_wanted(context, to->number)) continue;
     struct transfer *transfer = find(sender, to->number);
+    if (transfer == NULL && context->snapshot_is_damaged) continue;
     if (transfer == NULL) transfer = begin(sender, to);
     if (!transfer->reading) advance(context, transfer);
   }

@@ -77,6 +77,8 @@ static void cut_log(struct snapshot_taker *taker) {
     taker->kept_until = index;
     index = needed;
   }
+  uint64_t damaged = context->storage->ops->damaged_until(context->storage);
+  if (index < damaged) index = damaged < covered ? damaged : covered;
   if (index < log->ops->first_index(log)) return;
   if (log->ops->truncate_prefix(log, index) != STATUS_OK) raft_context_fail(context);
   context->metrics.snapshots.cut++;
@@ -85,6 +87,7 @@ static void cut_log(struct snapshot_taker *taker) {
 static void set_newest(struct snapshot_taker *taker, struct snapshot_mark mark, uint64_t bytes) {
   taker->context->snapshot = mark;
   taker->context->snapshot_bytes = bytes;
+  taker->context->snapshot_is_damaged = false;
   cut_log(taker);
 }
 
@@ -194,6 +197,12 @@ static void done(struct raft_work *work) {
     snapshot_taker_record(taker, taker->mark, taker->bytes);
     struct raft_event event = {.type = RAFT_EVENT_SNAPSHOT, .index = taker->mark.index, .term = taker->mark.term};
     raft_context_step(context, event);
+  } else if (taker->mark.index == context->snapshot.index && context->snapshot_is_damaged) {
+    LOG_INFO("raft", "snapshot_taken", LOG_U64("index", taker->mark.index), LOG_U64("bytes", taker->bytes));
+    context->metrics.snapshots.taken++;
+    taker->failures = 0;
+    taker->failure_logged = false;
+    set_newest(taker, taker->mark, taker->bytes);
   }
   snapshot_taker_deinit(taker);
 }
@@ -212,7 +221,8 @@ enum status snapshot_taker_begin(struct snapshot_taker *taker) {
   struct log_store *log = context->storage->log;
   if (context->failed || atomic_load(&context->stopping)) return STATUS_IO;
   if (taker->view != NULL || kvsm_is_applying(context->sm)) return STATUS_OVERLOADED;
-  if (context->last_applied <= context->snapshot.index) return STATUS_INVALID;
+  bool can_repeat = context->snapshot_is_damaged && !context->lacks_keys;
+  if (context->last_applied <= context->snapshot.index && !can_repeat) return STATUS_INVALID;
   taker->mark.index = context->last_applied;
   CHECK(log->ops->term_at(log, taker->mark.index, &taker->mark.term) == STATUS_OK);
   taker->start_us = raft_context_clock_us(context);
@@ -234,6 +244,17 @@ bool snapshot_taker_can_free_space(const struct snapshot_taker *taker) {
          context->storage->ops->is_short(context->storage, context->last_applied);
 }
 
+/* Replaces damaged files. The pause limits the cost if one snapshot is not enough, or if the disk damages each one. */
+static void repair(struct snapshot_taker *taker) {
+  struct raft_context *context = taker->context;
+  struct log_store *log = context->storage->log;
+  uint64_t damaged = context->storage->ops->damaged_until(context->storage);
+  if (damaged >= log->ops->first_index(log)) cut_log(taker);
+  if (damaged <= context->snapshot.index && !context->snapshot_is_damaged) return;
+  if (context->lacks_keys || context->now_ms < taker->retry_ms || context->now_ms < taker->repair_ms) return;
+  if (snapshot_taker_begin(taker) == STATUS_OK) taker->repair_ms = context->now_ms + NODE_RETRY_MS_MIN;
+}
+
 /* A snapshot is due in three cases:
  * - The log is at least as large as the newest snapshot. So the cost of snapshots stays in proportion to the cost of
  *   writing the log, even if the state is large.
@@ -248,6 +269,7 @@ void snapshot_taker_run(struct snapshot_taker *taker) {
   if (context->now_ms >= snapshot_taker_deadline_ms(taker)) submit(taker);
   bool caught_up = taker->kept_until > 0 && snapshot_sender_needed_after(taker->sender) >= taker->kept_until;
   if (caught_up || storage->ops->is_short(storage, covered)) cut_log(taker);
+  repair(taker);
   if (options->threshold == 0 || context->lacks_keys) return; /* without the keys, state_bytes would be wrong */
   storage->ops->reserve(storage, reserve_bytes(taker));
   if (taker->view != NULL || context->now_ms < taker->retry_ms) return;

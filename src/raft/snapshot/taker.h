@@ -5,6 +5,9 @@
  * (base/pace.h). When the file is durable, the storage records the snapshot. Only then does the node remove the
  * covered log entries. It keeps the last of these entries for members that were unreachable for a short time.
  *
+ * A snapshot also repairs damage (raft/damage.h), whatever the thresholds are. It replaces a damaged file of the same
+ * index, and lets the node remove the damaged part of the log, with no tail.
+ *
  * If the node crashes before the snapshot is recorded, raft_restart records it. If the disk has no space for a
  * snapshot, the node retries later. Any other disk error stops the node. */
 #ifndef KV_RAFT_SNAPSHOT_TAKER_H
@@ -23,6 +26,7 @@ struct snapshot_taker {
   uint64_t kept_until;       /* the last entry that is kept only for members that are catching up; 0: none */
   uint64_t start_last_index; /* the last index of the log when the node started */
   uint64_t retry_ms;         /* the earliest time for the next snapshot */
+  uint64_t repair_ms;        /* the earliest time for the next snapshot that is taken because of damage */
   uint32_t failures;         /* number of failed snapshots since the last success */
   bool failure_logged;       /* a failure was logged since the last success */
 

@@ -334,9 +334,15 @@ static uint64_t storage_progress(struct raft_storage *base) {
   return 0; /* a sync has only one part */
 }
 
+static uint64_t storage_damaged_until(struct raft_storage *base) {
+  (void)base;
+  return 0;
+}
+
 static const struct raft_storage_ops storage_ops = {
-    storage_sync,  storage_record_snapshot, storage_snapshot, storage_space,    storage_want_space,
-    storage_never, storage_reserve,         storage_is_short, storage_progress, storage_never};
+    storage_sync,       storage_record_snapshot, storage_snapshot, storage_space,
+    storage_want_space, storage_never,           storage_reserve,  storage_is_short,
+    storage_progress,   storage_damaged_until,   storage_never};
 
 static void init_storage(struct mem_storage *storage) {
   *storage = (struct mem_storage){.stable.ops = &stable_ops, .log_store.ops = &log_ops};

@@ -143,6 +143,11 @@ static void end_thread(struct snapshot_writer *writer) {
   writer->disk = NULL;
 }
 
+static enum status make_directory(struct disk *disk, struct error *err) {
+  enum status status = disk->ops->make_directory(disk, SNAPSHOT_DIRECTORY, err);
+  return status == STATUS_OK ? disk->ops->sync_directory(disk, ".", err) : status;
+}
+
 static enum status create(struct snapshot_store *store, uint64_t bytes, struct snapshot_writer **out,
                           struct error *err) {
   struct snapshot_files *files = files_of(store);
@@ -155,6 +160,10 @@ static enum status create(struct snapshot_store *store, uint64_t bytes, struct s
   mutex_unlock(&files->mutex);
   struct disk_file *file;
   enum status status = files->disk->ops->open(files->disk, name.text, DISK_CREATE, &file, err);
+  if (status == STATUS_NOT_FOUND) { /* somebody has removed the directory */
+    status = make_directory(files->disk, err);
+    if (status == STATUS_OK) status = files->disk->ops->open(files->disk, name.text, DISK_CREATE, &file, err);
+  }
   if (status != STATUS_OK) return status;
   struct snapshot_writer *writer = xcalloc(1, sizeof *writer);
   writer->name = name;
@@ -375,11 +384,6 @@ static enum status read_directory(struct snapshot_files *files, struct error *er
   if (status == STATUS_OK) status = remove_unfinished(disk, &listing.unfinished, err);
   buffer_deinit(&listing.unfinished);
   return status == STATUS_OK ? disk->ops->sync_directory(disk, SNAPSHOT_DIRECTORY, err) : status;
-}
-
-static enum status make_directory(struct disk *disk, struct error *err) {
-  enum status status = disk->ops->make_directory(disk, SNAPSHOT_DIRECTORY, err);
-  return status == STATUS_OK ? disk->ops->sync_directory(disk, ".", err) : status;
 }
 
 enum status snapshot_files_open(struct disk *disk, struct snapshot_files **out, struct error *err) {

@@ -67,7 +67,8 @@ struct log_store_ops {
    * terms. STATUS_TOO_LARGE: a command is too large for the log. */
   enum status (*append)(struct log_store *store, const struct log_entry *entries, size_t count);
   /* Calls `visit` for the entries lo .. hi. If one is missing, returns STATUS_NOT_FOUND without any call. After any
-   * other error, the storage has failed, and `visit` may have run for the first entries. */
+   * other error, `visit` may have run for the first entries. The storage has then failed, or reports damage
+   * (`damaged_until`). */
   enum status (*read_range)(struct log_store *store, uint64_t lo, uint64_t hi, log_visit *visit, void *context);
   /* Returns the last of the entries lo .. hi that contains a configuration (OP_MEMBERS in types/command.h); 0 if there
    * is none. The entries must exist. Does not read the disk. */
@@ -170,6 +171,8 @@ struct raft_storage_ops {
   /* Returns a number that grows whenever the disk completes a part of its work for the log. A sync, or the allocation of
    * space, can consist of many parts. */
   uint64_t (*progress)(struct raft_storage *storage);
+  /* Returns the index up to which the log must be replaced by a snapshot, because it is damaged on the disk; 0: none. */
+  uint64_t (*damaged_until)(struct raft_storage *storage);
   bool (*failed)(struct raft_storage *storage);
 };
 struct raft_storage {

@@ -7,6 +7,7 @@
 #include "base/list.h"
 #include "base/log.h"
 #include "base/prng.h"
+#include "raft/storage/wal_check.h"
 #include "raft/storage/wal_entries.h"
 #include "raft/storage/wal_scan.h"
 #include "raft/storage/wal_segments.h"
@@ -17,6 +18,12 @@ enum {
   /* The space for entries in a starved log (wal_segments.h). It is enough for the first entry of a new leader, without
    * which the leader could not answer reads. */
   STARVED_SPACE_BYTES = 256
+};
+
+/* The file LOG_END. A running job uses this struct; otherwise the loop thread does. */
+struct end_writer {
+  struct disk_file *file; /* NULL: not open */
+  struct wal_end written; /* sequence number 0: the last write has failed */
 };
 
 /* A job that writes one batch: either at `offset` of the current segment, or as the first batch of a new segment. */
@@ -30,11 +37,13 @@ struct wal_job {
   uint64_t previous_check; /* checksum of the last durable batch, or of the head if there is no batch */
   bool starts_segment;
   struct wal_head head;
-  struct wal_spare spare; /* the spare that becomes the new segment */
+  struct wal_spare spare;        /* the spare that becomes the new segment */
+  struct end_writer *end_writer; /* NULL: the log does not record its end */
+  struct wal_end end;            /* the end of the batch */
   uint64_t (*clock_us)(void);
   uint64_t write_us; /* duration of the write, including the time to start a segment */
   uint64_t sync_us;
-  bool ran;
+  bool has_new_file; /* `file` is a new segment, which the log has not taken yet */
   enum status status;
   struct error err;
 };
@@ -61,6 +70,12 @@ struct wal {
   uint64_t bytes;
   uint64_t offset;
   uint64_t check; /* checksum of the last batch, or of the head if there is no batch */
+
+  struct end_writer end_writer;
+  struct wal_end recorded_end; /* end_writer.written after the last job */
+  struct wal_end synced_end;   /* `recorded_end` when the last check began */
+  bool end_is_lost;            /* the next job must open LOG_END again */
+  struct wal_check file_check;
 
   struct wal_job job;
   bool job_busy;
@@ -90,6 +105,18 @@ static void fail(struct wal *wal, const struct error *err) {
   LOG_ERROR("wal", "failed", LOG_STR("why", wal->failure.text));
 }
 
+/* A full disk can refuse the write. That is no failure, because the log does not depend on the file. */
+static enum status record_end(struct disk *disk, struct end_writer *writer, struct wal_end end, struct error *err) {
+  enum status status = wal_end_write(disk, &writer->file, end, err);
+  writer->written = status == STATUS_OK ? end : (struct wal_end){0};
+  return status == STATUS_DISK_FULL ? STATUS_OK : status;
+}
+
+/* Returns how many more bytes the current segment takes. */
+static uint64_t segment_space(const struct wal *wal) {
+  return wal->sequence > wal->segments.damaged_sequence ? wal->bytes - wal->offset : 0;
+}
+
 /* ---- spares ---- */
 
 /* Returns the index of the last entry that is both removed from the log and covered by a snapshot. */
@@ -103,7 +130,7 @@ static uint64_t needed_spare_bytes(const struct wal *wal) {
   if (batch == NULL || wal->job_busy || !batch->closed) return 0;
   uint64_t bytes = wal_align(batch->bytes.len);
   CHECK(WAL_HEAD_BYTES + bytes <= WAL_SEGMENT_BYTES_MAX);
-  return wal->offset + bytes > wal->bytes ? WAL_HEAD_BYTES + bytes : 0;
+  return bytes > segment_space(wal) ? WAL_HEAD_BYTES + bytes : 0;
 }
 
 static void keep_spares(struct wal *wal, bool retry) {
@@ -173,7 +200,7 @@ static bool prepare_job(struct wal *wal, struct wal_batch *batch) {
   uint64_t need = wal_align(batch->bytes.len);
   struct wal_job *job = &wal->job;
   struct wal_spare spare = {0};
-  bool fits = wal->offset + need <= wal->bytes;
+  bool fits = need <= segment_space(wal);
   if (!fits && wal->segments.release_bytes > 0) return false;
   if (!fits && !wal_segments_take(&wal->segments, WAL_HEAD_BYTES + need, &spare)) return false;
   *job = (struct wal_job){.disk = wal->disk,
@@ -193,6 +220,13 @@ static bool prepare_job(struct wal *wal, struct wal_batch *batch) {
   job->zeros_bytes = add_zeros(wal, &batch->bytes);
   job->data = buffer_view(&batch->bytes);
   wal->offset += batch->bytes.len;
+  job->end = (struct wal_end){wal->sequence, wal->segment_id, wal->offset};
+  if (wal->options.records_end) job->end_writer = &wal->end_writer;
+  if (wal->end_is_lost && wal->end_writer.file != NULL) {
+    wal->disk->ops->close(wal->disk, wal->end_writer.file);
+    wal->end_writer.file = NULL;
+  }
+  wal->end_is_lost = false;
   wal->submitted = batch->after;
   wal->job_busy = true;
   return true;
@@ -222,7 +256,10 @@ void wal_job_run(struct wal_job *job) {
     job->status = disk->ops->sync(disk, job->file, &job->err);
     job->sync_us = job->clock_us != NULL ? job->clock_us() - written_us : 0;
   }
-  job->ran = true;
+  job->has_new_file = job->status == STATUS_OK && job->starts_segment;
+  if (job->status == STATUS_OK && job->end_writer != NULL &&
+      record_end(disk, job->end_writer, job->end, &job->err) != STATUS_OK)
+    job->status = STATUS_IO;
 }
 
 static void measure(struct wal *wal, const struct wal_batch *batch) {
@@ -242,24 +279,27 @@ static void measure(struct wal *wal, const struct wal_batch *batch) {
            LOG_U64("starts_segment", job->starts_segment));
 }
 
-/* Undoes prepare_job after the disk had no space for the batch. The next attempt starts a new segment, whose head
- * refers to the last durable batch. So whatever the failed job has left on the disk does not belong to the log. */
+/* Undoes prepare_job after the disk had no space for the batch, or the spare was missing. The next attempt starts a new
+ * segment, whose head refers to the last durable batch. So whatever the failed job has left on the disk does not belong
+ * to the log. */
 static void take_back_job(struct wal *wal) {
   const struct wal_job *job = &wal->job;
-  if (!wal_disk_full(wal)) LOG_WARN("wal", "disk_full", LOG_STR("why", job->err.text));
+  bool no_space = job->status == STATUS_DISK_FULL;
+  if (no_space && !wal_disk_full(wal)) LOG_WARN("wal", "disk_full", LOG_STR("why", job->err.text));
+  if (!no_space) LOG_WARN("wal", "file_missing", LOG_STR("why", job->err.text));
   wal_entries_oldest(&wal->entries)->bytes.len = job->unpadded_bytes;
   if (job->starts_segment) wal->sequence--;
   wal->check = job->previous_check;
   wal->submitted = wal->durable;
   wal->bytes = wal->offset; /* nothing fits into the current segment any more */
-  wal_segments_refused(&wal->segments, job->data.len, job->spare);
+  if (no_space) wal_segments_refused(&wal->segments, job->data.len, job->spare);
 }
 
 static void finish_job(struct wal *wal) {
   struct wal_job *job = &wal->job;
   CHECK(wal->job_busy);
   wal->job_busy = false;
-  if (job->status == STATUS_DISK_FULL) {
+  if (job->status == STATUS_DISK_FULL || (job->status == STATUS_NOT_FOUND && job->starts_segment)) {
     take_back_job(wal);
     return;
   }
@@ -270,9 +310,11 @@ static void finish_job(struct wal *wal) {
   if (job->starts_segment) {
     wal->disk->ops->close(wal->disk, wal->file);
     wal->file = job->file;
-    wal_segments_add(&wal->segments,
-                     &(struct wal_segment){wal->sequence, wal->bytes, job->head.start.last_index, .found = false});
+    job->has_new_file = false;
+    wal_segments_add(&wal->segments, &job->head, wal->bytes);
   }
+  wal->segments.list[wal->segments.count - 1].newest = (struct wal_landmark){job->offset, wal->check};
+  wal->recorded_end = wal->end_writer.written;
   struct wal_batch *batch = wal_entries_oldest(&wal->entries);
   measure(wal, batch);
   wal->progress++;
@@ -320,6 +362,37 @@ bool wal_take_completed(struct wal *wal, uint64_t *number, uint64_t *last_index)
   return true;
 }
 
+/* ---- checks of the files ---- */
+
+struct wal_check *wal_check_begin(struct wal *wal) {
+  struct wal_check *check = &wal->file_check;
+  wal_check_prepare(check, &wal->segments);
+  check->end = wal->recorded_end;
+  check->syncs_end = wal_end_is_before(wal->synced_end, wal->recorded_end);
+  wal->synced_end = wal->recorded_end;
+  return check;
+}
+
+void wal_check_done(struct wal *wal) {
+  const struct wal_check *check = &wal->file_check;
+  if (check->status != STATUS_OK) fail(wal, &check->err);
+  if (wal->failed) return;
+  if (check->damage != NULL) wal_segments_note_damage(&wal->segments, check->damaged_sequence, check->damage);
+  /* On a full disk, a write of the log thread can fail after it has changed a part of the file. */
+  if (check->end_is_lost && !wal->end_is_lost && wal->recorded_end.sequence != 0) {
+    LOG_WARN("wal", "end_lost", LOG_STR("file", WAL_END_NAME), LOG_STR("effect", "this node writes the file again"));
+    wal->end_is_lost = true;
+  }
+  /* Only a batch starts a new segment, and writes LOG_END. So an idle log repeats its hard state. */
+  bool end_is_due = wal->options.records_end && (wal->end_is_lost || wal->recorded_end.sequence == 0);
+  bool needs_batch = end_is_due || wal->sequence <= wal->segments.damaged_sequence;
+  if (needs_batch && !wal_disk_full(wal) && wal_entries_oldest(&wal->entries) == NULL) {
+    wal_put_hard_state(records(wal), &wal->now.hard_state);
+    close_batch(wal, wal_entries_oldest(&wal->entries));
+    submit_oldest_batch(wal);
+  }
+}
+
 /* ---- the stable store ---- */
 
 static void stable_load(struct stable_store *store, struct raft_hard_state *out) {
@@ -365,12 +438,14 @@ static uint64_t log_bytes(struct log_store *store, uint64_t lo, uint64_t hi) {
 
 struct reading {
   struct wal *wal;
+  uint64_t sequence; /* the segment of the last read */
   struct error err;
 };
 
 static enum status read_stored(void *context, uint32_t segment, uint64_t offset, size_t len, uint8_t *out) {
   struct reading *reading = context;
-  return wal_segments_read(&reading->wal->segments, segment, offset, len, out, &reading->err);
+  reading->sequence = wal_segments_sequence(&reading->wal->segments, segment);
+  return wal_segments_read(&reading->wal->segments, reading->sequence, offset, len, out, &reading->err);
 }
 
 static enum status log_read_range(struct log_store *store, uint64_t lo, uint64_t hi, log_visit *visit, void *context) {
@@ -381,7 +456,7 @@ static enum status log_read_range(struct log_store *store, uint64_t lo, uint64_t
   enum status status = wal_entries_visit(&wal->entries, lo, hi, read_stored, &reading, visit, context);
   if (status == STATUS_CORRUPT)
     error_set(&reading.err, status, "one of the entries %" PRIu64 " to %" PRIu64 " is damaged on the disk", lo, hi);
-  if (status != STATUS_OK) fail(wal, &reading.err);
+  if (status != STATUS_OK) wal_segments_note_damage(&wal->segments, reading.sequence, reading.err.text);
   return status;
 }
 
@@ -507,7 +582,7 @@ static uint64_t overhead(const struct wal *wal, uint64_t bytes) {
 }
 
 static uint64_t largest_space(const struct wal *wal) {
-  uint64_t largest = wal->bytes - wal->offset;
+  uint64_t largest = segment_space(wal);
   for (size_t i = 0; i < wal->segments.spares_count; i++) {
     uint64_t bytes = wal->segments.spares[i].bytes - WAL_HEAD_BYTES;
     if (bytes > largest) largest = bytes;
@@ -554,13 +629,21 @@ static uint64_t storage_progress(struct raft_storage *base) {
   return wal_of(base)->progress;
 }
 
+static uint64_t storage_damaged_until(struct raft_storage *base) {
+  const struct wal *wal = wal_of(base);
+  const struct wal_segments *segments = &wal->segments;
+  if (segments->damaged_sequence < segments->list[0].sequence) return 0;
+  size_t next = (size_t)(segments->damaged_sequence - segments->list[0].sequence) + 1;
+  return next < segments->count ? segments->list[next].start_last_index : wal->now.last_index;
+}
+
 static bool storage_failed(struct raft_storage *base) {
   return wal_of(base)->failed;
 }
 
 static const struct raft_storage_ops storage_ops = {
-    storage_sync, storage_record_snapshot, storage_snapshot, storage_space,    storage_want_space,
-    storage_full, storage_reserve,         storage_is_short, storage_progress, storage_failed};
+    storage_sync,    storage_record_snapshot, storage_snapshot, storage_space,         storage_want_space, storage_full,
+    storage_reserve, storage_is_short,        storage_progress, storage_damaged_until, storage_failed};
 
 struct raft_storage *wal_base(struct wal *wal) {
   return &wal->base;
@@ -582,14 +665,16 @@ static void on_head(void *context, const struct wal_name *file, uint64_t file_by
   struct wal *wal = context;
   (void)file;
   if (wal->segments.count == 0) wal_entries_reset(&wal->entries, head->start.last_index, head->start.last_term);
-  wal_segments_add(&wal->segments, &(struct wal_segment){head->sequence, file_bytes, head->start.last_index,
-                                                         .end = WAL_HEAD_BYTES, .found = true});
+  struct wal_segment *segment = wal_segments_add(&wal->segments, head, file_bytes);
+  segment->end = WAL_HEAD_BYTES;
+  segment->found = true;
 }
 
 static void on_batch(void *context, uint64_t sequence, uint64_t offset, const struct wal_batch_head *batch) {
   struct wal_segments *segments = &((struct wal *)context)->segments;
   (void)sequence;
   segments->list[segments->count - 1].end = offset + wal_align(WAL_BATCH_HEAD_BYTES + batch->payload.len);
+  segments->list[segments->count - 1].newest = (struct wal_landmark){offset, batch->check};
 }
 
 static void on_record(void *context, uint64_t sequence, uint64_t offset, const struct wal_record *record,
@@ -627,7 +712,10 @@ static enum status start_segment(struct wal *wal, const struct wal_scan *scan, s
   if (status != STATUS_OK) return status;
   wal->bytes = wal->segments.list[wal->segments.count - 1].bytes;
   wal_entries_move(&wal->entries, last_sequence, scan->settled.offset, head.sequence, WAL_HEAD_BYTES);
-  return STATUS_OK;
+  if (!wal->options.records_end) return STATUS_OK;
+  status = record_end(wal->disk, &wal->end_writer, (struct wal_end){head.sequence, head.segment_id, wal->offset}, err);
+  wal->recorded_end = wal->end_writer.written;
+  return status;
 }
 
 static enum status recover(struct wal *wal, struct wal_scan *scan, struct error *err) {
@@ -638,6 +726,8 @@ static enum status recover(struct wal *wal, struct wal_scan *scan, struct error 
   if (scan->verdict == WAL_TORN)
     LOG_WARN("wal", "torn_batch_cut", LOG_STR("file", scan->file.text), LOG_U64("offset", scan->offset),
              LOG_U64("bytes", scan->cut_bytes));
+  if (scan->end_is_damaged)
+    LOG_WARN("wal", "end_lost", LOG_STR("file", WAL_END_NAME), LOG_STR("effect", "this node writes the file again"));
   wal->now = wal->durable = scan->end.state;
   wal->submitted = scan->settled.state; /* the state at the start of the new segment */
   wal->check = scan->settled.check;
@@ -655,8 +745,7 @@ enum status wal_open(struct disk *disk, const struct wal_options *options, const
                      struct wal **out, struct error *err) {
   if (options->segment_bytes < WAL_SEGMENT_BYTES_MIN || options->segment_bytes > WAL_SEGMENT_BYTES_MAX)
     return error_set(err, STATUS_INVALID, "segment_bytes: use %d to %d", WAL_SEGMENT_BYTES_MIN, WAL_SEGMENT_BYTES_MAX);
-  enum status status = disk->ops->make_directory(disk, WAL_DIRECTORY, err);
-  if (status == STATUS_OK) status = disk->ops->sync_directory(disk, ".", err);
+  enum status status = wal_make_directory(disk, err);
   if (status != STATUS_OK) return status;
   struct wal *wal = xcalloc(1, sizeof *wal);
   wal->base = (struct raft_storage){&storage_ops, &wal->stable, &wal->log_store, options->snapshots};
@@ -698,7 +787,7 @@ enum status wal_close(struct wal *wal, struct error *err) {
     wal_put_seal(records(wal));
     ok = write_now(wal, wal_entries_oldest(&wal->entries));
   }
-  enum status status = STATUS_OK;
+  enum status status = ok && wal->options.records_end ? wal_end_sync(wal->disk, err) : STATUS_OK;
   if (!ok && wal->failed) status = error_set(err, STATUS_IO, "%s", wal->failure.text);
   if (!ok && !wal->failed) status = error_set(err, STATUS_DISK_FULL, "the disk has no space for the last records");
   wal_destroy(wal);
@@ -706,8 +795,9 @@ enum status wal_close(struct wal *wal, struct error *err) {
 }
 
 void wal_destroy(struct wal *wal) {
-  bool started = wal->job_busy && wal->job.starts_segment && wal->job.ran && wal->job.status == STATUS_OK;
-  if (started) wal->disk->ops->close(wal->disk, wal->job.file);
+  if (wal->job.has_new_file) wal->disk->ops->close(wal->disk, wal->job.file);
+  if (wal->end_writer.file != NULL) wal->disk->ops->close(wal->disk, wal->end_writer.file);
+  buffer_deinit(&wal->file_check.segments);
   if (wal->file != NULL) wal->disk->ops->close(wal->disk, wal->file);
   wal_segments_deinit(&wal->segments);
   wal_entries_deinit(&wal->entries);

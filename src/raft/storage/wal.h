@@ -7,6 +7,8 @@
  *   wal_segments.h  manages the files of the log, and the free space on the disk
  *   ballast.h       keeps some space of a copy-on-write disk for the time when the disk is full
  *   wal_entries.h   finds log entries, in memory or on the disk
+ *   wal_end.h       records outside the log how far the log is durable
+ *   wal_check.h     notices segments that are removed, cut or replaced while the log is open
  *   wal_scan.h      reads a log without changing it, for recovery and for tools
  *
  * How a write becomes durable:
@@ -25,7 +27,7 @@
  *
  * All functions run on the loop thread, with these exceptions:
  *   - wal_open can run on any thread.
- *   - wal_job_run and wal_spare_job_run run on other threads, and use only their job. */
+ *   - wal_job_run, wal_spare_job_run and wal_check_run run on other threads, and use only their job. */
 #ifndef KV_RAFT_STORAGE_WAL_H
 #define KV_RAFT_STORAGE_WAL_H
 
@@ -35,6 +37,7 @@
 #include "raft/storage/storage.h"
 
 struct wal;
+struct wal_check;
 struct wal_job;
 struct wal_spare_job;
 
@@ -54,6 +57,7 @@ struct wal_options {
   uint64_t segment_bytes;           /* usual size of a segment: WAL_SEGMENT_BYTES_MIN .. WAL_SEGMENT_BYTES_MAX */
   uint64_t cache_bytes_max;         /* maximum size of the durable entries that are kept in memory */
   uint64_t seed;                    /* seed for the random numbers in segments; should differ at each start */
+  bool records_end;                 /* the log writes LOG_END; versions without this file behave like `false` */
   struct snapshot_store *snapshots; /* the store that becomes wal_base(wal)->snapshots; kept; may be NULL */
   uint64_t (*clock_us)(void);       /* a monotonic clock to time syncs, which any thread may call; may be NULL */
 };
@@ -87,8 +91,8 @@ enum status wal_close(struct wal *wal, struct error *err);
 /* Frees the log without writing anything. No job may be running, and submitted jobs must not run later. */
 void wal_destroy(struct wal *wal);
 
-/* Returns the interface for the Raft node. A read of old entries blocks. If such a read fails, the whole log is marked
- * as failed. */
+/* Returns the interface for the Raft node. A read of old entries blocks. If such a read fails, its segment counts as
+ * damaged. */
 struct raft_storage *wal_base(struct wal *wal);
 
 void wal_job_run(struct wal_job *job);
@@ -98,6 +102,12 @@ void wal_spare_job_run(struct wal_spare_job *job, uint32_t pieces);
 /* Returns true and sets *out if the job must run again before wal_spare_job_done. Call this after each run. */
 bool wal_spare_job_continues(struct wal *wal, const struct wal_spare_job *job, struct pace_progress *out);
 void wal_spare_job_done(struct wal *wal, struct wal_spare_job *job);
+
+/* Returns a check of the files (wal_check.h), which belongs to the log. The owner should make one about every second:
+ * it calls wal_check_run on a worker thread, and then wal_check_done. At most one check may exist at a time. */
+struct wal_check *wal_check_begin(struct wal *wal);
+void wal_check_run(struct wal_check *check);
+void wal_check_done(struct wal *wal);
 
 /* Returns the newest complete sync, and the last index of the log when that sync was requested. Returns false if no
  * sync has completed since the last call, or if the log has failed. Call this after `sync` and after wal_job_done. */

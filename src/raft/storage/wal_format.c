@@ -10,7 +10,6 @@
 static const uint8_t magic[8] = {'K', 'V', 'W', 'A', 'L', 0, 0, WAL_VERSION};
 
 enum {
-  HEAD_CHECK_AT = WAL_HEAD_BYTES - 8,
   CHECKED_AT = 8 /* position in a batch of the first byte that the checksum covers */
 };
 
@@ -97,14 +96,14 @@ void wal_head_encode(struct wal_head *head, uint8_t out[WAL_HEAD_BYTES]) {
   for (size_t i = 0; i < sizeof fields / sizeof fields[0]; i++, at += 8)
     le_store(out + at, fields[i], 8);
   store_hard_state(out + at, &head->start.hard_state);
-  head->check = hash64_of(bytes_make(out, HEAD_CHECK_AT), 0);
-  le_store(out + HEAD_CHECK_AT, head->check, 8);
+  head->check = hash64_of(bytes_make(out, WAL_HEAD_CHECK_AT), 0);
+  le_store(out + WAL_HEAD_CHECK_AT, head->check, 8);
 }
 
 bool wal_head_decode(const uint8_t in[WAL_HEAD_BYTES], struct wal_head *head) {
-  uint64_t check = hash64_of(bytes_make(in, HEAD_CHECK_AT), 0);
+  uint64_t check = hash64_of(bytes_make(in, WAL_HEAD_CHECK_AT), 0);
   uint8_t version = in[sizeof magic - 1];
-  if (memcmp(in, magic, sizeof magic - 1) != 0 || le_load(in + HEAD_CHECK_AT, 8) != check) return false;
+  if (memcmp(in, magic, sizeof magic - 1) != 0 || le_load(in + WAL_HEAD_CHECK_AT, 8) != check) return false;
   if (version < 1 || version > WAL_VERSION) return false;
   uint64_t fields[7];
   const uint8_t *at = in + sizeof magic;

@@ -7,7 +7,7 @@
  *                  no gaps.
  *   spare-N.wal    a spare: a prepared file that will become a segment. It contains zeros or old data.
  *   filling-N.tmp  an unfinished spare; recovery removes it
- *   Any other file is an error.
+ *   Any other file is an error. The file LOG_END is outside this directory; wal_end.h describes it.
  *
  * SEGMENTS. All integers are little endian. A segment begins with a head of 512 bytes:
  *
@@ -66,8 +66,9 @@
  *   - A batch or a record follows a seal.
  *   - A record in a valid batch is malformed, or contradicts the state before it.
  *   - Entries between the newest snapshot and the first segment are missing.
+ *   - The log ends before the position in LOG_END.
  *   If none of these cases applies, an invalid batch at the end of the last segment is considered torn, and is ignored.
- *   Without a seal, a damaged last batch cannot be distinguished from a torn one.
+ *   Beyond the position in LOG_END, a damaged last batch cannot be distinguished from a torn one.
  *
  * Then wal_open prepares the log for new writes:
  *
@@ -96,6 +97,7 @@
 
 enum {
   WAL_HEAD_BYTES = 512,
+  WAL_HEAD_CHECK_AT = WAL_HEAD_BYTES - 8,
   WAL_BATCH_HEAD_BYTES = 24,
   WAL_ALIGN = 8,
   WAL_ENTRIES_HEAD_BYTES = 21, /* size of an entries record without its entries */

@@ -1,5 +1,6 @@
 /* The scan reads the segments in the order of their sequence numbers. The head of each segment must match the end of
- * the previous one. The log ends at the first invalid batch of the last segment. A later valid batch means damage. */
+ * the previous one. The log ends at the first invalid batch of the last segment. A later valid batch means damage,
+ * and so does an end before the position in LOG_END. */
 #include "raft/storage/wal_scan.h"
 
 #include <inttypes.h>
@@ -316,14 +317,36 @@ static enum status scan_segments(struct reader *reader) {
   return STATUS_OK;
 }
 
+/* Checks that the log reaches the position up to which it was durable. */
+static enum status compare_end(struct reader *reader, struct wal_end durable) {
+  const struct wal_scan *scan = reader->scan;
+  uint64_t last = scan->segments_count > 0 ? scan->segments[scan->segments_count - 1] : 0;
+  if (durable.sequence == 0 || last > durable.sequence) return STATUS_OK;
+  if (last < durable.sequence)
+    return damaged(reader, durable.sequence, 0,
+                   "the segment is missing, but " WAL_END_NAME " says that it was durable");
+  if (reader->head.segment_id != durable.segment_id)
+    return damaged(reader, last, 0, "the segment is not the one that " WAL_END_NAME " names");
+  if (scan->end.offset >= durable.offset) return STATUS_OK;
+  return damaged(reader, last, scan->end.offset, "the log ends here, but " WAL_END_NAME " says that more was durable");
+}
+
 enum status wal_scan_run(struct disk *disk, const struct wal_visitor *visitor, struct wal_scan *scan,
                          struct error *err) {
   static const struct wal_visitor nobody;
   *scan = (struct wal_scan){.verdict = WAL_EMPTY};
   scan->settled = scan->end;
   struct reader reader = {.disk = disk, .visitor = visitor == NULL ? &nobody : visitor, .scan = scan, .err = err};
-  enum status status = find_files(&reader);
+  struct wal_end durable = {0}; /* is read first, because the log of a running node grows during the scan */
+  struct error why;
+  enum status status = wal_end_read(disk, &durable, &why);
+  scan->end_is_damaged = status == STATUS_CORRUPT;
+  if (status != STATUS_OK && status != STATUS_NOT_FOUND && status != STATUS_CORRUPT)
+    return error_set(err, status, "%s", why.text);
+  status = find_files(&reader);
+  if (status == STATUS_NOT_FOUND && scan->segments_count == 0 && durable.sequence != 0) status = STATUS_OK;
   if (status == STATUS_OK) status = scan_segments(&reader);
+  if (status == STATUS_OK) status = compare_end(&reader, durable);
   buffer_deinit(&reader.window);
   return status;
 }

@@ -3,7 +3,7 @@
 #ifndef KV_RAFT_STORAGE_WAL_SCAN_H
 #define KV_RAFT_STORAGE_WAL_SCAN_H
 
-#include "raft/storage/disk.h"
+#include "raft/storage/wal_end.h"
 #include "raft/storage/wal_format.h"
 
 enum wal_verdict {
@@ -39,6 +39,7 @@ struct wal_scan {
   struct wal_position end;     /* end of the log, in the last segment; `check` is 0 if the log is empty */
   struct wal_position settled; /* last position that is certainly durable: before the last batch, if there is one */
   struct buffer tail;          /* owned; payload of the last batch, unless the batch is a seal */
+  bool end_is_damaged;         /* LOG_END exists, but says nothing */
   uint64_t *segments;          /* sequence numbers, ascending; owned, like `spares` and `fillings` */
   size_t segments_count;
   struct wal_spare_found *spares;

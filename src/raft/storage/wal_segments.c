@@ -4,13 +4,23 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "base/log.h"
+#include "base/thresholds.h"
 #include "raft/storage/ballast.h"
 
 enum {
-  FILL_BYTES = 1 << 18, /* the smallest piece (base/pace.h) in which a spare is filled */
-  RUN_US = 100000,      /* a run of a job begins no further piece when its syncs have taken this long */
-  AWAITED_US = 200000   /* how long writes wait for a spare of the usual size */
+  RUN_US = 100000,    /* a run of a job begins no further piece when its syncs have taken this long */
+  AWAITED_US = 200000 /* how long writes wait for a spare of the usual size */
 };
+
+/* The smallest piece (base/pace.h) in which a spare is filled. */
+#define FILL_BYTES threshold(THRESHOLD_SPARE_PIECE_BYTES)
+
+enum status wal_make_directory(struct disk *disk, struct error *err) {
+  enum status status = disk->ops->make_directory(disk, WAL_DIRECTORY, err);
+  if (status == STATUS_OK) status = disk->ops->sync_directory(disk, ".", err);
+  return status;
+}
 
 void wal_segments_deinit(struct wal_segments *segments) {
   for (size_t i = 0; i < segments->readers_count; i++)
@@ -23,9 +33,25 @@ uint64_t wal_segments_least(const struct wal_segments *segments) {
   return bytes > WAL_SEGMENT_BYTES_MIN ? bytes : WAL_SEGMENT_BYTES_MIN;
 }
 
-void wal_segments_add(struct wal_segments *segments, const struct wal_segment *segment) {
+struct wal_segment *wal_segments_add(struct wal_segments *segments, const struct wal_head *head, uint64_t bytes) {
+  const struct wal_landmark landmark = {WAL_HEAD_CHECK_AT, head->check};
   segments->list = xrealloc(segments->list, (segments->count + 1) * sizeof segments->list[0]);
-  segments->list[segments->count++] = *segment;
+  segments->list[segments->count] =
+      (struct wal_segment){head->sequence, bytes, head->start.last_index, .newest = landmark, .checked = landmark};
+  return &segments->list[segments->count++];
+}
+
+void wal_segments_note_damage(struct wal_segments *segments, uint64_t sequence, const char *why) {
+  if (sequence <= segments->damaged_sequence || sequence < segments->list[0].sequence) return;
+  segments->damaged_sequence = sequence;
+  LOG_WARN("wal", "segment_damaged", LOG_STR("file", wal_name_of(WAL_FILE_SEGMENT, sequence).text), LOG_STR("why", why),
+           LOG_STR("effect", "this node replaces the segment with a snapshot"));
+}
+
+uint64_t wal_segments_sequence(const struct wal_segments *segments, uint32_t low) {
+  uint32_t at = low - (uint32_t)segments->list[0].sequence;
+  CHECK(at < segments->count);
+  return segments->list[at].sequence;
 }
 
 /* Moves the file of the segment to the front of `readers`. Opens the file if necessary. If `readers` is full, this
@@ -53,15 +79,13 @@ static enum status front_reader(struct wal_segments *segments, uint64_t sequence
   return STATUS_OK;
 }
 
-enum status wal_segments_read(struct wal_segments *segments, uint32_t low, uint64_t offset, size_t len, uint8_t *out,
-                              struct error *err) {
-  uint32_t at = low - (uint32_t)segments->list[0].sequence;
-  CHECK(at < segments->count);
+enum status wal_segments_read(struct wal_segments *segments, uint64_t sequence, uint64_t offset, size_t len,
+                              uint8_t *out, struct error *err) {
   struct disk *disk = segments->disk;
   size_t got = 0;
-  enum status status = front_reader(segments, segments->list[at].sequence, err);
+  enum status status = front_reader(segments, sequence, err);
   if (status == STATUS_OK) status = disk->ops->read(disk, segments->readers[0].file, offset, out, len, &got, err);
-  if (status != STATUS_OK) return STATUS_IO;
+  if (status != STATUS_OK) return status == STATUS_NOT_FOUND ? STATUS_CORRUPT : STATUS_IO;
   return got == len ? STATUS_OK : STATUS_CORRUPT;
 }
 
@@ -188,7 +212,7 @@ static enum status plan_spare(struct wal_spare_job *job, uint64_t *free_bytes) {
                      " must stay free for a snapshot",
                      job->least_bytes, usable, job->reserve_bytes);
   if (job->replaced.bytes > 0) {
-    enum status status = disk->ops->remove(disk, wal_name_of(WAL_FILE_SPARE, job->replaced.number).text, &job->err);
+    enum status status = remove_if_there(disk, wal_name_of(WAL_FILE_SPARE, job->replaced.number), &job->err);
     if (status != STATUS_OK) return status;
     *free_bytes = usable;
     job->replaced.bytes = 0;
@@ -236,6 +260,13 @@ static enum status run_fill(struct wal_spare_job *job, uint64_t *free_bytes) {
   return status;
 }
 
+/* Ends a job whose file somebody has removed. The whole directory can be missing. */
+static enum status give_up_file(struct wal_spare_job *job) {
+  job->found_missing = true;
+  job->spare.bytes = 0;
+  return wal_make_directory(job->disk, &job->err);
+}
+
 void wal_spare_job_run(struct wal_spare_job *job, uint32_t pieces) {
   uint64_t free_bytes;
   bool known = job->disk->ops->free_bytes(job->disk, &free_bytes, NULL) == STATUS_OK;
@@ -254,6 +285,7 @@ void wal_spare_job_run(struct wal_spare_job *job, uint32_t pieces) {
     job->status = run_fill(job, &free_bytes);
     break;
   }
+  if (job->status == STATUS_NOT_FOUND) job->status = give_up_file(job);
   job->left_bytes = known ? without_reserve(job, free_bytes) : UINT64_MAX;
 }
 
@@ -298,6 +330,7 @@ static void retire_oldest(struct wal_segments *segments, struct wal_spare_job *j
   job->task = WAL_RETIRE_SEGMENT;
   job->retired = segments->list[0];
   job->reuse = !job->retired.found && !job->retired.refused && segments->spares_count < WAL_SPARES_MAX;
+  if (job->retired.sequence <= segments->damaged_sequence) job->reuse = false;
   for (size_t i = 0; i < segments->readers_count; i++) {
     if (segments->readers[i].sequence != job->retired.sequence) continue;
     segments->disk->ops->close(segments->disk, segments->readers[i].file);
@@ -391,6 +424,7 @@ enum status wal_segments_job_done(struct wal_segments *segments) {
   CHECK(segments->job_busy);
   segments->job_busy = false;
   segments->left_bytes = job->left_bytes;
+  if (job->found_missing && job->status == STATUS_OK) LOG_WARN("wal", "file_missing", LOG_STR("why", job->err.text));
   segments->stride = job->stride;
   if (makes) segments->announced_bytes = 0;
   segments->disk_full = makes && job->status == STATUS_DISK_FULL;
@@ -403,6 +437,9 @@ enum status wal_segments_job_done(struct wal_segments *segments) {
     segments->disk_full = no_space;
     segments->unretired = no_space ? job->retired : (struct wal_segment){0};
     if (no_space && segments->release_bytes == 0) segments->release_bytes = WAL_HEAD_BYTES;
+    if (job->status != STATUS_OK || job->retired.sequence != segments->damaged_sequence) break;
+    segments->damaged_sequence = 0;
+    LOG_INFO("wal", "repaired", LOG_STR("effect", "the log has no damaged segment any more"));
     break;
   case WAL_RELEASE_BALLAST:
     segments->disk_full = no_space || !job->released;
@@ -501,9 +538,7 @@ enum status wal_segments_start_first(struct wal_segments *segments, struct wal_h
     struct wal_spare spare;
     enum status status = first_spare(segments, bytes, &spare, err);
     if (status == STATUS_OK) status = wal_segment_start(disk, spare.number, head, batch, out, err);
-    if (status == STATUS_OK)
-      wal_segments_add(segments,
-                       &(struct wal_segment){head->sequence, spare.bytes, head->start.last_index, .found = false});
+    if (status == STATUS_OK) wal_segments_add(segments, head, spare.bytes);
     if (status != STATUS_DISK_FULL) return status;
     status = ballast_release(disk, segments->usual_bytes, bytes, err);
     if (status == STATUS_OK) status = remove_if_there(disk, wal_name_of(WAL_FILE_SPARE, spare.number), err);

@@ -18,12 +18,21 @@
  *      fdatasync may have failed. These steps repeat until the batch is durable.
  *   3. The log counts as full until the ballast is whole again. Meanwhile, it makes spares only for waiting batches.
  *
+ * A segment that turns out to be damaged gets no further batch. It is removed, with all older segments, as soon as a
+ * snapshot covers its entries. A missing spare, or a missing directory, is made again.
+ *
  * After wal_open, only the loop thread calls these functions, except wal_segment_start and wal_spare_job_run. */
 #ifndef KV_RAFT_STORAGE_WAL_SEGMENTS_H
 #define KV_RAFT_STORAGE_WAL_SEGMENTS_H
 
 #include "raft/storage/wal.h"
 #include "raft/storage/wal_scan.h"
+
+/* A place in a segment that contains the checksum of a durable batch, or of the head. */
+struct wal_landmark {
+  uint64_t offset;
+  uint64_t check;
+};
 
 struct wal_segment {
   uint64_t sequence;
@@ -32,6 +41,8 @@ struct wal_segment {
   uint64_t end;              /* only if `found`: end of the last batch, or of the head if there is no batch */
   bool found;                /* the segment existed at startup, so it never becomes a spare (wal_format.h) */
   bool refused;              /* the segment has refused a batch, so it never becomes a spare */
+  struct wal_landmark newest;
+  struct wal_landmark checked; /* `newest` at the last check of the files (wal_check.h) */
 };
 
 struct wal_spare {
@@ -53,6 +64,7 @@ struct wal_spare_job {
   uint64_t release_bytes;     /* how much of the ballast to release */
   struct wal_spare discarded; /* a spare that has refused a batch, and is removed when the ballast is released */
   bool released;              /* the job has freed a part of the ballast */
+  bool found_missing;         /* a file of the job was missing, so the job has made no spare */
   struct wal_segment retired; /* an old segment to remove or reuse */
   bool reuse;                 /* the old segment can become a spare */
   struct wal_spare replaced;  /* a spare that is too small, and is replaced by the new one */
@@ -85,6 +97,7 @@ struct wal_segments {
   struct wal_spare spares[WAL_SPARES_MAX + 2];
   size_t spares_count;
   uint64_t next_number;
+  uint64_t damaged_sequence; /* the newest damaged segment, until it is removed; 0: none */
   struct {
     uint64_t sequence;
     struct disk_file *file;
@@ -106,17 +119,23 @@ struct wal_segments {
   struct wal_segment unretired; /* a segment whose removal failed for lack of space; sequence number 0: none */
 };
 
+/* Creates the directory wal/ durably, if it is missing. Any thread may call this. */
+enum status wal_make_directory(struct disk *disk, struct error *err);
 void wal_segments_deinit(struct wal_segments *segments);
 /* Returns the minimum size of a segment. A batch can need a larger one. */
 uint64_t wal_segments_least(const struct wal_segments *segments);
 
 /* ---- segments ---- */
 
-void wal_segments_add(struct wal_segments *segments, const struct wal_segment *segment);
-/* Reads from a segment; `low` is the low half of its sequence number. STATUS_CORRUPT: the segment is too short.
- * STATUS_IO: any other error. */
-enum status wal_segments_read(struct wal_segments *segments, uint32_t low, uint64_t offset, size_t len, uint8_t *out,
-                              struct error *err);
+/* Appends the segment with this head to the list, and returns it. */
+struct wal_segment *wal_segments_add(struct wal_segments *segments, const struct wal_head *head, uint64_t bytes);
+/* Notes and logs that a segment is damaged. Does nothing if the segment has left the list. */
+void wal_segments_note_damage(struct wal_segments *segments, uint64_t sequence, const char *why);
+/* Returns the sequence number of the segment in the list whose number has this low half. */
+uint64_t wal_segments_sequence(const struct wal_segments *segments, uint32_t low);
+/* Reads from a segment. STATUS_CORRUPT: the segment is missing or too short. STATUS_IO: any other error. */
+enum status wal_segments_read(struct wal_segments *segments, uint64_t sequence, uint64_t offset, size_t len,
+                              uint8_t *out, struct error *err);
 /* Returns the total size of the segments that a snapshot at `index` would make removable. Segments that are already
  * removable are not counted. `covered` is the index of the last entry that is both removed from the log and covered by
  * a snapshot. */

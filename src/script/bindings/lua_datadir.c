@@ -13,10 +13,13 @@
  *     report = {verdict =, state =, segments = {sequence, ...},
  *               spares = {number, ...},                   unused segment files, which the log will use later
  *               fillings = {number, ...},                 spares that were not completely written
+ *               end_is_damaged =,                         whether the file LOG_END is damaged
  *               file =, offset =, cut_bytes =, what =,    if the log is torn or damaged: where, and what is wrong
  *               error =}                                  if the log is damaged: the startup error of a node
  *     state = {last_index =, last_term =, snapshot_index =, snapshot_term =,
  *              hard_state = {term =, voted_for = 16 hex digits}}
+ *
+ *   datadir.check_format(path) -> true                checks FORMAT as a node does when it starts (server/datadir.h)
  *
  *   datadir.parse_snapshot_name(name) -> "whole", index, term | "writing" | "foreign"
  *
@@ -45,6 +48,7 @@
 #include "script/bindings/lua_node_config.h"
 #include "script/bindings/lua_values.h"
 #include "server/backup_file.h"
+#include "server/datadir.h"
 #include "server/restore.h"
 
 /* ---- the log ---- */
@@ -188,6 +192,7 @@ static int push_report(lua_State *L) {
     lua_rawseti(L, -2, (lua_Integer)i + 1);
   }
   lua_setfield(L, -2, "fillings");
+  lua_set_boolean(L, "end_is_damaged", scan->end_is_damaged);
   if (scan->verdict != WAL_TORN && scan->verdict != WAL_DAMAGED) return 1;
   lua_set_string(L, "file", scan->file.text);
   lua_set_integer(L, "offset", scan->offset);
@@ -278,7 +283,7 @@ static int check_backup(lua_State *L) {
   return push_checked(L, sm, status, bytes, &err);
 }
 
-/* ---- the module: scan_log and check_snapshot close the disk, even if an error is raised ---- */
+/* ---- the module: each function closes its disk, even if an error is raised ---- */
 
 static const char *const disk_type = "kvserver.datadir.disk";
 
@@ -317,6 +322,17 @@ static int check_snapshot(lua_State *L) {
   return disk == NULL ? results : lua_datadir_check_snapshot(L, disk, name);
 }
 
+static int check_format(lua_State *L) {
+  int results;
+  struct disk *disk = push_disk(L, &results);
+  if (disk == NULL) return results;
+  struct error err = {""};
+  enum status status = datadir_check(disk, &err);
+  if (status != STATUS_OK) return lua_push_failure(L, status, &err);
+  lua_pushboolean(L, true);
+  return 1;
+}
+
 static int restore(lua_State *L) {
   const char *source = luaL_checkstring(L, 2);
   struct timespec now;
@@ -339,9 +355,13 @@ static int restore(lua_State *L) {
 
 int luaopen_kvserver_datadir(lua_State *L) {
   static const luaL_Reg meta[] = {{"__gc", close_disk}, {"__close", close_disk}, {NULL, NULL}};
-  static const luaL_Reg functions[] = {{"scan_log", scan_log},         {"check_snapshot", check_snapshot},
-                                       {"check_backup", check_backup}, {"parse_snapshot_name", parse_snapshot_name},
-                                       {"restore", restore},           {NULL, NULL}};
+  static const luaL_Reg functions[] = {{"scan_log", scan_log},
+                                       {"check_snapshot", check_snapshot},
+                                       {"check_backup", check_backup},
+                                       {"parse_snapshot_name", parse_snapshot_name},
+                                       {"check_format", check_format},
+                                       {"restore", restore},
+                                       {NULL, NULL}};
   luaL_newmetatable(L, disk_type);
   luaL_setfuncs(L, meta, 0);
   luaL_newlib(L, functions);
