@@ -17,13 +17,23 @@ local M = {}
 
 local GRACE_MS <const> = 1500 -- time limit for a stopping node to transfer the leadership and answer requests
 local EXIT_TIMEOUT_MS <const> = 1900 -- maximum time between a signal and the exit of the process, even if a disk hangs
+local CLOSE_MS <const> = EXIT_TIMEOUT_MS - GRACE_MS -- the part of this time that is kept for closing the log
+-- The kernel needs time to take back the memory of a process, so a large process must exit sooner.
+local RELEASE_BYTES_PER_MS <const> = 10 << 20
+local RELEASE_MS_MAX <const> = 1000
 -- Practically unlimited, because reading and applying a large log can take a long time on a slow disk.
 local RECOVERY_TIMEOUT_MS <const> = 1000000000
 local SEND_RETRY_MS <const> = 100
 local EXIT_FAILED <const> = 1
 local EXIT_USAGE <const> = 2
 local EXIT_REFUSED <const> = 4
-local EXIT_INTERRUPTED <const> = 130
+
+-- Makes sure that the process ends in time, with this exit code. Returns how long it may still run.
+local function limit_end(code)
+  local release_ms <const> = math.floor((uv.resident_set_memory() or 0) / RELEASE_BYTES_PER_MS)
+  program.leave_memory()
+  return program.end_within(EXIT_TIMEOUT_MS - math.min(release_ms, RELEASE_MS_MAX), code)
+end
 
 -- Returns an event that is set when SIGINT or SIGTERM arrives. The signal also sets the event's field `signalled` to
 -- true. A second signal ends the process at once.
@@ -32,12 +42,12 @@ local function stop_signal()
   for _, name in ipairs { "sigint", "sigterm" } do
     local handle = uv.new_signal()
     handle:start(name, function()
-      if over.signalled then os.exit(EXIT_INTERRUPTED) end
       over.signalled = true
-      program.end_within(EXIT_TIMEOUT_MS)
+      limit_end(0)
       over:set()
     end)
   end
+  program.limit_stop(EXIT_TIMEOUT_MS)
   return over
 end
 
@@ -45,6 +55,7 @@ end
 local function fail(why, code)
   log.configure("none", "logfmt")
   log.say("kvserver: " .. why) -- does not block if nobody reads stderr
+  limit_end(code)
   os.exit(code, true)
 end
 
@@ -196,11 +207,13 @@ function M.run(config, executable)
   end
   local _, failure, kind = over:wait()
   local restart <const> = kind == "restart"
+  if not restart and not failure then limit_end(0) end
   if running_hooks then running_hooks:stop() end
   if socket then socket:close(restart and "the node restarts" or "the node stops") end
   if failure then fail(failure, kind == "refused" and EXIT_REFUSED or EXIT_FAILED) end
   notify_end(restart)
-  node:stop(GRACE_MS)
+  program.leave_memory()
+  node:stop(restart and GRACE_MS or math.max(0, limit_end(0) - CLOSE_MS))
   return restart and not over.signalled
 end
 

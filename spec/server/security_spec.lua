@@ -13,7 +13,7 @@ local function send_requests(self, number)
   while not self.stop do
     count = count + 1
     local address <const> = ("https://%s:%d"):format(self.host, 7001 + count % 3)
-    local c <close> = client.connect(address, { ca = self.ca, token = self.token, timeout_ms = REPLACED_MS })
+    local c <close> = client.connect(address, { ca = self.ca, token = self.token })
     local key <const>, value <const> = "app/" .. number, tostring(count)
     for name, result in pairs { put = { c:put(key, value) }, get = { c:get(key) } } do
       local reply <const>, kind <const>, why <const> = table.unpack(result)
@@ -72,9 +72,7 @@ describe("src/server/SECURITY.md", function()
     blocks = examples.open("src/server/SECURITY.md"):blocks "A cluster on a network"
     shell = examples.shell()
     -- With a fixed leader and these timeouts, a stall of the machine costs neither an election nor the majority.
-    -- Handshakes have a low priority, so they can take seconds on a busy machine.
-    shell:run((blocks[1]:gsub("%-%-tokens",
-      "%0 --fixed-leader n1 --election-ms 5000-6000 --request-timeout-ms 60000 --log-level debug")))
+    shell:run((blocks[1]:gsub("%-%-tokens", "%0 --fixed-leader n1 --election-ms 5000-6000 --log-level debug")))
     first_output = shell:run(blocks[2])
   end)
   lazy_teardown(function() shell:__close() end)

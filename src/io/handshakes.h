@@ -1,8 +1,9 @@
-/* Computes the TLS handshakes of accepted connections on a separate thread.
+/* Computes the TLS handshakes of accepted connections on separate threads.
  *
  * One handshake needs as much processor time as hundreds of requests, and anybody who reaches the port can start one.
- * If handshakes ran on the loop, a few clients could delay all requests and heartbeats. The thread has a low priority,
- * and uses at most one processor.
+ * If handshakes ran on the loop, a few clients could delay all requests and heartbeats. A thread with a low priority
+ * cannot do that, but it starves beside busy processes. So there are two threads. One has the normal priority, and may
+ * use a tenth of a processor on average. The other one has a low priority, and gets the steps beyond that.
  *
  * A handshake is computed in steps, usually two. Each step processes the bytes of one read from the socket. Waiting
  * steps run in this order:
@@ -22,7 +23,7 @@ struct tls;
 struct tls_session;
 
 struct io_handshakes *io_handshakes_create(struct io_loop *loop, struct tls *tls); /* keeps `tls`; returns owned */
-/* Waits for the running step, if there is one. All other steps must be done or cancelled. */
+/* Waits for the running steps. All other steps must be done or cancelled. */
 void io_handshakes_destroy(struct io_handshakes *handshakes);
 
 /* Runs on the loop after a step. Takes `session`. `rest` has the received bytes that follow the end of the handshake;

@@ -3,6 +3,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "base/ending.h"
 #include "kvsm/snapshot_size.h"
 
 static bool has_lease_ms(enum client_reply reply) {
@@ -77,6 +78,7 @@ struct kvsm_state *kvsm_state_create(void) {
 
 void kvsm_state_destroy(struct kvsm_state *state) {
   CHECK(state->snapshots_count == 0);
+  if (ending_leaves_memory()) return;
   kvmap_destroy(state->entries);
   kvmap_destroy(state->clients);
   kvmap_destroy(state->by_index);

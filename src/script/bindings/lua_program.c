@@ -6,7 +6,10 @@
  *   outlive_terminal(boolean)      sets whether the process keeps running when its terminal closes (interrupt.h)
  *   end_on_interrupt()             lets SIGINT end the process at once, even while a C function blocks the loop
  *   lua_text(module)               -> the text of a Lua module that is part of the program; nil if there is none
- *   end_within(ms)                 ends the process with exit code 0 if it is still running after this time
+ *   end_within(ms [, code])        ends the process with this exit code (default: 0) if it is still running after this
+ *                                  time, or after an earlier limit. Returns the remaining time
+ *   limit_stop(ms)                 makes SIGINT and SIGTERM begin such a limit (interrupt.h)
+ *   leave_memory()                 announces the end of the process (base/ending.h)
  *   limit_memory(bytes, f, ...)    calls f(...), and returns its results. If f needs more than `bytes` additional bytes
  *                                  for Lua values, it fails with the error "not enough memory"
  *   ignores_hangup()               -> whether SIGHUP is ignored, as it is under nohup
@@ -34,6 +37,7 @@
 #include <unistd.h>
 #include <uv.h>
 
+#include "base/ending.h"
 #include "base/file_kind.h"
 #include "io/supervisor.h"
 #include "script/bindings/bindings.h"
@@ -77,10 +81,27 @@ static int end_on_interrupt(lua_State *L) {
   return 0;
 }
 
-static int end_within(lua_State *L) {
+static uint32_t check_limit(lua_State *L) {
   lua_Integer ms = luaL_checkinteger(L, 1);
   luaL_argcheck(L, ms > 0 && ms <= UINT32_MAX, 1, "expected a positive number of milliseconds");
-  signals_end_within((uint32_t)ms);
+  return (uint32_t)ms;
+}
+
+static int end_within(lua_State *L) {
+  lua_Integer code = luaL_optinteger(L, 2, 0);
+  luaL_argcheck(L, code >= 0 && code <= UINT8_MAX, 2, "expected an exit code");
+  lua_pushinteger(L, signals_end_within(check_limit(L), (int)code));
+  return 1;
+}
+
+static int limit_stop(lua_State *L) {
+  signals_limit_stop(check_limit(L));
+  return 0;
+}
+
+static int leave_memory(lua_State *L) {
+  (void)L;
+  ending_begin();
   return 0;
 }
 
@@ -173,6 +194,7 @@ static int replace(lua_State *L) {
   const char *program = luaL_checkstring(L, 1);
   luaL_checktype(L, 2, LUA_TTABLE);
   char **arguments = push_arguments(L, 2);
+  if (signals_asked_to_stop()) exit(EXIT_SUCCESS); /* the signal has arrived after the last turn of the loop */
   close_others_on_exec();
   signals_ignore();
   execv(program, arguments);
@@ -285,6 +307,8 @@ int luaopen_kvserver_program(lua_State *L) {
                                        {"end_on_interrupt", end_on_interrupt},
                                        {"lua_text", preload_text},
                                        {"end_within", end_within},
+                                       {"limit_stop", limit_stop},
+                                       {"leave_memory", leave_memory},
                                        {"limit_memory", limit_memory},
                                        {"ignores_hangup", ignores_hangup},
                                        {"supervise", supervise},

@@ -6,6 +6,7 @@
 
 #include <poll.h>
 #include <signal.h>
+#include <stdatomic.h>
 #include <stdlib.h>
 #include <sys/prctl.h>
 #include <sys/time.h>
@@ -65,15 +66,55 @@ bool signals_ignore_hangup(void) {
   return sigaction(SIGHUP, NULL, &action) == 0 && action.sa_handler == SIG_IGN;
 }
 
+static atomic_int late_exit_code; /* the exit code of a process that does not end in time */
+static atomic_int stop_signals;   /* the number of SIGINTs and SIGTERMs since signals_limit_stop */
+static uint32_t stop_limit_ms;
+static void (*tell_loop)(int number); /* the handler of libuv */
+
 static void on_time_over(int number) {
   (void)number;
-  _exit(EXIT_SUCCESS);
+  _exit(atomic_load(&late_exit_code));
 }
 
-void signals_end_within(uint32_t ms) {
-  const struct itimerval after = {.it_value = {.tv_sec = ms / MS_PER_S, .tv_usec = (long)(ms % MS_PER_S) * US_PER_MS}};
+/* Starts the timer, unless it already ends sooner. Returns the remaining time. Safe in a signal handler. */
+static uint32_t limit_time(uint32_t ms) {
+  struct itimerval timer = {0};
+  (void)getitimer(ITIMER_REAL, &timer);
+  uint32_t left_ms = (uint32_t)(timer.it_value.tv_sec * MS_PER_S + timer.it_value.tv_usec / US_PER_MS);
+  if (timerisset(&timer.it_value) && left_ms <= ms) return left_ms;
+  timer.it_value = (struct timeval){.tv_sec = ms / MS_PER_S, .tv_usec = (long)(ms % MS_PER_S) * US_PER_MS};
+  (void)setitimer(ITIMER_REAL, &timer, NULL);
+  return ms;
+}
+
+uint32_t signals_end_within(uint32_t ms, int code) {
+  atomic_store(&late_exit_code, code);
   handle(SIGALRM, on_time_over);
-  CHECK(setitimer(ITIMER_REAL, &after, NULL) == 0);
+  return limit_time(ms);
+}
+
+static void on_stop_signal(int number) {
+  if (atomic_fetch_add(&stop_signals, 1) > 0) _exit(EXIT_INTERRUPTED);
+  limit_time(stop_limit_ms);
+  tell_loop(number);
+}
+
+void signals_limit_stop(uint32_t ms) {
+  static const int numbers[] = {SIGINT, SIGTERM};
+  stop_limit_ms = ms;
+  handle(SIGALRM, on_time_over);
+  for (size_t i = 0; i < sizeof numbers / sizeof numbers[0]; i++) {
+    struct sigaction action;
+    CHECK(sigaction(numbers[i], NULL, &action) == 0);
+    if (action.sa_handler == SIG_DFL || action.sa_handler == SIG_IGN || action.sa_handler == on_stop_signal) continue;
+    tell_loop = action.sa_handler;
+    action.sa_handler = on_stop_signal;
+    CHECK(sigaction(numbers[i], &action, NULL) == 0);
+  }
+}
+
+bool signals_asked_to_stop(void) {
+  return atomic_load(&stop_signals) > 0;
 }
 
 void signals_ignore(void) {

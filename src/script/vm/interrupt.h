@@ -16,10 +16,14 @@ void signals_open(void);
 void signals_outlive_terminal(bool outlive);
 /* Returns whether SIGHUP is ignored, as it is under nohup. */
 bool signals_ignore_hangup(void);
-/* Ends the process with exit code 0 if it is still running after `ms` milliseconds, so that a hanging disk cannot block
- * the shutdown of a node. No data is lost: acknowledged writes are durable, and the next start repairs a log that was
- * not closed. */
-void signals_end_within(uint32_t ms);
+/* Ends the process with the exit code `code` if it is still running after `ms` milliseconds, so that a hanging disk
+ * cannot block the shutdown of a node. No data is lost: acknowledged writes are durable, and the next start repairs a
+ * log that was not closed. An earlier limit stays in force. Returns the remaining time. */
+uint32_t signals_end_within(uint32_t ms, int code);
+/* Makes SIGINT and SIGTERM begin such a limit, with exit code 0, even while the loop is blocked. A second signal ends
+ * the process at once. Call this after libuv has begun to watch both signals. */
+void signals_limit_stop(uint32_t ms);
+bool signals_asked_to_stop(void); /* whether one of these signals has arrived since then */
 /* Ignores SIGHUP, SIGUSR1 and SIGUSR2. Call it before execve, so that these signals do not end the new program before
  * it has installed its own handlers. */
 void signals_ignore(void);
