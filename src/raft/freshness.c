@@ -5,11 +5,25 @@ void freshness_init(struct freshness *freshness, struct raft_context *context) {
       (struct freshness){.context = context, .leader_seen_ms = context->now_ms, .followed_ms = context->now_ms};
 }
 
+/* Notes a message that shows which entries were committed at `at_ms`. The first messages after a silence may have
+ * waited in the network, or for a paused process. So they count only if further ones follow a heartbeat later. */
+static void hear(struct freshness *freshness, uint64_t at_ms) {
+  const struct raft_node_options *options = &freshness->context->options;
+  if (at_ms <= freshness->heard_ms) return;
+  if (freshness->has_caught_up && at_ms - freshness->heard_ms >= options->election_min_ms) {
+    if (freshness->resumed_ms == 0 || at_ms - freshness->resumed_ms >= options->election_min_ms + options->heartbeat_ms)
+      freshness->resumed_ms = at_ms;
+    if (at_ms < freshness->resumed_ms + options->heartbeat_ms) return;
+  }
+  freshness->resumed_ms = 0;
+  freshness->heard_ms = at_ms;
+}
+
 bool freshness_receive(struct freshness *freshness, const struct raft_message *message) {
   const struct raft *core = &freshness->context->core;
   if (core->leader != message->from || message->term != core->hard_state.term) return false;
   freshness->leader_term = message->term;
-  freshness->heard_ms = freshness->context->now_ms;
+  hear(freshness, freshness->context->now_ms);
   if (message->as.append.commit_index > freshness->leader_commit)
     freshness->leader_commit = message->as.append.commit_index;
   return true;
@@ -36,7 +50,10 @@ void freshness_receive_reply(struct freshness *freshness, const struct raft_mess
   if (freshness->repliers == 0) freshness->replied_ms = context->now_ms;
   freshness->repliers |= UINT64_C(1) << position;
   if (!is_majority(core, freshness->repliers)) return;
-  if (freshness->replied_ms > freshness->heard_ms) freshness->heard_ms = freshness->replied_ms;
+  if (freshness->applied_term != core->hard_state.term)
+    freshness->heard_ms = freshness->replied_ms; /* the term has just begun, so these replies are new */
+  else
+    hear(freshness, freshness->replied_ms);
   freshness->repliers = 0;
 }
 

@@ -29,6 +29,7 @@ struct freshness {
   /* For the age of the state. A busy node always lags a little, so it notes what was committed when, and takes this
    * time as `current_ms` when it has applied that far. */
   uint64_t heard_ms;   /* when this node last learned the commit index from a leader, or led a majority that replied */
+  uint64_t resumed_ms; /* when messages arrived again after a silence, if they do not count yet; 0: no silence */
   uint64_t goal_index; /* the commit index at `goal_ms` */
   uint64_t goal_ms;    /* an earlier value of `heard_ms` */
   uint64_t current_ms; /* the state has all entries that were committed at this time */
