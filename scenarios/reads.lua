@@ -13,6 +13,7 @@ local sim = require "kvserver.sim"
 
 local KEYS <const> = 6
 local VALUE <const> = ("v"):rep(600)
+local PADDING <const> = (" "):rep(500) -- lets the log outgrow the snapshot, so that the next one is due
 local ELECTION_MS <const>, ELECTION_MAX_MS <const> = 400, 600
 local REQUEST_MS <const> = 4000 -- the --request-timeout-ms of the nodes
 local MAX_STALE_MS <const> = 500
@@ -27,8 +28,8 @@ local function draw_config(seed)
     options = {
       heartbeat_ms = 100, election_ms = ELECTION_MS .. "-" .. ELECTION_MAX_MS, request_timeout_ms = REQUEST_MS,
     },
-    snapshot_threshold = random(6) == 1 and 0 or random(5, 20), snapshot_tail = random(0, 3),
-    install_window = 1 << random(10, 13), output_bytes_max = 1 << random(10, 14), sync_us = random(100, 8000),
+    snapshot_threshold = random(6) == 1 and 0 or random(5, 20), snapshot_tail = random(0, 3), catch_up_bytes = 0,
+    install_window = 1 << random(11, 13), output_bytes_max = 1 << random(10, 14), sync_us = random(100, 8000),
     net = { delay_us = random(50, 3000), jitter_us = random(100, 5000) },
   }
 end
@@ -82,7 +83,7 @@ function Run:check_age(read, what, response, sent_ms)
   check(age_ms <= (read.age_ms_max or age_ms), "old state", "%s is %d ms old", what, age_ms)
   self.events["a stale read is older than a second"] = self.events["a stale read is older than a second"]
     or age_ms > 1000
-  local later = (math.tointeger(response.body) or 0) + 1
+  local later = (tonumber(response.body) or 0) + 1
   while later < self.tick and not self.ticks[later] do later = later + 1 end
   local lacks_ms <const> = sent_ms - (self.ticks[later] or sent_ms)
   check(not self.is_timely or lacks_ms <= age_ms + AGE_SLACK_MS, "old state",
@@ -206,7 +207,7 @@ function Run:keep_writing()
     -- The condition keeps a late write from setting the clock back.
     local known <const> = node:http("GET", "/kv/clock", { timeout_ms = 300 })
     local response <const> = known and known.status == 200 and node:http("PUT", "/kv/clock?raw", {
-      body = tostring(self.tick), headers = { ["If-Match"] = known.headers.etag }, timeout_ms = 300,
+      body = self.tick .. PADDING, headers = { ["If-Match"] = known.headers.etag }, timeout_ms = 300,
     })
     if response and response.status == 200 then self.ticks[self.tick] = kv.now() end
     self:sleep(math.random(40))
@@ -255,10 +256,10 @@ function Run:cause_faults()
   local until_ms <const> = kv.now() + FAULTS_MS
   while kv.now() < until_ms do
     self:await_health()
-    local undo <const> = draw(FAULTS)(self.c, draw(self.c:nodes()))
-    self:sleep(math.random(3500))
+    local undo <const> = (math.random(3) == 1 and FAULTS[1] or draw(FAULTS))(self.c, draw(self.c:nodes()))
+    self:sleep(math.random(draw { 1500, 3500 }))
     undo()
-    self:sleep(math.random(2000))
+    self:sleep(math.random(500))
   end
 end
 

@@ -9,6 +9,7 @@ local M = {
   { name = "tokens", "^tokens:" },
   { name = "backup", "^backup:" },
   { name = "old state", "^old state:" },
+  { name = "missing key", "^missing key:" },
   { name = "expiry", "^expiry:" },
   { name = "answers", "^answers:" },
   { name = "two holders", "^two holders:" },

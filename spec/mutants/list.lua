@@ -1346,7 +1346,7 @@ local mutants = {
 }
 
 for _, subject in ipairs {
-  "one_cluster", "progress", "old_state", "answers", "leases", "resources", "formats", "consul", "bounds",
+  "one_cluster", "progress", "old_state", "answers", "leases", "resources", "formats", "consul", "bounds", "gate",
 } do
   local more = require("spec.mutants.node." .. subject)
   table.move(more, 1, #more, #mutants + 1, mutants)

@@ -1,0 +1,41 @@
+--- Bugs that let a read use a state that it must not use. ../list.lua describes the fields.
+
+local GATE <const> = "src/distributedkv/gate.c"
+local CALL <const> = "src/httpapi/call.c"
+local CONSUL <const> = "src/httpapi/consul/read.c"
+local FRESHNESS <const> = "src/raft/freshness.c"
+
+local function bug(name, text, detector, ...)
+  return {
+    name = name, seen = "this project", bug = text, campaign = "scenarios/reads.lua", expect = { detector },
+    edits = { ... },
+  }
+end
+
+return {
+  bug("gate-open-while-loading", "a read that has waited for space sees a state whose keys are not loaded", "missing key",
+    { GATE, "  if (kvsm_lacks_keys(dkv->sm)) return GATE_LOADING;\n", "" },
+    { "src/kvsm/kvsm.c", "  CHECK(!state->lacks_keys);\n", "" },
+    { "src/kvsm/kvsm.c", "  CHECK(!sm->state->lacks_keys);\n", "" },
+    { "src/kvsm/kvsm.c", " && !sm->state->lacks_keys", "" },
+    { CONSUL, "if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN) {",
+      "if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN || kvsm_lacks_keys(state)) {" }),
+  bug("gate-stale-after-restart", "a stale read of Consul's API accepts a node that has not caught up", "missing key",
+    { GATE, "return age_ms > need.age_ms_max;", "return age_ms != RAFT_AGE_UNKNOWN && age_ms > need.age_ms_max;" }),
+  bug("gate-stale-at-empty-node", "a node that has applied nothing answers a stale read with 404", "missing key",
+    { GATE, "return stats.last_applied == 0;", "return false;" }),
+  bug("gate-ignores-max-stale", "a read with max_stale gets an older state", "old state",
+    { GATE, "return age_ms > need.age_ms_max;", "return age_ms == RAFT_AGE_UNKNOWN;" }),
+  bug("gate-age-of-heartbeat", "a follower that cannot store entries reports the age of its last heartbeat", "old state",
+    { FRESHNESS, "context->now_ms - freshness->current_ms;", "context->now_ms - freshness->heard_ms;" }),
+  bug("gate-age-of-late-message", "a message that has waited in the network makes a state look new", "old state",
+    { FRESHNESS, "    if (at_ms < freshness->resumed_ms + options->heartbeat_ms) return;\n", "" }),
+  bug("gate-index-before-wait", "a read that has waited for space reports the index from before the wait", "old state",
+    { CALL, "  call->request.index = last_applied(api);", "  if (call->request.index == 0) call->request.index = last_applied(api);" },
+    { CALL, "  (void)result;\n  if (status == STATUS_TIMEOUT",
+      "  (void)result;\n  request->index = last_applied(call->api);\n  if (status == STATUS_TIMEOUT" }),
+  bug("gate-status-without-keys", "a node counts no keys while it loads a snapshot", "missing key",
+    { "src/kvsm/kvsm_state.c", "kvmap_count(state->entries) + state->skipped_keys;", "kvmap_count(state->entries);" }),
+  bug("gate-blocking-read-gives-up", "a blocking read fails as soon as its node has lost the leader", "liveness",
+    { CONSUL, "now_ms - waited_ms + api->config->request_timeout_ms;", "now_ms - waited_ms;" }),
+}
