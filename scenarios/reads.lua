@@ -1,6 +1,6 @@
--- Clients read keys that are never deleted, in every way that a node offers, while nodes restart, lose their disks, fall
--- behind and load snapshots. Some clients pipeline their requests and are slow to take the responses, so these reads
--- run long after they were admitted. The scenario would fail if:
+-- Clients read keys that are never deleted, in every way that a node offers, while nodes restart, lose their disks,
+-- fall behind and load snapshots. Some clients pipeline their requests and are slow to take the responses, so these
+-- reads run long after they were admitted. The scenario would fail if:
 --
 --   * a response lacked such a key, unless it is a native stale read that names an older index
 --   * a response were newer than its X-Raft-Index, or older than its X-Consul-LastContact or max_stale
@@ -68,6 +68,10 @@ local READS <const> = {
   { target = "/status" },
 }
 
+local function method_of(read)
+  return read.body and "POST" or "GET"
+end
+
 -- The fields of a run: c (the cluster), first_index (of the lasting keys), ticks (value of the key "clock" -> when
 -- its write was acknowledged), tick (the last value sent), is_timely (no fault delays a message or changes a clock),
 -- healthy_ms (when the last of such faults began), events, is_over.
@@ -94,7 +98,7 @@ function Run:check_response(node, read, response, sent_ms)
   local what <const> = ("the response of %s to %s"):format(node.id, read.target)
   local index <const> = math.tointeger(response.headers["x-raft-index"]) or 0
   if response.status >= 500 or response.body:find "this node was removed" then return end
-  check(response.status == 200 or response.status == 404, "answers", "%s is %d %s", what, response.status, response.body)
+  check(response.status == 200 or response.status == 404, "answers", "%s is %s", what, response.body)
   if read.count and not (read.may_be_old and index > 0 and index < self.first_index) then
     local count <const> = read.count(response.body)
     check(count == read.keys, "missing key", "%s has %d of %d keys, at index %d", what, count, read.keys, index)
@@ -112,7 +116,7 @@ end
 function Run:keep_reading(node)
   while not self.is_over do
     local read <const>, sent_ms <const> = draw(READS), kv.now()
-    local response <const> = node:http(read.body and "POST" or "GET", read.target, { body = read.body, timeout_ms = 300 })
+    local response <const> = node:http(method_of(read), read.target, { body = read.body, timeout_ms = 300 })
     if response then self:check_response(node, read, response, sent_ms) end
     self:sleep(math.random(150))
   end
@@ -155,7 +159,7 @@ local function take_response(text)
   return response, text:sub(at)
 end
 
--- Sends many reads at once. Their responses wait for space: behind a watch, or because the client takes none for a while.
+-- Sends many reads at once. Their responses wait for space: behind a watch, or because the client is slow.
 function Run:pipeline(node)
   local stream <close>, reads <const>, sent_ms <const> = self.c.world.inner:connect(node.number), {}, kv.now()
   local is_slow <const> = math.random(4) == 1
@@ -168,7 +172,7 @@ function Run:pipeline(node)
   for i = 1, math.random(10, 30) do
     local read <const> = draw(READS)
     reads[i] = read
-    stream:write(("%s %s HTTP/1.1\r\nHost: kv\r\nContent-Length: %d\r\n\r\n%s"):format(read.body and "POST" or "GET",
+    stream:write(("%s %s HTTP/1.1\r\nHost: kv\r\nContent-Length: %d\r\n\r\n%s"):format(method_of(read),
       read.target, #(read.body or ""), read.body or ""))
   end
   if is_slow then
@@ -256,7 +260,8 @@ function Run:cause_faults()
   local until_ms <const> = kv.now() + FAULTS_MS
   while kv.now() < until_ms do
     self:await_health()
-    local undo <const> = (math.random(3) == 1 and FAULTS[1] or draw(FAULTS))(self.c, draw(self.c:nodes()))
+    local fault <const> = math.random(3) == 1 and FAULTS[1] or draw(FAULTS) -- the first one leads to snapshots
+    local undo <const> = fault(self.c, draw(self.c:nodes()))
     self:sleep(math.random(draw { 1500, 3500 }))
     undo()
     self:sleep(math.random(500))

@@ -55,9 +55,10 @@ return {
   {
     name = "consul-read-without-keys", seen = "this project",
     bug = "a blocking read answers from an installed snapshot whose keys are not loaded yet",
-    campaign = CONSUL, expect = { "missed change" },
+    campaign = CONSUL, expect = { "assertion" },
     edits = { { READ, "if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN) {",
-      "state = api->dkv->sm;\n  if (false) {" }, { READ, "reader->need, &state) != GATE_OPEN", "reader->need, &state) == GATE_TOO_OLD" } },
+      "state = api->dkv->sm;\n  if (false) {" },
+      { READ, "reader->need, &state) != GATE_OPEN", "reader->need, &state) == GATE_TOO_OLD" } },
   },
   {
     name = "consul-read-spins", seen = "this project",

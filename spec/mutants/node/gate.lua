@@ -13,7 +13,7 @@ local function bug(name, text, detector, ...)
 end
 
 return {
-  bug("gate-open-while-loading", "a read that has waited for space sees a state whose keys are not loaded", "missing key",
+  bug("gate-open-while-loading", "a read that has waited for space sees a state without its keys", "missing key",
     { GATE, "  if (kvsm_lacks_keys(dkv->sm)) return GATE_LOADING;\n", "" },
     { "src/kvsm/kvsm.c", "  CHECK(!state->lacks_keys);\n", "" },
     { "src/kvsm/kvsm.c", "  CHECK(!sm->state->lacks_keys);\n", "" },
@@ -26,12 +26,13 @@ return {
     { GATE, "return stats.last_applied == 0;", "return false;" }),
   bug("gate-ignores-max-stale", "a read with max_stale gets an older state", "old state",
     { GATE, "return age_ms > need.age_ms_max;", "return age_ms == RAFT_AGE_UNKNOWN;" }),
-  bug("gate-age-of-heartbeat", "a follower that cannot store entries reports the age of its last heartbeat", "old state",
+  bug("gate-age-of-heartbeat", "a follower with a full disk reports the age of its last heartbeat", "old state",
     { FRESHNESS, "context->now_ms - freshness->current_ms;", "context->now_ms - freshness->heard_ms;" }),
   bug("gate-age-of-late-message", "a message that has waited in the network makes a state look new", "old state",
     { FRESHNESS, "    if (at_ms < freshness->resumed_ms + options->heartbeat_ms) return;\n", "" }),
   bug("gate-index-before-wait", "a read that has waited for space reports the index from before the wait", "old state",
-    { CALL, "  call->request.index = last_applied(api);", "  if (call->request.index == 0) call->request.index = last_applied(api);" },
+    { CALL, "  call->request.index = last_applied(api);",
+      "  if (call->request.index == 0) call->request.index = last_applied(api);" },
     { CALL, "  (void)result;\n  if (status == STATUS_TIMEOUT",
       "  (void)result;\n  request->index = last_applied(call->api);\n  if (status == STATUS_TIMEOUT" }),
   bug("gate-status-without-keys", "a node counts no keys while it loads a snapshot", "missing key",
