@@ -139,7 +139,7 @@ describe("a write with a condition", function()
       assert.equal(501, response.status)
       assert.equal(http.error_body("unsupported", "some members do not understand this request yet; upgrade them " ..
         "and try again (older version: n7)"), response.body)
-      assert.equal(501, node:ask("POST /txn?mode=" .. mode, '{"then":[{"get":"a"}]}').status)
+      assert.equal(501, node:ask("POST /txn?mode=" .. mode, '{"then":[{"delete":"a"}]}').status)
     end
     assert.equal(200, node:ask("PUT /kv/a", PLAIN).status)
   end)

@@ -73,6 +73,21 @@ enum status base64_decode(struct bytes text, struct buffer *out) {
   return STATUS_OK;
 }
 
+enum status base64_decode_lenient(struct bytes text, struct buffer *out) {
+  if (base64_decode(text, out) == STATUS_OK) return STATUS_OK;
+  struct buffer strict = {0};
+  for (size_t i = 0; i < text.len; i++)
+    if (text.data[i] != '\r' && text.data[i] != '\n') buffer_append_byte(&strict, text.data[i]);
+  if (strict.len >= 4 && strict.data[strict.len - 1] == '=') {
+    bool has_one_byte = strict.data[strict.len - 2] == '=';
+    uint8_t *last = &strict.data[strict.len - (has_one_byte ? 3 : 2)];
+    if (letters[*last] != 0) *last = (uint8_t)alphabet[letters[*last] & (has_one_byte ? 0x30 : 0x3c)];
+  }
+  enum status status = base64_decode(buffer_view(&strict), out);
+  buffer_deinit(&strict);
+  return status;
+}
+
 /* ---- UTF-8 ---- */
 
 /* Returns whether the 32 bytes are ASCII. */

@@ -10,6 +10,8 @@ void base64_encode(struct bytes view, struct buffer *out);
 /* Appends the decoded bytes to `out`. Returns STATUS_INVALID and leaves `out` unchanged if a character, the length or
  * the padding is wrong, or if unused bits are not zero. */
 enum status base64_decode(struct bytes text, struct buffer *out);
+/* Like base64_decode, but as Go decodes: skips CR and LF anywhere, and ignores the unused bits. */
+enum status base64_decode_lenient(struct bytes text, struct buffer *out);
 
 /* Returns whether the bytes are valid UTF-8 (RFC 3629), without surrogates and overlong forms. NUL is valid. */
 bool utf8_valid(struct bytes view);

@@ -230,6 +230,9 @@ struct buffer *http_exchange_headers(struct http_exchange *exchange);
 /* Returns http_plan.route, unless http_exchange_set_route has changed it. */
 uint32_t http_exchange_route(const struct http_exchange *exchange);
 void http_exchange_set_route(struct http_exchange *exchange, uint32_t route);
+/* Corrects http_plan.effect for a request whose body has shown it. This only affects when later requests can run. Call
+ * this in `handle` or in a step. */
+void http_exchange_set_effect(struct http_exchange *exchange, enum http_effect effect);
 
 /* Sends the response and frees the exchange. Borrows all views. `extra` has complete header lines, or is empty. The
  * caller must make sure that text from clients in `extra` contains no CR or LF. */

@@ -204,6 +204,12 @@ uint32_t http_exchange_route(const struct http_exchange *exchange) {
   return exchange->route;
 }
 
+void http_exchange_set_effect(struct http_exchange *exchange, enum http_effect effect) {
+  exchange->connection->inflight[exchange->effect]--;
+  exchange->connection->inflight[effect]++;
+  exchange->effect = effect;
+}
+
 void http_exchange_set_route(struct http_exchange *exchange, uint32_t route) {
   exchange->route = route;
 }

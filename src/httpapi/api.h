@@ -212,6 +212,8 @@ struct route {
   /* The route belongs to Consul's API (consul/consul.h). Its function reads the query and the body itself, and
    * GET /openapi.json leaves it out. */
   bool is_foreign;
+  /* The body decides whether a request writes. So a follower decodes it before it forwards the request. */
+  bool may_only_read;
 };
 
 /* Returns whether only the leader can execute a route. Other nodes forward the request or redirect the client. */
@@ -252,8 +254,9 @@ struct httpapi {
   struct list inflight; /* struct call, by `link`: calls that DistributedKV has not completed yet */
   struct list idle;     /* struct call, by `link`: unused calls that are kept for reuse */
   size_t idle_count;
-  struct list pieces;  /* struct pieces: responses that are sent in pieces, oldest first; see routes/read.c */
-  struct list backups; /* struct backup: backups that are being sent, oldest first; see routes/backup.c */
+  struct list pieces;         /* struct pieces: responses that are sent in pieces, oldest first; see routes/read.c */
+  struct list view_responses; /* struct view_response: those that have a view, oldest first */
+  struct list backups;        /* struct backup: backups that are being sent, oldest first; see routes/backup.c */
   uint32_t backups_count;
   struct list watchers;       /* struct watcher: all running watches; see routes/watch.c */
   struct filters *filters;    /* owned; the watched keys and prefixes */
@@ -321,6 +324,8 @@ enum { CALL_DATA_BYTES = 160 };
 void api_handle_held(struct httpapi *api, const struct http_message *message, struct http_exchange *exchange);
 /* Returns whether the route is a write that only the leader can execute, and another node is the leader. */
 bool api_is_for_leader(const struct httpapi *api, const struct route *route);
+/* Forwards such a request, or redirects its client. Only for the native API. */
+void api_pass_to_leader(const struct request *request);
 /* Returns the route of a request; NULL: none. */
 const struct route *api_route_of(const struct http_exchange *exchange);
 void api_shrink_scratch(struct httpapi *api);
@@ -381,6 +386,8 @@ bool input_check_charset(const struct request *request);
 bool input_judge(const struct request *request, const struct json_shape *shape, struct bytes name, struct error *why);
 /* Lists a name in the header X-Ignored of the response. */
 void input_ignore(const struct request *request, struct bytes name);
+/* Empties that header before a request is forwarded, because the response of the leader has its own. */
+void input_forget_ignored(const struct request *request);
 /* Formats a client's name so that it is safe in a header and in a message. */
 void input_show(struct bytes name, char out[INPUT_SHOWN_BYTES]);
 
@@ -454,6 +461,9 @@ void api_write_old_state(struct httpapi *api, struct http_exchange *exchange);
 /* Responds to a call that failed with this status. If `why` is not NULL, it replaces the default message. */
 void api_write_status(struct call *call, enum status status, const char *why);
 void api_append_result(struct httpapi *api, const struct apply_result *result, struct buffer *out);
+/* Appends the fields of a successful transaction, up to the name of the field `results`. */
+void api_begin_txn_results(bool succeeded, uint64_t index, struct buffer *out);
+void api_append_txn_result(const struct txn_result *result, struct buffer *out);
 /* Returns the X-Replay header line for a retried write; "" for a new one. The text is static. */
 const char *api_replay_header(enum replay replay);
 void api_write_result(struct call *call, const struct apply_result *result);

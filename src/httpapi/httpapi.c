@@ -103,6 +103,13 @@ bool api_is_for_leader(const struct httpapi *api, const struct route *route) {
   return leader.leader_addr[0] != '\0' && strcmp(leader.leader_id, api->config->id) != 0;
 }
 
+void api_pass_to_leader(const struct request *request) {
+  const struct httpapi_options *options = &request->api->options;
+  input_forget_ignored(request);
+  if (!request->params.forwards || !options->forward(options->context, NULL, request->http, request->exchange))
+    call_proposed(call_begin_write(request), STATUS_NOT_LEADER, NULL);
+}
+
 /* ---- requests ---- */
 
 void api_shrink_scratch(struct httpapi *api) {
@@ -191,12 +198,11 @@ static void admit(struct request *request) {
   }
   if ((request->route->params & PARAM(LAST_EVENT_ID)) != 0) events_note_client(request->http, request->exchange);
   if (!trust_admit(request) || !access_check_route(request) || !params_read(request, PARAM(FORWARD))) return;
-  if (!api_is_for_leader(api, request->route)) {
+  if (!api_is_for_leader(api, request->route) || (request->route->may_only_read && request->params.forwards)) {
     if (split_path(request) && input_check(request) && params_read(request, PARAM(PATH_LEASE)))
       body_decode(request, run_route);
-  } else if (!request->params.forwards ||
-             !api->options.forward(api->options.context, NULL, request->http, request->exchange)) {
-    call_proposed(call_begin_write(request), STATUS_NOT_LEADER, NULL);
+  } else {
+    api_pass_to_leader(request);
   }
   api_shrink_scratch(api);
 }
@@ -301,6 +307,7 @@ struct httpapi *httpapi_create(struct distributedkv *dkv, const struct config *c
   list_init(&api->inflight);
   list_init(&api->idle);
   list_init(&api->pieces);
+  list_init(&api->view_responses);
   list_init(&api->backups);
   list_init(&api->watchers);
   api->filters = filters_create(options->clock_us());
@@ -312,7 +319,7 @@ struct httpapi *httpapi_create(struct distributedkv *dkv, const struct config *c
 }
 
 void httpapi_destroy(struct httpapi *api) {
-  CHECK(list_empty(&api->pieces));
+  CHECK(list_empty(&api->pieces) && list_empty(&api->view_responses));
   calls_destroy(api);
   filters_destroy(api->filters);
   access_destroy(api->access);

@@ -193,6 +193,10 @@ void input_show(struct bytes name, char out[INPUT_SHOWN_BYTES]) {
   buffer_deinit(&text);
 }
 
+void input_forget_ignored(const struct request *request) {
+  buffer_clear(http_exchange_headers(request->exchange));
+}
+
 void input_ignore(const struct request *request, struct bytes name) {
   struct buffer *line = http_exchange_headers(request->exchange);
   char shown[INPUT_SHOWN_BYTES];

@@ -268,36 +268,42 @@ static void append_field(struct buffer *out, const char *name, uint64_t number) 
   if (number > 0) buffer_append_format(out, ",\"%s\":%" PRIu64, name, number);
 }
 
-/* Appends the results of the operations of a transaction, as an array. */
-static void append_txn_results(struct bytes results, struct buffer *out) {
-  struct txn_result result;
-  buffer_append_byte(out, '[');
-  for (const char *before = "{"; txn_next_result(&results, &result); before = ",{") {
-    buffer_append_text(out, before);
-    if (result.op == TXN_DELETE) {
-      append_number(out, "\"deleted\":", result.number);
-    } else {
-      bool has_value = result.op != TXN_PUT && result.number > 0 && !result.is_omitted;
-      if (has_value) json_write_bytes_field(out, "value", result.value);
-      if (result.op != TXN_PUT && result.number == 0) buffer_append_text(out, "\"value\":null");
-      if (result.is_omitted) buffer_append_text(out, "\"omitted\":true");
-      append_number(out, result.op != TXN_PUT ? ",\"modified\":" : "\"modified\":", result.number);
-      append_field(out, "lease", result.lease);
-      append_field(out, "expires_in_ms", result.expires_in_ms);
-    }
-    buffer_append_byte(out, '}');
+void api_append_txn_result(const struct txn_result *result, struct buffer *out) {
+  buffer_append_byte(out, '{');
+  if (result->op == TXN_DELETE) {
+    append_number(out, "\"deleted\":", result->number);
+  } else {
+    bool has_value = result->op != TXN_PUT && result->number > 0 && !result->is_omitted;
+    if (has_value) json_write_bytes_field(out, "value", result->value);
+    if (result->op != TXN_PUT && result->number == 0) buffer_append_text(out, "\"value\":null");
+    if (result->is_omitted) buffer_append_text(out, "\"omitted\":true");
+    append_number(out, result->op != TXN_PUT ? ",\"modified\":" : "\"modified\":", result->number);
+    append_field(out, "lease", result->lease);
+    append_field(out, "expires_in_ms", result->expires_in_ms);
   }
-  buffer_append_byte(out, ']');
+  buffer_append_byte(out, '}');
+}
+
+void api_begin_txn_results(bool succeeded, uint64_t index, struct buffer *out) {
+  buffer_append_text(out, succeeded ? ",\"succeeded\":true" : ",\"succeeded\":false");
+  append_number(out, ",\"index\":", index);
+  buffer_append_text(out, ",\"results\":");
 }
 
 static void append_txn(const struct apply_result *result, struct buffer *out) {
-  buffer_append_text(out, result->succeeded ? ",\"succeeded\":true" : ",\"succeeded\":false");
-  append_number(out, ",\"index\":", result->modified);
-  buffer_append_text(out, ",\"results\":");
-  if (result->has_results)
-    append_txn_results(result->results, out);
-  else
+  struct bytes results = result->results;
+  struct txn_result next;
+  api_begin_txn_results(result->succeeded, result->modified, out);
+  if (!result->has_results) {
     buffer_append_text(out, "null");
+    return;
+  }
+  buffer_append_byte(out, '[');
+  for (size_t count = 0; txn_next_result(&results, &next); count++) {
+    if (count > 0) buffer_append_byte(out, ',');
+    api_append_txn_result(&next, out);
+  }
+  buffer_append_byte(out, ']');
 }
 
 void api_append_result(struct httpapi *api, const struct apply_result *result, struct buffer *out) {

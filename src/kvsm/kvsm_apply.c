@@ -31,8 +31,6 @@ static enum client_reply client_reply_of(const struct apply_result *result) {
 static struct apply_result client_reply_result(enum client_reply reply, uint64_t number) {
   static const char condition_failed[] =
       "the condition is false; `modified` is the current version of the key (0: the key does not exist)";
-  static const char txn_failed[] = "a condition is false; `condition` is its position in `if`, and `modified` is "
-                                   "the current version of its key (0: the key does not exist)";
   switch (reply) {
   case CLIENT_REPLY_OK:
     return (struct apply_result){.ok = true, .err_msg = ""};
@@ -57,7 +55,7 @@ static struct apply_result client_reply_result(enum client_reply reply, uint64_t
         .ok = true, .is_txn = true, .succeeded = reply == CLIENT_REPLY_TXN_THEN, .err_msg = ""};
   case CLIENT_REPLY_TXN_FAILED:
     return (struct apply_result){
-        .err_code = ERR_CONDITION_FAILED, .err_msg = txn_failed, .is_txn = true, .modified = number};
+        .err_code = ERR_CONDITION_FAILED, .err_msg = TXN_CONDITION_IS_FALSE, .is_txn = true, .modified = number};
   case CLIENT_REPLY_TAKEN_BACK:
     return (struct apply_result){.err_code = ERR_TIMEOUT,
                                  .err_msg = "the last request of this client was a change of the members that the "
@@ -299,19 +297,7 @@ static bool is_true(struct kvsm_state *state, struct condition condition, struct
   struct key_versions versions;
   struct bytes value = read_key(state, key, &versions);
   *modified = versions.modified;
-  switch (condition.type) {
-  case CONDITION_NONE:
-    return true;
-  case CONDITION_EXISTS:
-    return versions.modified > 0;
-  case CONDITION_MODIFIED:
-    return versions.modified == condition.index;
-  case CONDITION_CREATED:
-    return versions.created == condition.index;
-  case CONDITION_VALUE:
-    return versions.modified > 0 && bytes_equal(value, expected);
-  }
-  return false;
+  return condition_is_true(condition, expected, versions.created, versions.modified, value);
 }
 
 /* Executes a small command, such as a put, at once. Commands that can be large use execute_part. */
@@ -561,16 +547,10 @@ void kvsm_add_lease(const struct leases *leases, struct bytes key, struct key_ve
 
 /* Reads a key for a transaction. Omits the value if it would make the results of the transaction too large. */
 static struct txn_result txn_get(struct kvsm *sm, struct bytes key) {
-  struct parts *parts = &sm->parts;
   struct key_versions versions;
   struct txn_result result = {.op = TXN_GET, .value = read_key(sm->state, key, &versions)};
   result.number = versions.modified;
-  if (parts->read_bytes > 0 && result.value.len > 0 && parts->read_bytes + result.value.len > TXN_READ_BYTES_MAX) {
-    result.is_omitted = true;
-    result.value = no_bytes;
-  }
-  parts->read_bytes += result.value.len;
-  machine_count_work(0, result.value.len);
+  txn_limit_result(&result, &sm->parts.read_bytes);
   return result;
 }
 

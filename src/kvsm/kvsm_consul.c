@@ -138,18 +138,11 @@ static bool is_delayed(const struct kvsm_state *state, const struct consul_op *o
   return until_ms != 0 && until_ms >= state->leases.time_ms;
 }
 
-/* Returns whether the operation names the holder of the entry. An empty id stands for no holder. */
-static bool names_holder(const struct consul_op *op, const struct consul_entry *entry) {
-  struct session_id id;
-  if (!session_id_is_set(entry->marks.holder)) return op->session.len == 0;
-  return session_id_parse(op->session, &id) && session_id_equal(id, entry->marks.holder);
-}
-
 static enum consul_outcome decide_lock(const struct kvsm_state *state, const struct command *command,
                                        const struct consul_op *op, const struct consul_entry *entry,
                                        struct key_marks *marks) {
   struct session session;
-  bool is_holder = names_holder(op, entry);
+  bool is_holder = consul_names_holder(op, entry);
   marks->lock_index = entry->marks.lock_index;
   if (op->session.len == 0) return OUTCOME_MISSING_SESSION;
   if (op->verb == VERB_UNLOCK && !is_holder) return OUTCOME_OTHER_HOLDER;
@@ -188,15 +181,12 @@ static enum consul_outcome decide(const struct kvsm_state *state, uint64_t index
     *changes = exists;
     return OUTCOME_OK;
   case VERB_GET:
-    return exists ? OUTCOME_OK : OUTCOME_NO_KEY;
   case VERB_CHECK_INDEX:
-    return !exists ? OUTCOME_NO_KEY : has_index ? OUTCOME_OK : OUTCOME_OTHER_INDEX;
   case VERB_CHECK_SESSION:
-    return !exists ? OUTCOME_NO_KEY : names_holder(op, entry) ? OUTCOME_OK : OUTCOME_OTHER_HOLDER;
   case VERB_CHECK_NOT_EXISTS:
-    return exists ? OUTCOME_KEY_EXISTS : OUTCOME_OK;
   case VERB_GET_OR_EMPTY:
   case VERB_GET_TREE:
+    return consul_check_read(op, entry);
   case VERB_DELETE_TREE:
   case CONSUL_VERBS:
     return OUTCOME_OK;
@@ -206,10 +196,6 @@ static enum consul_outcome decide(const struct kvsm_state *state, uint64_t index
              leases_of_key(&state->leases, op->key) != 0;
   if (*changes) *entry = (struct consul_entry){op->key, op->value, exists ? entry->created : index, index, marks};
   return OUTCOME_OK;
-}
-
-static bool returns_value(enum consul_verb verb) {
-  return verb == VERB_GET || verb == VERB_GET_OR_EMPTY || verb == VERB_GET_TREE;
 }
 
 static void add_result(struct kvsm *sm, uint32_t position, enum consul_outcome outcome, struct consul_entry entry,
@@ -277,7 +263,7 @@ static void try_transaction(struct kvsm *sm, uint64_t index, const struct comman
     if (changes || deletes_tree) trial.changes[trial.count++] = (struct trial_change){deletes_tree, entry};
     if (op.verb == VERB_GET_TREE)
       read_bytes += trial_tree_bytes(&trial, state, op.key, CONSUL_READ_BYTES_MAX - read_bytes);
-    else if (returns_value(op.verb))
+    else if (consul_verb_returns_value(op.verb))
       read_bytes += CONSUL_ENTRY_BYTES + entry.key.len + entry.value.len;
     if (read_bytes > CONSUL_READ_BYTES_MAX) outcome = OUTCOME_TOO_LARGE;
     if (outcome != OUTCOME_OK) add_result(sm, position, outcome, entry, false);
@@ -321,7 +307,7 @@ static bool execute_op(struct kvsm *sm, uint64_t index, const struct command *co
   if (kvmap_find(state->entries, op->key, &cursor, &old)) entry = entry_of(state, op->key, old);
   enum consul_outcome outcome = decide(state, index, command, op, &entry, &changes);
   if (outcome != OUTCOME_OK || entry.modified != 0 || op->verb == VERB_GET_OR_EMPTY)
-    add_result(sm, sm->parts.position, outcome, entry, returns_value(op->verb));
+    add_result(sm, sm->parts.position, outcome, entry, consul_verb_returns_value(op->verb));
   if (changes && entry.modified == 0) {
     kvsm_delete_key(state, op->key, CHANGE_DELETE);
   } else if (changes) {

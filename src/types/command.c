@@ -636,6 +636,23 @@ const char *key_validate(struct bytes key) {
   return key_message(key, IN_KEY);
 }
 
+bool condition_is_true(struct condition condition, struct bytes expected, uint64_t created, uint64_t modified,
+                       struct bytes value) {
+  switch (condition.type) {
+  case CONDITION_NONE:
+    return true;
+  case CONDITION_EXISTS:
+    return modified > 0;
+  case CONDITION_MODIFIED:
+    return modified == condition.index;
+  case CONDITION_CREATED:
+    return created == condition.index;
+  case CONDITION_VALUE:
+    return modified > 0 && bytes_equal(value, expected);
+  }
+  return false;
+}
+
 /* ---- transactions ---- */
 
 const char *txn_op_name(enum txn_op op) {
@@ -682,6 +699,14 @@ bool txn_next_item(struct bytes *cursor, struct txn_item *item) {
     return false;
   *cursor = ahead;
   return true;
+}
+
+void txn_limit_result(struct txn_result *result, size_t *read_bytes) {
+  if (*read_bytes > 0 && result->value.len > 0 && *read_bytes + result->value.len > TXN_READ_BYTES_MAX) {
+    result->is_omitted = true;
+    result->value = bytes_make(NULL, 0);
+  }
+  *read_bytes += result->value.len;
 }
 
 void txn_append_result(struct buffer *results, const struct txn_result *result) {

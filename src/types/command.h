@@ -114,6 +114,11 @@ struct condition {
   uint64_t index; /* CONDITION_MODIFIED, CONDITION_CREATED: the expected log index; otherwise 0 */
 };
 
+/* Returns whether a condition is true for a key with these versions and this value. The versions of a missing key are
+ * 0. Only CONDITION_VALUE uses `expected`. */
+bool condition_is_true(struct condition condition, struct bytes expected, uint64_t created, uint64_t modified,
+                       struct bytes value);
+
 /* A lease is identified by the log index of the command that granted it. If the command grants several leases, because
  * several of its items have a TTL, lease n = 2, 3, ... has the number
  *   LEASE_FURTHER + (index * LEASE_STEP + n) % LEASE_FURTHER
@@ -261,6 +266,8 @@ struct txn_result {
   bool is_omitted;        /* get: the value was left out, because of TXN_READ_BYTES_MAX */
   struct bytes value;
 };
+/* Omits the value of a `get` if it would exceed TXN_READ_BYTES_MAX. Otherwise adds its size to *read_bytes. */
+void txn_limit_result(struct txn_result *result, size_t *read_bytes);
 void txn_append_result(struct buffer *results, const struct txn_result *result);
 /* Reads the next result of a transaction, like txn_next_item. `cursor` starts as apply_result.results. */
 bool txn_next_result(struct bytes *cursor, struct txn_result *result);

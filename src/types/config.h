@@ -28,6 +28,7 @@ struct config {
   struct node_address self;                  /* the id of this node, and the address at which others reach it */
   bool joins;                                /* --join: this node joins a cluster instead of founding one */
   char host_names[HOST_NAMES_BYTES_MAX + 1]; /* --host-names: separated by commas; "": none */
+  char datacenter[NODE_ID_BYTES_MAX + 1];    /* --datacenter; "": the default */
   char fixed_leader[NODE_ID_BYTES_MAX + 1];  /* --fixed-leader; "": the members elect a leader */
   char data[DATA_PATH_BYTES_MAX + 1];        /* --data; "": everything in memory */
   char tls_cert[DATA_PATH_BYTES_MAX + 1];    /* --tls-cert, --tls-key, --tls-ca: PEM files; "": no TLS */

@@ -168,6 +168,21 @@ const char *consul_ops_validate(struct bytes ops) {
   return NULL;
 }
 
+bool consul_names_holder(const struct consul_op *op, const struct consul_entry *entry) {
+  struct session_id id;
+  if (!session_id_is_set(entry->marks.holder)) return op->session.len == 0;
+  return session_id_parse(op->session, &id) && session_id_equal(id, entry->marks.holder);
+}
+
+enum consul_outcome consul_check_read(const struct consul_op *op, const struct consul_entry *entry) {
+  bool exists = entry->modified != 0;
+  if (op->verb == VERB_GET_OR_EMPTY || op->verb == VERB_GET_TREE) return OUTCOME_OK;
+  if (op->verb == VERB_CHECK_NOT_EXISTS) return exists ? OUTCOME_KEY_EXISTS : OUTCOME_OK;
+  if (!exists) return OUTCOME_NO_KEY;
+  if (op->verb == VERB_CHECK_INDEX && entry->modified != op->index) return OUTCOME_OTHER_INDEX;
+  return op->verb == VERB_CHECK_SESSION && !consul_names_holder(op, entry) ? OUTCOME_OTHER_HOLDER : OUTCOME_OK;
+}
+
 /* Results stay in this process, so the struct itself is their head. The key and the value follow it. */
 void consul_append_result(struct buffer *results, const struct consul_result *result) {
   buffer_append(results, result, sizeof *result);

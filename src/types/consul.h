@@ -123,6 +123,9 @@ static inline bool consul_verb_writes(enum consul_verb verb) {
 static inline bool consul_verb_takes_prefix(enum consul_verb verb) {
   return verb == VERB_DELETE_TREE || verb == VERB_GET_TREE;
 }
+static inline bool consul_verb_returns_value(enum consul_verb verb) {
+  return verb == VERB_GET || verb == VERB_GET_OR_EMPTY || verb == VERB_GET_TREE;
+}
 
 struct consul_op {
   enum consul_verb verb;
@@ -154,6 +157,11 @@ enum consul_outcome {
   OUTCOME_FOREIGN_SESSION,   /* the session belongs to another access token */
   OUTCOME_TOO_LARGE          /* see CONSUL_READ_BYTES_MAX */
 };
+
+/* Returns whether the operation names the holder of the entry. An empty id stands for no holder. */
+bool consul_names_holder(const struct consul_op *op, const struct consul_entry *entry);
+/* Returns the outcome of an operation that writes nothing, and has found this entry. */
+enum consul_outcome consul_check_read(const struct consul_op *op, const struct consul_entry *entry);
 
 /* The results of a successful transaction are the entries that it has written or read. Only the verbs that begin with
  * "get" return values. The results of a failed transaction are its failed operations, with the entries they have

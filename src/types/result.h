@@ -50,6 +50,10 @@ static inline bool err_code_is_of_add(enum err_code code) {
   return code == ERR_OUT_OF_RANGE || code == ERR_NOT_A_NUMBER;
 }
 
+#define TXN_CONDITION_IS_FALSE                                                                                         \
+  "a condition is false; `condition` is its position in `if`, and `modified` is the current version of its key (0: "   \
+  "the key does not exist)"
+
 enum replay {
   REPLAY_NONE = 0, /* the command was applied */
   REPLAY_SAME,     /* the client has retried with its last seq; this is the stored result */

@@ -44,13 +44,26 @@ bool token_next_grant(struct bytes *cursor, uint8_t *rights, struct bytes *prefi
   return true;
 }
 
-bool token_allows(const struct token *token, enum token_right right, struct bytes key) {
-  struct bytes grants = token->grants, prefix;
+bool token_find_grant(const struct token *token, enum token_right right, struct bytes key, struct bytes *prefix) {
+  struct bytes grants = token->grants;
   uint8_t rights;
+  *prefix = bytes_make(NULL, 0);
   if (token->admin) return true;
-  while (token_next_grant(&grants, &rights, &prefix))
-    if ((rights & right) != 0 && has_prefix(key, prefix)) return true;
+  while (token_next_grant(&grants, &rights, prefix))
+    if ((rights & right) != 0 && has_prefix(key, *prefix)) return true;
   return false;
+}
+
+bool token_allows(const struct token *token, enum token_right right, struct bytes key) {
+  struct bytes prefix;
+  return token_find_grant(token, right, key, &prefix);
+}
+
+bool token_writes(const struct token *token) {
+  struct bytes grants = token->grants, prefix;
+  for (uint8_t rights; token_next_grant(&grants, &rights, &prefix);)
+    if ((rights & RIGHT_WRITE) != 0) return true;
+  return token->admin;
 }
 
 bool tokens_next(struct bytes *cursor, struct token *out) {

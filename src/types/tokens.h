@@ -45,6 +45,10 @@ void token_append_grant(struct buffer *grants, uint8_t rights, struct bytes pref
 bool token_next_grant(struct bytes *cursor, uint8_t *rights, struct bytes *prefix);
 /* Returns whether the token has this right for all keys that begin with `key`, including `key` itself. */
 bool token_allows(const struct token *token, enum token_right right, struct bytes key);
+/* Like token_allows. Also sets *prefix to the prefix of a grant that gives the right, which is empty for an admin. */
+bool token_find_grant(const struct token *token, enum token_right right, struct bytes key, struct bytes *prefix);
+/* Returns whether the token has the right to write at least one prefix. */
+bool token_writes(const struct token *token);
 
 /* Reads the next token. `cursor` starts as the encoded list and shrinks. Returns false at the end, and if the bytes are
  * not a token. */

@@ -158,7 +158,7 @@ static bool has_old_leader(struct distributedkv *dkv) {
   return leader->program.level != 0 && stats.level < SESSIONS_LEVEL;
 }
 
-static void forward(struct request *request) {
+void consul_forward(struct request *request) {
   static const char unknown[] = "the leader is not known, or has just changed; nothing was done, try again";
   struct httpapi *api = request->api;
   if (request->is_forwarded) {
@@ -169,6 +169,7 @@ static void forward(struct request *request) {
     call_proposed(call_begin_write(request), STATUS_UNSUPPORTED, NULL);
     return;
   }
+  input_forget_ignored(request);
   struct relay *relay = xcalloc(1, sizeof *relay);
   *relay = (struct relay){.receiver = {on_forwarded}, .api = api, .exchange = request->exchange};
   http_exchange_hold(request->exchange, end_relay, relay);
@@ -182,8 +183,8 @@ void consul_admit(struct request *request) {
   request->params.forwards = true;
   api->consul->current = request;
   if (trust_admit(request) && access_check_route(request)) {
-    if (api_is_for_leader(api, request->route))
-      forward(request);
+    if (!request->route->may_only_read && api_is_for_leader(api, request->route))
+      consul_forward(request);
     else if (input_check(request))
       request->route->handle(request);
   }

@@ -19,6 +19,9 @@ void consul_destroy(struct consul *consul); /* destroy all connections first */
 void consul_admit(struct request *request);
 /* Responds with an error in Consul's form. If the error is that there is no leader, can hold the request instead. */
 void consul_write_error(struct httpapi *api, struct http_exchange *exchange, enum err_code code, const char *text);
+/* Makes an error the whole body of a response in pieces. Returns HTTP_NEXT_LAST. */
+enum http_next consul_fail_piece(struct http_exchange *exchange, enum err_code code, const char *text,
+                                 struct buffer *out);
 /* If the path belongs to Consul's API, responds with a 404 that says what is supported, and returns true. */
 bool consul_refuse_path(struct bytes path, struct http_exchange *exchange);
 /* Wakes the blocking reads of sessions, and ends listings whose views keep too much memory. Call this once per turn. */
@@ -27,6 +30,6 @@ void consul_turn(struct httpapi *api);
 api_route route_consul_get, route_consul_put, route_consul_delete, route_consul_txn;
 api_route route_consul_create, route_consul_renew, route_consul_destroy;
 api_route route_consul_info, route_consul_list, route_consul_node;
-api_route route_consul_leader, route_consul_peers, route_consul_self;
+api_route route_consul_leader, route_consul_peers, route_consul_self, route_consul_datacenters;
 
 #endif

@@ -32,12 +32,21 @@ void consul_write_error(struct httpapi *api, struct http_exchange *exchange, enu
                       api_headers(api, 0, try_again ? HTTP_RETRY_AFTER : ""), buffer_view(&api->reply));
 }
 
+enum http_next consul_fail_piece(struct http_exchange *exchange, enum err_code code, const char *text,
+                                 struct buffer *out) {
+  http_exchange_change_head(exchange, consul_http_status(code), CONSUL_TEXT);
+  consul_append_error(out, code, text);
+  return HTTP_NEXT_LAST;
+}
+
 bool consul_refuse_path(struct bytes path, struct http_exchange *exchange) {
   if (!api_is_consul_path(path)) return false;
-  http_exchange_reply(exchange, 404, CONSUL_TEXT, bytes_make(NULL, 0),
-                      bytes_of("This path is not supported. Of Consul's API, kvserver has /v1/kv/, /v1/txn, "
-                               "/v1/session/, /v1/status/ and /v1/agent/self. It has no service discovery, health "
-                               "checks or ACL API."));
+  http_exchange_reply(
+      exchange, 404, CONSUL_TEXT, bytes_make(NULL, 0),
+      bytes_of(
+          "This path is not supported. Of Consul's API, kvserver has /v1/kv/, /v1/txn, "
+          "/v1/session/, /v1/status/, /v1/agent/self and /v1/catalog/datacenters. It has no service discovery, health "
+          "checks or ACL API."));
   return true;
 }
 

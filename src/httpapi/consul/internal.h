@@ -4,8 +4,7 @@
 
 #include "httpapi/consul/consul.h"
 
-#define CONSUL_TEXT       "text/plain; charset=utf-8"
-#define CONSUL_DATACENTER "dc1"
+#define CONSUL_TEXT "text/plain; charset=utf-8"
 /* Go's client refuses the response to a read without these headers. */
 #define CONSUL_LEADER_HEADERS "X-Consul-KnownLeader: true\r\nX-Consul-LastContact: 0\r\n"
 
@@ -18,6 +17,10 @@ struct consul {
   bool has_loading_readers;    /* some of these wait only for the keys of a snapshot */
   struct list viewers;         /* struct reader: responses that have a view, oldest first */
 };
+
+static inline const char *consul_datacenter(const struct httpapi *api) {
+  return api->config->datacenter[0] != '\0' ? api->config->datacenter : "dc1";
+}
 
 /* ---- query.c ---- */
 
@@ -82,13 +85,33 @@ void consul_append_failure(struct buffer *out, const struct consul_op *op, const
 
 /* Holds the current request for a short time, and then handles it again. Returns false if it cannot wait any longer. */
 bool consul_wait_for_leader(struct httpapi *api, struct http_exchange *exchange);
+/* Passes a write to the leader, and its response to the client. */
+void consul_forward(struct request *request);
 
 /* ---- read.c ---- */
 
 /* Like call_read, with the consistency that the query asks for. */
 void consul_call_read(struct call *call, const struct consul_query *query);
-/* Appends the header lines X-Consul-KnownLeader and X-Consul-LastContact for a read with this call.read.need. */
-void consul_append_age(struct httpapi *api, struct gate_need need, struct buffer *lines);
+
+struct consul_age {
+  bool knows_leader;
+  uint64_t ms;
+};
+/* Returns the age of the state, as a read with this call.read.need reports it. */
+struct consul_age consul_age(struct httpapi *api, struct gate_need need);
+/* Appends the header lines X-Consul-KnownLeader and X-Consul-LastContact. */
+void consul_append_age(struct consul_age age, struct buffer *lines);
+
+/* ---- txn_results.c ---- */
+
+/* Appends the JSON of an error to a list of errors that are separated by commas. */
+void consul_append_txn_error(struct buffer *errors, uint32_t position, struct bytes what);
+/* Responds to a transaction that needs no state, because it has such `errors`, or no operations. */
+void consul_reply_txn(const struct request *request, const struct consul_query *query, bool writes,
+                      struct bytes errors);
+/* These two functions execute a transaction, and respond. They borrow the encoded operations. */
+void consul_read_txn(const struct request *request, const struct consul_query *query, struct bytes ops);
+void consul_write_txn(const struct request *request, struct bytes ops);
 
 /* ---- write.c ---- */
 

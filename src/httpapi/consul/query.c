@@ -75,11 +75,15 @@ static bool read_value(const struct request *request, enum consul_param param, s
   case QUERY_RAW:
   case QUERY_STALE:
   case QUERY_CONSISTENT:
-    if (!boolean_parse(value, &is_true)) return expected(request, param, "no value, true or false");
+    /* Consul ignores the value, so clients send anything. But `recurse=no` must not delete a tree. */
+    if (!boolean_parse(value, &is_true) && request->http->method == HTTP_METHOD_DELETE &&
+        !bytes_equal(value, bytes_of("None")))
+      return expected(request, param, "no value, true or false");
     break;
   case QUERY_DC:
-    if (value.len > 0 && !bytes_equal(value, bytes_of(CONSUL_DATACENTER)))
-      return request_refuse(request, ERR_INTERNAL, "No path to datacenter: the only one is " CONSUL_DATACENTER);
+    if (value.len > 0 && !http_text_equal(value, consul_datacenter(request->api)))
+      return request_refuse(request, ERR_INTERNAL, "No path to datacenter: the only one is %s (--datacenter)",
+                            consul_datacenter(request->api));
     break;
   case QUERY_NS:
   case QUERY_PARTITION:
@@ -139,6 +143,7 @@ bool consul_read_query(const struct request *request, uint32_t taken, struct con
     struct bytes value = take_until(&rest, '&');
     if (value.len == 0) continue;
     struct bytes name = take_until(&value, '=');
+    if (bytes_equal(name, bytes_of("seperator"))) name = bytes_of(names[QUERY_SEPARATOR]); /* Consul takes both */
     enum consul_param param = QUERY_CAS;
     while (param < CONSUL_PARAMS && !bytes_equal(name, bytes_of(names[param])))
       param++;

@@ -158,22 +158,22 @@ static enum http_next write_items(struct reader *reader, struct buffer *out) {
 /* ---- the head ---- */
 
 static enum http_next fail(const struct reader *reader, enum err_code code, const char *text, struct buffer *out) {
-  http_exchange_change_head(reader->exchange, consul_http_status(code), CONSUL_TEXT);
-  consul_append_error(out, code, text);
-  return HTTP_NEXT_LAST;
+  return consul_fail_piece(reader->exchange, code, text, out);
 }
 
-void consul_append_age(struct httpapi *api, struct gate_need need, struct buffer *lines) {
+struct consul_age consul_age(struct httpapi *api, struct gate_need need) {
   struct leader_hint leader;
-  if (!is_stale(need)) {
-    buffer_append_text(lines, CONSUL_LEADER_HEADERS);
-    return;
-  }
+  if (!is_stale(need)) return (struct consul_age){.knows_leader = true};
   struct raft_freshness freshness = dkv_freshness(api->dkv);
   dkv_leader_hint(api->dkv, &leader);
-  bool knows_leader = freshness.contact == STATUS_OK && leader.leader_id[0] != '\0';
-  buffer_append_format(lines, "X-Consul-KnownLeader: %s\r\nX-Consul-LastContact: %llu\r\n",
-                       knows_leader ? "true" : "false", (unsigned long long)freshness.age_ms);
+  return (struct consul_age){freshness.contact == STATUS_OK && leader.leader_id[0] != '\0', freshness.age_ms};
+}
+
+void consul_append_age(struct consul_age age, struct buffer *lines) {
+  buffer_append_text(lines, age.knows_leader ? "X-Consul-KnownLeader: true\r\n" : "X-Consul-KnownLeader: false\r\n");
+  buffer_append_text(lines, "X-Consul-LastContact: ");
+  buffer_append_u64_decimal(lines, age.ms);
+  buffer_append_text(lines, "\r\n");
 }
 
 static void add_headers(const struct reader *reader, uint64_t index) {
@@ -182,7 +182,7 @@ static void add_headers(const struct reader *reader, uint64_t index) {
   api_headers(api, kvsm_view_index(reader->view), "X-Consul-Index: ");
   buffer_append_u64_decimal(lines, index > 0 ? index : 1); /* with index 0, the next read would not block */
   buffer_append_text(lines, "\r\n");
-  consul_append_age(api, reader->need, lines);
+  consul_append_age(consul_age(api, reader->need), lines);
   /* A browser must not run a value as a page of this node. */
   if (reader->params.subject == READ_RAW) buffer_append_text(lines, "X-Content-Type-Options: nosniff\r\n");
   http_exchange_add_headers(reader->exchange, buffer_view(lines));

@@ -1,4 +1,4 @@
-/* GET /v1/status/leader, /v1/status/peers and /v1/agent/self: what this node knows, in Consul's terms. */
+/* GET /v1/status/, /v1/agent/self and /v1/catalog/datacenters: what this node knows, in Consul's terms. */
 #include "httpapi/consul/internal.h"
 #include "types/json.h"
 
@@ -35,13 +35,20 @@ void route_consul_peers(struct request *request) {
   consul_reply_json(request->exchange, buffer_view(out));
 }
 
+void route_consul_datacenters(struct request *request) {
+  struct buffer *out = begin_body(request);
+  if (out == NULL) return;
+  buffer_append_format(out, "[\"%s\"]", consul_datacenter(request->api));
+  consul_reply_json(request->exchange, buffer_view(out));
+}
+
 void route_consul_self(struct request *request) {
   const struct config *config = request->api->config;
   struct buffer *out = begin_body(request);
   if (out == NULL) return;
   buffer_append_format(out,
-                       "{\"Config\":{\"Datacenter\":\"" CONSUL_DATACENTER "\",\"NodeName\":\"%s\",\"Server\":true,"
+                       "{\"Config\":{\"Datacenter\":\"%s\",\"NodeName\":\"%s\",\"Server\":true,"
                        "\"Version\":\"%s\"},\"Member\":{\"Name\":\"%s\"}}",
-                       config->id, config->version, config->id);
+                       consul_datacenter(request->api), config->id, config->version, config->id);
   consul_reply_json(request->exchange, buffer_view(out));
 }

@@ -1,6 +1,6 @@
 /* PUT /v1/txn. The body is a list such as [{"KV":{"Verb":"set","Key":"a","Value":"BASE64"}}]. As in Consul, the names
- * of fields can have any letter case, null stands for an absent field, and an unknown field is an error. A transaction
- * that only reads goes through the log, too, so that one mechanism serves all transactions. */
+ * of fields can have any letter case, null stands for an absent field, and an unknown field is an error.
+ * txn_results.c executes the decoded transaction. */
 #include "base/check.h"
 #include "base/encoding.h"
 #include "httpapi/access/access.h"
@@ -33,7 +33,7 @@ enum { IN_LIST = 1, IN_ITEM, IN_KV }; /* depths */
 struct txn_reader {
   struct request request;
   struct json_reader *json;
-  bool is_consistent;
+  struct consul_query query; /* without its text */
   unsigned depth;
   enum field field;     /* the field whose value comes next */
   struct error message; /* why the body is refused */
@@ -49,84 +49,6 @@ struct txn_reader {
   struct buffer ops;    /* the encoded operations */
   struct buffer errors; /* the JSON of the errors that need no state, separated by commas */
 };
-
-struct txn_call {
-  bool writes;
-  bool is_consistent;
-};
-
-/* ---- responses ---- */
-
-static void append_error(struct buffer *errors, uint32_t position, struct bytes what) {
-  buffer_append_format(errors, "%s{\"OpIndex\":%u,\"What\":", errors->len > 0 ? "," : "", (unsigned)position);
-  json_write_string(errors, what);
-  buffer_append_byte(errors, '}');
-}
-
-/* Responds with the results, or with the errors if there are any. Both are JSON objects separated by commas. */
-static void respond(struct httpapi *api, struct http_exchange *exchange, struct txn_call txn, struct bytes results,
-                    struct bytes errors) {
-  struct buffer *out = &api->reply;
-  buffer_clear(out);
-  buffer_append_text(out, errors.len > 0 ? "{\"Results\":null,\"Errors\":[" : "{\"Results\":[");
-  buffer_append_bytes(out, errors.len > 0 ? errors : results);
-  buffer_append_text(out, errors.len > 0 ? "]" : "],\"Errors\":null");
-  if (!txn.writes)
-    buffer_append_format(out, ",\"Index\":0,\"LastContact\":0,\"KnownLeader\":true,\"ConsistencyLevel\":\"%s\"",
-                         txn.is_consistent ? "consistent" : "");
-  buffer_append_byte(out, '}');
-  api_write_json(api, exchange, errors.len > 0 ? 409 : 200, 0, txn.writes ? "" : CONSUL_LEADER_HEADERS,
-                 buffer_view(out));
-}
-
-static void respond_failed(struct call *call, struct bytes results) {
-  struct buffer what = {0}, errors = {0};
-  struct bytes ops = buffer_view(&call->kept);
-  struct consul_result failed;
-  struct consul_op op;
-  enum err_code refusal = ERR_NONE;
-  for (uint32_t next = 0; refusal == ERR_NONE && consul_next_result(&results, &failed);) {
-    for (; next <= failed.position; next++)
-      CHECK(consul_next_op(&ops, &op));
-    buffer_clear(&what);
-    consul_append_failure(&what, &op, &failed);
-    append_error(&errors, failed.position, buffer_view(&what));
-    if (failed.outcome == OUTCOME_FOREIGN_SESSION) refusal = ERR_FORBIDDEN;
-    if (failed.outcome == OUTCOME_TOO_LARGE) refusal = ERR_TOO_LARGE;
-  }
-  buffer_append_byte(&what, '\0');
-  if (refusal != ERR_NONE)
-    api_write_error(call->api, call->exchange, refusal, (const char *)what.data);
-  else
-    respond(call->api, call->exchange, *CALL_DATA(call, struct txn_call), bytes_make(NULL, 0), buffer_view(&errors));
-  buffer_deinit(&what);
-  buffer_deinit(&errors);
-}
-
-/* The results leave out keys that the client may not read. Their versions would show whether a value was guessed. */
-static void finish_txn(struct call *call, const struct apply_result *result) {
-  struct httpapi *api = call->api;
-  if (result->ok) {
-    struct buffer *out = &api->value;
-    struct bytes results = result->results;
-    buffer_clear(out);
-    for (struct consul_result found; consul_next_result(&results, &found);) {
-      if (access_allowed_until_ms(api, &call->read.pass, RIGHT_READ, found.entry.key) == 0) continue;
-      buffer_append_text(out, out->len > 0 ? ",{\"KV\":" : "{\"KV\":");
-      consul_begin_entry(out, &found.entry);
-      base64_encode(found.entry.value, out);
-      consul_end_entry(out, &found.entry);
-      buffer_append_byte(out, '}');
-    }
-    respond(api, call->exchange, *CALL_DATA(call, struct txn_call), buffer_view(out), bytes_make(NULL, 0));
-  } else if (result->err_code == ERR_CONDITION_FAILED) {
-    respond_failed(call, result->results);
-  } else {
-    api_write_error(api, call->exchange, result->err_code, result->err_msg);
-  }
-  call_end(call);
-  api_shrink_scratch(api);
-}
 
 /* ---- the body ---- */
 
@@ -161,7 +83,7 @@ static const char *on_scalar(void *context, enum json_kind kind, struct bytes te
   if (field == FIELD_NAMESPACE || field == FIELD_PARTITION)
     return consul_is_default(text) ? NULL : refuse_field(reader, "there are no namespaces or partitions");
   if (field == FIELD_VALUE)
-    return base64_decode(text, &reader->value) == STATUS_OK ? NULL : refuse_field(reader, "expected base64");
+    return base64_decode_lenient(text, &reader->value) == STATUS_OK ? NULL : refuse_field(reader, "expected base64");
   buffer_append_bytes(field == FIELD_VERB ? &reader->verb : field == FIELD_KEY ? &reader->key : &reader->session, text);
   return NULL;
 }
@@ -202,12 +124,12 @@ static bool add_op(struct txn_reader *reader) {
     return false;
   if (op.verb != 0 && consul_verb_writes(op.verb)) reader->writes = true;
   if (op.key.len == 0 && !consul_verb_takes_prefix(op.verb)) {
-    append_error(&reader->errors, reader->items, bytes_of("Must provide key"));
+    consul_append_txn_error(&reader->errors, reader->items, bytes_of("Must provide key"));
   } else if (op.verb == 0) {
     struct buffer what = {0};
     buffer_append_text(&what, "unknown KV verb ");
     json_write_string(&what, buffer_view(&reader->verb));
-    append_error(&reader->errors, reader->items, buffer_view(&what));
+    consul_append_txn_error(&reader->errors, reader->items, buffer_view(&what));
     buffer_deinit(&what);
   } else {
     bool checks_index = op.verb == VERB_CAS || op.verb == VERB_DELETE_CAS || op.verb == VERB_CHECK_INDEX;
@@ -239,22 +161,21 @@ static const struct json_events events = {on_scalar, on_begin, on_field, on_end}
 
 /* ---- the request ---- */
 
+/* A follower stops decoding as soon as it has found a write. */
+static bool is_for_leader(const struct txn_reader *reader) {
+  return reader->writes && api_is_for_leader(reader->request.api, reader->request.route);
+}
+
 static void execute(struct txn_reader *reader) {
   struct request *request = &reader->request;
-  struct txn_call txn = {reader->writes, reader->is_consistent};
-  struct bytes ops = buffer_view(&reader->ops);
-  if (reader->items == 0 || reader->errors.len > 0) {
-    respond(request->api, request->exchange, txn, bytes_make(NULL, 0), buffer_view(&reader->errors));
-    return;
-  }
-  struct call *call = consul_begin_write(request, finish_txn);
-  *CALL_DATA(call, struct txn_call) = txn;
-  access_keep(request, &call->read.pass);
-  for (struct consul_op op; consul_next_op(&ops, &op);) { /* the texts of errors need all but the values */
-    op.value = bytes_make(NULL, 0);
-    consul_append_op(&call->kept, &op);
-  }
-  call_write(call, request, &(struct command){.op = OP_CONSUL_TXN, .value = buffer_view(&reader->ops)});
+  if (is_for_leader(reader))
+    consul_forward(request);
+  else if (reader->items == 0 || reader->errors.len > 0)
+    consul_reply_txn(request, &reader->query, reader->writes, buffer_view(&reader->errors));
+  else if (reader->writes)
+    consul_write_txn(request, buffer_view(&reader->ops));
+  else
+    consul_read_txn(request, &reader->query, buffer_view(&reader->ops));
 }
 
 /* Reads a part of the body. A large body takes several steps, so that other connections are served in between. */
@@ -264,11 +185,11 @@ static void read_step(void *context, const struct http_message *message) {
   struct consul *consul = request->api->consul;
   struct error why = {"the connection is closed"};
   enum json_progress progress = message != NULL ? json_reader_run(reader->json, HTTP_STEP_BYTES, &why) : JSON_FAILED;
-  if (progress == JSON_MORE) {
+  if (progress == JSON_MORE && !is_for_leader(reader)) {
     http_exchange_yield(request->exchange, read_step, reader);
     return;
   }
-  if (progress == JSON_DONE) {
+  if (progress != JSON_FAILED) {
     access_identify(request); /* the token may have expired or been removed meanwhile */
     consul->current = request;
     execute(reader);
@@ -287,10 +208,10 @@ static void read_step(void *context, const struct http_message *message) {
 
 void route_consul_txn(struct request *request) {
   struct consul_query query;
-  if (!consul_read_query(request, QUERY(STALE) | QUERY(CONSISTENT), &query)) return;
+  if (!consul_read_query(request, QUERY(STALE) | QUERY(MAX_STALE) | QUERY(CONSISTENT), &query)) return;
   struct txn_reader *reader = xcalloc(1, sizeof *reader);
   reader->request = *request;
-  reader->is_consistent = (query.present & QUERY(CONSISTENT)) != 0;
+  reader->query = query;
   reader->json = json_reader_create(body_json_text(request->http->body), &events, reader);
   read_step(reader, request->http);
 }

@@ -11,6 +11,7 @@
 #include "base/check.h"
 #include "base/encoding.h"
 #include "httpapi/routes/routes.h"
+#include "httpapi/view_response.h"
 #include "types/json.h"
 
 #include <stdlib.h>
@@ -183,6 +184,7 @@ static void lose_view(struct pieces *pieces) {
 }
 
 void httpapi_release_views(struct httpapi *api) {
+  view_responses_trim(api);
   for (int released = 0; released < VIEWS_RELEASED_MAX && !list_empty(&api->pieces); released++) {
     struct pieces *oldest = (struct pieces *)api->pieces.next;
     if (kvsm_view_bytes(api->dkv->sm, oldest->view) <= API_VIEW_BYTES_MAX) return;

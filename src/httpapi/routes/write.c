@@ -52,21 +52,6 @@ void route_kv_mdelete(struct request *request) {
   call_write_command(request, &command);
 }
 
-void route_txn(struct request *request) {
-  struct body *body = request->body;
-  for (int part = 0; part < TXN_PARTS; part++) {
-    buffer_append_bytes(&body->items, buffer_view(&body->txn[part].items));
-    body->items_count += body->txn[part].count;
-  }
-  struct command command = {.op = OP_TXN,
-                            .items = buffer_view(&body->items),
-                            .items_count = body->items_count,
-                            .has_else = (body->present & BODY_BIT(BODY_ELSE)) != 0,
-                            .has_leases = body->has_leases,
-                            .has_adds = body->has_adds};
-  call_write_command(request, &command);
-}
-
 /* ---- results of asynchronous writes ----
  *
  * The id of an asynchronous write names the member that accepted it. Only this member has the result, so other
