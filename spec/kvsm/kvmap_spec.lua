@@ -185,6 +185,82 @@ describe("kvmap", function()
     assert.is_false(map:reclaim(2 * #keys))
   end)
 
+  it("takes more than 2^32 snapshots", function()
+    local map <close> = kvsm.map()
+    map:age((1 << 32) - 10)
+    local snapshots <const> = {}
+    for round = 1, 20 do
+      map:put("k", ("%02d"):format(round))
+      snapshots[round] = map:snapshot()
+    end
+    for round, snapshot in ipairs(snapshots) do
+      assert.same({ ("%02d"):format(round) }, select(2, snapshot:entries()))
+      snapshot:release()
+    end
+  end)
+
+  it("does not take an entry for a new one 2^32 snapshots later", function()
+    local map <close> = kvsm.map()
+    map:age(100)
+    map:put("k", "old")
+    map:age((1 << 32) - 50)
+    local snapshot <close> = map:snapshot()
+    map:age(100)
+    map:put("other", "")
+    map:put("k", "new")
+    assert.same({ "old" }, select(2, snapshot:entries()))
+  end)
+
+  describe("that keeps few of its entries", function()
+    local MIB <const> = 1 << 20
+
+    -- Writes 4 MB of values, and deletes all but every 20th.
+    local function churn(map, model, value_bytes)
+      local keys <const> = numbered(4000000 // value_bytes)
+      for _, key in ipairs(keys) do map:put(value_bytes .. key, key:rep(value_bytes // #key)) end
+      for at, key in ipairs(keys) do
+        local name <const> = value_bytes .. key
+        if at % 20 == 0 then model[name] = map:get(name) else map:delete(name) end
+      end
+    end
+
+    it("gives their memory back, also if the size of the values shifts", function()
+      local map <close>, model <const> = kvsm.map(), {}
+      for value_bytes = 400, 1600, 200 do
+        churn(map, model, value_bytes)
+        while map:reclaim(500) do end
+      end
+      assert.is_true(map:memory() < map:bytes() * 1.25 + 4 * MIB, map:memory())
+      assert_equals_model(model, map)
+    end)
+
+    it("moves them in small steps, without new memory", function()
+      local map <close>, model <const> = kvsm.map(), {}
+      churn(map, model, 80)
+      local before <const>, calls = map:memory(), 0
+      while map:reclaim(100) do
+        calls = calls + 1
+        assert.is_true(map:memory() <= before)
+      end
+      assert.is_true(before == 0 or calls > 10 and map:memory() < 3 * MIB)
+    end)
+
+    it("moves them while snapshots come and go, and leaves the snapshots unchanged", function()
+      local map <close>, model <const> = kvsm.map(), {}
+      for value_bytes = 400, 800, 200 do churn(map, model, value_bytes) end
+      local older = map:snapshot()
+      for _ = 1, 30 do
+        local newer <const> = map:snapshot()
+        for _ = 1, 3 do map:reclaim(100) end
+        assert_equals_model(model, older)
+        older:release()
+        older = newer
+      end
+      assert.is_true(map:memory() < 4 * MIB, map:memory())
+      older:release()
+    end)
+  end)
+
   it("can be freed in several steps", function()
     local map <close> = kvsm.map()
     for _, key in ipairs(numbered(1000)) do map:put(key, key) end
@@ -252,6 +328,16 @@ describe("kvmap", function()
       end
       while map:reclaim(100) do end
       assert_equals_model(model, map)
+    end))
+
+    it("has the same content while billions of snapshots pass", seeded.run(function(random)
+      local map <close> = kvsm.map()
+      local model, held = {}, {}
+      for round = 1, 24 do
+        play(random, 1500, 650, round % 8 < 4 and 15 or 85, map, model, held)
+        map:age(random.int(0, 2) * (1 << 31) + random.int(0, 1) * ((1 << 32) - random.int(4)))
+      end
+      for _, one in ipairs(held) do assert_equals_model(one.model, one.snapshot) end
     end))
 
     it("has the same content when few keys are written and deleted very often", seeded.run(function(random)

@@ -1,6 +1,6 @@
 /* native.slabs: the allocator of kvsm/slabs.h. Each block is filled with a pattern, which is checked when it is freed.
  *
- *   run(steps) -> list    Runs the steps on a new allocator, and returns slabs_mapped_bytes after each one.
+ *   run(steps) -> list    Runs the steps on a new allocator, and returns slabs_held_bytes after each one.
  *
  * A step is one of:
  *   { allocate = COUNT, from = BYTES, to = BYTES }    allocates blocks whose sizes cycle through this range
@@ -62,7 +62,7 @@ static int run(lua_State *L) {
       free_blocks(slabs, &blocks, (uint64_t)every);
     else
       allocate_blocks(L, slabs, &blocks);
-    lua_pushinteger(L, (lua_Integer)slabs_mapped_bytes(slabs));
+    lua_pushinteger(L, (lua_Integer)slabs_held_bytes(slabs));
     lua_seti(L, 2, number);
     lua_settop(L, 2);
   }

@@ -58,6 +58,13 @@ void memory_populate(void *pages, size_t bytes) {
   (void)madvise(pages, bytes, MADV_POPULATE_WRITE);
 }
 
+void memory_discard(void *range, size_t bytes) {
+  size_t page_bytes = (size_t)sysconf(_SC_PAGESIZE);
+  size_t skipped = (page_bytes - (uintptr_t)range % page_bytes) % page_bytes;
+  if (bytes < skipped + page_bytes) return;
+  (void)madvise((uint8_t *)range + skipped, (bytes - skipped) / page_bytes * page_bytes, MADV_DONTNEED);
+}
+
 /* Maps the pages of a large block, and frees the block. malloc then takes the next small blocks from this memory. */
 void memory_warm(void) {
   uint8_t *block = malloc(MEMORY_WARM_BYTES);

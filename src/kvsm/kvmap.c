@@ -6,6 +6,11 @@
  * nodes on the path from the root to the leaf. There are no reference counts, so reads write nothing, and copying a
  * leaf does not touch its entries.
  *
+ * Eras. A generation has 64 bits, but an entry stores only the lower 32, to save memory. The upper 32 bits are the era,
+ * which the entry shares with its node. So a node of an earlier era is copied before it changes, like a shared node,
+ * and its entries then count as born in the first generation. It is safe to take an entry for older than it is: that
+ * only keeps it for more snapshots. Readers of snapshots never look at these numbers.
+ *
  * Garbage. A node or entry that the map no longer needs is freed at once, unless a snapshot needs it. In that case,
  * it is added to the list `dead` of the newest snapshot. So this list contains the items that its snapshot needs, but
  * the next newer snapshot (or the map) does not. When a snapshot is released, its list is emptied:
@@ -13,41 +18,69 @@
  *   - All other items move to the list of that older snapshot.
  * kvmap_reclaim does this in small steps, so that no single call frees a million entries. A change that adds garbage
  * also takes some of these steps. Otherwise garbage would pile up whenever the map changes faster than its owner calls
- * kvmap_reclaim, for example while a node applies its log after a restart. */
+ * kvmap_reclaim, for example while a node applies its log after a restart.
+ *
+ * Compaction. After many deletions, the remaining nodes and entries can be spread thinly over their slabs. Then
+ * kvmap_reclaim walks through all leaves, and replaces each item in a draining slab (kvsm/slabs.h) by a copy. */
 #include "kvsm/kvmap.h"
 
 #include <stdlib.h>
 
 #include "base/check.h"
-#include "base/machine.h"
+#include "base/thresholds.h"
 #include "kvsm/kvmap_tree.h"
 #include "kvsm/slabs.h"
 #include "types/limits.h"
 
 enum {
-  NODE_SLOTS_LOW = 16,   /* number of slots below which a delete merges or refills a node */
-  NODE_MERGED_MAX = 48,  /* maximum number of slots in a merged node; leaves room for inserts */
-  LENGTH_VARINT_MAX = 5, /* maximum size of an encoded length: 32 bits, 7 in each byte */
-  RECLAIMED_PER_KEPT = 2 /* number of steps of kvmap_reclaim for each item that is kept for a snapshot */
+  NODE_SLOTS_LOW = 16,            /* number of slots below which a delete merges or refills a node */
+  NODE_MERGED_MAX = 48,           /* maximum number of slots in a merged node; leaves room for inserts */
+  LENGTH_VARINT_MAX = 5,          /* maximum size of an encoded length: 32 bits, 7 in each byte */
+  MOVED_KEPT_BYTES_MAX = 1 << 22, /* a compaction waits while a snapshot keeps more garbage than this */
+  RECLAIMED_PER_KEPT = 2          /* number of steps of kvmap_reclaim for each item that is kept for a snapshot */
 };
 
 /* An entry or a node that the map no longer needs. */
 struct garbage {
   void *memory;
-  uint32_t bytes;
-  uint32_t birth;
+  size_t bytes;
+  uint64_t birth;
 };
 
 struct dead_chunk {
   struct dead_chunk *next;
   uint32_t count;
-  struct garbage item[254]; /* with 254 items, the size of a chunk is 4 KiB */
+  struct garbage item[169]; /* with 169 items, the size of a chunk is 4 KiB */
 };
 
 static const struct bytes no_bytes;
 
-static inline bool kvmap_is_shared(const struct kvmap *map, uint32_t birth) {
+static inline bool kvmap_is_shared(const struct kvmap *map, uint64_t birth) {
   return birth <= map->shared;
+}
+
+static inline bool is_of_this_era(const struct kvmap *map, const struct kvmap_node *node) {
+  return node->birth >> 32 == map->generation >> 32;
+}
+
+/* Returns true if the node may change in place. */
+static inline bool is_owned(const struct kvmap *map, const struct kvmap_node *node) {
+  return !kvmap_is_shared(map, node->birth) && is_of_this_era(map, node);
+}
+
+/* Returns the generation of an entry whose node is of this era. */
+static inline uint64_t entry_birth(const struct kvmap *map, const struct kvmap_entry *entry) {
+  return entry->birth == 0 ? 1 : map->generation >> 32 << 32 | entry->birth;
+}
+
+static void *allocate_item(const struct kvmap *map, size_t bytes) {
+  machine_count_memory((int64_t)bytes);
+  return slabs_allocate(map->slabs, bytes);
+}
+
+static void free_item(const struct kvmap *map, struct garbage item) {
+  machine_count_memory(-(int64_t)item.bytes);
+  slabs_free(map->slabs, item.memory, item.bytes);
 }
 
 /* ---- garbage ---- */
@@ -77,14 +110,16 @@ static struct garbage dead_pop(struct kvmap_snapshot *snapshot) {
   return item;
 }
 
+static bool free_garbage(struct kvmap *map, size_t steps_max);
+
 /* Frees an entry or a node that the map no longer needs, or keeps it for a snapshot. */
 static void retire(struct kvmap *map, struct garbage item) {
   if (kvmap_is_shared(map, item.birth)) {
     map->kept_bytes += item.bytes + sizeof item;
     dead_push(snapshot_of(map->snapshots.prev), item);
-    kvmap_reclaim(map, RECLAIMED_PER_KEPT);
+    free_garbage(map, RECLAIMED_PER_KEPT);
   } else {
-    slabs_free(map->slabs, item.memory, item.bytes);
+    free_item(map, item);
   }
 }
 
@@ -93,15 +128,18 @@ static size_t node_bytes(uint8_t level) {
 }
 
 static void node_retire(struct kvmap *map, struct kvmap_node *node) {
-  retire(map, (struct garbage){node, (uint32_t)node_bytes(node->level), node->birth});
+  retire(map, (struct garbage){node, node_bytes(node->level), node->birth});
 }
 
-/* `entry` may be NULL. */
-static void entry_retire(struct kvmap *map, struct kvmap_entry *entry) {
-  if (entry == NULL) return;
+static size_t entry_bytes(const struct kvmap_entry *entry) {
   struct bytes key, value;
   entry_view(entry, &key, &value);
-  retire(map, (struct garbage){entry, (uint32_t)(value.data + value.len - (const uint8_t *)entry), entry->birth});
+  return (size_t)(value.data + value.len - (const uint8_t *)entry);
+}
+
+/* `entry` may be NULL. Its node must be owned, unless the map has no snapshots. */
+static void entry_retire(struct kvmap *map, struct kvmap_entry *entry) {
+  if (entry != NULL) retire(map, (struct garbage){entry, entry_bytes(entry), entry_birth(map, entry)});
 }
 
 /* ---- entries and nodes ---- */
@@ -128,8 +166,8 @@ static struct kvmap_entry *entry_create(const struct kvmap *map, struct bytes ke
                                         struct bytes value) {
   size_t value_bytes = head.len + value.len;
   size_t frame_bytes = sizeof(struct kvmap_entry) + length_bytes(key.len) + length_bytes(value_bytes);
-  struct kvmap_entry *entry = slabs_allocate(map->slabs, frame_bytes + key.len + value_bytes);
-  entry->birth = map->generation;
+  struct kvmap_entry *entry = allocate_item(map, frame_bytes + key.len + value_bytes);
+  entry->birth = (uint32_t)map->generation;
   uint8_t *at = length_write(length_write(entry->bytes, key.len), value_bytes);
   copy_bytes(copy_bytes(copy_bytes(at, key), head), value);
   return entry;
@@ -144,7 +182,7 @@ static struct kvmap_entry *separator_create(const struct kvmap *map, const struc
 }
 
 static struct kvmap_node *node_create(const struct kvmap *map, uint8_t level) {
-  struct kvmap_node *node = slabs_allocate(map->slabs, node_bytes(level));
+  struct kvmap_node *node = allocate_item(map, node_bytes(level));
   node->birth = map->generation;
   node->count = 0;
   node->level = level;
@@ -161,6 +199,10 @@ static struct kvmap_node *node_copy(const struct kvmap *map, const struct kvmap_
   if (original->level > 0) {
     const struct kvmap_inner *inner = (const struct kvmap_inner *)original;
     memcpy(node_children(copy), inner->child, original->count * sizeof(inner->child[0]));
+  }
+  if (!is_of_this_era(map, original)) {
+    for (uint32_t slot = node_first_key(copy); slot < copy->count; slot++)
+      copy->entry[slot]->birth = 0;
   }
   return copy;
 }
@@ -210,10 +252,10 @@ static void node_remove_slot(struct kvmap_node *node, uint32_t slot) {
   node->count--;
 }
 
-/* Returns the node at *link, ready to be changed. If a snapshot shares this node, a copy replaces it first. */
+/* Returns the node at *link, ready to be changed. If the node is not owned, a copy replaces it first. */
 static struct kvmap_node *own_link(struct kvmap *map, struct kvmap_node **link) {
   struct kvmap_node *node = *link;
-  if (!kvmap_is_shared(map, node->birth)) return node;
+  if (is_owned(map, node)) return node;
   *link = node_copy(map, node);
   node_retire(map, node);
   return *link;
@@ -224,8 +266,7 @@ static struct kvmap_node *node_own_child(struct kvmap *map, struct kvmap_node *p
 }
 
 static void kvmap_own_path(struct kvmap *map, struct kvmap_cursor *cursor) {
-  /* If no snapshot shares the leaf, none shares a node above it. */
-  if (!kvmap_is_shared(map, cursor_node(cursor, cursor->depth - 1)->birth)) return;
+  if (is_owned(map, cursor_node(cursor, cursor->depth - 1))) return; /* then so are all nodes above the leaf */
   struct kvmap_node *node = own_link(map, &map->root);
   cursor->node[0] = node;
   for (uint32_t depth = 1; depth < cursor->depth; depth++) {
@@ -311,7 +352,7 @@ static void kvmap_insert_at(struct kvmap *map, struct kvmap_cursor *cursor, stru
  * inner nodes moves down into the merged node. */
 static void merge_children(struct kvmap *map, struct kvmap_node *parent, uint32_t slot) {
   struct kvmap_node *left = node_own_child(map, parent, slot - 1);
-  struct kvmap_node *right = node_child(parent, slot);
+  struct kvmap_node *right = node_own_child(map, parent, slot); /* brings its entries into this era */
   uint32_t left_count = left->count;
   node_move_slots(left, left_count, right, 0, right->count);
   left->count = (uint8_t)(left_count + right->count);
@@ -418,7 +459,7 @@ static void kvmap_remove_at(struct kvmap *map, struct kvmap_cursor *cursor) {
 
 struct kvmap *kvmap_create(void) {
   struct kvmap *map = xmalloc(sizeof(*map));
-  *map = (struct kvmap){.generation = 1}; /* begins at 1, because 0 in `shared` means no snapshot */
+  *map = (struct kvmap){.generation = counter_start(1, UINT32_MAX)}; /* 0 in `shared` means no snapshot */
   list_init(&map->snapshots);
   list_init(&map->released);
   return map;
@@ -431,9 +472,10 @@ struct kvmap *kvmap_create_large(void) {
 }
 
 void kvmap_destroy(struct kvmap *map) {
-  kvmap_reclaim(map, SIZE_MAX);
+  free_garbage(map, SIZE_MAX);
   kvmap_dismantle(map, SIZE_MAX);
   slabs_destroy(map->slabs);
+  buffer_deinit(&map->next_key);
   free(map);
 }
 
@@ -482,6 +524,7 @@ static bool node_dismantle(struct kvmap *map, struct kvmap_node *node, size_t *s
 
 bool kvmap_dismantle(struct kvmap *map, size_t steps_max) {
   CHECK(list_empty(&map->snapshots));
+  map->is_dismantled = true;
   if (map->root == NULL) return false;
   if (!node_dismantle(map, map->root, &steps_max)) return true;
   map->root = NULL;
@@ -502,14 +545,14 @@ static struct bytes overwrite_at(struct kvmap *map, struct kvmap_cursor *cursor,
   struct bytes old_value = stored_value(old);
   map->bytes += head.len + value.len;
   map->bytes -= old_value.len;
-  if (old_value.len == head.len + value.len && !kvmap_is_shared(map, old->birth)) {
+  kvmap_own_path(map, cursor);
+  if (old_value.len == head.len + value.len && !kvmap_is_shared(map, entry_birth(map, old))) {
     uint8_t *stored = (uint8_t *)old_value.data;
     if (value.len > 0) memmove(stored + head.len, value.data, value.len); /* `value` can overlap the old value */
     copy_bytes(stored, head);
     return old_value;
   }
   struct kvmap_entry *entry = entry_create(map, key, head, value);
-  kvmap_own_path(map, cursor);
   cursor_node(cursor, leaf)->entry[slot] = entry;
   entry_retire(map, old);
   return stored_value(entry);
@@ -564,18 +607,19 @@ struct bytes kvmap_append(struct kvmap *map, struct bytes key, struct bytes head
 /* ---- snapshots ---- */
 
 struct kvmap_snapshot *kvmap_snapshot_take(struct kvmap *map) {
-  CHECK(map->generation < UINT32_MAX);
   struct kvmap_snapshot *snapshot = xmalloc(sizeof(*snapshot));
-  *snapshot = (struct kvmap_snapshot){.root = map->root, .count = map->count, .generation = map->generation};
+  *snapshot = (struct kvmap_snapshot){
+      .root = map->root, .count = map->count, .generation = map->generation, .kept_bytes = map->kept_bytes};
   list_push_back(&map->snapshots, &snapshot->link);
   map->shared = map->generation++;
+  if ((uint32_t)map->generation == 0) map->generation++; /* in an entry, 0 stands for an earlier era */
   map->changed = false;
   return snapshot;
 }
 
 void kvmap_snapshot_release(struct kvmap *map, struct kvmap_snapshot *snapshot) {
   if (snapshot->generation == map->shared && !map->changed) {
-    map->generation--; /* nothing was created in the current generation, so its number can be reused */
+    map->generation = snapshot->generation; /* nothing was created since, so no new generation is needed */
     map->changed = true;
   }
   list_remove(&snapshot->link);
@@ -608,14 +652,14 @@ static size_t drop_dead(struct kvmap *map, struct kvmap_snapshot *snapshot, size
     if (older != NULL && item.birth <= older->generation) {
       dead_push(older, item);
     } else {
-      slabs_free(map->slabs, item.memory, item.bytes);
+      free_item(map, item);
     }
   }
   machine_count_work(steps, 0);
   return steps;
 }
 
-bool kvmap_reclaim(struct kvmap *map, size_t steps_max) {
+static bool free_garbage(struct kvmap *map, size_t steps_max) {
   while (!list_empty(&map->released)) {
     struct kvmap_snapshot *snapshot = snapshot_of(map->released.next);
     steps_max -= drop_dead(map, snapshot, steps_max);
@@ -626,6 +670,76 @@ bool kvmap_reclaim(struct kvmap *map, size_t steps_max) {
   return false;
 }
 
+/* ---- compaction ---- */
+
+/* Moves an entry of a node on the cursor's path, if its slab is draining. */
+static void compact_entry(struct kvmap *map, struct kvmap_cursor *cursor, uint32_t depth, uint32_t slot) {
+  struct kvmap_entry *old = cursor_node(cursor, depth)->entry[slot];
+  if (old == NULL || !slabs_is_draining(map->slabs, old, entry_bytes(old))) return;
+  struct bytes key, value;
+  entry_view(old, &key, &value);
+  machine_count_work(0, key.len + value.len);
+  map->changed = true;
+  kvmap_own_path(map, cursor);
+  cursor_node(cursor, depth)->entry[slot] = entry_create(map, key, no_bytes, value);
+  entry_retire(map, old);
+}
+
+static bool node_is_draining(const struct kvmap *map, const struct kvmap_node *node) {
+  return slabs_is_draining(map->slabs, node, node_bytes(node->level));
+}
+
+/* Moves a node on the cursor's path, if its slab is draining. */
+static void compact_node(struct kvmap *map, struct kvmap_cursor *cursor, uint32_t depth) {
+  if (!node_is_draining(map, cursor_node(cursor, depth))) return;
+  map->changed = true;
+  kvmap_own_path(map, cursor);
+  struct kvmap_node *old = cursor_node(cursor, depth);
+  if (!node_is_draining(map, old)) return;
+  struct kvmap_node **link =
+      depth == 0 ? &map->root : &node_children(cursor_node(cursor, depth - 1))[cursor->slot[depth - 1]];
+  cursor->node[depth] = *link = node_copy(map, old);
+  node_retire(map, old);
+}
+
+/* Compacts the leaf of `next_key` and the path to it. Returns the number of entries that it has looked at. */
+static size_t compact_next_leaf(struct kvmap *map) {
+  struct kvmap_cursor cursor;
+  struct bytes key, value;
+  uint32_t count = 0;
+  kvmap_seek(map, buffer_view(&map->next_key), &cursor);
+  for (uint32_t depth = 0; depth < cursor.depth; depth++) {
+    compact_node(map, &cursor, depth);
+    if (depth + 1 < cursor.depth) {
+      compact_entry(map, &cursor, depth, cursor.slot[depth]);
+      continue;
+    }
+    count = cursor.slot[depth] = cursor_node(&cursor, depth)->count;
+    for (uint32_t slot = 0; slot < count; slot++)
+      compact_entry(map, &cursor, depth, slot);
+  }
+  machine_count_work(count, 0);
+  buffer_clear(&map->next_key);
+  map->is_compacting = kvmap_next(&cursor, &key, &value);
+  if (map->is_compacting) buffer_append_bytes(&map->next_key, key);
+  return count;
+}
+
+/* A snapshot keeps the old copies of moved items. So a compaction waits for the end of a snapshot that lasts long. */
+static bool can_compact(const struct kvmap *map) {
+  if (map->is_dismantled || !(map->is_compacting || slabs_are_sparse(map->slabs))) return false;
+  return list_empty(&map->snapshots) ||
+         map->kept_bytes - snapshot_of(map->snapshots.next)->kept_bytes < MOVED_KEPT_BYTES_MAX;
+}
+
+bool kvmap_reclaim(struct kvmap *map, size_t steps_max) {
+  if (!list_empty(&map->released)) return free_garbage(map, steps_max) || can_compact(map);
+  for (size_t steps = 0; steps < steps_max && can_compact(map); steps += compact_next_leaf(map)) {
+    if (!map->is_compacting) slabs_begin_draining(map->slabs);
+  }
+  return can_compact(map);
+}
+
 bool kvmap_reclaimable(const struct kvmap *map) {
-  return !list_empty(&map->released);
+  return !list_empty(&map->released) || can_compact(map);
 }

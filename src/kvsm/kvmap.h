@@ -12,8 +12,8 @@ struct kvmap;
 struct kvmap_snapshot;
 
 struct kvmap *kvmap_create(void); /* returns owned, empty */
-/* Like kvmap_create, for a map that may get millions of entries. They need less memory and time (kvsm/slabs.h), but
- * the first entry costs some system calls. */
+/* Like kvmap_create, for a map that may get millions of entries. They need less memory and time, and their memory
+ * returns to the system (kvsm/slabs.h), but the first entry costs some system calls. */
 struct kvmap *kvmap_create_large(void);
 void kvmap_destroy(struct kvmap *map); /* release all snapshots first */
 
@@ -44,7 +44,8 @@ uint64_t kvmap_snapshot_count(const struct kvmap_snapshot *snapshot);
 /* Finds the value of a key in a snapshot. *value is borrowed until the snapshot is released. */
 bool kvmap_snapshot_get(const struct kvmap_snapshot *snapshot, struct bytes key, struct bytes *value);
 
-/* Frees up to `steps_max` nodes and entries that only released snapshots needed. Returns true if there are more. */
+/* Frees memory in about `steps_max` steps, and returns true if there is more to do. It frees the nodes and entries that
+ * only released snapshots needed, and moves entries together after many deletions. So it changes the map. */
 bool kvmap_reclaim(struct kvmap *map, size_t steps_max);
 bool kvmap_reclaimable(const struct kvmap *map);
 /* Does the work of kvmap_destroy in parts: frees up to `steps_max` entries, and returns true if there are more. Release

@@ -1,4 +1,4 @@
-/* The data structure of a map, a B+tree. Only kvmap.c, which changes it, and kvmap_search.c use this header.
+/* The data structure of a map, a B+tree. kvmap.c changes it, and kvmap_search.c reads it.
  *
  * The tree. A leaf has up to 64 pointers to entries, in the order of their keys. An entry is one piece of memory with
  * a key and its value. An inner node has up to 64 children. Between two children is a separator: an entry without a
@@ -16,12 +16,12 @@
 enum { NODE_SLOTS = 64 }; /* maximum number of entries in a leaf, or of children of an inner node */
 
 struct kvmap_entry {
-  uint32_t birth;  /* the generation in which the entry was created */
+  uint32_t birth;  /* the generation in which the entry was created, within the era of its node; 0: before that era */
   uint8_t bytes[]; /* varint key length, varint value length, key, value */
 };
 
 struct kvmap_node {
-  uint32_t birth;
+  uint64_t birth;
   uint8_t count;
   uint8_t level;             /* 0: a leaf */
   uint16_t skip;             /* length of a prefix that all keys share */
@@ -38,7 +38,8 @@ struct kvmap_snapshot {
   struct list link;              /* node in the list kvmap.snapshots or kvmap.released */
   const struct kvmap_node *root; /* NULL when empty */
   uint64_t count;
-  uint32_t generation; /* the newest generation of nodes and entries that the snapshot needs */
+  uint64_t generation; /* the newest generation of nodes and entries that the snapshot needs */
+  uint64_t kept_bytes; /* kvmap.kept_bytes when the snapshot was taken */
   /* Garbage that this snapshot needs (see kvmap.c); only the thread that owns the map may use this list. */
   struct dead_chunk *dead;
 };
@@ -48,12 +49,15 @@ struct kvmap {
   struct kvmap_node *root;
   uint64_t count;
   uint64_t bytes;
-  uint32_t generation;
-  uint32_t shared; /* the newest generation that is shared with a snapshot; 0: none */
+  uint64_t generation; /* its lower 32 bits are never all 0 */
+  uint64_t shared;     /* the newest generation that is shared with a snapshot; 0: none */
   bool changed;
   uint64_t kept_bytes;
   struct list snapshots; /* oldest first */
   struct list released;  /* released snapshots whose `dead` is not empty */
+  bool is_dismantled;    /* kvmap_dismantle has begun */
+  bool is_compacting;
+  struct buffer next_key; /* where the compaction continues */
 };
 
 static inline struct kvmap_node **node_children(struct kvmap_node *node) {

@@ -89,7 +89,7 @@ static struct bytes member_key(struct leases *leases, uint64_t id, struct bytes 
 void leases_init(struct leases *leases) {
   *leases = (struct leases){.time_ms = 0};
   for (int i = 0; i < LEASE_MAPS; i++)
-    leases->maps[i] = kvmap_create();
+    leases->maps[i] = kvmap_create_large();
 }
 
 void leases_deinit(struct leases *leases) {

@@ -10,7 +10,7 @@ static const struct bytes no_bytes;
 void sessions_init(struct sessions *sessions) {
   *sessions = (struct sessions){0};
   for (int i = 0; i < SESSION_MAPS; i++)
-    sessions->maps[i] = kvmap_create();
+    sessions->maps[i] = kvmap_create_large();
 }
 
 void sessions_deinit(struct sessions *sessions) {

@@ -1,8 +1,8 @@
 /* Memory comes from the system in regions, and a region consists of slabs. All blocks of a slab have the same size
  * class. A slab is aligned to its size, so the address of a block leads to the head of its slab.
  *
- * When the last block of a slab is freed, the slab can serve any other class. When the last slab of a region is freed,
- * the region returns to the system. One empty region is kept, so that a map of constant size makes no system calls. */
+ * When the last block of a slab is freed, the slab can serve any other class. A few empty slabs are kept, so that a map
+ * of constant size makes no system calls. The pages of all others return to the system, and so does an empty region. */
 #include "kvsm/slabs.h"
 
 #include <stdint.h>
@@ -24,6 +24,10 @@ enum {
   REGION_BYTES = 1 << 21,
   SLAB_BYTES = 1 << 17,
   ALL_SLABS = (1 << REGION_BYTES / SLAB_BYTES) - 1,
+  SPARES_MAX = 16, /* number of empty slabs that keep their pages */
+  WASTE_SHARE = 4, /* see slabs_are_sparse */
+  WASTE_BYTES_MIN = 1 << 20,
+  IDLE_LARGE_BYTES_MAX = 32 << 20, /* size of the freed large blocks that keep their pages */
   /* The size above which a new slab gets all its pages at once. That is faster, but wastes memory in a small map. */
   POPULATE_FROM_BYTES = 16 << 20,
   /* The size classes grow in steps of 4 bytes up to 256 bytes. Then the step doubles after every 32 classes. */
@@ -37,72 +41,94 @@ struct region {
   struct list link; /* node in slabs.regions, while some slabs are free and some are not */
   uint8_t *memory;
   uint32_t free_slabs; /* one bit per slab */
-  uint32_t cold_slabs; /* the slabs that were never used, in the same form */
 };
 
 /* The head of a slab; the blocks follow it. Offsets count from the head. */
 struct slab {
-  struct list link; /* node in slabs.classes, unless the slab is full */
+  struct list link; /* node in slabs.classes, unless the slab is full or draining; or in slabs.spares */
   struct region *region;
   uint32_t block_bytes;
   uint32_t used;   /* number of blocks in use */
   uint32_t freed;  /* offset of the last freed block, which begins with the offset of the one before; 0: none */
   uint32_t unused; /* offset of the first block that was never used */
+  bool is_draining;
 };
 _Static_assert(sizeof(struct slab) % 8 == 0, "the first block is aligned to 8 bytes");
 
 struct slabs {
   struct list classes[CLASSES]; /* for each size class, the slabs with a free block */
   struct list regions;          /* the regions that are partly used */
-  struct region *spare;         /* an empty region; NULL: none */
-  size_t mapped_bytes;
+  struct list spares;           /* empty slabs */
+  size_t spares_count;
+  size_t held_bytes;        /* size of all slabs that have their pages */
+  size_t serving_bytes;     /* size of the slabs that are neither empty nor draining */
+  size_t used_bytes;        /* size of all used blocks in slabs */
+  size_t least_waste_bytes; /* the lowest value of waste_bytes since draining last began, which draining cannot free */
+  size_t idle_large_bytes;  /* size of the freed large blocks that have kept their pages for the next ones */
 };
 
 /* ---- regions ---- */
 
-static struct region *region_create(struct slabs *slabs) {
-  struct region *region = xmalloc(sizeof *region);
-  *region = (struct region){.memory = memory_map(REGION_BYTES), .free_slabs = ALL_SLABS, .cold_slabs = ALL_SLABS};
-  slabs->mapped_bytes += REGION_BYTES;
-  return region;
-}
-
-static void region_destroy(struct slabs *slabs, struct region *region) {
-  memory_unmap(region->memory, REGION_BYTES);
-  slabs->mapped_bytes -= REGION_BYTES;
-  free(region);
-}
-
-/* ---- slabs ---- */
-
-static struct slab *slab_create(struct slabs *slabs, uint32_t block_bytes) {
+/* Returns the memory for a slab; only its field `region` is set. */
+static struct slab *take_from_region(struct slabs *slabs) {
   if (list_empty(&slabs->regions)) {
-    list_push_back(&slabs->regions, &(slabs->spare != NULL ? slabs->spare : region_create(slabs))->link);
-    slabs->spare = NULL;
+    struct region *region = xmalloc(sizeof *region);
+    *region = (struct region){.memory = memory_map(REGION_BYTES), .free_slabs = ALL_SLABS};
+    list_push_back(&slabs->regions, &region->link);
   }
   struct region *region = CONTAINER_OF(slabs->regions.next, struct region, link);
   size_t number = (size_t)__builtin_ctz(region->free_slabs);
   region->free_slabs &= ~(1u << number);
   if (region->free_slabs == 0) list_remove(&region->link);
   struct slab *slab = (struct slab *)(void *)(region->memory + number * SLAB_BYTES);
-  if ((region->cold_slabs & 1u << number) != 0 && slabs->mapped_bytes > POPULATE_FROM_BYTES)
-    memory_populate(slab, SLAB_BYTES);
-  region->cold_slabs &= ~(1u << number);
-  *slab = (struct slab){.region = region, .block_bytes = block_bytes, .unused = sizeof *slab};
+  slabs->held_bytes += SLAB_BYTES;
+  if (slabs->held_bytes > POPULATE_FROM_BYTES) memory_populate(slab, SLAB_BYTES);
+  slab->region = region;
+  return slab;
+}
+
+static void return_to_region(struct slabs *slabs, struct slab *slab) {
+  struct region *region = slab->region;
+  slabs->held_bytes -= SLAB_BYTES;
+  if (region->free_slabs == 0) list_push_back(&slabs->regions, &region->link);
+  region->free_slabs |= 1u << ((uint8_t *)slab - region->memory) / SLAB_BYTES;
+  if (region->free_slabs != ALL_SLABS) {
+    memory_discard(slab, SLAB_BYTES);
+    return;
+  }
+  list_remove(&region->link);
+  memory_unmap(region->memory, REGION_BYTES);
+  free(region);
+}
+
+/* ---- slabs ---- */
+
+static struct slab *slab_at(struct list *link) {
+  return CONTAINER_OF(link, struct slab, link);
+}
+
+static struct slab *slab_of(const void *block) {
+  return (struct slab *)(void *)((uint8_t *)block - (uintptr_t)block % SLAB_BYTES);
+}
+
+static struct slab *slab_create(struct slabs *slabs, uint32_t block_bytes) {
+  struct list *spare = list_pop_front(&slabs->spares);
+  if (spare != NULL) slabs->spares_count--;
+  struct slab *slab = spare != NULL ? slab_at(spare) : take_from_region(slabs);
+  *slab = (struct slab){.region = slab->region, .block_bytes = block_bytes, .unused = sizeof *slab};
+  slabs->serving_bytes += SLAB_BYTES;
   return slab;
 }
 
 static void slab_destroy(struct slabs *slabs, struct slab *slab) {
-  struct region *region = slab->region;
   list_remove(&slab->link);
-  if (region->free_slabs == 0) list_push_back(&slabs->regions, &region->link);
-  region->free_slabs |= 1u << ((uint8_t *)slab - region->memory) / SLAB_BYTES;
-  if (region->free_slabs != ALL_SLABS) return;
-  list_remove(&region->link);
-  if (slabs->spare == NULL)
-    slabs->spare = region;
-  else
-    region_destroy(slabs, region);
+  if (!slab->is_draining) slabs->serving_bytes -= SLAB_BYTES;
+  if (slabs->spares_count == SPARES_MAX) {
+    return_to_region(slabs, slab);
+    return;
+  }
+  list_push_back(&slabs->spares, &slab->link);
+  slabs->spares_count++;
 }
 
 static bool slab_is_full(const struct slab *slab) {
@@ -124,36 +150,100 @@ static uint32_t class_of(size_t bytes, uint32_t *block_bytes) {
   return ((step_bits - STEP_BITS_MIN) << CLASS_BITS) + steps;
 }
 
+static void *allocate_large(struct slabs *slabs, size_t bytes) {
+  if (slabs != NULL) slabs->idle_large_bytes -= bytes < slabs->idle_large_bytes ? bytes : slabs->idle_large_bytes;
+  return xmalloc(bytes);
+}
+
+/* malloc returns memory to the system only from the end of its heap. So while the data shrinks, the pages of each large
+ * block are returned here. malloc_trim would do the same for all blocks at once, and stop the node for that time. */
+static void free_large(struct slabs *slabs, void *block, size_t bytes) {
+  if (slabs != NULL && slabs->idle_large_bytes + bytes <= IDLE_LARGE_BYTES_MAX)
+    slabs->idle_large_bytes += bytes;
+  else if (slabs != NULL && bytes > BLOCK_BYTES_MAX)
+    memory_discard(block, bytes);
+  free(block);
+}
+
 void *slabs_allocate(struct slabs *slabs, size_t bytes) {
-  if (!is_in_slab(slabs, bytes)) return xmalloc(bytes);
+  if (!is_in_slab(slabs, bytes)) return allocate_large(slabs, bytes);
   uint32_t block_bytes;
   struct list *open = &slabs->classes[class_of(bytes, &block_bytes)];
   if (list_empty(open)) list_push_back(open, &slab_create(slabs, block_bytes)->link);
-  struct slab *slab = CONTAINER_OF(open->prev, struct slab, link); /* the newest one is most likely in the cache */
+  struct slab *slab = slab_at(open->prev); /* the newest one is most likely in the cache */
   uint8_t *block = (uint8_t *)slab + (slab->freed != 0 ? slab->freed : slab->unused);
   if (slab->freed != 0)
     slab->freed = *(uint32_t *)(void *)block;
   else
     slab->unused += block_bytes;
   slab->used++;
+  slabs->used_bytes += block_bytes;
   if (slab_is_full(slab)) list_remove(&slab->link);
   return block;
 }
 
 void slabs_free(struct slabs *slabs, void *block, size_t bytes) {
   if (!is_in_slab(slabs, bytes)) {
-    free(block);
+    free_large(slabs, block, bytes);
     return;
   }
   uint32_t block_bytes, offset = (uint32_t)((uintptr_t)block % SLAB_BYTES);
   struct list *open = &slabs->classes[class_of(bytes, &block_bytes)];
-  struct slab *slab = (struct slab *)(void *)((uint8_t *)block - offset);
+  struct slab *slab = slab_of(block);
   CHECK(slab->block_bytes == block_bytes && slab->used > 0);
   if (slab_is_full(slab)) list_push_back(open, &slab->link);
   *(uint32_t *)block = slab->freed;
   slab->freed = offset;
+  slabs->used_bytes -= block_bytes;
   if (--slab->used == 0) slab_destroy(slabs, slab);
 }
+
+/* ---- draining ---- */
+
+/* Returns how much of the serving slabs is unused once the draining slabs are empty. */
+static size_t waste_bytes(const struct slabs *slabs) {
+  return slabs->serving_bytes > slabs->used_bytes ? slabs->serving_bytes - slabs->used_bytes : 0;
+}
+
+bool slabs_are_sparse(struct slabs *slabs) {
+  if (slabs == NULL) return false;
+  size_t waste = waste_bytes(slabs);
+  if (waste < slabs->least_waste_bytes) slabs->least_waste_bytes = waste;
+  return waste - slabs->least_waste_bytes > slabs->used_bytes / WASTE_SHARE + WASTE_BYTES_MIN;
+}
+
+/* Drains up to `count` slabs of a list that have at most `used_max` used blocks. Returns how many are left to drain. */
+static size_t drain(struct slabs *slabs, struct list *open, size_t count, size_t used_max) {
+  for (struct list *link = open->next; link != open && count > 0;) {
+    struct slab *slab = slab_at(link);
+    link = link->next;
+    if (slab->used > used_max) continue;
+    list_remove(&slab->link);
+    slab->is_draining = true;
+    slabs->serving_bytes -= SLAB_BYTES;
+    count--;
+  }
+  return count;
+}
+
+void slabs_begin_draining(struct slabs *slabs) {
+  for (struct list *open = slabs->classes; open < slabs->classes + CLASSES; open++) {
+    size_t count = 0, used = 0;
+    for (struct list *link = open->next; link != open; link = link->next, count++)
+      used += slab_at(link)->used;
+    if (count == 0) continue;
+    size_t capacity = (SLAB_BYTES - sizeof(struct slab)) / slab_at(open->next)->block_bytes;
+    size_t surplus = count - (used + capacity - 1) / capacity;
+    drain(slabs, open, drain(slabs, open, surplus, used / count), capacity); /* the emptier slabs need fewer moves */
+  }
+  slabs->least_waste_bytes = waste_bytes(slabs);
+}
+
+bool slabs_is_draining(const struct slabs *slabs, const void *block, size_t bytes) {
+  return is_in_slab(slabs, bytes) && slab_of(block)->is_draining;
+}
+
+/* ---- the allocator ---- */
 
 struct slabs *slabs_create(void) {
   struct slabs *slabs = xcalloc(1, sizeof *slabs);
@@ -162,16 +252,18 @@ struct slabs *slabs_create(void) {
   for (size_t i = 0; i < CLASSES; i++)
     list_init(&slabs->classes[i]);
   list_init(&slabs->regions);
+  list_init(&slabs->spares);
   return slabs;
 }
 
 void slabs_destroy(struct slabs *slabs) {
   if (slabs == NULL) return;
-  if (slabs->spare != NULL) region_destroy(slabs, slabs->spare);
-  CHECK(slabs->mapped_bytes == 0);
+  for (struct list *spare; (spare = list_pop_front(&slabs->spares)) != NULL;)
+    return_to_region(slabs, slab_at(spare));
+  CHECK(slabs->held_bytes == 0);
   free(slabs);
 }
 
-size_t slabs_mapped_bytes(const struct slabs *slabs) {
-  return slabs->mapped_bytes;
+size_t slabs_held_bytes(const struct slabs *slabs) {
+  return slabs->held_bytes;
 }

@@ -1,6 +1,7 @@
 --- Bugs in estimates and counters. ../list.lua describes the fields.
 
 local SIZE_SPEC <const> = "spec/kvsm/snapshot_size_spec.lua"
+local MAP_SPEC <const> = "spec/kvsm/kvmap_spec.lua"
 local SHRINKING_SPEC <const> = "spec/sim/shrinking_state_spec.lua"
 
 local function bug(name, text, spec, title, path, from, to)
@@ -26,4 +27,14 @@ return {
   bug("deleted-data-stays", "after a large deletion, the old snapshot stays until as much was written again",
     SHRINKING_SPEC, "gives the space of deleted keys back",
     "src/raft/snapshot/taker.c", "(has_grown || has_shrunk)", "(has_grown || (has_shrunk && false))"),
+  bug("generation-has-32-bits", "the generation of a map begins again after 2^32 snapshots",
+    MAP_SPEC, "takes more than 2^32 snapshots",
+    "src/kvsm/kvmap.c", "  if ((uint32_t)map->generation == 0) map->generation++;",
+    "  if ((uint32_t)map->generation == 0) map->generation = 1;"),
+  bug("entry-of-earlier-era", "an entry of an earlier era counts as new, so it is overwritten under a snapshot",
+    MAP_SPEC, "does not take an entry for a new one",
+    "src/kvsm/kvmap.c", "  if (!is_of_this_era(map, original)) {", "  if (original->birth == 0) {"),
+  bug("entries-never-move", "a few entries keep all their slabs",
+    MAP_SPEC, "gives their memory back",
+    "src/kvsm/kvmap.c", "  if (old == NULL || !slabs_is_draining(", "  if (slot < NODE_SLOTS || !slabs_is_draining("),
 }

@@ -4,7 +4,8 @@
 #include <stdlib.h>
 
 #include "base/check.h"
-#include "kvsm/kvmap.h"
+#include "kvsm/kvmap_tree.h"
+#include "kvsm/slabs.h"
 #include "script/bindings/lua_values.h"
 #include "types/limits.h"
 
@@ -148,6 +149,19 @@ static int map_reclaim(lua_State *L) {
   return 1;
 }
 
+static int map_memory(lua_State *L) {
+  lua_pushinteger(L, (lua_Integer)slabs_held_bytes(check_map(L)->slabs));
+  return 1;
+}
+
+static int map_age(lua_State *L) {
+  struct kvmap *map = check_map(L);
+  map->generation += (uint64_t)lua_check_natural(L, 2);
+  if ((uint32_t)map->generation == 0) map->generation++;
+  map->changed = true;
+  return 0;
+}
+
 static int map_dismantle(lua_State *L) {
   struct shared_map *shared = check_shared(L);
   lua_Integer steps = luaL_checkinteger(L, 2);
@@ -211,13 +225,11 @@ static int snapshot_release(lua_State *L) {
 
 /* ---- types ---- */
 
-static const luaL_Reg map_methods[] = {{"put", map_put},         {"append", map_append},
-                                       {"get", map_get},         {"delete", map_delete},
-                                       {"count", map_count},     {"bytes", map_bytes},
-                                       {"entries", map_entries}, {"snapshot", map_snapshot},
-                                       {"reclaim", map_reclaim}, {"dismantle", map_dismantle},
-                                       {"close", map_close},     {"__gc", map_close},
-                                       {"__close", map_close},   {NULL, NULL}};
+static const luaL_Reg map_methods[] = {
+    {"put", map_put},         {"append", map_append},       {"get", map_get},         {"delete", map_delete},
+    {"count", map_count},     {"bytes", map_bytes},         {"entries", map_entries}, {"snapshot", map_snapshot},
+    {"reclaim", map_reclaim}, {"dismantle", map_dismantle}, {"memory", map_memory},   {"age", map_age},
+    {"close", map_close},     {"__gc", map_close},          {"__close", map_close},   {NULL, NULL}};
 
 static const luaL_Reg snapshot_methods[] = {{"count", snapshot_count},     {"entries", snapshot_entries},
                                             {"release", snapshot_release}, {"__gc", snapshot_release},

@@ -10,6 +10,8 @@
  *   map:count()  map:bytes()
  *   map:entries([from [, limit]]) -> keys, values      in byte order, from the first key >= `from`
  *   map:reclaim(steps) -> more     frees memory in small steps; `more` is true if there is more to do
+ *   map:memory() -> bytes          the memory in slabs; 0 with AddressSanitizer
+ *   map:age(count)                 skips the generations of this many snapshots
  *   map:dismantle(steps) -> more   frees the whole map in small steps; after the first call, only dismantle and
  *                                  close are allowed
  *   map:close()  map:snapshot() -> snapshot
