@@ -4,7 +4,8 @@
 --   * an event violated any guarantee of Raft
 --   * the client history were not linearizable
 --   * the cluster made no progress while a majority of the nodes was available
---   * a response contradicted an earlier one (campaign/witness.lua)
+--   * a response contradicted an earlier one (campaign/witness.lua, campaign/traders.lua)
+--   * a node did too much work at once, or used more memory or disk space than the manual says
 --
 --     kvserver --script scenarios/campaign.lua --seeds 1..1000
 --
@@ -31,6 +32,7 @@ local types = require "kvserver.types"
 local PARTS <const> = (debug.getinfo(1, "S").source:match "^@(.*/)" or "") .. "campaign/"
 local operator <const> = dofile(PARTS .. "operator.lua")
 local visitor <const> = assert(loadfile(PARTS .. "visitor.lua"))(operator)
+local traders <const> = dofile(PARTS .. "traders.lua")
 local witnesses <const> = dofile(PARTS .. "witness.lua")
 
 local FAULTS_END_MS <const> = 38000
@@ -54,6 +56,10 @@ local CLIENTS_MIN <const> = 8     -- with fewer clients, all of them could wait 
 local OPERATIONS_MIN <const> = 100
 -- Estimated number of bytes that clients write during one round trip between nodes. Clients rarely write more.
 local ROUND_TRIP_BYTES <const> = 1024
+local PART_NS <const> = 128000    -- time to visit each key of a part once
+local COPY_NS <const> = 25        -- time to copy a byte, which stands for 256 real ones
+local TURN_WORK_MS <const> = 50   -- limit for the work of one turn; a node logs a longer turn as slow
+local BACKLOG_MS <const> = 1000   -- limit for the time that a leader needs to apply what it has committed
 
 local function fail(text, ...)
   error({ failed = text:format(...) }, 0)
@@ -61,19 +67,25 @@ end
 
 -- ---- random configurations ----
 
+-- Draws the thresholds (src/base/thresholds.h), and makes work so slow that a part of a command takes as long as it
+-- does in production.
+local function draw_sizes(random, config)
+  sim.draw_thresholds(random, config)
+  config.key_ns, config.copy_ns = PART_NS // config.part_items, COPY_NS
+  config.turn_work_ms, config.backlog_ms = TURN_WORK_MS, BACKLOG_MS
+  return config
+end
+
 -- Adds random storage options to `config`. With one seed in five, nodes take no snapshots. With the other seeds, they
 -- take snapshots often. Usually both the number and the size of the new log entries can trigger a snapshot; in some
 -- runs, only the size can.
 local function draw_storage(random, config)
   config.segment_bytes = 1 << random(13, 18)
-  config.cache_bytes = 1 << random(9, 16)
   config.snapshot_threshold = random(5) == 1 and 0 or random(4) == 1 and random(100, 500) or random(10, 60)
   config.snapshot_threshold_bytes = 1 << random(12, 16)
   if config.snapshot_threshold > 0 and random(4) == 1 then config.snapshot_threshold = 1000000 end
   config.snapshot_tail = random(3) == 1 and 0 or random(60)
   config.snapshot_tail_bytes = 1 << random(8, 16)
-  config.install_bytes = 1 << random(7, 13)
-  config.install_window = 1 << random(7, 15)
   config.catch_up_bytes = random(3) == 1 and 0 or 1 << random(10, 20)
   -- If clients write faster than a follower receives a snapshot, the leader must keep all entries that are written
   -- during the transfer. If the leader removed these entries, it would have to start over with a newer snapshot.
@@ -93,14 +105,15 @@ local function draw_config(seed)
   if connections then net = nemesis.over_connections(net) end
   local nodes <const> = size <= 9 and 3 or size <= 16 and 5 or size <= 18 and 7 or 4
   local founders <const> = random(2) == 1 and nodes or random(nodes)
-  return draw_storage(random, {
+  local config <const> = draw_storage(random, draw_sizes(random, {
     nodes = nodes, founders = founders, down = true, seed = seed,
     -- With command level 1, a node behaves like an older version until it restarts.
     command_level = founders == nodes and seed % 3 == 0 and 1 or nil,
     connections = connections,
-    inflight_max = random(2) == 1 and random(4) or 16, message_bytes_max = 1 << random(7, 16), turn_us = random(400),
+    inflight_max = random(2) == 1 and random(4) or 16, turn_us = random(400),
     sync_us = random(100, 8000), net = net,
-  })
+  }))
+  return config
 end
 
 local function draw_load(random)
@@ -570,7 +583,7 @@ local function check_coverage(run)
   end
 end
 
-local OPTIONS <const> = { worlds = { "sim" }, sim = draw_config, timeout = "5m" }
+local OPTIONS <const> = { worlds = { "sim" }, sim = draw_config, timeout = "15m" }
 
 kv.scenario("the guarantees of Raft hold under random faults", OPTIONS, function(c)
   local run <const> = setmetatable({
@@ -583,9 +596,11 @@ kv.scenario("the guarantees of Raft hold under random faults", OPTIONS, function
   run.load = draw_load(run.random)
   run.load.clients = plans.clients(c, run.load.clients, CLIENTS_MIN)
   run.world:load(run.load)
+  local trade <const> = traders.start(run, witnesses.new(run))
   random_faults(run)
   run:await_writes_and_reads()
   run:await_progress()
+  trade:stop()
   without_a_minority(run)
   run:await_progress()
   calm_under_load(run)
