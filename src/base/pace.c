@@ -15,16 +15,15 @@ bool pace_pauses(struct pace *pace, uint64_t now_ms, struct pace_progress progre
 }
 
 void stride_begin(struct stride *stride) {
-  if (stride->clock_us != NULL) stride->begin_us = stride->clock_us();
+  stride->begin_us = stride_now_us(stride);
 }
 
-uint64_t stride_end(struct stride *stride) {
-  uint64_t took_us = stride->clock_us != NULL ? stride->clock_us() - stride->begin_us : 0;
+void stride_end(struct stride *stride) {
+  uint64_t took_us = stride_now_us(stride) - stride->begin_us;
   if (stride->doublings == 0 || took_us < stride->latency_us) stride->latency_us = took_us;
   if (took_us < STRIDE_SLOW_US || took_us > 3 * stride->latency_us) {
     if (stride->doublings > 0) stride->doublings--;
   } else if (2 * took_us <= 3 * stride->latency_us && stride->doublings < STRIDE_DOUBLINGS_MAX) {
     stride->doublings++;
   }
-  return took_us;
 }

@@ -72,8 +72,13 @@ static inline uint64_t stride_bytes(const struct stride *stride, uint64_t least_
   return least_bytes << stride->doublings;
 }
 
-/* Call these functions before and after the sync of a piece. stride_end returns the duration of the sync. */
+/* Returns the time of the stride's clock; always 0 if it has none. */
+static inline uint64_t stride_now_us(const struct stride *stride) {
+  return stride->clock_us != NULL ? stride->clock_us() : 0;
+}
+
+/* Call these functions before and after the sync of a piece. */
 void stride_begin(struct stride *stride);
-uint64_t stride_end(struct stride *stride);
+void stride_end(struct stride *stride);
 
 #endif

@@ -16,11 +16,13 @@
 #include <unistd.h>
 
 #include "base/check.h"
+#include "base/machine.h"
+#include "base/pace.h"
 
 enum { DIRECTORY_MODE = 0700, FILE_MODE = 0600, PID_CHARS = 16 };
 enum { ALMOST_FULL_BYTES = 32 << 20 }; /* free space below which a disk counts as almost full */
 
-/* A removed file is freed in steps of at least SHRINK_BYTES; see close_gradually. */
+/* A removed file is freed in steps of at least SHRINK_BYTES, which grow on a slow disk; see close_gradually. */
 enum { SHRINK_BYTES = 2 << 20, SHRINK_STEPS_MAX = 256, SHRINK_PAUSE_US = 4000 };
 
 #define LOCK_NAME "LOCK"
@@ -140,8 +142,12 @@ static void close_gradually(struct disk *disk, int fd) {
   bool ok = fcntl(writable, F_SETSIG, SIGURG) == 0 && fcntl(writable, F_SETLEASE, F_WRLCK) == 0 &&
             fcntl(writable, F_SETLEASE, F_UNLCK) == 0;
   off_t step = about.st_size / SHRINK_STEPS_MAX > SHRINK_BYTES ? about.st_size / SHRINK_STEPS_MAX : SHRINK_BYTES;
-  for (off_t size = about.st_size - step; ok && size > 0 && !is_idle(disk); size -= step) {
+  struct stride stride = {.clock_us = machine_clock_us};
+  for (off_t size = about.st_size - step; ok && size > 0 && !is_idle(disk);
+       size -= (off_t)stride_bytes(&stride, (uint64_t)step)) {
+    stride_begin(&stride);
     ok = ftruncate(writable, size) == 0 && fdatasync(writable) == 0;
+    stride_end(&stride);
     usleep(SHRINK_PAUSE_US);
   }
   close(writable);

@@ -302,11 +302,15 @@ static void close_log(struct storage *storage, bool clean) {
   if (wal_close(storage->wal, &err) != STATUS_OK) LOG_WARN("server", "log_not_sealed", LOG_STR("why", err.text));
 }
 
+void storage_hurry(struct storage *storage) {
+  atomic_store(&storage->watch.has_log, false);
+  if (storage->faults != NULL) fault_disk_end_delay(storage->faults);
+}
+
 void storage_close(struct storage *storage, bool clean) {
   if (storage->loop != NULL) {
     storage->closing = true;
-    atomic_store(&storage->watch.has_log, false);
-    if (storage->faults != NULL) fault_disk_end_delay(storage->faults);
+    storage_hurry(storage);
     io_thread_destroy(storage->thread);
     atomic_store(&storage->watch.stop, true); /* work in the pool ends at its next read or write */
     io_pool_destroy(storage->pool);

@@ -52,6 +52,9 @@ const struct wal_metrics *storage_metrics(const struct storage *storage); /* NUL
 /* Returns why the storage has failed permanently; NULL while it works. */
 const char *storage_failure(const struct storage *storage);
 
+/* Makes all threads stop sparing the log: they free removed files at once. Call this before waiting for threads that
+ * use the storage. */
+void storage_hurry(struct storage *storage);
 /* Waits for the write in progress, and closes the storage. Takes `storage`. If `clean` is true, also completes all
  * waiting writes and seals the log before closing. */
 void storage_close(struct storage *storage, bool clean);

@@ -262,6 +262,11 @@ void sim_world_slow_disk(struct sim_world *world, uint8_t number, uint32_t us) {
   if (us > 0) sim_fault_count(world, SIM_FAULT_SLOW_DISK, number, SIM_NO_NODE, us);
 }
 
+void sim_world_sync_latency(struct sim_world *world, uint8_t number, uint32_t us) {
+  node_of(world, number)->sync_latency_us = us;
+  sim_record_fault(world, us > 0 ? "slow_disk" : "normal_disk", number, SIM_NO_NODE, us);
+}
+
 void sim_world_hang_disk(struct sim_world *world, uint8_t number, bool hangs) {
   sim_node_hang_disk(node_of(world, number), hangs);
   sim_record_fault(world, hangs ? "slow_disk" : "normal_disk", number, SIM_NO_NODE, 0);

@@ -55,9 +55,18 @@ static uint64_t when_local(const struct sim_node *node, uint64_t ms) {
          ((ms * US_PER_MS - clock->base_local_us) * SIM_MILLION + clock->rate_ppm - 1) / clock->rate_ppm;
 }
 
+static uint64_t syncs_of(const struct sim_node *node) {
+  return simdisk_calls(node->storage.files, SIMDISK_SYNC) + simdisk_calls(node->storage.files, SIMDISK_SYNC_DIRECTORY);
+}
+
+/* Returns how long the running job has waited for its syncs so far; 0 outside of a job. */
+static uint64_t job_waited_us(const struct sim_node *node) {
+  return node->job_syncs == UINT64_MAX ? 0 : (syncs_of(node) - node->job_syncs) * node->sync_latency_us;
+}
+
 static uint64_t clock_ns(struct machine *machine) {
   const struct sim_node *node = CONTAINER_OF(machine, struct sim_node, machine);
-  return local_us_at(node, node->world->now_us + spent_us(node)) * 1000;
+  return local_us_at(node, node->world->now_us + spent_us(node) + job_waited_us(node)) * 1000;
 }
 
 static uint64_t wall_ms(struct machine *machine) {
@@ -276,6 +285,19 @@ static void receive(struct sim_node *node, struct sim_packet *packet) {
   sim_packet_free(world, packet);
 }
 
+/* Lets a job take effect. Returns how much later it is done. */
+static uint64_t run_job(struct sim_node *node, struct sim_job *job) {
+  struct machine_work before = node->machine.work; /* the work of another thread does not delay the loop */
+  node->job_syncs = syncs_of(node);
+  io_virtual_job_run(job->job);
+  uint64_t waited_us = job_waited_us(node);
+  node->job_syncs = UINT64_MAX;
+  node->machine.work = before;
+  job->has_run = true;
+  sim_storage_note_snapshot(&node->storage);
+  return waited_us;
+}
+
 /* When a job of the log is done, the log may submit its next job at once, with all changes so far. So the end of these
  * changes is marked in the ledger first. */
 static void end_job(struct sim_node *node, struct io_virtual_job *job) {
@@ -284,12 +306,15 @@ static void end_job(struct sim_node *node, struct io_virtual_job *job) {
     position++;
   node->jobs[position].hangs = node->disk_hangs;
   if (node->disk_hangs) return;
+  if (!node->jobs[position].has_run) {
+    uint64_t waited_us = run_job(node, &node->jobs[position]);
+    if (waited_us > 0) {
+      sim_push(node->world, node->world->now_us + waited_us, SIM_JOB, node->number, node->start, job);
+      return;
+    }
+  }
   node->jobs_count--;
   memmove(&node->jobs[position], &node->jobs[position + 1], (node->jobs_count - position) * sizeof node->jobs[0]);
-  struct machine_work before = node->machine.work; /* the work of another thread does not delay the loop */
-  io_virtual_job_run(job);
-  node->machine.work = before;
-  sim_storage_note_snapshot(&node->storage);
   sim_ledger_boundary(&node->storage.ledger);
   io_virtual_job_done(job);
 }
@@ -383,6 +408,7 @@ void sim_node_init(struct sim_world *world, uint8_t number) {
   struct sim_node *node = &world->nodes[number];
   *node = (struct sim_node){.world = world,
                             .number = number,
+                            .job_syncs = UINT64_MAX,
                             .machine = {.clock_ns = clock_ns,
                                         .wall_ms = wall_ms,
                                         .random = draw,
@@ -519,7 +545,8 @@ static void run_all(struct sim_node *node) {
   bool log_first = prng_below(&node->world->disk_random, 2) == 0;
   for (int round = 0; round < 2; round++)
     for (uint32_t i = 0; i < node->jobs_count; i++)
-      if (node->jobs[i].is_urgent == (log_first == (round == 0))) io_virtual_job_run(node->jobs[i].job);
+      if (!node->jobs[i].has_run && node->jobs[i].is_urgent == (log_first == (round == 0)))
+        io_virtual_job_run(node->jobs[i].job);
 }
 
 static void end_work(struct sim_node *node, enum sim_last_work last) {

@@ -225,8 +225,10 @@ bool sim_world_transfer(struct sim_world *world, uint8_t number, uint8_t to); /*
 bool sim_world_campaign(struct sim_world *world, uint8_t number);
 /* Sets what the checks expect of leaders from now on. Other behaviour is a violation. */
 void sim_world_expect(struct sim_world *world, enum sim_expectation expectation);
-/* Makes each sync take 0 .. us - 1 microseconds longer. */
+/* Makes each job of the disk take 0 .. us - 1 microseconds longer, however many syncs it has. */
 void sim_world_slow_disk(struct sim_world *world, uint8_t number, uint32_t us);
+/* Makes each job of the disk take `us` microseconds longer for each of its syncs. */
+void sim_world_sync_latency(struct sim_world *world, uint8_t number, uint32_t us);
 /* Keeps the jobs of the disk from completing, or lets them continue. */
 void sim_world_hang_disk(struct sim_world *world, uint8_t number, bool hangs);
 /* Makes disk calls fail until the node goes down, or until its next start has failed. */

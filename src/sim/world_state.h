@@ -153,7 +153,8 @@ enum {
 struct sim_job {
   struct io_virtual_job *job;
   bool is_urgent;
-  bool hangs; /* the job is due, but the disk hangs */
+  bool has_run; /* the job has taken effect, and waits for the latency of its syncs */
+  bool hangs;   /* the job is due, but the disk hangs */
 };
 
 /* The measurement of the committed work that a leader has not applied (work.c). */
@@ -189,6 +190,8 @@ struct sim_node {
   struct raft_transport transport;
   struct sim_storage storage;
   uint32_t slow_disk_us;
+  uint32_t sync_latency_us;
+  uint64_t job_syncs; /* while a job runs: the syncs of the disk before it; otherwise UINT64_MAX */
   bool disk_hangs;
 
   /* The following members are valid while the node is up. */

@@ -27,6 +27,7 @@ static enum status write_pieces(struct snapshot_taker *taker) {
   }
   if (status == STATUS_OK && more) return STATUS_OK;
   struct snapshot_writer *writer = taker->writer;
+  if (status == STATUS_CLOSED) return status; /* removing a large file would delay the stop; the next start does it */
   taker->writer = NULL;
   if (status != STATUS_OK) {
     store->ops->discard(store, writer);
@@ -182,7 +183,7 @@ static void done(struct raft_work *work) {
   struct raft_context *context = taker->context;
   if (context->failed) {
     /* the node no longer writes anything */
-  } else if (taker->writer != NULL) {
+  } else if (taker->writer != NULL && taker->status == STATUS_OK) {
     taker->unwritten_bytes = taker->expected_bytes > taker->bytes ? taker->expected_bytes - taker->bytes : 0;
     keep_pace(taker);
     return;

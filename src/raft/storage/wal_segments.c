@@ -9,7 +9,7 @@
 #include "raft/storage/ballast.h"
 
 enum {
-  RUN_US = 100000,    /* a run of a job begins no further piece when its syncs have taken this long */
+  RUN_US = 100000,    /* a run of a job begins no further piece after this time */
   AWAITED_US = 200000 /* how long writes wait for a spare of the usual size */
 };
 
@@ -139,13 +139,14 @@ static enum status run_release(struct wal_spare_job *job) {
 
 /* ---- making spares ---- */
 
-/* Fills the next pieces of job->spare. Ends early on a slow disk, so that the loop sees the progress. */
+/* Fills the next pieces of job->spare. Ends early on a slow disk or a busy machine, so that the loop sees the progress. */
 static enum status fill(struct wal_spare_job *job, struct disk_file *file, uint32_t pieces) {
   struct disk *disk = job->disk;
   struct error *err = &job->err;
   const uint64_t least = FILL_BYTES;
   uint8_t *zeros = xcalloc(1, (size_t)least);
   enum status status = STATUS_OK;
+  const uint64_t start_us = stride_now_us(&job->stride);
   job->run_us = 0;
   for (; pieces > 0 && job->unfilled_bytes > 0 && job->run_us < RUN_US && status == STATUS_OK; pieces--) {
     const uint64_t piece = stride_bytes(&job->stride, least);
@@ -156,7 +157,8 @@ static enum status fill(struct wal_spare_job *job, struct disk_file *file, uint3
     }
     stride_begin(&job->stride);
     if (status == STATUS_OK) status = disk->ops->sync(disk, file, err);
-    job->run_us += stride_end(&job->stride);
+    stride_end(&job->stride);
+    job->run_us = stride_now_us(&job->stride) - start_us;
   }
   free(zeros);
   return status;

@@ -71,7 +71,7 @@ struct wal_spare_job {
   struct wal_spare spare;     /* the resulting spare */
   uint64_t unfilled_bytes;    /* the part of `spare` that the next run of this job must fill */
   struct stride stride;       /* the size of the pieces in which the spare is filled */
-  uint64_t run_us;            /* how long the last run has waited for syncs */
+  uint64_t run_us;            /* how long the last run has filled the spare */
   uint64_t awaited_us;        /* the sum of run_us over the runs for which writes have waited */
   uint64_t left_bytes;        /* disk space for more spares after the job; UINT64_MAX: unknown */
   enum status status;

@@ -25,7 +25,8 @@
  *                                  "no_election"  as "persistence", and also any successful election
  *                                  "nothing"      neither a step-down nor an election is a violation
  *
- *   world:slow_disk(n, ms)       makes each sync take up to `ms` longer
+ *   world:slow_disk(n, ms)       makes each job of the disk take up to `ms` longer
+ *   world:sync_latency(n, ms)    makes each sync in a job take exactly `ms` longer
  *   world:hang_disk(n, hangs)    keeps all work of the disk from completing, or lets it continue
  *   world:set_free_space(n [, bytes])  sets the free space of the disk; the default is unlimited
  *   world:copy_on_write(n)       makes the disk need free space for every write, like ZFS. The node must be down
@@ -138,10 +139,19 @@ static int world_expect(lua_State *L) {
   return 0;
 }
 
-static int world_slow_disk(lua_State *L) {
+static uint32_t check_disk_delay_us(lua_State *L) {
   lua_Number ms = luaL_checknumber(L, 3);
   luaL_argcheck(L, ms >= 0 && ms <= 60000, 3, "expected 0 to 60000 milliseconds");
-  sim_world_slow_disk(lua_sim_check(L), lua_sim_check_node(L, 2), (uint32_t)(ms * US_PER_MS));
+  return (uint32_t)(ms * US_PER_MS);
+}
+
+static int world_slow_disk(lua_State *L) {
+  sim_world_slow_disk(lua_sim_check(L), lua_sim_check_node(L, 2), check_disk_delay_us(L));
+  return 0;
+}
+
+static int world_sync_latency(lua_State *L) {
+  sim_world_sync_latency(lua_sim_check(L), lua_sim_check_node(L, 2), check_disk_delay_us(L));
   return 0;
 }
 
@@ -403,6 +413,7 @@ void lua_sim_add_faults(lua_State *L) {
                                      {"campaign", world_campaign},
                                      {"expect", world_expect},
                                      {"slow_disk", world_slow_disk},
+                                     {"sync_latency", world_sync_latency},
                                      {"fail_disk", world_fail_disk},
                                      {"set_free_space", world_set_free_space},
                                      {"copy_on_write", world_copy_on_write},
