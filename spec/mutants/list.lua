@@ -1275,7 +1275,7 @@ local mutants = {
     name = "lease-time-too-fast", seen = "etcd#12528",
     bug = "a leader counts the same time more than once, so leases end too early",
     expect = { "leases" },
-    edits = { { "src/raft/lease_clock.c", "    if (i == 0) clock->counted_ms += elapsed_ms;\n", "" } },
+    edits = { { "src/raft/lease_clock.c", "    clock->elapsed_ms = 0;\n", "" } },
   },
   {
     name = "lease-time-goes-back", seen = "redis#416",

@@ -17,6 +17,8 @@
   ROW(COUNTER_HEADROOM, 0, 4, 1 << 10)                                                                                   \
   /* The items or keys in one part of a command. Affects the state: an OP_TIME ends this many leases and keys. */        \
   ROW(PART_ITEMS, 512, 8, 64)                                                                                            \
+  /* The work in the log of a leader that is not applied yet, above which it holds writes back (raft/pending_work.h). */ \
+  ROW(PENDING_WORK_MAX, 1 << 14, 1 << 5, 1 << 11)                                                                        \
   /* The size of the entries in one AppendEntries. */                                                                    \
   ROW(MESSAGE_BYTES_MAX, 1 << 20, 1 << 7, 1 << 16)                                                                       \
   /* The size of the durable entries in memory; older ones are read from the disk. */                                    \

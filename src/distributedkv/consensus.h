@@ -20,6 +20,8 @@ struct leader_hint {
   char leader_addr[264];                 /* HOST:PORT of the leader; empty if no leader is known */
 };
 
+struct held_write;
+
 /* A pending write or read. The caller owns the struct, and must keep it until `done` runs or `cancel` is called. */
 struct raft_wait {
   struct list link;
@@ -30,6 +32,12 @@ struct raft_wait {
   /* Runs when the request ends. Only a write with STATUS_OK has a `result`. A write that ends with STATUS_TIMEOUT or
    * STATUS_CLOSED may still be applied. */
   void (*done)(struct raft_wait *wait, enum status status, const struct apply_result *result);
+  /* in, writes: identifies the sender. Writes with the same origin enter the log in the order in which they were
+   * proposed. A write of another origin can overtake a write that is held back. */
+  uint64_t origin;
+  struct held_write *held; /* out: not NULL while the leader holds this write back; must be NULL at first */
+  /* in, optional: runs when a write that was held back has got its place in the order of all writes. */
+  void (*released)(struct raft_wait *wait);
 
   /* Only the Raft node uses these members. */
   struct list due; /* link in struct deadlines (raft/deadlines.h) */
@@ -124,7 +132,8 @@ struct consensus_ops {
                                 struct apply_result *refused);
   enum status (*create_snapshot)(struct consensus *node); /* see raft_node_create_snapshot (raft/node.h) */
   struct raft_freshness (*freshness)(struct consensus *node);
-  /* Makes raft_freshness.pending_index cover all writes that were proposed so far, even if their requests end early. */
+  /* Makes raft_freshness.pending_index cover all writes that were proposed so far and are not held back, even if their
+   * requests end early. */
   void (*fence)(struct consensus *node);
   /* Cancels a request; its `done` will not run. A cancelled write may still be applied. */
   void (*cancel)(struct consensus *node, struct raft_wait *wait);

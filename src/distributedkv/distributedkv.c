@@ -80,7 +80,10 @@ static enum status propose(struct distributedkv *dkv, const struct command *comm
 
 /* An asynchronous write first reserves a number in the cache of results. If the cache is full, the write is refused,
  * and nothing is proposed. If the Raft node refuses the proposal, the number is released. An error that occurs after
- * the Raft node has accepted the proposal is stored as the result of the write. */
+ * the Raft node has accepted the proposal is stored as the result of the write.
+ *
+ * A write that the node holds back is not accepted yet, because later writes and reads can overtake it. Its request
+ * waits meanwhile. */
 
 struct async_write {
   struct raft_wait wait; /* must be the first member */
@@ -88,6 +91,7 @@ struct async_write {
   struct distributedkv *dkv;
   uint64_t number; /* number of this write in the cache of results */
   bool deduped;
+  struct dkv_request *request; /* the request, while the write is held back; otherwise NULL */
 };
 
 static void end_write(struct async_write *write) {
@@ -95,12 +99,29 @@ static void end_write(struct async_write *write) {
   free(write);
 }
 
+/* Ends the request of a write that was held back. */
+static void end_held(struct async_write *write, enum status status) {
+  struct dkv_request *request = write->request;
+  write->request = NULL;
+  request->held_async = NULL;
+  request->done(request, status, NULL);
+}
+
+static void on_released(struct raft_wait *wait) {
+  end_held((struct async_write *)(void *)wait, STATUS_OK);
+}
+
 static void on_ended(struct raft_wait *wait, enum status status, const struct apply_result *result) {
   struct async_write *write = (struct async_write *)(void *)wait;
   struct distributedkv *dkv = write->dkv;
-  struct apply_result failure = dkv_write_failure(status, write->deduped);
-  uint64_t index = status == STATUS_OK ? wait->index : 0;
-  opcache_finish(dkv->cache, write->number, status == STATUS_OK ? result : &failure, index, dkv_now_ms(dkv));
+  if (write->request != NULL) {
+    opcache_release(dkv->cache, write->number);
+    end_held(write, status);
+  } else {
+    struct apply_result failure = dkv_write_failure(status, write->deduped);
+    uint64_t index = status == STATUS_OK ? wait->index : 0;
+    opcache_finish(dkv->cache, write->number, status == STATUS_OK ? result : &failure, index, dkv_now_ms(dkv));
+  }
   end_write(write);
 }
 
@@ -124,7 +145,9 @@ static enum status propose_async(struct distributedkv *dkv, struct dkv_request *
   if (status != STATUS_OK) return refuse_full(dkv, status, why);
   struct async_write *write = xcalloc(1, sizeof *write);
   write->wait.deadline_ms = request->wait.deadline_ms;
+  write->wait.origin = request->wait.origin;
   write->wait.done = on_ended;
+  write->wait.released = on_released;
   write->dkv = dkv;
   write->number = number;
   write->deduped = command->client_id.len > 0 && command->seq > 0;
@@ -134,6 +157,10 @@ static enum status propose_async(struct distributedkv *dkv, struct dkv_request *
     opcache_set_owner(dkv->cache, number, request->owner);
     request->op_id = (struct op_id){.start = dkv->options.start, .number = number};
     memcpy(request->op_id.node, dkv->options.id, sizeof request->op_id.node);
+    if (write->wait.held != NULL) {
+      write->request = request;
+      request->held_async = write;
+    }
     return STATUS_OK;
   }
   opcache_release(dkv->cache, number);
@@ -208,6 +235,7 @@ enum status dkv_write(struct distributedkv *dkv, struct dkv_request *request, co
   }
   request->dkv = dkv;
   request->index = 0;
+  request->held_async = NULL;
   request->wait.index = 0;
   request->wait.done = on_applied;
   return request->mode == WRITE_MODE_ASYNC ? propose_async(dkv, request, command, why)
@@ -265,7 +293,12 @@ enum status dkv_read(struct distributedkv *dkv, struct dkv_request *request, enu
 
 void dkv_cancel(struct dkv_request *request) {
   struct consensus *node = request->dkv->node;
-  node->ops->cancel(node, &request->wait);
+  struct async_write *write = request->held_async;
+  node->ops->cancel(node, write != NULL ? &write->wait : &request->wait);
+  if (write == NULL) return;
+  request->held_async = NULL;
+  opcache_release(request->dkv->cache, write->number);
+  end_write(write);
 }
 
 void dkv_expire(struct distributedkv *dkv) {

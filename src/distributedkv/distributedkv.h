@@ -42,17 +42,20 @@ void dkv_init(struct distributedkv *dkv, struct consensus *node, struct kvsm *sm
 void dkv_deinit(struct distributedkv *dkv);
 
 /* A read or a write. The caller sets the members marked "in", and must keep the struct until `done` runs or dkv_cancel
- * is called. An asynchronous write needs the struct only during dkv_write. */
+ * is called. An asynchronous write needs the struct only during dkv_write, unless that function sets `held_async`. Then
+ * the leader holds the write back, and has not accepted it yet. `done` runs without a result when the write is accepted
+ * or refused. */
 struct dkv_request {
-  struct raft_wait wait;     /* the request to the Raft node; in: only wait.deadline_ms */
-  struct distributedkv *dkv; /* private */
-  uint64_t min_index;        /* in, reads: index that this node must apply before the read; 0: do not wait */
-  bool follows_async;        /* private: asynchronous writes were pending when the read began */
-  enum write_mode mode;      /* in, writes */
-  uint32_t client;           /* in, asynchronous writes: hash of the client (http_exchange_client) */
-  struct op_id op_id;        /* out, asynchronous writes */
-  uint64_t owner;            /* in, asynchronous writes: number of the access token (op_result.owner) */
-  uint64_t index;            /* out, writes: the log index; 0: unknown */
+  struct raft_wait wait;          /* the request to the Raft node; in: only wait.deadline_ms and wait.origin */
+  struct distributedkv *dkv;      /* private */
+  uint64_t min_index;             /* in, reads: index that this node must apply before the read; 0: do not wait */
+  bool follows_async;             /* private: asynchronous writes were pending when the read began */
+  enum write_mode mode;           /* in, writes */
+  uint32_t client;                /* in, asynchronous writes: hash of the client (http_exchange_client) */
+  struct async_write *held_async; /* out, asynchronous writes: not NULL while the write is held back */
+  struct op_id op_id;             /* out, asynchronous writes */
+  uint64_t owner;                 /* in, asynchronous writes: number of the access token (op_result.owner) */
+  uint64_t index;                 /* out, writes: the log index; 0: unknown */
   /* Runs when the request ends. A write with STATUS_OK has a `result`. After a read has ended with STATUS_OK,
    * gate_enter (gate.h) provides the state. */
   void (*done)(struct dkv_request *request, enum status status, const struct apply_result *result);

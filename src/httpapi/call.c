@@ -117,7 +117,9 @@ void call_respond(struct call *call, const struct apply_result *result) {
 
 static void on_written(struct dkv_request *request, enum status status, const struct apply_result *result) {
   struct call *call = (struct call *)(void *)request;
-  if (status == STATUS_OK)
+  if (request->mode == WRITE_MODE_ASYNC) /* the write was held back */
+    call_proposed(call, status, NULL);
+  else if (status == STATUS_OK)
     call->write.finish(call, result);
   else
     call_fail(call, status, NULL);
@@ -190,6 +192,7 @@ void call_write(struct call *call, const struct request *request, struct command
     return;
   }
   call->request.owner = token->number;
+  call->request.wait.origin = http_exchange_connection(request->exchange);
   command->token = api->access == NULL && call->write.deduped ? access_unchecked_token(request) : token->number;
   command->is_admin = token->admin;
   if (is_async) call->request.client = async_client(request);
@@ -223,7 +226,7 @@ void call_write_command(const struct request *request, struct command *command) 
 void call_proposed(struct call *call, enum status status, const char *why) {
   if (status != STATUS_OK) {
     call_fail(call, status, why);
-  } else if (call->request.mode == WRITE_MODE_ASYNC) {
+  } else if (call->request.mode == WRITE_MODE_ASYNC && call->request.held_async == NULL) {
     api_write_accepted(call);
     call_end(call);
   }

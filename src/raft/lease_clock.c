@@ -1,61 +1,32 @@
 #include "raft/lease_clock.h"
 
-#include "types/command.h"
+#include "kvsm/work.h"
 
 enum {
-  ENTRY_BYTES_MAX = 64,   /* upper limit for the size of an encoded OP_TIME */
-  BATCH_ENTRIES_MIN = 16, /* limit for the entries of a batch; it grows by one per millisecond that leases are late */
-  BATCH_ENTRIES_MAX = 512 /* the highest limit; such a batch ends the leases of the largest mput */
+  ENTRY_BYTES_MAX = 64, /* upper limit for the size of an encoded OP_TIME */
+  /* The longest time between two turns while leases exist. So a longer gap shows that the process was paused. */
+  TICK_MS = LEASE_STALL_MS / 3,
+  BATCH_GAP_MS = 4,       /* the shortest time from one batch to the next */
+  BATCH_WORK_PER_MS = 64, /* the rate of the batches at first: about a tenth of what a node can apply */
+  BATCH_GROWTH_MS = 1000, /* the rate grows by its first value whenever the leases are this much later */
+  ENDING_WORK = 2         /* the work of ending a lease with one key */
 };
 
 static uint64_t min_u64(uint64_t a, uint64_t b) {
   return a < b ? a : b;
 }
 
-/* Starts counting time if this node has just become the leader. Returns whether this node leads. */
-static bool begin_term(struct lease_clock *clock) {
-  const struct raft_context *context = clock->context;
-  uint64_t term = raft_leads(&context->core) ? context->core.hard_state.term : 0;
-  if (term != clock->term)
-    *clock = (struct lease_clock){.context = clock->context, .term = term, .counted_ms = context->now_ms};
-  return term != 0;
+static uint64_t max_u64(uint64_t a, uint64_t b) {
+  return a > b ? a : b;
 }
 
-/* Advances the cluster time to the clock reading `now_ms`, and ends overdue leases. Writes nothing if there is nothing
- * to do. The other parameters are those of lease_clock_count. */
-static void write_time(struct lease_clock *clock, uint64_t now_ms, uint64_t leases_max, uint64_t bytes) {
-  struct raft_context *context = clock->context;
-  struct kvsm_lease_stats stats;
-  kvsm_lease_stats(context->sm, &stats);
-  bool begins_batch = context->last_applied >= clock->batch_index;
-  uint64_t count_max = (leases_max + KVSM_ENDED_PER_COMMAND_MIN - 1) / KVSM_ENDED_PER_COMMAND_MIN;
-  if (begins_batch) count_max += min_u64(BATCH_ENTRIES_MIN + stats.late_ms, BATCH_ENTRIES_MAX);
-  uint64_t space = context->storage->ops->space(context->storage);
-  count_max = min_u64(count_max, (space - min_u64(space, bytes)) / ENTRY_BYTES_MAX);
-  uint64_t count = kvsm_count_endings(context->sm, count_max);
-  uint64_t elapsed_ms = now_ms > clock->counted_ms ? now_ms - clock->counted_ms : 0;
-  if (count == 0 && elapsed_ms == 0) return;
-  struct command command = {.op = OP_TIME, .elapsed_ms = min_u64(elapsed_ms, ELAPSED_MS_MAX)};
-  for (uint64_t i = 0; i == 0 || i < count; i++) {
-    uint64_t index = raft_context_write(context, &command, NULL);
-    if (index == 0) return;
-    if (i == 0) clock->counted_ms += elapsed_ms;
-    if (begins_batch) clock->batch_index = index;
-    clock->index = index;
-    command.elapsed_ms = 0;
-  }
+/* Returns a - b, but at least 0. */
+static uint64_t excess(uint64_t a, uint64_t b) {
+  return a > b ? a - b : 0;
 }
 
-void lease_clock_count(struct lease_clock *clock, uint64_t leases_max, uint64_t bytes) {
-  /* The time of the turn was read before the requests were. If the process was paused in between, a request is newer
-   * than that time, and the pause would count against its TTL. So the clock is read again. */
-  uint64_t now_ms = raft_context_clock_us(clock->context) / 1000;
-  if (now_ms < clock->context->now_ms) now_ms = clock->context->now_ms;
-  if (begin_term(clock)) write_time(clock, now_ms, leases_max, bytes);
-}
+/* ---- counting ---- */
 
-/* Returns whether this leader accepts writes. A leader that refuses writes does not advance the cluster time, because
- * clients cannot renew their leases. */
 static bool accepts_writes(const struct raft_context *context) {
   struct raft_storage *storage = context->storage;
   return !context->failed && raft_leads(&context->core) && context->core.transfer_to == RAFT_NONE &&
@@ -63,19 +34,99 @@ static bool accepts_writes(const struct raft_context *context) {
          storage->ops->space(storage) >= ENTRY_BYTES_MAX;
 }
 
-uint64_t lease_clock_deadline_ms(const struct lease_clock *clock) {
+static bool writes_flow(const struct lease_clock *clock) {
   const struct raft_context *context = clock->context;
+  bool advances = context->last_applied != clock->applied || context->last_applied == context->core.last_index;
+  return advances && !clock->lacks_space && pending_work_lag_ms(clock->pending) < LEASE_STALL_MS &&
+         accepts_writes(context);
+}
+
+/* Counts the time up to the reading `now_ms`, or starts to count if this node has just become the leader. Returns
+ * whether this node leads. */
+static bool count_until(struct lease_clock *clock, uint64_t now_ms) {
+  const struct raft_context *context = clock->context;
+  uint64_t term = raft_leads(&context->core) ? context->core.hard_state.term : 0;
+  if (term != clock->term)
+    *clock = (struct lease_clock){
+        .context = clock->context, .pending = clock->pending, .term = term, .read_ms = now_ms, .flowed_ms = now_ms};
+  if (term == 0) return false;
+  uint64_t counted_ms = excess(min_u64(now_ms, clock->flowed_ms + LEASE_STALL_MS), clock->read_ms);
+  clock->elapsed_ms = min_u64(clock->elapsed_ms + counted_ms, ELAPSED_MS_MAX);
+  clock->read_ms = max_u64(clock->read_ms, now_ms);
+  if (writes_flow(clock)) clock->flowed_ms = clock->read_ms;
+  clock->applied = context->last_applied;
+  return true;
+}
+
+void lease_clock_observe(struct lease_clock *clock) {
+  count_until(clock, clock->context->now_ms);
+}
+
+/* ---- writing ---- */
+
+/* Returns the cluster time that the next OP_TIME will set. Entries of earlier leaders can make it greater. */
+static uint64_t next_time_ms(const struct lease_clock *clock, const struct kvsm_lease_stats *stats) {
+  return max_u64(clock->log_time_ms, stats->time_ms) + clock->elapsed_ms;
+}
+
+/* Writes the counted time, and ends overdue leases with about `work_max`. Leaves `bytes` of the space in the log.
+ * Writes nothing if there is nothing to do. */
+static void write_time(struct lease_clock *clock, const struct kvsm_lease_stats *stats, uint64_t work_max,
+                       uint64_t bytes) {
+  struct raft_context *context = clock->context;
+  uint64_t time_ms = next_time_ms(clock, stats);
+  struct kvsm_endings endings = kvsm_plan_endings(context->sm, time_ms, work_max);
+  uint64_t space = context->storage->ops->space(context->storage);
+  uint64_t count = min_u64(endings.commands, excess(space, bytes) / ENTRY_BYTES_MAX);
+  if (count == 0 && clock->elapsed_ms == 0) return;
+  for (uint64_t i = 0; i == 0 || i < count; i++) {
+    if (raft_context_write(context, &(struct command){.op = OP_TIME, .elapsed_ms = clock->elapsed_ms}, NULL) == 0)
+      return;
+    clock->elapsed_ms = 0;
+    clock->log_time_ms = time_ms;
+  }
+  pending_work_add(clock->pending, endings.work);
+}
+
+void lease_clock_count(struct lease_clock *clock, uint64_t leases_max, uint64_t bytes) {
+  /* The time of the turn was read before the requests were. If the process was paused in between, a request is newer
+   * than that time, and the pause would count against its TTL. So the clock is read again. */
+  uint64_t now_ms = raft_context_clock_us(clock->context) / 1000;
+  if (now_ms < clock->context->now_ms) now_ms = clock->context->now_ms;
+  if (!count_until(clock, now_ms)) return;
   struct kvsm_lease_stats stats;
+  kvsm_lease_stats(clock->context->sm, &stats);
+  write_time(clock, &stats, leases_max * ENDING_WORK, bytes);
+}
+
+/* Returns in how many counted milliseconds the next batch is due; UINT64_MAX: none will be. Fills in *stats, unless the
+ * result is UINT64_MAX. */
+static uint64_t batch_due_in_ms(const struct lease_clock *clock, struct kvsm_lease_stats *stats) {
+  const struct raft_context *context = clock->context;
   if (clock->term == 0) return UINT64_MAX;
-  kvsm_lease_stats(context->sm, &stats);
-  if (stats.leases + stats.sessions + stats.delays == 0 || !accepts_writes(context)) return UINT64_MAX;
-  uint64_t deadline_ms = clock->counted_ms + LEASE_CLOCK_MS;
-  if (context->last_applied < clock->index) return deadline_ms; /* the previous OP_TIME can still end leases */
-  uint64_t rest_ms = stats.first_deadline_ms >= stats.time_ms ? stats.first_deadline_ms - stats.time_ms + 1 : 0;
-  return clock->counted_ms + rest_ms < deadline_ms ? clock->counted_ms + rest_ms : deadline_ms;
+  kvsm_lease_stats(context->sm, stats);
+  if (stats->leases + stats->sessions + stats->delays == 0 || !accepts_writes(context)) return UINT64_MAX;
+  uint64_t periodic_ms = excess(LEASE_CLOCK_MS, clock->elapsed_ms);
+  if (context->last_applied < clock->batch_index) return periodic_ms; /* the previous batch can still end leases */
+  uint64_t overdue_ms = excess(stats->first_deadline_ms + 1, next_time_ms(clock, stats));
+  return min_u64(periodic_ms, max_u64(overdue_ms, excess(clock->batch_ms + BATCH_GAP_MS, clock->read_ms)));
+}
+
+uint64_t lease_clock_deadline_ms(const struct lease_clock *clock) {
+  struct kvsm_lease_stats stats;
+  uint64_t due_in_ms = batch_due_in_ms(clock, &stats);
+  if (due_in_ms == UINT64_MAX) return UINT64_MAX;
+  bool is_stalled = clock->read_ms >= clock->flowed_ms + LEASE_STALL_MS;
+  return clock->read_ms + (is_stalled ? TICK_MS : min_u64(due_in_ms, TICK_MS));
 }
 
 void lease_clock_run(struct lease_clock *clock) {
-  if (begin_term(clock) && clock->context->now_ms >= lease_clock_deadline_ms(clock))
-    write_time(clock, clock->context->now_ms, 0, 0);
+  struct kvsm_lease_stats stats;
+  if (batch_due_in_ms(clock, &stats) > 0) return;
+  uint64_t late_ms = excess(next_time_ms(clock, &stats), stats.first_deadline_ms);
+  uint64_t since_ms = min_u64(clock->read_ms - clock->batch_ms, min_u64(late_ms, BATCH_GROWTH_MS));
+  uint64_t work = since_ms * BATCH_WORK_PER_MS * (BATCH_GROWTH_MS + late_ms) / BATCH_GROWTH_MS;
+  write_time(clock, &stats, min_u64(work + 1, PENDING_WORK_MAX), 0);
+  clock->batch_index = clock->context->core.last_index;
+  clock->batch_ms = clock->read_ms;
 }

@@ -1,39 +1,52 @@
 /* Advances the cluster time (kvsm/leases.h), so that leases end. Here, sessions and lock delays
  * (kvsm/sessions.h) count as leases.
  *
- * Only the leader measures time, with its monotonic clock. Each OP_TIME contains the milliseconds since the leader's
- * previous OP_TIME, or since its election. The leader writes OP_TIME:
+ * Only the leader measures time, with its monotonic clock. Each OP_TIME contains the milliseconds that the leader has
+ * counted since its previous OP_TIME, or since its election. The leader writes OP_TIME:
  *   - directly before a command that grants or renews a lease, so that the lease gets its whole TTL;
  *   - when the deadline of a lease has passed;
  *   - at least every LEASE_CLOCK_MS while leases exist, so that little time goes uncounted when the leader changes.
  *
- * Each OP_TIME ends a limited number of leases. If more leases are overdue, the leader writes several entries at once:
- *   - One batch at a time works off the overdue leases. A batch delays the writes behind it, so it is small at first,
- *     and grows with the delay of the leases.
- *   - Commands that can grant leases are preceded by entries that end at least as many. So clients cannot get leases
- *     faster than leases end.
+ * Time in which no client can renew must not count. So the leader counts only LEASE_STALL_MS past the last moment at
+ * which writes flowed: it accepted them, and had just applied an entry or had none to apply. This one rule covers a
+ * long command, a slow or full disk, a missing majority, and a pause of the process. Measured by the leader's clock, a
+ * lease never ends early. It ends late by the rest of each stall, and by up to LEASE_CLOCK_MS at each leader change.
  *
- * One entry advances the time by at most ELAPSED_MS_MAX, so clients can renew their leases after the leader was paused
- * or has refused writes. Measured by the leader's clock, a lease never ends early. It can end late, because the cluster
- * time stands still while no leader accepts writes, and falls behind by up to LEASE_CLOCK_MS at each leader change. */
+ * Each OP_TIME ends a limited number of leases. If more leases are overdue, the leader writes further entries:
+ *   - One batch at a time works off the overdue leases. A batch delays the writes behind it. So the batches take a
+ *     small share of the time at first. The share grows with the delay of the leases, but a batch has no more work than
+ *     PENDING_WORK_MAX and one lease.
+ *   - Commands that can grant leases are preceded by entries that end at least as many. So clients cannot get leases
+ *     faster than leases end. */
 #ifndef KV_RAFT_LEASE_CLOCK_H
 #define KV_RAFT_LEASE_CLOCK_H
 
-#include "raft/context.h"
+#include "raft/pending_work.h"
 
-/* The longest interval between two OP_TIME entries while leases exist. It is less than ELAPSED_MS_MAX, so that no time
- * is lost when a turn is late. */
-enum { LEASE_CLOCK_MS = 500 };
+enum {
+  LEASE_CLOCK_MS = 500, /* the most counted time between two OP_TIME entries while leases exist */
+  /* How much of a stall counts. A holder of the shortest lease (LEASE_TTL_MS_MIN) that renews after a third of the TTL
+   * outlasts two stalls between its renewals. */
+  LEASE_STALL_MS = 150
+};
 
 struct lease_clock {
   struct raft_context *context;
+  struct pending_work *pending;
   uint64_t term;        /* the term in which this node counts time; 0: none */
-  uint64_t counted_ms;  /* the cluster time has been advanced up to this reading of the node's clock */
-  uint64_t index;       /* log index of the last OP_TIME of this term; 0: none */
+  uint64_t read_ms;     /* the last reading of the node's clock */
+  uint64_t flowed_ms;   /* the last reading at which writes flowed */
+  uint64_t applied;     /* the last applied index at `read_ms` */
+  uint64_t elapsed_ms;  /* the time that was counted, but is in no entry yet */
+  uint64_t log_time_ms; /* the cluster time after the last entry of the log, as far as this node knows */
   uint64_t batch_index; /* log index at which the last batch ends; 0: none */
+  uint64_t batch_ms;    /* the reading at which the last batch was written */
+  bool lacks_space;     /* the first queued write waits for space on the disk; raft/proposals.c sets this */
 };
 
-/* Writes OP_TIME if it is due. Call this in each turn. */
+/* Counts the time. Call this in each turn, both before entries are appended and after entries were applied. */
+void lease_clock_observe(struct lease_clock *clock);
+/* Writes OP_TIME if it is due. Call this in each turn, after the writes of clients were appended. */
 void lease_clock_run(struct lease_clock *clock);
 /* Makes the cluster time exact. Call this before appending commands that grant, renew or use up to `leases_max` leases,
  * and need `bytes` of the space in the log. */

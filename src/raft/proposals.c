@@ -1,20 +1,43 @@
 #include "raft/proposals.h"
 
 #include "base/check.h"
+#include "kvsm/work.h"
 
-void proposals_init(struct proposals *proposals, struct raft_context *context, struct lease_clock *lease_clock) {
+enum {
+  /* A write with at most SMALL_WORK and without a lease may raise the pending work to SMALL_FACTOR times the limit,
+   * unless other writes are held. So such writes are replicated while a large command is applied. */
+  SMALL_WORK = 4,
+  SMALL_FACTOR = 8,
+  /* Held writes do not take the space of a command of this size, so that they cannot lock out other clients. */
+  SMALL_BYTES = 1024,
+  /* Thousands of writes can arrive at once, so estimating a held write must cost little. Its work is counted only up to
+   * this fraction of the limit. It is estimated again when it enters the queue. */
+  ROUGH_DIVISOR = 16
+};
+
+void proposals_init(struct proposals *proposals, struct raft_context *context, struct pending_work *pending,
+                    struct lease_clock *lease_clock) {
   proposals->context = context;
+  proposals->pending = pending;
   proposals->lease_clock = lease_clock;
+  held_writes_init(&proposals->held);
+  list_init(&proposals->holding);
+  list_init(&proposals->outdated);
   list_init(&proposals->queued);
   list_init(&proposals->appended);
   list_init(&proposals->orphans);
 }
 
-void proposals_end(struct proposals *proposals, struct raft_wait *wait, enum status status,
-                   const struct apply_result *result) {
+void proposals_cancel(struct proposals *proposals, struct raft_wait *wait) {
+  if (wait->held != NULL) held_writes_remove(&proposals->held, wait);
   list_remove(&wait->link);
   list_remove(&wait->due);
   proposals->waiting--;
+}
+
+void proposals_end(struct proposals *proposals, struct raft_wait *wait, enum status status,
+                   const struct apply_result *result) {
+  proposals_cancel(proposals, wait);
   wait->done(wait, status, result);
 }
 
@@ -24,6 +47,9 @@ static void end_all(struct proposals *proposals, struct list *waits, enum status
 }
 
 void proposals_deinit(struct proposals *proposals) {
+  end_all(proposals, &proposals->outdated, STATUS_NO_LEADER);
+  end_all(proposals, &proposals->holding, STATUS_NO_LEADER);
+  held_writes_deinit(&proposals->held);
   end_all(proposals, &proposals->queued, STATUS_CLOSED);
   end_all(proposals, &proposals->appended, STATUS_CLOSED);
   end_all(proposals, &proposals->orphans, STATUS_CLOSED);
@@ -36,7 +62,8 @@ enum status proposals_not_leading(const struct raft_context *context) {
   return known ? STATUS_NOT_LEADER : STATUS_NO_LEADER;
 }
 
-/* Returns true if another command can be queued. Both the queue and the uncommitted entries have a limit. */
+/* Returns true if another command can be queued. The queue has a limit, and so has the sum of the held writes, the
+ * queue and the uncommitted entries. */
 static bool has_space(const struct proposals *proposals, struct bytes command) {
   const struct raft *core = &proposals->context->core;
   struct log_store *log = proposals->context->storage->log;
@@ -44,7 +71,8 @@ static bool has_space(const struct proposals *proposals, struct bytes command) {
   if (queued > 0 && queued + command.len > NODE_PROPOSAL_BYTES_MAX) return false;
   uint64_t uncommitted = log->ops->bytes(log, core->commit_index + 1, core->last_index);
   uint64_t entries = core->last_index - core->commit_index + proposals->queued_count;
-  return uncommitted + queued + entries * NODE_ENTRY_BYTES + command.len <= NODE_UNCOMMITTED_BYTES_MAX;
+  uint64_t held = command.len > SMALL_BYTES ? proposals->held.bytes : 0;
+  return held + uncommitted + queued + entries * NODE_ENTRY_BYTES + command.len <= NODE_UNCOMMITTED_BYTES_MAX;
 }
 
 enum status proposals_admit(const struct proposals *proposals) {
@@ -70,6 +98,35 @@ static void count_refused(struct proposals *proposals, enum status status, uint6
   if (status == STATUS_DISK_FULL) proposals->context->metrics.proposals_disk_full += count;
 }
 
+static uint64_t work_ahead(const struct proposals *proposals) {
+  return proposals->pending->work + proposals->queued_work;
+}
+
+/* Estimates the work of a command. If it reaches `counted_max`, the estimate is PENDING_WORK_MAX. */
+static uint64_t work_of(const struct proposals *proposals, struct bytes command, uint64_t counted_max) {
+  uint64_t work = kvsm_command_work(proposals->context->sm, command, work_ahead(proposals), counted_max);
+  return work < counted_max ? work : PENDING_WORK_MAX;
+}
+
+static bool takes_work(const struct proposals *proposals, uint64_t limit) {
+  return work_ahead(proposals) < limit && !pending_work_lags(proposals->pending);
+}
+
+static void enqueue(struct proposals *proposals, struct bytes command, struct raft_wait *wait) {
+  log_entry_encode(&proposals->entries, 0, command);
+  proposals->leases_max += command_leases_max(command);
+  proposals->queued_work += work_of(proposals, command, PENDING_WORK_MAX);
+  wait->queue_number = proposals->queued_first + proposals->queued_count++;
+  list_push_back(&proposals->queued, &wait->link);
+}
+
+static bool must_hold(const struct proposals *proposals, struct bytes command) {
+  if (proposals->held.count > 0) return true;
+  if (takes_work(proposals, PENDING_WORK_MAX)) return false;
+  bool is_small = work_of(proposals, command, SMALL_WORK + 1) <= SMALL_WORK && command_leases_max(command) == 0;
+  return !is_small || !takes_work(proposals, SMALL_FACTOR * PENDING_WORK_MAX);
+}
+
 enum status proposals_queue(struct proposals *proposals, struct bytes command, struct raft_wait *wait) {
   CHECK(command.len > 0 && command.len <= UINT32_MAX);
   enum status status = proposals_admit(proposals);
@@ -80,17 +137,55 @@ enum status proposals_queue(struct proposals *proposals, struct bytes command, s
     count_refused(proposals, status, 1);
     return status;
   }
-  log_entry_encode(&proposals->entries, 0, command);
-  proposals->leases_max += command_leases_max(command);
   wait->index = 0;
   wait->is_write = true;
-  wait->queue_number = proposals->queued_first + proposals->queued_count++;
-  list_push_back(&proposals->queued, &wait->link);
+  /* A change of the tokens is never held, so that an admin can stop a client that overloads the cluster. No write of a
+   * removed token may follow it in the log, so the held writes are refused. */
+  bool changes_tokens = command_is_tokens(command);
+  if (changes_tokens) list_move_all(&proposals->holding, &proposals->outdated);
+  if (!changes_tokens && must_hold(proposals, command)) {
+    held_writes_add(&proposals->held, wait, command, work_of(proposals, command, PENDING_WORK_MAX / ROUGH_DIVISOR));
+    list_push_back(&proposals->holding, &wait->link);
+    proposals->context->metrics.proposals_held++;
+  } else {
+    enqueue(proposals, command, wait);
+  }
   deadlines_add(&proposals->context->deadlines, wait);
   proposals->waiting++;
   proposals->context->metrics.proposals++;
   proposals->context->has_work = true;
   return STATUS_OK;
+}
+
+/* Refuses the writes in a list. Writes that a `done` callback adds during this call stay. */
+static void refuse_held(struct proposals *proposals, struct list *waits, enum status status) {
+  struct list refused;
+  list_init(&refused);
+  list_move_all(waits, &refused);
+  while (!list_empty(&refused)) {
+    count_refused(proposals, status, 1);
+    proposals_end(proposals, raft_wait_of(refused.next), status, NULL);
+  }
+}
+
+bool proposals_can_release(const struct proposals *proposals) {
+  return proposals->held.count > 0 && takes_work(proposals, PENDING_WORK_MAX);
+}
+
+void proposals_release(struct proposals *proposals) {
+  if (proposals->held.count == 0) return;
+  enum status status = proposals_admit(proposals);
+  refuse_held(proposals, &proposals->outdated, STATUS_OVERLOADED);
+  if (status != STATUS_OK && status != STATUS_OVERLOADED) refuse_held(proposals, &proposals->holding, status);
+  while (proposals_can_release(proposals) && list_empty(&proposals->outdated)) {
+    const struct held_write *first = held_writes_first(&proposals->held);
+    struct raft_wait *wait = first->wait;
+    struct bytes command = bytes_make(first->command, first->command_bytes);
+    list_remove(&wait->link);
+    enqueue(proposals, command, wait);
+    held_writes_remove(&proposals->held, wait);
+    if (wait->released != NULL) wait->released(wait);
+  }
 }
 
 static void drop_queued(struct proposals *proposals, uint32_t count, size_t bytes) {
@@ -100,6 +195,7 @@ static void drop_queued(struct proposals *proposals, uint32_t count, size_t byte
   if (proposals->queued_count > 0) return;
   buffer_shrink(&proposals->entries, 1 << 20);
   proposals->leases_max = 0;
+  proposals->queued_work = 0;
 }
 
 /* Removes the commands for which no write waits from the queue. */
@@ -167,6 +263,7 @@ void proposals_await(struct proposals *proposals, struct raft_wait *wait, uint64
 bool proposals_append(struct proposals *proposals) {
   struct raft_context *context = proposals->context;
   if (proposals->has_ended) drop_ended(proposals);
+  proposals->lease_clock->lacks_space = false;
   if (proposals->queued_count == 0) return true;
   if (context->failed) {
     proposals_refuse_queued(proposals, STATUS_NO_LEADER);
@@ -174,6 +271,7 @@ bool proposals_append(struct proposals *proposals) {
   }
   size_t bytes;
   uint32_t count = count_with_space(proposals, &bytes);
+  proposals->lease_clock->lacks_space = count == 0;
   if (count == 0) return false;
   if (proposals->leases_max > 0) lease_clock_count(proposals->lease_clock, proposals->leases_max, bytes);
   uint64_t first = raft_context_propose(context, count, buffer_view(&proposals->entries));
@@ -190,6 +288,7 @@ bool proposals_append(struct proposals *proposals) {
     list_remove(&wait->link);
     list_push_back(&proposals->appended, &wait->link);
   }
+  if (count == proposals->queued_count) pending_work_add(proposals->pending, proposals->queued_work);
   drop_queued(proposals, count, bytes);
   time_batch(proposals, first + count - 1, count);
   return true;
@@ -213,6 +312,11 @@ void proposals_measure_commits(struct proposals *proposals) {
 
 void proposals_end_late(struct proposals *proposals, struct raft_wait *wait) {
   struct raft_storage *storage = proposals->context->storage;
+  if (wait->held != NULL) {
+    count_refused(proposals, STATUS_OVERLOADED, 1);
+    proposals_end(proposals, wait, STATUS_OVERLOADED, NULL);
+    return;
+  }
   bool waits_for_space = wait->index == 0 && storage->ops->full(storage);
   if (wait->index == 0) proposals->has_ended = true;
   proposals_end(proposals, wait, waits_for_space ? STATUS_DISK_FULL : STATUS_TIMEOUT, NULL);

@@ -2,11 +2,16 @@
  * the turn. raft/node.h explains how a write ends.
  *
  * If the disk has no space for a command, the command stays in the queue, where it can still be refused. A write
- * that ends while it is in the queue never enters the log. */
+ * that ends while it is in the queue never enters the log.
+ *
+ * While the log has too much work that is not applied yet, writes are held back in front of the queue, and enter it
+ * in a fair order. So a client that sends many costly commands delays the write of another client by about one of
+ * them. A write that is still held back at its deadline ends with STATUS_OVERLOADED. */
 #ifndef KV_RAFT_PROPOSALS_H
 #define KV_RAFT_PROPOSALS_H
 
 #include "raft/context.h"
+#include "raft/held_writes.h"
 #include "raft/lease_clock.h"
 
 /* The entries that were appended in one turn. Used to measure the commit latency. */
@@ -20,12 +25,18 @@ struct proposals {
   struct raft_context *context;
   uint32_t waiting; /* number of writes that have not ended */
 
+  struct pending_work *pending;
+  struct held_writes held;
+  /* struct raft_wait: the held writes. `outdated` has those whose rights were checked before a change of the tokens. */
+  struct list holding, outdated;
+
   struct list queued;    /* struct raft_wait: the queued writes, except cancelled ones; sorted by queue_number */
   struct buffer entries; /* the queued commands, including cancelled ones, encoded as log entries */
   uint32_t queued_count;
   uint64_t queued_first; /* queue_number of the first command */
   bool has_ended;        /* `entries` contains the command of a write that has ended */
   uint64_t leases_max;   /* sum of command_leases_max for the commands since the queue was last empty */
+  uint64_t queued_work;  /* the same for kvsm_command_work */
   struct lease_clock *lease_clock;
 
   struct list appended;  /* struct raft_wait, sorted by index: writes whose entries are in the log */
@@ -37,7 +48,8 @@ struct proposals {
   uint32_t batches_count;
 };
 
-void proposals_init(struct proposals *proposals, struct raft_context *context, struct lease_clock *lease_clock);
+void proposals_init(struct proposals *proposals, struct raft_context *context, struct pending_work *pending,
+                    struct lease_clock *lease_clock);
 void proposals_deinit(struct proposals *proposals);
 /* Returns STATUS_OK if this node accepts writes now, or else the status with which writes are refused. */
 enum status proposals_admit(const struct proposals *proposals);
@@ -47,6 +59,9 @@ enum status proposals_not_leading(const struct raft_context *context);
 void proposals_await(struct proposals *proposals, struct raft_wait *wait, uint64_t index);
 /* Implements consensus_ops.propose. */
 enum status proposals_queue(struct proposals *proposals, struct bytes command, struct raft_wait *wait);
+/* Moves held writes to the queue, as far as the pending work allows. Refuses them if this node accepts no writes. */
+void proposals_release(struct proposals *proposals);
+bool proposals_can_release(const struct proposals *proposals);
 /* Appends queued commands to the log, as many as the disk has space for. Returns false if none of them fits. */
 bool proposals_append(struct proposals *proposals);
 /* Refuses all queued writes. Writes that a `done` callback adds during this call stay in the queue. */
@@ -67,6 +82,8 @@ void proposals_applied(struct proposals *proposals, uint64_t index, uint64_t ter
 void proposals_skip(struct proposals *proposals, uint64_t index, uint64_t term);
 /* Ends a write whose deadline has passed. */
 void proposals_end_late(struct proposals *proposals, struct raft_wait *wait);
+/* Forgets a write without calling its `done`. */
+void proposals_cancel(struct proposals *proposals, struct raft_wait *wait);
 void proposals_end(struct proposals *proposals, struct raft_wait *wait, enum status status,
                    const struct apply_result *result);
 

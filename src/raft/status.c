@@ -18,6 +18,9 @@ static const struct raft_unready voters_full = {"disk_full", "too many voters ha
                                                 "free some space on the other members; reads still work"};
 static const struct raft_unready voters_hang = {"writes_blocked", "too few voters store the entries of the leader",
                                                 "check the disks of the other members, and the links to them"};
+static const struct raft_unready applying_lags = {
+    "applying_lags", "the node is busy applying committed writes, so that new requests must wait",
+    "wait; if this happens often, delete or write fewer keys with one request"};
 static const struct raft_unready leader_blocked = {"writes_blocked", "the leader cannot complete writes",
                                                    "/readyz of the leader names the cause"};
 static const struct raft_unready no_leader = {
@@ -44,6 +47,7 @@ void readiness_receive(struct readiness *readiness, const struct raft_message *m
 static const struct raft_unready *why_blocked(const struct readiness *readiness, const struct raft_context *context) {
   if (!raft_has_contact(&context->core)) return &no_quorum;
   if (!raft_has_space(&context->core)) return &voters_full;
+  if (pending_work_lags(readiness->pending)) return &applying_lags;
   return stalls_block_writes(&readiness->stalls, context) ? &voters_hang : NULL;
 }
 
@@ -78,6 +82,7 @@ static const struct raft_unready *why_unready(const struct readiness *readiness,
   /* A new member is missing from its own configuration until it has received the entry that adds it. */
   if (position < 0 || core->members.list[position].role == MEMBER_LEARNER) return &learner;
   if (!readiness->caught_up || context->lacks_keys) return &catching_up;
+  if (core->role != RAFT_LEADER && pending_work_lags(readiness->pending)) return &applying_lags;
   if (core->role == RAFT_LEADER) return why_blocked(readiness, context);
   return readiness->is_blocked ? &leader_blocked : NULL;
 }

@@ -10,10 +10,12 @@
 #define KV_RAFT_STATUS_H
 
 #include "raft/freshness.h"
+#include "raft/pending_work.h"
 #include "raft/stalls.h"
 
 struct readiness {
   const struct freshness *freshness;
+  const struct pending_work *pending;
   bool caught_up;
   bool is_blocked; /* the leader cannot complete writes, as far as this node knows */
   struct stalls stalls;

@@ -84,6 +84,7 @@ struct raft_node_metrics {
   uint64_t elections_won;
   uint64_t leader_changes; /* how often this node learned of a new leader */
   uint64_t proposals;
+  uint64_t proposals_held;       /* number of writes that were held back (raft/held_writes.h) */
   uint64_t proposals_overloaded; /* number of writes that were refused with STATUS_OVERLOADED */
   uint64_t proposals_disk_full;  /* number of writes that were refused because of a full disk */
   uint64_t reads_overloaded;     /* number of reads that were refused with STATUS_OVERLOADED */

@@ -122,14 +122,14 @@ describe("a lease", function()
     assert_between(0, 2000, time_to_end(n, 1, "k"))
   end)
 
-  it("loses at most 1 s of its TTL during a pause of the leader", function()
+  it("loses at most 150 ms of its TTL during a pause of the leader", function()
     local n <close> = nodes.new(1)
     n:elect(1)
     write(n, 1, put("k", 3000))
     n:advance(1, 60000)
     n:settle()
     assert.equal("v", n[1]:get "k")
-    assert_between(2000 - 2 * STEP_MS, 2000 + STEP_MS, time_to_end(n, 1, "k"))
+    assert_between(2850 - STEP_MS, 2850 + STEP_MS, time_to_end(n, 1, "k"))
   end)
 
   it("ends even if the leader changes several times during its TTL", function()
@@ -194,8 +194,8 @@ describe("a lease", function()
     local n <close> = nodes.new(1)
     n:elect(1)
     write(n, 1, grants("k", 20000))
-    n:advance(1, 600)
-    for _ = 1, 3 do n:turn(1) end
+    n:run(450)
+    n:run(12 * STEP_MS) -- there is one commit in each step
     assert.equal(0, n[1]:status().leases)
   end)
 
@@ -203,15 +203,15 @@ describe("a lease", function()
     local n <close> = nodes.new(1)
     n:elect(1)
     write(n, 1, grants("old", 10000))
-    n:advance(1, 460)
+    n:run(450)
+    n:advance(1, 2)
     n:turn(1) -- the leases are overdue, and few have ended
     local waits <const> = {}
     for i = 1, 2 do -- nothing is committed meanwhile
       waits[i] = assert(n[1]:propose(grants("new" .. i, 5000)))
       n[1]:turn(n.clock[1])
     end
-    repeat until not n[1]:synced()
-    repeat n[1]:turn(n.clock[1]) until n[1]:outcome(waits[2])
+    repeat n:turn(1) until n[1]:outcome(waits[2])
     assert.equal(10000, n[1]:status().leases)
   end)
 
@@ -243,7 +243,7 @@ describe("a lease", function()
         paused.steps = paused.steps - 1
         if paused.steps == 0 then
           resume(n, paused.number, paused.ms)
-          total_ms = total_ms + math.min(paused.ms, 1000) -- a leader counts a pause as at most 1 s
+          total_ms = total_ms + math.min(paused.ms, 150) -- a leader counts a pause as at most 150 ms
           paused = nil
         end
       end

@@ -188,7 +188,7 @@ describe("a proposal", function()
   end)
 
   it("is refused while 128 MB of entries are uncommitted, even if the clients that sent them have timed out", function()
-    local large = put("k", ("v"):rep(1 << 20))
+    local large = put("k", ("v"):rep(8000)) -- a larger write would be held back
     local function fill()
       local count = 0
       while true do
@@ -209,14 +209,34 @@ describe("a proposal", function()
     turn()
     count = count + fill()
     assert.equal("overloaded", why)
-    assert.is_true(count > 120 and count < 128, count)
+    assert.is_true(count > 16000 and count < 16800, count)
     turn()
     assert.equal(0, fill())
     assert.equal("leader", n[1]:status().role)
     n.down[2] = nil
-    n:heartbeat(1)
+    n:advance(1, 50)
+    for _ = 1, count do -- more rounds than `settle` allows
+      for number = 1, 2 do n:deliver(n:turn(number)) end
+      if n[1]:status().commit_index == n[1]:status().last_index then break end
+    end
     assert.equal(n[1]:status().last_index, n[1]:status().commit_index)
     assert.is_truthy(n[1]:propose(large))
+  end)
+
+  it("is held back while 32 MB wait to be applied, and is refused while 128 MB wait", function()
+    local large, waits, last_index = put("k", ("v"):rep(1 << 20)), {}, n[1]:status().last_index
+    n.down[2], n.down[3] = true, true
+    repeat
+      local wait = n[1]:propose(large, n.clock[1] + 30)
+      waits[#waits + 1] = wait
+    until not wait
+    assert.equal(127, #waits)
+    assert.is_truthy(n[1]:propose(put("small", "v")))
+    n:turn(1)
+    assert.equal(last_index + 32, n[1]:status().last_index)
+    n:advance(1, 40)
+    n:turn(1)
+    assert.same({ "timeout", "overloaded" }, { (n[1]:outcome(waits[32])), (n[1]:outcome(waits[33])) })
   end)
 
   it("is refused by the old leader during and after a leadership transfer", function()

@@ -20,12 +20,13 @@ static enum status node_wait_applied(struct consensus *base, struct raft_wait *w
 
 static void node_cancel(struct consensus *base, struct raft_wait *wait) {
   struct raft_node *node = node_of(base);
+  if (wait->is_write) {
+    proposals_cancel(&node->proposals, wait);
+    return;
+  }
   list_remove(&wait->link);
   list_remove(&wait->due);
-  if (wait->is_write)
-    node->proposals.waiting--;
-  else
-    node->reads.waiting--;
+  node->reads.waiting--;
 }
 
 static bool node_is_leader(struct consensus *base) {

@@ -22,6 +22,7 @@ struct raft_node {
   struct changes changes;
   struct rivals rivals;
   struct member_request member_request;
+  struct pending_work pending;
   struct lease_clock lease_clock;
   struct proposals proposals;
   struct reads reads;

@@ -205,10 +205,12 @@ void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
     changes_run(&node->changes);
   }
   member_request_run(&node->member_request);
-  lease_clock_run(&node->lease_clock);
+  lease_clock_observe(&node->lease_clock);
 
+  proposals_release(&node->proposals);
   if (!proposals_append(&node->proposals) && disk_is_full(node))
     proposals_refuse_queued(&node->proposals, STATUS_DISK_FULL);
+  lease_clock_run(&node->lease_clock);
   reads_start(&node->reads);
   const uint64_t *allowance = backlogs_allowance(&node->backlogs, context);
   raft_context_step(context, (struct raft_event){.type = RAFT_EVENT_FLUSH, .allowance = allowance}); /* sends entries */
@@ -222,6 +224,8 @@ void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
   } else {
     proposals_measure_commits(&node->proposals);
     applier_run(&node->applier);
+    pending_work_update(&node->pending);
+    lease_clock_observe(&node->lease_clock);
     readiness_update(&node->readiness, context);
     freshness_update(&node->freshness, node->proposals.queued_count > 0);
     snapshot_taker_run(&node->taker);
@@ -235,7 +239,7 @@ void raft_node_turn(struct raft_node *node, uint64_t now_ms) {
 uint64_t raft_node_deadline_ms(const struct raft_node *node) {
   const struct raft_context *context = &node->context;
   uint64_t deadline_ms = UINT64_MAX;
-  if (context->has_work) return context->now_ms;
+  if (context->has_work || proposals_can_release(&node->proposals)) return context->now_ms;
   if (!context->failed) {
     if (context->last_applied < context->core.commit_index && !context->lacks_keys) return context->now_ms;
     if (rivals_allow_election(&node->rivals)) deadline_ms = node->core_deadline_ms;
@@ -276,8 +280,9 @@ struct raft_node *raft_node_create(const struct raft_node_options *options, stru
   context->step = step_core;
   context->now_ms = now_ms;
   context->last_applied = stats.last_applied;
-  node->lease_clock.context = context;
-  proposals_init(&node->proposals, context, &node->lease_clock);
+  node->pending.context = context;
+  node->lease_clock = (struct lease_clock){.context = context, .pending = &node->pending};
+  proposals_init(&node->proposals, context, &node->pending, &node->lease_clock);
   member_request_init(&node->member_request, context, &node->proposals);
   reads_init(&node->reads, context);
   outbox_init(&node->outbox, context);
@@ -292,6 +297,7 @@ struct raft_node *raft_node_create(const struct raft_node_options *options, stru
   deadlines_init(&context->deadlines, now_ms);
   freshness_init(&node->freshness, context);
   node->readiness.freshness = &node->freshness;
+  node->readiness.pending = &node->pending;
   list_init(&node->works_done);
   node->configuration.context = context;
   configuration_reset(&node->configuration);

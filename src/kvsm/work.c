@@ -1,0 +1,176 @@
+#include "kvsm/work.h"
+
+#include "base/mutex.h"
+#include "kvsm/kvsm_internal.h"
+
+enum { LEASED_ITEM_WORK = 2 }; /* a key and its lease */
+
+/* Counts the keys of a map that start with `prefix`. Stops counting at `max`. */
+static uint64_t count_prefix(const struct kvmap *map, struct bytes prefix, uint64_t max) {
+  struct kvmap_cursor cursor;
+  struct bytes key, value;
+  uint64_t count = 0;
+  kvmap_seek(map, prefix, &cursor);
+  while (count < max && kvsm_next_with_prefix(&cursor, prefix, (struct bytes){0}, &key, &value))
+    count++;
+  return count;
+}
+
+/* Returns the work of copying the entries whose keys start with `prefix`. Stops counting at `max`. */
+static uint64_t read_tree_work(const struct kvsm_state *state, struct bytes prefix, uint64_t max) {
+  struct kvmap_cursor cursor;
+  struct bytes key, value;
+  uint64_t work = 0;
+  kvmap_seek(state->entries, prefix, &cursor);
+  while (work < max && kvsm_next_with_prefix(&cursor, prefix, (struct bytes){0}, &key, &value))
+    work += 1 + (key.len + value.len) / WORK_UNIT_BYTES;
+  return work;
+}
+
+static uint64_t read_value_work(const struct kvsm_state *state, struct bytes key) {
+  struct bytes value;
+  return kvmap_get(state->entries, key, &value) ? value.len / WORK_UNIT_BYTES : 0;
+}
+
+/* Returns how many other keys the deletion of this key can delete (kvsm/leases.h). */
+static uint64_t count_guests(const struct leases *leases, struct bytes key) {
+  struct lease lease;
+  return leases->guests > 0 && leases_find(leases, leases_of_key(leases, key), &lease) ? lease.guests : 0;
+}
+
+static uint64_t count_held_keys(const struct kvsm_state *state, struct bytes session_id, uint64_t max) {
+  return count_prefix(state->sessions.maps[SESSIONS_KEYS], session_id, max);
+}
+
+static uint64_t mdelete_work(const struct kvsm_state *state, struct bytes items, uint64_t max) {
+  uint64_t work = 0;
+  if (state->leases.guests == 0) return 0;
+  for (struct bytes key, value; work < max && command_next_item(OP_BATCH_DELETE, &items, &key, &value);)
+    work += count_guests(&state->leases, key);
+  return work;
+}
+
+static uint64_t txn_work(const struct kvsm_state *state, struct bytes items, uint64_t max) {
+  uint64_t work = 0;
+  for (struct txn_item item; work < max && txn_next_item(&items, &item);) {
+    if (item.part != TXN_IF && item.op == TXN_GET) work += read_value_work(state, item.key);
+    if (item.part != TXN_IF && item.op == TXN_DELETE) work += count_guests(&state->leases, item.key);
+  }
+  return work;
+}
+
+static uint64_t consul_txn_work(const struct kvsm_state *state, struct bytes ops, uint64_t ahead, uint64_t max) {
+  uint64_t work = 0;
+  for (struct consul_op op; work < max && consul_next_op(&ops, &op); work++) {
+    if (op.verb == VERB_GET_TREE) work += ahead + read_tree_work(state, op.key, max - work);
+    if (op.verb == VERB_DELETE_TREE) work += count_prefix(state->entries, op.key, max - work);
+    if (op.verb == VERB_GET || op.verb == VERB_GET_OR_EMPTY) work += read_value_work(state, op.key);
+    if (op.verb == VERB_DELETE || op.verb == VERB_DELETE_CAS) work += count_guests(&state->leases, op.key);
+  }
+  return work;
+}
+
+/* Returns the work that depends on the state. A key can be deleted only once, so the keys that earlier commands will
+ * write are left out for a deletion: their work was counted for these commands. */
+static uint64_t state_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead,
+                           uint64_t max) {
+  struct lease lease;
+  switch (command->op) {
+  case OP_DELETE:
+    return count_guests(&state->leases, command->key);
+  case OP_BATCH_DELETE:
+    return mdelete_work(state, command->items, max);
+  case OP_DELETE_PREFIX:
+    return count_prefix(state->entries, command->key, command->limit < max ? command->limit : max);
+  case OP_RELEASE:
+    return leases_find(&state->leases, command->lease, &lease) ? lease.keys : 0;
+  case OP_TXN:
+    return txn_work(state, command->items, max);
+  case OP_CONSUL_TXN:
+    return consul_txn_work(state, command->value, ahead, max);
+  case OP_SESSION_DESTROY:
+    return count_held_keys(state, command->value, max);
+  case OP_PUT:
+  case OP_CAS:
+  case OP_ADD:
+  case OP_BATCH_PUT:
+  case OP_BATCH_PUT_LEASED:
+  case OP_MEMBERS:
+  case OP_LEVEL:
+  case OP_TIME:
+  case OP_LEASE:
+  case OP_RENEW:
+  case OP_TOKENS:
+  case OP_SESSION_CREATE:
+  case OP_SESSION_RENEW:
+  case OP_TYPES:
+    break;
+  }
+  return 0;
+}
+
+uint64_t kvsm_command_work(struct kvsm *sm, struct bytes encoded, uint64_t ahead, uint64_t max) {
+  struct command command;
+  uint64_t work = 1 + encoded.len / WORK_UNIT_BYTES;
+  bool is_plain_put = encoded.len > 1 && encoded.data[1] == OP_PUT; /* the most frequent command is not decoded */
+  if (!is_plain_put && work < max && command_decode(encoded, &command) == STATUS_OK) {
+    bool has_leases = command.op == OP_BATCH_PUT_LEASED || command.has_leases;
+    work += (uint64_t)command.items_count * (has_leases ? LEASED_ITEM_WORK : 1);
+    mutex_lock(&sm->mutex);
+    if (work < max) work += state_work(sm->state, &command, ahead, max - work);
+    mutex_unlock(&sm->mutex);
+  }
+  return work < max ? work : max;
+}
+
+/* ---- expiry ---- */
+
+/* Follows end_due_leases in kvsm_apply.c: a command ends PART_ITEMS leases and keys, or one larger lease. */
+static struct kvsm_endings count_lease_endings(const struct leases *leases, uint64_t time_ms, uint64_t work_max) {
+  struct kvsm_endings endings = {0};
+  struct kvmap_cursor cursor;
+  struct lease lease;
+  uint64_t of_command = PART_ITEMS;
+  kvmap_seek(leases->maps[LEASES_BY_DEADLINE], (struct bytes){0}, &cursor);
+  while (leases_next_due(leases, &cursor, time_ms, &lease)) {
+    if (of_command >= PART_ITEMS || of_command + lease.keys > PART_ITEMS) {
+      if (endings.work >= work_max) break;
+      endings.commands++;
+      of_command = 0;
+    }
+    of_command += lease.keys + 1;
+    endings.work += lease.keys + 1;
+  }
+  return endings;
+}
+
+/* Follows kvsm_end_due_sessions: a command ends timers until their work has reached PART_ITEMS. */
+static struct kvsm_endings count_session_endings(const struct kvsm_state *state, uint64_t time_ms, uint64_t work_max) {
+  struct kvsm_endings endings = {0};
+  struct kvmap_cursor cursor;
+  struct session_timer timer;
+  uint64_t of_command = PART_ITEMS;
+  kvmap_seek(state->sessions.maps[SESSIONS_TIMERS], (struct bytes){0}, &cursor);
+  while (sessions_next_timer(&cursor, &timer) && timer.deadline_ms < time_ms) {
+    if (of_command >= PART_ITEMS) {
+      if (endings.work >= work_max) break;
+      endings.commands++;
+      of_command = 0;
+    }
+    struct bytes id = bytes_make(timer.id.bytes, SESSION_ID_BYTES);
+    uint64_t work = 1 + (timer.is_delay ? 0 : count_held_keys(state, id, threshold(THRESHOLD_PENDING_WORK_MAX)));
+    of_command += work;
+    endings.work += work;
+  }
+  return endings;
+}
+
+struct kvsm_endings kvsm_plan_endings(struct kvsm *sm, uint64_t time_ms, uint64_t work_max) {
+  mutex_lock(&sm->mutex);
+  struct kvsm_endings leases = count_lease_endings(&sm->state->leases, time_ms, work_max);
+  struct kvsm_endings sessions = count_session_endings(sm->state, time_ms, work_max);
+  mutex_unlock(&sm->mutex);
+  /* Each command ends both leases and sessions. */
+  return (struct kvsm_endings){leases.commands > sessions.commands ? leases.commands : sessions.commands,
+                               leases.work + sessions.work};
+}
