@@ -74,6 +74,32 @@ describe("kvserver", function()
     again:kill()
   end)
 
+  it("exits after node.stop() even if its disk hangs", function()
+    local around <close> = surroundings.new {}
+    local data <const> = around.dir.path .. "/data"
+    local node <close> = process.spawn {
+      args = { process.self(), "--listen", "127.0.0.1:0", "--data", data }, env = around.env,
+    }
+    node:wait_line(READY, 20000)
+    local operator <close> = console.attach(data .. "/admin.sock", { rw = true })
+    around:hang_disk()
+    operator:run "node.stop()"
+    assert.equal(0, assert(node:wait(20000)).code)
+  end)
+
+  it("exits on SIGTERM even if its loop is blocked", function()
+    local node <close> = child.spawn_script [[
+      require("kvserver.log").print = function()
+        io.stdout:write("blocked\n"):flush()
+        while true do require("luv").sleep(1000) end
+      end
+      require("kvserver.cli").main("kvserver", "--listen", "127.0.0.1:0", "--memory")]]
+    node:wait_line("blocked\n", 20000)
+    node:kill "sigterm"
+    local result <const> = assert(node:wait(20000))
+    assert.same({ 0, 0 }, { result.code, result.signal })
+  end)
+
   it("exits with 1 if its address is in use, and names the address", function()
     local node <close>, port = start("--memory")
     local result = child.run { "--memory", "--listen", "127.0.0.1:" .. port }

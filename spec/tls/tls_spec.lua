@@ -86,7 +86,7 @@ local function flood_with_handshakes(node, pki, addresses)
   end })
 end
 
--- The node runs in this process, and completes at most four steps of handshakes per turn of the loop. So the counts do
+-- The node runs in this process, and completes only a few steps of handshakes per turn of the loop. So the counts do
 -- not depend on the speed of the machine.
 describe("a node that strangers flood with handshakes", function()
   local function start(pki, timeout_ms)
@@ -118,7 +118,7 @@ describe("a node that strangers flood with handshakes", function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = start(pki, TIMEOUT_MS)
     local flood <close> = flood_with_handshakes(node, pki)
-    -- The reloads follow the progress, because more of them would starve the handshakes, which have a low priority.
+    -- The reloads follow the progress, because more of them would starve the handshakes of a flood.
     for answered = 10, FLOOD, 10 do
       assert.is_true(node:reload_tls())
       assert.is_truthy(task.wait_until(function() return flood.answered >= answered end, TIMEOUT_MS))
@@ -131,6 +131,27 @@ describe("a node that strangers flood with handshakes", function()
     local node <close> = start(pki, 20)
     local flood <close> = flood_with_handshakes(node, pki)
     assert.is_truthy(task.wait_until(function() return flood.closed == FLOOD end, TIMEOUT_MS))
+  end)
+end)
+
+describe("the threads for handshakes", function()
+  -- Returns the number of threads of a process that have a lower priority than its main thread.
+  local function lowered_threads(pid)
+    local count, threads <const> = 0, assert(uv.fs_scandir(("/proc/%d/task"):format(pid)))
+    for thread in uv.fs_scandir_next, threads do
+      if uv.os_getpriority(tonumber(thread)) > uv.os_getpriority(pid) then count = count + 1 end
+    end
+    return count
+  end
+
+  it("have the normal priority for a few clients, so that busy processes do not starve them", function()
+    local pki <close> = certificates.new { "n1" }
+    local node <close> = child.node {
+      "--memory", "--tls-cert", pki:path "n1.pem", "--tls-key", pki:path "n1.key", "--tls-ca", pki:path "ca.pem",
+    }
+    local c <close> = client.connect("https://127.0.0.1:" .. node.port, { ca = pki:path "ca.pem" })
+    assert.equal(200, assert(c:http("GET", "/livez", { timeout_ms = TIMEOUT_MS })).status)
+    assert.equal(0, lowered_threads(node.pid))
   end)
 end)
 

@@ -514,6 +514,7 @@ void server_destroy(struct server *server) {
     io_hook_remove(&server->raft_hook);
     io_timer_destroy(server->raft_timer);
     raft_node_stop_work(server->raft);
+    storage_hurry(server->storage);
     io_pool_destroy(server->pool);
     raft_node_destroy(server->raft);
     if (server->faults != NULL) fault_transport_destroy(server->faults);
