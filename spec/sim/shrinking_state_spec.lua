@@ -5,8 +5,8 @@ local sim_worlds = require "spec.support.sim_worlds"
 describe("a node whose state changes much", function()
   local world
 
-  local function open(space)
-    world = sim.world { nodes = 1, seed = 1, segment_bytes = 65536, snapshot_threshold = 1000000,
+  local function open(space, threshold)
+    world = sim.world { nodes = 1, seed = 1, segment_bytes = 65536, snapshot_threshold = threshold or 1000000,
       snapshot_threshold_bytes = 100000, snapshot_tail = 0 }
     world:set_free_space(1, space)
     assert(world:run(5000, function() return world:leader() ~= nil end))
@@ -57,6 +57,17 @@ describe("a node whose state changes much", function()
     open(1500000)
     fill(11, ("x"):rep(10000))
     for _ = 1, 30 do fill(8, ("\0"):rep(10000)) end
+  end)
+
+  it("takes a snapshot of a large state before many small entries need much memory", function()
+    open(nil, 1000)
+    fill(1, ("x"):rep(200000))
+    assert(world:run(2000))
+    for _ = 1, 1500 do ask { op = "put", key = "n", value = "" } end
+    assert.equal(1, world:stats().snapshots.taken)
+    for _ = 1, 100 do ask { op = "put", key = "n", value = "" } end
+    assert(world:run(2000))
+    assert.equal(2, world:stats().snapshots.taken)
   end)
 
   it("gives the space of deleted keys back without further writes", function()

@@ -68,8 +68,8 @@ struct kvsm_state *kvsm_state_create(void) {
   struct kvsm_state *state = xcalloc(1, sizeof(*state));
   list_init(&state->link);
   state->entries = kvmap_create_large();
-  state->clients = kvmap_create();
-  state->by_index = kvmap_create();
+  state->clients = kvmap_create_large();
+  state->by_index = kvmap_create_large();
   leases_init(&state->leases);
   sessions_init(&state->sessions);
   kvsm_state_set_level(state, 1);

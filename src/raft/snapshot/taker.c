@@ -5,6 +5,8 @@
 
 /* The reserve for the next snapshot has a margin of this share, for the entries that the log can still take. */
 enum { RESERVE_MARGIN_SHARE = 8 };
+enum { ENTRY_MEMORY_BYTES = 32 }; /* what each entry of the log needs in memory, however small it is */
+
 enum { FIRST_DOUBLINGS = 4 }; /* a snapshot of up to 16 pieces is written in one job */
 
 /* ---- worker thread ---- */
@@ -256,9 +258,10 @@ static void repair(struct snapshot_taker *taker) {
   if (snapshot_taker_begin(taker) == STATUS_OK) taker->repair_ms = context->now_ms + NODE_RETRY_MS_MIN;
 }
 
-/* A snapshot is due in three cases:
+/* A snapshot is due in four cases:
  * - The log is at least as large as the newest snapshot. So the cost of snapshots stays in proportion to the cost of
  *   writing the log, even if the state is large.
+ * - The log has so many small entries that they need a quarter of the size of the newest snapshot in memory.
  * - The state has shrunk, so that a snapshot frees at least as many bytes as it writes. Otherwise deleted data would
  *   stay on the disk, and be loaded at each start, until as much was written again.
  * - Disk space is low. */
@@ -278,7 +281,9 @@ void snapshot_taker_run(struct snapshot_taker *taker) {
   bool enough = applied - covered >= options->threshold || bytes >= options->threshold_bytes;
   /* A snapshot in the middle of the replay after a start would be outdated at once, and keep old values in memory. */
   bool is_replaying = applied < taker->start_last_index && applied < context->core.commit_index;
-  bool has_grown = enough && bytes >= context->snapshot_bytes;
+  uint64_t memory = (applied - covered) * ENTRY_MEMORY_BYTES;
+  bool is_long = memory >= options->threshold_bytes / 2 && memory >= context->snapshot_bytes / 4;
+  bool has_grown = enough && (bytes >= context->snapshot_bytes || is_long);
   uint64_t stored = context->snapshot_bytes + bytes, next = state_bytes(taker);
   bool has_shrunk = stored / 2 >= next && stored - next >= options->threshold_bytes;
   bool due = ((has_grown || has_shrunk) && !is_replaying) || storage->ops->is_short(storage, applied);
