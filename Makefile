@@ -373,6 +373,7 @@ lint-format:
 lint-includes: program
 	$(call show,include table)
 	$(Q)$(BUILD)/kvserver spec/lint/include_table.lua src
+	$(Q)$(BUILD)/kvserver spec/lint/gate.lua src
 lint-purity: program
 	$(call show,purity of raft/core)
 	$(Q)$(BUILD)/kvserver spec/lint/purity.lua $(BUILD)/src/raft/core

@@ -29,7 +29,7 @@ local function draw_config(seed)
       heartbeat_ms = 100, election_ms = ELECTION_MS .. "-" .. ELECTION_MAX_MS, request_timeout_ms = REQUEST_MS,
     },
     snapshot_threshold = random(6) == 1 and 0 or random(5, 20), snapshot_tail = random(0, 3), catch_up_bytes = 0,
-    install_window = 1 << random(11, 13), output_bytes_max = 1 << random(10, 14), sync_us = random(100, 8000),
+    install_window = 1 << random(11, 12), output_bytes_max = 1 << random(10, 14), sync_us = random(100, 8000),
     net = { delay_us = random(50, 3000), jitter_us = random(100, 5000) },
   }
 end
@@ -57,6 +57,9 @@ local READS <const> = {
   { target = "/kv?prefix=lasting/", count = counter '"lasting/', keys = KEYS },
   { target = "/kv?prefix=lasting/&keys_only&read=stale", count = counter '"lasting/', keys = KEYS, may_be_old = true },
   { target = "/kv/mget", body = '{"keys":["lasting/1","lasting/2"]}', count = counter '"lasting/', keys = 2 },
+  { target = "/txn?forward=true", body = '{"then":[{"get":"lasting/1"}]}', count = counter '"value":"', keys = 1 },
+  { target = "/v1/txn?stale", method = "PUT", body = '[{"KV":{"Verb":"get-tree","Key":"lasting/"}}]',
+    count = counter '"lasting/', keys = KEYS },
   { target = "/backup", count = counter '"lasting/', keys = KEYS },
   { target = "/backup?read=stale", count = counter '"lasting/', keys = KEYS },
   { target = "/v1/kv/lasting/1", count = counter '"lasting/', keys = 1 },
@@ -69,7 +72,7 @@ local READS <const> = {
 }
 
 local function method_of(read)
-  return read.body and "POST" or "GET"
+  return read.method or read.body and "POST" or "GET"
 end
 
 -- The fields of a run: c (the cluster), first_index (of the lasting keys), ticks (value of the key "clock" -> when
@@ -84,14 +87,14 @@ end
 
 function Run:check_age(read, what, response, sent_ms)
   local age_ms <const> = tonumber(response.headers["x-consul-lastcontact"])
-  check(age_ms <= (read.age_ms_max or age_ms), "old state", "%s is %d ms old", what, age_ms)
+  check(age_ms <= (read.age_ms_max or age_ms), "old state", "%s is %.0f ms old", what, age_ms)
   self.events["a stale read is older than a second"] = self.events["a stale read is older than a second"]
     or age_ms > 1000
   local later = (tonumber(response.body) or 0) + 1
   while later < self.tick and not self.ticks[later] do later = later + 1 end
   local lacks_ms <const> = sent_ms - (self.ticks[later] or sent_ms)
   check(not self.is_timely or lacks_ms <= age_ms + AGE_SLACK_MS, "old state",
-    "%s claims an age of %d ms, but lacks a write that is %.0f ms old", what, age_ms, lacks_ms)
+    "%s claims an age of %.0f ms, but lacks a write that is %.0f ms old", what, age_ms, lacks_ms)
 end
 
 function Run:check_response(node, read, response, sent_ms)
@@ -99,7 +102,9 @@ function Run:check_response(node, read, response, sent_ms)
   local index <const> = math.tointeger(response.headers["x-raft-index"]) or 0
   if response.status >= 500 or response.body:find "this node was removed" then return end
   check(response.status == 200 or response.status == 404, "answers", "%s is %s", what, response.body)
-  if read.count and not (read.may_be_old and index > 0 and index < self.first_index) then
+  -- A node that has lost its disk, and has not met a leader since, cannot be distinguished from a new one.
+  local is_old <const> = index < self.first_index and (index > 0 or not response.headers["x-cluster"]:find "[^0]")
+  if read.count and not (read.may_be_old and is_old) then
     local count <const> = read.count(response.body)
     check(count == read.keys, "missing key", "%s has %d of %d keys, at index %d", what, count, read.keys, index)
   end
@@ -169,12 +174,16 @@ function Run:pipeline(node)
   else
     stream:write "GET /watch?key=quiet&wait=3s HTTP/1.1\r\nHost: kv\r\n\r\n"
   end
-  for i = 1, math.random(10, 30) do
-    local read <const> = draw(READS)
+  local requests <const> = {}
+  for i = 1, math.random(20, 50) do
+    local read = draw(READS)
+    -- A transaction waits for the earlier responses like a write, and the requests behind it are not even parsed.
+    while i < 20 and read.target:find "txn" do read = draw(READS) end
     reads[i] = read
-    stream:write(("%s %s HTTP/1.1\r\nHost: kv\r\nContent-Length: %d\r\n\r\n%s"):format(method_of(read),
-      read.target, #(read.body or ""), read.body or ""))
+    requests[i] = ("%s %s HTTP/1.1\r\nHost: kv\r\nContent-Length: %d\r\n\r\n%s"):format(method_of(read),
+      read.target, #(read.body or ""), read.body or "")
   end
+  stream:write(table.concat(requests))
   if is_slow then
     self:sleep(math.random(3000))
     stream:control "resume"
@@ -271,7 +280,9 @@ end
 local OPTIONS <const> = { worlds = { "sim" }, sim = draw_config, timeout = "2m" }
 
 kv.scenario("no read reports an existing key as missing, or hides its age", OPTIONS, function(c)
-  local run <const> = setmetatable({ c = c, ticks = {}, tick = 0, healthy_ms = 0, events = {}, is_timely = kv.seed() % 3 > 0 }, Run)
+  local run <const> = setmetatable({
+    c = c, ticks = {}, tick = 0, healthy_ms = 0, events = {}, is_timely = kv.seed() % 3 > 0,
+  }, Run)
   local entries <const> = { { key = "clock", value = "0" } }
   for i = 1, KEYS do entries[i + 1] = { key = "lasting/" .. i, value = VALUE } end
   local written <const> = c:leader():http("POST", "/kv/mput", { body = json.encode { entries = entries } })

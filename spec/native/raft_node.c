@@ -48,7 +48,7 @@
  * State:
  *   node:status() -> {role =, ..., core = {...}, leader_id =, leader_addr =}
  *   node:freshness() -> {contact =, is_whole =, pending_index =}      node:fence()      see struct consensus_ops
- *   node:get(key) -> value | nil
+ *   node:get(key) -> value | nil | false (the keys of a snapshot are not loaded)
  *   node:changes(after) -> see script/bindings/lua_history.h. The history holds at most 2000 bytes.
  *   node:applied() -> {{index =, term =}, ...}      the entries that were applied since the last call
  *   node:installed() -> {index, ...}                the snapshots that were installed since the last call
@@ -604,6 +604,10 @@ static int node_get(lua_State *L) {
   struct node_handle *handle = check_node(L);
   size_t len;
   const char *key = luaL_checklstring(L, 2, &len);
+  if (kvsm_lacks_keys(handle->sm)) {
+    lua_pushboolean(L, false);
+    return 1;
+  }
   struct buffer *value = lua_buffer_push(L);
   if (!kvsm_get(handle->sm, bytes_make(key, len), value, NULL)) return 0;
   lua_buffer_push_string(L, value);

@@ -1,13 +1,16 @@
 #include "distributedkv/gate.h"
 
-static bool is_too_old(struct distributedkv *dkv, struct gate_need need) {
+/* A node that has never seen a term cannot know of any key. */
+static bool is_empty(struct distributedkv *dkv) {
+  struct raft_status raft;
   struct kvsm_stats stats;
-  if (need.age_ms_max == 0 && !need.is_of_keys) return false;
-  uint64_t age_ms = dkv_freshness(dkv).age_ms;
-  if (need.age_ms_max > 0) return age_ms > need.age_ms_max;
-  if (age_ms != RAFT_AGE_UNKNOWN) return false;
-  kvsm_stats(dkv->sm, &stats);
-  return stats.last_applied == 0;
+  dkv_status(dkv, &raft, &stats);
+  return raft.last_applied == 0 && raft.term > 0;
+}
+
+static bool is_too_old(struct distributedkv *dkv, struct gate_need need) {
+  if (need.age_ms_max > 0) return dkv_freshness(dkv).age_ms > need.age_ms_max;
+  return need.is_of_keys && dkv_freshness(dkv).age_ms == RAFT_AGE_UNKNOWN && is_empty(dkv);
 }
 
 enum gate_verdict gate_enter(struct distributedkv *dkv, struct gate_need need, struct kvsm **state) {

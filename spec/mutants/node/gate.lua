@@ -4,6 +4,7 @@ local GATE <const> = "src/distributedkv/gate.c"
 local CALL <const> = "src/httpapi/call.c"
 local CONSUL <const> = "src/httpapi/consul/read.c"
 local FRESHNESS <const> = "src/raft/freshness.c"
+local AGE <const> = "age_ms > need.age_ms_max;"
 
 local function bug(name, text, detector, ...)
   return {
@@ -21,11 +22,11 @@ return {
     { CONSUL, "if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN) {",
       "if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN || kvsm_lacks_keys(state)) {" }),
   bug("gate-stale-after-restart", "a stale read of Consul's API accepts a node that has not caught up", "missing key",
-    { GATE, "return age_ms > need.age_ms_max;", "return age_ms != RAFT_AGE_UNKNOWN && age_ms > need.age_ms_max;" }),
+    { GATE, AGE, "age_ms > need.age_ms_max && need.age_ms_max != GATE_ANY_AGE_MS;" }),
   bug("gate-stale-at-empty-node", "a node that has applied nothing answers a stale read with 404", "missing key",
-    { GATE, "return stats.last_applied == 0;", "return false;" }),
+    { GATE, "raft.term > 0", "false" }),
   bug("gate-ignores-max-stale", "a read with max_stale gets an older state", "old state",
-    { GATE, "return age_ms > need.age_ms_max;", "return age_ms == RAFT_AGE_UNKNOWN;" }),
+    { GATE, AGE, "age_ms == RAFT_AGE_UNKNOWN;" }),
   bug("gate-age-of-heartbeat", "a follower with a full disk reports the age of its last heartbeat", "old state",
     { FRESHNESS, "context->now_ms - freshness->current_ms;", "context->now_ms - freshness->heard_ms;" }),
   bug("gate-age-of-late-message", "a message that has waited in the network makes a state look new", "old state",
@@ -35,8 +36,11 @@ return {
       "  if (call->request.index == 0) call->request.index = last_applied(api);" },
     { CALL, "  (void)result;\n  if (status == STATUS_TIMEOUT",
       "  (void)result;\n  request->index = last_applied(call->api);\n  if (status == STATUS_TIMEOUT" }),
-  bug("gate-status-without-keys", "a node counts no keys while it loads a snapshot", "missing key",
-    { "src/kvsm/kvsm_state.c", "kvmap_count(state->entries) + state->skipped_keys;", "kvmap_count(state->entries);" }),
+  {
+    name = "gate-status-without-keys", seen = "this project", bug = "a node counts no keys while it loads a snapshot",
+    spec = "spec/httpapi/gate_spec.lua", expect = { "counts the keys that it is loading" },
+    edits = { { "src/kvsm/kvsm_state.c", "(state->entries) + state->skipped_keys;", "(state->entries);" } },
+  },
   bug("gate-blocking-read-gives-up", "a blocking read fails as soon as its node has lost the leader", "liveness",
     { CONSUL, "now_ms - waited_ms + api->config->request_timeout_ms;", "now_ms - waited_ms;" }),
 }

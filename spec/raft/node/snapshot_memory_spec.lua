@@ -51,7 +51,7 @@ describe("a member with a large state that installs a snapshot", function()
   end
 
   it("builds the new keys only after it has given up the old ones", function()
-    assert.is_nil(n[3]:get "k1")
+    assert.is_false(n[3]:get "k1")
     load_keys()
     for number = 1, KEYS do assert.equal("new", n[3]:get("k" .. number)) end
   end)

@@ -228,7 +228,8 @@ function M.describe(request, known)
   local route <const>, capture <const> = http.route(ROUTES, request)
   local action <const> = route and route(request, capture, known) or {}
   if request.method == "GET" then
-    action.stale, action.waits = http.flag(request, "stale"), (http.integer(request.query.index) or 0) > 0
+    action.stale = http.flag(request, "stale") or (request.query.max_stale or ""):find "[1-9]" ~= nil
+    action.waits = (http.integer(request.query.index) or 0) > 0
   elseif action.writes == nil then
     action.writes = route ~= nil
   end
