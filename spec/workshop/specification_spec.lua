@@ -152,6 +152,10 @@ describe("src/README.md", function()
     assert.is_true(count > 80)
   end)
 
+  it("links a list of bounds that names only files and constants that exist", function()
+    assert.equal("", missing_in(directory.read_file "src/BOUNDS.md"))
+  end)
+
   it("is checked by a function that reports missing files and functions", function()
     assert.equal("src/gone.c", missing_in "see `src/gone.c`")
     assert.equal("kvsm_gone", missing_in "| `kvsm_gone` | `src/kvsm/kvsm.c` |")
