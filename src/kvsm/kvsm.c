@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/mutex.h"
+#include "kvsm/deletions.h"
 #include "kvsm/kvsm_internal.h"
 
 static const struct bytes no_bytes;
@@ -138,6 +139,18 @@ bool kvsm_view_session_from(const struct kvsm_view *view, struct session_id firs
   struct kvmap_cursor cursor;
   sessions_snapshot_seek(&view->sessions, SESSIONS_BY_ID, bytes_make(first.bytes, SESSION_ID_BYTES), &cursor);
   return sessions_next(&cursor, out);
+}
+
+bool kvsm_view_has_change_indices(const struct kvsm_view *view) {
+  return view->sessions.since != 0;
+}
+
+uint64_t kvsm_view_deletion_index(const struct kvsm_view *view, struct bytes key, bool is_prefix) {
+  return kvsm_view_has_change_indices(view) ? deletions_index(&view->sessions, key, is_prefix) : view->index;
+}
+
+uint64_t kvsm_view_sessions_index(const struct kvsm_view *view) {
+  return kvsm_view_has_change_indices(view) ? view->sessions.changed : view->index;
 }
 
 uint64_t kvsm_view_time_ms(const struct kvsm_view *view) {
@@ -279,8 +292,8 @@ void kvsm_lease_stats(struct kvsm *sm, struct kvsm_lease_stats *out) {
 
 uint64_t kvsm_sessions_index(struct kvsm *sm) {
   mutex_lock(&sm->mutex);
-  const struct kvsm_state *state = sm->state;
-  uint64_t index = state->sessions_index < state->last_applied ? state->sessions_index : state->last_applied;
+  const struct kvsm_view *before = sm->parts.before;
+  uint64_t index = before != NULL ? before->sessions.changed : sm->state->sessions.changed;
   mutex_unlock(&sm->mutex);
   return index;
 }
@@ -386,7 +399,7 @@ bool kvsm_lacks_keys(struct kvsm *sm) {
 void kvsm_replace_state(struct kvsm *sm, struct kvsm_state *state) {
   mutex_lock(&sm->mutex);
   kvsm_end_parts(sm);
-  state->sessions_index = state->last_applied;
+  if (state->sessions.since == 0) sessions_set_indices(&state->sessions, 0, state->last_applied);
   state->history = sm->state->history;
   if (state->history != NULL) history_restart(state->history, state->last_applied);
   list_push_back(&sm->retired, &sm->state->link);

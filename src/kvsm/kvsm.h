@@ -9,7 +9,7 @@
  * Retries: a command with a client_id and a seq is applied only if the seq is greater than the client's last seq.
  * Otherwise, the stored result of the last request is returned and nothing changes.
  *   - The results cas_failed, condition_failed, out_of_range and not_a_number are stored like successful results.
- *   - The results bad_request and lease_not_found are not stored, so the client can use that seq again.
+ *   - The results bad_request, forbidden and lease_not_found are not stored, so the client can use that seq again.
  *   - The values that a transaction has read or computed are not stored.
  *   - At most DEDUPE_CLIENTS_MAX clients are stored. Beyond that, the client with the oldest last request is evicted.
  *   - Commands with different tokens belong to different clients, even if they have the same client_id.
@@ -113,7 +113,13 @@ struct key_marks kvsm_view_marks(const struct kvsm_view *view, struct bytes key)
  * released. */
 bool kvsm_view_session_from(const struct kvsm_view *view, struct session_id first, struct session *out);
 uint64_t kvsm_view_time_ms(const struct kvsm_view *view); /* the cluster time */
-/* Returns an applied index after which no session was created or has ended. Members can return different indices. */
+/* The next two functions return an index after which the key, or any key with this prefix, was not deleted, and after
+ * which no session was created or has ended. From CHANGE_INDEX_LEVEL on, other commands do not change these indices
+ * (kvsm/deletions.h has the exception), and all members agree on them. Before, they are the index of the view. */
+uint64_t kvsm_view_deletion_index(const struct kvsm_view *view, struct bytes key, bool is_prefix);
+uint64_t kvsm_view_sessions_index(const struct kvsm_view *view);
+bool kvsm_view_has_change_indices(const struct kvsm_view *view); /* the cluster has reached that level */
+/* Returns an applied index after which no session was created or has ended. */
 uint64_t kvsm_sessions_index(struct kvsm *sm);
 
 /* Sets *seq to the last sequence number of a client. Returns false if the client is unknown. */
@@ -146,6 +152,12 @@ bool kvsm_lease(struct kvsm *sm, uint64_t lease, struct kvsm_lease *out);
  * false. The mutex of the state machine is held during the calls. */
 typedef bool kvsm_found_key(void *context, struct bytes key);
 void kvsm_lease_keys(struct kvsm *sm, uint64_t lease, struct bytes after, kvsm_found_key *found, void *context);
+
+/* The next two functions return whether the access token with this number may use a lease or a session (kvsm/rights.h).
+ * They judge by the keys that it has now. `owner` comes from kvsm_lease. */
+enum kvsm_use { KVSM_USE, KVSM_END };
+bool kvsm_allows_lease(struct kvsm *sm, uint64_t token, uint64_t lease, uint64_t owner, enum kvsm_use use);
+bool kvsm_allows_session(struct kvsm *sm, uint64_t token, const struct session *session);
 
 struct kvsm_lease_stats {
   uint64_t time_ms;           /* the cluster time */
@@ -218,6 +230,7 @@ struct kvsm_writer {
     KVSM_WRITE_LEASES,
     KVSM_WRITE_SESSIONS,
     KVSM_WRITE_DELAYS,
+    KVSM_WRITE_DELETIONS,
     KVSM_WRITE_ENTRIES,
     KVSM_WRITE_CLIENTS,
     KVSM_WRITE_NOTHING

@@ -2,7 +2,9 @@
  * last part is done, readers see none of the command's changes. */
 #include "base/check.h"
 #include "base/mutex.h"
+#include "kvsm/deletions.h"
 #include "kvsm/kvsm_internal.h"
+#include "kvsm/rights.h"
 
 enum { RESULTS_KEEP_BYTES = 65536 }; /* maximum capacity that kvsm.results keeps for the next command */
 /* The number of items of an mput or mdelete that one part executes. A batch in several parts costs much more, because
@@ -129,6 +131,7 @@ uint64_t kvsm_delete_key(struct kvsm_state *state, struct bytes key, enum change
   if (state->history != NULL) history_add(state->history, &(struct change){.kind = kind, .key = key});
   leases_detach(&state->leases, key, true);
   sessions_reset_marks(&state->sessions, key, true);
+  deletions_add(&state->sessions, key, state->applying);
   return 1;
 }
 
@@ -183,17 +186,21 @@ static struct apply_result batch_result(enum op_type op, uint64_t deleted) {
 /* ---- leases ---- */
 
 static const char lease_is_missing[] = "lease: does not exist; it may have expired or been released";
+static const char lease_is_foreign[] = LEASE_IS_FOREIGN;
 
 static struct apply_result lease_failure(const char *fault) {
-  return (struct apply_result){.err_code = fault == lease_is_missing ? ERR_LEASE_NOT_FOUND : ERR_BAD_REQUEST,
-                               .err_msg = fault};
+  enum err_code code = fault == lease_is_missing ? ERR_LEASE_NOT_FOUND : ERR_BAD_REQUEST;
+  return (struct apply_result){.err_code = fault == lease_is_foreign ? ERR_FORBIDDEN : code, .err_msg = fault};
 }
 
-/* Finds the lease `id`. Returns false if the lease does not exist, or if the command's access token may not use it.
- * The node that received the request has also checked the owner, but the lease may not have existed at that time. */
-static bool find_lease(const struct kvsm_state *state, const struct command *command, uint64_t id, struct lease *out) {
-  uint64_t owner = command_lease_owner(command);
-  return leases_find(&state->leases, id, out) && (owner == 0 || out->owner == owner);
+/* Finds the lease `id`. Returns an error message if it does not exist, or if the command's access token may not use it.
+ * The node that received the request has also checked the token, but the lease may have changed since. */
+static const char *find_lease(const struct kvsm_state *state, const struct command *command, uint64_t id,
+                              struct lease *out) {
+  enum kvsm_use use = command->op == OP_RELEASE ? KVSM_END : KVSM_USE;
+  if (!leases_find(&state->leases, id, out)) return lease_is_missing;
+  if (rights_allow_lease(state, command_lease_owner(command), id, out->owner, use)) return NULL;
+  return state->level >= SHARED_USE_LEVEL ? lease_is_foreign : lease_is_missing;
 }
 
 /* Returns an error message if the key cannot be attached to this lease; otherwise NULL. */
@@ -201,7 +208,8 @@ static const char *lease_fault(const struct kvsm_state *state, const struct comm
                                struct bytes key) {
   struct lease lease;
   if (id == 0) return NULL;
-  if (!find_lease(state, command, id, &lease)) return lease_is_missing;
+  const char *fault = find_lease(state, command, id, &lease);
+  if (fault != NULL) return fault;
   if (lease.keys < LEASE_KEYS_MAX || leases_of_key(&state->leases, key) == id) return NULL;
   return "lease: has 100000 keys, the maximum; use another lease";
 }
@@ -329,12 +337,15 @@ static struct apply_result execute(struct kvsm_state *state, uint64_t index, con
     return client_reply_result(CLIENT_REPLY_OK, 0);
   case OP_LEVEL: /* two leaders can propose the same level; the level never decreases */
     if (command->level > state->level) kvsm_state_set_level(state, (uint32_t)command->level);
+    if (state->level >= CHANGE_INDEX_LEVEL && state->sessions.since == 0)
+      sessions_set_indices(&state->sessions, index, index);
     return client_reply_result(CLIENT_REPLY_OK, 0);
   case OP_LEASE:
     leases_grant(leases, index, command->ttl_ms, false, command_lease_owner(command));
     return client_reply_result(CLIENT_REPLY_OK, 0);
   case OP_RENEW:
-    if (!find_lease(state, command, command->lease, &lease)) return lease_failure(lease_is_missing);
+    fault = find_lease(state, command, command->lease, &lease);
+    if (fault != NULL) return lease_failure(fault);
     CHECK(leases_renew(leases, command->lease));
     return client_reply_result(CLIENT_REPLY_OK, 0);
   case OP_TOKENS:
@@ -608,8 +619,9 @@ static bool execute_ending(struct kvsm *sm, const struct command *command, struc
     leases_advance(&state->leases, command->elapsed_ms);
     parts->lease = end_due_leases(sm);
   } else if (parts->lease == 0) {
-    if (!find_lease(state, command, command->lease, &lease)) {
-      *result = lease_failure(lease_is_missing);
+    const char *fault = find_lease(state, command, command->lease, &lease);
+    if (fault != NULL) {
+      *result = lease_failure(fault);
       return true;
     }
     parts->lease = command->lease;
@@ -732,7 +744,7 @@ static bool apply_part(struct kvsm *sm, uint64_t index, const struct command *co
   complete_result(result, command, index);
   add_lease_time(result, command, &sm->state->leases);
   bool is_kept = result->err_code != ERR_BAD_REQUEST && result->err_code != ERR_LEASE_NOT_FOUND &&
-                 result->err_code != ERR_CHANGE_IN_PROGRESS;
+                 result->err_code != ERR_CHANGE_IN_PROGRESS && result->err_code != ERR_FORBIDDEN;
   if (is_deduped && is_kept) remember(sm, &cursor, old, client, index, command, result);
   return true;
 }
@@ -746,6 +758,7 @@ bool kvsm_apply_part(struct kvsm *sm, uint64_t index, const struct command *comm
   mutex_lock(&sm->mutex);
   CHECK(index > sm->state->last_applied && (sm->parts.index == 0 || sm->parts.index == index));
   if (sm->parts.index == 0) buffer_shrink(&sm->results, RESULTS_KEEP_BYTES);
+  sm->state->applying = index;
   bool done = apply_part(sm, index, command, result);
   sm->parts.index = index;
   if (done) {

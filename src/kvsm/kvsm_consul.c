@@ -4,14 +4,10 @@
  * executed only if no operation has failed. Both passes get the effect of an operation from `decide`. */
 #include "base/check.h"
 #include "kvsm/kvsm_internal.h"
+#include "kvsm/rights.h"
 
 static const struct bytes no_bytes;
 static const struct apply_result done = {.ok = true, .err_msg = ""};
-
-static bool may_use(const struct command *command, const struct session *session) {
-  uint64_t owner = command_lease_owner(command);
-  return owner == 0 || session->owner == owner;
-}
 
 static struct consul_entry entry_of(const struct kvsm_state *state, struct bytes key, struct bytes stored) {
   struct key_versions versions;
@@ -56,7 +52,7 @@ static bool end_session_part(struct kvsm_state *state, uint64_t index, struct se
   buffer_deinit(&value);
   if (sessions_first_key(sessions, id, &held)) return false;
   sessions_remove(sessions, id);
-  state->sessions_index = index;
+  sessions_set_indices(sessions, sessions->since, index);
   return true;
 }
 
@@ -92,7 +88,7 @@ bool kvsm_end_due_sessions(struct kvsm *sm, uint64_t index) {
 /* Restarts the TTL of a session, and returns the session as the result. */
 static struct apply_result renew(struct kvsm *sm, struct session *session) {
   struct apply_result result = done;
-  session->deadline_ms = sm->state->leases.time_ms + SESSION_TTL_FACTOR * session->ttl_ms;
+  session->deadline_ms = session->ttl_ms == 0 ? 0 : sm->state->leases.time_ms + SESSION_TTL_FACTOR * session->ttl_ms;
   session_encode(session, &sm->results);
   sessions_put(&sm->state->sessions, session);
   result.results = buffer_view(&sm->results);
@@ -106,7 +102,7 @@ static struct apply_result create(struct kvsm *sm, uint64_t index, const struct 
     return (struct apply_result){.err_code = ERR_ID_USED, .err_msg = "ID: another session has this id; try again"};
   session.created = index;
   session.owner = command_lease_owner(command);
-  sm->state->sessions_index = index;
+  sessions_set_indices(&sm->state->sessions, sm->state->sessions.since, index);
   return renew(sm, &session);
 }
 
@@ -115,10 +111,12 @@ static bool renew_or_destroy(struct kvsm *sm, uint64_t index, const struct comma
   struct session_id id;
   struct session session;
   uint32_t work = 0;
+  enum kvsm_use use = command->op == OP_SESSION_DESTROY ? KVSM_END : KVSM_USE;
+  bool is_checked = sm->parts.index != 0; /* later parts find fewer keys */
   memcpy(id.bytes, command->value.data, SESSION_ID_BYTES);
   if (!sessions_find(&sm->state->sessions, id, &session)) {
     *result = (struct apply_result){.err_code = ERR_NOT_FOUND, .err_msg = "session: does not exist"};
-  } else if (!may_use(command, &session)) {
+  } else if (!is_checked && !rights_allow_session(sm->state, command_lease_owner(command), &session, use)) {
     *result = (struct apply_result){.err_code = ERR_FORBIDDEN, .err_msg = SESSION_IS_FOREIGN};
   } else if (command->op == OP_SESSION_RENEW) {
     *result = renew(sm, &session);
@@ -138,9 +136,8 @@ static bool is_delayed(const struct kvsm_state *state, const struct consul_op *o
   return until_ms != 0 && until_ms >= state->leases.time_ms;
 }
 
-static enum consul_outcome decide_lock(const struct kvsm_state *state, const struct command *command,
-                                       const struct consul_op *op, const struct consul_entry *entry,
-                                       struct key_marks *marks) {
+static enum consul_outcome decide_lock(const struct kvsm_state *state, uint64_t token, const struct consul_op *op,
+                                       const struct consul_entry *entry, struct key_marks *marks) {
   struct session session;
   bool is_holder = consul_names_holder(op, entry);
   marks->lock_index = entry->marks.lock_index;
@@ -148,7 +145,7 @@ static enum consul_outcome decide_lock(const struct kvsm_state *state, const str
   if (op->verb == VERB_UNLOCK && !is_holder) return OUTCOME_OTHER_HOLDER;
   if (!session_id_parse(op->session, &marks->holder)) return OUTCOME_MALFORMED_SESSION;
   if (!sessions_find(&state->sessions, marks->holder, &session)) return OUTCOME_NO_SESSION;
-  if (!may_use(command, &session)) return OUTCOME_FOREIGN_SESSION;
+  if (!rights_allow_session(state, token, &session, KVSM_USE)) return OUTCOME_FOREIGN_SESSION;
   if (op->verb == VERB_UNLOCK) marks->holder = (struct session_id){{0}};
   if (is_holder) return OUTCOME_OK;
   marks->lock_index++;
@@ -156,8 +153,8 @@ static enum consul_outcome decide_lock(const struct kvsm_state *state, const str
 }
 
 /* Decides an operation on a single key, without changing the state. If the operation succeeds, `entry` becomes the
- * entry after it. Sets *changes to whether the state must change. */
-static enum consul_outcome decide(const struct kvsm_state *state, uint64_t index, const struct command *command,
+ * entry after it. Sets *changes to whether the state must change. `token` is 0 if it may use all sessions. */
+static enum consul_outcome decide(const struct kvsm_state *state, uint64_t index, uint64_t token,
                                   const struct consul_op *op, struct consul_entry *entry, bool *changes) {
   struct key_marks marks = {.flags = op->flags, .holder = entry->marks.holder};
   bool exists = entry->modified != 0, has_index = entry->modified == op->index;
@@ -171,7 +168,7 @@ static enum consul_outcome decide(const struct kvsm_state *state, uint64_t index
     break;
   case VERB_LOCK:
   case VERB_UNLOCK:
-    outcome = decide_lock(state, command, op, entry, &marks);
+    outcome = decide_lock(state, token, op, entry, &marks);
     if (outcome != OUTCOME_OK) return outcome;
     break;
   case VERB_DELETE:
@@ -259,7 +256,7 @@ static void try_transaction(struct kvsm *sm, uint64_t index, const struct comman
   for (uint32_t position = 0; consul_next_op(&rest, &op); position++) {
     struct consul_entry entry = trial_read(&trial, state, op.key);
     bool changes, deletes_tree = op.verb == VERB_DELETE_TREE;
-    enum consul_outcome outcome = decide(state, index, command, &op, &entry, &changes);
+    enum consul_outcome outcome = decide(state, index, command_lease_owner(command), &op, &entry, &changes);
     if (changes || deletes_tree) trial.changes[trial.count++] = (struct trial_change){deletes_tree, entry};
     if (op.verb == VERB_GET_TREE)
       read_bytes += trial_tree_bytes(&trial, state, op.key, CONSUL_READ_BYTES_MAX - read_bytes);
@@ -297,6 +294,13 @@ static void read_tree(struct kvsm *sm, uint32_t position, struct bytes prefix) {
     add_result(sm, position, OUTCOME_OK, entry_of(sm->state, key, stored), true);
 }
 
+/* Returns whether the transaction consists of one write that execute_op can refuse by itself. This saves the most
+ * frequent command a second search for its key. */
+static bool needs_no_trial(struct bytes ops) {
+  struct consul_op op;
+  return consul_next_op(&ops, &op) && ops.len == 0 && consul_verb_writes(op.verb) && op.verb != VERB_LOCK;
+}
+
 /* Executes an operation on a single key, unless it fails. Returns whether it has succeeded. */
 static bool execute_op(struct kvsm *sm, uint64_t index, const struct command *command, const struct consul_op *op) {
   struct kvsm_state *state = sm->state;
@@ -305,7 +309,9 @@ static bool execute_op(struct kvsm *sm, uint64_t index, const struct command *co
   struct consul_entry entry = {.key = op->key};
   bool changes;
   if (kvmap_find(state->entries, op->key, &cursor, &old)) entry = entry_of(state, op->key, old);
-  enum consul_outcome outcome = decide(state, index, command, op, &entry, &changes);
+  /* The trial has checked the rights against the keys that the sessions held before the transaction. */
+  uint64_t token = needs_no_trial(command->value) ? command_lease_owner(command) : 0;
+  enum consul_outcome outcome = decide(state, index, token, op, &entry, &changes);
   if (outcome != OUTCOME_OK || entry.modified != 0 || op->verb == VERB_GET_OR_EMPTY)
     add_result(sm, sm->parts.position, outcome, entry, consul_verb_returns_value(op->verb));
   if (changes && entry.modified == 0) {
@@ -316,13 +322,6 @@ static bool execute_op(struct kvsm *sm, uint64_t index, const struct command *co
       sessions_set_marks(&state->sessions, op->key, entry.marks);
   }
   return outcome == OUTCOME_OK;
-}
-
-/* Returns whether the transaction consists of one write that execute_op can refuse by itself. This saves the most
- * frequent command a second search for its key. */
-static bool needs_no_trial(struct bytes ops) {
-  struct consul_op op;
-  return consul_next_op(&ops, &op) && ops.len == 0 && consul_verb_writes(op.verb) && op.verb != VERB_LOCK;
 }
 
 static bool can_take_parts(const struct kvsm_state *state, struct bytes ops) {

@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/encoding.h"
+#include "kvsm/deletions.h"
 #include "kvsm/kvsm_state.h"
 #include "kvsm/snapshot_format.h"
 #include "types/json.h"
@@ -156,6 +157,7 @@ enum phase {
   PHASE_LEASES,
   PHASE_SESSIONS,
   PHASE_DELAYS,
+  PHASE_DELETIONS,
   PHASE_ENTRIES,
   PHASE_CLIENTS,
   PHASE_COMPLETE
@@ -247,6 +249,16 @@ static bool take_members(struct kvsm_restore *restore, struct line *line) {
   return valid;
 }
 
+static bool take_indices(struct kvsm_state *state, struct line *line) {
+  uint64_t since, changed;
+  if (!line_take_text(line, ",\"since\":") || !line_take_number(line, state->last_applied, &since) || since == 0 ||
+      !line_take_text(line, ",\"sessions_index\":") || !line_take_number(line, state->last_applied, &changed) ||
+      changed < since)
+    return false;
+  sessions_set_indices(&state->sessions, since, changed);
+  return true;
+}
+
 static const char no_line_end[] = "expected the end of the line after the last field";
 
 static const char *read_header(struct kvsm_restore *restore, struct line *line) {
@@ -269,6 +281,8 @@ static const char *read_header(struct kvsm_restore *restore, struct line *line) 
   if (level > COMMAND_LEVEL) return "level: unknown to this version";
   if (!take_members(restore, line))
     return "members: expected a cluster, an index, and 1 to 16 valid members, sorted by id, with at least one voter";
+  if (level >= CHANGE_INDEX_LEVEL && !take_indices(restore->state, line))
+    return "since, sessions_index: expected two numbers in this order, from 1 to the last_index of the header";
   if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
   restore->phase = PHASE_TOKENS;
   return NULL;
@@ -370,9 +384,10 @@ static const char *read_session(struct kvsm_restore *restore, struct line *line)
       session.created == 0)
     return "created: expected a number from 1 to the last_index of the header";
   if (!line_take_text(line, ",\"deadline_ms\":") || !line_take_number(line, INT64_MAX, &session.deadline_ms) ||
-      session.deadline_ms == 0)
+      (session.deadline_ms == 0 && state->level < CONSUL_LIMITS_LEVEL))
     return "deadline_ms: expected a positive number";
   if (!line_take_text(line, ",\"ttl_ms\":") || !line_take_number(line, SESSION_TTL_MS_MAX, &session.ttl_ms) ||
+      (session.ttl_ms == 0) != (session.deadline_ms == 0) ||
       session.deadline_ms > state->leases.time_ms + SESSION_TTL_FACTOR * session.ttl_ms)
     return "ttl_ms: expected at most 86400000, and at least half of the time until deadline_ms";
   if (!line_take_text(line, ",\"delay_ms\":") || !line_take_number(line, INT64_MAX, &session.delay_ms))
@@ -403,6 +418,40 @@ static const char *read_delay(struct kvsm_restore *restore, struct line *line) {
     return "until_ms: expected a positive number, at most 60000 after time_ms";
   if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
   sessions_set_delay(&state->sessions, key, until_ms);
+  return NULL;
+}
+
+/* Reads one end of a range of deleted keys, with its quotes. */
+static bool take_deleted_key(struct line *line, struct buffer *scratch, struct bytes *out) {
+  struct bytes text;
+  if (!line_take_text(line, "\"")) return false;
+  text = bytes_make(line->at, (size_t)(skip_plain(line->at, line->end) - line->at));
+  line->at += text.len;
+  buffer_clear(scratch);
+  if (!line_take_text(line, "\"") || base64_decode(text, scratch) != STATUS_OK) return false;
+  *out = buffer_view(scratch);
+  return out->len > 0 && out->len <= DELETION_KEY_BYTES;
+}
+
+static const char *read_deletion(struct kvsm_restore *restore, struct line *line) {
+  struct sessions *sessions = &restore->state->sessions;
+  const struct kvmap *ranges = sessions->maps[SESSIONS_DELETIONS];
+  struct deletion range;
+  if (restore->phase > PHASE_DELETIONS || sessions->since == 0 || kvmap_count(ranges) == DELETIONS_MAX)
+    return "deletion: expected at most 4096 deletions before the first key, and none below level 6";
+  restore->phase = PHASE_DELETIONS;
+  if (!take_deleted_key(line, &restore->key, &range.last))
+    return "deletion: expected the base64 form of 1 to 256 bytes";
+  range.first = range.last;
+  if (line_take_text(line, ",\"from\":") &&
+      (!take_deleted_key(line, &restore->value, &range.first) || bytes_compare(range.first, range.last) >= 0))
+    return "from: expected the base64 form of a smaller key";
+  if (!is_next(ranges, range.first)) return "deletion: expected greater keys than in the previous line";
+  if (!line_take_text(line, ",\"index\":") || !line_take_number(line, restore->state->last_applied, &range.index) ||
+      range.index <= sessions->since)
+    return "index: expected a number above `since`, up to the last_index of the header";
+  if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
+  deletions_put(sessions, &range);
   return NULL;
 }
 
@@ -649,6 +698,7 @@ static const char *read_line(struct kvsm_restore *restore, struct bytes text) {
   if (line_take_text(&line, "{\"lease\":")) return read_lease(restore, &line);
   if (line_take_text(&line, "{\"session\":")) return read_session(restore, &line);
   if (line_take_text(&line, "{\"delayed\":")) return read_delay(restore, &line);
+  if (line_take_text(&line, "{\"deletion\":")) return read_deletion(restore, &line);
   if (line_take_text(&line, "{\"time_ms\":")) return read_time(restore, &line);
   if (line_take_text(&line, "{\"tokens_index\":")) return read_tokens(restore, &line);
   if (line_take_text(&line, "{\"client_id\":")) return read_client(restore, &line);

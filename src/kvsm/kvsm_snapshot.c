@@ -3,6 +3,7 @@
 #include <stdio.h>
 
 #include "base/encoding.h"
+#include "kvsm/deletions.h"
 #include "kvsm/kvsm_state.h"
 #include "kvsm/snapshot_format.h"
 #include "types/json.h"
@@ -45,7 +46,12 @@ static void append_header(struct buffer *out, const struct kvsm_snapshot *snapsh
     buffer_append_text(out, member_role_name(member->role));
     buffer_append_text(out, "\"}");
   }
-  buffer_append_text(out, "]}\n");
+  buffer_append_byte(out, ']');
+  if (snapshot->sessions.since != 0) {
+    append_number(out, ",\"since\":", snapshot->sessions.since);
+    append_number(out, ",\"sessions_index\":", snapshot->sessions.changed);
+  }
+  buffer_append_text(out, "}\n");
 }
 
 static void append_tokens_and_time(struct buffer *out, const struct kvsm_snapshot *snapshot) {
@@ -83,6 +89,17 @@ static void append_session(struct buffer *out, const struct session *session) {
   append_string(out, ",\"node\":", session->node);
   if (session->owner != 0) append_number(out, ",\"token\":", session->owner);
   if (session->deletes_keys) buffer_append_text(out, deletes_keys);
+  buffer_append_text(out, "}\n");
+}
+
+static void append_deletion(struct buffer *out, const struct deletion *range) {
+  buffer_append_text(out, "{\"deletion\":\"");
+  base64_encode(range->last, out);
+  if (!bytes_equal(range->first, range->last)) {
+    buffer_append_text(out, "\",\"from\":\"");
+    base64_encode(range->first, out);
+  }
+  append_number(out, "\",\"index\":", range->index);
   buffer_append_text(out, "}\n");
 }
 
@@ -233,6 +250,7 @@ static bool append_line(struct kvsm_writer *writer, struct buffer *out) {
   struct bytes key, value;
   struct lease lease;
   struct session session;
+  struct deletion range;
   uint64_t id, until_ms;
   switch (writer->next) {
   case KVSM_WRITE_HEADER:
@@ -263,6 +281,14 @@ static bool append_line(struct kvsm_writer *writer, struct buffer *out) {
       append_string(out, "{\"delayed\":", key);
       append_number(out, ",\"until_ms\":", until_ms);
       buffer_append_text(out, "}\n");
+      return true;
+    }
+    sessions_snapshot_seek(&snapshot->sessions, SESSIONS_DELETIONS, bytes_make(NULL, 0), &writer->cursor);
+    writer->next = KVSM_WRITE_DELETIONS;
+    return true;
+  case KVSM_WRITE_DELETIONS:
+    if (deletions_next(&writer->cursor, &range)) {
+      append_deletion(out, &range);
       return true;
     }
     kvmap_snapshot_seek(snapshot->entries, bytes_make(NULL, 0), &writer->cursor);

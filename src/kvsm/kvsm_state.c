@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/ending.h"
+#include "kvsm/rights.h"
 #include "kvsm/snapshot_size.h"
 
 static bool has_lease_ms(enum client_reply reply) {
@@ -85,6 +86,7 @@ void kvsm_state_destroy(struct kvsm_state *state) {
   leases_deinit(&state->leases);
   sessions_deinit(&state->sessions);
   buffer_deinit(&state->tokens);
+  buffer_deinit(&state->tokens_by_number);
   free(state);
 }
 
@@ -191,6 +193,7 @@ void kvsm_state_set_tokens(struct kvsm_state *state, uint64_t index, struct byte
   buffer_clear(&state->tokens);
   buffer_append_bytes(&state->tokens, list);
   state->tokens_index = index;
+  rights_index_tokens(state);
   hash128_add(&state->rest_digest, tokens_hash(state));
 }
 

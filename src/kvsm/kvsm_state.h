@@ -10,7 +10,7 @@
  *   the level     u32                                                  seed: 4 << 32
  *   the leases    see kvsm/leases.h                                    seeds: 5 << 32 to 7 << 32
  *   the tokens    u64 tokens_index, the encoded list (types/tokens.h)  seed: 8 << 32
- *   the sessions  see kvsm/sessions.h                                  seeds: 9 << 32 to 11 << 32
+ *   the sessions  see kvsm/sessions.h                                  seeds: 9 << 32 to 13 << 32
  * The seed distinguishes the tables, and marks the end of the key. The digest is a sum so that it does not depend on
  * the order of the entries, and can be updated for a single entry. When this definition changes, KVSM_DIGEST_VERSION
  * must change, too. */
@@ -98,16 +98,17 @@ struct kvsm_state {
   struct kvmap *by_index;
   struct leases leases;
   struct sessions sessions;
-  uint64_t sessions_index;    /* see kvsm_sessions_index; not part of the replicated state */
-  struct hash128 keys_digest; /* digest of `entries` */
-  struct hash128 rest_digest; /* digest of `clients`, `members`, `level` and `tokens` */
-  uint64_t string_bytes;      /* size of the strings of `entries` and `clients` in a snapshot (snapshot_size.h) */
-  struct members members;     /* the configuration of the cluster; cluster 0: none yet */
-  uint64_t members_index;     /* log index of the command that last set `members`; 0: none */
-  struct buffer tokens;       /* the encoded list of access tokens (types/tokens.h) */
-  uint64_t tokens_index;      /* log index of the command that last set `tokens`; 0: none */
-  uint32_t level;             /* level of the commands that the cluster uses; 1 at first */
+  struct hash128 keys_digest;     /* digest of `entries` */
+  struct hash128 rest_digest;     /* digest of `clients`, `members`, `level` and `tokens` */
+  uint64_t string_bytes;          /* size of the strings of `entries` and `clients` in a snapshot (snapshot_size.h) */
+  struct members members;         /* the configuration of the cluster; cluster 0: none yet */
+  uint64_t members_index;         /* log index of the command that last set `members`; 0: none */
+  struct buffer tokens;           /* the encoded list of access tokens (types/tokens.h) */
+  struct buffer tokens_by_number; /* struct token: views of `tokens`, sorted by their numbers */
+  uint64_t tokens_index;          /* log index of the command that last set `tokens`; 0: none */
+  uint32_t level;                 /* level of the commands that the cluster uses; 1 at first */
   uint64_t last_applied;
+  uint64_t applying;        /* log index of the command that is being applied */
   bool lacks_keys;          /* see kvsm_restore_skip_keys */
   uint64_t skipped_keys;    /* the keys that it lacks, so that its figures are those of the whole state */
   uint64_t skipped_bytes;   /* their size in kvmap_bytes */

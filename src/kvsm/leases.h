@@ -11,8 +11,7 @@
  * If the key is only written without its lease, the guests must not be lost. So a lease with guests continues as an
  * ordinary lease, in which the mark of a guest has no effect. A lease without other keys ends.
  *
- * A lease can belong to an access token. Commands with a different token treat the lease as nonexistent
- * (command_lease_owner).
+ * A lease can belong to an access token. kvsm/rights.h says which tokens may use it.
  *
  * The digest is the sum modulo 2^128 of XXH3-128 over
  *   each lease             u64 lease, big endian; its record     seed: 5 << 32 | 8

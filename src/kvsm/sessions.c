@@ -3,7 +3,7 @@
 #include "base/check.h"
 #include "types/json.h"
 
-enum { FIRST_SEED = 9, MARKS_BYTES = 16 + SESSION_ID_BYTES, TIME_BYTES = 8 };
+enum { FIRST_SEED = 9, INDICES_SEED = 13, MARKS_BYTES = 16 + SESSION_ID_BYTES, TIME_BYTES = 8 };
 
 static const struct bytes no_bytes;
 
@@ -31,8 +31,7 @@ static uint64_t string_bytes(enum session_map map, struct bytes key, struct byte
   return json_text_bytes(session.name) + json_text_bytes(session.node) + json_text_bytes(session.ttl_text);
 }
 
-/* Changes an entry of a stored map, and updates the digest. An empty value deletes the entry. */
-static void store(struct sessions *sessions, enum session_map map, struct bytes key, struct bytes value) {
+void sessions_store(struct sessions *sessions, enum session_map map, struct bytes key, struct bytes value) {
   struct kvmap_cursor cursor;
   struct bytes old;
   if (kvmap_find(sessions->maps[map], key, &cursor, &old)) {
@@ -46,6 +45,20 @@ static void store(struct sessions *sessions, enum session_map map, struct bytes 
   } else if (cursor.found) {
     kvmap_delete_at(sessions->maps[map], &cursor);
   }
+}
+
+static struct hash128 indices_hash(const struct sessions *sessions) {
+  uint8_t encoded[16];
+  if (sessions->since == 0) return (struct hash128){0};
+  le_store(le_store(encoded, sessions->since, 8), sessions->changed, 8);
+  return hash128_of(bytes_make(encoded, sizeof encoded), (uint64_t)INDICES_SEED << 32);
+}
+
+void sessions_set_indices(struct sessions *sessions, uint64_t since, uint64_t changed) {
+  hash128_sub(&sessions->digest, indices_hash(sessions));
+  sessions->since = since;
+  sessions->changed = changed;
+  hash128_add(&sessions->digest, indices_hash(sessions));
 }
 
 /* ---- timers ---- */
@@ -115,7 +128,7 @@ void sessions_put(struct sessions *sessions, const struct session *session) {
   move_timer(sessions, false, id, old.deadline_ms, session->deadline_ms);
   buffer_clear(&sessions->record);
   session_encode(session, &sessions->record);
-  store(sessions, SESSIONS_BY_ID, id, buffer_view(&sessions->record));
+  sessions_store(sessions, SESSIONS_BY_ID, id, buffer_view(&sessions->record));
 }
 
 void sessions_remove(struct sessions *sessions, struct session_id id) {
@@ -123,7 +136,7 @@ void sessions_remove(struct sessions *sessions, struct session_id id) {
   struct bytes key;
   CHECK(sessions_find(sessions, id, &session) && !sessions_first_key(sessions, id, &key));
   move_timer(sessions, false, id_bytes(&id), session.deadline_ms, 0);
-  store(sessions, SESSIONS_BY_ID, id_bytes(&id), no_bytes);
+  sessions_store(sessions, SESSIONS_BY_ID, id_bytes(&id), no_bytes);
 }
 
 bool sessions_first_key(const struct sessions *sessions, struct session_id id, struct bytes *key) {
@@ -166,7 +179,7 @@ static void change_marks(struct sessions *sessions, struct bytes key, struct key
   }
   memcpy(le_store(le_store(encoded, marks.flags, 8), marks.lock_index, 8), marks.holder.bytes, SESSION_ID_BYTES);
   bool is_unmarked = key_marks_equal(marks, (struct key_marks){0});
-  store(sessions, SESSIONS_MARKS, key, is_unmarked ? no_bytes : bytes_make(encoded, sizeof encoded));
+  sessions_store(sessions, SESSIONS_MARKS, key, is_unmarked ? no_bytes : bytes_make(encoded, sizeof encoded));
 }
 
 void sessions_set_marks(struct sessions *sessions, struct bytes key, struct key_marks marks) {
@@ -190,13 +203,13 @@ void sessions_set_delay(struct sessions *sessions, struct bytes key, uint64_t un
   uint8_t encoded[TIME_BYTES];
   le_store(encoded, until_ms, TIME_BYTES);
   move_timer(sessions, true, key, sessions_delay(sessions, key), until_ms);
-  store(sessions, SESSIONS_DELAYS, key, until_ms == 0 ? no_bytes : bytes_make(encoded, sizeof encoded));
+  sessions_store(sessions, SESSIONS_DELAYS, key, until_ms == 0 ? no_bytes : bytes_make(encoded, sizeof encoded));
 }
 
 /* ---- snapshots ---- */
 
 struct sessions_snapshot sessions_snapshot_take(struct sessions *sessions) {
-  struct sessions_snapshot snapshot = {{NULL}};
+  struct sessions_snapshot snapshot = {.since = sessions->since, .changed = sessions->changed};
   for (int i = 0; i < SESSION_STORED_MAPS; i++)
     if (kvmap_count(sessions->maps[i]) > 0) snapshot.maps[i] = kvmap_snapshot_take(sessions->maps[i]);
   return snapshot;

@@ -1,7 +1,8 @@
 /* The part of the state that Consul's API adds: sessions, the marks of keys, and lock delays.
  *
  * A SESSION has a deadline in cluster time, as a lease has (kvsm/leases.h), and one of the OP_TIME commands after the
- * deadline ends it. Unlike a lease, a session does not own its keys: it HOLDS them, and any client can still write or
+ * deadline ends it. A session without a TTL has no deadline.
+ * Unlike a lease, a session does not own its keys: it HOLDS them, and any client can still write or
  * delete them. The MARKS of a key are its flags, its lock counter and its holder. Only keys with a mark that is not 0
  * have an entry here. When a session ends, each key that it held gets a LOCK DELAY: a time until which nobody can lock
  * the key, even if the key is deleted. So the old holder has time to notice that it has lost its lock.
@@ -10,6 +11,8 @@
  *   each session     its id; its encoding (types/consul.h)                     seed:  9 << 32 | 16
  *   each marked key  the key; u64 flags, u64 lock_index, 16 bytes holder       seed: 10 << 32 | length of the key
  *   each lock delay  the key; u64 until_ms                                     seed: 11 << 32 | length of the key
+ *   each deletion    its entry (kvsm/deletions.c)                              seed: 12 << 32 | length of the key
+ *   the indices      u64 since, u64 changed; only if `since` is not 0          seed: 13 << 32
  * So a state that uses none of them has the same digest as in versions without sessions. Only the files of kvsm use
  * this header. The state machine calls these functions with its mutex held. */
 #ifndef KV_KVSM_SESSIONS_H
@@ -20,17 +23,21 @@
 #include "types/consul.h"
 
 enum session_map {
-  SESSIONS_BY_ID,  /* maps an id to the encoded session */
-  SESSIONS_MARKS,  /* maps a key to its marks */
-  SESSIONS_DELAYS, /* maps a key to the end of its lock delay */
-  SESSIONS_KEYS,   /* set of (holder, key); derived from SESSIONS_MARKS */
-  SESSIONS_TIMERS, /* set of (deadline_ms in big endian, u8 is_delay, id or key); derived from BY_ID and DELAYS */
+  SESSIONS_BY_ID,     /* maps an id to the encoded session */
+  SESSIONS_MARKS,     /* maps a key to its marks */
+  SESSIONS_DELAYS,    /* maps a key to the end of its lock delay */
+  SESSIONS_DELETIONS, /* see kvsm/deletions.h */
+  SESSIONS_KEYS,      /* set of (holder, key); derived from SESSIONS_MARKS */
+  SESSIONS_TIMERS,    /* set of (deadline_ms in big endian, u8 is_delay, id or key); derived from BY_ID and DELAYS */
   SESSION_MAPS
 };
 enum { SESSION_STORED_MAPS = SESSIONS_KEYS }; /* number of maps that are not derived */
 
 struct sessions {
   struct kvmap *maps[SESSION_MAPS];
+  uint64_t since; /* log index at which the cluster reached CHANGE_INDEX_LEVEL; 0: it has not */
+  /* An index after which no session was created or has ended. It is replicated only if `since` is not 0. */
+  uint64_t changed;
   struct hash128 digest;
   uint64_t string_bytes; /* size of the strings of all sessions and lock delays in a snapshot (snapshot_size.h) */
   struct buffer key;     /* scratch */
@@ -39,6 +46,9 @@ struct sessions {
 
 void sessions_init(struct sessions *sessions);
 void sessions_deinit(struct sessions *sessions);
+/* Changes an entry of a stored map, and updates the digest. An empty value deletes the entry. */
+void sessions_store(struct sessions *sessions, enum session_map map, struct bytes key, struct bytes value);
+void sessions_set_indices(struct sessions *sessions, uint64_t since, uint64_t changed);
 
 /* Finds a session. Its texts are borrowed until the session changes. */
 bool sessions_find(const struct sessions *sessions, struct session_id id, struct session *out);
@@ -76,6 +86,8 @@ uint64_t sessions_count_due(const struct sessions *sessions, uint64_t time_ms, u
 
 struct sessions_snapshot {
   struct kvmap_snapshot *maps[SESSION_STORED_MAPS]; /* NULL: the map is empty */
+  uint64_t since;
+  uint64_t changed;
 };
 struct sessions_snapshot sessions_snapshot_take(struct sessions *sessions);
 void sessions_snapshot_release(struct sessions *sessions, const struct sessions_snapshot *snapshot);

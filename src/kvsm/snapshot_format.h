@@ -9,6 +9,7 @@
  *   {"session":"UUID","created":N,"deadline_ms":N,"ttl_ms":N,   one line per session, in the order of the ids
  *    "delay_ms":N,"ttl":"..","name":"..","node":".."}
  *   {"delayed":"..","until_ms":N}                               one per key with a lock delay, in byte order
+ *   {"deletion":"BASE64","from":"BASE64","index":N}             one per range of deleted keys, in byte order
  *   {"key":"..","value":"..","created":N,"modified":N}          one per key, in byte order
  *   {"client_id":"..","last_seq":N,"last_index":N,"reply":R}    one per client, in byte order
  *   {"keys":N,"clients":N,"last_index":N,"digest":"32 hex digits"}
@@ -20,6 +21,9 @@
  * The clients are sorted by their encoded key (client_key_encode). kvsm_state.h defines the digest.
  *
  * Optional fields:
+ *   - From level 6 on, the header ends with "since":N,"sessions_index":N (struct sessions).
+ *   - "deletion" is the last key of a range (kvsm/deletions.h), and "from" its first key, unless that is the same.
+ *   - A session without a TTL has 0 as deadline_ms and ttl_ms.
  *   - If a client has an access token, "token":N follows its client_id.
  *   - If a lease belongs to an access token, "token":N follows its ttl_ms.
  *   - If a lease ends with its last key, the last field of its line is "ends_with_keys":true.

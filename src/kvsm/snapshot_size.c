@@ -4,7 +4,7 @@
 
 /* The longest forms of the lines in snapshot_format.h, without their strings, log indexes and deadlines. */
 enum {
-  FRAME_BYTES = 400,  /* the header, the lines of the tokens and of the time, and the last line */
+  FRAME_BYTES = 470,  /* the header, the lines of the tokens and of the time, and the last line */
   MEMBER_BYTES = 150, /* a member in the header */
   KEY_LINE_BYTES = 45,
   KEY_LEASE_BYTES = 25, /* the field "lease" of a key */
@@ -13,6 +13,8 @@ enum {
   LEASE_LINE_BYTES = 96,
   SESSION_LINE_BYTES = 190,
   DELAY_LINE_BYTES = 47,
+  DELETION_LINE_BYTES =
+      34, /* its entry in the map has 8 more bytes than its keys, which covers the padding of Base64 */
   CLIENT_LINE_BYTES = 190
 };
 
@@ -46,5 +48,6 @@ uint64_t snapshot_size_max(const struct kvsm_state *state) {
   bytes += kvmap_count(sessions->maps[SESSIONS_BY_ID]) * (SESSION_LINE_BYTES + time + 2 * index);
   bytes += kvmap_count(sessions->maps[SESSIONS_MARKS]) * MARKS_BYTES;
   bytes += kvmap_count(sessions->maps[SESSIONS_DELAYS]) * DELAY_LINE_BYTES;
-  return bytes;
+  const struct kvmap *deletions = sessions->maps[SESSIONS_DELETIONS];
+  return bytes + kvmap_count(deletions) * (DELETION_LINE_BYTES + index) + kvmap_bytes(deletions) * 4 / 3;
 }

@@ -483,11 +483,20 @@ uint64_t command_leases_max(struct bytes encoded) {
   return bytes_take(&encoded, is_mput ? 8 : 1, &skipped) && bytes_take_le(&encoded, 4, &items_count) ? items_count : 0;
 }
 
+static uint64_t consul_level(enum op_type op, struct bytes operands) {
+  struct bytes value;
+  struct session session;
+  if (!take_counted(&operands, &value)) return SESSIONS_LEVEL;
+  if (op == OP_CONSUL_TXN && consul_ops_count(value) > CONSUL_OPS_OF_LEVEL_5) return CONSUL_LIMITS_LEVEL;
+  return op == OP_SESSION_CREATE && session_decode(value, &session) && session.ttl_ms == 0 ? CONSUL_LIMITS_LEVEL
+                                                                                           : SESSIONS_LEVEL;
+}
+
 uint64_t command_level(struct bytes encoded) {
   struct command command = {0};
   if (!take_head(&encoded, &command)) return 1;
   if (command.op == OP_LEVEL && take_level(&encoded, &command.level)) return command.level;
-  if (op_is_consul(command.op)) return SESSIONS_LEVEL;
+  if (op_is_consul(command.op)) return consul_level(command.op, encoded);
   if (command.op == OP_ADD || is_txn_with(HAS_ADDS, command.op, encoded)) return ADD_LEVEL;
   if (command.fingerprint.hash != 0) return FINGERPRINT_LEVEL;
   if (command.op == OP_MEMBERS && command.client_id.len > 0) return MEMBERS_SEQ_LEVEL;

@@ -39,6 +39,7 @@
  *             session_create   u32 n, session
  *             session_renew    u32 16, id
  *             session_destroy  u32 16, id
+ * A consul_txn with more than 64 operations and a session_create without a TTL need level 6.
  * Additions to counters need level 5, too. An addition is i64 by   i64 min   i64 max:
  *             add              u64 ttl_ms   u32 n, key   u32 24, addition
  *             txn with the flag 4, has_adds. The value of each item TXN_ADD is an addition.
@@ -90,6 +91,9 @@ static inline bool op_is_consul(enum op_type op) {
  * (spec/kvsm/level_*_spec.lua). */
 enum { COMMAND_LEVEL = 6 };
 enum {
+  SHARED_USE_LEVEL = 6,      /* the command level from which its keys decide who may use a lease (kvsm/rights.h) */
+  CHANGE_INDEX_LEVEL = 6,    /* the command level from which the state records deletions (kvsm/deletions.h) */
+  CONSUL_LIMITS_LEVEL = 6,   /* the command level for more than 64 operations, and for a session without a TTL */
   MEMBERS_SEQ_LEVEL = 3,     /* the command level that an OP_MEMBERS with a client_id needs */
   FINGERPRINT_LEVEL = 4,     /* the command level that a command with a fingerprint needs */
   LEASE_GUESTS_LEVEL = 4,    /* the command level from which a lease can have guests (kvsm/leases.h) */
@@ -136,6 +140,9 @@ bool condition_is_true(struct condition condition, struct bytes expected, uint64
 #define LEASE_FURTHER (UINT64_C(1) << 52)
 #define LEASE_STEP    (UINT64_C(1) << 17) /* lease numbers reserved per log entry; more than BATCH_ITEMS_MAX */
 enum { LEASE_TTL_MS_MIN = 500, ELAPSED_MS_MAX = 1000 };
+#define LEASE_IS_FOREIGN                                                                                               \
+  "lease: was not granted to this token, or has keys that this token may not write; use a token that may write all "   \
+  "its keys, or an admin token"
 #define LEASE_TTL_MS_MAX     (UINT64_C(10) * 365 * 24 * 3600 * 1000)
 #define LEASED_KEY_BYTES_MAX (KEY_BYTES_CAP - 8) /* maximum size of a key with a lease; see kvsm/leases.h */
 
@@ -181,8 +188,8 @@ struct command {
   uint64_t limit;       /* delete_prefix: maximum number of keys to delete, 1 to SCAN_LIMIT_MAX */
 };
 
-/* Returns the token that owns any lease that the command grants. The command can access only the leases of this token.
- * If the result is 0, new leases belong to no token, and the command can access all leases. */
+/* Returns the token that owns any lease that the command grants. kvsm/rights.h says which leases this token can use.
+ * If the result is 0, new leases belong to no token, and the command can use all leases. */
 static inline uint64_t command_lease_owner(const struct command *command) {
   return command->is_admin ? 0 : command->token;
 }

@@ -89,7 +89,8 @@ static bool is_short_text(struct bytes text) {
 
 const char *session_validate(const struct session *session) {
   if (!session_id_is_set(session->id)) return "ID: must not be 0";
-  if (session->ttl_ms < SESSION_TTL_MS_MIN || session->ttl_ms > SESSION_TTL_MS_MAX) return "TTL: expected 10s to 24h";
+  if ((session->ttl_ms != 0 && session->ttl_ms < SESSION_TTL_MS_MIN) || session->ttl_ms > SESSION_TTL_MS_MAX)
+    return "TTL: expected 10s to 24h";
   if (session->delay_ms > LEASE_TTL_MS_MAX) return "LockDelay: expected at most 10 years";
   if (!is_short_text(session->name)) return "Name: expected at most 16384 bytes of UTF-8";
   if (!is_short_text(session->node)) return "Node: expected at most 16384 bytes of UTF-8";
@@ -147,17 +148,21 @@ bool consul_next_op(struct bytes *ops, struct consul_op *out) {
   return true;
 }
 
-bool consul_ops_decode(struct bytes ops) {
+uint32_t consul_ops_count(struct bytes ops) {
   struct consul_op op;
   uint32_t count = 0;
   while (count < CONSUL_OPS_MAX && consul_next_op(&ops, &op))
     count++;
-  return count > 0 && ops.len == 0;
+  return ops.len == 0 ? count : 0;
+}
+
+bool consul_ops_decode(struct bytes ops) {
+  return consul_ops_count(ops) > 0;
 }
 
 const char *consul_ops_validate(struct bytes ops) {
   struct consul_op op;
-  if (!consul_ops_decode(ops)) return "value: expected 1 to 64 encoded operations";
+  if (!consul_ops_decode(ops)) return "value: expected 1 to 128 encoded operations";
   while (consul_next_op(&ops, &op)) {
     const char *fault = op.key.len == 0 && consul_verb_takes_prefix(op.verb) ? NULL : key_validate(op.key);
     if (fault != NULL) return fault;

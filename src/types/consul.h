@@ -25,7 +25,9 @@ enum {
   LOCKED_KEY_BYTES_MAX = KEY_BYTES_CAP - SESSION_ID_BYTES /* see kvsm/sessions.h */
 };
 
-#define SESSION_IS_FOREIGN "session: was not created by this token; use the token that created it, or an admin token"
+#define SESSION_IS_FOREIGN                                                                                             \
+  "session: was not created by this token, or holds keys that this token may not write; use a token that may write "   \
+  "all its keys, or an admin token"
 
 /* No session has the id that consists of zeros. */
 struct session_id {
@@ -48,11 +50,11 @@ struct session {
   struct session_id id;
   /* The state machine sets these three fields. They are 0 in a command. */
   uint64_t created;     /* log index of the command that created the session */
-  uint64_t deadline_ms; /* in cluster time */
+  uint64_t deadline_ms; /* in cluster time; 0 without a TTL */
   uint64_t owner;       /* number of the access token that the session belongs to; 0: none */
-  uint64_t ttl_ms;
-  uint64_t delay_ms; /* for this time after the end of the session, nobody can lock the keys that it held */
-  bool deletes_keys; /* the end of the session deletes its keys; false: it releases them */
+  uint64_t ttl_ms;      /* 0: the session lives until it is destroyed */
+  uint64_t delay_ms;    /* for this time after the end of the session, nobody can lock the keys that it held */
+  bool deletes_keys;    /* the end of the session deletes its keys; false: it releases them */
   struct bytes name;
   struct bytes node;
   struct bytes ttl_text; /* the TTL as the client has written it */
@@ -90,7 +92,8 @@ struct consul_entry {
  * single write of /v1/kv is a transaction with one operation. */
 
 enum {
-  CONSUL_OPS_MAX = 64,
+  CONSUL_OPS_MAX = 128,
+  CONSUL_OPS_OF_LEVEL_5 = 64, /* more operations need CONSUL_LIMITS_LEVEL */
   /* Maximum size of the entries that a transaction reads. Each entry counts as its key, its value and
    * CONSUL_ENTRY_BYTES. */
   CONSUL_READ_BYTES_MAX = 8388608,
@@ -139,6 +142,8 @@ struct consul_op {
 void consul_append_op(struct buffer *ops, const struct consul_op *op);
 /* Removes the first operation from `ops`. Returns false at the end, and if the operation is malformed. */
 bool consul_next_op(struct bytes *ops, struct consul_op *out);
+/* Returns the number of operations; 0 if one is malformed, or if there are more than CONSUL_OPS_MAX. */
+uint32_t consul_ops_count(struct bytes ops);
 /* Returns whether `ops` consists of 1 to CONSUL_OPS_MAX well-formed operations. */
 bool consul_ops_decode(struct bytes ops);
 /* Returns NULL if all operations are valid, otherwise a static message that names the field. */
@@ -154,7 +159,7 @@ enum consul_outcome {
   OUTCOME_MISSING_SESSION,   /* the operation names no session */
   OUTCOME_MALFORMED_SESSION, /* the id is not a UUID */
   OUTCOME_NO_SESSION,        /* the session does not exist */
-  OUTCOME_FOREIGN_SESSION,   /* the session belongs to another access token */
+  OUTCOME_FOREIGN_SESSION,   /* the access token may not use the session */
   OUTCOME_TOO_LARGE          /* see CONSUL_READ_BYTES_MAX */
 };
 
