@@ -567,7 +567,11 @@ void raft_handle_append_reply(struct raft *raft, const struct raft_message *mess
   if (peer->start != message->start) restarted(raft, peer, message->start);
   /* A follower cannot acknowledge entries that the leader lacks, so indices above last_index are ignored. */
   bool possible = reply->match_index <= raft->last_index && reply->received_index <= raft->last_index;
+  bool was_behind = peer->match_index < raft->last_index;
   if (possible) advance(raft, peer, reply->match_index, reply->received_index);
+  /* The target of a transfer needs one sync for the entries and another one for its vote. Each gets a whole timeout. */
+  if (raft->transfer_to == message->from && was_behind && peer->match_index == raft->last_index)
+    raft->transfer_deadline_ms = raft->now_ms + raft->config.election_min_ms;
   if (!reply->success) handle_refusal(raft, peer, reply);
   if (peer->disk_full && peer->state == RAFT_PEER_REPLICATE) probe(raft, peer, peer->received_index + 1);
   replicate_if_ready(peer);

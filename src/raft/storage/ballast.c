@@ -28,7 +28,8 @@ static enum status write_piece(struct disk *disk, struct disk_file *file, uint64
   return status == STATUS_OK ? disk->ops->sync(disk, file, err) : status;
 }
 
-enum status ballast_fill(struct disk *disk, uint64_t segment_bytes, uint64_t *usable_bytes, struct error *err) {
+enum status ballast_fill(struct disk *disk, uint64_t segment_bytes, uint64_t *usable_bytes, uint64_t (*clock_us)(void),
+                         uint64_t limit_us, struct error *err) {
   const uint64_t piece = piece_bytes(segment_bytes), whole = PIECES * piece;
   struct disk_file *file;
   enum status status = disk->ops->open(disk, BALLAST_NAME, DISK_OPEN_WRITE, &file, err);
@@ -44,9 +45,12 @@ enum status ballast_fill(struct disk *disk, uint64_t segment_bytes, uint64_t *us
                   whole - size, *usable_bytes);
   struct prng prng;
   prng_init(&prng, *usable_bytes ^ size);
+  const uint64_t start_us = clock_us != NULL ? clock_us() : 0;
   for (; status == STATUS_OK && size < whole; size += piece) {
     status = write_piece(disk, file, size, (size_t)piece, &prng, err);
     *usable_bytes -= piece;
+    bool is_late = clock_us != NULL && clock_us() - start_us >= limit_us;
+    if (status == STATUS_OK && is_late && size + piece < whole) status = STATUS_TIMEOUT;
   }
   disk->ops->close(disk, file);
   return status;

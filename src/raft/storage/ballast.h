@@ -12,8 +12,10 @@
 #include "raft/storage/disk.h"
 
 /* Brings the ballast to its full size. Subtracts the added bytes from *usable_bytes. STATUS_DISK_FULL: this needs more
- * than *usable_bytes, or more than the disk has. */
-enum status ballast_fill(struct disk *disk, uint64_t segment_bytes, uint64_t *usable_bytes, struct error *err);
+ * than *usable_bytes, or more than the disk has. STATUS_TIMEOUT: the ballast is still short, because `clock_us` has
+ * advanced by `limit_us`. Without a clock (NULL), there is no limit. */
+enum status ballast_fill(struct disk *disk, uint64_t segment_bytes, uint64_t *usable_bytes, uint64_t (*clock_us)(void),
+                         uint64_t limit_us, struct error *err);
 /* Frees a little more than `bytes`, or the rest of the ballast. STATUS_DISK_FULL: nothing was freed, for example
  * because there is no ballast. Sets `err` only for other errors, so that it keeps the error that caused this call. */
 enum status ballast_release(struct disk *disk, uint64_t segment_bytes, uint64_t bytes, struct error *err);

@@ -257,7 +257,11 @@ static enum status run_retire(struct wal_spare_job *job, uint64_t *free_bytes) {
 
 static enum status run_fill(struct wal_spare_job *job, uint64_t *free_bytes) {
   uint64_t usable = without_reserve(job, *free_bytes);
-  enum status status = ballast_fill(job->disk, job->segment_bytes, &usable, &job->err);
+  /* On a slow disk, spares are made between the parts of the ballast. A starved log has nothing more urgent to do. */
+  uint64_t (*clock_us)(void) = job->starved ? NULL : job->stride.clock_us;
+  enum status status = ballast_fill(job->disk, job->segment_bytes, &usable, clock_us, RUN_US, &job->err);
+  job->is_partial = status == STATUS_TIMEOUT;
+  if (job->is_partial) status = STATUS_OK;
   *free_bytes = status == STATUS_OK ? job->reserve_bytes + usable : 0; /* the ballast has priority over spares */
   return status;
 }
@@ -452,6 +456,7 @@ enum status wal_segments_job_done(struct wal_segments *segments) {
     segments->discarded.bytes = 0;
     break;
   case WAL_FILL_BALLAST:
+    if (job->is_partial) break;
     segments->ballast = job->status == STATUS_OK ? WAL_BALLAST_WHOLE : WAL_BALLAST_SHORT;
     break;
   }

@@ -65,6 +65,7 @@ struct wal_spare_job {
   struct wal_spare discarded; /* a spare that has refused a batch, and is removed when the ballast is released */
   bool released;              /* the job has freed a part of the ballast */
   bool found_missing;         /* a file of the job was missing, so the job has made no spare */
+  bool is_partial;            /* the job has filled only a part of the ballast */
   struct wal_segment retired; /* an old segment to remove or reuse */
   bool reuse;                 /* the old segment can become a spare */
   struct wal_spare replaced;  /* a spare that is too small, and is replaced by the new one */
@@ -80,7 +81,7 @@ struct wal_spare_job {
 
 enum wal_ballast {
   WAL_BALLAST_WHOLE,     /* the ballast has its full size, or the disk needs none */
-  WAL_BALLAST_UNCHECKED, /* no job has looked at the ballast since the start */
+  WAL_BALLAST_UNCHECKED, /* no job has completed its work on the ballast since the start */
   WAL_BALLAST_SHORT
 };
 
