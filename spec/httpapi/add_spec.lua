@@ -67,4 +67,11 @@ describe("POST /kv/add", function()
     local results <const> = c:txn { ["then"] = { { add = "a", by = -4, max = 0 }, { add = "b" } } }.results
     assert.same({ "-4", "1" }, { results[1].value, results[2].value })
   end)
+
+  it("has the default operands also in a body that is decoded in steps", function()
+    local node <close> = http.node()
+    local c <close> = client.connect("127.0.0.1:" .. node.server:port())
+    local operations <const> = { { add = "a" }, { put = "large", value = ("v"):rep(100000) } }
+    assert.equal("1", c:txn { ["then"] = operations }.results[1].value)
+  end)
 end)

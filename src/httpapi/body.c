@@ -479,6 +479,7 @@ static void decode_json(struct request *request, struct bytes json, void (*then)
     struct large_body *large = xcalloc(1, sizeof *large);
     large->request = *request;
     large->request.body = &large->body;
+    body_clear(&large->body);
     large->then = then;
     begin_decoding(&large->decoder, &large->request);
     large->reader = json_reader_create(json, &json_object_events, &large->decoder.object);
