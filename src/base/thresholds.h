@@ -12,28 +12,30 @@
 #include "base/machine.h"
 
 /* ROW(NAME, production, least, most) */
-#define THRESHOLD_ROWS(ROW)                                                                                              \
-  /* How far from its end a counter of less than 64 bits starts; 0: at its beginning. See counter_start. */              \
-  ROW(COUNTER_HEADROOM, 0, 4, 1 << 10)                                                                                   \
-  /* The items or keys in one part of a command. Affects the state: an OP_TIME ends this many leases and keys. */        \
-  ROW(PART_ITEMS, 512, 8, 64)                                                                                            \
-  /* The work in the log of a leader that is not applied yet, above which it holds writes back (raft/pending_work.h). */ \
-  ROW(PENDING_WORK_MAX, 1 << 14, 1 << 5, 1 << 11)                                                                        \
-  /* The size of the entries in one AppendEntries. */                                                                    \
-  ROW(MESSAGE_BYTES_MAX, 1 << 20, 1 << 7, 1 << 16)                                                                       \
-  /* The size of the durable entries in memory; older ones are read from the disk. */                                    \
-  ROW(CACHE_BYTES, 64 << 20, 1 << 9, 1 << 16)                                                                            \
-  /* The pieces in which a snapshot is written, and sent to another member. */                                           \
-  ROW(INSTALL_BYTES, 1 << 18, 1 << 7, 1 << 13)                                                                           \
-  /* The bytes of a snapshot in flight: 50 MB/s at a round trip of 80 ms. Also the size of a state above which a node  \
-   * loads the keys of a received snapshot from its file (raft/snapshot/loader.h). */ \
-  ROW(INSTALL_WINDOW, 1 << 22, 1 << 7, 1 << 15)                                                                          \
-  /* The pieces in which a snapshot is loaded from its file. A piece fits into the processor's cache. */                 \
-  ROW(LOAD_PIECE_BYTES, 1 << 18, 1 << 8, 1 << 14)                                                                        \
-  /* The unsent output of a connection. At this size, reading pauses, and further responses wait for space. */           \
-  ROW(OUTPUT_BYTES_MAX, 1 << 22, 1 << 10, 1 << 17)                                                                       \
-  /* The pieces in which a spare segment is filled with zeros. */                                                        \
-  ROW(SPARE_PIECE_BYTES, 1 << 18, 1 << 13, 1 << 18)
+#define THRESHOLD_ROWS(ROW)                                                                                            \
+  /* How far from its end a counter of less than 64 bits starts; 0: at its beginning. See counter_start. */            \
+  ROW(COUNTER_HEADROOM, 0, 4, 1 << 10)                                                                                 \
+  /* The items or keys in one part of a command. Affects the state: an OP_TIME ends this many leases and keys. */      \
+  ROW(PART_ITEMS, 512, 8, 64)                                                                                          \
+  /* The unapplied work in the log of a leader, above which it holds writes back (raft/pending_work.h). */             \
+  ROW(PENDING_WORK_MAX, 1 << 14, 1 << 5, 1 << 11)                                                                      \
+  /* The size of the entries in one AppendEntries. */                                                                  \
+  ROW(MESSAGE_BYTES_MAX, 1 << 20, 1 << 7, 1 << 16)                                                                     \
+  /* The size of the durable entries in memory; older ones are read from the disk. */                                  \
+  ROW(CACHE_BYTES, 64 << 20, 1 << 9, 1 << 16)                                                                          \
+  /* The pieces in which a snapshot is written, and sent to another member. */                                         \
+  ROW(INSTALL_BYTES, 1 << 18, 1 << 7, 1 << 13)                                                                         \
+  /* The bytes of a snapshot in flight: 50 MB/s at a round trip of 80 ms. */                                           \
+  /* Also the size of a state above which a node loads a received snapshot from its file (raft/snapshot/loader.h). */  \
+  ROW(INSTALL_WINDOW, 1 << 22, 1 << 7, 1 << 15)                                                                        \
+  /* The steps in which a route decodes a large body, or makes a large response. At most HTTP_STEP_BYTES. */           \
+  ROW(STEP_BYTES, 1 << 16, 1 << 10, 1 << 13)                                                                           \
+  /* The pieces in which a snapshot is loaded from its file. A piece fits into the processor's cache. */               \
+  ROW(LOAD_PIECE_BYTES, 1 << 18, 1 << 8, 1 << 14)                                                                      \
+  /* The unsent output of a connection. At this size, reading pauses, and further responses wait for space. */         \
+  ROW(OUTPUT_BYTES_MAX, 1 << 22, 1 << 10, 1 << 17)                                                                     \
+  /* The pieces in which a spare segment is filled with zeros. */                                                      \
+  ROW(SPARE_PIECE_BYTES, 1 << 18, 1 << 9, 1 << 14)
 
 #define THRESHOLD_NAME(name, production, least, most) THRESHOLD_##name,
 enum threshold { THRESHOLD_ROWS(THRESHOLD_NAME) THRESHOLDS };

@@ -9,6 +9,7 @@
 #ifndef KV_HTTPAPI_API_H
 #define KV_HTTPAPI_API_H
 
+#include "base/thresholds.h"
 #include "distributedkv/gate.h"
 #include "httpapi/httpapi.h"
 #include "kvsm/kvmap.h"
@@ -235,6 +236,7 @@ struct api_schema {
 };
 extern const struct api_schema api_schemas[];
 
+#define API_STEP_BYTES ((size_t)threshold(THRESHOLD_STEP_BYTES))
 enum { API_VIEW_BYTES_MAX = 1 << 26 }; /* maximum size of the overwritten values that all views together keep */
 
 struct consul;

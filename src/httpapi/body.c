@@ -451,7 +451,7 @@ static void decode_step(void *context, const struct http_message *message) {
   struct large_body *large = context;
   struct request *request = &large->request;
   struct error why = {""};
-  if (message != NULL && json_reader_run(large->reader, HTTP_STEP_BYTES, &why) == JSON_MORE) {
+  if (message != NULL && json_reader_run(large->reader, API_STEP_BYTES, &why) == JSON_MORE) {
     http_exchange_yield(request->exchange, decode_step, large);
     return;
   }
@@ -475,7 +475,7 @@ struct bytes body_json_text(struct bytes sent) {
 static void decode_json(struct request *request, struct bytes json, void (*then)(struct request *request)) {
   struct decoder decoder;
   struct error why = {""};
-  if (json.len > HTTP_STEP_BYTES) {
+  if (json.len > API_STEP_BYTES) {
     struct large_body *large = xcalloc(1, sizeof *large);
     large->request = *request;
     large->request.body = &large->body;

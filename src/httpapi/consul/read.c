@@ -144,7 +144,7 @@ static bool next_session(struct reader *reader, struct buffer *out) {
 
 static enum http_next write_items(struct reader *reader, struct buffer *out) {
   enum subject subject = reader->params.subject;
-  for (size_t work_bytes = 0; out->len + work_bytes < HTTP_STEP_BYTES; work_bytes += ITEM_WORK_BYTES) {
+  for (size_t work_bytes = 0; out->len + work_bytes < API_STEP_BYTES; work_bytes += ITEM_WORK_BYTES) {
     if (reader->value.len > 0) {
       write_value_part(reader, out);
     } else if (!(reads_sessions(subject) ? next_session(reader, out) : next_key(reader, out))) {

@@ -184,7 +184,7 @@ static void read_step(void *context, const struct http_message *message) {
   struct request *request = &reader->request;
   struct consul *consul = request->api->consul;
   struct error why = {"the connection is closed"};
-  enum json_progress progress = message != NULL ? json_reader_run(reader->json, HTTP_STEP_BYTES, &why) : JSON_FAILED;
+  enum json_progress progress = message != NULL ? json_reader_run(reader->json, API_STEP_BYTES, &why) : JSON_FAILED;
   if (progress == JSON_MORE && !is_for_leader(reader)) {
     http_exchange_yield(request->exchange, read_step, reader);
     return;

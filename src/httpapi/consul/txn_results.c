@@ -160,7 +160,7 @@ static void begin_walk(struct txn_read *read) {
 static bool check_part(struct txn_read *read) {
   struct walk *walk = &read->walk;
   struct consul_entry entry;
-  for (size_t work_bytes = 0; work_bytes < HTTP_STEP_BYTES; work_bytes += VIEW_KEY_WORK_BYTES) {
+  for (size_t work_bytes = 0; work_bytes < API_STEP_BYTES; work_bytes += VIEW_KEY_WORK_BYTES) {
     if (!walk_next(walk, &entry)) return true;
     read->read_bytes += read_bytes_of(walk, &entry);
     bool is_too_large = read->read_bytes > CONSUL_READ_BYTES_MAX;
@@ -174,7 +174,7 @@ static bool check_part(struct txn_read *read) {
 }
 
 static enum http_next write_results(struct txn_read *read, struct buffer *out) {
-  while (out->len < HTTP_STEP_BYTES) {
+  while (out->len < API_STEP_BYTES) {
     if (read->value.len == 0) {
       if (!walk_next(&read->walk, &read->entry)) {
         buffer_append_text(out, RESULTS_END);

@@ -61,7 +61,7 @@ static enum http_next next_piece(void *context, struct buffer *out) {
   backup->is_paused = must_yield(backup);
   if (backup->is_paused) return HTTP_NEXT_LATER;
   backup->pieces++;
-  return kvsm_writer_next(&backup->writer, HTTP_STEP_BYTES, out) ? HTTP_NEXT_MORE : HTTP_NEXT_LAST;
+  return kvsm_writer_next(&backup->writer, API_STEP_BYTES, out) ? HTTP_NEXT_MORE : HTTP_NEXT_LAST;
 }
 
 static void end(void *context) {

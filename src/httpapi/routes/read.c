@@ -1,6 +1,6 @@
 /* The routes that read keys: GET /kv/{key}, GET /kv and POST /kv/mget.
  *
- * A response of up to HTTP_STEP_BYTES is built at once. A larger one is built in pieces while the client reads it. All
+ * A response of up to API_STEP_BYTES is built at once. A larger one is built in pieces while the client reads it. All
  * pieces come from one view of the state, so the whole response shows the state at one moment.
  *
  * A view keeps overwritten values in memory. When all views together keep more than API_VIEW_BYTES_MAX, the oldest
@@ -109,7 +109,7 @@ static enum http_next make_piece(struct pieces *pieces, struct buffer *out) {
   pieces->work_bytes = 0;
   if (pieces->start != NULL) buffer_append_text(out, pieces->start);
   pieces->start = NULL;
-  while (next == HTTP_NEXT_MORE && out->len < HTTP_STEP_BYTES && pieces->work_bytes < HTTP_STEP_BYTES) {
+  while (next == HTTP_NEXT_MORE && out->len < API_STEP_BYTES && pieces->work_bytes < API_STEP_BYTES) {
     if (pieces->in_value)
       write_value(pieces, out);
     else
@@ -246,7 +246,7 @@ static void finish_get(struct call *call, struct kvsm *state) {
   struct bytes value = buffer_view(&api->value);
   if (known.len > 0 && etags_include(known, versions.modified, true)) {
     http_exchange_reply(call->exchange, 304, NULL, headers, bytes_make(NULL, 0));
-  } else if (value.len >= HTTP_STEP_BYTES) {
+  } else if (value.len >= API_STEP_BYTES) {
     struct pieces pieces = {.api = api,
                             .view = kvsm_view_take(state),
                             .start = get->raw ? "" : "{\"ok\":true,",

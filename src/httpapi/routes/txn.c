@@ -70,7 +70,7 @@ static enum http_next write_piece(struct view_response *response, struct buffer 
   struct txn_read *read = (struct txn_read *)(void *)response;
   struct bytes rest = bytes_make(response->input.data + read->done_bytes, response->input.len - read->done_bytes);
   struct txn_item item;
-  for (size_t work_bytes = 0; out->len + work_bytes < HTTP_STEP_BYTES;) {
+  for (size_t work_bytes = 0; out->len + work_bytes < API_STEP_BYTES;) {
     bool has_item = txn_next_item(&rest, &item);
     if ((!has_item || item.part != TXN_IF) && !read->is_decided && !begin_body(read, out)) return HTTP_NEXT_LAST;
     if (!has_item) {

@@ -129,7 +129,7 @@ static bool write_record(struct watcher *watcher, const struct history_record *r
   for (;;) {
     struct bytes rest = bytes_make(changes.data + place->at, changes.len - place->at);
     if (!change_next(&rest, &change)) break;
-    if (out->len + *work_bytes >= HTTP_STEP_BYTES) return false;
+    if (out->len + *work_bytes >= API_STEP_BYTES) return false;
     *work_bytes += CHANGE_WORK_BYTES;
     if (filter_matches(watcher->filter, change.key)) {
       if (place->written == 0) begin_event(watcher, record->index, out);
@@ -394,7 +394,7 @@ enum watch_news watch_find_change(struct watcher *watcher) {
   if (!list_empty(&watcher->filter_link)) end_wait(watcher, watcher->api->watched_index);
   if (watcher->seen < history_start(history)) return WATCH_CHANGED;
   for (uint64_t number = history_find(history, watcher->seen); history_get(history, number, &record); number++) {
-    if (work_bytes >= HTTP_STEP_BYTES) return WATCH_UNDECIDED;
+    if (work_bytes >= API_STEP_BYTES) return WATCH_UNDECIDED;
     for (struct change change; change_next(&record.changes, &change); work_bytes += CHANGE_WORK_BYTES)
       if (filter_matches(watcher->filter, change.key)) return WATCH_CHANGED;
     watcher->seen = record.index;

@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/hash.h"
+#include "base/thresholds.h"
 #include "types/command.h"
 
 enum {
@@ -26,7 +27,8 @@ static void *resize_ring(void *ring, size_t item_bytes, size_t capacity, size_t 
 }
 
 void wal_entries_init(struct wal_entries *entries) {
-  *entries = (struct wal_entries){.cached_from = 1};
+  uint32_t batch = (uint32_t)counter_start(0, UINT32_MAX);
+  *entries = (struct wal_entries){.cached_from = 1, .first_batch = batch, .first_waiting = batch, .next_batch = batch};
 }
 
 static struct wal_batch *batch_at(const struct wal_entries *entries, uint32_t number) {

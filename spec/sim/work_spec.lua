@@ -1,0 +1,86 @@
+-- Tests the thresholds of simulated nodes, the time that their work takes, and the checks of this work.
+local sim = require "kvserver.sim"
+local sim_worlds = require "spec.support.sim_worlds"
+
+local KEYS <const> = 400
+
+-- Returns a node that has KEYS keys with the prefix "k".
+local function filled(config)
+  config.nodes, config.seed, config.byte_ns = 1, 1, 0
+  local world <const>, entries = sim.world(config), {}
+  sim_worlds.await_start(world)
+  for i = 1, KEYS do
+    entries[#entries + 1] = { key = "k" .. i, value = "v" }
+    if i % 20 == 0 then
+      assert.is_true(sim_worlds.ask(world, 1, { op = "mput", entries = entries }).ok)
+      entries = {}
+    end
+  end
+  return world
+end
+
+-- Deletes all keys with one command. Returns how many milliseconds this has taken.
+local function delete_all(world)
+  local start_ms <const> = world:now()
+  world:send({ method = "DELETE", target = "/kv?prefix=k", timeout_ms = 5000 }, 1)
+  world:run(5000, "response")
+  return world:now() - start_ms
+end
+
+describe("the thresholds of a simulation", function()
+  it("are drawn as powers of two from their whole ranges", function()
+    local seen <const> = {}
+    for seed = 1, 200 do
+      for name, value in pairs(sim.draw_thresholds(sim.prng(seed), {})) do
+        assert.equal(0, value & (value - 1), name)
+        seen[name] = seen[name] or { least = value, most = value }
+        seen[name] = { least = math.min(seen[name].least, value), most = math.max(seen[name].most, value) }
+      end
+    end
+    for _, row in ipairs(sim.thresholds()) do assert.same({ least = row.least, most = row.most }, seen[row.name]) end
+  end)
+
+  it("refuse a value with which a node cannot work", function()
+    assert.error_matches(function() sim.world { part_items = 1 } end, "part_items: expected 8 to")
+  end)
+end)
+
+describe("the work of a simulated node", function()
+  it("takes no time by default, and the given time for each key otherwise", function()
+    local free <close> = filled {}
+    local slow <close> = filled { key_ns = 100000 }
+    assert.is_true(delete_all(free) < 10)
+    assert.is_true(delete_all(slow) > KEYS * 0.1)
+  end)
+
+  it("stays within the limit of a turn if a command has small parts", function()
+    local world <close> = filled { key_ns = 20000, part_items = 8, turn_work_ms = 10 }
+    delete_all(world)
+    assert.is_nil(world:violation())
+    assert.equal(0, world:status(1).keys)
+  end)
+
+  it("is a violation if one part exceeds the limit of a turn", function()
+    local world <close> = filled { key_ns = 20000, turn_work_ms = 10 }
+    delete_all(world)
+    assert.matches("work: one turn visits %d+ keys", world:violation())
+  end)
+
+  it("is a violation if the leader needs too long for what it has committed", function()
+    local world <close> = filled { key_ns = 20000, part_items = 8, backlog_ms = 10 }
+    delete_all(world)
+    assert.matches("backlog: since the leader committed index", world:violation())
+  end)
+end)
+
+describe("the memory of a simulated node", function()
+  it("follows its keys, and its peak is kept", function()
+    local world <close> = filled {}
+    local full <const> = world:status(1).memory_bytes
+    delete_all(world)
+    world:run(100)
+    assert.is_true(full > KEYS * 20)
+    assert.is_true(world:status(1).memory_bytes < full / 4)
+    assert.is_true(world:status(1).memory_bytes_peak >= full)
+  end)
+end)
