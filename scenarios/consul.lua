@@ -1,5 +1,6 @@
 -- Clients take locks by session and follow keys with blocking reads, through Consul's API, while faults of every kind
--- happen. Some responses are lost, and with one seed in four, the cluster is upgraded to a version with sessions. The
+-- happen. Some responses are lost, and with one seed in four, the cluster is upgraded to a version with sessions.
+-- With one seed in three, the workers alternate between two equal tokens, and a third token tries their sessions. The
 -- scenario would fail if the responses broke one of the rules in consul/rules.lua, or if a session never ended.
 --
 --     kvserver --script scenarios/consul.lua --seeds 1..2000
@@ -18,20 +19,22 @@ local LEVEL_WITHOUT_SESSIONS <const> = 4
 local REQUEST_MS <const> = 3000
 local AUDIT_MS <const>, AUDIT_AGAIN_MS <const> = 1500, 200
 local SESSIONS <const> = { path = "/v1/session/list?", name = "sessions" }
--- What the watchers read, and the keys that a response covers. Nobody writes the key "quiet".
+-- What the watchers read, and the keys that a response covers. Nobody writes keys that begin with "quiet".
 local SUBJECTS <const> = {
   { path = "/v1/kv/flag?", name = "flag", keys = { "flag" } },
-  { path = "/v1/kv/quiet?", name = "quiet", keys = { "quiet" } },
+  { path = "/v1/kv/quiet?", name = "quiet", keys = { "quiet" }, is_quiet = true },
+  { path = "/v1/kv/quiet/?recurse&", name = "quiet/", keys = {}, is_prefix = true, is_quiet = true },
   { path = "/v1/kv/lock/1?", name = "lock/1", keys = { "lock/1" } },
   { path = "/v1/kv/lock/?recurse&", name = "lock/", keys = LOCKS, is_prefix = true },
-  { path = "/v1/kv/data/?recurse&", name = "data/", keys = { "data/1", "data/2" }, is_prefix = true },
+  { path = "/v1/kv/data/?recurse&", name = "data/", keys = { "data/1", "data/2" }, is_prefix = true, is_kept = true },
 }
 local EVENTS <const> = {
   "a lock passes on after a release", "a lock passes on after a destroy and its delay",
   "a lock passes on after an expiry and its delay", "a lock delay refuses a lock", "a session expires",
   "a session outlives a leader", "the response to a write is lost", "a write is refused during the upgrade",
   "a change ends a blocking read", "a deletion ends a blocking read", "a blocking read waits for its whole time",
-  "a short history ends a blocking read", "a snapshot is installed", "a change of the members is requested",
+  "a blocking read outlasts the history", "a snapshot is installed", "a change of the members is requested",
+  "two nodes agree on the index of a quiet subject", "an equal token renews a session", "a stranger is refused",
 }
 
 -- A run must last for longer than a session. Rare heartbeats keep it cheap. With a small `install_window`, a node loads
@@ -41,7 +44,10 @@ local function draw_config(seed)
   return {
     nodes = random(5) == 1 and 4 or 3, seed = seed, connections = true,
     command_level = seed % 4 == 0 and LEVEL_WITHOUT_SESSIONS or nil,
-    options = { heartbeat_ms = 200, election_ms = "600-1000", watch_history_bytes = random(3) == 1 and 4096 or nil },
+    options = {
+      heartbeat_ms = 200, election_ms = "600-1000", watch_history_bytes = random(3) == 1 and 4096 or nil,
+      tokens = seed % 3 == 1 or nil,
+    },
     snapshot_threshold = random(5) == 1 and 0 or random(10, 40), snapshot_tail = random(0, 5),
     install_window = random(2) == 1 and 128 or nil, sync_us = random(100, 8000),
     net = { delay_us = random(50, 3000), jitter_us = random(100, 5000) },
@@ -55,6 +61,7 @@ end
 -- ---- requests ----
 
 -- The fields of a client: c (the cluster), judge (see consul/rules.lua), name, and node (where its requests go).
+-- With tokens, a worker also has `tokens` (see create_tokens); the other clients are admins.
 local Client = {}
 Client.__index = Client
 
@@ -76,20 +83,26 @@ local function outcome_of(response, why)
 end
 
 -- Sends a request, and returns its operation in the history. After an error, the client changes to another node.
-function Client:send(key, method, path, body, timeout_ms)
+-- `token` is the secret to send; by default, a worker draws one of its two.
+function Client:send(key, method, path, body, timeout_ms, token)
   local history <const> = self.c.history
   local op <const> = history:begin {
     client = self.name, kind = method == "GET" and "get" or "put", key = key, node = self.node.id,
     request = method .. " " .. rules.shorten(path),
   }
   self.pending = op
-  local response <const>, why = self.node:http(method, path, { body = body, timeout_ms = timeout_ms or REQUEST_MS })
+  local options <const> = { body = body, timeout_ms = timeout_ms or REQUEST_MS }
+  op.token = token or self.tokens and draw(self.tokens)
+  if op.token then options.token, options.headers = false, { ["X-Consul-Token"] = op.token } end
+  local response <const>, why = self.node:http(method, path, options)
   self.pending = nil
   op.returned, op.outcome = kv.now(), outcome_of(response, why)
   if response then
     op.status, op.body, op.index = response.status, response.body, math.tointeger(response.headers["x-consul-index"])
     op.response = ("%d %s"):format(op.status, op.index and "index " .. op.index or rules.shorten(op.body))
     self.judge:require(op.status ~= 400, "answers", { op }, "%s gets %s", op.request, op.response)
+    self.judge:require(token or not op.body:find "^Permission denied", "rights", { op }, "%s gets %s", op.request,
+      op.response)
   end
   history:note(op)
   if op.outcome ~= "ok" then self.node = draw(self.c:others(self.node)) end
@@ -121,8 +134,20 @@ function Client:renew(session)
   if op.status == 404 then self.judge:ended(op, session) end
   if op.status ~= 200 then return end
   self.judge:renewed(op, session)
+  self.judge:saw("an equal token renews a session", op.token ~= session.creation.token)
   local _, term <const> = self.c:leader()
   self.judge:saw("a session outlives a leader", term and session.term and term > session.term)
+end
+
+-- Tries to renew or destroy a session with a token that may not write its keys. A destroy succeeds if there is no such
+-- session.
+function Client:intrude(session)
+  local verb <const> = draw { "renew", "destroy" }
+  local op <const> = self:send(session.name, "PUT", ("/v1/session/%s/%s"):format(verb, session.id), nil, nil,
+    self.tokens.stranger)
+  self.judge:saw("a stranger is refused", op.status == 403 and op.body:find "^Permission denied")
+  self.judge:require(op.status ~= 200 or verb == "destroy", "rights", { op }, "a stranger has renewed %s", session.name)
+  if op.status == 200 or op.status == 404 then self.judge:ended(op, session) end
 end
 
 -- Runs a transaction that writes the key which a lock protects. `verb` is "lock" or "check-session".
@@ -180,6 +205,7 @@ function Client:work_with(session)
   for _ = 1, math.random(3, 12) do
     self:sleep(math.random(1000))
     if session.has_ended or self.is_over then break end
+    if self.tokens and math.random(5) == 1 then self:intrude(session) end
     local choice <const> = math.random(10)
     if choice <= 2 then
       self:renew(session)
@@ -212,6 +238,8 @@ function Client:read(subject, query, timeout_ms)
   if op.outcome ~= "ok" then return op end
   local items <const> = op.status == 200 and json.decode(op.body) or {}
   if subject == SESSIONS then self.judge:listed(op, items) else self.judge:read(op, subject, items) end
+  op.is_stale = query:find "stale" ~= nil
+  self.judge:indexed(op, subject, items)
   return op
 end
 
@@ -235,12 +263,11 @@ function Client:watch(subject, query)
     elseif not self.judge:is_early(op, wait_ms) then
       idle = {}
       self.judge:saw "a blocking read waits for its whole time"
+      self.judge:saw("a blocking read outlasts the history", op.index == last.index and self:lacks_history(op.index))
     elseif op.body ~= last.body then
       idle = {}
       self.judge:saw(op.status == 404 and "a deletion ends a blocking read" or "a change ends a blocking read")
-    elseif op.index > last.index and self:lacks_history(last.index) then
-      self.judge:saw "a short history ends a blocking read"
-    else
+    elseif not (self.c.world.config.command_level and op.index > last.index and self:lacks_history(last.index)) then
       idle[#idle + 1] = op
       self.judge:woke_for_nothing(idle)
     end
@@ -276,6 +303,23 @@ local function start_watcher(c, judge, number, subject, query)
   kv.spawn(watcher.audit, new_client(c, judge, "auditor" .. number), watcher, subject)
 end
 
+-- Returns the secrets of two tokens with the same grants, and in the field `stranger` that of a token with fewer.
+local function create_tokens(c)
+  local count = 0
+  local function create(grants)
+    while true do
+      count = count + 1
+      local leader <const> = c:leader()
+      local body <const> = json.encode { id = "t" .. count, grants = grants }
+      local response <const> = leader and leader:http("POST", "/tokens", { body = body })
+      if response and response.status == 200 then return json.decode(response.body).secret end
+      kv.sleep "100ms"
+    end
+  end
+  local grants <const> = { ["lock/"] = "rw", ["data/"] = "rw", flag = "rw" }
+  return { create(grants), create(grants), stranger = create { flag = "rw" } }
+end
+
 -- Restarts the nodes one after the other, which gives them the new version.
 local function upgrade(c)
   for _, node in ipairs(c:nodes()) do
@@ -305,9 +349,10 @@ local OPTIONS <const> = { worlds = { "sim" }, sim = draw_config, timeout = "3m" 
 
 kv.scenario("locks by session and blocking reads keep their rules under random faults", OPTIONS, function(c)
   local judge <const>, workers <const>, tasks <const> = rules.new(c), {}, {}
+  local tokens <const> = c.world.config.options.tokens and create_tokens(c)
   for i = 1, WORKERS do
     workers[i] = new_client(c, judge, "worker" .. i)
-    workers[i].may_abandon = true
+    workers[i].may_abandon, workers[i].tokens = true, tokens
     tasks[i] = kv.spawn(workers[i].work, workers[i])
   end
   start_watcher(c, judge, 1, SESSIONS, "")

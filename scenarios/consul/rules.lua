@@ -15,6 +15,8 @@ local GUARANTEES <const> = {
   ["lock delay"] = "After a session has ended, nobody gets its locks before its lock delay is over.",
   ["missed change"] = "A blocking read ends when its keys change, and shows them as they were at its index.",
   ["busy loop"] = "A blocking read with the index of the previous response waits for a change.",
+  ["index"] = "X-Consul-Index grows with each change of what was read, and with nothing else.",
+  ["rights"] = "A token can use a session if it may write the keys of the session. No other token can.",
 }
 local TTL_FACTOR <const> = 2
 local ROUNDING_MS <const> = 5 -- nodes count whole milliseconds
@@ -38,7 +40,7 @@ end
 -- @treturn table the judge. Its field `events` has the names that Judge:saw has got
 function M.new(c)
   local self <const> = setmetatable({
-    events = {}, sessions = {}, holdings = {}, sightings = {},
+    events = {}, sessions = {}, holdings = {}, sightings = {}, responses = {},
     periods = { { from = 0, rate = 1 } }, -- the rate of the fastest clock
   }, Judge)
   local set_rate <const>, rates <const> = c.world.clock, {}
@@ -236,6 +238,33 @@ function Judge:read(op, subject, entries)
     end
     self.sightings[key], others[#others + 1] = others, new
   end
+end
+
+--- Checks the index of a response against the earlier responses for its subject.
+-- @tparam table op with the additional field `is_stale`
+-- @tparam table subject `is_quiet`: nobody writes it; `is_kept`: nobody deletes its keys
+-- @tparam table entries the decoded body
+function Judge:indexed(op, subject, entries)
+  local others <const>, newest = self.responses[subject] or {}, 0
+  -- A cluster that has taken a write has the command level from which it records deletions.
+  local first_write <const> = self.sessions[1] and self.sessions[1].creation
+  for _, old in ipairs(others) do
+    self:require(old.index ~= op.index or old.body == op.body, "index", { op, old },
+      "%s has changed, but has kept the index %d", subject.name, op.index)
+    local is_later <const> = not op.is_stale and old.returned < op.called
+    self:require(not is_later or old.index <= op.index, "index", { op, old },
+      "the index of %s goes back from %d to %d", subject.name, old.index, op.index)
+    if subject.is_quiet and is_later and not old.is_stale and first_write and first_write.returned < old.called then
+      self:require(old.index == op.index, "index", { op, old }, "the index of %s moves from %d to %d without a change",
+        subject.name, old.index, op.index)
+      self:saw("two nodes agree on the index of a quiet subject", old.node ~= op.node)
+    end
+  end
+  self.responses[subject], others[#others + 1] = others, op
+  if not subject.keys or #entries == 0 or #entries < #subject.keys and not subject.is_kept then return end
+  for _, entry in ipairs(entries) do newest = math.max(newest, entry.ModifyIndex) end
+  self:require(op.index == newest, "index", { op }, "%s was last changed at %d, but has the index %d", subject.name,
+    newest, op.index)
 end
 
 --- Returns whether a blocking read has ended before its time was up.

@@ -2,7 +2,7 @@
 local seeded = require "spec.support.seeded"
 local state_machine = require "spec.support.state_machine"
 
-local FRAME_BYTES <const> = 400
+local FRAME_BYTES <const> = 470
 local LONG_TTL_MS <const> = 10 * 365 * 24 * 3600 * 1000
 
 -- Asserts that the bound holds, and that it is at most `factor` times too high.

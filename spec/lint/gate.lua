@@ -14,7 +14,7 @@ local ALLOWED <const> = {
   -- The history knows its own range, and a watcher gets an error outside of it.
   "kvsm_history",
   -- The checks of a request, for which src/httpapi/access/trust.h confirms the state. They need no keys.
-  "kvsm_tokens", "kvsm_token_for_retries", "kvsm_replay", "kvsm_lease",
+  "kvsm_tokens", "kvsm_token_for_retries", "kvsm_replay", "kvsm_lease", "kvsm_allows_lease", "kvsm_allows_session",
 }
 
 local allowed <const> = {}

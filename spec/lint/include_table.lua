@@ -21,9 +21,11 @@ local folders <const> = {
   ["httpapi/access"] = { "base", "types", "http", "httpapi/api.h" },
   ["httpapi/routes"] = {
     "base", "types", "metrics", "http/negotiation.h", "tls/secret.h", "ui", "httpapi/api.h", "httpapi/events.h",
-    "httpapi/access", "httpapi/consul/consul.h",
+    "httpapi/access", "httpapi/consul/consul.h", "httpapi/view_response.h",
   },
-  ["httpapi/consul"] = { "base", "types", "httpapi/api.h", "httpapi/access", "httpapi/routes/watch.h" },
+  ["httpapi/consul"] = {
+    "base", "types", "httpapi/api.h", "httpapi/access", "httpapi/routes/watch.h", "httpapi/view_response.h",
+  },
   ["httpapi"] = {
     "base", "types", "metrics", "http", "kvsm/kvmap.h", "distributedkv", "tls/secret.h", "httpapi/access",
     "httpapi/routes/filters.h", "httpapi/consul/consul.h",

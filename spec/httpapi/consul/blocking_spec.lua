@@ -57,22 +57,24 @@ describe("a blocking read", function()
     end
   end)
 
-  it("does not spin if the history is too short, or the index is in the future", function()
-    local c <close> = consul.cluster { options = { watch_history_bytes = 65536 } }
-    c:ask("PUT /v1/kv/a", "1")
-    local old <const> = c:ask("GET /v1/kv/a").index
-    for _ = 1, 10 do c:fill("other/", 10, ("v"):rep(1000)) end
-    local function wait(target, index)
-      local response <const>, waited_ms <const> = c:ask(("GET /v1/kv/%swait=1s&index=%d"):format(target, index))
-      return waited_ms > 999, response.index
-    end
-    assert.is_true((wait("a?", old)))
-    assert.is_true((wait("a?", old + 1000)))
-    for _, target in ipairs { "a?recurse&", "b?" } do
-      local has_waited <const>, index <const> = wait(target, old)
-      assert.same({ false, true, true }, { has_waited, index > old, (wait(target, index)) })
-    end
-  end)
+  for level = 5, 6 do
+    it(("does not spin if the history is too short, or the index is in the future (level %d)"):format(level), function()
+      local c <close> = consul.cluster { command_level = level, options = { watch_history_bytes = 65536 } }
+      c:ask("PUT /v1/kv/a", "1")
+      local old <const> = c:ask("GET /v1/kv/a").index
+      for _ = 1, 10 do c:fill("other/", 10, ("v"):rep(1000)) end
+      local function wait(target, index)
+        local response <const>, waited_ms <const> = c:ask(("GET /v1/kv/%swait=1s&index=%d"):format(target, index))
+        return waited_ms > 999, response.index
+      end
+      assert.is_true((wait("a?", old)))
+      assert.is_true((wait("a?", old + 1000)))
+      for _, target in ipairs { "a?recurse&", "b?" } do
+        local has_waited <const>, index <const> = wait(target, old)
+        assert.same({ level == 6, level < 6, true }, { has_waited, index > old, (wait(target, index)) })
+      end
+    end)
+  end
 
   it("fails at a node that has lost its leader, unless it is stale", function()
     local c <close> = consul.cluster { nodes = 3 }

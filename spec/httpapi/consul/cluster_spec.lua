@@ -109,6 +109,22 @@ describe("a cluster that is upgraded member by member", function()
   end)
 end)
 
+describe("a cluster with members of level 5", function()
+  it("refuses what these would not understand, until the last one is upgraded", function()
+    local c <close> = consul.cluster { nodes = 3, command_level = 5 }
+    local function set(count) return "[" .. ('{"KV":{"Verb":"set","Key":"a"}}'):rep(count, ",") .. "]" end
+    for node = 1, 3 do
+      assert.same({ 200, 501, 501 }, { c:ask("PUT /v1/txn", set(64)).status, c:ask("PUT /v1/txn", set(65)).status,
+        c:ask("PUT /v1/session/create").status })
+      c.world:kill(node)
+      assert(c.world:restart(node))
+      c:run(2000)
+    end
+    assert.same({ 200, 413, 200 }, { c:ask("PUT /v1/txn", set(128)).status, c:ask("PUT /v1/txn", set(129)).status,
+      c:ask("PUT /v1/session/create").status })
+  end)
+end)
+
 describe("with --tokens, Consul's API", function()
   local c, app, other, at
   local function token(id, fields)
@@ -116,7 +132,7 @@ describe("with --tokens, Consul's API", function()
   end
   before_each(function()
     c = consul.cluster { nodes = 3, options = { tokens = true } }
-    app, other = token("app", '"grants":{"app/":"rw"}'), token("other", '"grants":{"app/":"rw"}')
+    app, other = token("app", '"grants":{"app/":"rw"}'), token("other", '"grants":{"app/b":"rw","app/a":"r"}')
     at = function(secret) return { node = c.follower, token = secret } end
   end)
   after_each(function() c:__close() end)
@@ -148,12 +164,11 @@ describe("with --tokens, Consul's API", function()
     assert.equal("a", c:entry("a").Key)
   end)
 
-  it("leaves a session to its token and to admins", function()
+  it("refuses a session to a token that may not write its keys", function()
     local id <const> = c:session(nil, at(app))
     assert.equal("200 true", c:said("PUT /v1/kv/app/a?acquire=" .. id, "1", at(app)))
     for _, line in ipairs {
       "PUT /v1/session/destroy/", "PUT /v1/session/renew/", "GET /v1/session/info/", "PUT /v1/kv/app/b?acquire=",
-      "PUT /v1/kv/app/a?release=",
     } do
       assert.matches("^403 Permission denied: session: was not created", c:said(line .. id, nil, at(other)))
     end

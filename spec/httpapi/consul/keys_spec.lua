@@ -213,12 +213,12 @@ describe("/v1/txn", function()
       [txn '"Verb":"set","Key":"a","Namespace":"x"'] = "^400 .*no namespaces",
       [txn('"Verb":"set","Key":"a"', '"Verb":"put","Key":"a"')] = '^409 .*"OpIndex":1,"What":"unknown KV verb',
       [txn '"Verb":"set"'] = "^409 .*Must provide key",
-      ["[" .. set:rep(65, ",") .. "]"] = "^413 Transaction contains too many operations",
+      ["[" .. set:rep(129, ",") .. "]"] = "^413 Transaction contains too many operations",
     } do
       assert.matches(expected, c:said("PUT /v1/txn", body))
     end
     assert.is_nil(c:entry "a")
-    assert.equal(64, #c:ask("PUT /v1/txn", "[" .. set:rep(64, ",") .. "]").json.Results)
+    assert.equal(128, #c:ask("PUT /v1/txn", "[" .. set:rep(128, ",") .. "]").json.Results)
   end)
 end)
 

@@ -29,7 +29,6 @@ describe("a session", function()
   it("is refused with a reason if kvserver cannot give its guarantees", function()
     local c <close> = consul.cluster()
     for body, expected in pairs {
-      [""] = "^400 TTL: missing.*health checks", ['{"TTL":"0s"}'] = "^400 TTL: missing",
       ['{"TTL":"9.9s"}'] = "^500 Invalid Session TTL", ['{"TTL":"24h1s"}'] = "^500 Invalid Session TTL",
       ['{"TTL":"x"}'] = "^500 Session TTL 'x' invalid", ['{"TTL":10}'] = "^400 .*TTL: expected a string",
       ['{"TTL":"10s","Checks":["web"]}'] = "^400 Checks: kvserver has no health checks",
@@ -42,6 +41,21 @@ describe("a session", function()
       assert.matches(expected, c:said("PUT /v1/session/create", body))
     end
     assert.equal("200 []", c:said "GET /v1/session/list")
+  end)
+
+  it("without a TTL lives until it is destroyed, also across a restart from a snapshot", function()
+    local c <close> = consul.cluster()
+    local ids <const> = { c:session "", c:session '{"TTL":"0s","LockDelay":"0s"}' }
+    assert.equal("true", acquire(c, ids[2]))
+    c:ask "POST /snapshot"
+    c:run(1000)
+    c.world:crash(1)
+    assert(c.world:restart(1))
+    c:run(200000)
+    assert.equal("", c:ask("PUT /v1/session/renew/" .. ids[1]).json[1].TTL)
+    assert.equal(ids[2], c:entry("lock").Session)
+    c:ask("PUT /v1/session/destroy/" .. ids[2])
+    assert.equal("true", acquire(c, ids[1]))
   end)
 
   it("gets Consul's responses when it does not exist", function()

@@ -2,6 +2,7 @@
 
 local APPLY <const> = "src/kvsm/kvsm_consul.c"
 local READ <const> = "src/httpapi/consul/read.c"
+local RIGHTS <const> = "src/kvsm/rights.c"
 local CONSUL <const> = "scenarios/consul.lua"
 local START_DELAY <const> = "if (delay_ms > 0) sessions_set_delay("
 -- A client notices the early end of a session either directly, or because another client gets the lock.
@@ -50,26 +51,64 @@ return {
     name = "consul-read-misses-change", seen = "this project",
     bug = "a blocking read of an existing key waits although the key has changed",
     campaign = CONSUL, expect = { "missed change" },
-    edits = { { READ, "    if (exists && versions.modified > params->index) return WATCH_CHANGED;\n", "" } },
+    edits = { { READ, "exists ? versions.modified > params->index : measures", "!exists && measures" } },
   },
   {
     name = "consul-read-without-keys", seen = "this project",
     bug = "a blocking read answers from an installed snapshot whose keys are not loaded yet",
     campaign = CONSUL, expect = { "assertion" },
     edits = { { READ, "if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN) {",
-      "state = api->dkv->sm;\n  if (false) {" },
-      { READ, "reader->need, &state) != GATE_OPEN", "reader->need, &state) == GATE_TOO_OLD" } },
+      "state = api->dkv->sm;\n  if (false) {" } },
   },
   {
     name = "consul-read-spins", seen = "this project",
     bug = "a blocking read with the current index of a key ends at once",
     campaign = CONSUL, expect = { "busy loop" },
-    edits = { { READ, "versions.modified > params->index", "versions.modified >= params->index" } },
+    edits = { { READ, "versions.modified > params->index", "versions.modified >= params->index" },
+      { READ, "reader->index <= reader->params.index", "reader->index < reader->params.index" } },
   },
   {
     name = "consul-read-spins-at-stop", seen = "this project",
     bug = "a stopping node answers each blocking read at once, without an error",
     campaign = CONSUL, expect = { "busy loop" },
     edits = { { READ, "api->stopping && !reader->has_waited", "false" } },
+  },
+  {
+    name = "consul-index-is-applied-index", seen = "this project",
+    bug = "the index of a prefix or a missing key grows with every write",
+    campaign = CONSUL, expect = { "index", "busy loop" },
+    edits = { { "src/kvsm/kvsm.c", "deletions_index(&view->sessions, key, is_prefix) :",
+      "(deletions_index(&view->sessions, key, is_prefix), view->index) :" } },
+  },
+  {
+    name = "consul-index-misses-deletion", seen = "this project",
+    bug = "the index of a prefix or a missing key does not grow with a deletion",
+    campaign = CONSUL, expect = { "index", "missed change" },
+    edits = { { "src/kvsm/deletions.c", "if (sessions->since == 0) return;", "if (sessions->since < index) return;" } },
+  },
+  {
+    name = "consul-joined-deletions-lose-index", seen = "this project",
+    bug = "a joined range of deleted keys has the index of its last part, which can be older than the others",
+    spec = "spec/httpapi/consul/index_spec.lua",
+    edits = { { "src/kvsm/deletions.c", "is_joined && range->index < ranges[i - 1].index", "false" } },
+  },
+  {
+    name = "consul-session-only-for-creator", seen = "this project",
+    bug = "a token with the same grants cannot use a session",
+    campaign = CONSUL, expect = { "rights" },
+    edits = { { RIGHTS, "state->level < SHARED_USE_LEVEL || token == NULL", "!is_owner || token == NULL" } },
+  },
+  {
+    name = "consul-session-for-any-writer", seen = "this project",
+    bug = "a token can use a session although it may not write its keys",
+    campaign = CONSUL, expect = { "rights", "session" },
+    edits = { { RIGHTS, "return writes_all_keys(token, holding, key);",
+      "return writes_all_keys(token, holding, key) || token_writes(token);" } },
+  },
+  {
+    name = "txn-read-sees-later-write", seen = "this project",
+    bug = "a transaction that only reads is overtaken by a later write of its connection",
+    spec = "spec/httpapi/read_txn_spec.lua",
+    edits = { { "src/httpapi/view_response.c", "HTTP_EFFECT_READ", "HTTP_EFFECT_WRITE" } },
   },
 }

@@ -29,6 +29,7 @@ struct access_list {
 };
 
 static const struct token everything = {.admin = true};
+static const struct token nothing = {.admin = false};
 
 struct access_list *access_create(const struct httpapi *api) {
   if (!api->config->tokens) return NULL;
@@ -278,7 +279,6 @@ static bool forbid(const struct request *request, const struct token *token, enu
 /* Returns the identity of a request that has passed access_check_route. The token may have been removed since then,
  * because reading a large body takes several turns of the loop. */
 static const struct token *identify(const struct request *request) {
-  static const struct token nothing = {.admin = false};
   return request->token != NULL ? request->token : &nothing;
 }
 
@@ -295,35 +295,42 @@ bool access_check_join(const struct request *request, struct bytes id) {
                         member);
 }
 
-static bool may_use_lease_of(const struct token *token, uint64_t owner) {
-  return token->admin || (owner != 0 && owner == token->number);
+/* Returns the number by which the state machine knows a token; see command_lease_owner. */
+static uint64_t number_for_leases(const struct token *token) {
+  if (token->admin) return 0;
+  return token->number != 0 ? token->number : UINT64_MAX; /* no token has this number */
 }
 
-/* Succeeds if the lease does not exist now. */
-static bool check_lease(const struct request *request, uint64_t lease) {
+/* Returns whether the state has the result of this write already. */
+static bool is_retry(const struct request *request, const struct command *command) {
+  struct command retry = *command;
+  retry.token = identify(request)->number;
+  return retry.client_id.len > 0 && retry.client_id.len <= CLIENT_ID_BYTES_MAX && retry.seq > 0 && retry.token != 0 &&
+         kvsm_replay(request->api->dkv->sm, &retry, &(struct apply_result){0});
+}
+
+/* Succeeds if the lease does not exist now. A retry succeeds, too, because the keys of the lease may have changed since
+ * the first attempt. The state machine checks the token again. */
+static bool check_lease(const struct request *request, const struct command *command, uint64_t lease) {
   const struct token *token = identify(request);
+  enum kvsm_use use = command->op == OP_RELEASE ? KVSM_END : KVSM_USE;
   struct kvsm_lease found;
-  if (token->admin || !kvsm_lease(request->api->dkv->sm, lease, &found) || may_use_lease_of(token, found.owner))
-    return true;
-  return request_refuse(
-      request, ERR_FORBIDDEN,
-      "lease: was not granted to this token; use the token that created the lease, or an admin token");
+  return token->admin || !kvsm_lease(request->api->dkv->sm, lease, &found) ||
+         kvsm_allows_lease(request->api->dkv->sm, number_for_leases(token), lease, found.owner, use) ||
+         is_retry(request, command) || request_refuse(request, ERR_FORBIDDEN, LEASE_IS_FOREIGN);
 }
 
 /* Returns whether the token may grant, renew or end leases. This requires the write right for at least one prefix. */
 static bool may_use_leases(const struct request *request) {
   const struct token *token = identify(request);
-  struct bytes grants = token->grants, prefix;
-  uint8_t rights = 0;
-  while ((rights & RIGHT_WRITE) == 0 && token_next_grant(&grants, &rights, &prefix))
-    continue;
-  return token->admin || (rights & RIGHT_WRITE) != 0 || forbid(request, token, RIGHT_WRITE, bytes_make("", 0));
+  return token_writes(token) || forbid(request, token, RIGHT_WRITE, bytes_make("", 0));
 }
 
 /* For a transaction, `right` is ignored, because the type of each item determines which right it needs. */
-static bool check_items(const struct request *request, enum token_right right, enum op_type op, struct bytes items) {
+static bool check_items(const struct request *request, enum token_right right, const struct command *command) {
   const struct token *token = identify(request);
-  struct bytes rest = items, key, value;
+  enum op_type op = command->op;
+  struct bytes rest = command->items, key, value;
   bool allowed = true;
   if (token->admin) return true;
   while (allowed && rest.len > 0) {
@@ -337,12 +344,12 @@ static bool check_items(const struct request *request, enum token_right right, e
       break;
     }
     allowed = token_allows(token, right, key) || forbid(request, token, right, key);
-    if (allowed && lease != 0 && lease < LEASE_NEW) allowed = check_lease(request, lease);
+    if (allowed && lease != 0 && lease < LEASE_NEW) allowed = check_lease(request, command, lease);
   }
   return allowed;
 }
 
-/* An operation with a condition needs the right to read, too. The state machine checks the owners of sessions. */
+/* An operation with a condition needs the right to read, too. The state machine checks the use of sessions. */
 static bool check_consul_ops(const struct request *request, struct bytes ops) {
   for (struct consul_op op; consul_next_op(&ops, &op);) {
     bool is_blind = op.verb == VERB_SET || op.verb == VERB_DELETE || op.verb == VERB_DELETE_TREE;
@@ -355,9 +362,11 @@ static bool check_consul_ops(const struct request *request, struct bytes ops) {
 bool access_check_read(const struct request *request) {
   const struct route *route = request->route;
   if (request->api->access == NULL || route->access != ACCESS_KEYS || route_writes(route)) return true;
-  if ((route->params & PARAM(PATH_LEASE)) != 0) return check_lease(request, request->params.lease);
+  if ((route->params & PARAM(PATH_LEASE)) != 0)
+    return check_lease(request, &(struct command){0}, request->params.lease);
   if ((route->required & BODY_BIT(BODY_KEYS)) != 0)
-    return check_items(request, RIGHT_READ, OP_BATCH_DELETE, buffer_view(&request->body->items));
+    return check_items(request, RIGHT_READ,
+                       &(struct command){.op = OP_BATCH_DELETE, .items = buffer_view(&request->body->items)});
   return check_prefix(request, RIGHT_READ, request->params.key);
 }
 
@@ -372,12 +381,12 @@ bool access_check_command(const struct request *request, const struct command *c
   case OP_DELETE_PREFIX:
     return check_prefix(request, RIGHT_WRITE, command->key) &&
            (!reads || check_prefix(request, RIGHT_READ, command->key)) &&
-           (command->lease == 0 || check_lease(request, command->lease));
+           (command->lease == 0 || check_lease(request, command, command->lease));
   case OP_BATCH_PUT:
   case OP_BATCH_PUT_LEASED:
   case OP_BATCH_DELETE:
   case OP_TXN:
-    return check_items(request, RIGHT_WRITE, command->op, command->items);
+    return check_items(request, RIGHT_WRITE, command);
   case OP_CONSUL_TXN:
     return check_consul_ops(request, command->value);
   case OP_LEASE:
@@ -387,7 +396,7 @@ bool access_check_command(const struct request *request, const struct command *c
     return may_use_leases(request);
   case OP_RENEW:
   case OP_RELEASE:
-    return may_use_leases(request) && check_lease(request, command->lease);
+    return may_use_leases(request) && check_lease(request, command, command->lease);
   case OP_MEMBERS:
   case OP_LEVEL:
   case OP_TIME:
@@ -429,9 +438,22 @@ uint64_t access_allowed_until_ms(struct httpapi *api, const struct access_pass *
   return access_valid_until_ms(api, pass);
 }
 
-bool access_allows_lease(struct httpapi *api, const struct access_pass *pass, uint64_t owner) {
+static uint64_t number_of_pass(struct httpapi *api, const struct access_pass *pass) {
   uint64_t expires_ms;
-  if (!pass->has_token) return true;
+  if (!pass->has_token) return 0;
   const struct token *token = find_token(api, bytes_make(pass->secret, SECRET_CHARS), &expires_ms);
-  return token != NULL && may_use_lease_of(token, owner);
+  return number_for_leases(token != NULL ? token : &nothing);
+}
+
+bool access_allows_lease(struct httpapi *api, const struct access_pass *pass, uint64_t lease, uint64_t owner) {
+  return kvsm_allows_lease(api->dkv->sm, number_of_pass(api, pass), lease, owner, KVSM_USE);
+}
+
+bool access_owns_lease(struct httpapi *api, const struct access_pass *pass, uint64_t owner) {
+  uint64_t number = number_of_pass(api, pass);
+  return number == 0 || number == owner;
+}
+
+bool access_allows_session(struct httpapi *api, const struct access_pass *pass, const struct session *session) {
+  return kvsm_allows_session(api->dkv->sm, number_of_pass(api, pass), session);
 }

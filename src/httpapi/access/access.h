@@ -70,7 +70,10 @@ uint64_t access_valid_until_ms(struct httpapi *api, const struct access_pass *pa
  * lacks this right, and UINT64_MAX if the right never expires. */
 uint64_t access_allowed_until_ms(struct httpapi *api, const struct access_pass *pass, enum token_right right,
                                  struct bytes prefix);
-/* Returns whether a client can use a lease or a session with this owner. */
-bool access_allows_lease(struct httpapi *api, const struct access_pass *pass, uint64_t owner);
+/* These two functions return whether a client may use a lease or a session (kvsm/rights.h). */
+bool access_allows_lease(struct httpapi *api, const struct access_pass *pass, uint64_t lease, uint64_t owner);
+bool access_allows_session(struct httpapi *api, const struct access_pass *pass, const struct session *session);
+/* Returns whether a client has the token `owner`, or all rights. */
+bool access_owns_lease(struct httpapi *api, const struct access_pass *pass, uint64_t owner);
 
 #endif

@@ -7,11 +7,12 @@
  * A read is held while the gate refuses it, or while its node has lost the leader and would hide changes. If this
  * lasts for the request timeout, the read fails.
  *
- * X-Consul-Index is the `modified` of an existing key, which clients use for `cas`. For all other reads it is the
- * applied index. Either way, a read with this index blocks until the next change, so clients do not spin:
- *   - An existing key has changed if its `modified` is greater than the index.
- *   - For a missing key or a prefix, the history of the state machine decides. If the history is too short, the read
- *     ends at once, and its index is at least the start of the history. */
+ * X-Consul-Index is the index of the last change of the subject: the greatest `modified` of its keys, or the index of a
+ * later deletion. A MEASUREMENT finds it on a view, in steps. A blocking read measures before it waits, and whenever the
+ * history of the state machine has a change, or is too short to rule one out.
+ *
+ * Below CHANGE_INDEX_LEVEL, deletions are not recorded. Then only an existing key has such an index. All other reads
+ * get the applied index, and the history alone ends their wait. */
 #include "base/check.h"
 #include "base/encoding.h"
 #include "httpapi/access/access.h"
@@ -31,6 +32,7 @@ struct read_params {
   uint64_t wait_ms;
   size_t key_bytes; /* the text of a read is its key, prefix or node, followed by the separator */
   struct session_id id;
+  bool has_empty_segment;
 };
 
 struct reader {
@@ -44,13 +46,19 @@ struct reader {
 
   struct watcher *watcher; /* set while the read blocks */
   bool has_waited;
+  uint64_t unchanged_index; /* a measurement has found no change up to this index; 0: there was none */
   struct list session_link; /* link in consul.session_readers while a read of sessions blocks */
 
   struct list held_link;  /* link in consul.held_readers */
   uint64_t held_until_ms; /* when the read fails for want of a leader; 0: it does not wait for one */
 
+  bool is_measuring;
+  uint64_t index;        /* the result of the measurement so far */
+  bool is_fresh;         /* the view was new enough for the read when it was taken */
+  struct consul_age age; /* the age of the view at that time */
+
   bool has_begun;         /* the head of the response is decided */
-  struct kvsm_view *view; /* NULL before that, and after the view was taken away */
+  struct kvsm_view *view; /* NULL before the measurement, and after the view was taken away */
   struct list view_link;  /* link in consul.viewers */
   size_t items;           /* number of items in the response so far */
   struct kvsm_scan scan;
@@ -135,7 +143,7 @@ static bool next_session(struct reader *reader, struct buffer *out) {
     if (!session_id_next(&params->id) || !kvsm_view_session_from(reader->view, params->id, &session)) return false;
     params->id = session.id;
     if (params->subject == READ_SESSIONS_OF_NODE && !http_bytes_equal(session.node, reader->key)) return true;
-    if (!access_allows_lease(reader->api, &reader->pass, session.owner)) return true;
+    if (!access_allows_session(reader->api, &reader->pass, &session)) return true;
   }
   begin_item(reader, out);
   consul_append_session(out, &session);
@@ -176,40 +184,36 @@ void consul_append_age(struct consul_age age, struct buffer *lines) {
   buffer_append_text(lines, "\r\n");
 }
 
-static void add_headers(const struct reader *reader, uint64_t index) {
+static void add_headers(const struct reader *reader) {
   struct httpapi *api = reader->api;
   struct buffer *lines = &api->extra;
   api_headers(api, kvsm_view_index(reader->view), "X-Consul-Index: ");
-  buffer_append_u64_decimal(lines, index > 0 ? index : 1); /* with index 0, the next read would not block */
+  buffer_append_u64_decimal(lines,
+                            reader->index > 0 ? reader->index : 1); /* with index 0, the next read would not block */
   buffer_append_text(lines, "\r\n");
-  consul_append_age(consul_age(api, reader->need), lines);
+  consul_append_age(reader->age, lines);
   /* A browser must not run a value as a page of this node. */
   if (reader->params.subject == READ_RAW) buffer_append_text(lines, "X-Content-Type-Options: nosniff\r\n");
   http_exchange_add_headers(reader->exchange, buffer_view(lines));
 }
 
-/* Takes the view, decides the status and the headers, and writes the first piece. */
-static enum http_next begin_response(struct reader *reader, struct kvsm *state, struct buffer *out) {
-  struct httpapi *api = reader->api;
+/* Begins a scan of the keys that a read selects. Returns whether there is such a key. */
+static bool scan_keys(struct kvsm_scan *scan, const struct kvsm_view *view, enum subject subject, struct bytes key) {
+  kvsm_scan_begin(scan, view, key, bytes_make(NULL, 0), reads_one_key(subject) ? 1 : SIZE_MAX, SIZE_MAX);
+  return scan->more && (!reads_one_key(subject) || scan->key.len == key.len);
+}
+
+/* Decides the status and the headers, and writes the first piece. */
+static enum http_next begin_response(struct reader *reader, struct buffer *out) {
   enum subject subject = reader->params.subject;
   struct session session;
   reader->has_begun = true;
-  reader->view = kvsm_view_take(state);
-  list_push_back(&api->consul->viewers, &reader->view_link);
-  uint64_t index = kvsm_view_index(reader->view);
-  bool exists = true;
-  if (!reads_sessions(subject)) {
-    struct kvsm_scan *scan = &reader->scan;
-    kvsm_scan_begin(scan, reader->view, reader->key, bytes_make(NULL, 0), reads_one_key(subject) ? 1 : SIZE_MAX,
-                    SIZE_MAX);
-    exists = scan->more && (!reads_one_key(subject) || scan->key.len == reader->key.len);
-    if (exists && reads_one_key(subject)) index = scan->versions.modified;
-    if (subject == READ_NAMES && reader->key.len == 0) exists = true; /* Consul lists an empty store with 200 */
-  } else if (subject == READ_SESSION && find_session(reader, &session) &&
-             !access_allows_lease(api, &reader->pass, session.owner)) {
+  bool exists = reads_sessions(subject) || scan_keys(&reader->scan, reader->view, subject, reader->key);
+  if (subject == READ_NAMES && reader->key.len == 0) exists = true; /* Consul lists an empty store with 200 */
+  if (subject == READ_SESSION && find_session(reader, &session) &&
+      !access_allows_session(reader->api, &reader->pass, &session))
     return fail(reader, ERR_FORBIDDEN, SESSION_IS_FOREIGN, out);
-  }
-  add_headers(reader, index);
+  add_headers(reader);
   if (!exists) {
     http_exchange_change_head(reader->exchange, 404, NULL);
     return HTTP_NEXT_LAST;
@@ -222,16 +226,19 @@ static enum http_next begin_response(struct reader *reader, struct kvsm *state, 
 
 static enum watch_news find_news(struct reader *reader, struct kvsm *sm) {
   const struct read_params *params = &reader->params;
-  if (reads_sessions(params->subject)) return kvsm_sessions_index(sm) > params->index ? WATCH_CHANGED : WATCH_UNCHANGED;
-  if (reads_one_key(params->subject)) {
-    struct kvsm_view *view = kvsm_view_take(sm);
-    struct key_versions versions;
-    struct bytes value;
-    bool exists = kvsm_view_get(view, reader->key, &value, &versions);
-    kvsm_view_release(sm, view);
-    if (exists && versions.modified > params->index) return WATCH_CHANGED;
-    if (exists) watch_skip_history(reader->watcher);
+  if (reads_sessions(params->subject)) {
+    uint64_t known = params->index > reader->unchanged_index ? params->index : reader->unchanged_index;
+    return kvsm_sessions_index(sm) > known ? WATCH_CHANGED : WATCH_UNCHANGED;
   }
+  struct kvsm_view *view = kvsm_view_take(sm);
+  struct key_versions versions;
+  struct bytes value;
+  bool exists = reads_one_key(params->subject) && kvsm_view_get(view, reader->key, &value, &versions);
+  /* The index of a quiet subject is old, so a measurement costs less than a search of the history. */
+  bool measures = reader->unchanged_index == 0 && kvsm_view_has_change_indices(view);
+  kvsm_view_release(sm, view);
+  if (exists ? versions.modified > params->index : measures) return WATCH_CHANGED;
+  if (exists) watch_skip_history(reader->watcher);
   return watch_find_change(reader->watcher);
 }
 
@@ -285,11 +292,63 @@ static void release_held(struct httpapi *api) {
   }
 }
 
+/* ---- measuring ---- */
+
+static void release_view(struct reader *reader) {
+  if (reader->view != NULL) kvsm_view_release(reader->api->dkv->sm, reader->view);
+  reader->view = NULL;
+  list_remove(&reader->view_link);
+}
+
+static void begin_measuring(struct reader *reader, struct kvsm *state) {
+  struct httpapi *api = reader->api;
+  enum subject subject = reader->params.subject;
+  struct session session;
+  reader->is_fresh = gate_enter(api->dkv, reader->need, NULL) == GATE_OPEN;
+  reader->age = consul_age(api, reader->need);
+  reader->view = kvsm_view_take(state);
+  list_push_back(&api->consul->viewers, &reader->view_link);
+  bool has_indices = kvsm_view_has_change_indices(reader->view);
+  if (reads_sessions(subject)) {
+    bool exists = has_indices && subject == READ_SESSION && find_session(reader, &session);
+    reader->index = exists ? session.created : kvsm_view_sessions_index(reader->view);
+  } else if (scan_keys(&reader->scan, reader->view, subject, reader->key) && reads_one_key(subject)) {
+    reader->index = reader->scan.versions.modified;
+  } else {
+    reader->index = kvsm_view_deletion_index(reader->view, reader->key, !reads_one_key(subject));
+    reader->is_measuring = has_indices && !reads_one_key(subject);
+  }
+}
+
+/* Continues the measurement. At its end, begins the response, or goes back to waiting. */
+static enum http_next measure(struct reader *reader, struct buffer *out) {
+  struct key_versions versions;
+  struct bytes key, value;
+  for (size_t work_bytes = 0; reader->is_measuring; work_bytes += ITEM_WORK_BYTES) {
+    if (work_bytes >= API_STEP_BYTES) return HTTP_NEXT_MORE;
+    reader->is_measuring = kvsm_scan_next(&reader->scan, &key, &value, &versions);
+    if (reader->is_measuring && versions.modified > reader->index) reader->index = versions.modified;
+  }
+  if (reader->watcher != NULL && reader->index <= reader->params.index && kvsm_view_has_change_indices(reader->view)) {
+    reader->unchanged_index = kvsm_view_index(reader->view);
+    if (watch_skip_until(reader->watcher, reader->unchanged_index)) {
+      release_view(reader);
+      return HTTP_NEXT_MORE;
+    }
+  }
+  stop_blocking(reader);
+  /* The age matters only now: a stale read may block at a node that is too old for a while. */
+  if (reader->is_fresh) return begin_response(reader, out);
+  release_view(reader);
+  return await_leader(reader, out);
+}
+
 static enum http_next next_piece(void *context, struct buffer *out) {
   struct reader *reader = context;
   struct httpapi *api = reader->api;
   struct kvsm *state;
   if (reader->has_begun) return reader->view != NULL ? write_items(reader, out) : HTTP_NEXT_FAILED;
+  if (reader->is_measuring) return reader->view != NULL ? measure(reader, out) : HTTP_NEXT_FAILED;
   list_remove(&reader->held_link);
   if (!access_is_valid(api, &reader->pass)) return fail(reader, ERR_UNAUTHORIZED, API_UNKNOWN_TOKEN, out);
   if (api->contact == STATUS_REMOVED && (reader->watcher != NULL || reader->held_until_ms != 0))
@@ -308,22 +367,17 @@ static enum http_next next_piece(void *context, struct buffer *out) {
     /* A stopping node waits for nothing. Clients pause only after an error, so a normal response would make them spin. */
     if (news == WATCH_UNCHANGED && api->stopping && !reader->has_waited)
       return fail(reader, ERR_NOT_READY, "the node is stopping; try another node", out);
-    reader->has_waited = true;
-    if (news == WATCH_UNCHANGED && watch_wait(reader->watcher)) return HTTP_NEXT_LATER;
-    stop_blocking(reader);
+    if (news == WATCH_UNCHANGED) {
+      reader->has_waited = true;
+      if (watch_wait(reader->watcher)) return HTTP_NEXT_LATER;
+      stop_blocking(reader);
+    }
   }
-  /* The age matters only now: a stale read may block at a node that is too old for a while. */
-  if (gate_enter(api->dkv, reader->need, &state) != GATE_OPEN) return await_leader(reader, out);
-  return begin_response(reader, state, out);
+  begin_measuring(reader, state);
+  return measure(reader, out);
 }
 
 /* ---- readers ---- */
-
-static void release_view(struct reader *reader) {
-  if (reader->view != NULL) kvsm_view_release(reader->api->dkv->sm, reader->view);
-  reader->view = NULL;
-  list_remove(&reader->view_link);
-}
 
 static void end_reader(void *context) {
   struct reader *reader = context;
@@ -352,20 +406,56 @@ void consul_turn(struct httpapi *api) {
   }
 }
 
+/* ---- paths with empty segments ----
+ *
+ * Consul redirects /v1/kv//a//b to /v1/kv/a/b, and clients rely on that. But here the key "/a//b" can exist, too. So a
+ * read takes the key as it was sent, unless only the other one exists, or was deleted later, or may be read. */
+
+static struct bytes clean_key(struct bytes key, struct buffer *out) {
+  buffer_clear(out);
+  for (size_t i = 0; i < key.len; i++)
+    if (key.data[i] != '/' || (i > 0 && key.data[i - 1] != '/')) buffer_append_byte(out, key.data[i]);
+  return buffer_view(out);
+}
+
+static uint64_t last_present(const struct kvsm_view *view, enum subject subject, struct bytes key) {
+  struct kvsm_scan scan;
+  return scan_keys(&scan, view, subject, key) ? UINT64_MAX
+                                              : kvsm_view_deletion_index(view, key, !reads_one_key(subject));
+}
+
+static struct bytes choose_key(const struct call *call, struct kvsm *state, enum subject subject, struct bytes sent) {
+  struct bytes clean = clean_key(sent, &call->api->value);
+  if (access_allowed_until_ms(call->api, &call->read.pass, RIGHT_READ, clean) == 0) return sent;
+  struct kvsm_view *view = kvsm_view_take(state);
+  bool is_meant = last_present(view, subject, clean) > last_present(view, subject, sent);
+  kvsm_view_release(state, view);
+  return is_meant ? clean : sent;
+}
+
+static bool has_empty_segment(const struct request *request) {
+  return memmem(request->http->path.data, request->http->path.len, "//", 2) != NULL;
+}
+
+/* ---- starting ---- */
+
 static void finish_read(struct call *call, struct kvsm *state) {
   static const uint8_t no_key[] = {0}; /* keys contain no NUL, so no write wakes a read of sessions */
   struct httpapi *api = call->api;
   const struct read_params *params = CALL_DATA(call, struct read_params);
   struct reader *reader = xcalloc(1, sizeof *reader);
-  (void)state; /* next_piece runs later, so it passes the gate itself */
+  struct bytes separator = buffer_view(&call->kept), key;
+  CHECK(bytes_take(&separator, params->key_bytes, &key));
+  if (params->has_empty_segment) key = choose_key(call, state, params->subject, key);
   reader->api = api;
   reader->exchange = call->exchange;
   reader->pass = call->read.pass;
   reader->need = call->read.need;
   reader->params = *params;
   buffer_reserve(&reader->text, call->kept.len);
-  buffer_append_bytes(&reader->text, buffer_view(&call->kept));
-  reader->key = bytes_make(reader->text.data, params->key_bytes);
+  buffer_append_bytes(&reader->text, key);
+  buffer_append_bytes(&reader->text, separator);
+  reader->key = bytes_make(reader->text.data, key.len);
   list_init(&reader->session_link);
   list_init(&reader->held_link);
   list_init(&reader->view_link);
@@ -388,8 +478,12 @@ void consul_call_read(struct call *call, const struct consul_query *query) {
 static void start_read(const struct request *request, const struct consul_query *query, enum subject subject,
                        struct session_id id) {
   struct call *call = call_begin_read(request, finish_read);
-  *CALL_DATA(call, struct read_params) =
-      (struct read_params){subject, query->index, query->wait_ms, request->params.key.len, id};
+  *CALL_DATA(call, struct read_params) = (struct read_params){subject,
+                                                              query->index,
+                                                              query->wait_ms,
+                                                              request->params.key.len,
+                                                              id,
+                                                              !reads_sessions(subject) && has_empty_segment(request)};
   buffer_append_bytes(&call->kept, request->params.key);
   buffer_append_bytes(&call->kept, query->text);
   consul_call_read(call, query);
@@ -407,8 +501,11 @@ void route_consul_get(struct request *request) {
   if ((query.present & QUERY(KEYS)) != 0) subject = READ_NAMES;
   if ((query.present & QUERY(RAW)) != 0 && subject != READ_RAW) input_ignore(request, bytes_of("raw"));
   if (query.text.len > 0 && subject != READ_NAMES) input_ignore(request, bytes_of("separator"));
-  if (consul_read_key(request, !reads_one_key(subject)) && access_check_read(request))
-    start_read(request, &query, subject, (struct session_id){{0}});
+  if (!consul_read_key(request, !reads_one_key(subject))) return;
+  if (has_empty_segment(request) && request->token != NULL &&
+      !token_allows(request->token, RIGHT_READ, request->params.key))
+    request->params.key = clean_key(request->params.key, &request->api->value);
+  if (access_check_read(request)) start_read(request, &query, subject, (struct session_id){{0}});
 }
 
 void route_consul_info(struct request *request) {

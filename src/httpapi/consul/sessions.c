@@ -139,11 +139,8 @@ static bool make_session(const struct session_body *body, struct session *sessio
   input_show(ttl, shown);
   if (ttl.len > 0 && !duration_parse_ns(ttl, &ttl_ns))
     return request_refuse(request, ERR_INTERNAL, "Session TTL '%s' invalid: time: invalid duration %s", shown, shown);
-  if (ttl_ns == 0)
-    return request_refuse(request, ERR_BAD_REQUEST,
-                          "TTL: missing. A session without a TTL depends on health checks, which kvserver does not "
-                          "have; set a TTL from 10s to 24h, and renew the session");
-  if (ttl_ns < (uint64_t)SESSION_TTL_MS_MIN * NS_PER_MS || ttl_ns > (uint64_t)SESSION_TTL_MS_MAX * NS_PER_MS)
+  if ((ttl_ns != 0 && ttl_ns < (uint64_t)SESSION_TTL_MS_MIN * NS_PER_MS) ||
+      ttl_ns > (uint64_t)SESSION_TTL_MS_MAX * NS_PER_MS)
     return request_refuse(request, ERR_INTERNAL, "Invalid Session TTL '%" PRIu64 "', must be between [10s=24h0m0s]",
                           ttl_ns);
   session->ttl_ms = (ttl_ns + NS_PER_MS - 1) / NS_PER_MS;

@@ -25,6 +25,9 @@ void route_lease_release(struct request *request) {
 
 /* The part of the response that lists the keys of a lease. */
 struct key_list {
+  const struct call *call;
+  bool is_owner; /* any other token needs the right to read the keys */
+  bool is_forbidden;
   struct buffer *out;
   size_t limit;
   size_t count;
@@ -36,6 +39,9 @@ static bool append_key(void *context, struct bytes key) {
   struct key_list *list = context;
   list->more = list->count == list->limit || list->out->len >= SCAN_BYTES_MAX;
   if (list->more) return false;
+  list->is_forbidden =
+      !list->is_owner && access_allowed_until_ms(list->call->api, &list->call->read.pass, RIGHT_READ, key) == 0;
+  if (list->is_forbidden) return false;
   if (list->count++ > 0) buffer_append_byte(list->out, ',');
   list->last_at = list->out->len;
   json_write_string(list->out, key);
@@ -56,20 +62,26 @@ static void finish_get(struct call *call, struct kvsm *state) {
     api_write_error(api, call->exchange, ERR_LEASE_NOT_FOUND, API_NO_LEASE);
     return;
   }
-  if (!access_allows_lease(api, &call->read.pass,
-                           lease.owner)) { /* the lease may have been granted since the first check */
-    api_write_error(api, call->exchange, ERR_FORBIDDEN,
-                    "lease: was not granted to this token; use the token that created the lease, or an admin token");
+  /* The lease may have been granted, or have got keys, since the first check. */
+  if (!access_allows_lease(api, &call->read.pass, get->lease, lease.owner)) {
+    api_write_error(api, call->exchange, ERR_FORBIDDEN, LEASE_IS_FOREIGN);
     return;
   }
   struct buffer *out = &api->reply;
-  struct key_list list = {.out = out, .limit = get->limit};
+  struct key_list list = {
+      .call = call, .is_owner = access_owns_lease(api, &call->read.pass, lease.owner), .out = out, .limit = get->limit};
   buffer_clear(out);
   buffer_append_format(out,
                        "{\"ok\":true,\"lease\":%" PRIu64 ",\"ttl_ms\":%" PRIu64 ",\"expires_in_ms\":%" PRIu64
                        ",\"keys_count\":%" PRIu64 ",\"keys\":[",
                        get->lease, lease.ttl_ms, lease.expires_in_ms, lease.keys);
   kvsm_lease_keys(state, get->lease, get->after, append_key, &list);
+  if (list.is_forbidden) {
+    api_write_error(
+        api, call->exchange, ERR_FORBIDDEN,
+        "lease: has keys that this token may not read; use a token that may read and write them, or an admin token");
+    return;
+  }
   size_t end = out->len;
   buffer_append_text(out, "],\"next\":");
   if (list.more) {

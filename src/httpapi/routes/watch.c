@@ -387,6 +387,11 @@ void watch_skip_history(struct watcher *watcher) {
   end_wait(watcher, history_last(kvsm_history(watcher->api->dkv->sm)));
 }
 
+bool watch_skip_until(struct watcher *watcher, uint64_t index) {
+  end_wait(watcher, index);
+  return dkv_now_ms(watcher->api->dkv) < watcher->deadline_ms;
+}
+
 enum watch_news watch_find_change(struct watcher *watcher) {
   const struct history *history = kvsm_history(watcher->api->dkv->sm);
   struct history_record record;

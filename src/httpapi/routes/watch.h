@@ -21,6 +21,8 @@ enum watch_news {
 enum watch_news watch_find_change(struct watcher *watcher);
 /* Skips the changes that are applied so far, because the caller knows that none of them matters. */
 void watch_skip_history(struct watcher *watcher);
+/* Like watch_skip_history, for the changes up to `index`. Returns false if the time is up. */
+bool watch_skip_until(struct watcher *watcher, uint64_t index);
 /* Call this if there is no change. After true, return HTTP_NEXT_LATER. After false, the wait is over. */
 bool watch_wait(struct watcher *watcher);
 

@@ -233,6 +233,7 @@ function M.describe(request, known)
   elseif action.writes == nil then
     action.writes = route ~= nil
   end
+  if route == txn and not action.writes then action.stale = http.flag(request, "stale") end
   return action
 end
 

@@ -64,7 +64,7 @@ end
 -- @tparam string name
 -- @treturn boolean
 function M.flag(request, name)
-  return request.query[name] ~= nil and types.boolean(request.query[name]) == true
+  return request.query[name] ~= nil and types.boolean(request.query[name]) ~= false
 end
 
 --- Returns whether a request or a response has a raw value as its body, according to its Content-Type.
