@@ -330,6 +330,27 @@ describe("kvmap", function()
       assert_equals_model(model, map)
     end))
 
+    it("has the same content when keys are deleted by their prefix", seeded.run(function(random)
+      local map <close> = kvsm.map()
+      local model, held = {}, {}
+      for _ = 1, 12 do
+        play(random, 20000, 2000, 0, map, model, held)
+        local prefix <const>, keys = ("key-%05d"):format(random.int(20000)):sub(1, random.int(3, 8)), {}
+        for key in pairs(model) do keys[#keys + 1] = key:sub(1, #prefix) == prefix and key or nil end
+        table.sort(keys)
+        local max <const> = random.int(#keys * 2 + 1)
+        local count <const> = math.min(max, #keys)
+        assert.same({ count, table.concat(keys, "", 1, count) }, { map:delete_prefix(prefix, max) })
+        for i = 1, count do model[keys[i]] = nil end
+      end
+      for _, one in ipairs(held) do
+        assert_equals_model(one.model, one.snapshot)
+        one.snapshot:release()
+      end
+      map:delete_prefix("", math.maxinteger)
+      assert_equals_model({}, map)
+    end))
+
     it("has the same content while billions of snapshots pass", seeded.run(function(random)
       local map <close> = kvsm.map()
       local model, held = {}, {}

@@ -143,6 +143,28 @@ void deletions_add(struct sessions *sessions, struct bytes key, uint64_t index) 
   if (kvmap_count(map) > DELETIONS_MAX) join_ranges(sessions);
 }
 
+static struct bytes copy_key(struct bytes key, uint8_t out[DELETION_KEY_BYTES]) {
+  memcpy(out, key.data, key.len);
+  return bytes_make(out, key.len);
+}
+
+void deletions_add_range(struct sessions *sessions, struct bytes first, struct bytes last, uint64_t index) {
+  const struct kvmap *map = sessions->maps[SESSIONS_DELETIONS];
+  uint8_t first_copy[DELETION_KEY_BYTES], last_copy[DELETION_KEY_BYTES], other_copy[DELETION_KEY_BYTES];
+  struct deletion range = {shorten(first), shorten(last), index}, other;
+  struct kvmap_cursor cursor;
+  if (sessions->since == 0) return;
+  for (;;) {
+    kvmap_seek(map, range.first, &cursor);
+    if (!deletions_next(&cursor, &other) || bytes_compare(other.first, range.last) > 0) break;
+    if (bytes_compare(other.first, range.first) < 0) range.first = copy_key(other.first, first_copy);
+    if (bytes_compare(other.last, range.last) > 0) range.last = copy_key(other.last, last_copy);
+    sessions_store(sessions, SESSIONS_DELETIONS, copy_key(other.last, other_copy), no_bytes);
+  }
+  deletions_put(sessions, &range);
+  if (kvmap_count(map) > DELETIONS_MAX) join_ranges(sessions);
+}
+
 uint64_t deletions_index(const struct sessions_snapshot *snapshot, struct bytes key, bool is_prefix) {
   uint64_t index = snapshot->since;
   struct kvmap_cursor cursor;

@@ -24,6 +24,8 @@ struct deletion {
 
 /* Records that the command at `index` has deleted a key. Does nothing before the record has begun. */
 void deletions_add(struct sessions *sessions, struct bytes key, uint64_t index);
+/* The same for keys from `first` to `last`. One range takes the place of all ranges that overlap these keys. */
+void deletions_add_range(struct sessions *sessions, struct bytes first, struct bytes last, uint64_t index);
 /* Stores a range, or replaces the range that has the same last key. The range must not overlap another one. */
 void deletions_put(struct sessions *sessions, const struct deletion *range);
 /* Returns an index after which the key, or any key with this prefix, was not deleted. The record must have begun. */

@@ -445,11 +445,21 @@ static void shrink_root(struct kvmap *map) {
   }
 }
 
-/* Removes the entry at the cursor from the tree. Does not free it. */
-static void kvmap_remove_at(struct kvmap *map, struct kvmap_cursor *cursor) {
+/* Deletes `count` entries of the cursor's leaf, beginning at the cursor. */
+static void delete_run(struct kvmap *map, struct kvmap_cursor *cursor, uint32_t count) {
+  map->changed = true;
   kvmap_own_path(map, cursor);
-  uint32_t depth = cursor->depth - 1;
-  node_remove_slot(cursor_node(cursor, depth), cursor->slot[depth]);
+  uint32_t depth = cursor->depth - 1, first = cursor->slot[depth];
+  struct kvmap_node *leaf = cursor_node(cursor, depth);
+  for (uint32_t slot = first; slot < first + count; slot++) {
+    struct bytes key, value;
+    entry_view(leaf->entry[slot], &key, &value);
+    map->bytes -= key.len + value.len;
+    entry_retire(map, leaf->entry[slot]);
+  }
+  map->count -= count;
+  node_move_slots(leaf, first, leaf, first + count, leaf->count - first - count);
+  leaf->count = (uint8_t)(leaf->count - count);
   while (depth > 0 && refill_child(map, cursor_node(cursor, depth - 1), cursor->slot[depth - 1]))
     depth--;
   shrink_root(map);
@@ -581,15 +591,28 @@ struct bytes kvmap_put_at(struct kvmap *map, struct kvmap_cursor *cursor, struct
 
 void kvmap_delete_at(struct kvmap *map, struct kvmap_cursor *cursor) {
   CHECK(cursor->found);
-  map->changed = true;
-  uint32_t leaf = cursor->depth - 1;
-  struct kvmap_entry *entry = cursor_node(cursor, leaf)->entry[cursor->slot[leaf]];
-  struct bytes key, value;
-  entry_view(entry, &key, &value);
-  map->count--;
-  map->bytes -= key.len + value.len;
-  kvmap_remove_at(map, cursor);
-  entry_retire(map, entry);
+  delete_run(map, cursor, 1);
+}
+
+uint64_t kvmap_delete_prefix(struct kvmap *map, struct bytes prefix, uint64_t max, kvmap_visit *visit, void *context) {
+  uint64_t deleted = 0;
+  for (bool has_more = true; has_more && deleted < max;) {
+    struct kvmap_cursor cursor;
+    struct bytes key, value;
+    uint32_t count = 0;
+    kvmap_seek(map, prefix, &cursor);
+    while ((has_more = kvmap_next(&cursor, &key, &value) && common_prefix(key, prefix) == prefix.len)) {
+      visit(context, key, value);
+      count++;
+      uint32_t leaf = cursor.depth - 1;
+      if (deleted + count == max || cursor.slot[leaf] == cursor_node(&cursor, leaf)->count) break;
+    }
+    if (count == 0) break;
+    cursor.slot[cursor.depth - 1] -= has_more ? count : count + 1; /* without more, it has passed another key */
+    delete_run(map, &cursor, count);
+    deleted += count;
+  }
+  return deleted;
 }
 
 struct bytes kvmap_append(struct kvmap *map, struct bytes key, struct bytes head, struct bytes value) {

@@ -30,6 +30,10 @@ bool kvmap_get(const struct kvmap *map, struct bytes key, struct bytes *value);
 /* Inserts or overwrites an entry. The key has at most KEY_BYTES_CAP bytes, and the value at most VALUE_BYTES_CAP. */
 void kvmap_put(struct kvmap *map, struct bytes key, struct bytes value);
 bool kvmap_delete(struct kvmap *map, struct bytes key); /* returns false if the key did not exist */
+/* Deletes the first `max` entries whose keys start with `prefix`, and returns how many there were. This needs only one
+ * search for each leaf of the tree. `visit` borrows each entry before it is deleted, and must not use this map. */
+typedef void kvmap_visit(void *context, struct bytes key, struct bytes value);
+uint64_t kvmap_delete_prefix(struct kvmap *map, struct bytes prefix, uint64_t max, kvmap_visit *visit, void *context);
 /* Finds the entry with the greatest key. Returns false if the map is empty. */
 bool kvmap_last(const struct kvmap *map, struct bytes *key, struct bytes *value);
 

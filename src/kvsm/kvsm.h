@@ -171,12 +171,6 @@ struct kvsm_lease_stats {
 };
 void kvsm_lease_stats(struct kvsm *sm, struct kvsm_lease_stats *out);
 
-/* While enough leases are overdue, OP_TIME commands end on average at least this many leases or keys each. */
-enum { KVSM_ENDED_PER_COMMAND_MIN = 128 };
-/* Returns about how many OP_TIME commands are needed to end all overdue leases, sessions and lock delays.
- * Stops counting at `commands_max`. */
-uint64_t kvsm_count_endings(struct kvsm *sm, uint64_t commands_max);
-
 /* Copies the applied cluster configuration to *out, and returns the index of the command that set it. If there is no
  * configuration, out->cluster and the index are 0. */
 uint64_t kvsm_members(struct kvsm *sm, struct members *out);

@@ -2,7 +2,6 @@
  * last part is done, readers see none of the command's changes. */
 #include "base/check.h"
 #include "base/mutex.h"
-#include "kvsm/deletions.h"
 #include "kvsm/kvsm_internal.h"
 #include "kvsm/rights.h"
 
@@ -122,19 +121,6 @@ void kvsm_put_key(struct kvsm_state *state, uint64_t index, struct bytes key, st
   kvsm_write_key(state, index, &cursor, old, key, value, lease);
 }
 
-/* Deletes a key, if it exists. `kind` is CHANGE_DELETE or CHANGE_EXPIRE. Returns the number of deleted keys. */
-uint64_t kvsm_delete_key(struct kvsm_state *state, struct bytes key, enum change_kind kind) {
-  struct kvmap_cursor cursor;
-  struct bytes old;
-  if (!kvmap_find(state->entries, key, &cursor, &old)) return 0;
-  kvsm_state_delete(state, STATE_ENTRIES, &cursor, old, key);
-  if (state->history != NULL) history_add(state->history, &(struct change){.kind = kind, .key = key});
-  leases_detach(&state->leases, key, true);
-  sessions_reset_marks(&state->sessions, key, true);
-  deletions_add(&state->sessions, key, state->applying);
-  return 1;
-}
-
 /* If the current value equals the expected value, writes the new value and returns true. A missing key counts as an
  * empty value. */
 static bool compare_and_swap(struct kvsm_state *state, uint64_t index, const struct command *command) {
@@ -228,27 +214,11 @@ static void check_item_leases(struct parts *parts, const struct kvsm_state *stat
   }
 }
 
-/* Deletes up to PART_ITEMS keys of a lease. Returns true if the lease has no keys left, and has ended. */
-static bool end_lease_part(struct kvsm *sm, uint64_t id, enum change_kind kind) {
-  struct kvsm_state *state = sm->state;
-  struct buffer copy = {0}; /* a copy of `key`, because kvsm_delete_key frees the memory of `key` */
-  struct bytes key;
-  for (uint32_t i = 0; i < PART_ITEMS && leases_first_key(&state->leases, id, &key); i++) {
-    buffer_clear(&copy);
-    buffer_append_bytes(&copy, key);
-    sm->parts.deleted += kvsm_delete_key(state, buffer_view(&copy), kind);
-  }
-  buffer_deinit(&copy);
-  if (leases_first_key(&state->leases, id, &key)) return false;
-  leases_remove(&state->leases, id);
-  return true;
-}
-
 /* Ends leases whose deadline has passed, earliest deadline first. Stops after about PART_ITEMS leases and keys in
  * total, and returns 0.
  *
  * Exception: if the first expired lease has more than PART_ITEMS keys, this function ends no lease and returns the id
- * of that lease. The caller must then end it with end_lease_part. */
+ * of that lease. The caller must then end it with kvsm_end_lease_part. */
 static uint64_t end_due_leases(struct kvsm *sm) {
   struct leases *leases = &sm->state->leases;
   struct lease lease;
@@ -259,18 +229,9 @@ static uint64_t end_due_leases(struct kvsm *sm) {
     if (work > 0 && work + lease.keys > PART_ITEMS) return 0;
     sm->leases_ended++;
     if (lease.keys > PART_ITEMS) return id;
-    CHECK(end_lease_part(sm, id, CHANGE_EXPIRE));
+    CHECK(kvsm_end_lease_part(sm, id, CHANGE_EXPIRE));
   }
   return 0;
-}
-
-uint64_t kvsm_count_endings(struct kvsm *sm, uint64_t commands_max) {
-  mutex_lock(&sm->mutex);
-  const struct kvsm_state *state = sm->state;
-  uint64_t commands = leases_count_endings(&state->leases, PART_ITEMS, commands_max);
-  uint64_t timers = sessions_count_due(&state->sessions, state->leases.time_ms, commands_max * PART_ITEMS);
-  mutex_unlock(&sm->mutex);
-  return commands * PART_ITEMS >= timers ? commands : (timers + PART_ITEMS - 1) / PART_ITEMS;
 }
 
 /* Returns whether a command can empty a lease that has guests. Deleting these guests can take several parts. */
@@ -286,7 +247,7 @@ static bool end_emptied_part(struct kvsm *sm) {
   uint64_t id, deleted_before = sm->parts.deleted;
   while (leases_find_emptied(&sm->state->leases, &id)) {
     if (sm->parts.deleted - deleted_before >= PART_ITEMS) return false;
-    end_lease_part(sm, id, CHANGE_DELETE);
+    kvsm_end_lease_part(sm, id, CHANGE_DELETE);
   }
   return true;
 }
@@ -627,7 +588,7 @@ static bool execute_ending(struct kvsm *sm, const struct command *command, struc
     parts->lease = command->lease;
   }
   enum change_kind kind = command->op == OP_TIME ? CHANGE_EXPIRE : CHANGE_DELETE;
-  if (parts->lease != 0 && !end_lease_part(sm, parts->lease, kind)) return false;
+  if (parts->lease != 0 && !kvsm_end_lease_part(sm, parts->lease, kind)) return false;
   *result = client_reply_result(command->op == OP_RELEASE ? CLIENT_REPLY_DELETED : CLIENT_REPLY_OK, parts->deleted);
   return true;
 }
@@ -641,36 +602,15 @@ static bool execute_time(struct kvsm *sm, uint64_t index, const struct command *
   return parts->leases_are_done && kvsm_end_due_sessions(sm, index);
 }
 
-/* Counts the keys that start with `prefix`. Stops counting at `max`. */
-static uint64_t count_prefix(struct kvsm_state *state, struct bytes prefix, uint64_t max) {
-  struct kvmap_cursor cursor;
-  struct bytes key, value;
-  uint64_t count = 0;
-  kvmap_seek(state->entries, prefix, &cursor);
-  while (count < max && kvsm_next_with_prefix(&cursor, prefix, no_bytes, &key, &value))
-    count++;
-  return count;
-}
-
 /* Deletes up to PART_ITEMS keys for OP_DELETE_PREFIX. Returns true when the command is complete. */
 static bool delete_prefix_part(struct kvsm *sm, const struct command *command, struct apply_result *result) {
   struct kvsm_state *state = sm->state;
   struct parts *parts = &sm->parts;
-  struct buffer copy = {0}; /* a copy of the found key, because kvsm_delete_key frees the original */
-  struct kvmap_cursor cursor;
-  struct bytes key, value;
   uint64_t rest = command->limit - parts->deleted;
-  uint64_t count = count_prefix(state, command->key, rest < PART_ITEMS ? rest + 1 : PART_ITEMS + 1);
+  uint64_t count = kvsm_count_prefix(state->entries, command->key, rest < PART_ITEMS ? rest + 1 : PART_ITEMS + 1);
   bool is_last = rest <= PART_ITEMS || count <= PART_ITEMS, more = count > rest;
   if (!is_last) kvsm_keep_before(sm);
-  for (uint64_t i = 0; i < PART_ITEMS && i < rest && i < count; i++) {
-    kvmap_seek(state->entries, command->key, &cursor);
-    CHECK(kvmap_next(&cursor, &key, &value));
-    buffer_clear(&copy);
-    buffer_append_bytes(&copy, key);
-    parts->deleted += kvsm_delete_key(state, buffer_view(&copy), CHANGE_DELETE);
-  }
-  buffer_deinit(&copy);
+  kvsm_delete_prefix(sm, command->key, rest < PART_ITEMS ? rest : PART_ITEMS);
   *result = client_reply_result(more ? CLIENT_REPLY_PREFIX_MORE : CLIENT_REPLY_PREFIX_LAST, parts->deleted);
   return is_last;
 }

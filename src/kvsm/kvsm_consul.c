@@ -271,18 +271,8 @@ static void try_transaction(struct kvsm *sm, uint64_t index, const struct comman
 /* ---- executing a transaction ---- */
 
 /* Deletes keys with a prefix until *work reaches PART_ITEMS. Returns true if no such key is left. */
-static bool delete_tree_part(struct kvsm_state *state, struct bytes prefix, uint32_t *work) {
-  struct buffer copy = {0}; /* a copy of the key, because the deletion frees the original */
-  struct kvmap_cursor cursor;
-  struct bytes key, stored;
-  for (; *work < PART_ITEMS; ++*work) {
-    kvmap_seek(state->entries, prefix, &cursor);
-    if (!kvsm_next_with_prefix(&cursor, prefix, no_bytes, &key, &stored)) break;
-    buffer_clear(&copy);
-    buffer_append_bytes(&copy, key);
-    kvsm_delete_key(state, buffer_view(&copy), CHANGE_DELETE);
-  }
-  buffer_deinit(&copy);
+static bool delete_tree_part(struct kvsm *sm, struct bytes prefix, uint32_t *work) {
+  *work += (uint32_t)kvsm_delete_prefix(sm, prefix, PART_ITEMS - *work);
   return *work < PART_ITEMS;
 }
 
@@ -350,7 +340,7 @@ static bool transaction_part(struct kvsm *sm, uint64_t index, const struct comma
       read_tree(sm, parts->position, op.key);
     else if (op.verb != VERB_DELETE_TREE)
       is_ok = execute_op(sm, index, command, &op);
-    else if (!delete_tree_part(sm->state, op.key, &work))
+    else if (!delete_tree_part(sm, op.key, &work))
       return false;
     parts->executed_bytes = ops.len - rest.len;
   }

@@ -74,9 +74,18 @@ bool kvsm_next_with_prefix(struct kvmap_cursor *cursor, struct bytes prefix, str
 void kvsm_write_key(struct kvsm_state *state, uint64_t index, struct kvmap_cursor *cursor, struct bytes old,
                     struct bytes key, struct bytes value, uint64_t lease);
 void kvsm_put_key(struct kvsm_state *state, uint64_t index, struct bytes key, struct bytes value, uint64_t lease);
-uint64_t kvsm_delete_key(struct kvsm_state *state, struct bytes key, enum change_kind kind);
 /* Returns the number of an item's lease. If the item has a TTL, grants a new lease first. */
 uint64_t kvsm_grant_item(struct kvsm *sm, uint64_t index, const struct command *command, uint64_t lease);
+
+/* Deletes a key, if it exists. `kind` is CHANGE_DELETE or CHANGE_EXPIRE. Returns the number of deleted keys. */
+uint64_t kvsm_delete_key(struct kvsm_state *state, struct bytes key, enum change_kind kind);
+/* Deletes the first `max` keys with a prefix. Returns their number, and adds it to parts.deleted. */
+uint64_t kvsm_delete_prefix(struct kvsm *sm, struct bytes prefix, uint64_t max);
+/* Deletes up to PART_ITEMS keys of a lease, and adds their number to parts.deleted. Returns true if the lease has no
+ * keys left, and has ended. */
+bool kvsm_end_lease_part(struct kvsm *sm, uint64_t id, enum change_kind kind);
+/* Counts the keys of a map that start with `prefix`. Stops counting at `max`. */
+uint64_t kvsm_count_prefix(const struct kvmap *map, struct bytes prefix, uint64_t max);
 
 struct apply_result kvsm_execute_add(struct kvsm_state *state, uint64_t index, const struct command *command);
 /* Returns the result for ERR_OUT_OF_RANGE or ERR_NOT_A_NUMBER. */

@@ -125,21 +125,21 @@ static void count_added(struct kvsm_state *state, enum state_table table, size_t
   state->string_bytes += snapshot_size_of_strings(table, bytes_make(stored.data - key_bytes, key_bytes), stored);
 }
 
-static void count_removed(struct kvsm_state *state, enum state_table table, struct bytes key, struct bytes stored) {
+void kvsm_state_count_removed(struct kvsm_state *state, enum state_table table, struct bytes key, struct bytes stored) {
   hash128_sub(table_digest(state, table), content_hash(table, key.len, stored));
   state->string_bytes -= snapshot_size_of_strings(table, key, stored);
 }
 
 void kvsm_state_put(struct kvsm_state *state, enum state_table table, struct kvmap_cursor *cursor, struct bytes old,
                     struct bytes key, struct bytes head, struct bytes value) {
-  if (cursor->found) count_removed(state, table, key, old);
+  if (cursor->found) kvsm_state_count_removed(state, table, key, old);
   struct bytes stored = kvmap_put_at(table_map(state, table), cursor, key, head, value);
   count_added(state, table, key.len, stored);
 }
 
 void kvsm_state_delete(struct kvsm_state *state, enum state_table table, struct kvmap_cursor *cursor, struct bytes old,
                        struct bytes key) {
-  count_removed(state, table, key, old);
+  kvsm_state_count_removed(state, table, key, old);
   kvmap_delete_at(table_map(state, table), cursor);
 }
 

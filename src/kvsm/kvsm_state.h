@@ -133,6 +133,8 @@ void kvsm_state_put(struct kvsm_state *state, enum state_table table, struct kvm
                     struct bytes key, struct bytes head, struct bytes value);
 void kvsm_state_delete(struct kvsm_state *state, enum state_table table, struct kvmap_cursor *cursor, struct bytes old,
                        struct bytes key);
+/* Updates the digest for an entry that the caller removes from the map itself. `stored` is its value in the map. */
+void kvsm_state_count_removed(struct kvsm_state *state, enum state_table table, struct bytes key, struct bytes stored);
 /* Appends an entry to a table, and updates the digest. Only restores use this function. The key must be greater than
  * all others of the table. The stored value is `head` followed by `value`. Returns the stored key,
  * borrowed until it is written or deleted. */

@@ -145,18 +145,6 @@ bool leases_renew(struct leases *leases, uint64_t id) {
   return true;
 }
 
-void leases_remove(struct leases *leases, uint64_t id) {
-  uint8_t key[ID_BYTES], deadline[2 * ID_BYTES];
-  struct kvmap_cursor cursor;
-  struct bytes record;
-  store_big(key, id);
-  if (!kvmap_find(leases->maps[LEASES_BY_ID], bytes_make(key, sizeof key), &cursor, &record)) return;
-  struct lease lease = decode(record);
-  CHECK(lease.keys == 0);
-  delete_found(leases, LEASES_BY_ID, &cursor, ID_BYTES, record);
-  CHECK(kvmap_delete(leases->maps[LEASES_BY_DEADLINE], deadline_key(lease.deadline_ms, id, deadline)));
-}
-
 bool leases_first(const struct leases *leases, uint64_t *id, uint64_t *deadline_ms) {
   struct kvmap_cursor cursor;
   struct bytes key, nothing;
@@ -165,23 +153,6 @@ bool leases_first(const struct leases *leases, uint64_t *id, uint64_t *deadline_
   *deadline_ms = load_big(key.data);
   *id = load_big(key.data + ID_BYTES);
   return true;
-}
-
-uint64_t leases_count_endings(const struct leases *leases, uint64_t work_max, uint64_t commands_max) {
-  struct kvmap_cursor cursor;
-  struct bytes key, nothing;
-  struct lease lease;
-  uint64_t commands = 0, work = work_max;
-  kvmap_seek(leases->maps[LEASES_BY_DEADLINE], no_bytes, &cursor);
-  while (commands < commands_max && kvmap_next(&cursor, &key, &nothing) && load_big(key.data) < leases->time_ms) {
-    CHECK(leases_find(leases, load_big(key.data + ID_BYTES), &lease));
-    if (work >= work_max || work + lease.keys > work_max) {
-      commands++;
-      work = 0;
-    }
-    work += lease.keys + 1;
-  }
-  return commands;
 }
 
 bool leases_next_due(const struct leases *leases, struct kvmap_cursor *cursor, uint64_t time_ms, struct lease *out) {
@@ -266,10 +237,44 @@ bool leases_next_key(struct kvmap_cursor *cursor, uint64_t id, struct bytes *key
   return true;
 }
 
-bool leases_first_key(struct leases *leases, uint64_t id, struct bytes *key) {
+struct ending {
+  struct leases *leases;
+  uint64_t guests; /* number of guests that were detached */
+  leases_visit *visit;
+  void *context;
+};
+
+static void detach_ending(void *context, struct bytes member, struct bytes nothing) {
+  struct ending *ending = context;
   struct kvmap_cursor cursor;
-  leases_seek_key(leases, NULL, id, no_bytes, &cursor);
-  return leases_next_key(&cursor, id, key);
+  struct bytes key = bytes_make(member.data + ID_BYTES, member.len - ID_BYTES), found;
+  (void)nothing;
+  CHECK(kvmap_find(ending->leases->maps[LEASES_OF_KEYS], key, &cursor, &found));
+  ending->guests += marks_guest(found);
+  delete_found(ending->leases, LEASES_OF_KEYS, &cursor, key.len, found);
+  ending->visit(ending->context, key);
+}
+
+bool leases_end(struct leases *leases, uint64_t id, uint64_t keys_max, leases_visit *visit, void *context) {
+  uint8_t encoded[ID_BYTES], deadline[2 * ID_BYTES];
+  struct bytes key = bytes_make(encoded, sizeof encoded), record;
+  struct kvmap_cursor cursor;
+  struct ending ending = {leases, 0, visit, context};
+  store_big(encoded, id);
+  CHECK(kvmap_find(leases->maps[LEASES_BY_ID], key, &cursor, &record));
+  struct lease lease = decode(record);
+  uint64_t count = lease.keys < keys_max ? lease.keys : keys_max;
+  CHECK(kvmap_delete_prefix(leases->maps[LEASES_KEYS], key, count, detach_ending, &ending) == count);
+  lease.keys -= count;
+  lease.guests -= ending.guests;
+  leases->guests -= ending.guests;
+  if (lease.keys > 0) {
+    store(leases, id, &lease);
+    return false;
+  }
+  delete_found(leases, LEASES_BY_ID, &cursor, ID_BYTES, record);
+  CHECK(kvmap_delete(leases->maps[LEASES_BY_DEADLINE], deadline_key(lease.deadline_ms, id, deadline)));
+  return true;
 }
 
 /* ---- snapshots ---- */

@@ -70,13 +70,8 @@ void leases_add(struct leases *leases, uint64_t id, const struct lease *lease);
 void leases_grant(struct leases *leases, uint64_t id, uint64_t ttl_ms, bool ends_with_keys, uint64_t owner);
 /* Restarts the TTL of a lease. Returns false if the lease does not exist. */
 bool leases_renew(struct leases *leases, uint64_t id);
-/* Removes a lease, which must have no keys. Does nothing if the lease does not exist. */
-void leases_remove(struct leases *leases, uint64_t id);
 /* Finds the lease with the earliest deadline. Returns false if there are no leases. */
 bool leases_first(const struct leases *leases, uint64_t *id, uint64_t *deadline_ms);
-/* Returns about how many commands are needed to end the leases whose deadline has passed, if a command ends
- * `work_max` leases and keys, or one larger lease. Stops counting at `commands_max`. */
-uint64_t leases_count_endings(const struct leases *leases, uint64_t work_max, uint64_t commands_max);
 /* Returns the lease at a cursor on LEASES_BY_DEADLINE, and moves to the next one. Returns false at the end, and if the
  * deadline of the lease is not before `time_ms`. */
 bool leases_next_due(const struct leases *leases, struct kvmap_cursor *cursor, uint64_t time_ms, struct lease *out);
@@ -90,9 +85,10 @@ void leases_attach(struct leases *leases, uint64_t id, struct bytes key, bool is
 bool leases_find_emptied(struct leases *leases, uint64_t *id);
 /* Removes the key from its lease, if it has one. `is_deleted` is false if the key is being overwritten. */
 void leases_detach(struct leases *leases, struct bytes key, bool is_deleted);
-/* Finds the first key of a lease, in byte order. Returns false if the lease has no keys. *key is borrowed until the
- * next change. */
-bool leases_first_key(struct leases *leases, uint64_t id, struct bytes *key);
+/* Detaches up to `keys_max` keys from an existing lease, in byte order. If no key is left, removes the lease and
+ * returns true. `visit` borrows each key after it was detached, and must not use the leases. */
+typedef void leases_visit(void *context, struct bytes key);
+bool leases_end(struct leases *leases, uint64_t id, uint64_t keys_max, leases_visit *visit, void *context);
 /* leases_seek_key moves the cursor to the lease's first key that is greater than `after`. `keys` is a snapshot of
  * LEASES_KEYS, or NULL for the current keys. leases_next_key returns the key at the cursor, and moves to the next key
  * in byte order. It returns false after the lease's last key. */

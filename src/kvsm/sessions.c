@@ -98,16 +98,6 @@ bool sessions_first_timer(const struct sessions *sessions, struct session_timer 
   return sessions_next_timer(&cursor, out);
 }
 
-uint64_t sessions_count_due(const struct sessions *sessions, uint64_t time_ms, uint64_t max) {
-  struct kvmap_cursor cursor;
-  struct session_timer timer;
-  uint64_t count = 0;
-  kvmap_seek(sessions->maps[SESSIONS_TIMERS], no_bytes, &cursor);
-  while (count < max && sessions_next_timer(&cursor, &timer) && timer.deadline_ms < time_ms)
-    count++;
-  return count;
-}
-
 /* ---- sessions ---- */
 
 static struct bytes id_bytes(const struct session_id *id) {

@@ -81,8 +81,6 @@ struct session_timer {
 bool sessions_first_timer(const struct sessions *sessions, struct session_timer *out);
 /* Returns the timer at a cursor on SESSIONS_TIMERS, and moves to the next one. Returns false at the end. */
 bool sessions_next_timer(struct kvmap_cursor *cursor, struct session_timer *out);
-/* Counts the timers whose deadline is before `time_ms`. Stops counting at `max`. */
-uint64_t sessions_count_due(const struct sessions *sessions, uint64_t time_ms, uint64_t max);
 
 struct sessions_snapshot {
   struct kvmap_snapshot *maps[SESSION_STORED_MAPS]; /* NULL: the map is empty */

@@ -5,8 +5,7 @@
 
 enum { LEASED_ITEM_WORK = 2 }; /* a key and its lease */
 
-/* Counts the keys of a map that start with `prefix`. Stops counting at `max`. */
-static uint64_t count_prefix(const struct kvmap *map, struct bytes prefix, uint64_t max) {
+uint64_t kvsm_count_prefix(const struct kvmap *map, struct bytes prefix, uint64_t max) {
   struct kvmap_cursor cursor;
   struct bytes key, value;
   uint64_t count = 0;
@@ -39,7 +38,7 @@ static uint64_t count_guests(const struct leases *leases, struct bytes key) {
 }
 
 static uint64_t count_held_keys(const struct kvsm_state *state, struct bytes session_id, uint64_t max) {
-  return count_prefix(state->sessions.maps[SESSIONS_KEYS], session_id, max);
+  return kvsm_count_prefix(state->sessions.maps[SESSIONS_KEYS], session_id, max);
 }
 
 static uint64_t mdelete_work(const struct kvsm_state *state, struct bytes items, uint64_t max) {
@@ -63,7 +62,7 @@ static uint64_t consul_txn_work(const struct kvsm_state *state, struct bytes ops
   uint64_t work = 0;
   for (struct consul_op op; work < max && consul_next_op(&ops, &op); work++) {
     if (op.verb == VERB_GET_TREE) work += ahead + read_tree_work(state, op.key, max - work);
-    if (op.verb == VERB_DELETE_TREE) work += count_prefix(state->entries, op.key, max - work);
+    if (op.verb == VERB_DELETE_TREE) work += kvsm_count_prefix(state->entries, op.key, max - work);
     if (op.verb == VERB_GET || op.verb == VERB_GET_OR_EMPTY) work += read_value_work(state, op.key);
     if (op.verb == VERB_DELETE || op.verb == VERB_DELETE_CAS) work += count_guests(&state->leases, op.key);
   }
@@ -81,7 +80,7 @@ static uint64_t state_work(const struct kvsm_state *state, const struct command 
   case OP_BATCH_DELETE:
     return mdelete_work(state, command->items, max);
   case OP_DELETE_PREFIX:
-    return count_prefix(state->entries, command->key, command->limit < max ? command->limit : max);
+    return kvsm_count_prefix(state->entries, command->key, command->limit < max ? command->limit : max);
   case OP_RELEASE:
     return leases_find(&state->leases, command->lease, &lease) ? lease.keys : 0;
   case OP_TXN:

@@ -97,6 +97,22 @@ static int map_get(lua_State *L) {
   return 1;
 }
 
+static void append_key(void *context, struct bytes key, struct bytes value) {
+  (void)value;
+  buffer_append_bytes(context, key);
+}
+
+static int map_delete_prefix(lua_State *L) {
+  struct kvmap *map = check_map(L);
+  struct bytes prefix = check_bytes(L, 2, SIZE_MAX);
+  uint64_t max = (uint64_t)luaL_checkinteger(L, 3);
+  struct buffer keys = {0};
+  lua_pushinteger(L, (lua_Integer)kvmap_delete_prefix(map, prefix, max, append_key, &keys));
+  lua_pushlstring(L, (const char *)keys.data, keys.len);
+  buffer_deinit(&keys);
+  return 2;
+}
+
 static int map_delete(lua_State *L) {
   struct kvmap *map = check_map(L);
   lua_pushboolean(L, kvmap_delete(map, check_bytes(L, 2, SIZE_MAX)));
@@ -225,11 +241,23 @@ static int snapshot_release(lua_State *L) {
 
 /* ---- types ---- */
 
-static const luaL_Reg map_methods[] = {
-    {"put", map_put},         {"append", map_append},       {"get", map_get},         {"delete", map_delete},
-    {"count", map_count},     {"bytes", map_bytes},         {"entries", map_entries}, {"snapshot", map_snapshot},
-    {"reclaim", map_reclaim}, {"dismantle", map_dismantle}, {"memory", map_memory},   {"age", map_age},
-    {"close", map_close},     {"__gc", map_close},          {"__close", map_close},   {NULL, NULL}};
+static const luaL_Reg map_methods[] = {{"put", map_put},
+                                       {"append", map_append},
+                                       {"get", map_get},
+                                       {"delete", map_delete},
+                                       {"delete_prefix", map_delete_prefix},
+                                       {"count", map_count},
+                                       {"bytes", map_bytes},
+                                       {"entries", map_entries},
+                                       {"snapshot", map_snapshot},
+                                       {"reclaim", map_reclaim},
+                                       {"dismantle", map_dismantle},
+                                       {"memory", map_memory},
+                                       {"age", map_age},
+                                       {"close", map_close},
+                                       {"__gc", map_close},
+                                       {"__close", map_close},
+                                       {NULL, NULL}};
 
 static const luaL_Reg snapshot_methods[] = {{"count", snapshot_count},     {"entries", snapshot_entries},
                                             {"release", snapshot_release}, {"__gc", snapshot_release},

@@ -7,6 +7,7 @@
 /* kvsm.map() -> an empty map.
  *
  *   map:put(key, value)  map:append(key, value)  map:get(key) -> value | nil  map:delete(key) -> boolean
+ *   map:delete_prefix(prefix, max) -> the number of deleted keys, and these keys joined together
  *   map:count()  map:bytes()
  *   map:entries([from [, limit]]) -> keys, values      in byte order, from the first key >= `from`
  *   map:reclaim(steps) -> more     frees memory in small steps; `more` is true if there is more to do
