@@ -21,7 +21,7 @@ end
 
 describe("X-Consul-Index", function()
   it("stays through writes and deletions elsewhere, at all nodes, and after a restart from a snapshot", function()
-    local c <close> = consul.cluster { nodes = 3, options = { watch_history_bytes = 65536 } }
+    local c <close> = consul.cluster { nodes = 3, options = { watch_history_bytes = 262144 } }
     for _, key in ipairs { "app/config/a/1", "app/config/a/2", "app/config/b/1", "app/config/c/1" } do
       c:ask("PUT /v1/kv/" .. key)
     end

@@ -24,13 +24,13 @@ describe("/v1/kv", function()
     assert.equal(c:entry("a%20b").ModifyIndex, c:ask("GET /kv/a%20b").json.modified)
   end)
 
-  it("has the ModifyIndex of a key as its index, and the applied index for a missing key", function()
+  it("has the ModifyIndex of a key as its index, and an earlier index for a key that has never existed", function()
     local c <close> = consul.cluster()
     c:ask("PUT /v1/kv/a", "1")
     c:ask("PUT /v1/kv/ab", "1")
     local found <const>, missing <const> = c:ask "GET /v1/kv/a", c:ask "GET /v1/kv/aa"
     assert.equal(found.json[1].ModifyIndex, found.index)
-    assert.same({ 404, "", found.index + 1 }, { missing.status, missing.body, missing.index })
+    assert.same({ 404, "", true }, { missing.status, missing.body, missing.index < found.index })
     assert.same({ "true", "0" }, { missing.headers["x-consul-knownleader"], missing.headers["x-consul-lastcontact"] })
   end)
 

@@ -89,7 +89,7 @@ return {
   {
     name = "consul-joined-deletions-lose-index", seen = "this project",
     bug = "a joined range of deleted keys has the index of its last part, which can be older than the others",
-    spec = "spec/httpapi/consul/index_spec.lua",
+    spec = "spec/httpapi/consul/index_spec.lua", expect = { "never misses a deletion" },
     edits = { { "src/kvsm/deletions.c", "is_joined && range->index < ranges[i - 1].index", "false" } },
   },
   {
@@ -108,7 +108,7 @@ return {
   {
     name = "txn-read-sees-later-write", seen = "this project",
     bug = "a transaction that only reads is overtaken by a later write of its connection",
-    spec = "spec/httpapi/read_txn_spec.lua",
+    spec = "spec/httpapi/read_txn_spec.lua", expect = { "sees the earlier writes of its connection" },
     edits = { { "src/httpapi/view_response.c", "HTTP_EFFECT_READ", "HTTP_EFFECT_WRITE" } },
   },
 }
