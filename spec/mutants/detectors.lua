@@ -19,7 +19,6 @@ local M = {
   { name = "backlog", "^backlog:", ": backlog:" },
   { name = "work", ": work:" },
   { name = "trade", "^trade:" },
-  { name = "slow disks", "^slow disks:" },
   { name = "disk space", "^disk space:" },
   { name = "memory", "^memory:" },
   { name = "backlog", "^backlog:", ": backlog:" },
