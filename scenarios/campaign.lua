@@ -20,7 +20,8 @@
 --   5. The leader cannot receive messages. It must step down.
 --   6. The clients stop. Every request must get a response, and all nodes must have the same state.
 --   7. An operator rolls out new options, and often tokens. Then a few tasks of campaign/operator.lua and
---      campaign/visitor.lua follow, while one client keeps writing. Some runs end with a restore from a backup.
+--      campaign/visitor.lua follow, while one client keeps writing. A file of one node is damaged
+--      (campaign/damage.lua). Some runs end with a restore from a backup.
 local kv = require "kvserver.scenario"
 local linear = require "kvserver.linear"
 local nemesis = require "kvserver.scenario.nemesis"
@@ -33,6 +34,7 @@ local PARTS <const> = (debug.getinfo(1, "S").source:match "^@(.*/)" or "") .. "c
 local operator <const> = dofile(PARTS .. "operator.lua")
 local visitor <const> = assert(loadfile(PARTS .. "visitor.lua"))(operator)
 local traders <const> = dofile(PARTS .. "traders.lua")
+local damage <const> = dofile(PARTS .. "damage.lua")
 local witnesses <const> = dofile(PARTS .. "witness.lua")
 
 local FAULTS_END_MS <const> = 38000
@@ -507,6 +509,12 @@ local function operate(run)
     witness:put()
     run:await_voters()
   end
+  local damage_name <const> = random(2) == 1 and "damage_a_stopped_node" or "damage_a_running_node"
+  kv.mark("task: " .. damage_name)
+  run.c:count(damage_name)
+  damage.tasks[damage_name](run, witness)
+  witness:put()
+  run:await_voters()
   witness.is_over = true
   writer:join()
   witness:check_all()

@@ -246,13 +246,14 @@ local function look_at_snapshots(path)
       found[#found + 1] = snapshot
       gone = gone or status == "not_found"
       if not snapshot and status ~= "not_found" then problems[#problems + 1] = message end
-      if snapshot and not snapshot.valid then
-        problems[#problems + 1] = ("%s: %s; %s"):format(file, snapshot.reason, ADVICE)
-      end
       if snapshot and before and before.index == index then
         problems[#problems + 1] = ("%s: there is another snapshot of the same index; %s"):format(file, ADVICE)
       end
     end
+  end
+  local newest <const> = found[#found] -- a node reads no other snapshot
+  if newest and not newest.valid then
+    problems[#problems + 1] = ("%s: %s; %s"):format(newest.file, newest.reason, ADVICE)
   end
   return found, problems, gone
 end
@@ -410,6 +411,7 @@ local function log_lines(report, add)
     add("  %s", last_entry_text(log, newest))
   end
   for _, segment in ipairs(log.segments) do add("%s", segment_text(segment)) end
+  if log.end_is_damaged then add("  LOG_END is damaged; the next start writes it again") end
   if (log.spares or 0) > 0 then add("  %s", count_of(log.spares, "spare file")) end
 end
 

@@ -26,6 +26,8 @@ enum {
 
 static const char *const elsewhere = "choose another directory with --data";
 
+static const char *const format_is_missing = "the file is missing, but the directory has the log of a node";
+
 struct format {
   uint64_t version;
   char id[NODE_ID_BYTES_MAX + 1];
@@ -224,12 +226,14 @@ static void on_log_name(void *context, const char *name) {
   if (wal_name_parse(name, &number) == WAL_FILE_SEGMENT) *(bool *)context = true;
 }
 
-/* A node that has lost its whole log must not start as the same member, because it has forgotten its votes. */
+/* Checks that the log agrees with FORMAT, which is missing if `format` is NULL. A node that has lost its whole log must
+ * not start as the same member, because it has forgotten its votes. */
 static enum status check_log(struct disk *disk, const struct format *format, struct error *err) {
   bool has_segment = false;
-  if (!format->has_log) return STATUS_OK;
+  if (format != NULL && !format->has_log) return STATUS_OK;
   enum status status = disk->ops->list(disk, WAL_DIRECTORY, on_log_name, &has_segment, err);
   if (status != STATUS_OK && status != STATUS_NOT_FOUND) return status;
+  if (format == NULL) return has_segment ? damaged(format_is_missing, err) : STATUS_OK;
   return has_segment ? STATUS_OK
                      : damaged("the node had a log, but all segments in " WAL_DIRECTORY "/ are missing", err);
 }
@@ -274,7 +278,7 @@ static enum status check_names(struct disk *disk, enum datadir_use use, struct e
     return error_set(err, STATUS_INVALID,
                      "the directory has the data of a node; choose an empty or new directory with --data");
   if (names.has_log_end && use == DATADIR_FOR_NODE && strcmp(names.foreign, WAL_DIRECTORY) == 0)
-    return damaged("the file is missing, but the directory has the log of a node", err);
+    return damaged(format_is_missing, err);
   if (names.foreign[0] != '\0')
     return error_set(
         err, STATUS_INVALID,
@@ -341,7 +345,8 @@ enum status datadir_claim(struct disk *disk, const struct config *config, uint64
   enum status status = read_format(disk, FORMAT_NAME, &format, err);
   if (status == STATUS_NOT_FOUND) {
     format = new_format(config, random);
-    status = forget_log_end(disk, err);
+    status = check_log(disk, NULL, err);
+    if (status == STATUS_OK) status = forget_log_end(disk, err);
   } else {
     if (status == STATUS_OK) status = check_format(&format, config, err);
     if (status == STATUS_OK) status = check_log(disk, &format, err);

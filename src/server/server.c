@@ -237,6 +237,8 @@ static void end_starting(struct server *server, uint64_t now_ms) {
 static void on_raft_turn(struct io_hook *hook) {
   struct server *server = CONTAINER_OF(hook, struct server, raft_hook);
   uint64_t now_ms = io_loop_now_ms(server->loop);
+  struct storage_snapshot_file file;
+  if (storage_take_snapshot_file(server->storage, &file)) raft_node_check_snapshot(server->raft, file.mark, file.bytes);
   complete_syncs(server, now_ms);
   do
     raft_node_turn(server->raft, now_ms);

@@ -1,6 +1,7 @@
 /* Faults of nodes, disks and clocks. The faults of the network are in network.c. */
 #include "base/check.h"
 #include "server/restore.h"
+#include "sim/damage.h"
 #include "sim/recorder.h"
 
 enum {
@@ -86,6 +87,7 @@ static bool start(struct sim_world *world, struct sim_node *node, struct error *
   enum status status = sim_node_start(node, err);
   if (status == STATUS_OK) {
     storage->damaged = false; /* the damage did not affect any data in use */
+    storage->end_may_lag = faulty || storage->crowded;
     sim_fault_count(world, SIM_FAULT_RESTART, node->number, SIM_NO_NODE, 0);
   } else if (status == STATUS_DISK_FULL && storage->crowded) {
     sim_fault_count(world, SIM_FAULT_FULL_START, node->number, SIM_NO_NODE, 0);
@@ -200,11 +202,21 @@ bool sim_world_rot(struct sim_world *world, uint8_t number) {
   struct sim_node *node = node_of(world, number);
   struct error err = {.text = ""};
   if (node->up || node->storage.faulty || node->storage.crowded || !sim_may_lose_disk(world, number)) return false;
-  sim_storage_rot(&node->storage);
+  sim_damage_any(&node->storage);
   sim_fault_count(world, SIM_FAULT_ROT, number, SIM_NO_NODE, 0);
   if (start(world, node, &err)) return true;
   lose_disk(node);
   return start(world, node, &err);
+}
+
+void sim_world_keep_files(struct sim_world *world, uint8_t number) {
+  sim_damage_keep_files(&node_of(world, number)->storage);
+}
+
+bool sim_world_damage(struct sim_world *world, uint8_t number, const char *name, enum sim_damage how) {
+  if (!sim_damage_file(&node_of(world, number)->storage, name, how)) return false;
+  sim_fault_count(world, SIM_FAULT_ROT, number, SIM_NO_NODE, how);
+  return true;
 }
 
 bool sim_world_flip(struct sim_world *world, uint8_t number, const char *name, uint64_t *offset) {

@@ -218,6 +218,10 @@ static enum status on_opened(struct server_probe *probe, struct wal *wal, struct
     error_set(err, status, "its log cannot be read");
   } else if (!sim_ledger_found(&node->storage.ledger, &found, &more)) {
     sim_check_found(&node->world->check, node->number, &found);
+    if (node->storage.damaged && !node->storage.end_may_lag)
+      sim_check_fail(&node->world->check, SIM_RULE_DAMAGE, node->number,
+                     "damage: the node accepts a log that has lost durable records; it ends at index %llu",
+                     (unsigned long long)found.last_index);
     status = error_set(err, STATUS_INVALID, "no crash can explain the state on its disk");
   }
   buffer_deinit(&links);
@@ -248,7 +252,8 @@ static void trace_state(struct sim_node *node) {
  * than its log. */
 static void check_now(struct sim_node *node) {
   if (raft_node_failed(node->raft)) {
-    if (node->storage.faulty || (server_is_refused(node->server) && node->is_on_copy)) return;
+    bool may_refuse = node->is_on_copy || node->storage.damaged;
+    if (node->storage.faulty || (server_is_refused(node->server) && may_refuse)) return;
     sim_check_fail(&node->world->check, SIM_RULE_STORAGE, node->number,
                    "the node's storage failed without a disk fault: %s", server_failure(node->server));
     return;

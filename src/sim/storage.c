@@ -6,7 +6,6 @@
 #include "sim/recorder.h"
 
 enum {
-  FLIPS_MAX = 3,
   FRONT_BYTES = 8192, /* size of the front part of a file, where the data is; the rest is mostly zeros */
   FRONT_ONE_IN = 2    /* in a large file, one in this many bit flips is placed in the front part */
 };
@@ -232,6 +231,7 @@ void sim_storage_init(struct sim_storage *storage, struct sim_node *node) {
 
 void sim_storage_deinit(struct sim_storage *storage) {
   simdisk_destroy(storage->files);
+  if (storage->older_files != NULL) simdisk_destroy(storage->older_files);
   sim_ledger_deinit(&storage->ledger);
 }
 
@@ -270,11 +270,14 @@ enum status sim_storage_found(struct sim_storage *storage, struct sim_found *out
 void sim_storage_power_cut(struct sim_storage *storage) {
   CHECK(storage->wal == NULL);
   simdisk_crash(storage->files, prng_next(&storage->random));
+  storage->end_may_lag = true;
 }
 
 static void replace_files(struct sim_storage *storage, struct simdisk *files) {
   CHECK(storage->wal == NULL);
   simdisk_destroy(storage->files);
+  if (storage->older_files != NULL) simdisk_destroy(storage->older_files);
+  storage->older_files = NULL;
   storage->files = files;
   storage->crowded = false;
   storage->damaged = false;
@@ -304,36 +307,15 @@ bool sim_storage_flip(struct sim_storage *storage, const char *name, uint64_t *o
   return true;
 }
 
-struct choice {
-  struct prng *random;
-  uint64_t seen;
-  char name[DISK_NAME_BYTES_MAX + 1];
-};
-
-/* Chooses one of the files at random, each with the same probability (reservoir sampling). */
-static void choose(void *context, const char *name, uint64_t bytes) {
-  struct choice *choice = context;
-  (void)bytes;
-  if (strncmp(name, "FORMAT", strlen("FORMAT")) == 0) return; /* it has no checksum, so damage can go unnoticed */
-  if (prng_below(choice->random, ++choice->seen) == 0) memcpy(choice->name, name, strlen(name) + 1);
-}
-
-void sim_storage_rot(struct sim_storage *storage) {
-  struct choice choice = {.random = &storage->random};
-  simdisk_files(storage->files, choose, &choice);
-  uint64_t offset;
-  for (uint64_t flips = 1 + prng_below(&storage->random, FLIPS_MAX); flips > 0 && choice.seen > 0; flips--)
-    (void)sim_storage_flip(storage, choice.name, &offset);
-}
-
 void sim_storage_fail(struct sim_storage *storage, const struct simdisk_fault *fault) {
   simdisk_fail(storage->files, fault);
-  storage->faulty = true;
+  storage->faulty = storage->end_may_lag = true;
 }
 
 void sim_storage_set_free_space(struct sim_storage *storage, uint64_t bytes) {
   uint64_t used = simdisk_used_bytes(storage->files);
   storage->crowded = bytes < SIMDISK_UNLIMITED - used;
+  storage->end_may_lag |= storage->crowded;
   simdisk_set_capacity(storage->files, storage->crowded ? used + bytes : SIMDISK_UNLIMITED);
 }
 

@@ -17,12 +17,15 @@ struct sim_storage {
   struct log_store log;
   struct sim_node *node;
   struct prng random;
-  struct simdisk *files; /* owned */
-  struct wal *wal;       /* the log of the running server; NULL, like `inner`, while the node is down */
+  struct simdisk *files;       /* owned */
+  struct simdisk *older_files; /* owned; see sim_damage_keep_files; NULL: none */
+  struct wal *wal;             /* the log of the running server; NULL, like `inner`, while the node is down */
   struct raft_storage *inner;
   struct sim_ledger ledger;
   bool faulty;  /* an injected fault makes disk calls fail, now or later */
-  bool damaged; /* bits of the disk have flipped, so a start can fail */
+  bool damaged; /* a file is damaged, so a start can fail */
+  /* Since the last start, a fault may have kept LOG_END from knowing the end of the log. Damage can then go unnoticed. */
+  bool end_may_lag;
   bool crowded; /* sim_storage_set_free_space limits the free space */
 };
 
@@ -36,13 +39,12 @@ enum status sim_storage_found(struct sim_storage *storage, struct sim_found *out
 void sim_storage_detach(struct sim_storage *storage);
 void sim_storage_note_snapshot(struct sim_storage *storage);
 
-/* ---- faults; call the first five functions only while the node is down ---- */
+/* ---- faults; call the first four functions only while the node is down ---- */
 
 void sim_storage_power_cut(struct sim_storage *storage);
 void sim_storage_wipe(struct sim_storage *storage);
 /* Replaces the disk. Takes `files`; borrows `ledger`, which describes them. */
 void sim_storage_replace(struct sim_storage *storage, struct simdisk *files, const struct sim_ledger *ledger);
-void sim_storage_rot(struct sim_storage *storage);
 /* Flips a random bit of a file, and sets *offset to the position of the changed byte. Returns false if the file is
  * missing or empty. */
 bool sim_storage_flip(struct sim_storage *storage, const char *name, uint64_t *offset);

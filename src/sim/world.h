@@ -210,7 +210,7 @@ bool sim_world_restore(struct sim_world *world, uint8_t number, struct bytes bac
 /* Replaces the disk of a node that is down with an older copy. Does so only if the cluster survives the loss of the
  * disk and the other nodes can recognize the copy. The node stops soon after its next start. */
 bool sim_world_use_copy(struct sim_world *world, uint8_t number);
-/* Flips bits on the disk of a node that is down, and starts the node. Does so only if the cluster survives the loss of
+/* Damages a file of a node that is down (damage.h), and starts the node. Does so only if the cluster survives the loss of
  * this disk. If the start fails because of the damage, wipes the disk and starts the node again. */
 bool sim_world_rot(struct sim_world *world, uint8_t number);
 /* Flips a random bit in the file `name` of a node that is down, and sets *offset to the position of the changed byte.

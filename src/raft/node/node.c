@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/log.h"
+#include "raft/damage.h"
 
 /* ---- disk space ---- */
 
@@ -157,6 +158,12 @@ void raft_node_leave(struct raft_node *node) {
 enum status raft_node_create_snapshot(struct raft_node *node, uint64_t now_ms) {
   node->context.now_ms = now_ms;
   return snapshot_taker_begin(&node->taker);
+}
+
+void raft_node_check_snapshot(struct raft_node *node, struct snapshot_mark mark, uint64_t bytes) {
+  uint64_t expected = node->context.snapshot_bytes;
+  if (bytes == 0 || (expected != 0 && bytes != expected))
+    damage_note_snapshot(&node->context, mark, "the file is missing, or its size has changed");
 }
 
 void raft_node_work_done(struct raft_node *node, struct raft_work *work) {

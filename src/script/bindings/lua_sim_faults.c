@@ -15,7 +15,7 @@
  *   world:restore(n, backup, calls)  empties all disks, and restores a backup on node n, with a power cut after this
  *                                number of disk calls (sim_world_restore) -> true; false and the reason
  *   world:use_copy(n)            replaces the disk with an older copy, if the other nodes can detect that it is a copy
- *   world:rot(n)                 flips some bits on the disk and starts the node; if the start fails, wipes the disk
+ *   world:rot(n)                 damages a random file and starts the node; if the start fails, wipes the disk
  *                                and starts the node again
  *   world:pause(n)  world:resume(n)
  *   world:transfer(n, to)        starts a transfer of leadership from node n
@@ -36,6 +36,9 @@
  *   world:files(n)               -> {["wal/..."] = bytes, ...}
  *   world:flip(n [, pattern])    flips a random bit in a file whose name matches the Lua pattern. The node must be
  *                                down -> name, offset; nil if there is no such file
+ *   world:damage(n, name, way)   damages a file, whether the node runs or not. The ways are "flip", "cut", "zero",
+ *                                "remove" and "older" (sim/damage.h)
+ *   world:keep_files(n)          remembers the content of all files, for the way "older"
  *   world:clock_rate(n, rate)    makes the clock of the node run `rate` times as fast as virtual time
  *
  *   world:cut(from, to)          blocks all messages in this direction until world:reconnect(from, to) or world:heal().
@@ -53,6 +56,7 @@
 
 #include "script/bindings/lua_sim.h"
 #include "script/bindings/lua_values.h"
+#include "sim/damage.h"
 #include "sim/trace.h"
 
 enum { US_PER_MS = 1000 };
@@ -224,6 +228,19 @@ static int world_restore(lua_State *L) {
 
 static int world_rot(lua_State *L) {
   return push_happened(L, sim_world_rot(lua_sim_check(L), lua_sim_check_node(L, 2)));
+}
+
+static int world_damage(lua_State *L) {
+  static const char *const ways[] = {"flip", "cut", "zero", "remove", "older", NULL}; /* as in enum sim_damage */
+  uint8_t node = lua_sim_check_node(L, 2);
+  const char *name = luaL_checkstring(L, 3);
+  enum sim_damage way = (enum sim_damage)luaL_checkoption(L, 4, NULL, ways);
+  return push_happened(L, sim_world_damage(lua_sim_check(L), node, name, way));
+}
+
+static int world_keep_files(lua_State *L) {
+  sim_world_keep_files(lua_sim_check(L), lua_sim_check_node(L, 2));
+  return 0;
 }
 
 static int world_clock_rate(lua_State *L) {
@@ -407,6 +424,8 @@ void lua_sim_add_faults(lua_State *L) {
                                      {"restore", world_restore},
                                      {"use_copy", world_use_copy},
                                      {"rot", world_rot},
+                                     {"damage", world_damage},
+                                     {"keep_files", world_keep_files},
                                      {"pause", world_pause},
                                      {"resume", world_resume},
                                      {"transfer", world_transfer},

@@ -1,0 +1,95 @@
+--- Damage to a file of one node, while the node is needed for a majority. Each function of `M.tasks` takes a run of
+-- scenarios/campaign.lua and a witness (witness.lua). It begins and ends with a healthy cluster. The simulator itself
+-- fails the run if a node starts with a log that has lost durable records.
+local M = { tasks = {} }
+
+local WAYS <const> = { "flip", "cut", "zero", "remove", "older" }
+local SEGMENT <const>, SNAPSHOT <const> = "^wal/%x+%.wal$", "%.snap$"
+local WRITES <const> = 64      -- more entries than any log keeps before its snapshot
+local REPAIR_MS <const> = 10000 -- time limit for a repair, which needs up to two snapshots after the next check
+local QUIET_MS <const> = 300
+
+local function write_some(run, witness, count)
+  local writes <const> = {}
+  for i = 1, count do writes[i] = run.c.world:spawn(witness.try_put, witness, run:leader()) end
+  for _, write in ipairs(writes) do write:join() end
+  witness:put()
+end
+
+-- Damages a file whose name matches one of the patterns; usually the newest one. Returns its name and the way.
+local function damage(run, node, patterns)
+  local pattern <const>, names = patterns[run.random(#patterns)], {}
+  for name in pairs(run.world:files(node.number)) do
+    if name:find(pattern) then names[#names + 1] = name end
+  end
+  table.sort(names)
+  local name <const> = names[pattern ~= "" and run.random(2) == 1 and #names or run.random(math.max(1, #names))]
+  local way <const> = WAYS[run.random(#WAYS)]
+  if name and run.world:damage(node.number, name, way) then return name, way end
+end
+
+-- Starts a node that is down. If it refuses its directory, it gets an empty one, as the manual says.
+local function start_or_replace(run, node)
+  if node:try_start() then return end
+  run.world:wipe(node.number, "always")
+  node:start()
+end
+
+--- A node ends without a power cut, and then one of its files is damaged.
+function M.tasks.damage_a_stopped_node(run, witness)
+  local node <const> = witness:any_node()
+  run.world:keep_files(node.number)
+  if run.random(4) == 1 then node:restart() end
+  write_some(run, witness, run.random(10))
+  if run.random(2) == 1 then node:stop() else node:kill() end
+  damage(run, node, { SEGMENT, SEGMENT, "" })
+  start_or_replace(run, node)
+end
+
+--- A file of a running node is damaged, usually of the leader. A member that lags then needs its data, and so many
+-- other nodes are down that no write succeeds without these two.
+function M.tasks.damage_a_running_node(run, witness)
+  local followers <const> = run.c:others(run:leader())
+  local lagging <const> = followers[run.random(#followers)]
+  local running <const> = run.c:others(lagging)
+  lagging:stop()
+  for _, node in ipairs(running) do run.world:keep_files(node.number) end
+  run:sleep(1000) -- the leader keeps no entries for a member that is silent
+  local needs_snapshot <const> = run.random(3) > 1
+  write_some(run, witness, needs_snapshot and WRITES or run.random(10))
+  for _, node in ipairs(needs_snapshot and running or {}) do witness:send(node, "POST /snapshot") end
+  run:sleep(QUIET_MS)
+  local leader <const> = run:leader()
+  local node <const> = run.random(4) > 1 and leader or running[run.random(#running)]
+  local logged_bytes <const> = #run.world:log(node.number)
+  local name <const>, way <const> = damage(run, node, { needs_snapshot and SNAPSHOT or SEGMENT, SNAPSHOT, SEGMENT, "" })
+  local stopped <const> = run.c:others(lagging, leader, node)
+  while #stopped > (run.config.nodes - 1) // 2 do table.remove(stopped) end
+  for _, other in ipairs(stopped) do other:kill() end
+  lagging:start()
+  -- The simulator lets the node stop only if the damage has hit data that is not in its memory.
+  local function has_stopped() return node:state() ~= "up" end
+  local since <const> = witness.last_index
+  run:await(2 * REPAIR_MS, ("expected a write after the damage (%s) of %s"):format(way, name), function()
+    return has_stopped() or run.world:status(lagging.number).last_applied > since
+  end)
+  if not has_stopped() then witness:put() end
+  for _, other in ipairs(stopped) do other:start() end
+  if way == "remove" and name:find(SEGMENT) then -- the node must notice this by itself, unless it removes the segment
+    local sequence <const> = tonumber(name:match "/(%x+)", 16)
+    run:await(REPAIR_MS, "expected the repair of " .. name, function()
+      local is_older_left, is_newer_there = false, false
+      for other in pairs(run.world:files(node.number)) do
+        local number <const> = other:find(SEGMENT) and tonumber(other:match "/(%x+)", 16)
+        is_older_left = is_older_left or number and number < sequence
+        is_newer_there = is_newer_there or number and number > sequence
+      end
+      return has_stopped() or is_newer_there and not is_older_left
+    end)
+  end
+  run.c:count("repair", select(2, run.world:log(node.number):sub(logged_bytes + 1):gsub("_damaged", "")))
+  node:kill()
+  start_or_replace(run, node)
+end
+
+return M
