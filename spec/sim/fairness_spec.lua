@@ -29,7 +29,7 @@ function Connection:is_idle()
     if not bytes or #rest < bytes then return #self.got == #self.sent end
     local body <const> = rest:sub(1, bytes)
     local response <const> = body:find "^{" and json.decode(body) or {}
-    response.status, response.body = tonumber(head:match " (%d+) "), body
+    response.status, response.head, response.body = tonumber(head:match " (%d+) "), head, body
     response.ms = self.world:now() - self.sent[#self.got + 1]
     self.got[#self.got + 1], self.text = response, rest:sub(bytes + 1)
   end
@@ -154,6 +154,14 @@ describe("a client with many costly commands", function()
     assert.matches('"ok":true', other:ask("GET /ops/" .. client.got[4].op_id).body)
   end)
 
+  it("gets 503 for its held commands when the tokens change, because its rights may have changed", function()
+    local world <close>, client = start()
+    for i = 1, 10 do client:send("POST /kv/mput", entries(i .. "/", 100)) end
+    assert(world:run(5))
+    assert.equal(200, connect(world, 1):ask("POST /tokens", { id = "admin", admin = true }).status)
+    assert.equal("overloaded", client:await().err_code)
+  end)
+
   it("learns that nothing was done if the leader changes while its commands are held", function()
     local world <close>, client, leader = start { nodes = 3 }
     for i = 1, 10 do client:send("POST /kv/mput" .. (i % 2 == 0 and "?mode=async" or ""), entries(i .. "/", 100)) end
@@ -164,6 +172,30 @@ describe("a client with many costly commands", function()
     for i = 9, 10 do
       assert.is_true(client.got[i].status == 503 or client.got[i].status == 307, client.got[i].body)
       assert.equal(404, client:ask(("GET /kv/%d/00001"):format(i)).status)
+    end
+  end)
+end)
+
+describe("a deletion of more keys than the record of deletions has ranges", function()
+  it("changes the index of each deleted key and of no key beside the tree, also after a restart", function()
+    local world <close>, client = start { part_items = 512, key_ns = 0 }
+    local function index_of(key)
+      client:send("GET /v1/kv/" .. key)
+      return client:await().head:match "X%-Consul%-Index: (%d+)"
+    end
+    client:ask("POST /kv/mput", entries("k/", 6000))
+    client:ask "DELETE /kv/k/05000" -- a range that the deletion of the tree overlaps
+    local before <const> = index_of "l"
+    client:ask "DELETE /v1/kv/k/?recurse"
+    local deleted <const> = tostring(client:ask("GET /status").last_applied)
+    assert.equal(200, client:ask("POST /snapshot").status)
+    for _ = 1, 2 do
+      for _, number in ipairs { 1, 4096, 4097, 4098, 4608, 4609, 4999, 5001, 6000 } do
+        assert.equal(deleted, index_of(("k/%05d"):format(number)))
+      end
+      assert.same({ before, before }, { index_of "j", index_of "l" })
+      assert(world:run(500) and world:crash(1) and world:restart(1))
+      client = connect(world, sim_worlds.await_start(world))
     end
   end)
 end)

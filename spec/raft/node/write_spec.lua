@@ -188,6 +188,9 @@ describe("a proposal", function()
   end)
 
   it("is refused while 128 MB of entries are uncommitted, even if the clients that sent them have timed out", function()
+    n:__close()
+    n = nodes.new(3, { message_bytes_max = 1 << 22 })
+    n:elect(1)
     local large = put("k", ("v"):rep(8000)) -- a larger write would be held back
     local function fill()
       local count = 0
@@ -214,11 +217,7 @@ describe("a proposal", function()
     assert.equal(0, fill())
     assert.equal("leader", n[1]:status().role)
     n.down[2] = nil
-    n:advance(1, 50)
-    for _ = 1, count do -- more rounds than `settle` allows
-      for number = 1, 2 do n:deliver(n:turn(number)) end
-      if n[1]:status().commit_index == n[1]:status().last_index then break end
-    end
+    n:heartbeat(1)
     assert.equal(n[1]:status().last_index, n[1]:status().commit_index)
     assert.is_truthy(n[1]:propose(large))
   end)

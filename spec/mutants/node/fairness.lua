@@ -1,0 +1,45 @@
+--- Bugs that let one client hold up the others, or take their leases. ../list.lua describes the fields.
+
+local CLOCK <const> = "src/raft/lease_clock.c"
+local HELD <const> = "src/raft/held_writes.c"
+local PROPOSALS <const> = "src/raft/proposals.c"
+
+local function by_seeds(name, text, detector, ...)
+  return {
+    name = name, seen = "this project", bug = text, campaign = "scenarios/fairness.lua", expect = { detector },
+    edits = { ... },
+  }
+end
+
+local function by_spec(name, text, title, ...)
+  return {
+    name = name, seen = "this project", bug = text, spec = "spec/sim/fairness_spec.lua", expect = { title },
+    edits = { ... },
+  }
+end
+
+return {
+  by_seeds("stall-counts-against-leases", "the cluster time runs on while a large deletion blocks all renewals",
+    "expiry", { CLOCK, "if (writes_flow(clock)) clock", "if (writes_flow(clock) || accepts_writes(context)) clock" }),
+  by_seeds("leases-never-end-under-load", "the cluster time runs only while the leader has nothing to apply", "expiry",
+    { CLOCK, "context->last_applied != clock->applied || context", "context" }),
+  by_seeds("writes-never-held", "the work that is committed but not applied has no limit", "backlog",
+    { PROPOSALS, "  if (takes_work(proposals, PENDING_WORK_MAX)) return false;",
+      "  if (takes_work(proposals, UINT64_MAX)) return false;" }),
+  by_seeds("held-writes-in-one-line", "a cheap write waits behind all held writes of other clients", "backlog",
+    { "src/httpapi/call.c", "wait.origin = http_exchange_connection(request->exchange);", "wait.origin = 0;" }),
+  by_seeds("work-is-size", "a command that reads a tree counts as cheap", "backlog",
+    { "src/kvsm/work.c", "work += ahead + read_tree_work(state, op.key, max - work);",
+      "work += read_tree_work(state, op.key, ahead & 1);" }),
+  by_seeds("ready-while-applying-lags", "a leader is ready while it applies one command for seconds", "answers",
+    { "src/raft/status.c", "  if (pending_work_lags(readiness->pending)) return &applying_lags;\n", "" }),
+  by_spec("held-write-overtakes-its-connection", "a cheap write overtakes a held write of the same connection",
+    "keeps the order of its connection",
+    { HELD, "(origin.finish > held->progress ? origin.finish : held->progress) + work * FRACTIONS;",
+      "held->progress + work * FRACTIONS + origin.count;" }),
+  by_spec("expiry-in-large-batches", "overdue leases end as fast as possible, and all writes wait for them",
+    "of 100,000 keys at once delays writes", { CLOCK, "BATCH_WORK_PER_MS = 64,", "BATCH_WORK_PER_MS = 64000," }),
+  by_spec("sessions-end-in-one-entry", "one entry ends hundreds of large sessions",
+    "of many large sessions lets writes pass",
+    { "src/kvsm/kvsm_consul.c", "state->level >= SESSION_ENDINGS_LEVEL", "state->level > SESSION_ENDINGS_LEVEL" }),
+}
