@@ -7,9 +7,10 @@ describe("slabs", function()
   it("keep blocks of all sizes apart, and keep only a few slabs when the blocks are freed", function()
     local held <const> = slabs.run {
       { allocate = 9000, from = 1, to = 9000 }, { free = 3 }, { allocate = 50000, from = 1, to = 300 }, { free = 2 },
-      { allocate = 1000, from = 8000, to = 8300 }, { free = 1 },
+      { allocate = 1000, from = 8000, to = 8300 }, { allocate = 400, from = 32600, to = 32900 }, { free = 2 },
+      { allocate = 400, from = 32600, to = 32900 }, { free = 1 },
     }
-    assert.is_true(held[6] <= REGION_BYTES)
+    assert.is_true(held[9] <= 2 * REGION_BYTES)
   end)
 
   it("need little more memory than the blocks have", function()

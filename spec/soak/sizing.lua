@@ -4,19 +4,32 @@
 local M = {}
 
 local MIB <const> = 1 << 20
+local SEGMENT_BYTES <const> = 64 * MIB
+-- The metrics do not show these sizes. In the soak, a lease or a session has one key, and no name is longer than this.
+local NAME_BYTES <const> = 40
+
+local function data_bytes(state)
+  return state.bytes + 50 * state.keys + (130 + 2 * NAME_BYTES + 80) * state.leases
+    + (NAME_BYTES + 180 + 2 * NAME_BYTES + 110) * state.sessions + (2 * NAME_BYTES + 130) * state.clients
+end
+
+local function snapshot_bytes(state)
+  return state.bytes + 70 * state.keys + (120 + 40) * state.leases + (NAME_BYTES + 230 + 110) * state.sessions
+    + (NAME_BYTES + 230) * state.clients
+end
 
 --- Returns the memory that a member may use.
 -- @tparam table state `bytes` (of all keys and values), and the numbers of `keys`, `leases`, `sessions` and `clients`
 -- @treturn integer bytes
 function M.memory_bytes(state)
-  return 2 * (state.bytes + 50 * state.keys) + 256 * MIB
+  return 2 * data_bytes(state) + snapshot_bytes(state) // 4 + 256 * MIB
 end
 
 --- Returns the space that a data directory may use, if no value needs an escape in JSON.
 -- @tparam table state as for memory_bytes
 -- @treturn integer bytes
 function M.disk_bytes(state)
-  return 4 * (state.bytes + 50 * state.keys) + 256 * MIB
+  return 4 * snapshot_bytes(state) + 128 * MIB + 5 * SEGMENT_BYTES
 end
 
 return M
