@@ -19,6 +19,7 @@
 --      cause an election.
 --   5. The leader cannot receive messages. It must step down.
 --   6. The clients stop. Every request must get a response, and all nodes must have the same state.
+--      Then all disks become slow. No write may fail, and no election may happen (campaign/slow_disks.lua).
 --   7. An operator rolls out new options, and often tokens. Then a few tasks of campaign/operator.lua and
 --      campaign/visitor.lua follow, while one client keeps writing. A file of one node is damaged
 --      (campaign/damage.lua). Some runs end with a restore from a backup.
@@ -35,6 +36,7 @@ local operator <const> = dofile(PARTS .. "operator.lua")
 local visitor <const> = assert(loadfile(PARTS .. "visitor.lua"))(operator)
 local traders <const> = dofile(PARTS .. "traders.lua")
 local damage <const> = dofile(PARTS .. "damage.lua")
+local slow_phase <const> = dofile(PARTS .. "slow_disks.lua")
 local witnesses <const> = dofile(PARTS .. "witness.lua")
 
 local FAULTS_END_MS <const> = 38000
@@ -618,5 +620,7 @@ kv.scenario("the guarantees of Raft hold under random faults", OPTIONS, function
   check_nodes(run)
   check_history(run)
   check_coverage(run)
+  kv.mark "slow disks"
+  slow_phase.write_slowly(run, witnesses.new(run))
   operate(run)
 end)
