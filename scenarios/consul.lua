@@ -61,7 +61,7 @@ end
 -- ---- requests ----
 
 -- The fields of a client: c (the cluster), judge (see consul/rules.lua), name, and node (where its requests go).
--- With tokens, a worker also has `tokens` (see create_tokens); the other clients are admins.
+-- With tokens, a worker also has `tokens` (see create_tokens); the other clients use c.admin_token.
 local Client = {}
 Client.__index = Client
 
@@ -91,10 +91,9 @@ function Client:send(key, method, path, body, timeout_ms, token)
     request = method .. " " .. rules.shorten(path),
   }
   self.pending = op
-  local options <const> = { body = body, timeout_ms = timeout_ms or REQUEST_MS }
-  op.token = token or self.tokens and draw(self.tokens)
-  if op.token then options.token, options.headers = false, { ["X-Consul-Token"] = op.token } end
-  local response <const>, why = self.node:http(method, path, options)
+  op.token = token or self.tokens and draw(self.tokens) or self.c.admin_token
+  local response <const>, why = self.node:http(method, path,
+    { body = body, headers = { ["X-Consul-Token"] = op.token }, timeout_ms = timeout_ms or REQUEST_MS })
   self.pending = nil
   op.returned, op.outcome = kv.now(), outcome_of(response, why)
   if response then
@@ -245,7 +244,8 @@ end
 
 -- Returns whether the node has forgotten changes after an index, or cannot tell.
 function Client:lacks_history(index)
-  local response <const> = self.node:http("GET", "/status", { timeout_ms = REQUEST_MS })
+  local response <const> = self.node:http("GET", "/status",
+    { headers = { ["X-Token"] = self.c.admin_token }, timeout_ms = REQUEST_MS })
   return not response or response.status ~= 200 or json.decode(response.body).watch_first_index > index + 1
 end
 
@@ -305,19 +305,12 @@ end
 
 -- Returns the secrets of two tokens with the same grants, and in the field `stranger` that of a token with fewer.
 local function create_tokens(c)
-  local count = 0
-  local function create(grants)
-    while true do
-      count = count + 1
-      local leader <const> = c:leader()
-      local body <const> = json.encode { id = "t" .. count, grants = grants }
-      local response <const> = leader and leader:http("POST", "/tokens", { body = body })
-      if response and response.status == 200 then return json.decode(response.body).secret end
-      kv.sleep "100ms"
-    end
-  end
   local grants <const> = { ["lock/"] = "rw", ["data/"] = "rw", flag = "rw" }
-  return { create(grants), create(grants), stranger = create { flag = "rw" } }
+  c.admin_token = c:create_token { id = "admin", admin = true }
+  return {
+    c:create_token { id = "old", grants = grants }, c:create_token { id = "new", grants = grants },
+    stranger = c:create_token { id = "stranger", grants = { flag = "rw" } },
+  }
 end
 
 -- Restarts the nodes one after the other, which gives them the new version.
