@@ -242,11 +242,13 @@ static bool can_delete_guests(const struct leases *leases, const struct command 
   return command->key.len > 0 && leases_find(leases, leases_of_key(leases, command->key), &lease) && lease.guests > 0;
 }
 
-/* Ends the leases that the command has emptied, and deletes their guests. Returns false if there are more parts. */
+/* Ends the leases that the command has emptied, and deletes their guests. Returns false if there are more parts. A
+ * command without a view for readers was one part, so it has emptied only few leases, and must end them at once. */
 static bool end_emptied_part(struct kvsm *sm) {
   uint64_t id, deleted_before = sm->parts.deleted;
-  while (leases_find_emptied(&sm->state->leases, &id)) {
+  for (uint64_t ended = 0; leases_find_emptied(&sm->state->leases, &id); ended++) {
     if (sm->parts.deleted - deleted_before >= PART_ITEMS) return false;
+    if (ended >= PART_ITEMS && sm->parts.before != NULL) return false;
     kvsm_end_lease_part(sm, id, CHANGE_DELETE);
   }
   return true;
