@@ -19,6 +19,8 @@
   ROW(PART_ITEMS, 512, 8, 64)                                                                                          \
   /* The unapplied work in the log of a leader, above which it holds writes back (raft/pending_work.h). */             \
   ROW(PENDING_WORK_MAX, 1 << 14, 1 << 5, 1 << 11)                                                                      \
+  /* The ranges of deleted keys that the state records (kvsm/deletions.h). Affects the state. */                       \
+  ROW(DELETIONS_MAX, 4096, 16, 128)                                                                                    \
   /* The size of the entries in one AppendEntries. */                                                                  \
   ROW(MESSAGE_BYTES_MAX, 1 << 20, 1 << 7, 1 << 16)                                                                     \
   /* The size of the durable entries in memory; older ones are read from the disk. */                                  \

@@ -6,7 +6,8 @@
 
 #include "base/check.h"
 
-enum { INDEX_BYTES = 8, RANGES = DELETIONS_MAX + 1, BRANCHES_MAX = 257 /* one for each byte, and one for no byte */ };
+enum { INDEX_BYTES = 8, RANGES_MAX = 4097, BRANCHES_MAX = 257 /* one for each byte, and one for no byte */ };
+#define RANGES (DELETIONS_MAX + 1) /* the number of ranges that are joined */
 
 static const struct bytes no_bytes;
 
@@ -51,10 +52,10 @@ struct subtree {
 };
 
 struct joining {
-  struct deletion ranges[RANGES];
-  uint16_t shared[RANGES]; /* the length of the prefix that a range shares with the next one */
-  bool joins_next[RANGES];
-  struct subtree crowded[RANGES]; /* disjoint subtrees that have more ranges than their allowance */
+  struct deletion ranges[RANGES_MAX];
+  uint16_t shared[RANGES_MAX]; /* the length of the prefix that a range shares with the next one */
+  bool joins_next[RANGES_MAX];
+  struct subtree crowded[RANGES_MAX]; /* disjoint subtrees that have more ranges than their allowance */
   uint32_t crowded_count;
 };
 
@@ -93,6 +94,7 @@ static void divide(struct joining *joining, struct subtree tree) {
 }
 
 static void join_ranges(struct sessions *sessions) {
+  CHECK(RANGES <= RANGES_MAX);
   struct joining *joining = xcalloc(1, sizeof *joining);
   struct deletion *ranges = joining->ranges;
   struct kvmap_cursor cursor;

@@ -11,10 +11,13 @@
 #ifndef KV_KVSM_DELETIONS_H
 #define KV_KVSM_DELETIONS_H
 
+#include "base/thresholds.h"
 #include "kvsm/sessions.h"
 
 /* These numbers are rules of the state machine: a change needs a new command level. */
-enum { DELETIONS_MAX = 4096, DELETIONS_KEPT = DELETIONS_MAX / 2, DELETION_KEY_BYTES = 256 };
+#define DELETIONS_MAX  ((uint32_t)threshold(THRESHOLD_DELETIONS_MAX))
+#define DELETIONS_KEPT (DELETIONS_MAX / 2)
+enum { DELETION_KEY_BYTES = 256 };
 
 struct deletion {
   struct bytes first;
