@@ -507,7 +507,7 @@ M.rows = {
     columns = { "session", "name", "node", "ttl", "lock_delay_ms", "behavior", "created" },
     summary = "Lists the sessions of Consul's API", returns = "a list of records, oldest first",
     help = "A session ends after twice its ttl without a renewal. behavior: whether its keys are then released or "
-      .. "deleted. A token without admin rights sees only its own sessions." },
+      .. "deleted. A token without admin rights sees only the sessions that it may use." },
   { name = "consul.locks", takes = { optional("prefix", "string") }, example = "consul.locks('service/')",
     columns = CONSUL_KEY_COLUMNS, summary = "Lists the keys that a session of Consul's API holds",
     returns = "a list of records, as consul.key returns them",

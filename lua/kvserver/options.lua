@@ -249,8 +249,8 @@ M.rows = {
   { name = "host-names", argument = "NAME,...", parse = host_names, is_list = true,
     help = "Additional host names of this node. The node refuses a request if the name in the Host header contains a "
       .. "dot and is unknown" },
-  { name = "datacenter", argument = "NAME", parse = node_id, default = "dc1",
-    help = "Name of the datacenter in Consul's API. Give all members the same name" },
+  { name = "datacenter", argument = "NAME", parse = node_id,
+    help = "Name of the datacenter in Consul's API (default: dc1). Give all members the same name" },
   { name = "tls-cert", argument = "FILE", parse = path, completes = "file",
     help = "PEM file with the certificate of this node. With --tls-cert, --tls-key and --tls-ca, clients can use "
       .. "https, and connections to members are encrypted. `kvserver --pki` creates these files" },

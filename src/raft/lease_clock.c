@@ -105,7 +105,7 @@ static uint64_t batch_due_in_ms(const struct lease_clock *clock, struct kvsm_lea
   const struct raft_context *context = clock->context;
   if (clock->term == 0) return UINT64_MAX;
   kvsm_lease_stats(context->sm, stats);
-  if (stats->leases + stats->sessions + stats->delays == 0 || !accepts_writes(context)) return UINT64_MAX;
+  if (stats->first_deadline_ms == 0 || !accepts_writes(context)) return UINT64_MAX;
   uint64_t periodic_ms = excess(LEASE_CLOCK_MS, clock->elapsed_ms);
   if (context->last_applied < clock->batch_index) return periodic_ms; /* the previous batch can still end leases */
   uint64_t overdue_ms = excess(stats->first_deadline_ms + 1, next_time_ms(clock, stats));

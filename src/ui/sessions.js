@@ -38,7 +38,7 @@ function createItem(session) {
   return h("li", {},
     h("h3", { className: session.Name === "" ? "muted" : "" }, session.Name || "(no name)"),
     h("p", { className: "mono" }, session.ID),
-    h("p", { className: "muted" }, `Node ${session.Node} · TTL ${session.TTL} · `
+    h("p", { className: "muted" }, `Node ${session.Node} · TTL ${session.TTL || "none"} · `
       + `lock delay ${session.LockDelay / NS_PER_SECOND} s · its end ${end} its keys`));
 }
 

@@ -51,7 +51,10 @@ describe("a session", function()
     c:run(1000)
     c.world:crash(1)
     assert(c.world:restart(1))
+    c:run(1000)
+    local index <const> = c:ask("GET /status").json.last_index
     c:run(200000)
+    assert.equal(index, c:ask("GET /status").json.last_index) -- no entries count the time for it
     assert.equal("", c:ask("PUT /v1/session/renew/" .. ids[1]).json[1].TTL)
     assert.equal(ids[2], c:entry("lock").Session)
     c:ask("PUT /v1/session/destroy/" .. ids[2])

@@ -50,7 +50,7 @@ local function keep_session(known, id, fields)
     delay_ms = fields.lockdelay < 1000 and fields.lockdelay * MS_PER_SECOND or math.ceil(fields.lockdelay / NS_PER_MS)
   end
   local ttl_ms <const> = http.text(fields.ttl) and types.duration_ms(fields.ttl)
-  local lease <const> = ttl_ms
+  local lease <const> = ttl_ms and ttl_ms > 0
     and { path = session_path(id), lasts_ms = TTL_FACTOR * ttl_ms + math.min(delay_ms, DELAY_MS_MAX) } or nil
   known.sessions[id:lower()] = { lease = lease, keeps_keys = fields.behavior ~= "delete" }
   return lease
@@ -226,7 +226,9 @@ local ROUTES <const> = {
 -- @treturn table
 function M.describe(request, known)
   local route <const>, capture <const> = http.route(ROUTES, request)
-  local action <const> = route and route(request, capture, known) or {}
+  -- The state decides which key a read of a path with "//" returns.
+  local is_ambiguous <const> = route == get and request.path:find("//", 1, true)
+  local action <const> = route and not is_ambiguous and route(request, capture, known) or {}
   if request.method == "GET" then
     action.stale = http.flag(request, "stale") or (request.query.max_stale or ""):find "[1-9]" ~= nil
     action.waits = (http.integer(request.query.index) or 0) > 0
