@@ -98,13 +98,15 @@ describe("a node whose state is old", function()
     assert.equal("2", c:await(outcome).body)
   end)
 
-  it("does not end a blocking read with a state that no leader has vouched for", function()
-    local outcome <const> = block_without_leader "3s"
-    c:run(3500)
-    assert.is_nil(outcome())
-    for_others "restart"
-    assert.equal("1", c:await(outcome).body)
-  end)
+  for _, wait in ipairs { "1s", "3s" } do -- ends before and after the node gives up its watches
+    it(("ends a blocking read of %s only when a leader vouches for the state"):format(wait), function()
+      local outcome <const> = block_without_leader(wait)
+      c:run(3500)
+      assert.is_nil(outcome())
+      for_others "restart"
+      assert.equal("1", c:await(outcome).body)
+    end)
+  end
 
   it("fails a blocking read when it has had no leader for the request timeout", function()
     local response <const>, waited_ms <const> = c:await(block_without_leader "1m")

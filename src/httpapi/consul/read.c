@@ -50,6 +50,7 @@ struct reader {
   struct list session_link; /* link in consul.session_readers while a read of sessions blocks */
 
   struct list held_link;  /* link in consul.held_readers */
+  uint64_t held_since_ms; /* when its wait for a leader began */
   uint64_t held_until_ms; /* when the read fails for want of a leader; 0: it does not wait for one */
 
   bool is_measuring;
@@ -261,13 +262,19 @@ static bool can_wait(const struct reader *reader) {
   return !reader->api->stopping && !http_exchange_input_ended(reader->exchange);
 }
 
+/* Returns whether the node has heard from a leader, and applied its entries, within an election timeout. */
+static bool follows_leader(const struct httpapi *api) {
+  return api->contact == STATUS_OK && dkv_freshness(api->dkv).idle_ms < api->config->election_max_ms;
+}
+
 /* The wait for a leader counts from the moment at which the node has missed it, as for a read that came then. */
 static enum http_next await_leader(struct reader *reader, struct buffer *out) {
   struct httpapi *api = reader->api;
   uint64_t now_ms = dkv_now_ms(api->dkv);
   if (reader->held_until_ms == 0) {
     uint64_t idle_ms = dkv_freshness(api->dkv).idle_ms, silence_ms = api->config->election_min_ms;
-    uint64_t waited_ms = api->contact != STATUS_OK && idle_ms > silence_ms ? idle_ms - silence_ms : 0;
+    uint64_t waited_ms = idle_ms > silence_ms ? idle_ms - silence_ms : 0;
+    reader->held_since_ms = now_ms;
     reader->held_until_ms = now_ms - waited_ms + api->config->request_timeout_ms;
   }
   if (now_ms >= reader->held_until_ms || !can_wait(reader)) return fail(reader, ERR_NO_LEADER, API_OLD_STATE, out);
@@ -278,14 +285,15 @@ static enum http_next await_leader(struct reader *reader, struct buffer *out) {
 static void release_held(struct httpapi *api) {
   struct list *held = &api->consul->held_readers;
   if (list_empty(held) || gate_enter(api->dkv, (struct gate_need){0}, NULL) != GATE_OPEN) return;
-  struct raft_freshness freshness = dkv_freshness(api->dkv);
-  bool follows = freshness.contact == STATUS_OK && freshness.age_ms < api->config->election_max_ms;
+  uint64_t age_ms = dkv_freshness(api->dkv).age_ms, now_ms = dkv_now_ms(api->dkv);
+  bool follows = follows_leader(api);
   if (!follows && !api->consul->has_loading_readers) return;
   api->consul->has_loading_readers = false;
   for (struct list *link = held->next, *next; link != held; link = next) {
     struct reader *reader = CONTAINER_OF(link, struct reader, held_link);
     next = link->next;
-    if (follows && gate_enter(api->dkv, reader->need, NULL) == GATE_OPEN) reader->held_until_ms = 0;
+    bool has_caught_up = follows && age_ms < now_ms - reader->held_since_ms + api->config->election_max_ms;
+    if (has_caught_up && gate_enter(api->dkv, reader->need, NULL) == GATE_OPEN) reader->held_until_ms = 0;
     if (reader->held_until_ms != 0) continue;
     list_remove(link);
     http_exchange_wake(reader->exchange);
@@ -371,6 +379,8 @@ static enum http_next next_piece(void *context, struct buffer *out) {
       reader->has_waited = true;
       if (watch_wait(reader->watcher)) return HTTP_NEXT_LATER;
       stop_blocking(reader);
+      /* Only a leader can vouch that nothing has changed. */
+      if (!is_stale(reader->need) && can_wait(reader) && !follows_leader(api)) return await_leader(reader, out);
     }
   }
   begin_measuring(reader, state);
