@@ -9,7 +9,7 @@ local task = require "kvserver.task"
 local virtual_time = require "spec.support.virtual_time"
 local wait_until = require "spec.support.wait_until"
 
-local KEYS <const> = 60
+local KEYS <const> = 18
 local REPAIR_MS <const> = 3500 -- a check of the files, and up to two snapshots
 
 local function options_of(path)
@@ -21,7 +21,7 @@ local function shell(text, ...)
 end
 
 local function write(node, first, last)
-  for i = first, last do node:put("k" .. i, ("v"):rep(200)) end
+  for i = first, last do node:put("k" .. i, ("v"):rep(800)) end
 end
 
 local function take_snapshot(node)
@@ -36,12 +36,12 @@ local function filled(dir)
   local options <const> = options_of(dir.path .. "/data")
   do
     local node <close> = http.node(options)
-    write(node, 1, 10)
+    write(node, 1, 2)
     take_snapshot(node)
   end
   local first_format <const> = dir:read "data/FORMAT"
   local node <const> = http.node(options)
-  write(node, 11, KEYS - 2)
+  write(node, 3, KEYS - 2)
   task.sleep(1) -- the virtual clock waits for the work in the background
   shell("cp -r '%s/data' '%s/older'", dir.path, dir.path)
   dir:write("older/FORMAT", first_format)
@@ -165,7 +165,7 @@ describe("a running node", function()
   }
   for role, ways in pairs(NOTICED) do
     for _, way in ipairs(ways) do
-      for _, more in ipairs { 0, 30 } do
+      for _, more in ipairs { 0, 8 } do
         it(("repairs its directory (%s, %s), with %d more writes"):format(role, way, more), function()
           local dir <close> = directory.new()
           do
