@@ -112,6 +112,19 @@ describe("a client with many costly commands", function()
     end)
   end
 
+  it("does not hold up other writes that the same follower forwards", function()
+    local world <close>, client, leader = start { nodes = 3 }
+    local follower <const> = sim_worlds.other_than(world, leader)
+    local one_ms <const> = client:ask("POST /kv/mput", entries("k/", 100)).ms
+    flood(world, follower, 100, 2, "POST /kv/mput?forward=true", entries("k/", 100))
+    assert(world:run(100))
+    for _ = 1, 10 do
+      local response <const> = connect(world, follower):ask("PUT /kv/other?raw&forward=true", "v")
+      assert.equal(200, response.status)
+      assert_below(3 * one_ms, response.ms)
+    end
+  end)
+
   it("gets its turn while other clients send cheap commands all the time", function()
     local world <close>, client = start()
     flood(world, 1, 20, 400, "PUT /kv/cheap?raw", "v")
@@ -200,6 +213,22 @@ describe("a deletion of more keys than the record of deletions has ranges", func
   end)
 end)
 
+describe("a command with more changes than one turn compares with the watchers", function()
+  it("wakes the watcher of its last key, and no turn takes long", function()
+    local world <close>, client = start { turn_work_ms = 120 }
+    local watching <const>, blocking <const> = connect(world, 1), connect(world, 1)
+    local index <const> = client:ask("POST /kv/mput", entries("k/", 2000)).head:match "X%-Raft%-Index: (%d+)"
+    watching:send "GET /watch?key=k/02000"
+    blocking:send("GET /v1/kv/k/02000?index=" .. index)
+    assert(world:run(100))
+    assert.equal(2000, client:ask("DELETE /kv?prefix=k/").deleted)
+    local deleted_ms <const> = world:now()
+    assert.equal("k/02000", watching:await().events[1].changes[1].key)
+    assert.equal(404, blocking:await().status)
+    assert_below(500, world:now() - deleted_ms)
+  end)
+end)
+
 describe("a deletion that takes seconds", function()
   it("makes the nodes not ready until it is applied", function()
     local world <close>, client, leader = start { nodes = 3, key_ns = 400000 }
@@ -269,8 +298,9 @@ describe("a lease that nobody renews", function()
     assert_below(1200, life_ms(world, client, "POST /kv/mput", entries("k/", 100)))
   end)
 
-  it("ends on time with a disk that takes up to 50 ms for each sync", function()
+  it("ends on time while the log always has entries that wait for a disk with syncs of up to 50 ms", function()
     local world <close>, client = start()
+    world:load { clients = 8, keys = 4, think_ms = 20, mix = { put = 1 } }
     world:slow_disk(1, 50)
     assert_below(1300, life_ms(world, client, "PUT /kv/k?raw", "v"))
   end)

@@ -263,6 +263,7 @@ struct httpapi {
   struct list watchers;       /* struct watcher: all running watches; see routes/watch.c */
   struct filters *filters;    /* owned; the watched keys and prefixes */
   uint64_t watched_index;     /* log index up to which watchers were woken for changes */
+  size_t watched_bytes;       /* the same for the changes in the next record of the history */
   uint64_t watched_tokens;    /* the result of access_refresh when watchers were last woken */
   enum status contact;        /* raft_freshness.contact of the last turn; watchers wait only while it is STATUS_OK */
   struct access_list *access; /* owned; the access tokens; NULL without --tokens */

@@ -72,8 +72,8 @@ void httpapi_release_views(struct httpapi *api);
 bool httpapi_run_backups(struct httpapi *api);
 
 /* Reloads the tokens if they have changed, and wakes the clients that watch changed keys. Call this after entries were
- * applied. */
-void httpapi_wake_watchers(struct httpapi *api);
+ * applied. Returns true if changes are left for the next turn. */
+bool httpapi_wake_watchers(struct httpapi *api);
 /* Returns the secret that gives the console of this node all rights; "" without --tokens. Borrowed from `api`. */
 const char *httpapi_console_secret(const struct httpapi *api);
 

@@ -15,6 +15,7 @@ enum {
   TIMEOUT_MARGIN_MS = 1000,     /* added to the request timeout, so that the member can send its own timeout error */
   WHY_BYTES_MAX = 256,
   LINK_REQUESTS_MAX = 1024, /* maximum number of requests in flight on one connection to a member */
+  SENDERS = 4096,           /* size of the table of senders */
   ADDED_HEADERS = 4,        /* FORWARDED_HEADER, CLIENT_ADDRESS_HEADER, Host, Content-Length */
   ADDED_HEAD_BYTES = 1024   /* maximum size of the added headers and the request line, without the path */
 };
@@ -26,12 +27,19 @@ struct target {
   struct http_client *links[FORWARDER_LINKS]; /* the connections; links[0] is for reads; NULL: not used yet */
 };
 
+/* The client connections with the same hash. While they have writes in flight, further ones take the same link. */
+struct sender {
+  uint32_t inflight;
+  uint32_t place; /* position in target.links */
+};
+
 struct forwarder {
   struct io_loop *loop;
   struct tls *tls;
   const struct config *config;
   size_t bytes; /* total size of the requests in flight */
   struct target targets[MEMBERS_MAX];
+  struct sender senders[SENDERS];
   struct buffer path;    /* the path and query of a request */
   struct buffer headers; /* the header lines of a request or response */
 };
@@ -43,7 +51,7 @@ struct forwarded {
   struct http_exchange *exchange;
   struct forward_receiver *receiver; /* NULL: the client gets the response */
   size_t bytes;
-  bool is_write;
+  struct sender *sender; /* NULL: the request is a read */
 };
 
 struct forwarder *forwarder_create(struct io_loop *loop, struct tls *tls, const struct config *config) {
@@ -141,6 +149,7 @@ static void on_response(void *context, enum status status, const struct http_mes
   request->usage->forwarded_bytes -= request->bytes;
   request->usage->forwarded_requests--;
   request->target->inflight--;
+  if (request->sender != NULL) request->sender->inflight--;
   if (status == STATUS_OK && response->status != 307) {
     buffer_clear(&forwarder->headers);
     append_headers(response, &forwarder->headers);
@@ -159,10 +168,28 @@ static void on_response(void *context, enum status status, const struct http_mes
     const char *advice = "the outcome is unknown, and only a retry with the same client_id and seq is safe";
     if (request->receiver != NULL) advice = "the outcome is unknown";
     snprintf(text, sizeof text, "%s did not respond (%s); %s", request->target->at.id, why,
-             request->is_write ? advice : "try again");
+             request->sender != NULL ? advice : "try again");
     refuse(request->exchange, request->receiver, 504, ERR_TIMEOUT, text);
   }
   free(request);
+}
+
+/* Chooses the link for a write. A link answers in order, so a write waits for all earlier ones on it. Each pair of a
+ * client and a route may use only its own random half of the links (shuffle sharding), and takes the one with the
+ * fewest requests. So a flood of costly writes leaves links for other clients, and for the renewals of the same one. */
+static uint32_t choose_place(const struct target *target, const struct http_exchange *exchange) {
+  uint8_t pair[8];
+  le_store(le_store(pair, http_exchange_client(exchange), 4), http_exchange_route(exchange), 4);
+  uint64_t allowed = hash64_of(bytes_make(pair, sizeof pair), 0);
+  uint32_t best = 1;
+  size_t fewest = SIZE_MAX;
+  for (uint32_t place = 1; place < FORWARDER_LINKS && fewest > 0; place++) {
+    if ((allowed >> place & 1) == 0) continue;
+    size_t requests = target->links[place] != NULL ? http_client_requests(target->links[place]) : 0;
+    if (requests < fewest) best = place;
+    if (requests < fewest) fewest = requests;
+  }
+  return best;
 }
 
 /* Returns the target for a member. If the member has none yet, reuses a target that has no requests in flight. Returns
@@ -183,9 +210,9 @@ static struct target *find_target(struct forwarder *forwarder, const struct node
 /* Returns the connection for a request. Reads do not share a connection with writes, because a read waits for all
  * earlier writes of its connection. */
 static struct http_client *find_link(struct forwarder *forwarder, struct target *target,
-                                     const struct http_exchange *exchange, bool is_write) {
-  size_t place = is_write ? 1 + http_exchange_connection(exchange) % (FORWARDER_LINKS - 1) : 0;
-  struct http_client **link = &target->links[place];
+                                     const struct http_exchange *exchange, struct sender *sender) {
+  if (sender != NULL && sender->inflight == 0) sender->place = choose_place(target, exchange);
+  struct http_client **link = &target->links[sender != NULL ? sender->place : 0];
   if (*link == NULL) {
     *link = http_client_create(forwarder->loop, target->at.host, target->at.port, RESPONSE_BYTES_MAX);
     http_client_set_requests_max(*link, LINK_REQUESTS_MAX);
@@ -207,7 +234,8 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
   bool is_write = strcmp(method, "GET") != 0;
   struct http_client_usage *usage = http_exchange_usage(exchange);
   struct target *target = find_target(forwarder, to);
-  struct http_client *link = target != NULL ? find_link(forwarder, target, exchange, is_write) : NULL;
+  struct sender *sender = is_write ? &forwarder->senders[http_exchange_connection(exchange) % SENDERS] : NULL;
+  struct http_client *link = target != NULL ? find_link(forwarder, target, exchange, sender) : NULL;
   if (exceeds_share(usage->forwarded_bytes, forwarder->bytes, config->connections_bytes) ||
       (link != NULL && exceeds_share(usage->forwarded_requests, http_client_requests(link), LINK_REQUESTS_MAX))) {
     refuse(exchange, receiver, 429, ERR_TOO_MANY_REQUESTS,
@@ -245,7 +273,7 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
                                   .exchange = exchange,
                                   .receiver = receiver,
                                   .bytes = forwarder->path.len + forwarder->headers.len + request->body.len,
-                                  .is_write = is_write};
+                                  .sender = sender};
   uint64_t timeout_ms = config->request_timeout_ms + TIMEOUT_MARGIN_MS + request->body.len / LINK_BYTES_PER_MS_MIN;
   enum status status = http_client_send(link, method, buffer_view(&forwarder->path), buffer_view(&forwarder->headers),
                                         request->body, timeout_ms, on_response, forwarded);
@@ -256,6 +284,7 @@ void forwarder_send(struct forwarder *forwarder, const struct node_address *to, 
     return;
   }
   target->inflight++;
+  if (sender != NULL) sender->inflight++;
   usage->forwarded_requests++;
   usage->forwarded_bytes += forwarded->bytes;
   forwarder->bytes += forwarded->bytes;

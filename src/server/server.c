@@ -245,7 +245,7 @@ static void on_raft_turn(struct io_hook *hook) {
   while (complete_syncs(server, now_ms));
   if (raft_node_is_outdated(server->raft)) storage_reset_starts(server->storage);
   if (server->starting_until_ms != 0) end_starting(server, now_ms);
-  httpapi_wake_watchers(server->api);
+  if (httpapi_wake_watchers(server->api)) io_loop_wake(server->loop);
   log_leader(server);
   if (server->is_transferring &&
       (now_ms >= server->transfer_deadline_ms ||

@@ -3,10 +3,11 @@
 local CLOCK <const> = "src/raft/lease_clock.c"
 local HELD <const> = "src/raft/held_writes.c"
 local PROPOSALS <const> = "src/raft/proposals.c"
+local WAITS <const> = { "backlog", "expiry" }
 
-local function by_seeds(name, text, detector, ...)
+local function by_seeds(name, text, detectors, ...)
   return {
-    name = name, seen = "this project", bug = text, campaign = "scenarios/fairness.lua", expect = { detector },
+    name = name, seen = "this project", bug = text, campaign = "scenarios/fairness.lua", expect = detectors,
     edits = { ... },
   }
 end
@@ -20,23 +21,31 @@ end
 
 return {
   by_seeds("stall-counts-against-leases", "the cluster time runs on while a large deletion blocks all renewals",
-    "expiry", { CLOCK, "if (writes_flow(clock)) clock", "if (writes_flow(clock) || accepts_writes(context)) clock" }),
-  by_seeds("leases-never-end-under-load", "the cluster time runs only while the leader has nothing to apply", "expiry",
+    { "expiry" },
+    { CLOCK, "if (writes_flow(clock)) clock", "if (writes_flow(clock) || accepts_writes(context)) clock" }),
+  by_spec("leases-never-end-under-load", "the cluster time runs only while the leader has nothing to apply",
+    "ends on time while the log always has entries",
     { CLOCK, "context->last_applied != clock->applied || context", "context" }),
-  by_seeds("writes-never-held", "the work that is committed but not applied has no limit", "backlog",
+  by_seeds("writes-never-held", "the work that is committed but not applied has no limit", WAITS,
     { PROPOSALS, "  if (takes_work(proposals, PENDING_WORK_MAX)) return false;",
       "  if (takes_work(proposals, UINT64_MAX)) return false;" }),
-  by_seeds("held-writes-in-one-line", "a cheap write waits behind all held writes of other clients", "backlog",
+  by_seeds("held-writes-in-one-line", "a cheap write waits behind all held writes of other clients", WAITS,
     { "src/httpapi/call.c", "wait.origin = http_exchange_connection(request->exchange);", "wait.origin = 0;" }),
-  by_seeds("work-is-size", "a command that reads a tree counts as cheap", "backlog",
+  by_seeds("work-is-size", "a command that reads a tree counts as cheap", WAITS,
     { "src/kvsm/work.c", "work += ahead + read_tree_work(state, op.key, max - work);",
       "work += read_tree_work(state, op.key, ahead & 1);" }),
-  by_seeds("ready-while-applying-lags", "a leader is ready while it applies one command for seconds", "answers",
+  by_seeds("ready-while-applying-lags", "a leader is ready while it applies one command for seconds", { "answers" },
     { "src/raft/status.c", "  if (pending_work_lags(readiness->pending)) return &applying_lags;\n", "" }),
   by_spec("held-write-overtakes-its-connection", "a cheap write overtakes a held write of the same connection",
     "keeps the order of its connection",
     { HELD, "(origin.finish > held->progress ? origin.finish : held->progress) + work * FRACTIONS;",
       "held->progress + work * FRACTIONS + origin.count;" }),
+  by_spec("flood-fills-all-links", "a flood at a follower fills all its connections to the leader",
+    "does not hold up other writes that the same follower forwards",
+    { "src/server/forwarder.c", "    if ((allowed >> place & 1) == 0) continue;", "    if (allowed == 0) continue;" }),
+  by_spec("watchers-woken-in-one-turn", "one turn compares all changes of a large deletion with the watchers",
+    "wakes the watcher of its last key",
+    { "src/httpapi/routes/watch.c", "(32 * threshold(THRESHOLD_PART_ITEMS))", "UINT64_MAX" }),
   by_spec("expiry-in-large-batches", "overdue leases end as fast as possible, and all writes wait for them",
     "of 100,000 keys at once delays writes", { CLOCK, "BATCH_WORK_PER_MS = 64,", "BATCH_WORK_PER_MS = 64000," }),
   by_spec("sessions-end-in-one-entry", "one entry ends hundreds of large sessions",

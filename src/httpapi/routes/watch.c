@@ -40,6 +40,10 @@ enum {
   CHANGE_WORK_BYTES = 16 /* the cost of comparing a change with the filter, as a number of bytes written */
 };
 
+/* The number of changes for which one turn wakes the watchers. One command can have millions of changes. The number is
+ * greater than what a turn can apply, so waking does not fall behind. */
+#define WAKING_CHANGES_MAX (32 * threshold(THRESHOLD_PART_ITEMS))
+
 /* The parameters of a watch, without the key or prefix. */
 struct watch_params {
   bool is_prefix;
@@ -183,6 +187,7 @@ static enum http_next end_without_contact(const struct watcher *watcher, struct 
 
 /* Ends the wait of a watcher. The caller knows that no change up to the index `seen` matches its filter. */
 static void end_wait(struct watcher *watcher, uint64_t seen) {
+  if (watcher->seen < seen) watcher->place.at = 0;
   if (watcher->seen < seen) watcher->seen = seen;
   list_remove(&watcher->filter_link);
 }
@@ -203,7 +208,24 @@ static void wake_all(const struct httpapi *api) {
     http_exchange_wake(((struct watcher *)link)->exchange);
 }
 
-void httpapi_wake_watchers(struct httpapi *api) {
+/* Wakes the watchers of the next changes after api->watched_index. Returns true if there are more changes. */
+static bool wake_for_changes(struct httpapi *api, const struct history *history) {
+  struct history_record record;
+  uint64_t count = 0;
+  for (uint64_t number = history_find(history, api->watched_index); history_get(history, number, &record); number++) {
+    struct bytes rest = bytes_make(record.changes.data + api->watched_bytes, record.changes.len - api->watched_bytes);
+    for (struct change change; count < WAKING_CHANGES_MAX && change_next(&rest, &change); count++) {
+      filters_match(api->filters, change.key, wake_filter, &record);
+      machine_count_work(1, 0);
+    }
+    api->watched_bytes = rest.len > 0 ? record.changes.len - rest.len : 0;
+    if (rest.len > 0) return true;
+    api->watched_index = record.index;
+  }
+  return false;
+}
+
+bool httpapi_wake_watchers(struct httpapi *api) {
   uint64_t tokens = access_refresh(api);
   if (tokens != api->watched_tokens) wake_all(api); /* clients may have lost rights */
   api->watched_tokens = tokens;
@@ -214,20 +236,16 @@ void httpapi_wake_watchers(struct httpapi *api) {
   consul_turn(api);
   const struct history *history = kvsm_history(api->dkv->sm);
   uint64_t seen = api->watched_index;
-  if (seen == history_last(history)) return;
-  api->watched_index = history_last(history);
-  if (list_empty(&api->watchers)) return;
+  if (seen == history_last(history)) return false;
   if (seen < history_start(history)) { /* wakes all watchers, so that they detect the gap in the history */
     for (struct list *link = api->watchers.next; link != &api->watchers; link = link->next)
       if (!list_empty(&((struct watcher *)link)->filter_link)) wake((struct watcher *)link, seen);
-    return;
+  } else if (!list_empty(&api->watchers) && wake_for_changes(api, history)) {
+    return true;
   }
-  struct history_record record;
-  for (uint64_t number = history_find(history, seen); history_get(history, number, &record); number++) {
-    struct bytes changes = record.changes;
-    for (struct change change; change_next(&changes, &change);)
-      filters_match(api->filters, change.key, wake_filter, &record);
-  }
+  api->watched_index = history_last(history);
+  api->watched_bytes = 0;
+  return false;
 }
 
 void httpapi_set_stopping(struct httpapi *api) {
@@ -399,9 +417,14 @@ enum watch_news watch_find_change(struct watcher *watcher) {
   if (!list_empty(&watcher->filter_link)) end_wait(watcher, watcher->api->watched_index);
   if (watcher->seen < history_start(history)) return WATCH_CHANGED;
   for (uint64_t number = history_find(history, watcher->seen); history_get(history, number, &record); number++) {
-    if (work_bytes >= API_STEP_BYTES) return WATCH_UNDECIDED;
-    for (struct change change; change_next(&record.changes, &change); work_bytes += CHANGE_WORK_BYTES)
+    struct place *place = &watcher->place;
+    struct bytes rest = bytes_make(record.changes.data + place->at, record.changes.len - place->at);
+    for (struct change change; change_next(&rest, &change); work_bytes += CHANGE_WORK_BYTES) {
+      if (work_bytes >= API_STEP_BYTES) return WATCH_UNDECIDED;
       if (filter_matches(watcher->filter, change.key)) return WATCH_CHANGED;
+      place->at = record.changes.len - rest.len;
+    }
+    place->at = 0;
     watcher->seen = record.index;
   }
   watch_skip_history(watcher);
