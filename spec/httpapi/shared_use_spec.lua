@@ -120,6 +120,7 @@ describe("a token that may use a lease only because of its keys", function()
     local c <close>, as <const> = start()
     local writer <const> = { token = c:ask("POST /tokens", '{"id":"w","grants":{"":"w"}}').json.secret }
     local path <const> = ("/leases/%d"):format(c:ask("PUT /kv/a/1?raw&ttl=1h", "v", as.owner).json.lease)
-    assert.same({ 403, 200 }, { c:ask("GET " .. path, nil, writer).status, c:ask("DELETE " .. path, nil, writer).status })
+    assert.same({ 403, 200 },
+      { c:ask("GET " .. path, nil, writer).status, c:ask("DELETE " .. path, nil, writer).status })
   end)
 end)

@@ -351,7 +351,7 @@ describe("an access token", function()
     writes:cancel()
   end)
 
-  it("can use the leases that it was granted; a token that may write only some of their keys cannot", function()
+  it("can use the leases that it was granted; a token that may write only other keys cannot", function()
     local owner <close> = connect(console:create_token({ id = "a", grants = { a = "rw" } }).secret)
     local other <close> = connect(console:create_token({ id = "b", grants = { a1 = "rw", a2 = "rw", a3 = "rw" } }).secret)
     local admin <close> = connect(console:create_token({ id = "c", admin = true }).secret)

@@ -1,6 +1,7 @@
 -- Pins what the command level 6 adds to the state for Consul's API. Once this level is released, the snapshot and the
 -- digest in this file must never change.
 local kvsm = require "native.kvsm"
+local state_machine = require "spec.support.state_machine"
 
 local SESSION <const> = ("<c16 i8i8i8 I4i8B s4s4s4"):pack(("\xaa"):rep(16), 0, 0, 0, 0, 0, 0, "", "n1", "")
 
@@ -56,5 +57,25 @@ describe("level 6", function()
     assert.equal(applied:snapshot(), restored:snapshot())
     assert.matches('"from"', applied:snapshot())
     assert.equal("2506034b5f7325cdddd26e9a6304b6de", applied:stats().digest)
+  end)
+
+  it("joins ranges that have more than 256 branches, because one range spans two first bytes", function()
+    local sm <close>, apply = state_machine.open()
+    local function put(key) apply { op = "put", key = key, value = "" } end
+    apply { op = "level", level = 6 }
+    for n = 1, 4400 do put("a\u{10ffff}" .. n) end
+    put "b\1"
+    apply { op = "delete_prefix", prefix = "", limit = 10000 }
+    for n = 1, 16 do
+      for code = 2, 127 + 30 do
+        for _, first in ipairs { "a", "b" } do
+          local key <const> = first .. utf8.char(code < 128 and code or (code - 126) * 64) .. n
+          put(key)
+          apply { op = "delete", key = key }
+        end
+      end
+    end
+    assert.is_true(select(2, sm:snapshot():gsub('"deletion"', "")) <= 4096)
+    assert(sm:restore(sm:snapshot()))
   end)
 end)

@@ -1191,8 +1191,8 @@ local mutants = {
     name = "condition-ignored", seen = "this project",
     bug = "a write with a condition overwrites a newer version",
     expect = { "linearizability" },
-    edits = { { "src/kvsm/kvsm_apply.c", "    return versions.modified == condition.index;",
-      "    return versions.modified >= condition.index;" } },
+    edits = { { "src/types/command.c", "    return modified == condition.index;",
+      "    return modified >= condition.index;" } },
   },
   {
     name = "txn-last-condition", seen = "this project",

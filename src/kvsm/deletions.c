@@ -6,7 +6,7 @@
 
 #include "base/check.h"
 
-enum { INDEX_BYTES = 8, RANGES_MAX = 4097, BRANCHES_MAX = 257 /* one for each byte, and one for no byte */ };
+enum { INDEX_BYTES = 8, RANGES_MAX = 4097 };
 #define RANGES (DELETIONS_MAX + 1) /* the number of ranges that are joined */
 
 static const struct bytes no_bytes;
@@ -55,6 +55,7 @@ struct joining {
   struct deletion ranges[RANGES_MAX];
   uint16_t shared[RANGES_MAX]; /* the length of the prefix that a range shares with the next one */
   bool joins_next[RANGES_MAX];
+  uint32_t sizes[RANGES_MAX];         /* the number of ranges in each branch of the subtree that is being divided */
   struct subtree crowded[RANGES_MAX]; /* disjoint subtrees that have more ranges than their allowance */
   uint32_t crowded_count;
 };
@@ -75,12 +76,13 @@ static uint32_t even_share(const uint32_t *sizes, uint32_t count, uint32_t allow
 }
 
 static void divide(struct joining *joining, struct subtree tree) {
-  uint32_t sizes[BRANCHES_MAX] = {1}, count = 1;
+  uint32_t *sizes = joining->sizes, count = 1;
   uint16_t depth = UINT16_MAX;
   for (uint32_t i = tree.from; i + 1 < tree.to; i++)
     if (joining->shared[i] < depth) depth = joining->shared[i];
+  sizes[0] = 1;
   for (uint32_t i = tree.from; i + 1 < tree.to; i++) {
-    if (joining->shared[i] == depth) count++;
+    if (joining->shared[i] == depth) sizes[count++] = 0;
     sizes[count - 1]++;
   }
   if (count > tree.allowance) {

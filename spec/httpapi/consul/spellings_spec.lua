@@ -27,7 +27,8 @@ describe("Consul's API", function()
   it("reads base64 as Go does", function()
     local c <close> = consul.cluster()
     local function set(text)
-      local status <const> = c:ask("PUT /v1/txn", ('[{"KV":{"Verb":"set","Key":"a","Value":"%s"}}]'):format(text)).status
+      local body <const> = ('[{"KV":{"Verb":"set","Key":"a","Value":"%s"}}]'):format(text)
+      local status <const> = c:ask("PUT /v1/txn", body).status
       return status == 200 and c:ask("GET /v1/kv/a?raw").body or status
     end
     for text, expected in pairs {
