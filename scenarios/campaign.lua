@@ -20,7 +20,8 @@
 --   5. The leader cannot receive messages. It must step down.
 --   6. The clients stop. Every request must get a response, and all nodes must have the same state.
 --      Then all disks become slow. No write may fail, and no election may happen (campaign/slow_disks.lua).
---   7. An operator rolls out new options, and often tokens. Then a few tasks of campaign/operator.lua and
+--   7. With one seed in three, the cluster is filled and emptied several times (campaign/life.lua).
+--   8. An operator rolls out new options, and often tokens. Then a few tasks of campaign/operator.lua and
 --      campaign/visitor.lua follow, while one client keeps writing. A file of one node is damaged
 --      (campaign/damage.lua). Some runs end with a restore from a backup.
 local kv = require "kvserver.scenario"
@@ -34,6 +35,7 @@ local types = require "kvserver.types"
 local PARTS <const> = (debug.getinfo(1, "S").source:match "^@(.*/)" or "") .. "campaign/"
 local operator <const> = dofile(PARTS .. "operator.lua")
 local visitor <const> = assert(loadfile(PARTS .. "visitor.lua"))(operator)
+local life <const> = dofile(PARTS .. "life.lua")
 local traders <const> = dofile(PARTS .. "traders.lua")
 local damage <const> = dofile(PARTS .. "damage.lua")
 local slow_phase <const> = dofile(PARTS .. "slow_disks.lua")
@@ -76,8 +78,14 @@ end
 local function draw_sizes(random, config)
   sim.draw_thresholds(random, config)
   config.key_ns, config.copy_ns = PART_NS // config.part_items, COPY_NS
+  config.pending_work_max = math.min(config.pending_work_max, 32 * config.part_items) -- as in production
   config.turn_work_ms, config.backlog_ms = TURN_WORK_MS, BACKLOG_MS
   return config
+end
+
+-- Runs with a life have no old command level (see draw_config).
+local function has_life(seed)
+  return seed % 3 == 1
 end
 
 -- Adds random storage options to `config`. With one seed in five, nodes take no snapshots. With the other seeds, they
@@ -117,6 +125,7 @@ local function draw_config(seed)
     inflight_max = random(2) == 1 and random(4) or 16, turn_us = random(400),
     sync_us = random(100, 8000), net = net,
   }))
+  if has_life(seed) then life.configure(config) end
   return config
 end
 
@@ -181,6 +190,18 @@ function Run:await_voters()
     for node = 1, self.config.nodes do
       local status <const> = self.world:status(node)
       if not status.votes or (status.last_applied or 0) < commits then return false end
+    end
+    return true
+  end)
+end
+
+-- Waits until the cluster has recovered from faults, also from full disks, and their last messages have arrived.
+function Run:await_calm()
+  self:sleep(SETTLE_MS)
+  self:await_voters()
+  self:await(PROGRESS_MS, "expected space in every log", function()
+    for node = 1, self.config.nodes do
+      if self.world:status(node).disk_full then return false end
     end
     return true
   end)
@@ -622,5 +643,11 @@ kv.scenario("the guarantees of Raft hold under random faults", OPTIONS, function
   check_coverage(run)
   kv.mark "slow disks"
   slow_phase.write_slowly(run, witnesses.new(run))
+  if has_life(kv.seed()) then
+    life.live(run, function(name)
+      kv.mark("workload: " .. name)
+      c:count(name)
+    end)
+  end
   operate(run)
 end)

@@ -24,7 +24,8 @@ describe("the campaign of random faults", function()
       "hang_the_disk_of_the_leader", "fill_the_disk_of_the_leader", "make_backups", "create_and_remove_a_token",
       "watch_by_long_poll", "watch_by_stream", "grant_leases_in_bulk", "lock_at_a_paused_leader", "use_the_api",
       "talk_over_raw_connections", "freeze_the_leader", "deafen_the_leader", "restore_a_backup",
-      "damage_a_stopped_node", "damage_a_running_node",
+      "damage_a_stopped_node", "damage_a_running_node", "trade", "import", "delete_all", "shift_value_sizes",
+      "many_sessions", "flood_of_read_transactions", "flood_of_write_transactions", "follower_falls_behind",
     } do
       assert.matches("%f[%w_]" .. name .. ": %d", done.stdout)
     end

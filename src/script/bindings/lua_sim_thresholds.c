@@ -4,7 +4,6 @@
  *   sim.draw_thresholds(random, config) -> config       sets each of these fields to a power of two in its range */
 #include "script/bindings/lua_sim.h"
 
-#include <ctype.h>
 #include <lauxlib.h>
 
 #include "script/bindings/lua_values.h"
@@ -21,7 +20,7 @@ static const struct row {
 static struct row row_of(int which) {
   struct row row = rows[which];
   for (char *at = row.name; *at != '\0'; at++)
-    *at = (char)tolower((unsigned char)*at);
+    if (*at >= 'A' && *at <= 'Z') *at = (char)(*at - 'A' + 'a');
   return row;
 }
 
