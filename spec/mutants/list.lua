@@ -1347,7 +1347,7 @@ local mutants = {
 
 for _, subject in ipairs {
   "one_cluster", "progress", "old_state", "answers", "leases", "resources", "formats", "consul", "bounds", "gate",
-  "slow", "damage",
+  "slow", "damage", "sizes",
   "fairness",
 } do
   local more = require("spec.mutants.node." .. subject)
