@@ -188,13 +188,15 @@ describe("kvmap", function()
   it("takes more than 2^32 snapshots", function()
     local map <close> = kvsm.map()
     map:age((1 << 32) - 10)
+    map:put("rare", "old")
     local snapshots <const> = {}
     for round = 1, 20 do
       map:put("k", ("%02d"):format(round))
       snapshots[round] = map:snapshot()
     end
+    map:put("rare", "new")
     for round, snapshot in ipairs(snapshots) do
-      assert.same({ ("%02d"):format(round) }, select(2, snapshot:entries()))
+      assert.same({ ("%02d"):format(round), "old" }, select(2, snapshot:entries()))
       snapshot:release()
     end
   end)
