@@ -77,7 +77,7 @@ describe("a node whose state changes much", function()
     assert.is_true(bytes_in "snap/" > 500000)
     delete(99)
     assert(world:run(2000))
-    assert.is_true(bytes_in "snap/" < 11000)
+    assert.is_true(bytes_in "snap/" < 20000) -- one value, and the record of the deletions
     assert.is_true(bytes_in "wal/" <= 4 * 65536)
   end)
 end)
