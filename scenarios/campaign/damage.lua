@@ -5,9 +5,27 @@ local M = { tasks = {} }
 
 local WAYS <const> = { "flip", "cut", "zero", "remove", "older" }
 local SEGMENT <const>, SNAPSHOT <const> = "^wal/%x+%.wal$", "%.snap$"
-local WRITES <const> = 64      -- more entries than any log keeps before its snapshot
-local REPAIR_MS <const> = 10000 -- time limit for a repair, which needs up to two snapshots after the next check
+local WRITES <const> = 64       -- more entries than any log keeps before its snapshot
+local REPAIR_MS <const> = 10000 -- time limit for a repair, without the transfers of snapshots
+local TRANSFERS <const> = 3     -- a member can need the damaged snapshot, its replacement, and one for damaged entries
+local PIECE_MS <const> = 250    -- more than the average time for a piece of a snapshot, if pieces overtake each other
+local POLL_MS <const> = 20
 local QUIET_MS <const> = 300
+
+-- Waits for a condition that can need transfers of snapshots, which are slow with the small pieces of some runs.
+local function await(run, witness, what, condition)
+  local since_ms <const>, bytes = run.world:now(), 0
+  while not condition() do
+    for node = 1, run.config.nodes do
+      for name, size in pairs(run.world:files(node)) do
+        if name:find(SNAPSHOT) then bytes = math.max(bytes, size) end
+      end
+    end
+    local limit_ms <const> = REPAIR_MS + TRANSFERS * PIECE_MS * bytes // run.config.install_bytes
+    witness:check(run.world:now() < since_ms + limit_ms, "liveness: expected %s within %d ms", what, limit_ms)
+    run:sleep(POLL_MS)
+  end
+end
 
 local function write_some(run, witness, count)
   local writes <const> = {}
@@ -29,10 +47,19 @@ local function damage(run, node, patterns)
 end
 
 -- Starts a node that is down. If it refuses its directory, it gets an empty one, as the manual says.
-local function start_or_replace(run, node)
-  if node:try_start() then return end
-  run.world:wipe(node.number, "always")
-  node:start()
+local function start_or_replace(run, witness, node)
+  if not node:try_start() then
+    run.world:wipe(node.number, "always")
+    node:start()
+  end
+  local index <const> = witness.last_index
+  await(run, witness, "every node to vote and to catch up", function()
+    for number = 1, run.config.nodes do
+      local status <const> = run.world:status(number)
+      if not status.votes or status.last_applied < index then return false end
+    end
+    return true
+  end)
 end
 
 --- A node ends without a power cut, and then one of its files is damaged.
@@ -43,7 +70,7 @@ function M.tasks.damage_a_stopped_node(run, witness)
   write_some(run, witness, run.random(10))
   if run.random(2) == 1 then node:stop() else node:kill() end
   damage(run, node, { SEGMENT, SEGMENT, "" })
-  start_or_replace(run, node)
+  start_or_replace(run, witness, node)
 end
 
 --- A file of a running node is damaged, usually of the leader. A member that lags then needs its data, and so many
@@ -61,7 +88,6 @@ function M.tasks.damage_a_running_node(run, witness)
   run:sleep(QUIET_MS)
   local leader <const> = run:leader()
   local node <const> = run.random(4) > 1 and leader or running[run.random(#running)]
-  local logged_bytes <const> = #run.world:log(node.number)
   local name <const>, way <const> = damage(run, node, { needs_snapshot and SNAPSHOT or SEGMENT, SNAPSHOT, SEGMENT, "" })
   local stopped <const> = run.c:others(lagging, leader, node)
   while #stopped > (run.config.nodes - 1) // 2 do table.remove(stopped) end
@@ -70,14 +96,14 @@ function M.tasks.damage_a_running_node(run, witness)
   -- The simulator lets the node stop only if the damage has hit data that is not in its memory.
   local function has_stopped() return node:state() ~= "up" end
   local since <const> = witness.last_index
-  run:await(2 * REPAIR_MS, ("expected a write after the damage (%s) of %s"):format(way, name), function()
+  await(run, witness, ("a write after the damage (%s) of %s"):format(way, name), function()
     return has_stopped() or run.world:status(lagging.number).last_applied > since
   end)
   if not has_stopped() then witness:put() end
   for _, other in ipairs(stopped) do other:start() end
   if way == "remove" and name:find(SEGMENT) then -- the node must notice this by itself, unless it removes the segment
     local sequence <const> = tonumber(name:match "/(%x+)", 16)
-    run:await(REPAIR_MS, "expected the repair of " .. name, function()
+    await(run, witness, "the repair of " .. name, function()
       local is_older_left, is_newer_there = false, false
       for other in pairs(run.world:files(node.number)) do
         local number <const> = other:find(SEGMENT) and tonumber(other:match "/(%x+)", 16)
@@ -87,9 +113,8 @@ function M.tasks.damage_a_running_node(run, witness)
       return has_stopped() or is_newer_there and not is_older_left
     end)
   end
-  run.c:count("repair", select(2, run.world:log(node.number):sub(logged_bytes + 1):gsub("_damaged", "")))
   node:kill()
-  start_or_replace(run, node)
+  start_or_replace(run, witness, node)
 end
 
 return M

@@ -34,7 +34,9 @@ return {
     bug = "a leader exits if an applied entry that a member needs is damaged",
     spec = "spec/sim/damage_spec.lua",
     expect = { "replaces its damaged segment" },
-    edits = { { NODE .. "damage.c", "  if (first <= context->last_applied) first = context->last_applied + 1;\n", "" } },
+    edits = {
+      { NODE .. "damage.c", "  if (first <= context->last_applied) first = context->last_applied + 1;\n", "" },
+    },
   },
   {
     name = "removed-segment-unnoticed", seen = "this project",
