@@ -353,7 +353,8 @@ describe("an access token", function()
 
   it("can use the leases that it was granted; a token that may write only other keys cannot", function()
     local owner <close> = connect(console:create_token({ id = "a", grants = { a = "rw" } }).secret)
-    local other <close> = connect(console:create_token({ id = "b", grants = { a1 = "rw", a2 = "rw", a3 = "rw" } }).secret)
+    local grants <const> = { a1 = "rw", a2 = "rw", a3 = "rw" }
+    local other <close> = connect(console:create_token({ id = "b", grants = grants }).secret)
     local admin <close> = connect(console:create_token({ id = "c", admin = true }).secret)
     local rotated <close> = connect(console:rotate_token("a").secret)
     local function use(c, lease)

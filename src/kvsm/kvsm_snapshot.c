@@ -92,6 +92,12 @@ static void append_session(struct buffer *out, const struct session *session) {
   buffer_append_text(out, "}\n");
 }
 
+static void append_delay(struct buffer *out, struct bytes key, uint64_t until_ms) {
+  append_string(out, "{\"delayed\":", key);
+  append_number(out, ",\"until_ms\":", until_ms);
+  buffer_append_text(out, "}\n");
+}
+
 static void append_deletion(struct buffer *out, const struct deletion *range) {
   buffer_append_text(out, "{\"deletion\":\"");
   base64_encode(range->last, out);
@@ -278,9 +284,7 @@ static bool append_line(struct kvsm_writer *writer, struct buffer *out) {
     return true;
   case KVSM_WRITE_DELAYS:
     if (sessions_next_delay(&writer->cursor, &key, &until_ms)) {
-      append_string(out, "{\"delayed\":", key);
-      append_number(out, ",\"until_ms\":", until_ms);
-      buffer_append_text(out, "}\n");
+      append_delay(out, key, until_ms);
       return true;
     }
     sessions_snapshot_seek(&snapshot->sessions, SESSIONS_DELETIONS, bytes_make(NULL, 0), &writer->cursor);

@@ -84,7 +84,8 @@ return {
     name = "consul-index-misses-deletion", seen = "this project",
     bug = "the index of a prefix or a missing key does not grow with a deletion",
     campaign = CONSUL, expect = { "index", "missed change" },
-    edits = { { "src/kvsm/deletions.c", "if (sessions->since == 0) return;", "if (sessions->since < index) return;" } },
+    edits = { { "src/kvsm/deletions.c", "  if (range.index == index) return;",
+      "  if (range.index <= index) return;" } },
   },
   {
     name = "consul-joined-deletions-lose-index", seen = "this project",
