@@ -6,10 +6,11 @@ enum {
   ENTRY_BYTES_MAX = 64, /* upper limit for the size of an encoded OP_TIME */
   /* The longest time between two turns while leases exist. So a longer gap shows that the process was paused. */
   TICK_MS = LEASE_STALL_MS / 3,
-  BATCH_GAP_MS = 4,       /* the shortest time from one batch to the next */
-  BATCH_WORK_PER_MS = 64, /* the rate of the batches at first: about a tenth of what a node can apply */
-  BATCH_GROWTH_MS = 1000, /* the rate grows by its first value whenever the leases are this much later */
-  ENDING_WORK = 2         /* the work of ending a lease with one key */
+  BATCH_GAP_MS = 3,        /* the shortest time from one batch to the next */
+  BATCH_TIME_DIVISOR = 16, /* further entries of a batch may take this fraction of the time since the last batch */
+  ENTRY_US_MIN = 500,      /* the least time that is assumed for applying an entry of a batch */
+  BATCH_GROWTH_MS = 1750,  /* if the leases are late by n times this, a batch has n * n more entries */
+  ENDING_WORK = 2          /* the work of ending a lease with one key */
 };
 
 static uint64_t min_u64(uint64_t a, uint64_t b) {
@@ -120,13 +121,24 @@ uint64_t lease_clock_deadline_ms(const struct lease_clock *clock) {
   return clock->read_ms + (is_stalled ? TICK_MS : min_u64(due_in_ms, TICK_MS));
 }
 
+/* Returns how many entries the next batch should have. Writes wait for the whole batch, so one entry is best. But that
+ * would be needlessly slow if a commit takes much longer than an entry, and too slow for millions of leases. */
+static uint64_t batch_entries(const struct lease_clock *clock, uint64_t late_ms) {
+  uint64_t apply_us = clock->context->metrics.apply.sum_us - clock->batch_apply_us;
+  uint64_t entry_us = max_u64(apply_us / max_u64(clock->batch_entries, 1), ENTRY_US_MIN);
+  uint64_t since_us = min_u64(clock->read_ms - clock->batch_ms, late_ms) * 1000;
+  late_ms = min_u64(late_ms, UINT32_MAX);
+  return 1 + since_us / BATCH_TIME_DIVISOR / entry_us + late_ms * late_ms / BATCH_GROWTH_MS / BATCH_GROWTH_MS;
+}
+
 void lease_clock_run(struct lease_clock *clock) {
   struct kvsm_lease_stats stats;
   if (batch_due_in_ms(clock, &stats) > 0) return;
-  uint64_t late_ms = excess(next_time_ms(clock, &stats), stats.first_deadline_ms);
-  uint64_t since_ms = min_u64(clock->read_ms - clock->batch_ms, min_u64(late_ms, BATCH_GROWTH_MS));
-  uint64_t work = since_ms * BATCH_WORK_PER_MS * (BATCH_GROWTH_MS + late_ms) / BATCH_GROWTH_MS;
-  write_time(clock, &stats, min_u64(work + 1, PENDING_WORK_MAX), 0);
+  uint64_t entries = batch_entries(clock, excess(next_time_ms(clock, &stats), stats.first_deadline_ms));
+  uint64_t work_max = (entries - 1) * threshold(THRESHOLD_PART_ITEMS) + 1, last_index = clock->context->core.last_index;
+  write_time(clock, &stats, min_u64(work_max, PENDING_WORK_MAX), 0);
+  clock->batch_entries = clock->context->core.last_index - last_index;
+  clock->batch_apply_us = clock->context->metrics.apply.sum_us;
   clock->batch_index = clock->context->core.last_index;
   clock->batch_ms = clock->read_ms;
 }

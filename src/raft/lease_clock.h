@@ -13,9 +13,8 @@
  * lease never ends early. It ends late by the rest of each stall, and by up to LEASE_CLOCK_MS at each leader change.
  *
  * Each OP_TIME ends a limited number of leases. If more leases are overdue, the leader writes further entries:
- *   - One batch at a time works off the overdue leases. A batch delays the writes behind it. So the batches take a
- *     small share of the time at first. The share grows with the delay of the leases, but a batch has no more work than
- *     PENDING_WORK_MAX and one lease.
+ *   - One batch at a time works off the overdue leases. A batch delays the writes behind it. So it is small at first. It
+ *     grows with the delay of the leases, but has no more work than PENDING_WORK_MAX and one lease.
  *   - Commands that can grant leases are preceded by entries that end at least as many. So clients cannot get leases
  *     faster than leases end. */
 #ifndef KV_RAFT_LEASE_CLOCK_H
@@ -33,15 +32,17 @@ enum {
 struct lease_clock {
   struct raft_context *context;
   struct pending_work *pending;
-  uint64_t term;        /* the term in which this node counts time; 0: none */
-  uint64_t read_ms;     /* the last reading of the node's clock */
-  uint64_t flowed_ms;   /* the last reading at which writes flowed */
-  uint64_t applied;     /* the last applied index at `read_ms` */
-  uint64_t elapsed_ms;  /* the time that was counted, but is in no entry yet */
-  uint64_t log_time_ms; /* the cluster time after the last entry of the log, as far as this node knows */
-  uint64_t batch_index; /* log index at which the last batch ends; 0: none */
-  uint64_t batch_ms;    /* the reading at which the last batch was written */
-  bool lacks_space;     /* the first queued write waits for space on the disk; raft/proposals.c sets this */
+  uint64_t term;           /* the term in which this node counts time; 0: none */
+  uint64_t read_ms;        /* the last reading of the node's clock */
+  uint64_t flowed_ms;      /* the last reading at which writes flowed */
+  uint64_t applied;        /* the last applied index at `read_ms` */
+  uint64_t elapsed_ms;     /* the time that was counted, but is in no entry yet */
+  uint64_t log_time_ms;    /* the cluster time after the last entry of the log, as far as this node knows */
+  uint64_t batch_index;    /* log index at which the last batch ends; 0: none */
+  uint64_t batch_ms;       /* the reading at which the last batch was written */
+  uint64_t batch_entries;  /* the number of its entries */
+  uint64_t batch_apply_us; /* the time that the node had spent on applying by then */
+  bool lacks_space;        /* the first queued write waits for space on the disk; raft/proposals.c sets this */
 };
 
 /* Counts the time. Call this in each turn, both before entries are appended and after entries were applied. */

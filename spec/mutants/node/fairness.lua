@@ -47,7 +47,7 @@ return {
     "wakes the watcher of its last key",
     { "src/httpapi/routes/watch.c", "(32 * threshold(THRESHOLD_PART_ITEMS))", "UINT64_MAX" }),
   by_spec("expiry-in-large-batches", "overdue leases end as fast as possible, and all writes wait for them",
-    "of 100,000 keys at once delays writes", { CLOCK, "BATCH_WORK_PER_MS = 64,", "BATCH_WORK_PER_MS = 64000," }),
+    "of 100,000 keys at once delays writes", { CLOCK, "BATCH_GROWTH_MS = 1750,", "BATCH_GROWTH_MS = 1," }),
   by_spec("sessions-end-in-one-entry", "one entry ends hundreds of large sessions",
     "of many large sessions lets writes pass",
     { "src/kvsm/kvsm_consul.c", "state->level >= SESSION_ENDINGS_LEVEL", "state->level > SESSION_ENDINGS_LEVEL" }),

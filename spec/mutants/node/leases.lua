@@ -20,7 +20,7 @@ return {
     bug = "the leader ends only 256 leases per commit",
     spec = NODE_LEASES,
     expect = { "ends after few commits if many leases end together" },
-    edits = { { CLOCK, "min_u64(work + 1, PENDING_WORK_MAX)", "work > 0" } },
+    edits = { { CLOCK, "min_u64(work_max, PENDING_WORK_MAX)", "work_max > 0" } },
   },
   {
     name = "lease-grants-outrun-endings", seen = "this project",

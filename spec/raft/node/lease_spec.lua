@@ -195,7 +195,7 @@ describe("a lease", function()
     n:elect(1)
     write(n, 1, grants("k", 20000))
     n:run(450)
-    n:run(12 * STEP_MS) -- there is one commit in each step
+    n:run(14 * STEP_MS) -- there is one commit in each step
     assert.equal(0, n[1]:status().leases)
   end)
 
