@@ -56,6 +56,12 @@ describe("X-Consul-Index", function()
       local keys <const>, index <const> = churn(c, round == 3 and ("long"):rep(63) or "q/", round * 3000, 3000)
       for i = 1, #keys, 100 do deleted[keys[i]] = index end
     end
+    c:fill("queue/", 5000)
+    for first = 4950, 0, -50 do -- the newest deletion of a joined range is not that of its last key
+      local keys <const> = {}
+      for i = 1, 50 do keys[i] = ("queue/%06d"):format(first + i) end
+      deleted[keys[1]] = tonumber(c:ask("POST /kv/mdelete", json.encode { keys = keys }).headers["x-raft-index"])
+    end
     for key, index in pairs(deleted) do
       assert.is_true(c:ask("GET /v1/kv/" .. key).index >= index)
       assert.is_true(c:ask("GET /v1/kv/" .. key:sub(1, -3) .. "?keys").index >= index)
