@@ -1259,7 +1259,7 @@ local mutants = {
     name = "unreported-expiry", seen = "etcd#18089",
     bug = "clients that watch a key are not told that it has expired",
     expect = { "watch" },
-    edits = { { "src/kvsm/kvsm_apply.c",
+    edits = { { "src/kvsm/kvsm_delete.c",
       "  if (state->history != NULL) history_add(state->history, &(struct change){.kind = kind",
       "  if (state->history != NULL && kind == CHANGE_DELETE)\n" ..
         "    history_add(state->history, &(struct change){.kind = kind" } },
@@ -1268,8 +1268,8 @@ local mutants = {
     name = "reason-by-node", seen = "nats.py#966",
     bug = "some nodes tell watchers that a key has expired, and others that it was deleted",
     expect = { "watch" },
-    edits = { { "src/kvsm/kvsm_apply.c", "CHECK(end_lease_part(sm, id, CHANGE_EXPIRE));",
-      "CHECK(end_lease_part(sm, id, sm->leases_ended % 8 == 0 ? CHANGE_DELETE : CHANGE_EXPIRE));" } },
+    edits = { { "src/kvsm/kvsm_apply.c", "CHECK(kvsm_end_lease_part(sm, id, CHANGE_EXPIRE));",
+      "CHECK(kvsm_end_lease_part(sm, id, sm->leases_ended % 8 == 0 ? CHANGE_DELETE : CHANGE_EXPIRE));" } },
   },
   {
     name = "lease-time-too-fast", seen = "etcd#12528",
