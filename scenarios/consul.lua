@@ -50,7 +50,7 @@ local function draw_config(seed)
     },
     snapshot_threshold = random(5) == 1 and 0 or random(10, 40), snapshot_tail = random(0, 5),
     install_window = random(2) == 1 and 128 or nil, sync_us = random(100, 8000),
-    net = { delay_us = random(50, 3000), jitter_us = random(100, 5000) },
+    net = { delay_us = random(50, 3000), jitter_us = random(100, 5000) }, counter_headroom = 1 << random(2, 6),
   }
 end
 

@@ -30,7 +30,7 @@ local function draw_config(seed)
     },
     snapshot_threshold = random(6) == 1 and 0 or random(5, 20), snapshot_tail = random(0, 3), catch_up_bytes = 0,
     install_window = 1 << random(11, 12), output_bytes_max = 1 << random(10, 14), sync_us = random(100, 8000),
-    net = { delay_us = random(50, 3000), jitter_us = random(100, 5000) },
+    net = { delay_us = random(50, 3000), jitter_us = random(100, 5000) }, counter_headroom = 1 << random(2, 6),
   }
 end
 

@@ -21,11 +21,14 @@ local AFTER_FLOOD_MS <const> = 1500 -- time limit for a write, once the client o
 local FREE_MS <const> = 2000        -- time limit for freeing the memory of deleted keys
 local FAULTS_MS <const> = 3000
 local SESSION_MS <const> = 20000    -- how long a session with the shortest TTL lives
+local SESSION_BODY <const> = '{"TTL":"%s","LockDelay":"0s","Behavior":"delete"}'
+local CONSUL_OPERATIONS <const> = 64
 
 -- The sizing rules: what an item needs in addition to its key and value.
 local KEY <const> = { memory = 50, disk = 70 }
 local KEY_OF_LEASE <const> = { memory = KEY.memory + 2 * KEY_BYTES + 80, disk = KEY.disk + 40 }
 local KEY_WITH_TTL <const> = { memory = KEY_OF_LEASE.memory + 130, disk = KEY_OF_LEASE.disk + 120 }
+local HELD_KEY <const> = { memory = KEY.memory + 2 * KEY_BYTES + 110, disk = KEY.disk + 110 }
 local SESSION <const> = { memory = 200, disk = 250 }
 local MEMORY_FACTOR <const>, DISK_FACTOR <const> = 2, 4
 local MEMORY_SLACK <const> = 16384  -- the nodes of maps that are almost empty
@@ -240,6 +243,41 @@ function uses.flood_of_write_transactions(life, tree)
   life:flood(math.min(tree.count, digits == 2 and 100 or 1000), "PUT /v1/txn", "[" .. operations .. "]")
 end
 
+-- Reads a whole tree in each way that the APIs have.
+function uses.read_in_every_way(life, tree)
+  local keys <const> = {}
+  for number = 1, tree.count do keys[number] = key_of(tree, number) end
+  local last <const> = keys[tree.count // tree.step * tree.step]
+  for _, request in ipairs {
+    { "POST /kv/mget", json.encode { keys = keys } }, { "GET /backup" }, { "GET /v1/kv/life/?recurse" },
+    { "GET /v1/kv/life/?keys" }, { "GET /v1/kv/life/?keys&separator=/", has = tree.prefix },
+    { "GET /kv?prefix=life/&keys_only=true&limit=10000" }, { "PUT /v1/txn", "[" .. get_tree "life/" .. "]" },
+    tree.lease and { ("GET /leases/%d?limit=10000"):format(tree.lease) },
+  } do
+    local text <const> = life:insist(request[1], request[2], nil, life:any_node())
+    life:check(text:find(request.has or last, 1, true), "acknowledged write: %s lacks %s", request[1], last)
+  end
+end
+
+-- One session locks many keys, and its end deletes them.
+function uses.session_with_many_keys(life)
+  life.imports = life.imports + 1
+  local tree <const> = { prefix = ("life/%d/"):format(life.imports), value = "", step = 1, kind = HELD_KEY }
+  tree.count = life.random(1, 12) * CONSUL_OPERATIONS
+  table.insert(life.trees, tree)
+  life:provide()
+  local id <const> = json.decode(life:insist("PUT /v1/session/create", SESSION_BODY:format "600s")).ID
+  for first = 1, tree.count, CONSUL_OPERATIONS do
+    local operations <const> = {}
+    for i = 1, CONSUL_OPERATIONS do
+      operations[i] = ('{"KV":{"Verb":"lock","Key":"%s","Session":"%s"}}'):format(key_of(tree, first + i - 1), id)
+    end
+    life:insist("PUT /v1/txn", "[" .. table.concat(operations, ",") .. "]")
+  end
+  life:insist("PUT /v1/session/destroy/" .. id)
+  table.remove(life.trees)
+end
+
 -- Deletes most keys, and imports values of another size.
 function uses.shift_value_sizes(life, tree)
   if tree.step > 1 then return end
@@ -254,7 +292,7 @@ function uses.many_sessions(life)
   life.sessions = life.random(20, 100)
   life:provide()
   for i = 1, life.sessions do
-    ids[i] = json.decode(life:insist("PUT /v1/session/create", '{"TTL":"10s","LockDelay":"0s","Behavior":"delete"}')).ID
+    ids[i] = json.decode(life:insist("PUT /v1/session/create", SESSION_BODY:format "10s")).ID
     if i % 10 == 0 then life:insist(("PUT /v1/kv/held/%d?acquire=%s"):format(life.random(3), ids[i]), "") end
   end
   if life.random(2) == 1 then
