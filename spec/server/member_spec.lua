@@ -54,7 +54,7 @@ describe("a member that starts with an older copy of its data directory", functi
       assert.matches("is an older copy, or has lost data: .*; start the node with an empty directory", ended.stderr)
       c.processes.n3 = nil
     end
-    local format <const> = dir:read "data/n3/FORMAT"
+    local format <const> = dir:read("data/n3/FORMAT"):gsub(',"check":"%x+"', "") -- the count is changed below
     assert_refused()
     -- A refused node resets its start count to 0 (datadir_reset_starts).
     assert.matches('"starts":0', dir:read "data/n3/FORMAT", 1, true)

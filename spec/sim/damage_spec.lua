@@ -41,7 +41,7 @@ teardown(function() log.configure("error", "logfmt") end)
 describe("a leader that a lagging member depends on", function()
   for file, pattern in pairs { snapshot = "%.snap$", segment = "^wal/%x+%.wal$" } do
     for _, way in ipairs { "flip", "cut", "zero", "remove" } do
-      it(("replaces its damaged %s (%s), and writes continue"):format(file, way), function()
+      it(("keeps the writes going, and replaces its damaged %s (%s)"):format(file, way), function()
         local noticed = 0
         for seed = 1, 4 do
           local world <close>, leader, lagging = with_lagging_member(file == "snapshot", seed)

@@ -25,7 +25,7 @@ return {
     name = "sent-snapshot-unchecked", seen = "nats-server#7556",
     bug = "the leader notices only damage that changes the size of its snapshot",
     spec = "spec/sim/damage_spec.lua",
-    expect = { "replaces its damaged snapshot" },
+    expect = { "keeps the writes going" },
     edits = { { NODE .. "snapshot/sender.c", "transfer->status = check_piece(transfer);",
       "(void)(transfer->piece_bytes == SIZE_MAX && check_piece(transfer) == STATUS_OK);" } },
   },
@@ -33,7 +33,7 @@ return {
     name = "damaged-entry-stops-leader", seen = "this project",
     bug = "a leader exits if an applied entry that a member needs is damaged",
     spec = "spec/sim/damage_spec.lua",
-    expect = { "replaces its damaged segment" },
+    expect = { "keeps the writes going" },
     edits = {
       { NODE .. "damage.c", "  if (first <= context->last_applied) first = context->last_applied + 1;\n", "" },
     },
@@ -42,7 +42,7 @@ return {
     name = "removed-segment-unnoticed", seen = "this project",
     bug = "a running node keeps writing to a segment that was removed",
     spec = "spec/raft/storage/wal_end_spec.lua",
-    expect = { "notices that any of its segments was removed" },
+    expect = { "notices that any of its segments was" },
     edits = { { STORE .. "wal_check.c", [[status == STATUS_NOT_FOUND ? "the file is missing" : NULL]], "NULL" } },
   },
 }

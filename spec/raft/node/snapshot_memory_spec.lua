@@ -56,6 +56,14 @@ describe("a member with a large state that installs a snapshot", function()
     for number = 1, KEYS do assert.equal("new", n[3]:get("k" .. number)) end
   end)
 
+  it("stops, and says what to do, if the file is damaged before it has the keys", function()
+    local index <const>, term <const> = n.storage[3]:newest_snapshot()
+    assert(n.storage[3]:save_snapshot(index, term, "damaged\n"))
+    load_keys()
+    assert.matches("^the received snapshot of index %d+ is damaged on the disk: line 1: .*; move the data directory",
+      n[3]:refused())
+  end)
+
   it("completes no read until it has the keys", function()
     local stale <const>, linearizable <const> = n[3]:wait_applied(0), n[3]:read()
     n:settle()

@@ -8,7 +8,8 @@
  * 3. This state replaces the one without keys.
  *
  * Meanwhile, `lacks_keys` of the context is set: the node applies no entries, completes no reads, receives no other
- * snapshot, and is not ready. It still votes and stores entries. If the file cannot be read, the node fails. */
+ * snapshot, and is not ready. It still votes and stores entries. If the file is damaged, the node stops: the
+ * leader sends no snapshot to a member that has acknowledged it. */
 #ifndef KV_RAFT_SNAPSHOT_LOADER_H
 #define KV_RAFT_SNAPSHOT_LOADER_H
 

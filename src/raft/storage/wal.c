@@ -313,7 +313,8 @@ static void finish_job(struct wal *wal) {
     job->has_new_file = false;
     wal_segments_add(&wal->segments, &job->head, wal->bytes);
   }
-  wal->segments.list[wal->segments.count - 1].newest = (struct wal_landmark){job->offset, wal->check};
+  wal_segments_note_batch(&wal->segments, job->offset, wal->check,
+                          bytes_make(job->data.data + WAL_BATCH_HEAD_BYTES, job->data.len - WAL_BATCH_HEAD_BYTES));
   wal->recorded_end = wal->end_writer.written;
   struct wal_batch *batch = wal_entries_oldest(&wal->entries);
   measure(wal, batch);
@@ -674,7 +675,7 @@ static void on_batch(void *context, uint64_t sequence, uint64_t offset, const st
   struct wal_segments *segments = &((struct wal *)context)->segments;
   (void)sequence;
   segments->list[segments->count - 1].end = offset + wal_align(WAL_BATCH_HEAD_BYTES + batch->payload.len);
-  segments->list[segments->count - 1].newest = (struct wal_landmark){offset, batch->check};
+  wal_segments_note_batch(segments, offset, batch->check, batch->payload);
 }
 
 static void on_record(void *context, uint64_t sequence, uint64_t offset, const struct wal_record *record,

@@ -11,10 +11,11 @@ void wal_check_prepare(struct wal_check *check, struct wal_segments *segments) {
 }
 
 static bool lacks(struct disk *disk, struct disk_file *file, struct wal_landmark landmark) {
-  uint8_t found[8] = {0};
+  uint8_t check[8] = {0}, last = 0;
   size_t got;
-  return disk->ops->read(disk, file, landmark.offset, found, sizeof found, &got, NULL) == STATUS_OK &&
-         le_load(found, sizeof found) != landmark.check;
+  enum status status = disk->ops->read(disk, file, landmark.offset, check, sizeof check, &got, NULL);
+  if (status == STATUS_OK) status = disk->ops->read(disk, file, landmark.last_offset, &last, 1, &got, NULL);
+  return status == STATUS_OK && (le_load(check, sizeof check) != landmark.check || last == 0);
 }
 
 /* Returns what is wrong with a segment; NULL: nothing. An error of the system, such as a lack of file descriptors, says

@@ -2,8 +2,8 @@
  * replaced its file. Without this check, the node would learn of the loss only at its next start, when its memory can
  * no longer repair it.
  *
- * The check opens each segment by its name, and compares its size and two checksums (`newest` and `checked`) with
- * what the log has written. It does not read the other bytes. It also checks LOG_END (wal_end.h), and makes it durable.
+ * The check opens each segment by its name, and compares its size and two landmarks (`newest` and `checked`) with what
+ * the log has written. It does not read the other bytes. It also checks LOG_END (wal_end.h), and makes it durable.
  *
  * The log makes a check and evaluates it on the loop thread (wal.h). wal_check_run runs on a worker thread, while the
  * log continues. */

@@ -34,11 +34,18 @@ uint64_t wal_segments_least(const struct wal_segments *segments) {
 }
 
 struct wal_segment *wal_segments_add(struct wal_segments *segments, const struct wal_head *head, uint64_t bytes) {
-  const struct wal_landmark landmark = {WAL_HEAD_CHECK_AT, head->check};
+  const struct wal_landmark landmark = {WAL_HEAD_CHECK_AT, head->check, 0};
   segments->list = xrealloc(segments->list, (segments->count + 1) * sizeof segments->list[0]);
   segments->list[segments->count] =
       (struct wal_segment){head->sequence, bytes, head->start.last_index, .newest = landmark, .checked = landmark};
   return &segments->list[segments->count++];
+}
+
+void wal_segments_note_batch(struct wal_segments *segments, uint64_t offset, uint64_t check, struct bytes payload) {
+  while (payload.data[payload.len - 1] == 0) /* the first byte is the type of a record, which is never 0 */
+    payload.len--;
+  segments->list[segments->count - 1].newest =
+      (struct wal_landmark){offset, check, offset + WAL_BATCH_HEAD_BYTES + payload.len - 1};
 }
 
 void wal_segments_note_damage(struct wal_segments *segments, uint64_t sequence, const char *why) {

@@ -28,10 +28,11 @@
 #include "raft/storage/wal.h"
 #include "raft/storage/wal_scan.h"
 
-/* A place in a segment that contains the checksum of a durable batch, or of the head. */
+/* The two ends of a durable batch, or of the head of a segment. */
 struct wal_landmark {
-  uint64_t offset;
+  uint64_t offset; /* the position of the checksum */
   uint64_t check;
+  uint64_t last_offset; /* the position of a byte that is not 0; in a batch, the last such byte */
 };
 
 struct wal_segment {
@@ -130,6 +131,8 @@ uint64_t wal_segments_least(const struct wal_segments *segments);
 
 /* Appends the segment with this head to the list, and returns it. */
 struct wal_segment *wal_segments_add(struct wal_segments *segments, const struct wal_head *head, uint64_t bytes);
+/* Notes the newest durable batch of the last segment. */
+void wal_segments_note_batch(struct wal_segments *segments, uint64_t offset, uint64_t check, struct bytes payload);
 /* Notes and logs that a segment is damaged. Does nothing if the segment has left the list. */
 void wal_segments_note_damage(struct wal_segments *segments, uint64_t sequence, const char *why);
 /* Returns the sequence number of the segment in the list whose number has this low half. */
