@@ -592,7 +592,7 @@ const char *server_failure(const struct server *server) {
   if (!raft_node_failed(server->raft)) return NULL;
   if (raft_node_refused(server->raft) != NULL) return raft_node_refused(server->raft);
   const char *why = storage_failure(server->storage);
-  return why != NULL ? why : "a snapshot could not be written or read: see the node's log";
+  return why != NULL ? why : "a file could not be written or read: see the node's log";
 }
 
 bool server_is_refused(const struct server *server) {
