@@ -2,7 +2,7 @@
 -- fall behind and load snapshots. Some clients pipeline their requests and are slow to take the responses, so these
 -- reads run long after they were admitted. The scenario would fail if:
 --
---   * a response lacked such a key, unless it is a native stale read that names an older index
+--   * a response lacked such a key
 --   * a response were newer than its X-Raft-Index, or older than its X-Consul-LastContact or max_stale
 --   * a blocking read gave up on a leader before the request timeout
 --
@@ -50,12 +50,11 @@ local function counter(pattern)
 end
 
 -- A read has a `target`. `count` returns how many of the lasting keys a body shows, and `keys` is the right number.
--- With `may_be_old`, the response can be from before these keys, if it says so.
 local READS <const> = {
   { target = "/kv/lasting/1", count = counter '"value"', keys = 1 },
-  { target = "/kv/lasting/1?read=stale", count = counter '"value"', keys = 1, may_be_old = true },
+  { target = "/kv/lasting/1?read=stale", count = counter '"value"', keys = 1 },
   { target = "/kv?prefix=lasting/", count = counter '"lasting/', keys = KEYS },
-  { target = "/kv?prefix=lasting/&keys_only&read=stale", count = counter '"lasting/', keys = KEYS, may_be_old = true },
+  { target = "/kv?prefix=lasting/&keys_only&read=stale", count = counter '"lasting/', keys = KEYS },
   { target = "/kv/mget", body = '{"keys":["lasting/1","lasting/2"]}', count = counter '"lasting/', keys = 2 },
   { target = "/txn?forward=true", body = '{"then":[{"get":"lasting/1"}]}', count = counter '"value":"', keys = 1 },
   { target = "/v1/txn?stale", method = "PUT", body = '[{"KV":{"Verb":"get-tree","Key":"lasting/"}}]',
@@ -102,9 +101,7 @@ function Run:check_response(node, read, response, sent_ms)
   local index <const> = math.tointeger(response.headers["x-raft-index"]) or 0
   if response.status >= 500 or response.body:find "this node was removed" then return end
   check(response.status == 200 or response.status == 404, "answers", "%s is %s", what, response.body)
-  -- A node that has lost its disk, and has not met a leader since, cannot be distinguished from a new one.
-  local is_old <const> = index < self.first_index and (index > 0 or not response.headers["x-cluster"]:find "[^0]")
-  if read.count and not (read.may_be_old and is_old) then
+  if read.count then
     local count <const> = read.count(response.body)
     check(count == read.keys, "missing key", "%s has %d of %d keys, at index %d", what, count, read.keys, index)
   end

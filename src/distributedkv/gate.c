@@ -1,16 +1,17 @@
 #include "distributedkv/gate.h"
 
-/* A node that has never seen a term cannot know of any key. */
-static bool is_empty(struct distributedkv *dkv) {
-  struct raft_status raft;
-  struct kvsm_stats stats;
-  dkv_status(dkv, &raft, &stats);
-  return raft.last_applied == 0 && raft.term > 0;
+static bool has_key(struct kvsm *sm, struct bytes key) {
+  struct bytes value;
+  struct key_versions versions;
+  if (key.len == 0 || kvsm_lacks_keys(sm)) return false;
+  struct kvsm_view *view = kvsm_view_take(sm);
+  bool exists = kvsm_view_get(view, key, &value, &versions);
+  kvsm_view_release(sm, view);
+  return exists;
 }
 
 static bool is_too_old(struct distributedkv *dkv, struct gate_need need) {
-  if (need.age_ms_max > 0) return dkv_freshness(dkv).age_ms > need.age_ms_max;
-  return need.is_of_keys && dkv_freshness(dkv).age_ms == RAFT_AGE_UNKNOWN && is_empty(dkv);
+  return need.age_ms_max > 0 && dkv_freshness(dkv).age_ms > need.age_ms_max && !has_key(dkv->sm, need.key);
 }
 
 enum gate_verdict gate_enter(struct distributedkv *dkv, struct gate_need need, struct kvsm **state) {

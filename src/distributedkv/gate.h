@@ -17,7 +17,7 @@
 /* What a read needs besides the keys. With all zeros, it needs nothing else. */
 struct gate_need {
   uint64_t age_ms_max; /* the limit for raft_freshness.age_ms; 0: the age does not matter */
-  bool is_of_keys;     /* the read must not see the empty state of a member that has applied nothing yet */
+  struct bytes key;    /* if not empty, a state that has this key may be of any age */
   bool is_copy;        /* the read calls kvsm_snapshot_take, which is impossible between the parts of a command */
 };
 

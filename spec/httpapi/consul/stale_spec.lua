@@ -44,6 +44,33 @@ describe("a node whose state is old", function()
     end
   end)
 
+  local function assert_refuses_native_reads(key)
+    for _, request in ipairs {
+      { ("GET /kv/%s?read=stale"):format(key) }, { "GET /kv?read=stale" },
+      { "POST /kv/mget?read=stale", ('{"keys":["%s"]}'):format(key) },
+    } do
+      assert.equal("no_leader", c:ask(request[1], request[2], at).json.err_code, request[1])
+    end
+  end
+
+  it("shows the keys of its snapshot after a restart, but reports no later key as missing", function()
+    c:ask("POST /snapshot", nil, at)
+    c:run(200)
+    c:ask("PUT /v1/kv/b", "2")
+    c:run(200)
+    restart_alone()
+    assert.equal("1", c:ask("GET /kv/a?read=stale", nil, at).json.value)
+    assert_refuses_native_reads "b"
+    assert.equal(1, #c:ask("GET /kv?read=stale&min_index=1", nil, at).json.entries)
+  end)
+
+  it("reports no key as missing after it has lost its disk", function()
+    c.world:kill(c.follower)
+    assert(c.world:wipe(c.follower, "always"))
+    restart_alone()
+    assert_refuses_native_reads "a"
+  end)
+
   it("answers a stale read after a restart as soon as it has caught up", function()
     restart_alone()
     local outcome <const> = c:send("GET /v1/kv/a?raw&stale", nil, at)

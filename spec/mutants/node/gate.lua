@@ -4,7 +4,7 @@ local GATE <const> = "src/distributedkv/gate.c"
 local CALL <const> = "src/httpapi/call.c"
 local CONSUL <const> = "src/httpapi/consul/read.c"
 local FRESHNESS <const> = "src/raft/freshness.c"
-local AGE <const> = "age_ms > need.age_ms_max;"
+local AGE <const> = "age_ms > need.age_ms_max &&"
 
 local function bug(name, text, detector, ...)
   return {
@@ -22,11 +22,11 @@ return {
     { CONSUL, "if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN) {",
       "if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN || kvsm_lacks_keys(state)) {" }),
   bug("gate-stale-after-restart", "a stale read of Consul's API accepts a node that has not caught up", "missing key",
-    { GATE, AGE, "age_ms > need.age_ms_max && need.age_ms_max != GATE_ANY_AGE_MS;" }),
-  bug("gate-stale-at-empty-node", "a node that has applied nothing answers a stale read with 404", "missing key",
-    { GATE, "raft.term > 0", "false" }),
+    { GATE, AGE, "age_ms > need.age_ms_max && need.age_ms_max != GATE_ANY_AGE_MS &&" }),
+  bug("gate-stale-at-empty-node", "a node that has not caught up answers a stale read with 404", "missing key",
+    { "src/httpapi/routes/read.c", "request->params.min_index == 0", "request->params.min_index == UINT64_MAX" }),
   bug("gate-ignores-max-stale", "a read with max_stale gets an older state", "old state",
-    { GATE, AGE, "age_ms == RAFT_AGE_UNKNOWN;" }),
+    { GATE, AGE, "age_ms == RAFT_AGE_UNKNOWN &&" }),
   bug("gate-age-of-heartbeat", "a follower with a full disk reports the age of its last heartbeat", "old state",
     { FRESHNESS, "context->now_ms - freshness->current_ms;", "context->now_ms - freshness->heard_ms;" }),
   bug("gate-age-of-late-message", "a message that has waited in the network makes a state look new", "old state",

@@ -192,9 +192,9 @@ void httpapi_release_views(struct httpapi *api) {
   }
 }
 
-/* A read with min_index waits for this index anyway. */
+/* A node that has not caught up since its start would report old keys as missing, unless the read has a min_index. */
 static void read_keys(struct call *call, const struct request *request) {
-  call->read.need.is_of_keys = request->params.min_index == 0;
+  if (request->params.min_index == 0) call->read.need.age_ms_max = GATE_ANY_AGE_MS;
   call_read(call, request->params.policy);
 }
 
@@ -276,6 +276,7 @@ void route_kv_get(struct request *request) {
   *CALL_DATA(call, struct get_call) =
       (struct get_call){bytes_make(kept->data, key_end), bytes_make(kept->data + key_end, required_end - key_end),
                         bytes_make(kept->data + required_end, kept->len - required_end), request->params.raw};
+  call->read.need.key = CALL_DATA(call, struct get_call)->key;
   read_keys(call, request);
 }
 
