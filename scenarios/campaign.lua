@@ -627,11 +627,12 @@ kv.scenario("the guarantees of Raft hold under random faults", OPTIONS, function
   run.load = draw_load(run.random)
   run.load.clients = plans.clients(c, run.load.clients, CLIENTS_MIN)
   run.world:load(run.load)
-  local trade <const> = traders.start(run, witnesses.new(run))
+  -- Without the keys of the traders, the state is smaller, so the nodes take more snapshots.
+  local trade <const> = kv.seed() % 2 == 0 and traders.start(run, witnesses.new(run))
   random_faults(run)
   run:await_writes_and_reads()
   run:await_progress()
-  trade:stop()
+  if trade then trade:stop() end
   without_a_minority(run)
   run:await_progress()
   calm_under_load(run)

@@ -75,7 +75,7 @@ end)
 
 describe("the memory of a simulated node", function()
   it("follows its keys, and its peak is kept", function()
-    local world <close> = filled {}
+    local world <close> = filled { deletions_max = 16 }
     local full <const> = world:status(1).memory_bytes
     delete_all(world)
     world:run(100)
