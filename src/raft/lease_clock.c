@@ -6,7 +6,7 @@ enum {
   ENTRY_BYTES_MAX = 64, /* upper limit for the size of an encoded OP_TIME */
   /* The longest time between two turns while leases exist. So a longer gap shows that the process was paused. */
   TICK_MS = LEASE_STALL_MS / 3,
-  BATCH_GAP_MS = 3,        /* the shortest time from one batch to the next */
+  BATCH_GAP_MS = 3,        /* the shortest time from a batch that ends leases to the next one */
   BATCH_TIME_DIVISOR = 16, /* further entries of a batch may take this fraction of the time since the last batch */
   ENTRY_US_MIN = 500,      /* the least time that is assumed for applying an entry of a batch */
   BATCH_GROWTH_MS = 1750,  /* if the leases are late by n times this, a batch has n * n more entries */
@@ -110,7 +110,7 @@ static uint64_t batch_due_in_ms(const struct lease_clock *clock, struct kvsm_lea
   uint64_t periodic_ms = excess(LEASE_CLOCK_MS, clock->elapsed_ms);
   if (context->last_applied < clock->batch_index) return periodic_ms; /* the previous batch can still end leases */
   uint64_t overdue_ms = excess(stats->first_deadline_ms + 1, next_time_ms(clock, stats));
-  return min_u64(periodic_ms, max_u64(overdue_ms, excess(clock->batch_ms + BATCH_GAP_MS, clock->read_ms)));
+  return min_u64(periodic_ms, max_u64(overdue_ms, excess(clock->gap_end_ms, clock->read_ms)));
 }
 
 uint64_t lease_clock_deadline_ms(const struct lease_clock *clock) {
@@ -134,11 +134,13 @@ static uint64_t batch_entries(const struct lease_clock *clock, uint64_t late_ms)
 void lease_clock_run(struct lease_clock *clock) {
   struct kvsm_lease_stats stats;
   if (batch_due_in_ms(clock, &stats) > 0) return;
-  uint64_t entries = batch_entries(clock, excess(next_time_ms(clock, &stats), stats.first_deadline_ms));
+  uint64_t late_ms = excess(next_time_ms(clock, &stats), stats.first_deadline_ms);
+  uint64_t entries = batch_entries(clock, late_ms);
   uint64_t work_max = (entries - 1) * threshold(THRESHOLD_PART_ITEMS) + 1, last_index = clock->context->core.last_index;
   write_time(clock, &stats, min_u64(work_max, PENDING_WORK_MAX), 0);
   clock->batch_entries = clock->context->core.last_index - last_index;
   clock->batch_apply_us = clock->context->metrics.apply.sum_us;
   clock->batch_index = clock->context->core.last_index;
   clock->batch_ms = clock->read_ms;
+  if (late_ms > 0) clock->gap_end_ms = clock->read_ms + BATCH_GAP_MS;
 }
