@@ -112,6 +112,19 @@ describe("a client with many costly commands", function()
     end)
   end
 
+  it("delays the writes of another client by at most three commands, with a connection for each command", function()
+    local world <close>, client, leader = start { nodes = 3 }
+    fill(client, "k/", 200)
+    local one_ms <const> = client:ask("PUT /v1/txn", TREE_TXN).ms
+    local others <const> = flood(world, leader, 30, 1, "PUT /v1/txn", TREE_TXN)
+    assert(world:run(3 * one_ms))
+    local function is_over()
+      while #others > 0 and others[#others]:is_idle() do assert.equal(200, table.remove(others).got[1].status) end
+      return #others == 0
+    end
+    assert_below(3 * one_ms, longest_write_ms(client, is_over))
+  end)
+
   it("does not hold up other writes that the same follower forwards", function()
     local world <close>, client, leader = start { nodes = 3 }
     local follower <const> = sim_worlds.other_than(world, leader)

@@ -73,11 +73,21 @@ const struct held_write *held_writes_first(const struct held_writes *held) {
   return pointer;
 }
 
+/* Counts the work of the first write, which leaves. An origin leaves earlier than the model would finish its write, so
+ * the others get too large shares. Without a limit, the progress would pass costly writes that still wait, and they
+ * would all go before a new cheap one. */
+static void advance(struct held_writes *held, const struct held_write *first) {
+  uint64_t progress = held->progress + first->work * FRACTIONS / kvmap_count(held->origins);
+  uint64_t limit = first->finish - first->work * FRACTIONS / 2;
+  if (progress > limit) progress = limit;
+  if (progress > held->progress) held->progress = progress;
+}
+
 void held_writes_remove(struct held_writes *held, struct raft_wait *wait) {
   struct held_write *write = wait->held;
   uint8_t key[16];
+  if (write == held_writes_first(held)) advance(held, write);
   CHECK(kvmap_delete(held->by_finish, finish_key(write, key)));
-  held->progress += write->work * FRACTIONS / kvmap_count(held->origins);
   struct held_origin origin = find_origin(held, wait);
   origin.count--;
   store_origin(held, wait, origin);

@@ -40,6 +40,8 @@ return {
     "keeps the order of its connection",
     { HELD, "(origin.finish > held->progress ? origin.finish : held->progress) + work * FRACTIONS;",
       "held->progress + work * FRACTIONS + origin.count;" }),
+  by_spec("held-writes-of-many-connections", "a cheap write waits for a third of the costly writes of many connections",
+    "with a connection for each command", { HELD, "  if (progress > limit) progress = limit;", "  (void)limit;" }),
   by_spec("flood-fills-all-links", "a flood at a follower fills all its connections to the leader",
     "does not hold up other writes that the same follower forwards",
     { "src/server/forwarder.c", "    if ((allowed >> place & 1) == 0) continue;", "    if (allowed == 0) continue;" }),
