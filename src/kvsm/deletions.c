@@ -169,6 +169,19 @@ void deletions_add_range(struct sessions *sessions, struct bytes first, struct b
   if (kvmap_count(map) > DELETIONS_MAX) join_ranges(sessions);
 }
 
+void deletions_restart(struct sessions *sessions, uint64_t index) {
+  uint8_t copy[DELETION_KEY_BYTES];
+  struct kvmap_cursor cursor;
+  struct deletion range;
+  if (sessions->since == 0) return;
+  for (;;) {
+    kvmap_seek(sessions->maps[SESSIONS_DELETIONS], no_bytes, &cursor);
+    if (!deletions_next(&cursor, &range)) break;
+    sessions_store(sessions, SESSIONS_DELETIONS, copy_key(range.last, copy), no_bytes);
+  }
+  sessions_set_indices(sessions, index, index);
+}
+
 uint64_t deletions_index(const struct sessions_snapshot *snapshot, struct bytes key, bool is_prefix) {
   uint64_t index = snapshot->since;
   struct kvmap_cursor cursor;

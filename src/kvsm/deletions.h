@@ -31,6 +31,8 @@ void deletions_add(struct sessions *sessions, struct bytes key, uint64_t index);
 void deletions_add_range(struct sessions *sessions, struct bytes first, struct bytes last, uint64_t index);
 /* Stores a range, or replaces the range that has the same last key. The range must not overlap another one. */
 void deletions_put(struct sessions *sessions, const struct deletion *range);
+/* Begins the record anew, as if all keys had been deleted at `index`. Does nothing before the record has begun. */
+void deletions_restart(struct sessions *sessions, uint64_t index);
 /* Returns an index after which the key, or any key with this prefix, was not deleted. The record must have begun. */
 uint64_t deletions_index(const struct sessions_snapshot *snapshot, struct bytes key, bool is_prefix);
 /* Returns the range at a cursor, and moves to the next one. Returns false at the end. */

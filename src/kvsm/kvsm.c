@@ -145,6 +145,16 @@ bool kvsm_view_has_change_indices(const struct kvsm_view *view) {
   return view->sessions.since != 0;
 }
 
+uint64_t kvsm_view_changes_since(const struct kvsm_view *view) {
+  return view->sessions.since;
+}
+
+void kvsm_restart_change_indices(struct kvsm *sm) {
+  mutex_lock(&sm->mutex);
+  deletions_restart(&sm->state->sessions, sm->state->last_applied);
+  mutex_unlock(&sm->mutex);
+}
+
 uint64_t kvsm_view_deletion_index(const struct kvsm_view *view, struct bytes key, bool is_prefix) {
   return kvsm_view_has_change_indices(view) ? deletions_index(&view->sessions, key, is_prefix) : view->index;
 }

@@ -119,6 +119,11 @@ uint64_t kvsm_view_time_ms(const struct kvsm_view *view); /* the cluster time */
 uint64_t kvsm_view_deletion_index(const struct kvsm_view *view, struct bytes key, bool is_prefix);
 uint64_t kvsm_view_sessions_index(const struct kvsm_view *view);
 bool kvsm_view_has_change_indices(const struct kvsm_view *view); /* the cluster has reached that level */
+/* Returns the index at which the cluster has reached that level, or was restored later; 0: it is below that level. */
+uint64_t kvsm_view_changes_since(const struct kvsm_view *view);
+/* Counts all prefixes, missing keys and sessions as changed at the applied index. This is for a restore, which undoes
+ * changes that clients have seen. It is no command, so the state must not be replicated yet. */
+void kvsm_restart_change_indices(struct kvsm *sm);
 /* Returns an applied index after which no session was created or has ended. */
 uint64_t kvsm_sessions_index(struct kvsm *sm);
 

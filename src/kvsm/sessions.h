@@ -35,7 +35,7 @@ enum { SESSION_STORED_MAPS = SESSIONS_KEYS }; /* number of maps that are not der
 
 struct sessions {
   struct kvmap *maps[SESSION_MAPS];
-  uint64_t since; /* log index at which the cluster reached CHANGE_INDEX_LEVEL; 0: it has not */
+  uint64_t since; /* index at which the cluster reached CHANGE_INDEX_LEVEL, or of a later restore; 0: below the level */
   /* An index after which no session was created or has ended. It is replicated only if `since` is not 0. */
   uint64_t changed;
   struct hash128 digest;

@@ -328,6 +328,7 @@ enum status restore_write(struct disk *disk, const struct config *config, uint64
   if (status != STATUS_OK) return status;
   renew_tokens(sm, index - 1);
   found_cluster(sm, config, number, index);
+  kvsm_restart_change_indices(sm);
   kvsm_stats(sm, &report->stats);
   kvsm_members(sm, &members);
   report->cluster = members.cluster;

@@ -87,7 +87,7 @@ describe("X-Consul-Index", function()
 
   it("does not go back when the cluster is upgraded, although earlier deletions are not recorded", function()
     local c <close> = consul.cluster { command_level = 5 }
-    local targets <const> = { "kv/a/?recurse", "kv/a/2", "session/list" }
+    local targets <const> = { "kv/a/?recurse", "kv/a/2", "session/list", "session/info/" .. c:session() }
     c:fill("a/", 2)
     c:ask "DELETE /v1/kv/a/000002"
     local before <const> = indices(c, targets)
@@ -98,5 +98,32 @@ describe("X-Consul-Index", function()
     for _, target in ipairs(targets) do assert.is_true(after[target] >= before[target]) end
     c:ask "PUT /v1/kv/b"
     assert.same(after, indices(c, targets))
+  end)
+
+  it("shows a client that a restore has undone the changes that it has seen", function()
+    local c <close> = consul.cluster()
+    for _, line in ipairs { "PUT /v1/kv/a/1", "PUT /v1/kv/a/2", "PUT /v1/kv/same", "DELETE /v1/kv/a/2" } do
+      c:ask(line, "old")
+    end
+    local backup <const> = c:ask("GET /backup").body
+    c:ask("PUT /v1/kv/a/1", "lost")
+    c:ask("PUT /v1/kv/a/2", "lost")
+    local info <const> = "session/info/" .. c:session() .. "?"
+    local seen <const> = indices(c, { "kv/a/?recurse", "kv/a/2?raw", "session/list?", info })
+    local of_key <const>, of_same <const> = c:ask("GET /v1/kv/a/1").index, c:ask("GET /v1/kv/same").index
+    c.world:kill(1)
+    assert(c.world:restore(1, backup, 0))
+    assert(c.world:restart(1))
+    c:run(2000)
+    local function block(target, index)
+      local answer <const> = c:send(("GET /v1/%s&index=%d"):format(target, index))
+      c:run(100)
+      return answer()
+    end
+    for target, index in pairs(seen) do assert.is_true(assert(block(target, index), target).index > index) end
+    local undone <const> = assert(block("kv/a/1?raw", of_key))
+    assert.equal("old", undone.body)
+    assert.is_nil(block("kv/a/1?raw", undone.index))
+    assert.is_nil(block("kv/same?raw", of_same))
   end)
 end)

@@ -51,7 +51,13 @@ return {
     name = "consul-read-misses-change", seen = "this project",
     bug = "a blocking read of an existing key waits although the key has changed",
     campaign = CONSUL, expect = { "missed change" },
-    edits = { { READ, "exists ? versions.modified > params->index : measures", "!exists && measures" } },
+    edits = { { READ, "exists ? is_news(reader, view, versions.modified) : measures", "!exists && measures" } },
+  },
+  {
+    name = "consul-read-misses-restore", seen = "this project",
+    bug = "a blocking read waits although a restore has undone the change that its client has seen",
+    spec = "spec/httpapi/consul/index_spec.lua", expect = { "a restore has undone" },
+    edits = { { "src/server/restore.c", "  kvsm_restart_change_indices(sm);\n", "" } },
   },
   {
     name = "consul-read-without-keys", seen = "this project",
@@ -64,8 +70,7 @@ return {
     name = "consul-read-spins", seen = "this project",
     bug = "a blocking read with the current index of a key ends at once",
     campaign = CONSUL, expect = { "busy loop" },
-    edits = { { READ, "versions.modified > params->index", "versions.modified >= params->index" },
-      { READ, "reader->index <= reader->params.index", "reader->index < reader->params.index" } },
+    edits = { { READ, "return changed > seen ||", "return changed >= seen ||" } },
   },
   {
     name = "consul-read-spins-at-stop", seen = "this project",

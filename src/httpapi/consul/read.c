@@ -225,6 +225,13 @@ static enum http_next begin_response(struct reader *reader, struct buffer *out) 
 
 /* ---- blocking ---- */
 
+/* Returns whether a subject whose last change has the index `changed` differs from what the client has seen. A key keeps
+ * its index in a restore. So a later index from before the restore belongs to a change that was undone. */
+static bool is_news(const struct reader *reader, const struct kvsm_view *view, uint64_t changed) {
+  uint64_t seen = reader->params.index;
+  return changed > seen || (changed < seen && seen < kvsm_view_changes_since(view));
+}
+
 static enum watch_news find_news(struct reader *reader, struct kvsm *sm) {
   const struct read_params *params = &reader->params;
   if (reads_sessions(params->subject)) {
@@ -237,8 +244,9 @@ static enum watch_news find_news(struct reader *reader, struct kvsm *sm) {
   bool exists = reads_one_key(params->subject) && kvsm_view_get(view, reader->key, &value, &versions);
   /* The index of a quiet subject is old, so a measurement costs less than a search of the history. */
   bool measures = reader->unchanged_index == 0 && kvsm_view_has_change_indices(view);
+  bool has_news = exists ? is_news(reader, view, versions.modified) : measures;
   kvsm_view_release(sm, view);
-  if (exists ? versions.modified > params->index : measures) return WATCH_CHANGED;
+  if (has_news) return WATCH_CHANGED;
   if (exists) watch_skip_history(reader->watcher);
   return watch_find_change(reader->watcher);
 }
@@ -320,6 +328,7 @@ static void begin_measuring(struct reader *reader, struct kvsm *state) {
   if (reads_sessions(subject)) {
     bool exists = has_indices && subject == READ_SESSION && find_session(reader, &session);
     reader->index = exists ? session.created : kvsm_view_sessions_index(reader->view);
+    if (reader->index < kvsm_view_changes_since(reader->view)) reader->index = kvsm_view_changes_since(reader->view);
   } else if (scan_keys(&reader->scan, reader->view, subject, reader->key) && reads_one_key(subject)) {
     reader->index = reader->scan.versions.modified;
   } else {
@@ -337,7 +346,8 @@ static enum http_next measure(struct reader *reader, struct buffer *out) {
     reader->is_measuring = kvsm_scan_next(&reader->scan, &key, &value, &versions);
     if (reader->is_measuring && versions.modified > reader->index) reader->index = versions.modified;
   }
-  if (reader->watcher != NULL && reader->index <= reader->params.index && kvsm_view_has_change_indices(reader->view)) {
+  if (reader->watcher != NULL && kvsm_view_has_change_indices(reader->view) &&
+      !is_news(reader, reader->view, reader->index)) {
     reader->unchanged_index = kvsm_view_index(reader->view);
     if (watch_skip_until(reader->watcher, reader->unchanged_index)) {
       release_view(reader);
