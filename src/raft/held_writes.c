@@ -86,6 +86,7 @@ static void advance(struct held_writes *held, const struct held_write *first) {
 void held_writes_remove(struct held_writes *held, struct raft_wait *wait) {
   struct held_write *write = wait->held;
   uint8_t key[16];
+  CHECK(write != NULL);
   if (write == held_writes_first(held)) advance(held, write);
   CHECK(kvmap_delete(held->by_finish, finish_key(write, key)));
   struct held_origin origin = find_origin(held, wait);
