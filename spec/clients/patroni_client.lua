@@ -37,10 +37,14 @@ describe("Patroni", function()
   local site
   local patronis <const> = {}
 
-  local function start(name)
+  local function configure(name)
     site.home:write(name .. ".yml", site:configuration "Patroni" .. CONFIG:gsub("%$(%l+)", {
       name = name, number = NUMBERS[name], host = site.host, home = site.home.path, bin = BIN, password = PASSWORD,
     }))
+  end
+
+  local function start(name)
+    configure(name)
     patronis[name] = site:spawn({ "/usr/bin/patroni", name .. ".yml" }, AS_USER)
   end
 
@@ -71,6 +75,21 @@ describe("Patroni", function()
     site:try({ BIN .. "/pg_ctl", "stop", "-m", "immediate", "-D", name }, AS_USER)
   end
 
+  local function assert_primary_outlasts(event)
+    local lock <const> = site:entry "service/shop/leader"
+    local started <const> = assert(sql("pg1", "SELECT pg_postmaster_start_time()"))
+    event()
+    local end_ms <const> = task.now_ms() + 1.5 * TTL_MS -- a session that is not renewed has expired by then
+    site:await("the end of the TTL", function()
+      assert.is_true(has_role("pg1", "primary"))
+      assert.is_false(has_role("pg2", "primary"))
+      task.sleep(1000)
+      return task.now_ms() > end_ms
+    end)
+    assert.same(lock, site:entry "service/shop/leader")
+    assert.equal(started, sql("pg1", "SELECT pg_postmaster_start_time()")) -- a demotion restarts PostgreSQL
+  end
+
   lazy_setup(function()
     assert(BIN, "PostgreSQL is not installed; run make deps-clients")
     site = clients.site { secure = "service/" }
@@ -94,19 +113,24 @@ describe("Patroni", function()
     await_orders("pg2", "1")
   end)
 
-  it("keeps its primary when the leader of kvserver is killed", function()
-    local lock <const> = site:entry "service/shop/leader"
-    local started <const> = assert(sql("pg1", "SELECT pg_postmaster_start_time()"))
-    site:kill_leader()
-    local end_ms <const> = task.now_ms() + 1.5 * TTL_MS -- a session that is not renewed has expired by then
-    site:await("the end of the TTL", function()
-      assert.is_true(has_role("pg1", "primary"))
-      assert.is_false(has_role("pg2", "primary"))
-      task.sleep(1000)
-      return task.now_ms() > end_ms
+  it("keeps its primary when it gets a new token", function()
+    assert_primary_outlasts(function()
+      site:create_token("successor", "service/")
+      for name, patroni in pairs(patronis) do
+        configure(name)
+        local logged_bytes <const> = #patroni.stderr
+        patroni:kill "sighup"
+        site:await("the reload of " .. name, function()
+          return patroni.stderr:find("Reloading PostgreSQL", logged_bytes + 1, true)
+        end)
+      end
+      local admin <close> = site.nodes:client "n1"
+      assert.is_true(admin:remove_token("program").ok)
     end)
-    assert.same(lock, site:entry "service/shop/leader")
-    assert.equal(started, sql("pg1", "SELECT pg_postmaster_start_time()")) -- a demotion restarts PostgreSQL
+  end)
+
+  it("keeps its primary when the leader of kvserver is killed", function()
+    assert_primary_outlasts(function() site:kill_leader() end)
     assert.truthy(sql("pg1", "INSERT INTO orders VALUES (2)"))
     await_orders("pg2", "1,2")
   end)

@@ -200,6 +200,13 @@ local function create_token(self, id, rights)
   return secret
 end
 
+--- Replaces the field `token` by a new token. The old one stays valid.
+-- @tparam string id the name of the new token
+-- @tparam string prefix the token may read and write the keys with this prefix
+function Site:create_token(id, prefix)
+  self.token = create_token(self, id, ("grants = { [%q] = 'rw' }"):format(prefix))
+end
+
 --- Starts three nodes.
 -- @tparam[opt] table options `secure`: a prefix. The nodes then require TLS and tokens, and the field `token` has a
 -- token for this prefix
@@ -237,7 +244,7 @@ function M.site(options)
       return (node:readyz() or {}).ok
     end)
     self.nodes.access.token = create_token(self, "spec", "admin = true")
-    self.token = create_token(self, "program", ("grants = { [%q] = 'rw' }"):format(prefix))
+    self:create_token("program", prefix)
     self:run { "install", "-D", pki:path "ca.pem", "certs/ca.pem" }
   end
   self.client = self.nodes:client("n1", { retry_ms = M.TIMEOUT_MS })

@@ -16,7 +16,7 @@ local WAITING <const> = {
   "spec/httpapi/recipes_spec.lua", "spec/world/end_spec.lua", "spec/console/lock_spec.lua",
   "spec/server/security_spec.lua", "spec/world/nodes_spec.lua", "spec/server/recovery_spec.lua",
   "spec/torture/torture_spec.lua", "spec/console/rolling_restart_spec.lua", "spec/integration/one_cluster_spec.lua",
-  "spec/server/member_spec.lua",
+  "spec/server/member_spec.lua", "spec/soak/nodes_spec.lua",
   "spec/console/restart_spec.lua", "spec/integration/join_spec.lua", "spec/server/readme_spec.lua",
   "spec/workshop/readme_spec.lua", "spec/io/names_spec.lua", "spec/integration/cluster_processes_spec.lua",
 }
