@@ -1,9 +1,10 @@
 -- Checks that the scenarios in scenarios/ are documented, and that they pass with a few seeds.
 local directory = require "spec.support.directory"
 local process = require "kvserver.process"
+local sanitizer = require "spec.support.sanitizer"
 
 local SEEDS <const> = "1..2"
-local TIMEOUT_MS <const> = 300000
+local TIMEOUT_MS <const> = sanitizer.name() and 1200000 or 300000 -- a seed takes five times as long with a sanitizer
 
 -- Returns the names of the files that declare a scenario.
 local function shipped()

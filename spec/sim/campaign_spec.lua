@@ -3,9 +3,11 @@ local child = require "spec.support.child"
 local process = require "kvserver.process"
 local sanitizer = require "spec.support.sanitizer"
 
+local TIMEOUT_MS <const> = sanitizer.name() and 1200000 or 300000 -- a seed takes five times as long with a sanitizer
+
 local function campaign(...)
   return process.run {
-    args = { process.self(), "--script", "scenarios/campaign.lua", ... }, timeout_ms = 300000,
+    args = { process.self(), "--script", "scenarios/campaign.lua", ... }, timeout_ms = TIMEOUT_MS,
   }
 end
 
