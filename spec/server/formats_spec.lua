@@ -17,7 +17,7 @@ end
 
 local function unpacked(format)
   local dir <const> = directory.new()
-  local archive <const> = ("spec/server/formats/%d.tar.gz"):format(format)
+  local archive <const> = ("spec/server/formats/%s.tar.gz"):format(format)
   assert.equal(0, process.run({ args = { "tar", "-C", dir.path, "-xzf", archive }, timeout_ms = TIMEOUT_MS }).code)
   return dir
 end
@@ -184,4 +184,19 @@ describe("the data of format 2", function()
     assert(restore(dir, "backup"))
     assert_opens(dir, "new", "stopped")
   end)
+
+  for _, source in ipairs { "stopped", "killed", "backup" } do
+    it(("and command level 5 opens with its sessions, locks and lock delays: %s"):format(source), function()
+      local dir <close> = unpacked "2-level-5"
+      local data <const> = source == "backup" and assert(restore(dir, source)) and "new" or source
+      local name <const> = source == "backup" and "stopped" or source
+      assert_opens(dir, data, name)
+      local node <close> = http.node { data = dir.path .. "/" .. data }
+      assert.same(json.decode(dir:read(name .. ".consul.json")), json.decode(node:ask("GET /v1/kv/?recurse").body))
+      local sessions <const> = json.decode(dir:read(name .. ".sessions.json"))
+      assert.same(sessions, json.decode(node:ask("GET /v1/session/list").body))
+      assert.equal("false", node:ask("PUT /v1/kv/b/ended?acquire=" .. sessions[1].ID, "me").body)
+      assert.equal("true", node:ask("PUT /v1/kv/b/free?acquire=" .. sessions[1].ID, "me").body)
+    end)
+  end
 end)

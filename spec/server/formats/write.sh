@@ -1,13 +1,15 @@
 #!/bin/bash
 # Makes the archive of a data format for ../formats_spec.lua, with the released program that wrote this format:
 #
-#     spec/server/formats/write.sh /path/to/released/kvserver 2
+#     spec/server/formats/write.sh /path/to/released/kvserver 2 [5]
 #
 # The archive has a directory `stopped` with a snapshot and a log, a directory `killed` with only a log, and for each
 # the listing of the keys, as the released program returned it. In format 1, `killed` belongs to a member of a cluster.
 # From format 2 on, the directories have leases and tokens, and there is a backup of `stopped`.
+# The last argument is a command level. With it, the archive also has counters, and sessions and locks of Consul's API.
 set -eu
-program=$(realpath "$1") format=$2 archive=$(realpath "$(dirname "$0")")/$2.tar.gz
+program=$(realpath "$1") format=$2 level=${3:-}
+archive=$(realpath "$(dirname "$0")")/$format${level:+-level-$level}.tar.gz
 work=$(mktemp -d) url=http://127.0.0.1:7301
 trap 'kill -9 $(jobs -p) 2>/dev/null; rm -r "$work"' EXIT
 cd "$work"
@@ -29,6 +31,22 @@ write() {
   [ "$format" = 1 ] && return
   send PUT "/kv/$1/leased" '{"value":"1","ttl_ms":86400000}'
   "$program" --console "$2" --rw -e "token.create('$1', { admin = true }).secret" >"$2.$1.secret"
+  [ -z "$level" ] && return
+  send POST /kv/add "{\"key\":\"$1/count\",\"by\":7}"
+  for lock in held ended; do
+    session=$(curl -sf -X PUT $url/v1/session/create -d '{"Name":"ä","TTL":"24h","LockDelay":"60s"}' | jq -r .ID)
+    send PUT "/v1/kv/$1/$lock?acquire=$session&flags=42" me
+  done
+  send PUT "/v1/session/destroy/$session" ""
+  send DELETE "/v1/kv/$1/2?recurse" ""
+}
+
+# Saves what the node returns for the directory $1.
+list() {
+  curl -sf "$url/kv?limit=1000" >"$1.json"
+  [ -z "$level" ] && return
+  curl -sf "$url/v1/kv/?recurse" >"$1.consul.json"
+  curl -sf $url/v1/session/list >"$1.sessions.json"
 }
 
 start --listen 127.0.0.1:7301 --data stopped
@@ -36,7 +54,7 @@ wait_ready
 write a stopped
 "$program" --console stopped --rw -e 'raft.snapshot()' >/dev/null
 write b stopped
-curl -sf "$url/kv?limit=1000" >stopped.json
+list stopped
 [ "$format" = 1 ] || curl -sf $url/backup >backup
 kill $! && wait $!
 
@@ -50,7 +68,7 @@ fi
 wait_ready
 write a killed
 write b killed
-curl -sf "$url/kv?limit=1000" >killed.json
+list killed
 sleep 1 # a follower can apply an entry before the entry is on its own disk
 kill -9 $! && { wait $! || true; }
 
