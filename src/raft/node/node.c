@@ -97,7 +97,9 @@ static void receive_append(struct raft_node *node, const struct raft_message *me
 void raft_node_receive(struct raft_node *node, const struct raft_message *message, struct bytes entries, void *token,
                        uint64_t now_ms) {
   begin_event(node, now_ms);
-  if (node->context.failed || !rivals_receive(&node->rivals, message, entries)) {
+  /* The leader may not have heard yet that this node stops. */
+  bool declines_to_lead = message->type == RAFT_TIMEOUT_NOW && node->fitness.is_leaving;
+  if (node->context.failed || !rivals_receive(&node->rivals, message, entries) || declines_to_lead) {
     raft_context_reply(&node->context, token, NULL);
   } else if (message->type == RAFT_HELLO || message->type == RAFT_IDENTITY) {
     discovery_meet(&node->discovery, message, token);
@@ -105,8 +107,6 @@ void raft_node_receive(struct raft_node *node, const struct raft_message *messag
     step_update_members(node);
   } else if (!discovery_accepts(&node->discovery, message, token)) {
     return;
-  } else if (message->type == RAFT_TIMEOUT_NOW && node->fitness.is_leaving) {
-    raft_context_reply(&node->context, token, NULL); /* the leader has not heard yet that this node stops */
   } else if (message->type == RAFT_READ) {
     reads_receive_request(&node->reads, message, token);
   } else if (message->type == RAFT_READ_REPLY) {
