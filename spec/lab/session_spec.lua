@@ -19,6 +19,12 @@ local function history_of(world)
   return { world:digest(), world:trace(), world:events(), world:now() }
 end
 
+-- Runs for the whole virtual time. A single call of Session:run_for returns earlier on a slow machine.
+local function run_for(s, ms)
+  local aim <const> = s.at + ms
+  repeat until not s:run_for(aim - s.at) or s.at >= aim
+end
+
 describe("a session of the laboratory", function()
   it("begins before the first event, and runs single events", function()
     local s <close> = open()
@@ -89,11 +95,25 @@ describe("a manual action", function()
     assert.same({ "up", "down" }, { s.cluster:node(1):state(), (s.cluster:node(2):state()) })
   end)
 
+  for name, move in pairs { step = function(s) s:step(500) end, run_for = function(s) run_for(s, 5000) end } do
+    it(("ends %s, and not the scenario, if it is replayed and leaves no node running"):format(name), function()
+      local s <close> = open()
+      s:step(50)
+      for node = 1, 3 do s:act { act = "pause", node = "n" .. node } end
+      local event <const>, at <const> = s.event, s.at
+      s:go(40)
+      move(s)
+      assert.same({ event, at, false }, { s.event, s.at, s:is_over() })
+      assert.is_true(s:act { act = "resume", node = "n1" })
+      assert.is_true(s:step())
+    end)
+  end
+
   it("can be undone", function()
     local s <close> = open()
     s:step(50)
     s:act { act = "kill", node = "n1" }
-    s:run_for(500)
+    run_for(s, 500)
     assert.is_true(s:undo())
     assert.same({ 50, 0, "up" }, { s.event, #s.actions, (s.cluster:node(1):state()) })
     assert.same({ nil, "There is no action to undo." }, { s:undo() })
@@ -106,11 +126,11 @@ describe("a saved session", function()
     s:jump "election"
     local leader <const> = s.cluster.world:leader()
     assert.is_true(s:act { act = "put", node = leader, key = "a", value = "1\n\"2\"" })
-    s:run_for(20)
+    run_for(s, 20)
     assert.is_true(s:act { act = "power_cut", node = leader })
-    s:run_for(1500)
+    run_for(s, 1500)
     assert.is_true(s:act { act = "start", node = leader })
-    s:run_for(200)
+    run_for(s, 200)
     local text <const>, before <const> = s:save(), history_of(s.cluster.world)
     s:close()
     local result <const> = saved_scenario.run(text)
@@ -146,7 +166,7 @@ describe("a saved session", function()
           key = "k" .. random(4), value = "v" .. random(9), expected = "", ms = random(300), count = 5,
         }
         if random(6) == 1 then s:go(math.max(0, s.event - random(60))) end
-        if random(3) > 1 then s:run_for(random(400)) else s:step(random(20)) end
+        if random(3) > 1 then run_for(s, random(400)) else s:step(random(20)) end
       end
       local text <const>, before <const> = s:save(), history_of(s.cluster.world)
       s:close()

@@ -166,10 +166,19 @@ function Session:is_over()
   return coroutine.status(self.run.thread) == "dead"
 end
 
+-- Runs up to `event`, if it is given, and then until `is_done` holds. Also returns after the last recorded action if
+-- this action leaves no node running. Otherwise the clock would run to the timeout of the scenario, and end it.
 local function run_until(self, is_done, event)
   local why <const> = self:end_reason()
   if why then return nil, why end
-  self:command(function(world) world:run_until(is_done, event) end)
+  local last <const> = self.actions[#self.actions]
+  self:command(function(world)
+    if last and event and self.event < last.event and last.event < event then
+      world:run_until(function() return true end, last.event)
+      if self:end_reason() or world:events() >= event then return end
+    end
+    world:run_until(function(events) return is_done(events) or self:end_reason() ~= nil end, event)
+  end)
   return true
 end
 
