@@ -133,7 +133,7 @@ LIBS := $(patsubst -llua5.4-cjson,-l:liblua5.4-cjson.a,$(call pkg_config,--libs)
 
 # ---- files ----
 
-SOURCES := $(sort $(wildcard src/*.c src/*/*.c src/*/*/*.c)) $(if $(filter thread,$(SAN)),spec/support/tsan_syscall.c)
+SOURCES := $(sort $(shell find src -name '*.c')) $(if $(filter thread,$(SAN)),spec/support/tsan_syscall.c)
 OBJECTS := $(SOURCES:%.c=$(BUILD)/%.o)
 LLHTTP_OBJECTS := $(LLHTTP_SOURCES:/usr/share/llhttp/%.c=$(BUILD)/llhttp/%.o)
 # Lua modules that are embedded in the program: those of kvserver, the admin scripts, argparse and luassert.
@@ -350,7 +350,7 @@ reference: program
 # ---- lint ----
 
 TIDY := $(patsubst %.c,$(BUILD)/lint/%.tidy,$(SOURCES) $(NATIVE_SOURCES))
-C_FILES := $(sort $(wildcard src/*.[ch] src/*/*.[ch] src/*/*/*.[ch] spec/*/*.[ch]))
+C_FILES := $(sort $(shell find src spec -name '*.[ch]'))
 SHELL_FILES := $(wildcard lua/install/debian/*.sh lua/install/debian/p* spec/clients/*.sh spec/install/*.sh \
                           spec/httpapi/*/*.sh scenarios/programs/*.sh)
 # These files have no type annotations, so only their syntax is checked.

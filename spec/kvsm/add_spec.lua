@@ -1,4 +1,4 @@
--- Tests additions to counters in the state machine (src/kvsm/kvsm_add.c).
+-- Tests additions to counters in the state machine (src/kvsm/apply/kvsm_add.c).
 local kvsm = require "native.kvsm"
 local state_machine = require "spec.support.state_machine"
 local types = require "native.types"

@@ -3,7 +3,7 @@
 --
 -- The folders of src/ are layers without cyclic dependencies. Each row lists what the files of one folder may include
 -- from other folders: all headers of a folder, or a single header. A row refers only to folders of earlier rows,
--- except that the folders below httpapi share the types in httpapi/api.h.
+-- except that the folders below httpapi share the types in httpapi/request/api.h.
 
 local walk = require "spec.lint.walk"
 
@@ -15,19 +15,24 @@ local folders <const> = {
   ["http"] = { "base", "types/limits.h", "http/quota" },
   ["tls"] = { "base", "types/members.h" },
   ["ui"] = { "base" },
-  ["kvsm"] = { "base", "types" },
+  ["kvsm/map"] = { "base", "types" },
+  ["kvsm"] = { "base", "types", "kvsm/map" },
+  ["kvsm/apply"] = { "base", "types", "kvsm" },
+  ["kvsm/snapshot"] = { "base", "types", "kvsm" },
   ["opcache"] = { "base", "types" },
   ["distributedkv"] = { "base", "types", "kvsm", "opcache" },
-  ["httpapi/access"] = { "base", "types", "http", "httpapi/api.h" },
+  ["httpapi/request"] = {
+    "base", "types", "metrics", "http", "tls/secret.h", "kvsm/map/kvmap.h", "distributedkv", "httpapi/httpapi.h",
+    "httpapi/access", "httpapi/consul/consul.h",
+  },
+  ["httpapi/access"] = { "base", "types", "http", "httpapi/request/api.h" },
   ["httpapi/routes"] = {
-    "base", "types", "metrics", "http/negotiation.h", "tls/secret.h", "ui", "httpapi/api.h", "httpapi/events.h",
-    "httpapi/access", "httpapi/consul/consul.h", "httpapi/view_response.h",
+    "base", "types", "metrics", "http/negotiation.h", "tls/secret.h", "ui", "httpapi/request", "httpapi/access",
+    "httpapi/consul/consul.h",
   },
-  ["httpapi/consul"] = {
-    "base", "types", "httpapi/api.h", "httpapi/access", "httpapi/routes/watch.h", "httpapi/view_response.h",
-  },
+  ["httpapi/consul"] = { "base", "types", "httpapi/request", "httpapi/access", "httpapi/routes/watch.h" },
   ["httpapi"] = {
-    "base", "types", "metrics", "http", "kvsm/kvmap.h", "distributedkv", "tls/secret.h", "httpapi/access",
+    "base", "types", "metrics", "http", "distributedkv", "tls/secret.h", "httpapi/request", "httpapi/access",
     "httpapi/routes/filters.h", "httpapi/consul/consul.h",
   },
   ["raft/core"] = { "base/check.h", "types/members.h" },
@@ -38,7 +43,8 @@ local folders <const> = {
   ["http/client"] = { "base", "types/limits.h", "http", "io" },
   ["http/server"] = { "base", "http", "io" },
   ["raft"] = {
-    "base", "types", "metrics/histogram.h", "kvsm", "raft/core", "raft/storage", "distributedkv/consensus.h",
+    "base", "types", "metrics/histogram.h", "kvsm", "kvsm/map/kvmap.h", "raft/core", "raft/storage",
+    "distributedkv/consensus.h",
   },
   ["raft/members"] = { "base", "raft" },
   ["raft/snapshot"] = { "base", "raft" },
@@ -57,10 +63,22 @@ local folders <const> = {
   },
   ["script/terminal"] = { "base" },
   ["script/vm"] = { "base", "io" },
-  ["script/bindings"] = {
-    "base", "types", "metrics/histogram.h", "http", "kvsm", "distributedkv", "httpapi", "io", "raft/core",
-    "raft/storage", "raft", "raft/transporthttp", "sim", "faults", "server", "tls", "ui",
-    "http/client", "http/server", "httpapi/access/site.h", "sim/check", "sim/disk", "script/terminal", "script/vm",
+  ["script/bindings"] = { "base", "types/members.h", "distributedkv/consensus.h", "script/vm" },
+  ["script/bindings/parts"] = {
+    "base", "types", "http", "kvsm", "kvsm/map", "raft/storage/storage.h", "ui", "script/vm", "script/bindings",
+  },
+  ["script/bindings/io"] = {
+    "base", "types", "http", "tls", "io", "http/client", "http/server", "httpapi/access/site.h", "script/vm",
+    "script/bindings",
+  },
+  ["script/bindings/process"] = { "base", "types", "io", "script/terminal", "script/vm", "script/bindings" },
+  ["script/bindings/node"] = {
+    "base", "types", "metrics/histogram.h", "kvsm", "distributedkv", "httpapi", "io", "raft/core", "raft/storage",
+    "raft", "raft/transporthttp", "faults", "server", "tls", "script/vm", "script/bindings", "script/bindings/parts",
+  },
+  ["script/bindings/sim"] = {
+    "base", "types", "http", "kvsm", "raft/core", "raft/storage", "raft", "server", "sim", "sim/check", "sim/disk",
+    "script/vm", "script/bindings", "script/bindings/parts", "script/bindings/io", "script/bindings/node",
   },
   ["main.c"] = { "script/vm" },
 }

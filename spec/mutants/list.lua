@@ -832,7 +832,7 @@ local mutants = {
     name = "sessions-not-restored", seen = "redisraft#568",
     bug = "the dedupe table is lost when a node starts from a snapshot",
     expect = { "exactly once", "state machine safety", "disk" },
-    edits = { { "src/kvsm/kvsm_restore.c", "    kvsm_replace_state(sm, restore->state);",
+    edits = { { "src/kvsm/snapshot/kvsm_restore.c", "    kvsm_replace_state(sm, restore->state);",
       "    kvmap_destroy(restore->state->clients);\n    restore->state->clients = kvmap_create();\n"
         .. "    kvmap_destroy(restore->state->by_index);\n    restore->state->by_index = kvmap_create();\n"
         .. "    kvsm_replace_state(sm, restore->state);" } },
@@ -1175,7 +1175,7 @@ local mutants = {
     bug = "a large JSON body is decoded in one turn of the event loop",
     spec = "spec/httpapi/httpapi_spec.lua",
     expect = { "is parsed in steps, and other connections are answered in between" },
-    edits = { { "src/httpapi/body.c", "json_reader_run(large->reader, API_STEP_BYTES, &why)",
+    edits = { { "src/httpapi/request/body.c", "json_reader_run(large->reader, API_STEP_BYTES, &why)",
       "json_reader_run(large->reader, SIZE_MAX, &why)" } },
   },
   {
@@ -1201,7 +1201,7 @@ local mutants = {
     expect = {
       "changes nothing if a condition is false and there is no `else`; the result names the first false condition",
     },
-    edits = { { "src/kvsm/kvsm_apply.c", "i < PART_ITEMS && !parts->has_failed && txn_next_item",
+    edits = { { "src/kvsm/apply/kvsm_apply.c", "i < PART_ITEMS && !parts->has_failed && txn_next_item",
       "i < PART_ITEMS && txn_next_item" } },
   },
   {
@@ -1209,7 +1209,7 @@ local mutants = {
     bug = "a transaction returns a wrong version of a key, so later conditions with this version are false",
     spec = "spec/sim/txn_spec.lua",
     expect = { "have the same results as a replay of the log, and later writes have higher indices" },
-    edits = { { "src/kvsm/kvsm_apply.c", "      kvsm_put_key(sm->state, index, item.key,",
+    edits = { { "src/kvsm/apply/kvsm_apply.c", "      kvsm_put_key(sm->state, index, item.key,",
       "      kvsm_put_key(sm->state, index - 1, item.key," } },
   },
   {
@@ -1217,7 +1217,7 @@ local mutants = {
     bug = "a repeated write fails because its first attempt has changed the key",
     spec = "spec/kvsm/kvsm_spec.lua",
     expect = { "has the same result for a retry, even if the key has changed since" },
-    edits = { { "src/kvsm/kvsm_apply.c", "  if (!has_used_seq(own, command->seq)) {",
+    edits = { { "src/kvsm/apply/kvsm_apply.c", "  if (!has_used_seq(own, command->seq)) {",
       "  if (!has_used_seq(own, command->seq) || command->condition.type != CONDITION_NONE) {" } },
   },
   {
@@ -1259,7 +1259,7 @@ local mutants = {
     name = "unreported-expiry", seen = "etcd#18089",
     bug = "clients that watch a key are not told that it has expired",
     expect = { "watch" },
-    edits = { { "src/kvsm/kvsm_delete.c",
+    edits = { { "src/kvsm/apply/kvsm_delete.c",
       "  if (state->history != NULL) history_add(state->history, &(struct change){.kind = kind",
       "  if (state->history != NULL && kind == CHANGE_DELETE)\n" ..
         "    history_add(state->history, &(struct change){.kind = kind" } },
@@ -1268,7 +1268,7 @@ local mutants = {
     name = "reason-by-node", seen = "nats.py#966",
     bug = "some nodes tell watchers that a key has expired, and others that it was deleted",
     expect = { "watch" },
-    edits = { { "src/kvsm/kvsm_apply.c", "CHECK(kvsm_end_lease_part(sm, id, CHANGE_EXPIRE));",
+    edits = { { "src/kvsm/apply/kvsm_apply.c", "CHECK(kvsm_end_lease_part(sm, id, CHANGE_EXPIRE));",
       "CHECK(kvsm_end_lease_part(sm, id, sm->leases_ended % 8 == 0 ? CHANGE_DELETE : CHANGE_EXPIRE));" } },
   },
   {
@@ -1289,7 +1289,7 @@ local mutants = {
     bug = "a lease ends before its TTL has passed",
     spec = "spec/kvsm/leases_spec.lua",
     expect = { "ends only after its TTL, and then deletes its keys" },
-    edits = { { "src/kvsm/kvsm_apply.c", "deadline_ms >= leases->time_ms)", "deadline_ms >= leases->time_ms + 100)" } },
+    edits = { { "src/kvsm/apply/kvsm_apply.c", "deadline_ms >= leases->time_ms)", "deadline_ms >= leases->time_ms + 100)" } },
   },
   -- ---- watchers ----
   {

@@ -25,7 +25,7 @@ local function scenario(check, bug, file, world, edits, expect, only)
   }
 end
 
-local KVSM <const> = "src/kvsm/kvsm_apply.c"
+local KVSM <const> = "src/kvsm/apply/kvsm_apply.c"
 local NO_DEDUPE <const> = {
   { KVSM, "if (!has_used_seq(own, command->seq))", "if (own->last_seq <= command->seq)" },
 }

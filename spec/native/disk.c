@@ -20,8 +20,8 @@
 #include "base/check.h"
 #include "binding.h"
 #include "io/disk.h"
-#include "script/bindings/lua_fault_disk.h"
 #include "script/bindings/lua_values.h"
+#include "script/bindings/node/lua_fault_disk.h"
 
 int luaopen_native_disk(lua_State *L);
 

@@ -22,8 +22,8 @@
 #include "base/check.h"
 #include "distributedkv/consensus.h"
 #include "io/loop.h"
-#include "script/bindings/lua_command.h"
-#include "script/bindings/lua_server.h"
+#include "script/bindings/node/lua_server.h"
+#include "script/bindings/parts/lua_command.h"
 #include "script/vm/task.h"
 
 static const char type_name[] = "fake_node";

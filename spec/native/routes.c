@@ -3,7 +3,7 @@
  *   require("native.routes").list(node) -> {"GET /kv/{key}", ...}
  *   require("native.routes").list(node, "native") -> the same without Consul's API */
 #include "httpapi/httpapi.h"
-#include "script/bindings/lua_server.h"
+#include "script/bindings/node/lua_server.h"
 
 #include <lauxlib.h>
 

@@ -1,4 +1,4 @@
-/* native.slabs: the allocator of kvsm/slabs.h. Each block is filled with a pattern, which is checked when it is freed.
+/* native.slabs: the allocator of kvsm/map/slabs.h. Each block is filled with a pattern, which is checked when it is freed.
  *
  *   run(steps) -> list    Runs the steps on a new allocator, and returns slabs_held_bytes after each one.
  *
@@ -9,7 +9,7 @@
 
 #include "base/check.h"
 #include "binding.h"
-#include "kvsm/slabs.h"
+#include "kvsm/map/slabs.h"
 
 int luaopen_native_slabs(lua_State *L);
 

@@ -11,7 +11,7 @@
  *   writer:write(bytes) -> true   writer:publish(index, term) -> true   writer:discard()   writer:abandon()
  *   local reader <close>, size = store:open(index, term)    reader:read(offset, length) -> bytes    reader:close()
  *   store:close()                       closes the store abruptly, as if the process were killed
- *   snapshots.check(disk, name)         the same as datadir.check_snapshot (script/bindings/lua_datadir.c) */
+ *   snapshots.check(disk, name)         the same as datadir.check_snapshot (script/bindings/node/lua_datadir.c) */
 
 #include <lauxlib.h>
 #include <stdlib.h>
@@ -21,8 +21,8 @@
 #include "disk.h"
 #include "raft/storage/memory.h"
 #include "raft/storage/snapshot_files.h"
-#include "script/bindings/lua_datadir.h"
 #include "script/bindings/lua_values.h"
+#include "script/bindings/node/lua_datadir.h"
 
 int luaopen_native_snapshots(lua_State *L);
 

@@ -18,7 +18,7 @@
 
 #include "base/check.h"
 #include "binding.h"
-#include "script/bindings/lua_tls.h"
+#include "script/bindings/io/lua_tls.h"
 #include "tls/tls.h"
 
 int luaopen_native_tls_client(lua_State *L);

@@ -7,7 +7,7 @@
 #include "httpapi/access/site.h"
 #include "httpapi/access/trust.h"
 #include "httpapi/consul/consul.h"
-#include "httpapi/events.h"
+#include "httpapi/request/events.h"
 #include "httpapi/routes/filters.h"
 
 #include <inttypes.h>

@@ -24,7 +24,7 @@
 #include "base/hash.h"
 #include "base/status.h"
 #include "kvsm/history.h"
-#include "kvsm/kvmap.h"
+#include "kvsm/map/kvmap.h"
 #include "types/command.h"
 #include "types/members.h"
 #include "types/result.h"

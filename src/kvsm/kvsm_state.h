@@ -20,9 +20,9 @@
 #include "base/hash.h"
 #include "base/list.h"
 #include "kvsm/history.h"
-#include "kvsm/kvmap.h"
 #include "kvsm/kvsm.h"
 #include "kvsm/leases.h"
+#include "kvsm/map/kvmap.h"
 #include "kvsm/sessions.h"
 #include "types/result.h"
 

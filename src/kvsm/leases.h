@@ -24,7 +24,7 @@
 #define KV_KVSM_LEASES_H
 
 #include "base/hash.h"
-#include "kvsm/kvmap.h"
+#include "kvsm/map/kvmap.h"
 
 /* The maximum number of keys of a lease. A batch can exceed this limit once, because the number of keys is only checked
  * before the batch. */

@@ -19,7 +19,7 @@
 #define KV_KVSM_SESSIONS_H
 
 #include "base/hash.h"
-#include "kvsm/kvmap.h"
+#include "kvsm/map/kvmap.h"
 #include "types/consul.h"
 
 enum session_map {

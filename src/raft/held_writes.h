@@ -9,7 +9,7 @@
 #define KV_RAFT_HELD_WRITES_H
 
 #include "distributedkv/consensus.h"
-#include "kvsm/kvmap.h"
+#include "kvsm/map/kvmap.h"
 
 struct held_write {
   struct raft_wait *wait;

@@ -1,6 +1,6 @@
 --- Bugs that make the response to a write untrue. ../list.lua describes the fields.
 
-local APPLY <const> = "src/kvsm/kvsm_apply.c"
+local APPLY <const> = "src/kvsm/apply/kvsm_apply.c"
 local PROPOSALS <const> = "src/raft/proposals.c"
 local HTTP_RETRIES <const> = "spec/httpapi/retries_spec.lua"
 local KVSM_RETRIES <const> = "spec/kvsm/retries_spec.lua"

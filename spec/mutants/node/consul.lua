@@ -1,6 +1,6 @@
 --- Bugs that break a rule of sessions, locks or blocking reads of Consul's API. ../list.lua describes the fields.
 
-local APPLY <const> = "src/kvsm/kvsm_consul.c"
+local APPLY <const> = "src/kvsm/apply/kvsm_consul.c"
 local READ <const> = "src/httpapi/consul/read.c"
 local RIGHTS <const> = "src/kvsm/rights.c"
 local CONSUL <const> = "scenarios/consul.lua"
@@ -115,6 +115,6 @@ return {
     name = "txn-read-sees-later-write", seen = "this project",
     bug = "a transaction that only reads is overtaken by a later write of its connection",
     spec = "spec/httpapi/read_txn_spec.lua", expect = { "sees the earlier writes of its connection" },
-    edits = { { "src/httpapi/view_response.c", "HTTP_EFFECT_READ", "HTTP_EFFECT_WRITE" } },
+    edits = { { "src/httpapi/request/view_response.c", "HTTP_EFFECT_READ", "HTTP_EFFECT_WRITE" } },
   },
 }

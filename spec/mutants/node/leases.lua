@@ -1,6 +1,6 @@
 --- Bugs that end a lease early, late or never, or show a part of a command. ../list.lua describes the fields.
 
-local APPLY <const> = "src/kvsm/kvsm_apply.c"
+local APPLY <const> = "src/kvsm/apply/kvsm_apply.c"
 local CLOCK <const> = "src/raft/lease_clock.c"
 local KVSM <const> = "src/kvsm/kvsm.c"
 local KVSM_LEASES <const> = "spec/kvsm/leases_spec.lua"

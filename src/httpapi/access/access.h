@@ -13,7 +13,7 @@
 #ifndef KV_HTTPAPI_ACCESS_ACCESS_H
 #define KV_HTTPAPI_ACCESS_ACCESS_H
 
-#include "httpapi/api.h"
+#include "httpapi/request/api.h"
 #include "types/tokens.h"
 
 struct access_list;

@@ -2,7 +2,7 @@
 
 #include "base/log.h"
 #include "httpapi/access/access.h"
-#include "httpapi/api.h"
+#include "httpapi/request/api.h"
 
 #define USER_HEADER "X-Console-User"
 

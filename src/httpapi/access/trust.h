@@ -10,7 +10,7 @@
 #ifndef KV_HTTPAPI_ACCESS_TRUST_H
 #define KV_HTTPAPI_ACCESS_TRUST_H
 
-#include "httpapi/api.h"
+#include "httpapi/request/api.h"
 
 enum {
   TRUST_TOKENS_MS = 250, /* must be the same at all members, so it is not an option */

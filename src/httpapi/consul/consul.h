@@ -10,7 +10,7 @@
 #ifndef KV_HTTPAPI_CONSUL_CONSUL_H
 #define KV_HTTPAPI_CONSUL_CONSUL_H
 
-#include "httpapi/api.h"
+#include "httpapi/request/api.h"
 
 struct consul *consul_create(void);         /* returns owned */
 void consul_destroy(struct consul *consul); /* destroy all connections first */

@@ -10,8 +10,8 @@
  *   - An unfinished mget fails, and its connection is reset. */
 #include "base/check.h"
 #include "base/encoding.h"
+#include "httpapi/request/view_response.h"
 #include "httpapi/routes/routes.h"
-#include "httpapi/view_response.h"
 #include "types/json.h"
 
 #include <stdlib.h>

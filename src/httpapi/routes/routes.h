@@ -2,7 +2,7 @@
 #ifndef KV_HTTPAPI_ROUTES_ROUTES_H
 #define KV_HTTPAPI_ROUTES_ROUTES_H
 
-#include "httpapi/api.h"
+#include "httpapi/request/api.h"
 
 api_route route_kv_get, route_kv_scan, route_kv_mget, route_watch;
 api_route route_kv_put, route_kv_delete, route_kv_delete_prefix, route_kv_cas, route_kv_mput, route_kv_mdelete;

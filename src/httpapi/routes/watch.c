@@ -23,7 +23,7 @@
 #include "httpapi/access/access.h"
 #include "httpapi/access/trust.h"
 #include "httpapi/consul/consul.h"
-#include "httpapi/events.h"
+#include "httpapi/request/events.h"
 #include "httpapi/routes/filters.h"
 #include "httpapi/routes/routes.h"
 #include "types/json.h"

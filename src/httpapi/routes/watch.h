@@ -4,7 +4,7 @@
 #ifndef KV_HTTPAPI_ROUTES_WATCH_H
 #define KV_HTTPAPI_ROUTES_WATCH_H
 
-#include "httpapi/api.h"
+#include "httpapi/request/api.h"
 
 struct watcher;
 

@@ -1,0 +1,413 @@
+/* Decides what happens with input that a route does not take, so that no part of a request is lost without a word.
+ *
+ * The row of a route declares its parameters and fields. Any other name has one of two fates:
+ *   - The request is refused if the client probably relies on the name. This is so for a name of this API in any
+ *     spelling, and for a near miss of a name that guards or limits a write.
+ *   - Otherwise the request proceeds, and the header X-Ignored of the response lists the name.
+ * Headers that would change the meaning of the body are refused here, too. */
+#include "base/words.h"
+#include "httpapi/request/api.h"
+
+#include <stdio.h>
+
+#define IGNORED_HEADER "X-Ignored: "
+#define IGNORED_CUT    ", ...\r\n"
+#define COUNT(array)   (sizeof(array) / sizeof *(array))
+
+enum { IGNORED_BYTES_MAX = 1024 }; /* proxies refuse a response with a large head */
+
+/* ---- spellings ---- */
+
+/* A name without its spelling: only letters in lower case, and digits. So ttl_ms, ttlMs and TTL-MS have one stem. */
+struct stem {
+  char text[NAME_BYTES_MAX + 1];
+  size_t len;
+};
+
+static char lower(uint8_t character) {
+  return (char)(character >= 'A' && character <= 'Z' ? character - 'A' + 'a' : character);
+}
+
+static bool has_x(struct bytes name) {
+  return name.len > 2 && lower(name.data[0]) == 'x' && name.data[1] == '-';
+}
+
+/* The prefix "X-" of a header does not count. */
+static void set_stem(struct stem *stem, struct bytes name) {
+  stem->len = 0;
+  for (size_t i = has_x(name) ? 2 : 0; i < name.len && stem->len < NAME_BYTES_MAX; i++) {
+    char character = lower(name.data[i]);
+    bool is_kept = (character >= 'a' && character <= 'z') || (character >= '0' && character <= '9');
+    if (is_kept || name.data[i] >= 0x80) stem->text[stem->len++] = character;
+  }
+  stem->text[stem->len] = '\0';
+}
+
+/* Returns whether a name of the tables has this stem. `name` can be NULL. */
+static bool has_stem(const char *name, const struct stem *stem) {
+  const char *at = stem->text;
+  if (name == NULL) return false;
+  for (name += name[0] == 'X' ? 2 : 0; *name != '\0'; name++)
+    if (*name != '_' && *name != '-' && lower((uint8_t)*name) != *at++) return false;
+  return *at == '\0';
+}
+
+static bool is_header(const char *name) {
+  return name[0] < 'a';
+}
+
+/* Returns the name of a parameter among `params` that has this stem; NULL if there is none. */
+static const char *find_param(uint32_t params, const struct stem *stem) {
+  for (params &= (uint32_t)((1ull << PARAMS) - 1); params != 0; params &= params - 1)
+    if (has_stem(param_rows[__builtin_ctz(params)].name, stem)) return param_rows[__builtin_ctz(params)].name;
+  return NULL;
+}
+
+/* Like find_param, for the fields of an object. With `is_deep`, also searches the objects inside. */
+static const char *find_field(const struct json_shape *shape, bool is_deep, const struct stem *stem) {
+  for (size_t i = 0; i < shape->fields_count; i++) {
+    const struct json_field *field = &shape->fields[i];
+    if ((shape->ignored & JSON_BIT(i)) != 0) continue;
+    if (has_stem(field->name, stem)) return field->name;
+    if (has_stem(field->base64_name, stem)) return field->base64_name;
+    const char *inner = is_deep && field->inside != NULL ? find_field(field->inside, true, stem) : NULL;
+    if (inner != NULL) return inner;
+  }
+  return NULL;
+}
+
+/* ---- names that guard or limit a write ---- */
+
+#define USE_CONDITION "a condition needs the header If-Match or If-None-Match on one key, POST /kv/cas, or POST /txn"
+#define USE_CONSUL    "locks with a session are part of Consul's API, at /v1/kv/"
+
+enum guard_reach {
+  GUARD_LOCAL, /* like GUARD_OWN; and the same holds for the synonyms */
+  GUARD_OWN,   /* a near miss counts only on a route that takes the name, because it resembles common words */
+  GUARD_WRITE, /* a near miss counts on every write */
+  GUARD_HEADER /* like GUARD_WRITE; and a header with this stem is refused, too */
+};
+
+static const struct guard {
+  const char *name;
+  enum guard_reach reach;
+  const char *synonyms; /* the stems that other systems use, each between spaces; "*" stands for any rest */
+  const char *advice;   /* for a route that does not take the name; NULL: none */
+} guards[] = {
+    {"if", GUARD_OWN, " iff ifs compare* cond condition conditions precondition* when where unless ", USE_CONDITION},
+    {"If-Match", GUARD_HEADER, " cas etag previndex modrevision ifversion ifmodified ifindex ifexists ", USE_CONDITION},
+    {"If-None-Match", GUARD_HEADER, " nx ifnot* ifabsent ifmissing prevexist createonly ", USE_CONDITION},
+    {"expected", GUARD_HEADER, " expected* prevvalue oldvalue ifvalue ", USE_CONDITION},
+    {"modified", GUARD_WRITE, "", USE_CONDITION},
+    {"exists", GUARD_WRITE, "", USE_CONDITION},
+    {"then", GUARD_OWN, "", NULL},
+    {"else", GUARD_OWN, "", NULL},
+    {"ttl", GUARD_HEADER, "", NULL},
+    {"expires_in_ms", GUARD_OWN, "", NULL},
+    {"ttl_ms", GUARD_HEADER, " ttl* expir* ex px timetolive ", NULL},
+    {"lease", GUARD_HEADER, " leaseid ", NULL},
+    {"dry_run", GUARD_HEADER, "", "the request would be executed"},
+    {"acquire", GUARD_OWN, "", USE_CONSUL},
+    {"release", GUARD_OWN, "", USE_CONSUL},
+    {"recurse", GUARD_OWN, "", "use DELETE /kv?prefix=, or Consul's API at /v1/kv/"},
+    {"client_id", GUARD_WRITE, "", NULL},
+    {"seq", GUARD_WRITE, "", NULL},
+    {"Idempotency-Key", GUARD_HEADER, "", NULL},
+    {CLUSTER_HEADER, GUARD_OWN, "", "send the header " CLUSTER_HEADER},
+    {"prefix", GUARD_OWN, "", NULL},
+    {"limit", GUARD_OWN, "", NULL},
+    {"after", GUARD_WRITE, "", NULL},
+    {"by", GUARD_LOCAL, " amount delta incr* decr* inc step count n ", NULL},
+    {"min", GUARD_LOCAL, " minimum minvalue lower* floor ", NULL},
+    {"max", GUARD_LOCAL, " maximum maxvalue upper* ceiling cap ", NULL},
+    {"role", GUARD_OWN, "", NULL},
+    {"address", GUARD_OWN, "", NULL},
+    {"grants", GUARD_OWN, "", NULL},
+    {"remove_others", GUARD_OWN, "", NULL},
+};
+
+static const struct guard *find_guard(const struct stem *stem) {
+  for (size_t i = 0; i < COUNT(guards); i++)
+    if (has_stem(guards[i].name, stem)) return &guards[i];
+  return NULL;
+}
+
+static bool is_synonym(const char *synonyms, const struct stem *stem) {
+  for (const char *at = synonyms; (at = strchr(at, stem->text[0])) != NULL; at++) {
+    if (at[-1] != ' ') continue;
+    size_t len = strcspn(at, " *");
+    if (strncmp(at, stem->text, len) == 0 && (at[len] == '*' || len == stem->len)) return true;
+  }
+  return false;
+}
+
+/* Returns whether the route takes a name in any place. */
+static bool takes(const struct route *route, const struct stem *stem) {
+  struct json_shape shape = body_shape(route);
+  return find_param(route->params, stem) != NULL || find_field(&shape, true, stem) != NULL;
+}
+
+static bool is_near(const struct route *route, const struct guard *guard, const struct stem *stem) {
+  struct stem own;
+  if (guard->reach > GUARD_OWN && lower((uint8_t)guard->name[0]) != stem->text[0]) return false;
+  set_stem(&own, bytes_of(guard->name));
+  if (guard->reach == GUARD_LOCAL && is_synonym(guard->synonyms, stem)) return takes(route, &own);
+  size_t errors_max = own.len < 7 ? 1 : 2;
+  if (stem->len + errors_max < own.len || stem->len > own.len + errors_max) return false;
+  return name_distance(bytes_make(stem->text, stem->len), bytes_make(own.text, own.len)) <= errors_max &&
+         (guard->reach > GUARD_OWN || takes(route, &own));
+}
+
+/* Returns the name of this API that the client probably means; NULL if there is none. */
+static const char *find_meant(const struct route *route, const struct stem *stem) {
+  static const char *const branches[][2] = {{"success", "then"}, {"failure", "else"}, {"otherwise", "else"}};
+  if (stem->len == 0) return NULL;
+  const struct guard *guard = find_guard(stem);
+  const char *name = guard != NULL ? guard->name : find_field(&body_all_fields, true, stem);
+  if (name == NULL) name = find_param(~PARAM(REDIRECTED), stem);
+  if (name != NULL || !route_writes(route)) return name;
+  for (size_t i = 0; i < COUNT(branches) && (route->optional & BODY_BIT(BODY_THEN)) != 0; i++)
+    if (has_stem(branches[i][0], stem)) return branches[i][1];
+  for (size_t i = 0; i < COUNT(guards); i++)
+    if ((guards[i].reach != GUARD_LOCAL && is_synonym(guards[i].synonyms, stem)) || is_near(route, &guards[i], stem))
+      return guards[i].name;
+  return NULL;
+}
+
+/* Returns whether a route that does not take a name gives the client what it asks for, or more. For example, a read is
+ * safe to retry, and is never redirected. So a client can send such a name with all of its requests. */
+static bool is_harmless(const struct route *route, const struct stem *stem) {
+  uint32_t params = PARAMS_CLIENT | PARAM(MODE) | PARAM(READ) | PARAM(FORWARD);
+  if (route->method == HTTP_METHOD_GET) params |= PARAM(IF_NONE_MATCH);
+  if (route->body == FORM_DELETION) params |= PARAM(RAW);
+  return find_param(params, stem) != NULL && !takes(route, stem);
+}
+
+/* ---- the fate of a name ---- */
+
+void input_show(struct bytes name, char out[INPUT_SHOWN_BYTES]) {
+  struct buffer text = {0};
+  http_percent_encode(bytes_make(name.data, name.len < NAME_BYTES_MAX ? name.len : NAME_BYTES_MAX), &text);
+  buffer_append_byte(&text, '\0');
+  snprintf(out, INPUT_SHOWN_BYTES, "%s", name.len > 0 ? (const char *)text.data : "\"\"");
+  buffer_deinit(&text);
+}
+
+void input_forget_ignored(const struct request *request) {
+  buffer_clear(http_exchange_headers(request->exchange));
+}
+
+void input_ignore(const struct request *request, struct bytes name) {
+  struct buffer *line = http_exchange_headers(request->exchange);
+  char shown[INPUT_SHOWN_BYTES];
+  if (line->len > IGNORED_BYTES_MAX + INPUT_SHOWN_BYTES) return;
+  input_show(name, shown);
+  size_t len = strlen(shown);
+  for (size_t at = strlen(IGNORED_HEADER); at + len < line->len; at++) {
+    const uint8_t *listed = line->data + at;
+    if (listed[-1] == ' ' && (listed[len] == ',' || listed[len] == '\r') && memcmp(listed, shown, len) == 0) return;
+  }
+  if (line->len == 0) {
+    buffer_append_format(line, IGNORED_HEADER "%s\r\n", shown);
+    return;
+  }
+  line->len -= strlen("\r\n");
+  buffer_append_format(line, ", %s", shown);
+  buffer_append_text(line, line->len + strlen("\r\n") > IGNORED_BYTES_MAX + INPUT_SHOWN_BYTES ? IGNORED_CUT : "\r\n");
+}
+
+/* Returns what a client can do instead of sending a name that the route does not take; NULL: there is no advice. */
+static const char *advice_for(const struct route *route, const struct stem *meant) {
+  const struct guard *guard = find_guard(meant);
+  bool is_expiry = has_stem("ttl", meant) || has_stem("ttl_ms", meant) || has_stem("expires_in_ms", meant);
+  if ((is_expiry || has_stem("lease", meant)) && route->instead_of_ttl != NULL) return route->instead_of_ttl;
+  if (is_expiry && (route->optional & BODY_BIT(BODY_TTL_MS)) != 0) return "use ttl_ms";
+  return guard != NULL && route_writes(route) ? guard->advice : NULL;
+}
+
+/* Explains why a name is refused, and how the route takes what the client means. `shape` is as in input_judge. */
+static void explain(const struct route *route, const struct json_shape *shape, struct bytes name, const char *meant,
+                    struct error *why) {
+  struct json_shape body = body_shape(route);
+  struct stem stem;
+  set_stem(&stem, bytes_of(meant));
+  const char *beside = shape != NULL ? find_field(shape, false, &stem) : NULL;
+  const char *param = find_param(route->params, &stem), *field = find_field(&body, false, &stem);
+  const char *advice = advice_for(route, &stem);
+  bool is_exact = bytes_equal(name, bytes_of(meant));
+  if (beside != NULL)
+    error_set(why, STATUS_INVALID, "unknown field (did you mean %s?)", beside);
+  else if (field != NULL && (param == NULL || is_header(param)))
+    error_set(why, STATUS_INVALID, "not supported here (did you mean the field %s of the body?)", field);
+  else if (param != NULL)
+    error_set(why, STATUS_INVALID, "not supported here (did you mean %s%s%s?)", is_header(param) ? "the header " : "",
+              param, is_header(param) ? "" : "= in the URL");
+  else
+    error_set(why, STATUS_INVALID, "%s%s%snot supported here; %s", is_exact ? "" : "unknown (did you mean ",
+              is_exact ? "" : meant, is_exact ? "" : "?), and ",
+              advice != NULL ? advice : "GET /openapi.json lists what each request takes");
+}
+
+bool input_judge(const struct request *request, const struct json_shape *shape, struct bytes name, struct error *why) {
+  struct stem stem;
+  set_stem(&stem, name);
+  const char *meant = find_meant(request->route, &stem);
+  if (meant == NULL || is_harmless(request->route, &stem)) {
+    input_ignore(request, name);
+    return true;
+  }
+  explain(request->route, shape, name, meant, why);
+  return false;
+}
+
+static bool refuse_name(const struct request *request, struct bytes name, const char *why) {
+  char shown[INPUT_SHOWN_BYTES];
+  input_show(name, shown);
+  return request_refuse(request, ERR_BAD_REQUEST, "%s: %s", shown, why);
+}
+
+static bool check_name(const struct request *request, struct bytes name) {
+  struct error why;
+  return input_judge(request, NULL, name, &why) || refuse_name(request, name, why.text);
+}
+
+/* ---- the query ---- */
+
+/* Removes the text up to the first `separator` from `rest`, and returns this text. The separator is dropped. */
+static struct bytes take_until(struct bytes *rest, char separator) {
+  const uint8_t *end = rest->len > 0 ? memchr(rest->data, separator, rest->len) : NULL;
+  struct bytes text = bytes_make(rest->data, end != NULL ? (size_t)(end - rest->data) : rest->len);
+  *rest = end != NULL ? bytes_make(end + 1, rest->len - text.len - 1) : bytes_make(NULL, 0);
+  return text;
+}
+
+/* Returns the query parameter of the route that has exactly this name; PARAMS if there is none. */
+static int find_taken(const struct route *route, struct bytes name) {
+  for (uint32_t rest = (route->params | route->unlisted) & ~(uint32_t)PARAMS_HEADERS; rest != 0; rest &= rest - 1) {
+    const char *own = param_rows[__builtin_ctz(rest)].name;
+    if (own != NULL && bytes_equal(name, bytes_of(own))) return __builtin_ctz(rest);
+  }
+  return PARAMS;
+}
+
+static bool check_query(const struct request *request) {
+  struct bytes values[PARAMS];
+  uint32_t seen = 0;
+  for (struct bytes rest = request->http->query; rest.len > 0;) {
+    struct bytes value = take_until(&rest, '&');
+    if (value.len == 0) continue;
+    struct bytes name = take_until(&value, '=');
+    int param = find_taken(request->route, name);
+    if (param == PARAMS) {
+      struct buffer *decoded = &request->api->value;
+      buffer_clear(decoded);
+      if (!check_name(request, http_query_decode(name, decoded) ? buffer_view(decoded) : name)) return false;
+    } else if ((seen & 1u << param) != 0 && !bytes_equal(values[param], value)) {
+      return refuse_name(request, name, "was sent twice with different values, expected once");
+    } else {
+      seen |= 1u << param;
+      values[param] = value;
+    }
+  }
+  return true;
+}
+
+/* ---- headers ---- */
+
+static bool refuse_media(const struct request *request, const char *extra, const char *text) {
+  struct buffer *out = &request->api->reply;
+  buffer_clear(out);
+  json_write_error(out, err_code_name(ERR_BAD_REQUEST), text);
+  buffer_append_byte(out, '}');
+  api_write_json(request->api, request->exchange, 415, 0, extra, buffer_view(out));
+  return false;
+}
+
+static bool begins_with(struct bytes text, const char *start) {
+  return text.len >= strlen(start) && http_text_equal(bytes_make(text.data, strlen(start)), start);
+}
+
+static bool is_ascii(struct bytes text) {
+  uint64_t bits = 0;
+  size_t at = 0;
+  for (; at + 8 <= text.len; at += 8)
+    bits |= le_load(text.data + at, 8);
+  for (; at < text.len; at++)
+    bits |= text.data[at];
+  return (bits & 0x8080808080808080) == 0;
+}
+
+/* Some libraries label every text as ISO-8859-1. That is harmless while the body has only ASCII characters. */
+bool input_check_charset(const struct request *request) {
+  struct bytes rest;
+  if (!http_header_find(request->http, "Content-Type", &rest)) return true;
+  for (take_until(&rest, ';'); rest.len > 0;) {
+    struct bytes value = take_until(&rest, ';');
+    struct stem name, stem;
+    set_stem(&name, take_until(&value, '='));
+    set_stem(&stem, value);
+    if (!has_stem("charset", &name) || has_stem("utf8", &stem)) continue;
+    struct bytes charset = bytes_make(stem.text, stem.len);
+    bool extends_ascii = begins_with(charset, "iso8859") || begins_with(charset, "latin") ||
+                         begins_with(charset, "windows125") || has_stem("us-ascii", &stem) || has_stem("ascii", &stem);
+    if (!extends_ascii || !is_ascii(request->http->body))
+      return refuse_media(request, "", "Content-Type: this charset is not supported; send JSON as UTF-8");
+  }
+  return true;
+}
+
+/* Checks a header whose name begins with "Content-". */
+static bool check_content(const struct request *request, const struct http_header *header) {
+  struct bytes name = header->name, value = header->value;
+  if (http_text_equal(name, "Content-Range"))
+    return refuse_name(request, name, "a body cannot be sent in parts; send all of it");
+  if (request->http->body.len == 0) return true;
+  if (http_text_equal(name, "Content-Type") && begins_with(value, "multipart/"))
+    return refuse_media(request, "", "Content-Type: a multipart form is not supported; send only the data (curl -T)");
+  if (http_text_equal(name, "Content-Encoding") && value.len > 0 && !http_text_equal(value, "identity"))
+    return refuse_media(request, "Accept-Encoding: identity\r\n",
+                        "Content-Encoding: not supported; send the body uncompressed, or leave out the header to store "
+                        "the compressed bytes as a raw value");
+  if (http_text_equal(name, "Content-Transfer-Encoding") &&
+      (http_text_equal(value, "base64") || http_text_equal(value, "quoted-printable")))
+    return refuse_media(request, "", "Content-Transfer-Encoding: not supported; send the bytes, or use value_base64");
+  return true;
+}
+
+/* Proxies and libraries add many headers, so an unknown header is not listed as ignored. */
+static bool check_header(const struct request *request, const struct http_header *header) {
+  const struct route *route = request->route;
+  struct bytes name = header->name;
+  struct stem stem;
+  bool takes_body = route->body != FORM_NONE || (route->is_foreign && route->method == HTTP_METHOD_PUT);
+  if (begins_with(name, "Content-")) return !takes_body || check_content(request, header);
+  for (uint32_t rest = PARAMS_HEADERS; rest != 0; rest &= rest - 1) {
+    int param = __builtin_ctz(rest);
+    if (http_text_equal(name, param_rows[param].name))
+      return ((route->params | route->unlisted) & 1u << param) != 0 || check_name(request, name);
+  }
+  if (!route_writes(route)) return true;
+  set_stem(&stem, name);
+  if (has_stem("If-Unmodified-Since", &stem))
+    return refuse_name(request, name, "a key has no date; use If-Match with its ETag");
+  for (size_t i = 0; i < COUNT(guards); i++)
+    if (guards[i].reach == GUARD_HEADER && has_stem(guards[i].name, &stem)) return check_name(request, name);
+  return true;
+}
+
+/* Rules out the headers of almost every request by their first letters: no guard begins like them. Of the headers
+ * that begin with C, only those with "Content-" matter, except Content-Length. */
+static bool is_usual(struct bytes name) {
+  if (name.len < 3) return true;
+  if (has_x(name)) return strchr("cdeilst", lower(name.data[2])) == NULL || http_text_equal(name, "X-Token");
+  if (lower(name.data[0]) == 'c') return name.len < 9 || name.data[7] != '-' || lower(name.data[8]) == 'l';
+  return strchr("deilt", lower(name.data[0])) == NULL;
+}
+
+bool input_check(const struct request *request) {
+  const struct http_message *http = request->http;
+  buffer_clear(http_exchange_headers(request->exchange)); /* a held request is checked again */
+  for (size_t i = 0; i < http->headers_count; i++)
+    if (!is_usual(http->headers[i].name) && !check_header(request, &http->headers[i])) return false;
+  return request->route->is_foreign || check_query(request);
+}

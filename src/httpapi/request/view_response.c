@@ -1,0 +1,88 @@
+#include "httpapi/request/view_response.h"
+
+#include "base/check.h"
+#include "httpapi/access/access.h"
+#include "httpapi/access/trust.h"
+#include "httpapi/consul/consul.h"
+#include "types/json.h"
+
+#include <stdlib.h>
+
+struct call *view_response_admit(const struct request *request, const struct command *command, call_reader *finish) {
+  struct route route = *request->route;
+  struct request read = *request;
+  route.trusts = TRUSTS_POLICY;
+  read.route = &route;
+  if (request->token == NULL) { /* the token has expired or was removed while a large body was being read */
+    access_refuse_token(request->api, request->exchange);
+    return NULL;
+  }
+  /* Only Consul's transactions can be stale. */
+  if ((route.is_foreign && !trust_admit(&read)) || !access_check_command(request, command)) return NULL;
+  const char *fault = command->items_count > 0 ? command_validate_head(command) : command_validate(command);
+  if (fault != NULL) {
+    request_refuse(request, ERR_BAD_REQUEST, "%s", fault);
+    return NULL;
+  }
+  http_exchange_set_effect(request->exchange, HTTP_EFFECT_READ);
+  return call_begin_read(request, finish);
+}
+
+static enum http_next fail(const struct view_response *response, enum err_code code, const char *text,
+                           struct buffer *out) {
+  if (api_route_of(response->exchange)->is_foreign) return consul_fail_piece(response->exchange, code, text, out);
+  http_exchange_change_head(response->exchange, api_http_status(code), API_JSON);
+  json_write_error(out, err_code_name(code), text);
+  buffer_append_byte(out, '}');
+  return HTTP_NEXT_LAST;
+}
+
+static enum http_next next_piece(void *context, struct buffer *out) {
+  struct view_response *response = context;
+  struct httpapi *api = response->api;
+  if (!response->has_begun) {
+    struct kvsm *state;
+    if (!access_is_valid(api, &response->pass)) return fail(response, ERR_UNAUTHORIZED, API_UNKNOWN_TOKEN, out);
+    enum gate_verdict verdict = gate_enter(api->dkv, response->need, &state);
+    if (verdict == GATE_TOO_OLD) return fail(response, ERR_NO_LEADER, API_OLD_STATE, out);
+    if (verdict != GATE_OPEN) return fail(response, ERR_NOT_READY, API_LOADING, out);
+    response->has_begun = true;
+    response->view = kvsm_view_take(state);
+    list_push_back(&api->view_responses, &response->link);
+  }
+  return response->view != NULL ? response->write(response, out) : HTTP_NEXT_FAILED;
+}
+
+static void release_view(struct view_response *response) {
+  if (response->view != NULL) kvsm_view_release(response->api->dkv->sm, response->view);
+  response->view = NULL;
+  list_remove(&response->link);
+}
+
+static void end(void *context) {
+  struct view_response *response = context;
+  release_view(response);
+  buffer_deinit(&response->input);
+  buffer_deinit(&response->scratch);
+  free(response);
+}
+
+void view_response_send(struct call *call, struct view_response *response) {
+  static const struct http_source source = {next_piece, end};
+  response->api = call->api;
+  response->exchange = call->exchange;
+  response->pass = call->read.pass;
+  response->need = call->read.need;
+  response->input = call->kept;
+  buffer_init(&call->kept);
+  list_init(&response->link);
+  http_exchange_stream(call->exchange, 200, API_JSON, bytes_make(NULL, 0), HTTP_LENGTH_UNKNOWN, &source, response);
+}
+
+void view_responses_trim(struct httpapi *api) {
+  while (!list_empty(&api->view_responses)) {
+    struct view_response *oldest = CONTAINER_OF(api->view_responses.next, struct view_response, link);
+    if (kvsm_view_bytes(api->dkv->sm, oldest->view) <= API_VIEW_BYTES_MAX) return;
+    release_view(oldest);
+  }
+}

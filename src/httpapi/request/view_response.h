@@ -1,0 +1,36 @@
+/* Answers a transaction that only reads. The response is made in pieces from one view of the state, so it needs no log
+ * entry, and takes a bounded time in each turn. Only the loop thread may use this module.
+ *
+ * The view is taken when all earlier responses of the connection are complete, and later writes of the connection wait
+ * for the response. So the transaction keeps its place among the requests of its connection. If a slow client makes its
+ * view keep too much memory, the connection is reset. */
+#ifndef KV_HTTPAPI_VIEW_RESPONSE_H
+#define KV_HTTPAPI_VIEW_RESPONSE_H
+
+#include "httpapi/request/api.h"
+
+enum { VIEW_KEY_WORK_BYTES = 128 }; /* the cost of finding a key, as a number of bytes written */
+
+/* The first member of a route's own struct. The route sets `write`, and this module sets the rest. */
+struct view_response {
+  enum http_next (*write)(struct view_response *response, struct buffer *out); /* appends the next piece */
+  struct httpapi *api;
+  struct http_exchange *exchange;
+  struct access_pass pass;
+  struct gate_need need;
+  struct buffer input;   /* the former call.kept */
+  struct buffer scratch; /* for `write` */
+  bool has_begun;
+  struct kvsm_view *view; /* NULL before the first piece, and after the view was taken away */
+  struct list link;       /* link in httpapi.view_responses while there is a view */
+};
+
+/* Does the checks of a read for a request that has come by the route of a write. Returns a call for call_read, or NULL
+ * if the request was refused or is held. */
+struct call *view_response_admit(const struct request *request, const struct command *command, call_reader *finish);
+/* Starts the response, in the `finish` of such a call. Takes `response`, which must come from xcalloc. */
+void view_response_send(struct call *call, struct view_response *response);
+/* Takes the views from the oldest responses if these keep too much memory. Call this once per turn. */
+void view_responses_trim(struct httpapi *api);
+
+#endif

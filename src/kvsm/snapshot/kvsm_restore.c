@@ -1,0 +1,806 @@
+/* Builds a state from a snapshot, and checks every byte of it; snapshot_format.h describes the format. */
+#include <stdlib.h>
+
+#include "base/check.h"
+#include "base/encoding.h"
+#include "kvsm/deletions.h"
+#include "kvsm/kvsm_state.h"
+#include "kvsm/snapshot/snapshot_format.h"
+#include "types/json.h"
+#include "types/tokens.h"
+
+/* ---- reading one line ---- */
+
+/* The following functions return false if the line does not continue with the expected text. The position in the
+ * line is then undefined. */
+
+struct line {
+  const uint8_t *at;
+  const uint8_t *end; /* without the newline */
+};
+
+/* Skips `text`. If the line does not continue with it, the position does not change. */
+static bool line_take_text(struct line *line, const char *text) {
+  size_t len = strlen(text);
+  if ((size_t)(line->end - line->at) < len || memcmp(line->at, text, len) != 0) return false;
+  line->at += len;
+  return true;
+}
+
+static bool line_at_end(const struct line *line) {
+  return line->at == line->end;
+}
+
+static bool line_take_number(struct line *line, uint64_t max, uint64_t *out) {
+  const uint8_t *first = line->at, *at = first;
+  uint64_t number = 0;
+  for (; at < line->end && *at >= '0' && *at <= '9'; at++) {
+    uint64_t digit = *at - (uint64_t)'0';
+    if (number >= UINT64_MAX / 10 && (number > UINT64_MAX / 10 || digit > UINT64_MAX % 10)) return false;
+    number = number * 10 + digit;
+  }
+  if (at == first || (at - first > 1 && *first == '0') || number > max) return false;
+  line->at = at;
+  *out = number;
+  return true;
+}
+
+/* Skips bytes that need no escape: all but quotes, backslashes and control characters. */
+static const uint8_t *skip_plain(const uint8_t *at, const uint8_t *end) {
+  return at + json_plain_bytes(bytes_make(at, (size_t)(end - at)));
+}
+
+/* Returns the byte for the letter of an escape such as \n; 0 if there is no such escape. */
+static uint8_t short_escape(uint8_t letter) {
+  switch (letter) {
+  case 'b':
+    return '\b';
+  case 't':
+    return '\t';
+  case 'n':
+    return '\n';
+  case 'f':
+    return '\f';
+  case 'r':
+    return '\r';
+  case '"':
+  case '\\':
+    return letter;
+  default:
+    return 0;
+  }
+}
+
+static bool has_short_escape(uint8_t control) {
+  return control >= '\b' && control <= '\r' && control != '\v';
+}
+
+/* Reads the lower-case hex digits of an escape \u00xx. Rejects bytes that have a short escape, such as \n. */
+static bool take_control(struct line *line, uint8_t *out) {
+  if (!line_take_text(line, "00") || line->end - line->at < 2) return false;
+  uint8_t high = line->at[0];
+  uint8_t low = line->at[1];
+  bool decimal = low >= '0' && low <= '9';
+  if ((high != '0' && high != '1') || (!decimal && (low < 'a' || low > 'f'))) return false;
+  line->at += 2;
+  *out = (uint8_t)((high - '0') * 16 + (decimal ? low - '0' : low - 'a' + 10));
+  return !has_short_escape(*out);
+}
+
+static bool take_escape(struct line *line, struct buffer *out) {
+  if (line->at == line->end) return false;
+  uint8_t letter = *line->at++;
+  uint8_t byte = short_escape(letter);
+  if (byte == 0 && (letter != 'u' || !take_control(line, &byte))) return false;
+  buffer_append_byte(out, byte);
+  return true;
+}
+
+static bool take_escaped(struct line *line, struct bytes head, struct buffer *scratch) {
+  buffer_clear(scratch);
+  buffer_append_bytes(scratch, head);
+  while (line->at < line->end && *line->at == '\\') {
+    line->at++;
+    if (!take_escape(line, scratch)) return false;
+    const uint8_t *plain = line->at;
+    line->at = skip_plain(plain, line->end);
+    buffer_append(scratch, plain, (size_t)(line->at - plain));
+  }
+  return line_take_text(line, "\"");
+}
+
+/* Reads a string of valid UTF-8. `out` points into the line, or to `scratch` if there are escapes. */
+static bool line_take_string(struct line *line, struct buffer *scratch, struct bytes *out) {
+  if (!line_take_text(line, "\"")) return false;
+  const uint8_t *first = line->at;
+  line->at = skip_plain(first, line->end);
+  struct bytes text = bytes_make(first, (size_t)(line->at - first));
+  if (!line_take_text(line, "\"")) {
+    if (!take_escaped(line, text, scratch)) return false;
+    text = buffer_view(scratch);
+  }
+  if (!utf8_valid(text)) return false;
+  *out = text;
+  return true;
+}
+
+/* Decodes a base64 string into `scratch`. Rejects a value that is valid UTF-8, because such a value must be written as
+ * a plain string. */
+static bool line_take_base64(struct line *line, struct buffer *scratch, struct bytes *out) {
+  if (!line_take_text(line, "\"")) return false;
+  const uint8_t *first = line->at;
+  line->at = skip_plain(first, line->end);
+  struct bytes text = bytes_make(first, (size_t)(line->at - first));
+  if (!line_take_text(line, "\"")) return false;
+  buffer_clear(scratch);
+  if (base64_decode(text, scratch) != STATUS_OK || utf8_valid(buffer_view(scratch))) return false;
+  *out = buffer_view(scratch);
+  return true;
+}
+
+/* ---- restore ---- */
+
+/* Lines are read directly from a chunk. Only a line that continues in the next chunk is copied to `partial`. */
+
+enum {
+  SNAPSHOT_VERSION = 2,
+  ESCAPED_BYTES_MAX = 6,  /* \u0000 */
+  LINE_FRAME_BYTES = 320, /* upper limit for the size of the JSON around the key and the value */
+  LINE_BYTES_MAX = ESCAPED_BYTES_MAX * (KEY_BYTES_CAP + VALUE_BYTES_CAP) + LINE_FRAME_BYTES,
+  KEEP_BYTES = 1048576, /* maximum capacity that a scratch buffer keeps after a long line */
+};
+
+enum phase {
+  PHASE_HEADER,
+  PHASE_TOKENS,
+  PHASE_TIME,
+  PHASE_LEASES,
+  PHASE_SESSIONS,
+  PHASE_DELAYS,
+  PHASE_DELETIONS,
+  PHASE_ENTRIES,
+  PHASE_CLIENTS,
+  PHASE_COMPLETE
+};
+
+struct kvsm_restore {
+  struct kvsm_state *state; /* owned */
+  enum phase phase;
+  bool failed;
+  uint64_t line_number;
+  uint64_t last_lease;   /* the lease in the previous line; 0: none */
+  struct bytes last_key; /* the key in the previous line, borrowed from the state; empty: none */
+  size_t cold_bytes;     /* bytes read since the last call of memory_warm */
+  struct buffer partial; /* the beginning of a line that continues in the next chunk */
+  struct buffer key;     /* scratch, for escapes */
+  struct buffer value;   /* scratch buffer for a value with escapes or in base64 */
+  struct buffer record;  /* scratch buffer for a third string of the same line */
+
+  bool allows_version_1;
+  bool is_version_1;
+  struct hash128 digest_1; /* version 1: the digest of the snapshot is this number plus state->rest_digest */
+};
+
+/* The take_ functions read a part of a line, and return false if it is invalid. The read_ functions read a line or
+ * several of its fields. They return NULL, or a static message that says what is wrong. */
+
+static bool take_hex(struct line *line, uint64_t *out) {
+  static const char digits[] = "0123456789abcdef";
+  *out = 0;
+  for (int i = 0; i < HEX_CHARS; i++) {
+    const char *digit = line_at_end(line) ? NULL : memchr(digits, *line->at, sizeof digits - 1);
+    if (digit == NULL) return false;
+    *out = *out << 4 | (uint64_t)(digit - digits);
+    line->at++;
+  }
+  return true;
+}
+
+/* Reads a string without NUL. */
+static bool take_text(struct kvsm_restore *restore, struct line *line, char *out, size_t max) {
+  struct bytes text;
+  if (!line_take_string(line, &restore->key, &text) || text.len > max) return false;
+  if (memchr(text.data, 0, text.len) != NULL) return false;
+  memcpy(out, text.data, text.len);
+  return true;
+}
+
+static bool take_role(struct line *line, enum member_role *out) {
+  for (enum member_role role = MEMBER_VOTER; role <= MEMBER_READER; role++) {
+    *out = role;
+    if (line_take_text(line, member_role_name(role))) return true;
+  }
+  return false;
+}
+
+static bool take_member(struct kvsm_restore *restore, struct line *line, struct member *out) {
+  uint64_t port;
+  if (!line_take_text(line, "{\"id\":") || !take_text(restore, line, out->at.id, NODE_ID_BYTES_MAX)) return false;
+  if (!line_take_text(line, ",\"host\":") || !take_text(restore, line, out->at.host, HOST_BYTES_MAX)) return false;
+  if (!line_take_text(line, ",\"port\":") || !line_take_number(line, UINT16_MAX, &port)) return false;
+  out->at.port = (uint16_t)port;
+  return line_take_text(line, ",\"number\":\"") && take_hex(line, &out->number) &&
+         line_take_text(line, "\",\"start\":\"") && take_hex(line, &out->start) &&
+         line_take_text(line, "\",\"version\":") && line_take_number(line, INT64_MAX, &out->program.version) &&
+         line_take_text(line, ",\"level\":") && line_take_number(line, INT64_MAX, &out->program.level) &&
+         line_take_text(line, ",\"role\":\"") && take_role(line, &out->role) && line_take_text(line, "\"}");
+}
+
+/* Reads the configuration of the cluster, which can be empty. Returns false if it is malformed, or if members_decode
+ * would not accept it. */
+static bool take_members(struct kvsm_restore *restore, struct line *line) {
+  struct members members = {0}, checked;
+  uint64_t index;
+  if (!line_take_text(line, ",\"cluster\":\"") || !take_hex(line, &members.cluster)) return false;
+  if (!line_take_text(line, "\",\"members_index\":")) return false;
+  if (!line_take_number(line, restore->state->last_applied, &index) || !line_take_text(line, ",\"members\":["))
+    return false;
+  for (; members.count < MEMBERS_MAX && !line_take_text(line, "]"); members.count++) {
+    if (members.count > 0 && !line_take_text(line, ",")) return false;
+    if (!take_member(restore, line, &members.list[members.count])) return false;
+  }
+  if (members.count == MEMBERS_MAX && !line_take_text(line, "]")) return false;
+  if (members.cluster == 0) return members.count == 0 && index == 0;
+  struct buffer encoded = {0};
+  members_encode(&members, &encoded);
+  bool valid = index > 0 && members_decode(buffer_view(&encoded), &checked) == STATUS_OK;
+  buffer_deinit(&encoded);
+  if (valid) kvsm_state_set_members(restore->state, index, &members);
+  return valid;
+}
+
+static bool take_indices(struct kvsm_state *state, struct line *line) {
+  uint64_t since, changed;
+  if (!line_take_text(line, ",\"since\":") || !line_take_number(line, state->last_applied, &since) || since == 0 ||
+      !line_take_text(line, ",\"sessions_index\":") || !line_take_number(line, state->last_applied, &changed) ||
+      changed < since)
+    return false;
+  sessions_set_indices(&state->sessions, since, changed);
+  return true;
+}
+
+static const char no_line_end[] = "expected the end of the line after the last field";
+
+static const char *read_header(struct kvsm_restore *restore, struct line *line) {
+  uint64_t version, level;
+  if (!line_take_text(line, "{\"format\":\"kvserver-snapshot\",\"version\":"))
+    return "this is not the header of a snapshot";
+  if (!line_take_number(line, UINT32_MAX, &version)) return "version: expected a number";
+  restore->is_version_1 = version == 1 && restore->allows_version_1;
+  if (version != SNAPSHOT_VERSION && !restore->is_version_1) return "version: expected 2";
+  if (!line_take_text(line, ",\"last_index\":") || !line_take_number(line, INT64_MAX, &restore->state->last_applied))
+    return "last_index: expected a number";
+  if (restore->is_version_1) {
+    hash128_sub(&restore->digest_1, restore->state->rest_digest);
+    restore->phase = PHASE_ENTRIES;
+    return line_take_text(line, "}") && line_at_end(line) ? NULL : no_line_end;
+  }
+  if (!line_take_text(line, ",\"level\":") || !line_take_number(line, UINT32_MAX, &level) || level == 0)
+    return "level: expected a positive number";
+  kvsm_state_set_level(restore->state, (uint32_t)level);
+  if (level > COMMAND_LEVEL) return "level: unknown to this version";
+  if (!take_members(restore, line))
+    return "members: expected a cluster, an index, and 1 to 16 valid members, sorted by id, with at least one voter";
+  if (level >= CHANGE_INDEX_LEVEL && !take_indices(restore->state, line))
+    return "since, sessions_index: expected two numbers in this order, from 1 to the last_index of the header";
+  if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
+  restore->phase = PHASE_TOKENS;
+  return NULL;
+}
+
+static const char *read_tokens(struct kvsm_restore *restore, struct line *line) {
+  uint64_t index;
+  if (restore->phase != PHASE_TOKENS) return "tokens_index: expected this line directly after the header";
+  if (!line_take_number(line, restore->state->last_applied, &index) || index == 0)
+    return "tokens_index: expected a number from 1 to the last_index of the header";
+  if (!line_take_text(line, ",\"tokens\":\"")) return "tokens: is missing";
+  const uint8_t *first = line->at;
+  line->at = skip_plain(first, line->end);
+  buffer_clear(&restore->value);
+  if (base64_decode(bytes_make(first, (size_t)(line->at - first)), &restore->value) != STATUS_OK ||
+      !tokens_valid(buffer_view(&restore->value)))
+    return "tokens: expected the base64 form of a list of tokens";
+  if (!line_take_text(line, "\"}") || !line_at_end(line)) return no_line_end;
+  kvsm_state_set_tokens(restore->state, index, buffer_view(&restore->value));
+  restore->phase = PHASE_TIME;
+  return NULL;
+}
+
+static const char *read_time(struct kvsm_restore *restore, struct line *line) {
+  uint64_t time_ms;
+  if (restore->phase > PHASE_TIME) return "time_ms: expected this line before the leases and keys";
+  if (!line_take_number(line, INT64_MAX, &time_ms) || time_ms == 0) return "time_ms: expected a positive number";
+  if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
+  leases_advance(&restore->state->leases, time_ms);
+  restore->phase = PHASE_LEASES;
+  return NULL;
+}
+
+/* Reads the optional field "token"; without it, sets *token to 0. Returns false if the field is invalid. */
+static bool line_take_token(struct line *line, uint64_t *token) {
+  *token = 0;
+  return !line_take_text(line, ",\"token\":") || (line_take_number(line, INT64_MAX, token) && *token != 0);
+}
+
+static const char *read_lease(struct kvsm_restore *restore, struct line *line) {
+  struct leases *leases = &restore->state->leases;
+  struct lease lease = {.keys = 0};
+  uint64_t id;
+  if (restore->phase > PHASE_LEASES) return "lease: expected all leases before the first key";
+  restore->phase = PHASE_LEASES;
+  if (!line_take_number(line, INT64_MAX, &id) || id <= restore->last_lease)
+    return "lease: expected a greater number than in the previous line";
+  if (id < LEASE_FURTHER && id > restore->state->last_applied)
+    return "lease: expected a lease that was granted at or before the last_index of the header";
+  if (!line_take_text(line, ",\"deadline_ms\":") || !line_take_number(line, INT64_MAX, &lease.deadline_ms))
+    return "deadline_ms: expected a number";
+  if (!line_take_text(line, ",\"ttl_ms\":") || !line_take_number(line, LEASE_TTL_MS_MAX, &lease.ttl_ms) ||
+      lease.ttl_ms < LEASE_TTL_MS_MIN || lease.deadline_ms > leases->time_ms + lease.ttl_ms)
+    return "ttl_ms: expected 500 to 315360000000, and at least the time until deadline_ms";
+  if (!line_take_token(line, &lease.owner)) return "token: expected a number above 0";
+  lease.ends_with_keys = line_take_text(line, ends_with_keys);
+  if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
+  leases_add(leases, id, &lease);
+  restore->last_lease = id;
+  return NULL;
+}
+
+static const char *read_value(struct kvsm_restore *restore, struct line *line, struct bytes *value) {
+  if (line_take_text(line, ",\"value\":")) {
+    if (!line_take_string(line, &restore->value, value))
+      return "value: expected a string with only the necessary escapes";
+  } else if (line_take_text(line, ",\"value_base64\":")) {
+    if (!line_take_base64(line, &restore->value, value))
+      return "value_base64: expected the base64 form of a value that is not UTF-8";
+  } else {
+    return "value: is missing";
+  }
+  return value->len > VALUE_BYTES_CAP ? "value: is too long" : NULL;
+}
+
+static bool is_next(const struct kvmap *table, struct bytes key) {
+  struct bytes last_key, last_value;
+  return !kvmap_last(table, &last_key, &last_value) || bytes_compare(last_key, key) < 0;
+}
+
+/* Reads a UUID in lower case, with its quotes. */
+static bool take_session_id(struct kvsm_restore *restore, struct line *line, struct session_id *out) {
+  struct bytes text;
+  if (!line_take_string(line, &restore->record, &text) || !session_id_parse(text, out)) return false;
+  for (size_t i = 0; i < text.len; i++)
+    if (text.data[i] >= 'A' && text.data[i] <= 'F') return false;
+  return true;
+}
+
+static const char *read_session(struct kvsm_restore *restore, struct line *line) {
+  struct kvsm_state *state = restore->state;
+  struct session session;
+  if (restore->phase > PHASE_SESSIONS) return "session: expected all sessions before the lock delays and keys";
+  restore->phase = PHASE_SESSIONS;
+  if (!take_session_id(restore, line, &session.id) ||
+      !is_next(state->sessions.maps[SESSIONS_BY_ID], bytes_make(session.id.bytes, SESSION_ID_BYTES)))
+    return "session: expected a greater UUID than in the previous line";
+  if (!line_take_text(line, ",\"created\":") || !line_take_number(line, state->last_applied, &session.created) ||
+      session.created == 0)
+    return "created: expected a number from 1 to the last_index of the header";
+  if (!line_take_text(line, ",\"deadline_ms\":") || !line_take_number(line, INT64_MAX, &session.deadline_ms) ||
+      (session.deadline_ms == 0 && state->level < CONSUL_LIMITS_LEVEL))
+    return "deadline_ms: expected a positive number";
+  if (!line_take_text(line, ",\"ttl_ms\":") || !line_take_number(line, SESSION_TTL_MS_MAX, &session.ttl_ms) ||
+      (session.ttl_ms == 0) != (session.deadline_ms == 0) ||
+      session.deadline_ms > state->leases.time_ms + SESSION_TTL_FACTOR * session.ttl_ms)
+    return "ttl_ms: expected at most 86400000, and at least half of the time until deadline_ms";
+  if (!line_take_text(line, ",\"delay_ms\":") || !line_take_number(line, INT64_MAX, &session.delay_ms))
+    return "delay_ms: expected a number";
+  if (!line_take_text(line, ",\"ttl\":") || !line_take_string(line, &restore->record, &session.ttl_text) ||
+      !line_take_text(line, ",\"name\":") || !line_take_string(line, &restore->key, &session.name) ||
+      !line_take_text(line, ",\"node\":") || !line_take_string(line, &restore->value, &session.node))
+    return "session: expected the strings ttl, name and node";
+  if (!line_take_token(line, &session.owner)) return "token: expected a number above 0";
+  session.deletes_keys = line_take_text(line, deletes_keys);
+  if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
+  const char *fault = session_validate(&session);
+  if (fault == NULL) sessions_put(&state->sessions, &session);
+  return fault;
+}
+
+static const char *read_delay(struct kvsm_restore *restore, struct line *line) {
+  struct kvsm_state *state = restore->state;
+  struct bytes key;
+  uint64_t until_ms;
+  if (restore->phase > PHASE_DELAYS) return "delayed: expected all lock delays before the first key";
+  restore->phase = PHASE_DELAYS;
+  if (!line_take_string(line, &restore->key, &key) || key_validate(key) != NULL || key.len > LOCKED_KEY_BYTES_MAX ||
+      !is_next(state->sessions.maps[SESSIONS_DELAYS], key))
+    return "delayed: expected a key of at most 65519 bytes that is greater than in the previous line";
+  if (!line_take_text(line, ",\"until_ms\":") ||
+      !line_take_number(line, state->leases.time_ms + SESSION_DELAY_MS_MAX, &until_ms) || until_ms == 0)
+    return "until_ms: expected a positive number, at most 60000 after time_ms";
+  if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
+  sessions_set_delay(&state->sessions, key, until_ms);
+  return NULL;
+}
+
+/* Reads one end of a range of deleted keys, with its quotes. */
+static bool take_deleted_key(struct line *line, struct buffer *scratch, struct bytes *out) {
+  struct bytes text;
+  if (!line_take_text(line, "\"")) return false;
+  text = bytes_make(line->at, (size_t)(skip_plain(line->at, line->end) - line->at));
+  line->at += text.len;
+  buffer_clear(scratch);
+  if (!line_take_text(line, "\"") || base64_decode(text, scratch) != STATUS_OK) return false;
+  *out = buffer_view(scratch);
+  return out->len > 0 && out->len <= DELETION_KEY_BYTES;
+}
+
+static const char *read_deletion(struct kvsm_restore *restore, struct line *line) {
+  struct sessions *sessions = &restore->state->sessions;
+  const struct kvmap *ranges = sessions->maps[SESSIONS_DELETIONS];
+  struct deletion range;
+  if (restore->phase > PHASE_DELETIONS || sessions->since == 0 || kvmap_count(ranges) == DELETIONS_MAX)
+    return "deletion: expected at most 4096 deletions before the first key, and none below level 6";
+  restore->phase = PHASE_DELETIONS;
+  if (!take_deleted_key(line, &restore->key, &range.last))
+    return "deletion: expected the base64 form of 1 to 256 bytes";
+  range.first = range.last;
+  if (line_take_text(line, ",\"from\":") &&
+      (!take_deleted_key(line, &restore->value, &range.first) || bytes_compare(range.first, range.last) >= 0))
+    return "from: expected the base64 form of a smaller key";
+  if (!is_next(ranges, range.first)) return "deletion: expected greater keys than in the previous line";
+  if (!line_take_text(line, ",\"index\":") || !line_take_number(line, restore->state->last_applied, &range.index) ||
+      range.index <= sessions->since)
+    return "index: expected a number above `since`, up to the last_index of the header";
+  if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
+  deletions_put(sessions, &range);
+  return NULL;
+}
+
+/* Reads the optional marks of a key, and adds them to the state. */
+static const char *read_marks(struct kvsm_restore *restore, struct line *line, struct bytes key) {
+  struct sessions *sessions = &restore->state->sessions;
+  struct key_marks marks = {0};
+  struct session holder;
+  if (line_at_end(line) || *line->at != ',') return NULL;
+  if (line_take_text(line, ",\"flags\":") && (!line_take_number(line, UINT64_MAX, &marks.flags) || marks.flags == 0))
+    return "flags: expected a positive number";
+  if (line_take_text(line, ",\"lock_index\":") &&
+      (!line_take_number(line, INT64_MAX, &marks.lock_index) || marks.lock_index == 0))
+    return "lock_index: expected a positive number";
+  if (line_take_text(line, ",\"session\":") &&
+      (!take_session_id(restore, line, &marks.holder) || !sessions_find(sessions, marks.holder, &holder) ||
+       key.len > LOCKED_KEY_BYTES_MAX))
+    return "session: expected a session that exists, and a key of at most 65519 bytes";
+  sessions_set_marks(sessions, key, marks);
+  return NULL;
+}
+
+static const char *read_versions(struct line *line, uint64_t index_max, uint8_t out[KEY_VERSIONS_BYTES]) {
+  struct key_versions versions;
+  if (!line_take_text(line, ",\"created\":") || !line_take_number(line, index_max, &versions.created) ||
+      versions.created == 0) {
+    return "created: expected a number from 1 to the last_index of the header";
+  }
+  if (!line_take_text(line, ",\"modified\":") || !line_take_number(line, index_max, &versions.modified) ||
+      versions.modified < versions.created) {
+    return "modified: expected a number from `created` to the last_index of the header";
+  }
+  key_versions_encode(versions, out);
+  return NULL;
+}
+
+/* Adds an entry of version 1 to the digest, and sets its versions. */
+static const char *convert_entry(struct kvsm_restore *restore, struct bytes key, struct bytes value,
+                                 uint8_t out[KEY_VERSIONS_BYTES]) {
+  uint64_t index = restore->state->last_applied;
+  if (index == 0) return "key: expected no keys if the last_index of the header is 0";
+  struct buffer content = {0};
+  buffer_append_bytes(&content, key);
+  buffer_append_bytes(&content, value);
+  hash128_add(&restore->digest_1, hash128_of(buffer_view(&content), (uint64_t)STATE_ENTRIES << 32 | key.len));
+  buffer_deinit(&content);
+  key_versions_encode((struct key_versions){.created = index, .modified = index}, out);
+  return NULL;
+}
+
+/* Removes the previous key if keys are skipped. It was kept until now to check the order of the keys. */
+static void skip_last_key(struct kvsm_restore *restore) {
+  struct kvsm_state *state = restore->state;
+  if (!state->lacks_keys) return;
+  state->skipped_bytes += kvmap_bytes(state->entries);
+  state->skipped_keys += kvmap_delete(state->entries, restore->last_key);
+  restore->last_key = bytes_make(NULL, 0);
+}
+
+static const char *read_entry(struct kvsm_restore *restore, struct line *line) {
+  struct bytes key, value;
+  uint64_t lease = 0;
+  if (restore->phase > PHASE_ENTRIES) return "key: expected all keys before the first client";
+  restore->phase = PHASE_ENTRIES;
+  if (!line_take_string(line, &restore->key, &key)) return "key: expected a string with only the necessary escapes";
+  const char *fault = key_validate(key);
+  if (fault != NULL) return fault;
+  if (bytes_compare(restore->last_key, key) >= 0) return "key: expected a greater key than in the previous line";
+  fault = read_value(restore, line, &value);
+  if (fault != NULL) return fault;
+  uint8_t versions[KEY_VERSIONS_BYTES];
+  fault = restore->is_version_1 ? convert_entry(restore, key, value, versions)
+                                : read_versions(line, restore->state->last_applied, versions);
+  if (fault != NULL) return fault;
+  if (line_take_text(line, ",\"lease\":") &&
+      (!line_take_number(line, INT64_MAX, &lease) || key.len > LEASED_KEY_BYTES_MAX ||
+       !leases_find(&restore->state->leases, lease, NULL)))
+    return "lease: expected a lease that exists, and a key of at most 65527 bytes";
+  bool is_guest = lease != 0 && line_take_text(line, guest);
+  fault = restore->is_version_1 ? NULL : read_marks(restore, line, key);
+  if (fault != NULL) return fault;
+  if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
+  if (lease != 0) leases_attach(&restore->state->leases, lease, key, is_guest);
+  skip_last_key(restore);
+  restore->last_key =
+      kvsm_state_append(restore->state, STATE_ENTRIES, key, bytes_make(versions, sizeof versions), value);
+  return NULL;
+}
+
+/* Reads the rest of a reply that begins with `sum_is`. */
+static bool take_sum(struct line *line, struct client_record *record) {
+  const uint8_t *end = memchr(line->at, '}', (size_t)(line->end - line->at));
+  int64_t sum;
+  if (end == NULL || !json_number_i64(bytes_make(line->at, (size_t)(end - line->at)), &sum)) return false;
+  line->at = end + 1;
+  record->reply = CLIENT_REPLY_SUM;
+  record->number = (uint64_t)sum;
+  return true;
+}
+
+/* Reads the rest of the reply to an add that has failed. */
+static bool take_add_failure(struct line *line, enum client_reply reply, struct client_record *record) {
+  record->reply = reply;
+  if (line_take_text(line, ",\"operation\":")) {
+    if (!line_take_number(line, BATCH_ITEMS_MAX - 1, &record->number)) return false;
+    record->number++;
+  }
+  return line_take_text(line, "}");
+}
+
+/* Reads the rest of a deletion's reply, after "deleted":. */
+static bool take_deletion(struct line *line, struct client_record *record) {
+  if (!line_take_number(line, UINT32_MAX, &record->number)) return false;
+  record->reply = CLIENT_REPLY_PREFIX_MORE;
+  if (line_take_text(line, some_left)) return true;
+  record->reply = CLIENT_REPLY_PREFIX_LAST;
+  if (line_take_text(line, none_left)) return true;
+  record->reply = CLIENT_REPLY_DELETED;
+  return line_take_text(line, "}");
+}
+
+static bool take_reply(struct line *line, uint64_t index_max, struct client_record *record) {
+  record->number = 0;
+  record->condition = 0;
+  record->lease_ms = 0;
+  if (line_take_text(line, sum_is)) return take_sum(line, record);
+  if (line_take_text(line, out_of_range)) return take_add_failure(line, CLIENT_REPLY_OUT_OF_RANGE, record);
+  if (line_take_text(line, not_a_number)) return take_add_failure(line, CLIENT_REPLY_NOT_A_NUMBER, record);
+  record->reply = CLIENT_REPLY_TXN_THEN;
+  if (line_take_text(line, txn_then)) return true;
+  record->reply = CLIENT_REPLY_TAKEN_BACK;
+  if (line_take_text(line, taken_back)) return true;
+  record->reply = CLIENT_REPLY_TXN_ELSE;
+  if (line_take_text(line, txn_else)) return true;
+  if (line_take_text(line, txn_failed)) {
+    uint64_t condition;
+    record->reply = CLIENT_REPLY_TXN_FAILED;
+    if (!line_take_number(line, BATCH_ITEMS_MAX - 1, &condition)) return false;
+    record->condition = (uint32_t)condition;
+    return line_take_text(line, ",\"modified\":") && line_take_number(line, index_max, &record->number) &&
+           line_take_text(line, "}");
+  }
+  if (line_take_text(line, "{\"ok\":true}")) {
+    record->reply = CLIENT_REPLY_OK;
+    return true;
+  }
+  if (line_take_text(line, "{\"ok\":false,\"err_code\":\"cas_failed\"}")) {
+    record->reply = CLIENT_REPLY_CAS_FAILED;
+    return true;
+  }
+  if (line_take_text(line, "{\"ok\":true,\"lease\":")) {
+    if (!line_take_number(line, INT64_MAX, &record->number) || record->number == 0) return false;
+    record->reply = line_take_text(line, ",\"ttl_ms\":") ? CLIENT_REPLY_LEASE : CLIENT_REPLY_LEASED_PUT;
+    return (record->reply == CLIENT_REPLY_LEASE || line_take_text(line, ",\"expires_in_ms\":")) &&
+           line_take_number(line, LEASE_TTL_MS_MAX, &record->lease_ms) && line_take_text(line, "}");
+  }
+  if (line_take_text(line, condition_failed)) {
+    record->reply = CLIENT_REPLY_CONDITION_FAILED;
+    return line_take_number(line, index_max, &record->number) && line_take_text(line, "}");
+  }
+  return line_take_text(line, "{\"ok\":true,\"deleted\":") && take_deletion(line, record);
+}
+
+static const char *read_record(struct line *line, uint64_t index_max, struct client_record *record) {
+  if (!line_take_text(line, ",\"last_seq\":") || !line_take_number(line, INT64_MAX, &record->last_seq) ||
+      record->last_seq == 0) {
+    return "last_seq: expected a number from 1 to 2^63-1";
+  }
+  if (!line_take_text(line, ",\"last_index\":") || !line_take_number(line, index_max, &record->last_index) ||
+      record->last_index == 0) {
+    return "last_index: expected a number from 1 to the last_index of the header";
+  }
+  if (!line_take_text(line, ",\"reply\":") || !take_reply(line, index_max, record))
+    return "reply: expected the result of a write";
+  record->fingerprint = 0;
+  if (line_take_text(line, ",\"fingerprint\":\"") &&
+      (!take_hex(line, &record->fingerprint) || record->fingerprint == 0 || !line_take_text(line, "\"")))
+    return "fingerprint: expected 16 hex digits that are not all 0";
+  return line_take_text(line, "}") && line_at_end(line) ? NULL : no_line_end;
+}
+
+/* Adds a client to the table by_index. Returns false if another client has this index. */
+static bool add_index(struct kvsm_state *state, uint64_t index, struct bytes client) {
+  uint8_t encoded[INDEX_KEY_BYTES];
+  struct bytes key = kvsm_index_key(index, encoded);
+  struct kvmap_cursor cursor;
+  struct bytes other;
+  if (kvmap_find(state->by_index, key, &cursor, &other)) return false;
+  kvmap_put_at(state->by_index, &cursor, key, bytes_make(NULL, 0), client);
+  return true;
+}
+
+static const char *read_client(struct kvsm_restore *restore, struct line *line) {
+  struct kvsm_state *state = restore->state;
+  struct client_record record;
+  struct bytes client_id;
+  restore->phase = PHASE_CLIENTS;
+  if (!line_take_string(line, &restore->key, &client_id))
+    return "client_id: expected a string with only the necessary escapes";
+  if (client_id.len == 0 || client_id.len > CLIENT_ID_BYTES_MAX) return "client_id: expected 1 to 256 bytes";
+  uint64_t token;
+  if (!line_take_token(line, &token)) return "token: expected a number above 0";
+  uint8_t client_key[CLIENT_KEY_BYTES_MAX];
+  struct bytes key = client_key_encode(client_id, token, client_key);
+  if (!is_next(state->clients, key)) return "client_id: expected a greater id than in the previous line";
+  const char *fault = read_record(line, state->last_applied, &record);
+  if (fault != NULL) return fault;
+  if (kvmap_count(state->clients) == DEDUPE_CLIENTS_MAX) return "client_id: expected at most 1000000 clients";
+  if (!add_index(state, record.last_index, key)) return "last_index: another client has the same last_index";
+  uint8_t encoded[CLIENT_RECORD_BYTES_MAX];
+  kvsm_state_append(state, STATE_CLIENTS, key, bytes_make(NULL, 0), client_record_encode(&record, encoded));
+  return NULL;
+}
+
+static bool take_exactly(struct line *line, const char *text, uint64_t expected) {
+  uint64_t number;
+  return line_take_text(line, text) && line_take_number(line, UINT64_MAX, &number) && number == expected;
+}
+
+static const char *read_trailer(struct kvsm_restore *restore, struct line *line) {
+  const struct kvsm_state *state = restore->state;
+  char digest[HASH128_HEX_CHARS + 1];
+  hash128_add(&restore->digest_1, state->rest_digest);
+  hash128_hex(restore->is_version_1 ? restore->digest_1 : kvsm_state_digest(state), digest);
+  skip_last_key(restore);
+  if (!take_exactly(line, "{\"keys\":", kvmap_count(state->entries) + state->skipped_keys))
+    return "keys: expected the number of keys in the snapshot";
+  if (!take_exactly(line, ",\"clients\":", kvmap_count(state->clients))) {
+    return "clients: expected the number of clients in the snapshot";
+  }
+  if (!take_exactly(line, ",\"last_index\":", state->last_applied)) return "last_index: differs from the header";
+  if (!line_take_text(line, ",\"digest\":\"") || !line_take_text(line, digest)) {
+    return "digest: does not match the content of the snapshot";
+  }
+  if (!line_take_text(line, "\"}") || !line_at_end(line)) return no_line_end;
+  restore->phase = PHASE_COMPLETE;
+  return NULL;
+}
+
+static const char *read_line(struct kvsm_restore *restore, struct bytes text) {
+  struct line line = {text.data, text.data + text.len};
+  if (restore->phase == PHASE_HEADER) return read_header(restore, &line);
+  if (line_take_text(&line, "{\"key\":")) return read_entry(restore, &line);
+  if (line_take_text(&line, "{\"lease\":")) return read_lease(restore, &line);
+  if (line_take_text(&line, "{\"session\":")) return read_session(restore, &line);
+  if (line_take_text(&line, "{\"delayed\":")) return read_delay(restore, &line);
+  if (line_take_text(&line, "{\"deletion\":")) return read_deletion(restore, &line);
+  if (line_take_text(&line, "{\"time_ms\":")) return read_time(restore, &line);
+  if (line_take_text(&line, "{\"tokens_index\":")) return read_tokens(restore, &line);
+  if (line_take_text(&line, "{\"client_id\":")) return read_client(restore, &line);
+  return read_trailer(restore, &line);
+}
+
+static enum status refuse(struct kvsm_restore *restore, uint64_t line_number, const char *what, struct error *err) {
+  restore->failed = true;
+  if (restore->state->level > COMMAND_LEVEL)
+    return error_set(err, STATUS_UNSUPPORTED,
+                     "line 1: level %u: this version supports at most level %d; install a newer version",
+                     (unsigned)restore->state->level, COMMAND_LEVEL);
+  return error_set(err, STATUS_CORRUPT, "line %llu: %s", (unsigned long long)line_number, what);
+}
+
+static void shrink_scratch(struct buffer *scratch) {
+  if (scratch->capacity > KEEP_BYTES) buffer_shrink(scratch, KEEP_BYTES);
+}
+
+/* Reads the chunk up to its first newline, or the whole chunk if it has no newline. Returns NULL, or an error
+ * message. */
+static const char *feed_line(struct kvsm_restore *restore, struct bytes *chunk) {
+  const uint8_t *newline = memchr(chunk->data, '\n', chunk->len);
+  struct bytes text = bytes_make(chunk->data, newline == NULL ? chunk->len : (size_t)(newline - chunk->data));
+  size_t used = text.len + (newline == NULL ? 0 : 1);
+  *chunk = bytes_make(chunk->data + used, chunk->len - used);
+  if (restore->phase == PHASE_COMPLETE) return "unexpected text after the last line";
+  if (text.len > LINE_BYTES_MAX - restore->partial.len) return "the line is longer than any valid line";
+  if (newline == NULL || restore->partial.len > 0) {
+    buffer_append_bytes(&restore->partial, text);
+    if (newline == NULL) return NULL;
+    text = buffer_view(&restore->partial);
+  }
+  const char *fault = read_line(restore, text);
+  if (fault != NULL) return fault;
+  restore->line_number++;
+  buffer_clear(&restore->partial);
+  shrink_scratch(&restore->partial);
+  shrink_scratch(&restore->key);
+  shrink_scratch(&restore->value);
+  return NULL;
+}
+
+/* Requests memory from the system in advance, in large steps. An entry needs about as much memory as its line. */
+static void warm_for(struct kvsm_restore *restore, size_t bytes) {
+  restore->cold_bytes += bytes;
+  if (restore->cold_bytes < MEMORY_WARM_BYTES) return;
+  restore->cold_bytes = 0;
+  memory_warm();
+}
+
+struct kvsm_restore *kvsm_restore_begin(void) {
+  struct kvsm_restore *restore = xcalloc(1, sizeof(*restore));
+  restore->state = kvsm_state_create();
+  return restore;
+}
+
+void kvsm_restore_allow_version_1(struct kvsm_restore *restore) {
+  restore->allows_version_1 = true;
+}
+
+void kvsm_restore_skip_keys(struct kvsm_restore *restore) {
+  restore->state->lacks_keys = true;
+}
+
+enum status kvsm_restore_feed(struct kvsm_restore *restore, struct bytes chunk, struct error *err) {
+  CHECK(!restore->failed);
+  while (chunk.len > 0) {
+    size_t left = chunk.len;
+    const char *fault = feed_line(restore, &chunk);
+    if (fault != NULL) return refuse(restore, restore->line_number + 1, fault, err);
+    warm_for(restore, left - chunk.len);
+  }
+  return STATUS_OK;
+}
+
+enum status kvsm_restore_finish(struct kvsm_restore *restore, struct kvsm *sm, struct error *err) {
+  CHECK(!restore->failed);
+  enum status status = STATUS_OK;
+  if (restore->phase == PHASE_COMPLETE) {
+    kvsm_replace_state(sm, restore->state);
+    restore->state = NULL;
+  } else {
+    status = refuse(restore, restore->line_number + 1, "the snapshot ends before its last line is complete", err);
+  }
+  kvsm_restore_abort(restore);
+  return status;
+}
+
+void kvsm_restore_abort(struct kvsm_restore *restore) {
+  if (restore->state != NULL) kvsm_state_destroy(restore->state);
+  buffer_deinit(&restore->partial);
+  buffer_deinit(&restore->key);
+  buffer_deinit(&restore->value);
+  buffer_deinit(&restore->record);
+  free(restore);
+}
+
+bool kvsm_restore_complete(const struct kvsm_restore *restore) {
+  return restore->phase == PHASE_COMPLETE && !restore->failed;
+}
+
+uint64_t kvsm_restore_index(const struct kvsm_restore *restore) {
+  return restore->state->last_applied;
+}

@@ -1,0 +1,513 @@
+#include "script/bindings/parts/lua_command.h"
+
+#include <lauxlib.h>
+
+#include "base/check.h"
+#include "script/bindings/lua_values.h"
+#include "script/bindings/parts/lua_consul.h"
+
+/* Names a value in error messages: a field such as `key`, or a list element such as `entries[2].key`. */
+struct field_name {
+  const char *field;
+  lua_Integer index; /* 0: the field itself */
+  const char *member;
+};
+
+static void raise_type(lua_State *L, struct field_name name, const char *expected) {
+  const char *got = lua_type(L, -1) == LUA_TNUMBER && !lua_isinteger(L, -1) ? "float" : luaL_typename(L, -1);
+  const char *text = name.field;
+  if (name.index > 0) text = lua_pushfstring(L, "%s[%I]%s", text, (LUAI_UACINT)name.index, name.member);
+  luaL_error(L, "%s: expected %s, got %s", text, expected, got);
+}
+
+static struct bytes check_string(lua_State *L, struct field_name name) {
+  if (lua_type(L, -1) != LUA_TSTRING) raise_type(L, name, "a string");
+  size_t len;
+  const char *text = lua_tolstring(L, -1, &len);
+  if (len > UINT32_MAX) luaL_error(L, "%s: expected less than 4 GiB", name.field);
+  return bytes_make(text, len);
+}
+
+/* Reads a string field. Leaves its value on the stack, so that the returned view stays valid. */
+static struct bytes push_string_field(lua_State *L, int table, const char *field) {
+  lua_getfield(L, table, field);
+  return check_string(L, (struct field_name){.field = field});
+}
+
+static enum op_type check_op(lua_State *L, int table) {
+  struct bytes name = push_string_field(L, table, "op");
+  enum op_type op = op_type_parse(name);
+  if (op != 0) return op;
+  luaL_error(L, "op: expected the name of a command such as put, got \"%s\"", lua_tostring(L, -1));
+  return 0;
+}
+
+static struct bytes push_client_id(lua_State *L, int table) {
+  if (lua_getfield(L, table, "client_id") == LUA_TNIL) return bytes_make(NULL, 0);
+  struct bytes client_id = check_string(L, (struct field_name){.field = "client_id"});
+  if (client_id.len > UINT16_MAX) luaL_error(L, "client_id: expected at most %d bytes", UINT16_MAX);
+  return client_id;
+}
+
+static uint64_t check_seq(lua_State *L, int table) {
+  if (lua_getfield(L, table, "seq") == LUA_TNIL) return 0;
+  if (!lua_isinteger(L, -1)) raise_type(L, (struct field_name){.field = "seq"}, "an integer");
+  return (uint64_t)lua_tointeger(L, -1); /* a negative number wraps around, and command_validate rejects it */
+}
+
+/* Reads an integer field. Returns 0 if the field is absent. */
+static uint64_t opt_number(lua_State *L, int table, const char *field) {
+  if (lua_getfield(L, table, field) == LUA_TNIL) {
+    lua_pop(L, 1);
+    return 0;
+  }
+  if (!lua_isinteger(L, -1)) raise_type(L, (struct field_name){.field = field}, "an integer");
+  uint64_t number = (uint64_t)lua_tointeger(L, -1);
+  lua_pop(L, 1);
+  return number;
+}
+
+/* Returns the lease of an entry or operation, from its field `ttl_ms` or `lease`, for command_append_leased_item. */
+static uint64_t opt_item_lease(lua_State *L, int table) {
+  bool has_ttl = lua_getfield(L, table, "ttl_ms") != LUA_TNIL;
+  lua_pop(L, 1);
+  return has_ttl ? LEASE_NEW + opt_number(L, table, "ttl_ms") : opt_number(L, table, "lease");
+}
+
+static void append_entry(lua_State *L, enum op_type op, lua_Integer at, struct buffer *items) {
+  int entry = lua_gettop(L);
+  if (!lua_istable(L, entry)) raise_type(L, (struct field_name){"entries", at, ""}, "a table");
+  lua_getfield(L, entry, "key");
+  struct bytes key = check_string(L, (struct field_name){"entries", at, ".key"});
+  lua_getfield(L, entry, "value");
+  struct bytes value = check_string(L, (struct field_name){"entries", at, ".value"});
+  if (op == OP_BATCH_PUT_LEASED)
+    command_append_leased_item(items, opt_item_lease(L, entry), key, value);
+  else
+    command_append_item(items, OP_BATCH_PUT, key, value);
+  lua_settop(L, entry);
+}
+
+static void append_key(lua_State *L, lua_Integer at, struct buffer *items) {
+  struct bytes key = check_string(L, (struct field_name){"keys", at, ""});
+  command_append_item(items, OP_BATCH_DELETE, key, bytes_make(NULL, 0));
+}
+
+/* Reads the items of a batch. Pushes the buffer that owns them. */
+static void push_items(lua_State *L, int table, struct command *command) {
+  bool put = command->op != OP_BATCH_DELETE;
+  const char *field = put ? "entries" : "keys";
+  struct buffer *items = lua_buffer_push(L);
+  if (lua_getfield(L, table, field) != LUA_TTABLE) raise_type(L, (struct field_name){.field = field}, "a table");
+  lua_Integer count = luaL_len(L, -1);
+  if (count > UINT32_MAX) luaL_error(L, "%s: expected less than 2^32 items", field);
+  for (lua_Integer at = 1; at <= count; at++) {
+    lua_geti(L, -1, at);
+    if (put) {
+      append_entry(L, command->op, at, items);
+    } else {
+      append_key(L, at, items);
+    }
+    lua_pop(L, 1);
+  }
+  command->items = buffer_view(items);
+  command->items_count = count > 0 ? (uint32_t)count : 0;
+}
+
+/* Reads the fields `by`, `min` and `max`. Pushes a string with the encoded addition, and returns a view of it. */
+static struct bytes push_addition(lua_State *L, int table) {
+  static const char *const names[] = {"by", "min", "max"};
+  struct addition addition = ADDITION_DEFAULT;
+  int64_t *numbers[] = {&addition.by, &addition.min, &addition.max};
+  uint8_t encoded[ADDITION_BYTES];
+  for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
+    if (lua_getfield(L, table, names[i]) != LUA_TNIL) *numbers[i] = (int64_t)opt_number(L, table, names[i]);
+    lua_pop(L, 1);
+  }
+  lua_push_bytes(L, addition_encode(addition, encoded));
+  return lua_check_bytes(L, -1);
+}
+
+/* Sets the field `by`, and those bounds that limit the sum. */
+static void set_addition(lua_State *L, struct bytes encoded) {
+  struct addition addition = addition_decode(encoded);
+  lua_set_integer(L, "by", (uint64_t)addition.by);
+  if (addition.min != INT64_MIN) lua_set_integer(L, "min", (uint64_t)addition.min);
+  if (addition.max != INT64_MAX) lua_set_integer(L, "max", (uint64_t)addition.max);
+}
+
+/* ---- transactions ---- */
+
+static const char *const part_names[TXN_PARTS] = {[TXN_IF] = "if", [TXN_THEN] = "then", [TXN_ELSE] = "else"};
+
+static uint64_t check_index(lua_State *L) {
+  if (!lua_isinteger(L, -1) || lua_tointeger(L, -1) < 0) luaL_error(L, "if: expected a log index, 0 or more");
+  return (uint64_t)lua_tointeger(L, -1);
+}
+
+/* Reads the condition in the table at `at`. Its strings stay on the stack. */
+static void push_txn_condition(lua_State *L, int at, struct txn_item *item) {
+  item->key = push_string_field(L, at, "key");
+  if (lua_getfield(L, at, "exists") != LUA_TNIL) {
+    item->condition.type = lua_toboolean(L, -1) ? CONDITION_EXISTS : CONDITION_MODIFIED;
+  } else if (lua_getfield(L, at, "modified") != LUA_TNIL) {
+    item->condition = (struct condition){CONDITION_MODIFIED, check_index(L)};
+  } else if (lua_getfield(L, at, "created") != LUA_TNIL) {
+    item->condition = (struct condition){CONDITION_CREATED, check_index(L)};
+  } else {
+    item->condition.type = CONDITION_VALUE;
+    item->value = push_string_field(L, at, "value");
+  }
+}
+
+static void push_txn_operation(lua_State *L, int at, struct txn_item *item) {
+  luaL_checkstack(L, 8, "an operation");
+  item->op = TXN_PUT;
+  while (item->op <= TXN_ADD && lua_getfield(L, at, txn_op_name(item->op)) == LUA_TNIL)
+    item->op++;
+  if (item->op > TXN_ADD) item->op = TXN_GET; /* the next line raises the error */
+  item->key = push_string_field(L, at, txn_op_name(item->op));
+  if (item->op == TXN_ADD) {
+    uint64_t ttl_ms = opt_number(L, at, "ttl_ms");
+    item->value = push_addition(L, at);
+    item->lease = ttl_ms != 0 ? LEASE_NEW | ttl_ms : 0;
+  }
+  if (item->op != TXN_PUT) return;
+  item->value = push_string_field(L, at, "value");
+  item->lease = opt_item_lease(L, at);
+}
+
+/* Reads the `if`, `then` and `else` lists of a transaction. Pushes the buffer that owns their items. */
+static void push_txn(lua_State *L, int table, struct command *command) {
+  struct buffer *items = lua_buffer_push(L);
+  for (enum txn_part part = TXN_IF; part <= TXN_ELSE; part++) {
+    if (lua_getfield(L, table, part_names[part]) == LUA_TNIL) continue;
+    int list = lua_gettop(L);
+    if (!lua_istable(L, list)) raise_type(L, (struct field_name){.field = part_names[part]}, "a table");
+    if (part == TXN_ELSE) command->has_else = true;
+    for (lua_Integer at = 1; lua_geti(L, list, at) != LUA_TNIL; at++) {
+      struct txn_item item = {.part = part};
+      if (!lua_istable(L, -1)) raise_type(L, (struct field_name){part_names[part], at, ""}, "a table");
+      if (part == TXN_IF)
+        push_txn_condition(L, lua_gettop(L), &item);
+      else
+        push_txn_operation(L, lua_gettop(L), &item);
+      txn_append_item(items, &item);
+      command->has_leases |= item.lease != 0;
+      command->has_adds |= item.op == TXN_ADD;
+      command->items_count++;
+      lua_settop(L, list);
+    }
+  }
+  command->items = buffer_view(items);
+}
+
+static struct condition check_condition(lua_State *L, int table) {
+  struct condition condition = {CONDITION_NONE, 0};
+  if (lua_getfield(L, table, "if_modified") != LUA_TNIL) {
+    if (!lua_isinteger(L, -1)) raise_type(L, (struct field_name){.field = "if_modified"}, "an integer");
+    condition = (struct condition){CONDITION_MODIFIED, (uint64_t)lua_tointeger(L, -1)};
+  }
+  lua_getfield(L, table, "if_exists");
+  if (lua_toboolean(L, -1)) condition = (struct condition){CONDITION_EXISTS, 0};
+  lua_pop(L, 2);
+  return condition;
+}
+
+/* Reads the fields that this type of command needs. String values stay on the stack. */
+static void push_operands(lua_State *L, int table, struct command *command) {
+  switch (command->op) {
+  case OP_ADD:
+    command->key = push_string_field(L, table, "key");
+    command->value = push_addition(L, table);
+    command->ttl_ms = opt_number(L, table, "ttl_ms");
+    return;
+  case OP_CAS:
+    command->expected = push_string_field(L, table, "expected");
+    command->value = push_string_field(L, table, "value");
+    command->key = push_string_field(L, table, "key");
+    return;
+  case OP_PUT:
+    command->value = push_string_field(L, table, "value");
+    command->key = push_string_field(L, table, "key");
+    command->condition = check_condition(L, table);
+    command->lease = opt_number(L, table, "lease");
+    command->ttl_ms = opt_number(L, table, "ttl_ms");
+    return;
+  case OP_DELETE:
+    command->key = push_string_field(L, table, "key");
+    command->condition = check_condition(L, table);
+    return;
+  case OP_BATCH_PUT:
+  case OP_BATCH_DELETE:
+  case OP_BATCH_PUT_LEASED:
+    push_items(L, table, command);
+    if (command->op == OP_BATCH_PUT_LEASED) command->ttl_ms = opt_number(L, table, "ttl_ms");
+    return;
+  case OP_MEMBERS:
+    command->value = push_string_field(L, table, "value");
+    return;
+  case OP_TOKENS:
+    command->value = push_string_field(L, table, "value");
+    command->condition = check_condition(L, table);
+    return;
+  case OP_LEVEL:
+    if (lua_getfield(L, table, "level") != LUA_TNUMBER || !lua_isinteger(L, -1))
+      raise_type(L, (struct field_name){.field = "level"}, "an integer");
+    command->level = (uint64_t)lua_tointeger(L, -1);
+    return;
+  case OP_TXN:
+    push_txn(L, table, command);
+    return;
+  case OP_TIME:
+    command->elapsed_ms = opt_number(L, table, "elapsed_ms");
+    return;
+  case OP_LEASE:
+    command->ttl_ms = opt_number(L, table, "ttl_ms");
+    return;
+  case OP_RENEW:
+  case OP_RELEASE:
+    command->lease = opt_number(L, table, "lease");
+    return;
+  case OP_DELETE_PREFIX:
+    command->key = push_string_field(L, table, "prefix");
+    command->limit = opt_number(L, table, "limit");
+    return;
+  case OP_CONSUL_TXN:
+  case OP_SESSION_CREATE:
+  case OP_SESSION_RENEW:
+  case OP_SESSION_DESTROY:
+    command->value = lua_consul_push_operands(L, table, command->op);
+    return;
+  case OP_TYPES:
+    return;
+  }
+}
+
+static void set_bytes(lua_State *L, const char *field, struct bytes value) {
+  lua_push_bytes(L, value);
+  lua_setfield(L, -2, field);
+}
+
+/* Sets `ttl_ms` for a new lease, or `lease` for an existing one. Without a lease, sets neither. */
+static void set_item_lease(lua_State *L, uint64_t lease) {
+  if (lease >= LEASE_NEW && lease != LEASE_SHARED)
+    lua_set_integer(L, "ttl_ms", lease - LEASE_NEW);
+  else if (lease != 0)
+    lua_set_integer(L, "lease", lease);
+}
+
+static void set_items(lua_State *L, const struct command *command) {
+  struct bytes cursor = command->items;
+  struct bytes key;
+  struct bytes value;
+  lua_newtable(L);
+  for (lua_Integer at = 1; cursor.len > 0; at++) {
+    uint64_t lease = command_item_lease(command->op, cursor);
+    CHECK(command_next_item(command->op, &cursor, &key, &value));
+    if (command->op != OP_BATCH_DELETE) {
+      lua_createtable(L, 0, 3);
+      set_item_lease(L, lease);
+      set_bytes(L, "key", key);
+      set_bytes(L, "value", value);
+    } else {
+      lua_push_bytes(L, key);
+    }
+    lua_seti(L, -2, at);
+  }
+  lua_setfield(L, -2, command->op == OP_BATCH_DELETE ? "keys" : "entries");
+}
+
+static void set_txn_item(lua_State *L, const struct txn_item *item) {
+  if (item->part != TXN_IF) {
+    set_bytes(L, txn_op_name(item->op), item->key);
+    if (item->op == TXN_ADD) set_addition(L, item->value);
+    if (item->op == TXN_PUT) set_bytes(L, "value", item->value);
+    set_item_lease(L, item->lease);
+    return;
+  }
+  set_bytes(L, "key", item->key);
+  if (item->condition.type == CONDITION_EXISTS) lua_set_boolean(L, "exists", true);
+  if (item->condition.type == CONDITION_MODIFIED) lua_set_integer(L, "modified", item->condition.index);
+  if (item->condition.type == CONDITION_CREATED) lua_set_integer(L, "created", item->condition.index);
+  if (item->condition.type == CONDITION_VALUE) set_bytes(L, "value", item->value);
+}
+
+static void set_txn(lua_State *L, const struct command *command) {
+  for (enum txn_part part = TXN_IF; part <= TXN_ELSE; part++) {
+    struct bytes rest = command->items;
+    struct txn_item item;
+    lua_Integer count = 0;
+    if (part == TXN_ELSE && !command->has_else) return;
+    lua_newtable(L);
+    while (txn_next_item(&rest, &item)) {
+      if (item.part != part) continue;
+      lua_createtable(L, 0, 2);
+      set_txn_item(L, &item);
+      lua_seti(L, -2, ++count);
+    }
+    lua_setfield(L, -2, part_names[part]);
+  }
+}
+
+void lua_command_set_txn(lua_State *L, const struct apply_result *result) {
+  if (!result->is_txn) return;
+  if (!result->ok) {
+    if (err_code_is_of_add(result->err_code))
+      lua_set_integer(L, "operation", result->operation);
+    else
+      lua_set_integer(L, "condition", result->condition);
+    return;
+  }
+  lua_set_boolean(L, "succeeded", result->succeeded);
+  if (!result->has_results) return;
+  struct bytes rest = result->results;
+  struct txn_result part;
+  lua_newtable(L);
+  for (lua_Integer at = 1; txn_next_result(&rest, &part); at++) {
+    lua_createtable(L, 0, 4);
+    lua_set_integer(L, part.op == TXN_DELETE ? "deleted" : "modified", part.number);
+    if (part.lease != 0) lua_set_integer(L, "lease", part.lease);
+    if (part.expires_in_ms != 0) lua_set_integer(L, "expires_in_ms", part.expires_in_ms);
+    if (part.is_omitted)
+      lua_set_boolean(L, "omitted", true);
+    else if ((part.op == TXN_GET || part.op == TXN_ADD) && part.number > 0)
+      set_bytes(L, "value", part.value);
+    lua_seti(L, -2, at);
+  }
+  lua_setfield(L, -2, "results");
+}
+
+struct bytes lua_command_push(lua_State *L, int index, struct command *out) {
+  luaL_checktype(L, index, LUA_TTABLE);
+  luaL_checkstack(L, 16, "a command");
+  int table = lua_absindex(L, index);
+  int result = lua_gettop(L) + 1;
+  struct buffer *encoded = lua_buffer_push(L);
+  struct command command = {.op = check_op(L, table), .seq = check_seq(L, table)};
+  command.client_id = push_client_id(L, table);
+  command.token = opt_number(L, table, "token");
+  if (command.token > INT64_MAX) luaL_error(L, "token: expected a non-negative integer");
+  lua_getfield(L, table, "is_admin");
+  command.is_admin = lua_toboolean(L, -1);
+  command.fingerprint.hash = opt_number(L, table, "fingerprint");
+  if (command.fingerprint.hash > INT64_MAX) luaL_error(L, "fingerprint: expected a non-negative integer");
+  lua_getfield(L, table, "is_idempotency_key");
+  command.fingerprint.is_idempotency_key = lua_toboolean(L, -1);
+  lua_pop(L, 1);
+  push_operands(L, table, &command);
+  command_encode(&command, encoded);
+  lua_settop(L, result);
+  if (command_decode(buffer_view(encoded), out) != STATUS_OK) {
+    if (command.op == OP_TOKENS) luaL_error(L, "value: expected an encoded list of tokens");
+    CHECK(command.op == OP_MEMBERS || command.op == OP_LEVEL);
+    luaL_error(L, command.op == OP_MEMBERS ? "value: expected an encoded configuration"
+                                           : "level: unknown to this version");
+  }
+  return buffer_view(encoded);
+}
+
+static void set_operands(lua_State *L, const struct command *command) {
+  switch (command->op) {
+  case OP_BATCH_PUT:
+  case OP_BATCH_DELETE:
+  case OP_BATCH_PUT_LEASED:
+    set_items(L, command);
+    if (command->ttl_ms != 0) lua_set_integer(L, "ttl_ms", command->ttl_ms);
+    return;
+  case OP_ADD:
+    set_bytes(L, "key", command->key);
+    set_addition(L, command->value);
+    if (command->ttl_ms != 0) lua_set_integer(L, "ttl_ms", command->ttl_ms);
+    return;
+  case OP_CAS:
+    set_bytes(L, "expected", command->expected);
+    set_bytes(L, "value", command->value);
+    set_bytes(L, "key", command->key);
+    return;
+  case OP_PUT:
+    set_bytes(L, "value", command->value);
+    set_bytes(L, "key", command->key);
+    if (command->lease != 0) lua_set_integer(L, "lease", command->lease);
+    if (command->ttl_ms != 0) lua_set_integer(L, "ttl_ms", command->ttl_ms);
+    return;
+  case OP_DELETE:
+    set_bytes(L, "key", command->key);
+    return;
+  case OP_MEMBERS:
+  case OP_TOKENS:
+    set_bytes(L, "value", command->value);
+    return;
+  case OP_LEVEL:
+    lua_set_integer(L, "level", command->level);
+    return;
+  case OP_TXN:
+    set_txn(L, command);
+    return;
+  case OP_TIME:
+    lua_set_integer(L, "elapsed_ms", command->elapsed_ms);
+    return;
+  case OP_LEASE:
+    lua_set_integer(L, "ttl_ms", command->ttl_ms);
+    return;
+  case OP_RENEW:
+  case OP_RELEASE:
+    lua_set_integer(L, "lease", command->lease);
+    return;
+  case OP_DELETE_PREFIX:
+    set_bytes(L, "prefix", command->key);
+    lua_set_integer(L, "limit", command->limit);
+    return;
+  case OP_CONSUL_TXN:
+  case OP_SESSION_CREATE:
+  case OP_SESSION_RENEW:
+  case OP_SESSION_DESTROY:
+    lua_consul_set_operands(L, command);
+    return;
+  case OP_TYPES:
+    return;
+  }
+}
+
+void lua_command_push_table(lua_State *L, const struct command *command) {
+  luaL_checkstack(L, 6, "a command");
+  lua_createtable(L, 0, 6);
+  lua_pushstring(L, op_type_name(command->op));
+  lua_setfield(L, -2, "op");
+  set_bytes(L, "client_id", command->client_id);
+  lua_pushinteger(L, (lua_Integer)command->seq);
+  lua_setfield(L, -2, "seq");
+  if (command->token != 0) lua_set_integer(L, "token", command->token);
+  if (command->is_admin) lua_set_boolean(L, "is_admin", true);
+  if (command->condition.type == CONDITION_MODIFIED) lua_set_integer(L, "if_modified", command->condition.index);
+  if (command->condition.type == CONDITION_EXISTS) lua_set_boolean(L, "if_exists", true);
+  set_operands(L, command);
+}
+
+static void push_entry(lua_State *L, const struct log_entry *entry) {
+  struct command command;
+  struct members members;
+  if (entry->command.len > 0 && command_decode(entry->command, &command) == STATUS_OK) {
+    if (command.op == OP_MEMBERS && members_decode(command.value, &members) == STATUS_OK) {
+      lua_push_members(L, &members);
+      lua_set_string(L, "op", op_type_name(command.op));
+    } else {
+      lua_command_push_table(L, &command);
+    }
+  } else {
+    lua_createtable(L, 0, 3);
+    lua_pushstring(L, entry->command.len > 0 ? "unknown" : "noop");
+    lua_setfield(L, -2, "op");
+  }
+  lua_set_integer(L, "index", entry->index);
+  lua_set_integer(L, "term", entry->term);
+}
+
+void lua_command_push_entries(lua_State *L, struct bytes encoded, uint64_t index) {
+  struct log_entry entry = {.index = index};
+  lua_newtable(L);
+  for (lua_Integer i = 1; log_entry_next(&encoded, &entry); i++, entry.index++) {
+    push_entry(L, &entry);
+    lua_rawseti(L, -2, i);
+  }
+}
