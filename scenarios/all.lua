@@ -5,9 +5,9 @@
 -- Prints a line for each scenario, and the whole output of a scenario that fails. The exit code is 1 if a scenario
 -- fails or is undecided, or if no scenario matches the options. Without --seeds, each run explores new seeds, and
 -- prints them.
-local arguments = require "kvserver.arguments"
+local arguments = require "kvserver.base.arguments"
 local process = require "kvserver.process"
-local runner = require "kvserver.scenario.runner"
+local runner = require "kvserver.scenario.run.runner"
 local task = require "kvserver.task"
 
 local TIMEOUT_MS <const> = 900000

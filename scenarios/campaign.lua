@@ -26,10 +26,10 @@
 --      (campaign/damage.lua). Some runs end with a restore from a backup.
 local kv = require "kvserver.scenario"
 local linear = require "kvserver.linear"
-local nemesis = require "kvserver.scenario.nemesis"
-local plans = require "kvserver.scenario.plan"
+local nemesis = require "kvserver.scenario.verbs.nemesis"
+local plans = require "kvserver.scenario.verbs.plan"
 local sim = require "kvserver.sim"
-local execution = require "kvserver.scenario.execution"
+local execution = require "kvserver.scenario.run.execution"
 local types = require "kvserver.types"
 
 local PARTS <const> = (debug.getinfo(1, "S").source:match "^@(.*/)" or "") .. "campaign/"

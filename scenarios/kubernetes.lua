@@ -9,7 +9,7 @@
 -- The pods share the network, so --listen replaces the wildcard address of the configuration.
 local assert = require "luassert"
 local client = require "kvserver.client"
-local files = require "kvserver.files"
+local files = require "kvserver.base.files"
 local process = require "kvserver.process"
 local task = require "kvserver.task"
 local uv = require "luv"

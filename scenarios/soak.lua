@@ -5,9 +5,9 @@
 --
 -- The run fails on a refused write, a wrong read, a lost lock, an election that it has not caused, a stop that takes
 -- too long, or memory or disk beyond the rules in "Sizing a cluster" (src/server/README.md).
-local arguments = require "kvserver.arguments"
+local arguments = require "kvserver.base.arguments"
 local life = require "spec.soak.life"
-local options_table = require "kvserver.options"
+local options_table = require "kvserver.node.options"
 local steps = require "spec.soak.steps"
 
 local names <const> = {}

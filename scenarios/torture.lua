@@ -13,8 +13,8 @@
 --
 -- Then nodes are killed at random times, in several rounds. --rounds is the number of rounds for each combination of
 -- cluster size (--size) and kind of disk (--disk).
-local arguments = require "kvserver.arguments"
-local options_table = require "kvserver.options"
+local arguments = require "kvserver.base.arguments"
+local options_table = require "kvserver.node.options"
 local rounds = require "spec.torture.rounds"
 local sweep = require "spec.torture.sweep"
 

@@ -1,4 +1,4 @@
-/* The program starts here. lua/kvserver/cli.lua reads the arguments, and starts a server or a script. */
+/* The program starts here. lua/kvserver/tools/cli.lua reads the arguments, and starts a server or a script. */
 #include "script/vm/vm.h"
 
 int main(int argc, char **argv) {

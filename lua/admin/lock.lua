@@ -3,18 +3,18 @@
 --     kvserver lock.lua [OPTIONS] NAME -- COMMAND [ARG...]
 --     kvserver lock.lua --wait 0s locks/backup -- ./backup.sh
 --
--- `kvctl lock` does the same. kvserver.ctl.lock explains the signals that the command gets.
+-- `kvctl lock` does the same. kvserver.tools.ctl.lock explains the signals that the command gets.
 --
 -- Exit code:
 -- * If the command exited: the exit code of the command.
 -- * If a signal ended the command: 128 + the number of the signal.
 -- * If the command did not run: 1 (the lock was not free in time), 2 (wrong command line) or 3 (no connection,
 --   or another error).
-local arguments = require "kvserver.arguments"
+local arguments = require "kvserver.base.arguments"
 local client = require "kvserver.client"
-local lock = require "kvserver.ctl.lock"
-local mistake = require "kvserver.mistake"
-local verbs = require "kvserver.ctl.verbs"
+local lock = require "kvserver.tools.ctl.lock"
+local mistake = require "kvserver.base.mistake"
+local verbs = require "kvserver.tools.ctl.verbs"
 
 local EXIT_HELD <const>, EXIT_NO_CONNECTION <const> = 1, 3
 

@@ -10,7 +10,7 @@
 -- During the restarts, a client keeps writing to a key of its own, and deletes this key at the end. The script reports
 -- the longest time without an acknowledged write, and how many writes failed.
 local client = require "kvserver.client"
-local mistake = require "kvserver.mistake"
+local mistake = require "kvserver.base.mistake"
 local task = require "kvserver.task"
 local uv = require "luv"
 

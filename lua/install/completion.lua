@@ -1,8 +1,8 @@
 --- Generates the bash completion of kvserver and of kvctl from the tables of options.
-local console_options = require "kvserver.console.options"
-local options = require "kvserver.options"
-local runner = require "kvserver.scenario.runner"
-local verbs = require "kvserver.ctl.verbs"
+local console_options = require "kvserver.tools.console.options"
+local options = require "kvserver.node.options"
+local runner = require "kvserver.scenario.run.runner"
+local verbs = require "kvserver.tools.ctl.verbs"
 
 local M = {}
 

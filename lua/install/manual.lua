@@ -1,10 +1,10 @@
 --- Generates the manual pages kvserver(1) and kvctl(1) from the tables of options and commands, in man(7) macros.
-local admin_commands = require "kvserver.admin_commands"
-local backslash = require "kvserver.console.backslash"
-local console_options = require "kvserver.console.options"
-local options = require "kvserver.options"
-local runner = require "kvserver.scenario.runner"
-local verbs = require "kvserver.ctl.verbs"
+local admin_commands = require "kvserver.admin.commands"
+local backslash = require "kvserver.tools.console.backslash"
+local console_options = require "kvserver.tools.console.options"
+local options = require "kvserver.node.options"
+local runner = require "kvserver.scenario.run.runner"
+local verbs = require "kvserver.tools.ctl.verbs"
 local version = require "kvserver.version"
 
 local M = {}

@@ -1,11 +1,11 @@
---- A client of the admin socket of a node (kvserver.admin). Its functions wait for the response while other tasks run.
+--- A client of the admin socket of a node (kvserver.admin.socket). Its functions wait for the response while other tasks run.
 --
 --     local admin_client = require "kvserver.admin_client"
 --     local node <close> = assert(admin_client.connect("n1.data/admin.sock"))
 --     print(assert(node:call("status")).role)
 --     assert(node:call("fault.link", "n2", { cut = true }))
 local json = require "kvserver.json"
-local signature = require "kvserver.signature"
+local signature = require "kvserver.base.signature"
 local task = require "kvserver.task"
 local unixsocket = require "kvserver.unixsocket"
 local uv = require "luv"
@@ -114,7 +114,7 @@ function M.connect(path, timeout_ms)
 end
 
 --- Sends a command and waits for the response.
--- @tparam string name the name of the command (see kvserver.admin_commands)
+-- @tparam string name the name of the command (see kvserver.admin.commands)
 -- @param ... the arguments of the command
 -- @return the result; or nil and an error message. The message is the error of the command, "timeout", or the reason
 -- why the connection is closed

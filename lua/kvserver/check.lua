@@ -3,13 +3,13 @@
 --     local check = require "kvserver.check"
 --     kv.always("raft safety", check.raft(c))
 --     check.linearizable(load.history)
-local failure = require "kvserver.scenario.failure"
+local failure = require "kvserver.world.failure"
 local histories = require "kvserver.scenario.history"
 local linear = require "kvserver.linear"
-local execution = require "kvserver.scenario.execution"
-local signature = require "kvserver.signature"
-local texts = require "kvserver.texts"
-local verbs = require "kvserver.scenario.verbs"
+local execution = require "kvserver.scenario.run.execution"
+local signature = require "kvserver.base.signature"
+local texts = require "kvserver.base.texts"
+local verbs = require "kvserver.scenario.verbs.signatures"
 
 local M = {}
 

@@ -34,7 +34,7 @@
 --                            unchanged key returns the status 304
 --   ttl_ms, ttl, lease       for put: the key is deleted after this time (ttl: such as "30s"), or when this lease ends
 --
--- An option that the operation does not use raises an error. kvserver.client_signatures lists the options of each one.
+-- An option that the operation does not use raises an error. kvserver.client.signatures lists the options of each one.
 --
 -- With several addresses and `retry_ms`, a client keeps working when nodes fail:
 --
@@ -44,17 +44,17 @@
 -- timeout or a closed connection, the client retries a request only if it is a read or a write that has a client_id.
 -- The cluster applies such a write only once. If the client gives up, and any attempt may have applied the write, it
 -- returns the error of the last such attempt. kvserver.errors lists the errors after which the client retries.
-local endpoint = require "kvserver.endpoint"
+local endpoint = require "kvserver.base.endpoint"
 local environment = require "kvserver.environment"
 local errors = require "kvserver.errors"
 local httpclient = require "kvserver.httpclient"
 local json = require "kvserver.json"
 local locks = require "kvserver.lock"
-local mistake = require "kvserver.mistake"
-local signature = require "kvserver.signature"
-local signatures = require "kvserver.client_signatures"
+local mistake = require "kvserver.base.mistake"
+local signature = require "kvserver.base.signature"
+local signatures = require "kvserver.client.signatures"
 local task = require "kvserver.task"
-local texts = require "kvserver.texts"
+local texts = require "kvserver.base.texts"
 local tls = require "kvserver.tls"
 local types = require "kvserver.types"
 local uv = require "luv"

@@ -9,10 +9,10 @@
 --     c:wait_leader()
 --     c:restart(leader)
 local client = require "kvserver.client"
-local client_signatures = require "kvserver.client_signatures"
-local mistake = require "kvserver.mistake"
+local client_signatures = require "kvserver.client.signatures"
+local mistake = require "kvserver.base.mistake"
 local process = require "kvserver.process"
-local signature = require "kvserver.signature"
+local signature = require "kvserver.base.signature"
 local task = require "kvserver.task"
 local uv = require "luv"
 

@@ -17,8 +17,8 @@
 -- { key = lock.name, created = lock.token }.
 --
 -- kvserver.client and the clients of scenarios use this module.
-local signature = require "kvserver.signature"
-local texts = require "kvserver.texts"
+local signature = require "kvserver.base.signature"
+local texts = require "kvserver.base.texts"
 local watch = require "kvserver.watch"
 
 local M = {}

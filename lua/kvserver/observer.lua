@@ -6,8 +6,8 @@
 --
 -- The module reads the status of all nodes at intervals of 30 ms or more. It misses events that begin and end between
 -- two reads.
-local signature = require "kvserver.signature"
-local verbs = require "kvserver.scenario.verbs"
+local signature = require "kvserver.base.signature"
+local verbs = require "kvserver.scenario.verbs.signatures"
 
 local M = {}
 

@@ -10,9 +10,9 @@
 -- A child is killed when its handle is closed. If this program ends without closing the handle, for example after a
 -- SIGKILL, the children keep running. Only children that run the same kvserver program end with their parent.
 local loop = require "kvserver.loop"
-local mistake = require "kvserver.mistake"
+local mistake = require "kvserver.base.mistake"
 local program = require "kvserver.program"
-local signature = require "kvserver.signature"
+local signature = require "kvserver.base.signature"
 local task = require "kvserver.task"
 local uv = require "luv"
 

@@ -10,21 +10,21 @@
 --     end)
 --
 -- `kvserver --script FILE` runs the scenarios of a file, after it has executed the whole file.
-local busted = require "kvserver.scenario.busted"
-local client = require "kvserver.scenario.client"
-local cluster = require "kvserver.scenario.cluster"
-local fault = require "kvserver.scenario.fault"
-local load = require "kvserver.scenario.load"
-local mistake = require "kvserver.mistake"
-local nemesis = require "kvserver.scenario.nemesis"
-local execution = require "kvserver.scenario.execution"
-local plans = require "kvserver.scenario.plan"
+local busted = require "kvserver.scenario.run.busted"
+local client = require "kvserver.scenario.verbs.client"
+local cluster = require "kvserver.scenario.verbs.cluster"
+local fault = require "kvserver.scenario.verbs.fault"
+local load = require "kvserver.scenario.verbs.load"
+local mistake = require "kvserver.base.mistake"
+local nemesis = require "kvserver.scenario.verbs.nemesis"
+local execution = require "kvserver.scenario.run.execution"
+local plans = require "kvserver.scenario.verbs.plan"
 local program = require "kvserver.scenario.program"
-local signature = require "kvserver.signature"
-local standalone = require "kvserver.scenario.standalone"
+local signature = require "kvserver.base.signature"
+local standalone = require "kvserver.scenario.run.standalone"
 local task = require "kvserver.task"
-local texts = require "kvserver.texts"
-local verbs = require "kvserver.scenario.verbs"
+local texts = require "kvserver.base.texts"
+local verbs = require "kvserver.scenario.verbs.signatures"
 
 local M = {}
 
@@ -121,7 +121,7 @@ end
 -- @tparam {string,...} arguments the command line after the file
 -- @treturn ?integer the exit code; nil if the script has declared no scenarios
 function M.finish(arguments)
-  local code <const> = M.list[1] and require("kvserver.scenario.runner").run(M.list, arguments)
+  local code <const> = M.list[1] and require("kvserver.scenario.run.runner").run(M.list, arguments)
   execution.close_rest()
   return code
 end

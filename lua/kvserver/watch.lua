@@ -9,8 +9,8 @@
 --
 -- kvserver.client and the clients of scenarios use this module.
 local errors = require "kvserver.errors"
-local signature = require "kvserver.signature"
-local texts = require "kvserver.texts"
+local signature = require "kvserver.base.signature"
+local texts = require "kvserver.base.texts"
 
 local M = {}
 
@@ -18,7 +18,7 @@ local M = {}
 -- waits cannot be distinguished from one that hangs.
 local LONG_POLL_MS <const> = 2000
 
---- The fields of the argument `what` of M.open: name -> kind (see kvserver.signature).
+--- The fields of the argument `what` of M.open: name -> kind (see kvserver.base.signature).
 M.FIELDS = { key = "word", prefix = "word", after = "index" }
 
 local Watch = {}

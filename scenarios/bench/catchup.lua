@@ -1,6 +1,6 @@
 --- Measures how a follower catches up after it was down while 1,000,000 keys were written. The follower gets a snapshot
 -- while clients continue to write. Also measures the growth of a data directory during 1,000,000 overwrites of one key.
-local files = require "kvserver.files"
+local files = require "kvserver.base.files"
 local peers = require "scenarios.bench.peers"
 local results = require "scenarios.bench.results"
 local usage = require "scenarios.bench.usage"

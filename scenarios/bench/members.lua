@@ -1,6 +1,6 @@
 --- Measures a backup, a restore and a joining member, in a durable cluster with 1,000,000 keys. The parts share one
 -- cluster per build.
-local files = require "kvserver.files"
+local files = require "kvserver.base.files"
 local fill = require "scenarios.bench.fill"
 local peers = require "scenarios.bench.peers"
 local results = require "scenarios.bench.results"

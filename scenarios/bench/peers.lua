@@ -5,7 +5,7 @@
 -- A server is a `<close>` value with the fields `name`, `directory` and `url` (of the leader), and two methods: `pids`
 -- returns its processes, and `check` raises an error if a process has ended or an election has taken place.
 local cluster = require "kvserver.cluster"
-local files = require "kvserver.files"
+local files = require "kvserver.base.files"
 local fill = require "scenarios.bench.fill"
 local json = require "kvserver.json"
 local process = require "kvserver.process"

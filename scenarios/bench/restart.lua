@@ -1,6 +1,6 @@
 --- Compares the restart after kill -9, and the peak memory, of one node and of Redis, with 1,000,000 and with
 -- 10,000,000 keys. Each server is filled once. Only one of them runs at a time.
-local files = require "kvserver.files"
+local files = require "kvserver.base.files"
 local fill = require "scenarios.bench.fill"
 local peers = require "scenarios.bench.peers"
 local results = require "scenarios.bench.results"

@@ -1,11 +1,11 @@
 --- Runs the benchmarks, and prints one table. The exit code is 1 if a run is broken. See spec/BENCHMARKS.md.
 --
 --     build/kvserver --script scenarios/bench/run.lua --only main --before ../old/build/kvserver
-local arguments = require "kvserver.arguments"
-local files = require "kvserver.files"
+local arguments = require "kvserver.base.arguments"
+local files = require "kvserver.base.files"
 local json = require "kvserver.json"
-local mistake = require "kvserver.mistake"
-local options = require "kvserver.options"
+local mistake = require "kvserver.base.mistake"
+local options = require "kvserver.node.options"
 local peers = require "scenarios.bench.peers"
 local process = require "kvserver.process"
 local results = require "scenarios.bench.results"

@@ -1,6 +1,6 @@
 --- Imports and exports 1,000,000 keys with kvctl, on three nodes with disks. Measures the time and the memory of kvctl,
 -- and checks that the keys come back byte for byte. A round would take minutes, so each figure is one measurement.
-local files = require "kvserver.files"
+local files = require "kvserver.base.files"
 local fill = require "scenarios.bench.fill"
 local peers = require "scenarios.bench.peers"
 local process = require "kvserver.process"

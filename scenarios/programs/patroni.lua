@@ -4,7 +4,7 @@
 --     kvserver --script scenarios/programs/patroni.lua     needs Debian's patroni and postgresql; takes two minutes
 local check = require "kvserver.check"
 local clusters = require "kvserver.cluster"
-local files = require "kvserver.files"
+local files = require "kvserver.base.files"
 local kv = require "kvserver.scenario"
 local process = require "kvserver.process"
 local uv = require "luv"

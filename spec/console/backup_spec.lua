@@ -1,8 +1,8 @@
 -- Tests the console command `backup`.
-local backups = require "kvserver.backup"
+local backups = require "kvserver.tools.backup"
 local console = require "spec.support.console"
 local directory = require "spec.support.directory"
-local link = require "kvserver.transfer.link"
+local link = require "kvserver.admin.transfer.link"
 local uv = require "luv"
 
 describe("the command backup", function()

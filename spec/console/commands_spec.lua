@@ -1,7 +1,7 @@
 -- Tests the examples, results and errors of the console commands in a cluster of three nodes.
-local admin = require "kvserver.admin"
-local admin_commands = require "kvserver.admin_commands"
-local config = require "kvserver.config"
+local admin = require "kvserver.admin.socket"
+local admin_commands = require "kvserver.admin.commands"
+local config = require "kvserver.node.config"
 local console = require "spec.support.console"
 local directory = require "spec.support.directory"
 local log = require "kvserver.log"

@@ -1,5 +1,5 @@
 -- Tests tab completion in the console, and the hint that shows the arguments of a command.
-local complete = require "kvserver.console.complete"
+local complete = require "kvserver.tools.console.complete"
 local console = require "spec.support.console"
 local directory = require "spec.support.directory"
 local uv = require "luv"

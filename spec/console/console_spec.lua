@@ -252,7 +252,7 @@ describe("kvserver --console", function()
   it("describes all its options with --help", function()
     local result <const> = console { "--help" }
     assert.equal(0, result.code)
-    for _, row in ipairs(require("kvserver.console.options").rows) do
+    for _, row in ipairs(require("kvserver.tools.console.options").rows) do
       assert.matches(row.flag .. " ", result.stdout, 1, true)
       assert.matches(row.help:match "^%S+ %S+", result.stdout, 1, true)
     end

@@ -2,9 +2,9 @@
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 local editline = require "kvserver.editline"
-local history = require "kvserver.console.history"
-local options = require "kvserver.console.options"
-local console_node = require "kvserver.console.node"
+local history = require "kvserver.tools.console.history"
+local options = require "kvserver.tools.console.options"
+local console_node = require "kvserver.tools.console.node"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
@@ -100,7 +100,7 @@ describe("the history of the console", function()
     local dir <close> = directory.new()
     local path <const> = dir.path .. "/history"
     local source <const> = [[
-      local history, task = require "kvserver.console.history", require "kvserver.task"
+      local history, task = require "kvserver.tools.console.history", require "kvserver.task"
       local wait_until = task.wait_until -- a console stops waiting for the file after a second, which a stall can last
       function task.wait_until(condition) return wait_until(condition, 60000) end
       for i = 1, 200 do history.open(%q):add(("%s %%d"):format(i)) end]]

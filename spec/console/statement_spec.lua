@@ -1,4 +1,4 @@
-local statement = require "kvserver.console.statement"
+local statement = require "kvserver.base.statement"
 
 local environment <const> = setmetatable({ kv = { get = print } }, { __index = _G })
 
@@ -76,7 +76,7 @@ end)
 
 describe("the words help, exit and quit", function()
   it("mean the commands of the console, unless they are variables", function()
-    local synonym <const> = require("kvserver.console.backslash").synonym
+    local synonym <const> = require("kvserver.tools.console.backslash").synonym
     local session <const> = { environment = { help = print } }
     assert.same({ "\\help ", "\\help kv.put", "\\q", "\\q" }, {
       synonym(session, "help"), synonym(session, " help kv.put"), synonym(session, "exit;"), synonym(session, "quit()"),

@@ -1,9 +1,9 @@
 -- Tests how the formats of imports read files as people save them, and that they read back what exports write.
-local arguments = require "kvserver.arguments"
-local formats = require "kvserver.transfer.formats"
+local arguments = require "kvserver.base.arguments"
+local formats = require "kvserver.admin.transfer.formats"
 local process = require "kvserver.process"
-local source = require "kvserver.transfer.source"
-local spool = require "kvserver.transfer.spool"
+local source = require "kvserver.admin.transfer.source"
+local spool = require "kvserver.admin.transfer.spool"
 
 local BOM <const> = "\xEF\xBB\xBF"
 

@@ -2,7 +2,7 @@
 local child = require "spec.support.child"
 local cluster = require "kvserver.cluster"
 local completion = require "lua.install.completion"
-local ctl = require "kvserver.ctl"
+local ctl = require "kvserver.tools.ctl"
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local manual = require "lua.install.manual"
@@ -10,7 +10,7 @@ local process = require "kvserver.process"
 local server = require "kvserver.server"
 local terminal = require "spec.support.terminal"
 local uv = require "luv"
-local verbs = require "kvserver.ctl.verbs"
+local verbs = require "kvserver.tools.ctl.verbs"
 
 local KVCTL <const> = process.self():match "^.*/" .. "kvctl"
 local TIMEOUT_MS <const> = 120000

@@ -1,13 +1,13 @@
 -- Tests the admin commands `import` and `export` on clusters in this process, in virtual time.
-local arguments = require "kvserver.arguments"
+local arguments = require "kvserver.base.arguments"
 local client = require "kvserver.client"
 local directory = require "spec.support.directory"
-local export = require "kvserver.transfer.export"
-local import = require "kvserver.transfer.import"
-local link = require "kvserver.transfer.link"
+local export = require "kvserver.admin.transfer.export"
+local import = require "kvserver.admin.transfer.import"
+local link = require "kvserver.admin.transfer.link"
 local nodes = require "spec.support.nodes"
-local remote = require "kvserver.console.remote"
-local spool = require "kvserver.transfer.spool"
+local remote = require "kvserver.tools.console.remote"
+local spool = require "kvserver.admin.transfer.spool"
 local task = require "kvserver.task"
 
 local RETRY_MS <const> = 600000

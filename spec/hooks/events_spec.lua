@@ -1,5 +1,5 @@
--- Tests which events follow from the states of a node (lua/kvserver/hooks/events.lua).
-local events = require "kvserver.hooks.events"
+-- Tests which events follow from the states of a node (lua/kvserver/node/hooks/events.lua).
+local events = require "kvserver.node.hooks.events"
 
 describe("the events of a node", function()
   local seen

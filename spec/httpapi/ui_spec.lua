@@ -1,6 +1,6 @@
 --- Tests how a node serves the files of the web page (GET /ui/).
 local directory = require "spec.support.directory"
-local files = require "kvserver.files"
+local files = require "kvserver.base.files"
 local http = require "spec.support.http"
 local ui = require "kvserver.ui"
 

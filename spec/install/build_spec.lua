@@ -1,6 +1,6 @@
 -- Tests the Makefile in a directory whose only source file has a warning.
 local directory = require "spec.support.directory"
-local files = require "kvserver.files"
+local files = require "kvserver.base.files"
 local process = require "kvserver.process"
 
 local function project()

@@ -4,7 +4,7 @@
 local child = require "spec.support.child"
 local completion = require "lua.install.completion"
 local directory = require "spec.support.directory"
-local options = require "kvserver.options"
+local options = require "kvserver.node.options"
 local process = require "kvserver.process"
 
 local ASK <const> = [[
@@ -108,7 +108,7 @@ describe("completion", function()
 
   it("offers the console's own options after --console, and directories as the target", function()
     local own <const> = {}
-    for i, row in ipairs(require("kvserver.console.options").rows) do own[i] = row.flag end
+    for i, row in ipairs(require("kvserver.tools.console.options").rows) do own[i] = row.flag end
     table.sort(own)
     assert.same(own, complete { "--console", "-" })
     assert.same({ "--keep-going" }, complete { "--console", "data", "--k" })

@@ -2,7 +2,7 @@
 
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
-local files = require "kvserver.files"
+local files = require "kvserver.base.files"
 local process = require "kvserver.process"
 local version = require "kvserver.version"
 

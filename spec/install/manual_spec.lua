@@ -1,10 +1,10 @@
 -- Tests the text of the manual page kvserver(1).
 
-local admin_commands = require "kvserver.admin_commands"
+local admin_commands = require "kvserver.admin.commands"
 local child = require "spec.support.child"
-local config_file = require "kvserver.config_file"
+local config_file = require "kvserver.node.config_file"
 local manual = require "lua.install.manual"
-local options = require "kvserver.options"
+local options = require "kvserver.node.options"
 local version = require "kvserver.version"
 
 local MACROS <const> = { B = true, BI = true, BR = true, I = true, PP = true, RI = true, SH = true, TH = true,
@@ -43,10 +43,10 @@ describe("the manual", function()
 
   it("describes the console's options and backslash commands", function()
     local text <const> = read(section "CONSOLE" .. "\n")
-    for _, row in ipairs(require("kvserver.console.options").rows) do
+    for _, row in ipairs(require("kvserver.tools.console.options").rows) do
       assert.matches("\n" .. row.flag .. (row.argument and "  " .. row.argument or "") .. "\n", text, 1, true)
     end
-    for _, row in ipairs(require("kvserver.console.backslash").rows) do
+    for _, row in ipairs(require("kvserver.tools.console.backslash").rows) do
       assert.matches("\n" .. row.name, text, 1, true)
     end
   end)

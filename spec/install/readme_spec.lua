@@ -1,7 +1,7 @@
 -- Checks lua/install/README.md and the files that it describes, as far as this needs no other programs. The targets
 -- test-package, test-kubernetes and test-alerts of the Makefile run the remaining commands of the page.
 local child = require "spec.support.child"
-local config_file = require "kvserver.config_file"
+local config_file = require "kvserver.node.config_file"
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local http = require "spec.support.http"

@@ -1,5 +1,5 @@
 -- Solves the tasks in the laboratory's lessons. The specs send the same commands as a reader who uses the page.
-local laboratory = require "kvserver.lab"
+local laboratory = require "kvserver.scenario.lab"
 local saved_scenario = require "spec.support.saved_scenario"
 
 local RUN_MS <const> = 20

@@ -1,6 +1,6 @@
 -- Tests sessions of the laboratory, without a browser: moving in time, manual actions, and saved scenarios.
 local saved_scenario = require "spec.support.saved_scenario"
-local session = require "kvserver.lab.session"
+local session = require "kvserver.scenario.lab.session"
 local sim = require "kvserver.sim"
 local task = require "kvserver.task"
 
@@ -54,7 +54,7 @@ describe("a session of the laboratory", function()
   end)
 
   it("has a preview that does not solve the task of a lesson", function()
-    local one <close> = assert(session.open(require("kvserver.lab").lesson "election"))
+    local one <close> = assert(session.open(require("kvserver.scenario.lab").lesson "election"))
     assert.is_true(one:preview())
     assert.equal(0, one.cluster.world.inner:stats().elections)
     one:step()

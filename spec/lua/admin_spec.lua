@@ -1,5 +1,5 @@
 -- Tests the admin socket: its requests and responses, its limits, and its socket file.
-local admin = require "kvserver.admin"
+local admin = require "kvserver.admin.socket"
 local admin_client = require "kvserver.admin_client"
 local child = require "spec.support.child"
 local client = require "kvserver.client"
@@ -13,7 +13,7 @@ local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
 local TIMEOUT_MS <const> = 10000
-local CONNECTIONS_MAX <const> = 64 -- maximum number of connections, as in lua/kvserver/admin.lua
+local CONNECTIONS_MAX <const> = 64 -- maximum number of connections, as in lua/kvserver/admin/socket.lua
 
 -- Starts a node in this process, opens an admin socket in a new directory, and connects a client to the socket.
 local function world(options, send_timeout_ms)

@@ -1,5 +1,5 @@
 local child = require "spec.support.child"
-local options = require "kvserver.options"
+local options = require "kvserver.node.options"
 local version = require "kvserver.version"
 
 describe("kvserver --help and --version", function()

@@ -1,9 +1,9 @@
 -- Tests configuration files: their options, their per-node sections, and the error messages for invalid files.
 
 local child = require "spec.support.child"
-local config = require "kvserver.config"
-local config_file = require "kvserver.config_file"
-local options = require "kvserver.options"
+local config = require "kvserver.node.config"
+local config_file = require "kvserver.node.config_file"
+local options = require "kvserver.node.options"
 
 -- Loads a configuration file with this text. Returns its options, or nil and the error message. In the message,
 -- the path of the file is replaced by "F".

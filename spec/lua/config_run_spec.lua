@@ -1,6 +1,6 @@
 -- Tests the Lua code in configuration files. This code can use only some of the standard functions.
 
-local config_file = require "kvserver.config_file"
+local config_file = require "kvserver.node.config_file"
 
 local UNKNOWN <const> = ": unknown name; expected a local name, or a basic function of Lua"
 local ENDLESS <const> = "expected the file to finish within 10000000 Lua instructions"

@@ -1,6 +1,6 @@
 -- Tests config_file.lines, which finds the line of each key in a configuration file. Error messages show these lines.
 
-local config_file = require "kvserver.config_file"
+local config_file = require "kvserver.node.config_file"
 
 describe("the line numbers of keys in a configuration file", function()
   local cases <const> = {
@@ -42,7 +42,7 @@ describe("the line numbers of keys in a configuration file", function()
   end)
 
   it("are found in large source files without an error", function()
-    for _, name in ipairs { "spec/lua/config_source_spec.lua", "lua/kvserver/options.lua", "spec/mutants/list.lua" } do
+    for _, name in ipairs { "spec/lua/config_source_spec.lua", "lua/kvserver/node/options.lua", "spec/mutants/list.lua" } do
       local file <close> = assert(io.open(name))
       config_file.lines(file:read "a")
     end

@@ -1,4 +1,4 @@
-local config = require "kvserver.config"
+local config = require "kvserver.node.config"
 
 describe("config.complete", function()
   it("uses the defaults for missing options", function()

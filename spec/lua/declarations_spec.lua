@@ -1,22 +1,22 @@
 -- These specs are generated from the declarations of all functions, commands and command lines. They give each of them
 -- unknown names, misspelled names and surplus arguments, and check that each declared name is used.
 local admin_client = require "kvserver.admin_client"
-local admin_commands = require "kvserver.admin_commands"
-local arguments = require "kvserver.arguments"
-local cli = require "kvserver.cli"
+local admin_commands = require "kvserver.admin.commands"
+local arguments = require "kvserver.base.arguments"
+local cli = require "kvserver.tools.cli"
 local client = require "kvserver.client"
-local client_signatures = require "kvserver.client_signatures"
-local commands = require "kvserver.console.commands"
-local config = require "kvserver.config"
+local client_signatures = require "kvserver.client.signatures"
+local commands = require "kvserver.tools.console.commands"
+local config = require "kvserver.node.config"
 local console = require "spec.support.console"
-local files = require "kvserver.files"
+local files = require "kvserver.base.files"
 local httpclient = require "kvserver.httpclient"
 local json = require "kvserver.json"
 local kv = require "kvserver.scenario"
-local options = require "kvserver.options"
+local options = require "kvserver.node.options"
 local process = require "kvserver.process"
 local server = require "kvserver.server"
-local signature = require "kvserver.signature"
+local signature = require "kvserver.base.signature"
 local sim = require "kvserver.sim"
 
 local UNKNOWN <const> = "xyzzy_plugh"
@@ -246,7 +246,7 @@ end)
 
 describe("each command line", function()
   local TABLES <const> = {
-    options.rows, require("kvserver.console.options").rows, require("kvserver.scenario.runner").options,
+    options.rows, require("kvserver.tools.console.options").rows, require("kvserver.scenario.run.runner").options,
   }
 
   it("refuses unknown options, and suggests the right name for misspelled ones", function()

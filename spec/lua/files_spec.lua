@@ -1,5 +1,5 @@
 local directory = require "spec.support.directory"
-local files = require "kvserver.files"
+local files = require "kvserver.base.files"
 local uv = require "luv"
 
 describe("files", function()

@@ -1,6 +1,6 @@
 -- Tests when a node with --join asks to be added. The node and the member are fakes.
 local httpserver = require "kvserver.httpserver"
-local join = require "kvserver.join"
+local join = require "kvserver.node.join"
 local task = require "kvserver.task"
 
 local LEADER <const> = { number = "01", role = "voter" }

@@ -1,14 +1,14 @@
 -- Tests how the program reacts to the input of users: mistakes, environment variables, endpoints and cut listings.
 local child = require "spec.support.child"
-local cli = require "kvserver.cli"
+local cli = require "kvserver.tools.cli"
 local client = require "kvserver.client"
-local config = require "kvserver.config"
+local config = require "kvserver.node.config"
 local console = require "spec.support.console"
-local endpoint = require "kvserver.endpoint"
+local endpoint = require "kvserver.base.endpoint"
 local environment = require "kvserver.environment"
 local json = require "kvserver.json"
 local kv = require "kvserver.scenario"
-local render = require "kvserver.console.render"
+local render = require "kvserver.tools.console.render"
 local uv = require "luv"
 
 local SCENARIO <const> = "require('kvserver.scenario').scenario('t', { nodes = 1 }, function(c) %s end)"

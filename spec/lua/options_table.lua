@@ -1,8 +1,8 @@
---- Generates the table of options in lua/README.md from kvserver.options, for `make reference`.
+--- Generates the table of options in lua/README.md from kvserver.node.options, for `make reference`.
 --
 --     local options_table = require "spec.lua.options_table"
 --     file:write(options_table.fill_in(document))
-local options = require "kvserver.options"
+local options = require "kvserver.node.options"
 
 local M = {}
 

@@ -1,6 +1,6 @@
 -- Runs the examples of lua/README.md, and checks that its table of options matches the program's options.
 local child = require "spec.support.child"
-local config_file = require "kvserver.config_file"
+local config_file = require "kvserver.node.config_file"
 local examples = require "spec.support.examples"
 local options_table = require "spec.lua.options_table"
 

@@ -26,6 +26,16 @@ describe("--script-memory-bytes", function()
 end)
 
 describe("the former Lua modules", function()
+  it("are the same tables as the modules with the current names", function()
+    local result <const> = child.run_script [[
+      for former, current in pairs(require("kvserver.base.released").modules) do
+        assert(require(former) == require(current), former)
+      end
+      print(type(require("kvserver.scenario.nemesis")), require("kvserver.options").by_key.data.flag)
+    ]]
+    assert.same({ "table\t--data\n", "" }, { result.stdout, result.stderr })
+  end)
+
   it("are part of the program", function()
     local result <const> = child.run_script [[
       package.cpath = ""

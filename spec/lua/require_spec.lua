@@ -1,8 +1,8 @@
 -- Tests that `require` finds the modules beside a script.
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
-local files = require "kvserver.files"
-local script_file = require "kvserver.script_file"
+local files = require "kvserver.base.files"
+local script_file = require "kvserver.base.script_file"
 local uv = require "luv"
 
 local function project()

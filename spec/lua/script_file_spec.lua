@@ -1,8 +1,8 @@
 -- Tests that all Lua code of users can be saved as editors save it.
 local child = require "spec.support.child"
-local config_file = require "kvserver.config_file"
+local config_file = require "kvserver.node.config_file"
 local directory = require "spec.support.directory"
-local script_file = require "kvserver.script_file"
+local script_file = require "kvserver.base.script_file"
 
 local MARK <const> = "\xEF\xBB\xBF"
 local CODE <const> = "#!/usr/bin/kvserver\n-- a comment\nreturn { data = [[\na\nb]] }\n"

@@ -25,7 +25,7 @@ describe("kvserver", function()
     local result <const> = child.run_script [[
       local log = require "kvserver.log"
       LOGS_AT_EXIT = setmetatable({}, { __gc = function() log.write("warn", "loop", "slow_turn") end })
-      require("kvserver.cli").main("kvserver", "--listen", "127.0.0.1:0", "--data", "/dev/null/data")]]
+      require("kvserver.tools.cli").main("kvserver", "--listen", "127.0.0.1:0", "--data", "/dev/null/data")]]
     assert.is_true(result.code ~= 0)
     assert.matches("^kvserver: /dev/null/data[^\n]*\n$", result.stderr)
   end)
@@ -93,7 +93,7 @@ describe("kvserver", function()
         io.stdout:write("blocked\n"):flush()
         while true do require("luv").sleep(1000) end
       end
-      require("kvserver.cli").main("kvserver", "--listen", "127.0.0.1:0", "--memory")]]
+      require("kvserver.tools.cli").main("kvserver", "--listen", "127.0.0.1:0", "--memory")]]
     node:wait_line("blocked\n", 20000)
     node:kill "sigterm"
     local result <const> = assert(node:wait(20000))

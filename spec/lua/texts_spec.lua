@@ -1,5 +1,5 @@
 local history = require "kvserver.scenario.history"
-local texts = require "kvserver.texts"
+local texts = require "kvserver.base.texts"
 local types = require "kvserver.types"
 
 describe("printable text", function()

@@ -8,12 +8,12 @@
 --
 -- Prints a table. The exit code is 1 if a bug was not found as expected, or if the unchanged source failed a test.
 local directory = require "spec.support.directory"
-local arguments = require "kvserver.arguments"
+local arguments = require "kvserver.base.arguments"
 local child = require "spec.support.child"
 local detectors = require "spec.mutants.detectors"
 local edits = require "spec.mutants.edits"
 local mutants = require "spec.mutants.list"
-local options_table = require "kvserver.options"
+local options_table = require "kvserver.node.options"
 local process = require "kvserver.process"
 local scenarios = require "spec.mutants.scenarios"
 local syncs = require "spec.mutants.syncs"

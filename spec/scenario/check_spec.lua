@@ -1,6 +1,6 @@
 -- Tests the checks of kvserver.check, applied to handwritten histories.
 local check = require "kvserver.check"
-local execution = require "kvserver.scenario.execution"
+local execution = require "kvserver.scenario.run.execution"
 
 -- Returns an operation, with times in milliseconds. Its outcome is "ok" unless `fields` overrides the outcome.
 local function op(client, kind, key, called, returned, fields)

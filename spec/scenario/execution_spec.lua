@@ -1,7 +1,7 @@
 -- Tests one run of a scenario: its verdict, the conditions that must hold during the run, and the cleanup.
 local check = require "kvserver.check"
 local kv = require "kvserver.scenario"
-local execution = require "kvserver.scenario.execution"
+local execution = require "kvserver.scenario.run.execution"
 
 local function run(f, options, how)
   local settings = { world = "sim", seed = 1 }

@@ -1,6 +1,6 @@
 -- Tests c:fault with the clients of a scenario, in virtual time.
 local check = require "kvserver.check"
-local execution = require "kvserver.scenario.execution"
+local execution = require "kvserver.scenario.run.execution"
 local kv = require "kvserver.scenario"
 
 local function try(f, options)

@@ -1,6 +1,6 @@
 -- Tests the user's own operations in c:load.
 local check = require "kvserver.check"
-local execution = require "kvserver.scenario.execution"
+local execution = require "kvserver.scenario.run.execution"
 local kv = require "kvserver.scenario"
 
 local function run(f, seed)

@@ -1,6 +1,6 @@
 -- Tests the nemesis, which injects random faults into a cluster, and undoes all of them when it stops.
 local check = require "kvserver.check"
-local execution = require "kvserver.scenario.execution"
+local execution = require "kvserver.scenario.run.execution"
 local kv = require "kvserver.scenario"
 
 local function run(seed, nodes, f)

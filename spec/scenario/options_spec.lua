@@ -1,5 +1,5 @@
 -- Tests that the options of nodes take effect in a scenario, and that a simulated node has HTTP and a log.
-local execution = require "kvserver.scenario.execution"
+local execution = require "kvserver.scenario.run.execution"
 local json = require "kvserver.json"
 local kv = require "kvserver.scenario"
 local worlds = require "kvserver.world"

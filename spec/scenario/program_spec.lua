@@ -2,7 +2,7 @@
 local check = require "kvserver.check"
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
-local execution = require "kvserver.scenario.execution"
+local execution = require "kvserver.scenario.run.execution"
 local is_alive = require "spec.support.is_alive"
 local json = require "kvserver.json"
 local kv = require "kvserver.scenario"

@@ -17,9 +17,9 @@ local END <const> = "<!-- The generated list of verbs ends here. -->\n"
 
 -- The files that contain verbs, in the order of the reference.
 local FILES <const> = {
-  "scenario.lua", "scenario/cluster.lua", "scenario/node.lua", "scenario/net.lua",
-  "scenario/client.lua", "scenario/program.lua", "scenario/fault.lua", "scenario/load.lua",
-  "scenario/nemesis.lua", "check.lua", "observer.lua",
+  "scenario.lua", "scenario/verbs/cluster.lua", "scenario/verbs/node.lua", "scenario/verbs/net.lua",
+  "scenario/verbs/client.lua", "scenario/program.lua", "scenario/verbs/fault.lua", "scenario/verbs/load.lua",
+  "scenario/verbs/nemesis.lua", "check.lua", "observer.lua",
 }
 
 -- GROUPS lists the sections of the reference in order. RULES has name patterns for each section. A verb belongs to the

@@ -10,7 +10,7 @@ kv.scenario("it fails (1+1)", { nodes = 1 }, function() assert.equal(3, 1 + 1) e
 kv.scenario("it needs two clusters", { nodes = 1, needs = { "swap_disk" } }, function() end)
 kv.scenario("it runs only in child", { nodes = 1, worlds = { "child" } }, function() end)
 kv.scenario("it is undecided", { nodes = 1 }, function()
-  require("kvserver.scenario.execution").undecided "no result"
+  require("kvserver.scenario.run.execution").undecided "no result"
 end)
 ]]
 

@@ -1,7 +1,7 @@
 -- Tests the sandbox, which replaces global functions, so that scripts in a simulated world are deterministic.
 local process = require "kvserver.process"
-local sandbox = require "kvserver.scenario.sandbox"
-local execution = require "kvserver.scenario.execution"
+local sandbox = require "kvserver.scenario.run.sandbox"
+local execution = require "kvserver.scenario.run.execution"
 
 local now_ms = 0
 
@@ -309,7 +309,7 @@ end)
 
 -- Prints values that would differ between runs without the sandbox: iteration order, addresses, time, random numbers.
 local PROGRAM <const> = [[
-local sandbox = require "kvserver.scenario.sandbox"
+local sandbox = require "kvserver.scenario.run.sandbox"
 sandbox.enter { seed = 3, now_ms = function() return 1234 end }
 local set = {}
 for i = 1, 100 do

@@ -1,12 +1,12 @@
 -- Tests the option --shrink and its parts: plans, the comparison of failures, the search, and shrunk.lua.
-local candidate = require "kvserver.scenario.shrink.candidate"
+local candidate = require "kvserver.scenario.run.shrink.candidate"
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
-local execution = require "kvserver.scenario.execution"
+local execution = require "kvserver.scenario.run.execution"
 local kv = require "kvserver.scenario"
-local plans = require "kvserver.scenario.plan"
+local plans = require "kvserver.scenario.verbs.plan"
 local process = require "kvserver.process"
-local searches = require "kvserver.scenario.shrink.search"
+local searches = require "kvserver.scenario.run.shrink.search"
 local task = require "kvserver.task"
 local uv = require "luv"
 

@@ -1,10 +1,10 @@
 -- Tests how raw HTTP requests become operations of the history. The requests go to simulated nodes.
 local check = require "kvserver.check"
-local execution = require "kvserver.scenario.execution"
+local execution = require "kvserver.scenario.run.execution"
 local histories = require "kvserver.scenario.history"
 local json = require "kvserver.json"
 local kv = require "kvserver.scenario"
-local traffic = require "kvserver.scenario.traffic"
+local traffic = require "kvserver.scenario.history.traffic"
 local types = require "kvserver.types"
 
 local Program = {}

@@ -1,11 +1,11 @@
 -- Tests what a failed run says about the place and the cause of its failure, and what it records.
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
-local execution = require "kvserver.scenario.execution"
+local execution = require "kvserver.scenario.run.execution"
 local json = require "kvserver.json"
 local kv = require "kvserver.scenario"
-local report = require "kvserver.scenario.report"
-local verdict = require "kvserver.scenario.verdict"
+local report = require "kvserver.scenario.run.report"
+local verdict = require "kvserver.scenario.run.verdict"
 
 local function decode_lines(text)
   local list <const> = {}

@@ -1,6 +1,6 @@
 -- Tests the results and timeout messages of the functions that wait for nodes. The specs use the simulated world.
 local kv = require "kvserver.scenario"
-local execution = require "kvserver.scenario.execution"
+local execution = require "kvserver.scenario.run.execution"
 
 local function run(f, options)
   local result = execution.run("a scenario", options or {}, f, { world = "sim", seed = 1 })

@@ -2,7 +2,7 @@
 local datadir = require "kvserver.datadir"
 local directory = require "spec.support.directory"
 local http = require "spec.support.http"
-local inspect = require "kvserver.inspect"
+local inspect = require "kvserver.tools.inspect"
 local json = require "kvserver.json"
 local server = require "kvserver.server"
 local task = require "kvserver.task"

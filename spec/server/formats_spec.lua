@@ -4,7 +4,7 @@ local cluster = require "kvserver.cluster"
 local datadir = require "kvserver.datadir"
 local directory = require "spec.support.directory"
 local http = require "spec.support.http"
-local inspect = require "kvserver.inspect"
+local inspect = require "kvserver.tools.inspect"
 local json = require "kvserver.json"
 local process = require "kvserver.process"
 

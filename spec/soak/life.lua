@@ -3,7 +3,7 @@
 --     local summary, why = life.run { seconds = 1800, megabytes = 1000, say = print }
 local clients = require "spec.soak.clients"
 local directory = require "spec.support.directory"
-local files = require "kvserver.files"
+local files = require "kvserver.base.files"
 local nodes = require "spec.soak.nodes"
 local steps = require "spec.soak.steps"
 local task = require "kvserver.task"

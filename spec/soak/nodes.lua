@@ -5,7 +5,7 @@
 --     cluster:found()
 --     cluster:connect():write("PUT", "/kv/greeting", '{"value":"hello"}')
 local errors = require "kvserver.errors"
-local files = require "kvserver.files"
+local files = require "kvserver.base.files"
 local json = require "kvserver.json"
 local processes = require "kvserver.cluster"
 local sizing = require "spec.soak.sizing"

@@ -1,7 +1,7 @@
 --- Runs scripts, commands and nodes in separate kvserver processes.
 --
 --     local result = child.run_script("os.exit(7)")  --> {code = 7, signal = 0, stdout = "", stderr = ""}
-local files = require "kvserver.files"
+local files = require "kvserver.base.files"
 local process = require "kvserver.process"
 
 local M = {}

@@ -4,12 +4,12 @@
 --     local c <close> = w:console { rw = true }
 --     assert.equal("1", c:run "kv.put('a', '1') return kv.get 'a'")
 --     assert.matches("kv.get: argument 1", c:fail "kv.get()")
-local admin = require "kvserver.admin"
-local commands = require "kvserver.console.commands"
-local console_node = require "kvserver.console.node"
+local admin = require "kvserver.admin.socket"
+local commands = require "kvserver.tools.console.commands"
+local console_node = require "kvserver.tools.console.node"
 local directory = require "spec.support.directory"
 local server = require "kvserver.server"
-local statement = require "kvserver.console.statement"
+local statement = require "kvserver.base.statement"
 
 local M = {}
 
@@ -50,7 +50,7 @@ Console.__close = Console.close
 
 --- Attaches a console to the admin socket at this path.
 -- @tparam[opt] table settings `rw`: true allows statements that write
--- @return the console, a `<close>` value with `printed` (a list of texts) and `node` (see kvserver.console.node)
+-- @return the console, a `<close>` value with `printed` (a list of texts) and `node` (see kvserver.tools.console.node)
 function M.attach(path, settings)
   local self <const> = setmetatable({ rw = settings and settings.rw, printed = {}, shown = {}, waited_ms = 0,
     cuts = {}, style = { format = "json" } }, Console)
@@ -64,7 +64,7 @@ World.__index = World
 
 --- Starts a node in this process, with an admin socket.
 -- @tparam[opt] table options options for the node (see kvserver.server)
--- @tparam[opt] table socket_options options for the admin socket (see kvserver.admin)
+-- @tparam[opt] table socket_options options for the admin socket (see kvserver.admin.socket)
 -- @return a `<close>` value with `node`, `socket`, `path` (of the socket) and `console()`
 function M.world(options, socket_options)
   local all <const> = { listen = "127.0.0.1:0" }

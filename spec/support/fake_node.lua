@@ -2,7 +2,7 @@
 --
 --     local node <close> = fake_node.listen(function(session, request) session:answer(7) end)
 --     console_node.attach(node.path)
-local admin_commands = require "kvserver.admin_commands"
+local admin_commands = require "kvserver.admin.commands"
 local directory = require "spec.support.directory"
 local json = require "kvserver.json"
 local unixsocket = require "kvserver.unixsocket"

@@ -1,13 +1,13 @@
 --- Runs the text of a saved scenario as `--script` does.
 --
 --     local result <const> = saved_scenario.run(text)
-local execution = require "kvserver.scenario.execution"
+local execution = require "kvserver.scenario.run.execution"
 local scenario = require "kvserver.scenario"
 
 local M = {}
 
 --- Runs the last scenario that `text` defines.
--- @treturn table the result of `run` in kvserver.scenario.execution; the caller must destroy its cluster
+-- @treturn table the result of `run` in kvserver.scenario.run.execution; the caller must destroy its cluster
 function M.run(text)
   local before <const> = scenario.list
   scenario.list = {}

@@ -1,6 +1,6 @@
 -- Tests which faults `kvserver --test` chooses, and how it writes them.
-local plan = require "kvserver.test.plan"
-local specs = require "kvserver.test.spec"
+local plan = require "kvserver.scenario.test.plan"
+local specs = require "kvserver.scenario.test.spec"
 
 local function trials_of(requests)
   for i, request in ipairs(requests) do

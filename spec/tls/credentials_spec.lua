@@ -154,7 +154,7 @@ describe("a company's certificates", function()
   end)
 end)
 
-describe("kvserver.certificates", function()
+describe("kvserver.node.certificates", function()
   it("retries a failed reload without a change of the files, and logs the failure once", function()
     local time <close> = virtual_time.start()
     local log <const> = require "kvserver.log"
@@ -174,7 +174,7 @@ describe("kvserver.certificates", function()
       if uv.hrtime() >= valid_ns then return true end
       return nil, "invalid", "not yet valid"
     end
-    require("kvserver.certificates").watch({ reload_tls = reload_tls }, { tls_cert = "cert.pem" })
+    require("kvserver.node.certificates").watch({ reload_tls = reload_tls }, { tls_cert = "cert.pem" })
     on_change()
     assert.is_true(read:wait(70000))
     assert.same({ "certificates_not_read", "certificates_read" }, events)

@@ -11,12 +11,12 @@
 --      and all nodes must have the same state.
 --
 -- Most rounds have small segments and frequent snapshots. In some rounds, one node is down for a while. With `lossy`,
--- most kills are also power cuts: kvserver.power_cut undoes changes that were not synced.
+-- most kills are also power cuts: kvserver.world.power_cut undoes changes that were not synced.
 local clients = require "spec.torture.clients"
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
 local linear = require "kvserver.linear"
-local power_cut = require "kvserver.power_cut"
+local power_cut = require "kvserver.world.power_cut"
 local task = require "kvserver.task"
 
 local M = {}

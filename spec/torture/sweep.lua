@@ -24,7 +24,7 @@
 --     too small.
 local client = require "kvserver.client"
 local directory = require "spec.support.directory"
-local power_cut = require "kvserver.power_cut"
+local power_cut = require "kvserver.world.power_cut"
 local process = require "kvserver.process"
 local task = require "kvserver.task"
 local uv = require "luv"

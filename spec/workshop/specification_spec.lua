@@ -3,8 +3,8 @@
 -- a row must occur in the files of that row.
 
 local directory = require "spec.support.directory"
-local files = require "kvserver.files"
-local options = require "kvserver.options"
+local files = require "kvserver.base.files"
+local options = require "kvserver.node.options"
 local uv = require "luv"
 
 -- The names of all tests in the original specification.

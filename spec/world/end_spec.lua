@@ -1,7 +1,7 @@
 -- Tests that worlds of real nodes remove their processes, files and file descriptors when they end.
 local child = require "spec.support.child"
 local client = require "kvserver.client"
-local files = require "kvserver.files"
+local files = require "kvserver.base.files"
 local is_alive = require "spec.support.is_alive"
 local task = require "kvserver.task"
 local uv = require "luv"

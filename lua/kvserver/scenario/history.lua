@@ -36,7 +36,7 @@
 -- The field `watches` of the history lists the watches that c:load has started. Each has `prefix`, `after` (the index
 -- after which the watch began) and `events`. The field `client_ids` is the set of the ids of c:client.
 local json = require "kvserver.json"
-local texts = require "kvserver.texts"
+local texts = require "kvserver.base.texts"
 
 local M = {}
 

@@ -1,17 +1,17 @@
 --- Real programs in a scenario. They reach the cluster through ports of the scenario, so their requests enter the
--- history, and can suffer faults (kvserver.scenario.fault). scenarios/TESTING.md is the guide.
-local failure = require "kvserver.scenario.failure"
-local fault = require "kvserver.scenario.fault"
-local mistake = require "kvserver.mistake"
+-- history, and can suffer faults (kvserver.scenario.verbs.fault). scenarios/TESTING.md is the guide.
+local failure = require "kvserver.world.failure"
+local fault = require "kvserver.scenario.verbs.fault"
+local mistake = require "kvserver.base.mistake"
 local outputs = require "kvserver.scenario.program.output"
 local ports = require "kvserver.scenario.program.ports"
 local processes = require "kvserver.scenario.program.processes"
 local relay = require "kvserver.scenario.program.relay"
-local signature = require "kvserver.signature"
-local texts = require "kvserver.texts"
-local traffic = require "kvserver.scenario.traffic"
+local signature = require "kvserver.base.signature"
+local texts = require "kvserver.base.texts"
+local traffic = require "kvserver.scenario.history.traffic"
 local uv = require "luv"
-local verbs = require "kvserver.scenario.verbs"
+local verbs = require "kvserver.scenario.verbs.signatures"
 
 local M = {}
 

@@ -2,9 +2,9 @@
 -- all worlds.
 local admin_client = require "kvserver.admin_client"
 local cluster = require "kvserver.cluster"
-local failure = require "kvserver.scenario.failure"
-local files = require "kvserver.files"
-local options = require "kvserver.options"
+local failure = require "kvserver.world.failure"
+local files = require "kvserver.base.files"
+local options = require "kvserver.node.options"
 local real = require "kvserver.world.real"
 local uv = require "luv"
 

@@ -1,6 +1,6 @@
 --- Stores the active network and disk faults of real nodes, and sends them to the nodes. When a node restarts, its
 -- faults are sent to it again. The faults of a link are applied by the sending node.
-local files = require "kvserver.files"
+local files = require "kvserver.base.files"
 
 local M = {}
 

@@ -1,8 +1,8 @@
 --- The world "inproc": all nodes run inside this process, with real sockets and files, so that a debugger can inspect
 -- them. kvserver.world lists the functions of all worlds.
-local failure = require "kvserver.scenario.failure"
+local failure = require "kvserver.world.failure"
 local log = require "kvserver.log"
-local options = require "kvserver.options"
+local options = require "kvserver.node.options"
 local real = require "kvserver.world.real"
 local server = require "kvserver.server"
 local task = require "kvserver.task"

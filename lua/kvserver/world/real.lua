@@ -9,12 +9,12 @@
 --   * send_fault(id, name, ...): sends a fault command
 --   * state, raft_log, transfer and close
 local cluster = require "kvserver.cluster"
-local config = require "kvserver.config"
-local failure = require "kvserver.scenario.failure"
+local config = require "kvserver.node.config"
+local failure = require "kvserver.world.failure"
 local faults = require "kvserver.world.faults"
-local files = require "kvserver.files"
+local files = require "kvserver.base.files"
 local json = require "kvserver.json"
-local options = require "kvserver.options"
+local options = require "kvserver.node.options"
 local recorder = require "kvserver.world.recorder"
 local requests = require "kvserver.world.requests"
 local sim = require "kvserver.sim"

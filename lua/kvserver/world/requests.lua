@@ -1,6 +1,6 @@
 --- Sends HTTP requests to the nodes of a world, without retries, and without following redirects.
 local client = require "kvserver.client"
-local failure = require "kvserver.scenario.failure"
+local failure = require "kvserver.world.failure"
 
 local M = {}
 

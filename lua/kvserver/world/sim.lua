@@ -2,9 +2,9 @@
 -- the functions of all worlds.
 local client = require "kvserver.client"
 local json = require "kvserver.json"
-local mistake = require "kvserver.mistake"
-local options = require "kvserver.options"
-local released = require "kvserver.released"
+local mistake = require "kvserver.base.mistake"
+local options = require "kvserver.node.options"
+local released = require "kvserver.base.released"
 local requests = require "kvserver.world.requests"
 local sim = require "kvserver.sim"
 local socket = require "kvserver.world.socket"

@@ -2,8 +2,8 @@
 --
 -- The main task runs the scenario. An error in any task, or a call of fail(), ends the main task at its next wait.
 -- With kv.cluster, the code outside the tasks gets this error instead.
-local failure = require "kvserver.scenario.failure"
-local mistake = require "kvserver.mistake"
+local failure = require "kvserver.world.failure"
+local mistake = require "kvserver.base.mistake"
 local task = require "kvserver.task"
 local uv = require "luv"
 

@@ -7,8 +7,8 @@
 -- The order of execution is deterministic: each task runs until it waits, and tasks run in the order in which they
 -- became ready. `wait` can also be called outside a task, or in another coroutine inside a task. In these cases, `wait`
 -- itself runs the other tasks and advances the clock.
-local failure = require "kvserver.scenario.failure"
-local mistake = require "kvserver.mistake"
+local failure = require "kvserver.world.failure"
+local mistake = require "kvserver.base.mistake"
 
 local M = {}
 

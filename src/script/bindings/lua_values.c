@@ -40,7 +40,7 @@ void lua_check_signature(lua_State *L, int arg, const char *name) {
   else
     lua_pushvalue(L, arg);
   lua_getglobal(L, "require");
-  lua_pushliteral(L, "kvserver.bindings");
+  lua_pushliteral(L, "kvserver.base.bindings");
   lua_call(L, 1, 1);
   lua_getfield(L, -1, "checkers");
   lua_getfield(L, -1, name);

@@ -19,7 +19,7 @@ void lua_set_hex(lua_State *L, const char *field, uint64_t number); /* stores `n
 /* Registers a userdata type with these methods and metamethods, unless it is registered already. */
 void lua_register_type(lua_State *L, const char *type, const luaL_Reg *methods);
 
-/* Raises an error unless the table of options at `arg` fits the signature `name` in lua/kvserver/bindings.lua. */
+/* Raises an error unless the table of options at `arg` fits the signature `name` in lua/kvserver/base/bindings.lua. */
 void lua_check_signature(lua_State *L, int arg, const char *name);
 
 /* Returns the integer at `arg`. Raises an error if it is negative. */

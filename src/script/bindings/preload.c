@@ -13,7 +13,7 @@
 /* The Lua modules that the build embeds in the program (lua_modules.S in the Makefile). The last row has a NULL
  * name. */
 struct embedded_lua_module {
-  const char *name; /* the argument of require, such as "kvserver.cli" */
+  const char *name; /* the argument of require, such as "kvserver.tools.cli" */
   const char *source;
   size_t bytes;
 };
@@ -71,7 +71,7 @@ static const struct embedded_lua_module *find_module(const char *name) {
   return NULL;
 }
 
-/* Pushes "<dir>/kvserver/cli.lua" for "kvserver.cli". */
+/* Pushes "<dir>/kvserver/tools/cli.lua" for "kvserver.tools.cli". */
 static const char *push_path(lua_State *L, const char *dir, const char *name) {
   lua_pushfstring(L, "%s/%s.lua", dir, luaL_gsub(L, name, ".", "/"));
   lua_remove(L, -2);

@@ -1,5 +1,5 @@
 /* Handles the signals of the process, and ends the process when its parent dies. SIGTERM is not handled here. While a
- * node is serving, lua/kvserver/serve.lua handles SIGTERM. At any other time, SIGTERM ends the process. */
+ * node is serving, lua/kvserver/tools/serve.lua handles SIGTERM. At any other time, SIGTERM ends the process. */
 #ifndef KV_SCRIPT_INTERRUPT_H
 #define KV_SCRIPT_INTERRUPT_H
 

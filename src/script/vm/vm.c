@@ -31,7 +31,7 @@ const char *script_error_text(lua_State *L, int index) {
 }
 
 void script_push_traceback(lua_State *L, lua_State *thread, int index, int level) {
-  if (lua_checkstack(thread, 1) && lua_getfield(L, LUA_REGISTRYINDEX, "kvserver.mistake") == LUA_TFUNCTION) {
+  if (lua_checkstack(thread, 1) && lua_getfield(L, LUA_REGISTRYINDEX, "kvserver.base.mistake") == LUA_TFUNCTION) {
     lua_pushvalue(L, index);
     lua_pushthread(thread);
     lua_xmove(thread, L, 1);
@@ -167,8 +167,8 @@ static void run_main(struct script_vm *vm, const char *text, char **argv) {
 }
 
 static int run(struct script_vm *vm, char **argv) {
-  static const char main_text[] = "return require('kvserver.cli').main(...)";
-  static const char finish_text[] = "return require('kvserver.cli').finish()";
+  static const char main_text[] = "return require('kvserver.tools.cli').main(...)";
+  static const char finish_text[] = "return require('kvserver.tools.cli').finish()";
   lua_pushcfunction(vm->L, boot);
   if (script_enter(vm->L, 0, 0) != LUA_OK) script_report(vm);
   if (!vm->failed) run_main(vm, main_text, argv);

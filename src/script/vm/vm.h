@@ -12,7 +12,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/* Runs the command line (main in lua/kvserver/cli.lua) as a task, closes everything and returns the exit code. Does not
+/* Runs the command line (main in lua/kvserver/tools/cli.lua) as a task, closes everything and returns the exit code. Does not
  * return if Lua calls os.exit. */
 int script_main(int argc, char **argv);
 
@@ -57,7 +57,7 @@ void script_report(struct script_vm *vm);
 const char *script_error_text(lua_State *L, int index);
 
 /* Leaves the text of the error at the absolute `index` on top of the stack, followed by the traceback of `thread` from
- * `level` on. A mistake of the user (lua/kvserver/mistake.lua) gets no traceback. */
+ * `level` on. A mistake of the user (lua/kvserver/base/mistake.lua) gets no traceback. */
 void script_push_traceback(lua_State *L, lua_State *thread, int index, int level);
 
 /* Ends the program after this turn. If this function is called several times, the first exit code is used. */

@@ -1,5 +1,5 @@
 --- The output of a program. It goes to the recording line by line, and to a file of the report as it is.
-local texts = require "kvserver.texts"
+local texts = require "kvserver.base.texts"
 
 local M = {}
 

@@ -5,8 +5,8 @@
 -- The supervisor adopts orphans, so it knows even a daemon that has left its session. The keeper gives the supervisor
 -- the environment and the pipes of the program. If this process dies, the kernel kills the keeper, and the supervisor
 -- then kills the rest.
-local files = require "kvserver.files"
-local mistake = require "kvserver.mistake"
+local files = require "kvserver.base.files"
+local mistake = require "kvserver.base.mistake"
 local process = require "kvserver.process"
 local program = require "kvserver.program"
 local task = require "kvserver.task"

@@ -1,4 +1,4 @@
---- Serves one connection of a program. Each request enters the history, passes the faults (kvserver.scenario.fault),
+--- Serves one connection of a program. Each request enters the history, passes the faults (kvserver.scenario.verbs.fault),
 -- and goes to the node. Addresses of nodes in the response become the addresses of their ports.
 local http = require "kvserver.http"
 local json = require "kvserver.json"
@@ -33,7 +33,7 @@ local function deliver(self, request, entry)
   return response, why
 end
 
--- Returns a request in the form that kvserver.scenario.fault takes, and its entry in the history.
+-- Returns a request in the form that kvserver.scenario.verbs.fault takes, and its entry in the history.
 local function begin(self, message)
   local sender <const> = self.sender
   sender.requests_count = sender.requests_count + 1
@@ -153,9 +153,9 @@ end
 -- @tparam table self
 -- @param self.world
 -- @param self.node the node to whose port the connection leads
--- @param self.sender the program (see `sender` in kvserver.scenario.fault)
+-- @param self.sender the program (see `sender` in kvserver.scenario.verbs.fault)
 -- @param self.ports a kvserver.scenario.program.ports
--- @param self.recorder a recorder of kvserver.scenario.traffic
+-- @param self.recorder a recorder of kvserver.scenario.history.traffic
 -- @param self.faults the faults of the cluster
 -- @param tcp the handle of the connection
 function M.start(self, tcp)

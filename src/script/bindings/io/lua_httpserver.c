@@ -1,5 +1,5 @@
 /* kvserver.httpserver: an HTTP server that lets a Lua program answer the requests. It serves web pages for the
- * user of this machine, such as the laboratory (lua/kvserver/lab.lua). Requests to nodes never enter Lua.
+ * user of this machine, such as the laboratory (lua/kvserver/scenario/lab.lua). Requests to nodes never enter Lua.
  *
  *   local httpserver = require "kvserver.httpserver"
  *   local server <close> = httpserver.open { port = 0 }    on 127.0.0.1; or nil, a status and a message

@@ -97,7 +97,7 @@ static void read_policies(lua_State *L, struct config *config) {
 
 void lua_node_config_read(lua_State *L, int table, struct config *config) {
   lua_getglobal(L, "require");
-  lua_pushliteral(L, "kvserver.config");
+  lua_pushliteral(L, "kvserver.node.config");
   lua_call(L, 1, 1);
   lua_getfield(L, -1, "node");
   lua_pushvalue(L, table);

@@ -1,5 +1,5 @@
 /* Reads the configuration of a node (types/config.h) from a Lua table. The keys are the command-line options with _
- * instead of -. lua/kvserver/config.lua checks the table and fills in the defaults. */
+ * instead of -. lua/kvserver/node/config.lua checks the table and fills in the defaults. */
 #ifndef KV_SCRIPT_LUA_NODE_CONFIG_H
 #define KV_SCRIPT_LUA_NODE_CONFIG_H
 

@@ -1,4 +1,4 @@
-/* kvserver.jsonreader: reads one JSON value from the middle of a text, for kvserver.transfer.json_stream. Unlike
+/* kvserver.jsonreader: reads one JSON value from the middle of a text, for kvserver.admin.transfer.json_stream. Unlike
  * lua-cjson, it keeps numbers exact, refuses duplicate fields and invalid UTF-8, and names the line of an error.
  *
  *   read(text, at) -> value, the position after the value, the number of line ends in the value

@@ -1,0 +1,230 @@
+--- CSV for imports and exports (RFC 4180), as spreadsheets save it:
+--
+--     key,value
+--     colour,red
+--     sum,'=1+1
+--
+-- The header names the columns, in any order and letter case, and shows the separator. An apostrophe keeps a formula
+-- text; an import removes it. Values that are not text are in a third column, value_base64.
+local config = require "kvserver.node.config"
+local json_formats = require "kvserver.admin.transfer.json_formats"
+local types = require "kvserver.types"
+
+local M = {}
+
+local find <const>, byte <const> = string.find, string.byte
+local has_any <const>, utf8_valid <const> = types.has_any, types.utf8_valid
+local QUOTE <const>, APOSTROPHE <const>, HASH <const>, SPACE <const>, TAB <const> = byte("\"'# \t", 1, -1)
+local SPECIAL_STARTS <const> = {} -- the first bytes of formulas and comments
+for _, first in ipairs { byte("=+-@'# \v\f", 1, -1) } do SPECIAL_STARTS[first] = true end
+local SEPARATORS <const> = { ",", ";", "\t", "|" }
+local TITLE_LINES_MAX <const> = 100
+local CELL_BYTES_MAX <const> = 32 << 20
+local NAMES <const> = {
+  key = "key", keys = "key", name = "name", variable = "name", value = "value", values = "value",
+  value_base64 = "value_base64", flags = "flags", ttl_ms = "ttl_ms", created = "history", modified = "history",
+}
+
+-- ---- formulas ----
+
+-- Returns whether a spreadsheet would run a text as a formula, once the apostrophes before it are gone. A number with a
+-- sign is harmless.
+local function is_formula(text)
+  return (find(text, "^'*%s*[=+%-@]") or find(text, "^'*[\t\r]")) and not find(text, "^'*[+-]?%d+%.?%d*$")
+end
+
+--- Puts an apostrophe before a text that a spreadsheet would run as a formula. A formula that already has apostrophes
+-- gets one more, so that an import can always remove one.
+-- @tparam string text
+-- @treturn string
+function M.as_text(text)
+  return is_formula(text) and "'" .. text or text
+end
+
+local function from_text(cell)
+  return byte(cell) == APOSTROPHE and is_formula(cell) and cell:sub(2) or cell
+end
+
+-- ---- reading ----
+
+local function trim(text)
+  local first <const> = find(text, "%S")
+  return first and text:match(".*%S", first) or ""
+end
+
+-- Reads a quoted cell, which can have several lines. `at` is the position after the opening quote. Returns the cell,
+-- the line in which it ends, the position after the closing quote, and that line's end; nil if the cell has no end.
+local function read_quoted(text, at, ending, next_line)
+  local parts <const>, bytes = {}, 0
+  while true do
+    local quote <const> = find(text, '"', at, true)
+    if not quote then
+      parts[#parts + 1], bytes = text:sub(at) .. ending, bytes + #text + #ending
+      local following <const>, _, its_ending = next_line()
+      if not following or bytes > CELL_BYTES_MAX then return nil end
+      text, at, ending = following, 1, its_ending
+    elseif byte(text, quote + 1) == QUOTE then
+      parts[#parts + 1], at = text:sub(at, quote), quote + 2
+    else
+      parts[#parts + 1] = text:sub(at, quote - 1)
+      return table.concat(parts), text, quote + 1, ending
+    end
+  end
+end
+
+-- Splits a row. Returns its cells, and the set of the positions of quoted cells; or nil and a message.
+local function split(text, ending, layout, next_line)
+  local cells <const>, separator <const>, quoted, at = {}, layout.separator, nil, 1
+  while true do
+    if layout.is_padded then at = find(text, "[^ ]", at) or #text + 1 end
+    local cell, stop
+    if byte(text, at) == QUOTE then
+      cell, text, at, ending = read_quoted(text, at + 1, ending, next_line)
+      if not cell then return nil, "a quoted cell has no closing quote" end
+      stop = find(text, "[^ ]", at)
+      if stop and text:sub(stop, stop) ~= separator then
+        return nil, ("expected %s after a quoted cell; write a quote in a cell as two quotes"):format(
+          config.quote(separator))
+      end
+      quoted = quoted or {}
+      quoted[#cells + 1] = true
+    else
+      stop = find(text, separator, at, true)
+      cell = text:sub(at, stop and stop - 1)
+      if layout.is_padded then cell = trim(cell) end
+    end
+    cells[#cells + 1] = cell
+    if not stop then return cells, quoted end
+    at = stop + 1
+  end
+end
+
+local function no_more_lines() end
+
+--- Returns the layout of a file if a line is its header.
+-- @tparam string text the line
+-- @treturn ?table `separator`, `cells`, and the position of each column, such as `key`
+function M.header(text)
+  for _, separator in ipairs(SEPARATORS) do
+    local layout <const> = { separator = separator, is_padded = true }
+    layout.cells = split(text, "", layout, no_more_lines) or {}
+    for i, cell in ipairs(layout.cells) do
+      local name <const> = NAMES[trim(cell):lower()]
+      layout.twice = layout.twice or name ~= "history" and layout[name] and name
+      if name then layout[name] = i end
+    end
+    layout.key = layout.key or layout.name
+    if layout.key and (layout.value or layout.value_base64) and byte(text) ~= HASH then
+      -- Spaces around the names of the header show that the spaces around the other cells mean nothing.
+      layout.is_padded = find(text, " " .. separator, 1, true) or find(text, separator .. " ", 1, true)
+        or find(text, "^ ") or find(text, " $")
+      return layout
+    end
+  end
+  return nil
+end
+
+-- Reads up to the header. Returns its layout and its text.
+local function read_header(input, next_line)
+  local titles <const> = {}
+  for text, line in next_line do
+    local layout <const> = M.header(text)
+    if layout then
+      if layout.twice then input:fail(line, "the header has two columns for the %s", layout.twice) end
+      for _, title in ipairs(titles) do input:note(title[1], "skipped above the header: " .. title[2]) end
+      for i, cell in ipairs(layout.cells) do
+        local name <const> = NAMES[trim(cell):lower()]
+        if cell:lower():find "^ttl" and not name then input:fail(line, "%s: expected ttl_ms", config.quote(cell)) end
+        if cell ~= "" and (not name or name == "name" and i ~= layout.key) then
+          input:note(line, ("the column %s is ignored"):format(config.quote(cell)))
+        end
+      end
+      return layout, text
+    end
+    if find(text, '[^%s,;|"]') and not find(text, "^%s*#") and not find(text, '^"?sep=') then
+      titles[#titles + 1] = { line, config.quote(text) }
+    end
+    if #titles > TITLE_LINES_MAX then break end
+  end
+  input:fail(titles[1] and titles[1][1] or 1, "expected a header that names the columns; add the line key,value")
+end
+
+local function emit_row(input, line, layout, cells, quoted, emit)
+  for i = layout.key + 1, #cells do
+    if cells[i] ~= "" and (layout.cells[i] or "") == "" then
+      input:fail(line, "the header has no column for cell %d; put a value with %s in double quotes", i,
+        config.quote(layout.separator))
+    end
+  end
+  local key <const>, value, encoded <const> = cells[layout.key], cells[layout.value], cells[layout.value_base64]
+  if not key or not value and not encoded then
+    input:fail(line, "expected %d cells with %s between them, got %d", #layout.cells, config.quote(layout.separator),
+      #cells)
+  end
+  if not (quoted and quoted[layout.key]) and (byte(key) == SPACE or byte(key, -1) == SPACE or byte(key) == TAB) then
+    input:fail(line, "the key %s has spaces around it; remove them, or put the key in double quotes", config.quote(key))
+  end
+  input:check_utf8(line, key)
+  if encoded and encoded ~= "" then
+    if value and value ~= "" then input:fail(line, "value and value_base64 are mutually exclusive") end
+    value = types.base64_decode(from_text(encoded))
+      or input:fail(line, "value_base64: expected base64, got %s", config.quote(encoded))
+  else
+    value = from_text(value or "")
+    input:check_utf8(line, value)
+  end
+  local flags <const>, ttl_ms <const> = cells[layout.flags], cells[layout.ttl_ms]
+  emit(line, from_text(key), value, flags ~= "" and json_formats.flags(input, line, flags) or nil,
+    ttl_ms ~= "" and ttl_ms or nil)
+end
+
+function M.read(input, emit)
+  local next_line <const> = input:lines()
+  local layout <const>, header <const> = read_header(input, next_line)
+  local content <const> = ("[^%%s%s]"):format(layout.separator)
+  for text, line, ending in next_line do
+    if byte(text) == HASH then
+      if find(text, "^#[^%s#]") and find(text, layout.separator, 1, true) then
+        input:fail(line, "the line can be a comment or a key; put a space after #, or the key in double quotes")
+      end
+    elseif text == header then
+      input:fail(line, "the header occurs again; remove this line")
+    elseif find(text, content) then
+      local cells <const>, quoted = split(text, ending, layout, next_line)
+      if not cells then input:fail(line, "%s", quoted) end
+      if cells[layout.key] ~= "" or table.concat(cells) ~= "" then
+        emit_row(input, line, layout, cells, quoted, emit)
+      end
+    end
+  end
+end
+
+-- ---- writing ----
+
+-- Returns a cell; nil if the bytes are not text. Some spreadsheets also split at semicolons and tabs outside quotes.
+local function cell_text(text)
+  if not utf8_valid(text) then return nil end
+  local needs_quotes <const> = has_any(text, '",;\t\r\n') or byte(text, -1) == SPACE or text == "key"
+  local first <const> = byte(text)
+  if not needs_quotes and not SPECIAL_STARTS[first] then return text end
+  if find(text, "\0", 1, true) then return nil end
+  text = M.as_text(text)
+  return (needs_quotes or first == SPACE or first == HASH) and '"' .. text:gsub('"', '""') .. '"' or text
+end
+
+M.first = "key,value\n"
+
+function M.entry(key, value)
+  local cell <const> = cell_text(value)
+  return cell and cell_text(key) .. "," .. cell .. "\n"
+end
+
+--- The format that replaces this one if `entry` refuses a value.
+M.fallback = { first = "key,value,value_base64\n" }
+
+function M.fallback.entry(key, value)
+  local cell <const> = cell_text(value)
+  return cell_text(key) .. (cell and "," .. cell .. ",\n" or ",," .. cell_text(types.base64_encode(value)) .. "\n")
+end
+
+return M

@@ -1,0 +1,56 @@
+--- The formats of imports and exports, and how an import recognizes them.
+--
+--     local name <const> = formats.recognize(input)   --> "csv"
+--     formats.by_name[name].read(input, function(line, key, value) print(line, key, value) end)
+--
+-- A format is a table with these fields. Only `read` is required:
+--
+--     read       function(input, emit): reads a source (kvserver.admin.transfer.source), and calls emit(line, key, value,
+--                flags, ttl_ms) for each key. The last two are strings, or nil. Raises an error that names the line
+--     first      the text at the beginning of an export
+--     entry      function(key, value, flags, count) -> the text of one key; `count` includes this key. If the result is
+--                nil, the export starts again in the format `fallback`
+--     last       function(count) -> the text at the end
+--     has_flags  true: an export contains Consul's flags
+local csv = require "kvserver.admin.transfer.csv"
+local env = require "kvserver.admin.transfer.env"
+local json_formats = require "kvserver.admin.transfer.json_formats"
+
+local M = {}
+
+local LINES_SEEN_MAX <const> = 100 -- not counting comments and empty lines
+
+--- Maps the name of each format to the format.
+M.by_name = {
+  jsonl = json_formats.jsonl, json = json_formats.json, consul = json_formats.consul, etcd = json_formats.etcd,
+  csv = csv, env = env,
+}
+
+--- Recognizes the format from the content of a file. Raises an error if that is not possible.
+-- @param input a source of kvserver.admin.transfer.source
+-- @treturn string the name of the format
+function M.recognize(input)
+  local name <const> = json_formats.recognize(input)
+  if name then return name end
+  local count, first, has_assignment = 0, nil, false
+  for text, line in input:lines() do
+    if text:find "^%s*[^%s#]" then
+      count, first = count + 1, first or line
+      if csv.header(text) then return "csv" end
+      if not has_assignment and text:find "^```" then
+        input:fail(line, "the text is in a code block of Markdown; remove the lines with ```")
+      elseif not has_assignment and (text:find '^%s*[%[{]%s*["{]' or text:find "^%s*[%[{]%s*$") then
+        input:fail(first, "expected JSON, as in line %d; remove the text above it, or begin it with #", line)
+      end
+      local is_assignment <const> = env.assignment(text) ~= nil
+      -- A quoted value can contain any lines, also one that looks like a header.
+      if is_assignment and text:find "['\"]" then return "env" end
+      has_assignment = has_assignment or is_assignment
+    end
+    if count == LINES_SEEN_MAX then break end
+  end
+  if has_assignment then return "env" end
+  input:fail(first or 1, "unknown format; expected JSON, NAME=VALUE, or CSV with the header key,value")
+end
+
+return M

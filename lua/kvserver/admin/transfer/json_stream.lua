@@ -1,0 +1,142 @@
+--- Reads a JSON file of any size. The caller walks through the outer arrays and objects, and gets the values in them
+-- one by one, as kvserver.jsonreader returns them.
+--
+--     local stream <const> = json_stream.open(input)
+--     for line in stream:items() do print(line, stream:value().key) end
+--
+-- Between these values, the file can have comments (# or //), and a comma before the closing bracket.
+local jsonreader = require "kvserver.jsonreader"
+local source = require "kvserver.admin.transfer.source"
+
+local M = {}
+
+local byte <const>, read <const>, read_entry <const> = string.byte, jsonreader.read, jsonreader.read_entry
+local NEWLINE <const>, CR <const>, SPACE <const>, HASH <const>, SLASH <const> = byte("\n\r #/", 1, -1)
+local COMMA <const>, COLON <const>, QUOTE <const> = byte(',:"', 1, -1)
+local TAB <const> = byte "\t"
+
+--- The first bytes of an array and of an object, as `peek` returns them.
+M.ARRAY, M.OBJECT = byte("[{", 1, -1)
+
+local Stream = {}
+Stream.__index = Stream
+
+--- Begins to read a file from its start.
+-- @param input a source of kvserver.admin.transfer.source
+-- @return the stream. Its field `line` is the number of the current line
+function M.open(input)
+  input:rewind()
+  return setmetatable({ input = input, text = "", at = 1, line = 1 }, Stream)
+end
+
+-- Reads more of the file. Returns false at its end.
+local function refill(self)
+  local block <const> = self.input:block(#self.text - self.at)
+  if block then self.text, self.at = self.text:sub(self.at) .. block, 1 end
+  return block ~= nil
+end
+
+--- Skips white space and comments.
+-- @treturn ?integer the next byte; nil at the end of the file
+function Stream:peek()
+  local in_comment = false
+  while true do
+    local found <const> = byte(self.text, self.at)
+    if not found then
+      if not refill(self) then return nil end
+    else
+      if found == NEWLINE or found == CR and self.input.newline == "\r" then
+        self.line, in_comment = self.line + 1, false
+      elseif not in_comment and found ~= SPACE and found ~= TAB and found ~= CR then
+        if found == SLASH and self.at == #self.text then refill(self) end
+        in_comment = found == HASH or found == SLASH and byte(self.text, self.at + 1) == SLASH
+        if not in_comment then return found end
+      end
+      self.at = self.at + 1
+    end
+  end
+end
+
+--- Reads the value at the position that `peek`, `items` or `fields` has found.
+-- @return the value
+function Stream:value()
+  local value, after, line_ends = read(self.text, self.at)
+  while not value and not after do
+    local is_last <const> = #self.text - self.at > source.RECORD_BYTES_MAX or not refill(self)
+    value, after, line_ends = read(self.text, self.at, is_last)
+  end
+  if not value then
+    local line <const>, what = after:match "^line (%d+), column %d+: (.*)$"
+    if what:find "but the text ends$" then
+      self.input:fail(self.line, "invalid JSON: the value that begins here does not end (%s)", what)
+    end
+    self.input:fail(self.line + tonumber(line) - 1, "invalid JSON: %s", what)
+  end
+  self.at, self.line = after, self.line + line_ends
+  return value
+end
+
+local function fail_expected(self, what)
+  self.input:fail(self.line, "invalid JSON: expected %s%s", what, self:peek() and "" or ", but the file ends")
+end
+
+-- Enters an array or an object. Returns a function that moves to the next item, and returns its line; nil at the end.
+local function enter(self, opening, closing)
+  local closing_byte <const>, is_first = byte(closing), true
+  if self:peek() ~= byte(opening) then fail_expected(self, opening) end
+  self.at = self.at + 1
+  return function()
+    local found = self:peek()
+    if found == COMMA and not is_first then
+      self.at = self.at + 1
+      found = self:peek()
+    elseif found ~= closing_byte and not is_first then
+      fail_expected(self, "a comma or " .. closing)
+    end
+    is_first = false
+    if not found then fail_expected(self, closing) end
+    if found ~= closing_byte then return self.line end
+    self.at = self.at + 1
+    return nil
+  end
+end
+
+--- Walks through the array at the current position. The caller must read each item.
+-- @treturn function an iterator that returns the line of each item
+function Stream:items()
+  return enter(self, "[", "]")
+end
+
+--- Walks through the object at the current position. The caller must read the value of each field.
+-- @treturn function an iterator that returns the name and the line of each field
+function Stream:fields()
+  local next_item <const> = enter(self, "{", "}")
+  return function()
+    local line <const> = next_item()
+    if not line then return nil end
+    if self:peek() ~= QUOTE then fail_expected(self, "a field name in double quotes") end
+    local name <const> = self:value()
+    if self:peek() ~= COLON then fail_expected(self, "a colon") end
+    self.at = self.at + 1
+    self:peek()
+    return name, line
+  end
+end
+
+--- Reads the next item of a response to GET /v1/kv?recurse, if it has the usual form and is completely in memory. Call
+-- this function after an item.
+-- @treturn ?string the key; nil if the caller must continue with `items`
+-- @treturn ?string the value
+-- @treturn ?string the flags
+function Stream:usual_entry()
+  local key <const>, value, flags, after = read_entry(self.text, self.at)
+  self.at = after or self.at
+  return key, value, flags
+end
+
+--- Skips a comma, if one follows.
+function Stream:skip_comma()
+  if self:peek() == COMMA then self.at = self.at + 1 end
+end
+
+return M

@@ -1,0 +1,115 @@
+--- Sends the large requests of backups, exports and imports. Unlike kvserver.client, a link does not convert bodies
+-- from or to JSON, and it can write a response of any size to a file.
+--
+--     local to <close> = link.open(node)
+--     to:send("POST", "/kv/mput", { body = '{"entries":[]}' })
+--     link.download(node, "/backup", file)
+--
+-- A link retries each request, so it is only for requests that are safe to repeat. Errors are raised as strings.
+local client = require "kvserver.client"
+local endpoint = require "kvserver.base.endpoint"
+local errors = require "kvserver.errors"
+local httpclient = require "kvserver.httpclient"
+local json = require "kvserver.json"
+local progress = require "kvserver.base.progress"
+local task = require "kvserver.task"
+local texts = require "kvserver.base.texts"
+local uv = require "luv"
+
+local M = {}
+
+local RETRY_MS <const> = 10000 -- default time from the first failure of a request to its last attempt
+local PAUSE_MS <const>, PROGRESS_MS <const> = 50, 100
+local REDIRECT <const> = 307
+local MESSAGE_BYTES_MAX <const> = 300
+
+local Link = {}
+Link.__index = Link
+
+--- Creates a link to the cluster of a node.
+-- @param node the connection of a console (see kvserver.tools.console.node)
+-- @param[opt] file a file of kvserver.admin.transfer.spool, which gets the body of a successful response
+-- @return the link, a `<close>` value
+function M.open(node, file)
+  local options <const> = {}
+  for name, value in pairs(node.access) do options[name] = value end
+  options.client_id = nil
+  if file then
+    options.max_body = math.maxinteger
+    function options.open(to)
+      to.output = file.fd
+      return httpclient.open(to)
+    end
+  end
+  local targets <const> = endpoint.parse_list(node.about.address)
+  return setmetatable({ options = options, file = file, targets = targets, at = node:http().at,
+    address = targets[node:http().at].address, clients = {} }, Link)
+end
+
+--- Returns the error of a response as "CODE: MESSAGE". The errors of Consul's API are plain text.
+-- @tparam table response
+-- @treturn string
+function M.error_text(response)
+  local body <const> = json.decode(response.body)
+  if type(body) == "table" and body.err_code then return ("%s: %s"):format(body.err_code, body.err_msg) end
+  return ("status %d: %s"):format(response.status,
+    texts.short(response.body:gsub("%s+$", ""), MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX))
+end
+
+local function can_retry(response)
+  local body <const> = response.status > REDIRECT and json.decode(response.body)
+  return errors.can_retry { status = response.status, err_code = type(body) == "table" and body.err_code or nil }
+end
+
+--- Sends a request until a node gives a final response. After a redirect, further requests go to the leader, too.
+-- @tparam string method
+-- @tparam string path
+-- @tparam[opt] table request `body`, `headers`
+-- @treturn table the response (see kvserver.httpclient), which can be an error that a retry would not change
+function Link:send(method, path, request)
+  local deadline_ms
+  while true do
+    local address <const> = self.address
+    self.clients[address] = self.clients[address] or client.connect(address, self.options)
+    if self.file then self.file:clear() end
+    local response <const>, kind, text = self.clients[address]:http(method, path,
+      { body = request and request.body, headers = request and request.headers, follow = false })
+    if response and not can_retry(response) then return response end
+    if kind == "invalid" then error(("%s: %s"):format(self.file.name, text), 0) end
+    local is_first <const> = not deadline_ms
+    deadline_ms = deadline_ms or task.now_ms() + (self.options.retry_ms or RETRY_MS)
+    if task.now_ms() >= deadline_ms then
+      error(response and M.error_text(response) or ("%s: %s"):format(kind, text), 0)
+    end
+    local leader <const> = response and response.status == REDIRECT and endpoint.split(response.headers.location)
+    if self.address == address then -- otherwise another task has chosen the next node
+      self.at = leader and self.at or self.at % #self.targets + 1
+      self.address = (leader or self.targets[self.at]).address
+    end
+    if not (leader and is_first) then task.sleep(PAUSE_MS) end
+  end
+end
+
+function Link:__close()
+  for _, one in pairs(self.clients) do one:close() end
+end
+
+--- Writes the body of a response to a file, and shows the progress.
+-- @param node the connection of a console
+-- @tparam string path the path and the query
+-- @param file a file of kvserver.admin.transfer.spool
+-- @treturn table the response; the file has its body only if the status is 200
+function M.download(node, path, file)
+  local self <close> = M.open(node, file)
+  local line <close> = progress.open()
+  local ticker <const> = task.spawn(function()
+    while line.is_shown do
+      task.sleep(PROGRESS_MS)
+      line:show("downloaded %.1f MB", uv.fs_fstat(file.fd).size / 1e6)
+    end
+  end)
+  local _ <close> = setmetatable({}, { __close = function() ticker:cancel() end })
+  return self:send("GET", path)
+end
+
+return M

@@ -1,0 +1,193 @@
+--- Reads a command line according to a table of options, and generates the help text.
+--
+--     local rows <const> = {
+--       { flag = "--rounds", argument = "N", parse = options.integer(0, 1000), help = "Number of rounds" },
+--       { flag = "--quiet", help = "Print results only" },
+--     }
+--     arguments.read(rows, { "--rounds", "7", "a" })  --> { rounds = 7, words = { "a" } }
+--
+-- Fields of a row:
+--
+--   flag         the name of the option, with its dashes: "--rounds" or "-r"
+--   key          the key of the option in the result (default: the flag without leading dashes, with _ instead of -)
+--   argument     the name of the value in the help; without `argument`, the option is a switch: --NAME, or
+--                --NAME=BOOLEAN
+--   parse        function(text) -> value; or nil and a description of the expected value
+--   choices      a list of all valid values, instead of `parse`
+--   help         one or more sentences
+--   repeatable   true: the option can occur several times. Its value in the result is a list of { flag =, text = }.
+--                Options with the same key share this list
+--   is_list      true: the value is a list with commas. If the option occurs several times, the lists are joined
+--   environment  the environment variable that is used if the flag is missing
+--   hidden       true: the help does not show the option
+local argparse = require "argparse"
+local config = require "kvserver.node.config"
+local environment = require "kvserver.environment"
+local mistake = require "kvserver.base.mistake"
+local options = require "kvserver.node.options"
+local types = require "kvserver.types"
+
+local M = {}
+
+local EXIT_USAGE <const> = 2
+local HELP_WIDTH <const> = 110
+
+--- The seed that the command line gives before the name of the script, or nil. M.read_script passes it on.
+M.process_seed = nil
+
+--- The name of the program in messages.
+M.program = "kvserver"
+
+local function key_of(row)
+  return row.key or row.flag:gsub("^%-+", ""):gsub("-", "_")
+end
+
+local function parse_switch(text)
+  if text == "" or types.boolean(text) == nil then return nil, "no value, true or false" end
+  return types.boolean(text)
+end
+
+local function check(row, text, place)
+  local parse <const> = not row.argument and parse_switch or row.parse or row.choices and options.one_of(row.choices)
+  local value <const>, why = config.check({ parse = parse or function(same) return same end }, text, place)
+  return value, why and why .. mistake.suggestion(text, row.choices or {})
+end
+
+--- Tells the user that a valid part of the command line has no effect.
+-- @tparam string text
+function M.warn(text)
+  io.stderr:write(M.program, ": ", text, "\n")
+end
+
+--- Returns the row of a flag, or nil.
+-- @tparam table rows
+-- @tparam string flag
+-- @treturn ?table
+function M.find(rows, flag)
+  for _, row in ipairs(rows) do
+    if row.flag == flag then return row end
+  end
+  return nil
+end
+
+local function unknown(rows, flag)
+  local flags <const> = {}
+  for _, row in ipairs(rows) do flags[#flags + 1] = not row.hidden and row.flag or nil end
+  return mistake.unknown("option", flag, #flag > 2 and flags or {}) -- a single letter is similar to every other one
+end
+
+-- Reads the option at index i. Returns its row, its text and the index of the next argument; or nil, a message and
+-- the flag.
+local function read_option(rows, list, i)
+  local flag, text = list[i]:match "^(%-%-[^=]+)=(.*)$"
+  flag = flag or list[i]
+  local row <const> = M.find(rows, flag)
+  if not row then return nil, unknown(rows, flag), flag end
+  if text or not row.argument then return row, text or "true", i + 1 end
+  text = list[i + 1]
+  if not text then return nil, ("%s: expected %s"):format(flag, row.argument) end
+  if text:find "^%-%-" and M.find(rows, text:match "^[^=]*") then
+    return nil, ("%s: expected %s, got the option %s"):format(flag, row.argument, text)
+  end
+  return row, text, i + 2
+end
+
+-- Stores the value of an option in `given`. `texts` has the texts of the earlier options. Returns a message if the
+-- value is invalid.
+local function store(given, texts, row, text)
+  local key <const> = key_of(row)
+  if row.is_list and texts[key] and texts[key] ~= text then text = texts[key] .. "," .. text end
+  local value <const>, why = check(row, text, row.flag)
+  if value == nil then return why end
+  if row.repeatable then
+    given[key] = given[key] or {}
+    table.insert(given[key], { flag = row.flag, text = value })
+    return nil
+  end
+  if texts[key] and texts[key] ~= text and not row.is_list then
+    M.warn(("%s: %s replaces the earlier value %s"):format(row.flag, config.quote(text), config.quote(texts[key])))
+  end
+  given[key], texts[key] = value, text
+  return nil
+end
+
+--- Reads all arguments. Collects the positional arguments in the list `words`. After `--`, all arguments are
+-- positional. So are negative numbers, if `rows.takes_numbers` is true.
+-- @tparam table rows
+-- @tparam {string,...} list
+-- @tparam[opt] function is_over called with the result so far after each argument. If it returns true, all further
+-- arguments are positional, because they belong to a script or a command
+-- @treturn ?table key -> value, and `words`; or nil, a message and, for an unknown option, its flag
+-- @treturn integer the number of positional arguments before `--`
+function M.read(rows, list, is_over)
+  local given <const>, texts <const>, i = { words = {} }, {}, 1
+  while i <= #list and list[i] ~= "--" and not (is_over and is_over(given)) do
+    if list[i]:find(rows.takes_numbers and "^%-[^%d]" or "^%-.") then
+      local row <const>, text, following = read_option(rows, list, i)
+      if not row then return nil, text, following end
+      local why <const> = store(given, texts, row, text)
+      if why then return nil, why end
+      i = following
+    else
+      table.insert(given.words, list[i])
+      i = i + 1
+    end
+  end
+  local plain <const> = #given.words
+  if list[i] == "--" and not (is_over and is_over(given)) then i = i + 1 end
+  table.move(list, i, #list, plain + 1, given.words)
+  for _, row in ipairs(rows) do
+    local text <const> = row.environment and given[key_of(row)] == nil and environment.get(row.environment)
+    if text then
+      local value <const>, why = check(row, text, row.environment)
+      if value == nil then return nil, why end
+      given[key_of(row)] = value
+    end
+  end
+  return given, plain
+end
+
+--- Generates the help text.
+-- @tparam table rows
+-- @tparam string usage the synopsis, such as "kvserver [OPTIONS]"; several lines are possible
+-- @tparam[opt] string description
+-- @tparam[opt] string epilog
+-- @treturn string
+function M.help(rows, usage, description, epilog)
+  local parser <const> = argparse("kvserver", description, epilog):help_max_width(HELP_WIDTH):add_help(false)
+    :usage("Usage: " .. usage)
+  for _, row in ipairs(rows) do
+    local option <const> = row.argument and parser:option(row.flag):argname(row.argument) or parser:flag(row.flag)
+    option:description(options.describe(row)):hidden(row.hidden == true)
+  end
+  return parser:get_help()
+end
+
+--- Reports a wrong command line, and ends the program.
+-- @tparam string why
+-- @tparam string help
+function M.fail(why, help)
+  io.stderr:write("kvserver: ", why, "\n", help, "\n")
+  os.exit(EXIT_USAGE, true)
+end
+
+--- Reads the options of a script that takes no positional arguments. Ends the program if the command line is wrong.
+-- @tparam table rows
+-- @tparam {string,...} list
+-- @tparam string usage the synopsis (see M.help)
+-- @treturn table key -> value
+function M.read_script(rows, list, usage)
+  local all <const> = M.process_seed and M.find(rows, "--seed") and { "--seed", tostring(M.process_seed) } or {}
+  local given <const>, why, flag = M.read(rows, table.move(list, 1, #list, #all + 1, all))
+  if flag == "--help" then
+    print(M.help(rows, usage))
+    os.exit(0, true)
+  elseif flag and M.find(options.rows, flag) then
+    M.fail(flag .. ": this is an option of kvserver, not of the script", M.help(rows, usage))
+  elseif not given or given.words[1] then
+    M.fail(given and given.words[1] .. ": expected an option" or why, M.help(rows, usage))
+  end
+  return given
+end
+
+return M

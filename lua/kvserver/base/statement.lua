@@ -1,0 +1,141 @@
+--- Splits the input of the console into Lua statements, runs the statements, and explains their errors.
+--
+--     statement.state "for i = 1, 3 do"                                 --> "incomplete"
+--     statement.run(statement.compile("1 + 1", "=console", 1, _G))      --> { n = 1, 2 }
+local mistake = require "kvserver.base.mistake"
+local types = require "kvserver.types"
+
+local M = {}
+
+-- Returns whether a syntax error means that the statement continues on the next line. A string without a closing quote
+-- cannot continue on the next line.
+local function is_incomplete(why)
+  return why ~= nil and why:find "near <eof>$" ~= nil and not why:find("unfinished string near", 1, true)
+end
+
+--- Returns the state of a text:
+--   - "empty": the text contains only white space and comments
+--   - "incomplete": the statement continues on the next line
+--   - "complete": the statement is ready to run, although it may have errors
+-- @tparam string text
+-- @treturn string
+function M.state(text)
+  if M.is_backslash(text) then return "complete" end
+  local code <const> = text:gsub("^%s*=", "return ", 1)
+  local expression <const>, why_expression = load("return " .. code, "=", "t")
+  local chunk <const>, why = load(code, "=", "t")
+  if chunk and not code:gsub("%-%-%[(=*)%[.-%]%1%]", ""):gsub("%-%-[^\n]*", ""):find "[^%s;]" then return "empty" end
+  if expression or chunk then return "complete" end
+  return (is_incomplete(why) or is_incomplete(why_expression)) and "incomplete" or "complete"
+end
+
+--- Returns whether a line begins with a backslash or a question mark. kvserver.tools.console.backslash runs such lines.
+-- @tparam string line
+-- @treturn boolean
+function M.is_backslash(line)
+  return line:find "^%s*[\\?]" ~= nil
+end
+
+--- Splits a pasted text into statements. If the whole text is valid Lua, it is a single statement.
+-- @tparam string text
+-- @treturn {string,...}
+function M.split(text)
+  local code <const> = text:gsub("^%s*=", "return ", 1)
+  if not M.is_backslash(text) and (load(code, "=", "t") or load("return " .. code, "=", "t")) then return { text } end
+  local statements <const>, open = {}, nil
+  for line in (text .. "\n"):gmatch "([^\n]*)\n" do
+    open = open and open .. "\n" .. line or line
+    local state <const> = M.state(open)
+    if state == "complete" then statements[#statements + 1] = open end
+    if state ~= "incomplete" then open = nil end
+  end
+  statements[#statements + 1] = open
+  return statements
+end
+
+local function pass(...)
+  return ...
+end
+
+--- Compiles a statement or an expression. An expression can begin with `=`.
+-- @tparam string code
+-- @tparam string name the chunk name for error messages, as in load
+-- @tparam integer line the number of the first line of the code
+-- @tparam table environment
+-- @treturn ?function a function that runs the code and returns the results; or nil and an error message
+function M.compile(code, name, line, environment)
+  code = ("\n"):rep(line - 1) .. code:gsub("^%s*=", "", 1)
+  if load("return " .. code, name, "t", environment) then
+    -- Compiles the expression as the argument of a call. A plain `return f()` would be a tail call, so errors in f
+    -- would not report the position of the statement.
+    -- A newline before the closing bracket can make errors report the wrong line. So the newline is added only if the
+    -- expression ends in a comment.
+    local chunk <const> = load("return (...)(" .. code .. ")", name, "t", environment)
+      or load("return (...)(" .. code .. "\n)", name, "t", environment)
+    if chunk then return function() return chunk(pass) end end
+    return load("return " .. code, name, "t", environment)
+  end
+  return load(code, name, "t", environment)
+end
+
+-- Returns the stack trace of the user's code, without the frames of kvserver. Returns nil if only one frame remains,
+-- because the error message already contains the position of this frame.
+local function traceback()
+  local text = debug.traceback("", 3):gsub("\n\t%[C%]: in function 'xpcall'.*$", "")
+  for _, frame in ipairs { "%[C%]: in [^\n]*", "[^\n]*lua/kvserver/[^\n]*", "%(%.%.%.tail calls%.%.%.%)" } do
+    text = text:gsub("\n\t" .. frame, "")
+  end
+  local _, lines <const> = text:gsub("\n", "")
+  return lines > 2 and text:sub(2) or nil
+end
+
+local function describe(problem)
+  local ok <const>, text = pcall(tostring, problem)
+  return {
+    kind = "runtime", message = ok and text or ("(error object is a %s value)"):format(type(problem)),
+    traceback = not mistake.text_of(problem) and traceback() or nil,
+  }
+end
+
+--- Runs a compiled statement.
+-- @tparam function chunk
+-- @param ... the arguments of the chunk
+-- @treturn ?table the values that the chunk returns, packed by table.pack; nil after an error
+-- @treturn ?table after an error: `kind` ("runtime"), `message`, and `traceback` if the error was in a called function
+function M.run(chunk, ...)
+  local results <const> = table.pack(xpcall(chunk, describe, ...))
+  if not results[1] then return nil, results[2] end
+  return table.pack(table.unpack(results, 2, results.n))
+end
+
+local function names_of(subject)
+  local names <const> = {}
+  while type(subject) == "table" do
+    for name in next, subject do names[#names + 1] = type(name) == "string" and name or nil end
+    local metatable <const> = getmetatable(subject)
+    subject = type(metatable) == "table" and metatable.__index
+  end
+  table.sort(names)
+  return names
+end
+
+--- Suggests a similar name after a statement has used a function or table that does not exist.
+-- @tparam string message the error message
+-- @tparam string code the text of the statement
+-- @tparam table environment the global variables of the statement
+-- @treturn ?string such as "did you mean raft.peers?"; nil if no name is similar, or for other errors
+function M.hint(message, code, environment)
+  local kind <const>, name = message:match "attempt to %a+ a nil value %((%a+) '([^']+)'%)"
+  local near
+  if kind == "global" then
+    near = types.nearest(name, names_of(environment))
+  elseif kind then -- the message names only the field, so the name of its table must be found in the code
+    for owner in code:gmatch("([%a_][%w_]*)%s*[.:]%s*" .. name:gsub("%W", "%%%0") .. "%f[^%w_]") do
+      local field <const> = types.nearest(name, names_of(environment[owner]))
+      near = near or field and owner .. "." .. field
+    end
+  end
+  return near and ("did you mean %s?"):format(near)
+end
+
+return M

@@ -1,0 +1,278 @@
+--- Merges and checks the options of a node. Precedence, lowest first: defaults, configuration file, flags.
+-- kvserver.node.config_file reads the file.
+--
+--     local config = assert(require("kvserver.node.config").complete({ listen = "127.0.0.1:0" }))
+local endpoint = require "kvserver.base.endpoint"
+local mistake = require "kvserver.base.mistake"
+local options = require "kvserver.node.options"
+local texts = require "kvserver.base.texts"
+
+local M = {}
+
+-- Maximum length of a value in a message; a longer value is truncated to QUOTED_BYTES_KEPT bytes.
+local QUOTED_BYTES_MAX <const> = 100
+local QUOTED_BYTES_KEPT <const> = 80
+
+--- Returns a value as one short line of text, for messages.
+-- @param value
+-- @treturn string
+function M.quote(value)
+  local kind <const> = type(value)
+  if kind == "string" then
+    return ('"%s"'):format(texts.short(value, QUOTED_BYTES_MAX, QUOTED_BYTES_KEPT):gsub("%c", function(byte)
+      return ("\\x%02x"):format(byte:byte())
+    end))
+  end
+  if value ~= value then return "nan" end
+  return (kind == "number" or kind == "boolean" or kind == "nil") and tostring(value) or "a " .. kind
+end
+
+--- Returns the keys of a table, sorted as text.
+-- @tparam table map
+-- @treturn table a list
+function M.sorted_keys(map)
+  local keys = {}
+  for key in next, map do keys[#keys + 1] = key end
+  table.sort(keys, function(a, b) return tostring(a) < tostring(b) end)
+  return keys
+end
+
+--- Returns the name of a value in nested tables, for messages: "peers.n1", "peers[2]" or "id".
+-- @tparam string parent the name of the table that contains the value; "" for the outermost table
+-- @param key the key of the value in the containing table
+-- @treturn string
+function M.join(parent, key)
+  if type(key) ~= "string" then return ("%s[%s]"):format(parent, M.quote(key)) end
+  return parent == "" and key or parent .. "." .. key
+end
+
+--- Parses and checks the value of one option.
+-- @tparam table row the row of the option in options.rows
+-- @param value the text of a flag, or a value from a configuration file
+-- @tparam string name the name of the option in messages: "--listen" or "listen"
+-- @return the parsed value, or nil and a message
+-- @treturn ?string after an error: the name of the invalid option, or of its invalid entry, such as "peers.n1"
+function M.check(row, value, name)
+  local parsed, expected, below, actual = row.parse(value)
+  if parsed ~= nil then return parsed end
+  if below then name = M.join(name, below) end
+  if actual == nil then actual = value end
+  return nil, ("%s: expected %s, got %s"):format(name, expected, M.quote(actual)), name
+end
+
+local function port_of(address)
+  return address:match(":(%d+)$")
+end
+
+-- Converts the URLs among the addresses of members to HOST:PORT. Members use TLS if they have certificates, so a node
+-- without a certificate cannot follow an https URL.
+local function convert_urls(config)
+  local problem
+  local function convert(flag, text)
+    local found <const> = endpoint.parse(text)
+    if found.scheme == "https" and not config.tls_ca then
+      problem = problem or ("%s: %s needs --tls-cert, --tls-key and --tls-ca"):format(flag, text)
+    end
+    return found.address
+  end
+  config.advertise = config.advertise and convert("--advertise", config.advertise)
+  config.join = config.join and config.join:gsub("[^,]+", function(text) return convert("--join", text) end)
+  if config.peers then
+    local peers <const> = {}
+    for _, id in ipairs(M.sorted_keys(config.peers)) do peers[id] = convert("--peers", config.peers[id]) end
+    config.peers = peers
+  end
+  return not problem or nil, problem
+end
+
+-- Checks that --join is consistent with the other options. A joining node sends its address to the cluster, so other
+-- nodes must be able to connect to this address.
+local function check_join(config)
+  if not config.join then return true end
+  if config.peers then return nil, "--join: cannot be used with --peers, which is only for a new cluster" end
+  if config.fixed_leader then
+    return nil, "--join: cannot be used with --fixed-leader, because the members of such a cluster cannot change"
+  end
+  if config.advertise or not options.is_wildcard(config.listen) then return true end
+  return nil, ("--advertise: required with --join, because other nodes cannot connect to %s"):format(config.listen)
+end
+
+-- Checks that --peers is consistent with the other options. This node's address in --peers and its --listen address
+-- can have different hosts, because --listen can be a wildcard address. Without --advertise, the two addresses must
+-- have the same port.
+local function check_peers(config)
+  local peers, id = config.peers, config.id
+  if not peers then return true end
+  if not peers[id] then
+    return nil, ("--peers: expected this node (%s) among the peers (%s)"):format(id,
+      table.concat(M.sorted_keys(peers), ", "))
+  end
+  if not config.advertise and port_of(peers[id]) ~= port_of(config.listen) then
+    return nil, ("--peers: expected %s at port %s (from --listen), got %s=%s"):format(id, port_of(config.listen), id,
+      peers[id])
+  end
+  local taken = {}
+  for _, peer in ipairs(M.sorted_keys(peers)) do
+    local address = peers[peer]
+    if next(peers, next(peers)) and port_of(address) == "0" then
+      return nil, ("--peers: expected a fixed port, got %s=%s"):format(peer, address)
+    end
+    if taken[address] then
+      return nil, ("--peers: expected a different address for each member, got %s for both %s and %s"):format(address,
+        taken[address], peer)
+    end
+    taken[address] = peer
+  end
+  return true
+end
+
+local function check_timing(config)
+  local min = math.tointeger(tonumber(config.election_ms:match("^%d+")))
+  if min > config.heartbeat_ms then return true end
+  return nil, ("--election-ms: expected more than --heartbeat-ms (%d), got %s"):format(config.heartbeat_ms,
+    config.election_ms)
+end
+
+local function check_fixed_leader(config)
+  local leader = config.fixed_leader
+  if not leader or leader == config.id or config.peers and config.peers[leader] then return true end
+  return nil, ("--fixed-leader: expected one of the peers, got %s"):format(leader)
+end
+
+local function check_tls(config)
+  local files <const> = { config.tls_cert or false, config.tls_key or false, config.tls_ca or false }
+  for i, name in ipairs { "--tls-cert", "--tls-key", "--tls-ca" } do
+    if not files[i] and (files[1] or files[2] or files[3] or config.tls_required) then
+      return nil, name .. ": missing; TLS needs --tls-cert, --tls-key and --tls-ca"
+    end
+  end
+  return true
+end
+
+local function check_command_level(config)
+  if config.enable_faults or not config.command_level then return true end
+  return nil, "--command-level: requires --enable-faults, because it is only for tests"
+end
+
+local function check_data(config, given)
+  if not config.memory then return true end
+  if given.data ~= nil then return nil, "--memory: cannot be used with --data" end
+  config.data = nil
+  return true
+end
+
+-- Sets the default path of the admin socket, which is in the data directory. There is no default if the node has no
+-- data directory, or if the path would be too long.
+local function choose_admin_socket(config)
+  if config.admin_socket or not config.data then return true end
+  config.admin_socket = options.socket_path(config.data .. "/admin.sock")
+  return true
+end
+
+--- Merges the options from the file with the flags. A flag overrides the same option in the file. If two options are
+-- mutually exclusive, a flag for one of them also removes the file's value for the other. There are two such pairs:
+--   - `data` and `memory`
+--   - `join` and `peers`
+-- @tparam table file key -> checked value
+-- @tparam table flags key -> checked value
+-- @treturn table key -> checked value
+function M.merge(file, flags)
+  local merged = {}
+  for key, value in pairs(file) do merged[key] = value end
+  if flags.data then merged.memory = nil end
+  if flags.memory then merged.data = nil end
+  if flags.join then merged.peers = nil end
+  if flags.peers then merged.join = nil end
+  for key, value in pairs(flags) do merged[key] = value end
+  return merged
+end
+
+--- Adds the defaults, and checks all rules that concern several options.
+-- @tparam table given key -> checked value
+-- @treturn ?table the configuration, or nil and a message
+function M.complete(given)
+  local config = {}
+  for _, row in ipairs(options.rows) do
+    if given[row.key] ~= nil then
+      config[row.key] = given[row.key]
+    else
+      config[row.key] = row.default
+    end
+  end
+  local converted <const>, why <const> = convert_urls(config)
+  if not converted then return nil, why end
+  -- The default of --listen is the node's own address in --peers.
+  if given.listen == nil and config.peers and config.peers[config.id] then config.listen = config.peers[config.id] end
+  for _, check in ipairs {
+    check_join, check_peers, check_timing, check_fixed_leader, check_tls, check_command_level, check_data,
+    choose_admin_socket,
+  } do
+    local ok, problem = check(config, given)
+    if not ok then return nil, problem end
+  end
+  return config
+end
+
+--- Checks that the node is protected if other machines can reach it. Such a node needs both --tls-required and
+-- --tokens, unless it has --insecure.
+-- @tparam table config the result of M.complete
+-- @treturn ?boolean true; or nil and a two-line message that says what to do
+function M.check_protection(config)
+  if options.is_loopback(config.listen) or config.insecure or config.tls_required and config.tokens then return true end
+  local host <const> = options.is_wildcard(config.listen) and "HOST" or config.listen:match "^(.+):%d+$"
+  return nil, ("--listen: other machines can reach %s, so add --tls-required and --tokens (`kvserver --pki certs "
+    .. "%s=%s` creates the files for --tls-cert, --tls-key and --tls-ca);\nor add --insecure to allow access without "
+    .. "encryption or tokens"):format(config.listen, config.id, host)
+end
+
+--- Checks that --peers gives no wildcard address to another member. Only a new cluster needs this, because an existing
+-- cluster has stored the addresses of its members.
+-- @tparam table config the result of M.complete
+-- @treturn ?boolean true; or nil and a message
+function M.check_reachable(config)
+  local ids <const> = M.sorted_keys(config.peers or {})
+  for _, id in ipairs(ids) do
+    if #ids > 1 and options.is_wildcard(config.peers[id]) then
+      return nil, ("--peers: expected an address that other nodes can connect to, got %s=%s; to listen on all "
+        .. "interfaces, use --listen"):format(id, config.peers[id])
+    end
+  end
+  return true
+end
+
+--- Returns the subset of the options that kvserver.server accepts.
+-- @tparam table config the result of M.complete
+-- @treturn table key -> value
+function M.of_node(config)
+  local chosen = {}
+  for key in pairs(options.of_node) do chosen[key] = config[key] end
+  return chosen
+end
+
+--- Checks the options of kvserver.server.start and adds the defaults. Raises an error that names the invalid key.
+-- @tparam table given key -> value; without `data`, the node keeps everything in memory
+-- @treturn table key -> value
+function M.node(given)
+  local config = { data = "" }
+  for key, value in next, given do
+    local row <const> = options.of_node[key]
+    if not row then mistake.raise(mistake.unknown("option", key, M.sorted_keys(options.of_node))) end
+    local checked <const>, why = M.check(row, value, key)
+    if checked == nil then mistake.raise(why) end
+    config[key] = checked
+  end
+  for key, row in next, options.of_node do
+    if config[key] == nil then config[key] = row.default end
+  end
+  for _, check in ipairs {
+    convert_urls, check_join, check_timing, check_fixed_leader, check_tls, check_command_level,
+  } do
+    local ok, why = check(config)
+    if not ok then mistake.raise(why) end
+  end
+  config.peers = config.peers or { [config.id] = config.advertise or config.listen }
+  config.advertise = config.advertise or config.peers[config.id] or config.listen
+  return config
+end
+
+return M

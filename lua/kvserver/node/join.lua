@@ -1,0 +1,106 @@
+--- Makes a new node a member of a running cluster (`kvserver --join HOST:PORT,...`). The new node asks the listed
+-- members in turn to add it, until one of them confirms this. Entries from the leader are no confirmation, because the
+-- leader can fail before the entry that adds the node is committed.
+--
+-- A node that is alone in a cluster of its own asks, too. If the listed members belong to another cluster, they refuse
+-- it, and it stops. If it was restored from a backup, they are its future members.
+local client = require "kvserver.client"
+local errors = require "kvserver.errors"
+local log = require "kvserver.log"
+local task = require "kvserver.task"
+
+local M = {}
+
+local REQUEST_TIMEOUTS <const> = 2 -- the leader waits for this many election timeouts before it refuses a request
+local REQUEST_MS <const> = 2000 -- additional time for a request; after it, the node asks the next member
+local RETRY_MS <const> = 500
+
+-- These errors show that the members belong to another cluster than the node's data directory.
+local OTHER_CLUSTER <const> = { foreign = true, id_used = true }
+-- Advice that is appended to the error message, by error code.
+local ADVICE <const> = {
+  unauthorized = "; set the environment variable KVSERVER_TOKEN to the secret of an admin token, or use --tls-cert",
+}
+
+-- Returns the address to which the other members connect.
+local function address_of(node, config)
+  local address <const> = config.advertise or config.listen
+  return (address:gsub(":0$", ":" .. node:port()))
+end
+
+-- Returns "member" if the node's configuration shows that it has joined, "alone" if the node is the only member, and
+-- otherwise "new". A learner is "new", because the entry that has added it may not be committed.
+local function standing_of(node)
+  local known <const>, number <const> = node:members(), node:standing().number
+  for _, member in ipairs(known and known.members or {}) do
+    if member.number == number and member.role ~= "learner" then return #known.members > 1 and "member" or "alone" end
+  end
+  return "new"
+end
+
+-- Returns whether a member is ready in another cluster than the node's. This question needs no token.
+local function serves_other_cluster(http, node)
+  return (http:readyz() or {}).ok and http.last_cluster ~= nil and http.last_cluster ~= node:members().cluster
+end
+
+-- Asks one member to add the node. Returns true; or nil, an error message, and whether the node must stop. A node that
+-- has data may be a member already, so a refusal of its token, for example, does not stop it.
+local function ask(member, node, config)
+  local election_ms <const> = tonumber(config.election_ms:match "%d+$")
+  local http <close> = client.connect(member, {
+    timeout_ms = REQUEST_TIMEOUTS * election_ms + REQUEST_MS,
+    ca = config.tls_ca, cert = config.tls_cert, key = config.tls_key,
+  })
+  local reply <const>, kind, text = http:add_member { id = config.id, address = address_of(node, config) }
+  if not reply then return nil, ("%s: %s"):format(kind, text), false end
+  if reply.ok then return true end
+  if reply.err_code == "no_leader" and (http:readyz() or {}).reason == "founding" then
+    return nil, "that node does not belong to a cluster yet; the first nodes of a cluster start without --join", false
+  end
+  local why <const> = (reply.err_msg or ("HTTP status %d"):format(reply.status)) .. (ADVICE[reply.err_code] or "")
+  if standing_of(node) == "alone" and (OTHER_CLUSTER[reply.err_code] or serves_other_cluster(http, node)) then
+    return nil, "this node has run alone, so its data directory holds a cluster of its own; to keep its data, start "
+      .. "the node without --join; to be a member, start it with an empty directory"
+      .. (reply.err_code == "id_used" and "; " .. why or ""), true
+  end
+  if node:members() then return nil, why, reply.err_code == "foreign" end
+  return nil, why, errors.class(reply) == "refused"
+end
+
+local function ask_in_turn(members, node, config)
+  local logged <const> = {} -- member -> the last logged error; a repeated error is not logged again
+  while standing_of(node) ~= "member" do
+    for _, member in ipairs(members) do
+      local added <const>, why, final = ask(member, node, config)
+      if final then return nil, ("--join: %s refuses this node: %s"):format(member, why) end
+      if added then
+        log.write("info", "join", "added", { by = member })
+        return true
+      end
+      if logged[member] ~= why then log.write("warn", "join", "not_added", { by = member, why = why }) end
+      logged[member] = why
+    end
+    task.sleep(RETRY_MS)
+  end
+  return true
+end
+
+--- Joins the cluster. Returns at once if the node is a member already.
+-- @param node the new node (see kvserver.server)
+-- @tparam table config the result of kvserver.node.config.complete
+-- @treturn ?boolean true; or nil and a message if the cluster does not accept the node
+function M.run(node, config)
+  local members <const> = {}
+  for member in config.join:gmatch "[^,]+" do members[#members + 1] = member end
+  if standing_of(node) ~= "alone" then return ask_in_turn(members, node, config) end
+  -- This node serves as soon as it has listened for a cluster, so a silent member must not delay the others.
+  local over <const>, askers = task.event(), {}
+  for i, member in ipairs(members) do
+    askers[i] = task.spawn(function() over:set(ask_in_turn({ member }, node, config)) end)
+  end
+  local _, joined, why = over:wait()
+  for _, asker in ipairs(askers) do asker:cancel() end
+  return joined, why
+end
+
+return M

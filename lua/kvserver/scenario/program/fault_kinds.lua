@@ -1,0 +1,272 @@
+--- The kinds of faults between a client and a node: name -> kind. kvserver.scenario.verbs.fault describes the requests.
+--
+-- A kind has `apply(faults, fault, request)`, which returns what the sender gets: a response, or nil and a reason. Its
+-- field `takes` names its option, if it has one.
+local json = require "kvserver.json"
+local texts = require "kvserver.base.texts"
+
+local M = {}
+
+local REDIRECT <const> = 307
+local APPEND_MS <const> = 20 -- enough for a leader to append a request, and far from an election timeout
+local ELECTION_MS <const> = 10000
+local SLOW <const>, PAUSE_WITHOUT_LEASE <const> = "300ms", "1s"
+local LEASE_STEP_MS <const>, LEASE_MARGIN_MS <const> = 100, 500
+local QUIET_MS <const>, OTHERS_MS_MAX <const> = 300, 1500
+local LAG_MS_MAX <const>, LAG_AFTER_READ_MS <const>, LAG_BLOCKS_MS <const> = 3000, 200, 100
+
+-- Returns what the node has done with a request.
+local function done(request, response)
+  if not response then return "got no response from the node" end
+  if not request.meaning.writes then return "was answered" end
+  if response.status >= 300 then return ("was answered with %d"):format(response.status) end
+  return response.status == 202 and "was accepted" or "was applied"
+end
+
+-- ---- losses ----
+
+M.lose_request = { apply = function(faults, fault, request)
+  faults:tell(fault, request, "was lost, and its connection broke")
+  return nil, "closed"
+end }
+
+M.time_out = { apply = function(faults, fault, request)
+  faults:tell(fault, request, "was lost, and its connection stayed silent")
+  request.await_timeout()
+  return nil, "timeout"
+end }
+
+M.lose_response = { apply = function(faults, fault, request)
+  local response <const> = faults:deliver(request)
+  faults:tell(fault, request, done(request, response) .. (response and " and its response was lost" or ""))
+  return nil, "closed"
+end }
+
+-- After `after` changes, a stream loses the next one, and breaks.
+M.lose_event = { takes = "after", apply = function(faults, fault, request)
+  local response <const>, why = faults:deliver(request)
+  local next_event <const>, left = response and response.next_event, fault.after or 1
+  if not next_event then return response, why end
+  function response.next_event()
+    local event <const>, is_complete <const> = next_event()
+    if not event or not event:find("\nevent: change\n", 1, true) then return event, is_complete end
+    left = left - 1
+    if left >= 0 then return event end
+    faults:tell(fault, request, ("broke before its event with the index %s arrived"):format(event:match "^id: (%d+)"))
+  end
+  return response
+end }
+
+-- ---- delays ----
+
+M.slow = { takes = "lasts", apply = function(faults, fault, request)
+  faults:tell(fault, request, "was delayed by " .. (fault.lasts or SLOW))
+  faults.world:sleep(texts.ms(fault.lasts, SLOW))
+  return faults:deliver(request)
+end }
+
+local function is_similar(request, other)
+  return other.method == request.method and other.target:match "^[^?]*" == request.target:match "^[^?]*"
+end
+
+-- The request arrives when the node has answered its retry, or the sender's next `after` requests. The sender gets that
+-- response only afterwards, so the order does not depend on timing.
+M.late = { takes = "after", apply = function(faults, fault, request)
+  local left = fault.after or 1
+  request.is_late = true
+  faults:tell(fault, request, "got stuck on its way, and its connection broke")
+  table.insert(faults.observers, function(other, response)
+    if other == request or other.sender ~= request.sender or not response or response.status == REDIRECT then return end
+    if fault.after or is_similar(request, other) then left = left - 1 else return end
+    if left ~= 0 then return end
+    local late <const> = not request.meaning.waits and faults:deliver(request) or nil
+    faults:tell(fault, request, ("got no response, but arrived after %s, and %s"):format(faults:name(other),
+      late and late.headers["x-replay"] and "was recognized as a retry" or done(request, late)))
+    return true
+  end)
+  return nil, "closed"
+end }
+
+-- ---- errors ----
+
+local ERRORS <const> = {
+  [503] = { code = "no_leader", text = "no leader is known; nothing was done", consul = "No cluster leader: ",
+    lines = "Retry-After: 1\r\n" },
+  [504] = { code = "timeout", text = "the outcome is unknown", consul = "", lines = "" },
+}
+
+-- Returns the error that a node would send. In Consul's API, both errors have the status 500.
+local function error_response(request, status)
+  local error <const>, is_consul <const> = ERRORS[status], request.meaning.consul
+  local media_type <const> = is_consul and "text/plain; charset=utf-8" or "application/json"
+  return {
+    status = is_consul and 500 or status, headers = {},
+    header_lines = ("Content-Type: %s\r\n%s"):format(media_type, error.lines),
+    body = is_consul and error.consul .. error.text or json.encode {
+      ok = false, err_code = error.code, err_msg = error.text,
+      leader_hint = status == 503 and { leader_id = "", leader_addr = "" } or nil,
+    },
+  }
+end
+
+local function refusal(status)
+  return { apply = function(faults, fault, request)
+    local response <const> = error_response(request, status)
+    faults:tell(fault, request, ("got %d %s%s"):format(response.status, ERRORS[status].code,
+      request.meaning.writes and ", and was not applied" or ""))
+    return response
+  end }
+end
+
+M["503"], M["504_unapplied"] = refusal(503), refusal(504)
+
+M["504"] = { apply = function(faults, fault, request)
+  local real <const>, response <const> = faults:deliver(request), error_response(request, 504)
+  faults:tell(fault, request, ("%s, but got %d timeout"):format(done(request, real), response.status))
+  return response
+end }
+
+-- ---- the leader ----
+
+-- Cuts the power of a leader. It starts again when another node leads. Only then does `reconnect` run, because messages
+-- that are under way would still arrive.
+local function fail_over(cluster, leader, reconnect)
+  leader:kill { lose_unsynced = (cluster:can "lose_unsynced") }
+  cluster.world:spawn(function()
+    cluster.world:wait_until(function() return cluster:leader() end, #cluster.list > 2 and ELECTION_MS or APPEND_MS)
+    if reconnect then reconnect() end
+    if leader:state() == "down" then leader:start() end
+  end)
+end
+
+M.kill_before_commit = { apply = function(faults, fault, request)
+  local cluster <const>, world <const> = faults.cluster, faults.world
+  local leader <const>, results = cluster:wait_leader(), nil
+  local reconnect <const> = cluster.net:mute(leader)
+  local sending <const> = #cluster.list > 1 and world:spawn(function() results = { faults:deliver(request) } end)
+  world:wait_until(function() return results end, APPEND_MS)
+  local what <const> = results and results[1] and done(request, results[1]) .. ", but the leader %s"
+    or "reached the leader %s, which"
+  faults:tell(fault, request, what:format(leader.id) .. " failed before the commit")
+  fail_over(cluster, leader, reconnect)
+  if sending and request.node ~= leader.id then sending:join() end
+  return table.unpack(results or { nil, "closed" }, 1, 2)
+end }
+
+M.kill_after_commit = { apply = function(faults, fault, request)
+  local response <const> = faults:deliver(request)
+  local leader <const> = faults.cluster:wait_leader()
+  faults:tell(fault, request, ("%s, and the leader %s failed before the response left"):format(done(request, response),
+    leader.id))
+  fail_over(faults.cluster, leader)
+  return nil, "closed"
+end }
+
+-- Returns whether a node keeps a request waiting that it would answer at once if it did not lag.
+local function blocks_request(faults, node)
+  for request, since in pairs(faults.in_flight) do
+    if request.node == node.id and not request.meaning.waits and faults.world:now() - since > LAG_BLOCKS_MS then
+      return true
+    end
+  end
+  return false
+end
+
+-- A node gets no messages of the others, until it has answered a stale read, or its lag keeps it from serving.
+M.lag = { takes = "node", apply = function(faults, fault, request)
+  local cluster <const>, world <const> = faults.cluster, faults.world
+  local node <const> = fault.node or cluster.by_id[request.node]
+  if cluster:leader() == node then
+    node:transfer(cluster:followers()[1] or node)
+    cluster:wait_leader { among = cluster:others(node) }
+  end
+  cluster:wait_applied { on = { node } }
+  local others <const>, end_ms = cluster:others(node), world:now() + LAG_MS_MAX
+  for _, other in ipairs(others) do world:hold(other.id, node.id) end
+  faults:tell(fault, request, ("came when %s began to lag behind the leader"):format(node.id))
+  table.insert(faults.observers, function(other, response)
+    if world:now() >= end_ms then return true end
+    if other.node ~= node.id then return end
+    if not response or response.status >= 500 then
+      end_ms = 0
+    elseif other.meaning.stale and end_ms > world:now() + LAG_AFTER_READ_MS then
+      end_ms = world:now() + LAG_AFTER_READ_MS
+      if other.sender == request.sender then other.told = request.told end
+      faults:tell(fault, other, ("was answered by %s, which had lagged behind the leader since request %d"):format(
+        node.id, request.number))
+    end
+  end)
+  world:spawn(function()
+    world:wait_until(function() return world:now() >= end_ms or blocks_request(faults, node) end, LAG_MS_MAX)
+    end_ms = 0
+    for _, other in ipairs(others) do world:release(other.id, node.id) end
+    cluster.log("%s catches up", node.id)
+  end)
+  return faults:deliver(request)
+end }
+
+-- ---- pauses ----
+
+-- Waits until leases of this length have ended. A new leader starts their time again.
+local function await_expiry(cluster, ms)
+  local left, last_term
+  repeat
+    local _, term <const> = cluster:leader()
+    left = term and term == last_term and left - LEASE_STEP_MS or ms + LEASE_MARGIN_MS
+    last_term = term
+    cluster.world:sleep(LEASE_STEP_MS)
+  until left <= 0
+end
+
+local function pause(faults, fault, request, lease_ms, moment)
+  local sender <const>, world <const> = request.sender, faults.world
+  local lasts <const> = fault.lasts or not lease_ms and PAUSE_WITHOUT_LEASE
+  faults:tell(fault, request, moment:format(sender.name, lasts and "for " .. lasts or "until its lease had ended"))
+  sender.is_held = true
+  if sender.pause then sender:pause() end
+  if lasts then world:sleep(texts.ms(lasts)) else await_expiry(faults.cluster, lease_ms) end
+  if sender.resume then sender:resume() end
+  sender.is_held = false
+end
+
+-- After a pause, a request or its response still waits until other clients have had their turn, because they can be
+-- threads of the same program.
+local function await_others(faults)
+  local writes_count <const> = faults.writes_count
+  faults.world:wait_until(function()
+    return faults.writes_count > writes_count and faults.world:now() - faults.answered_at >= QUIET_MS
+  end, OTHERS_MS_MAX)
+end
+
+M.pause = { takes = "lasts", apply = function(faults, fault, request)
+  pause(faults, fault, request, request.lease_ms, "left only after %s had been paused %s")
+  await_others(faults)
+  return faults:deliver(request)
+end }
+
+local function pause_after(faults, fault, request)
+  local response <const>, why = faults:deliver(request)
+  pause(faults, fault, request, request.lease_ms_after, done(request, response) .. ", and %s was paused %s")
+  return response, why
+end
+
+M.pause_after = { takes = "lasts", apply = function(faults, fault, request)
+  local response <const>, why = pause_after(faults, fault, request)
+  await_others(faults)
+  return response, why
+end }
+
+-- The sender learns that it has a lock just when the next holder does. So both work at the same time, even if that work
+-- sends no request at which a pause could begin.
+M.pause_overlap = { takes = "lasts", apply = function(faults, fault, request)
+  local response <const>, why = pause_after(faults, fault, request)
+  local is_taken = false
+  table.insert(faults.observers, function(other, its_response) -- at the latest, it ends with the paused request
+    is_taken = is_similar(request, other) and its_response and its_response.status < 300
+    return is_taken or other == request
+  end)
+  faults.world:wait_until(function() return is_taken end, OTHERS_MS_MAX)
+  return response, why
+end }
+
+return M

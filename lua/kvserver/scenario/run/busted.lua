@@ -1,0 +1,174 @@
+--- Connects the clusters of kv.cluster to the tests of busted:
+--
+--   * A test fails if a condition or a task has failed, even if the test does not wait again or close its cluster.
+--   * The message of a failed test has the seed, the last lines of the output and the path of a report.
+--   * A missing feature or an undecided check makes the test pending.
+--   * A cluster ends with the block that has created it. Conditions and tasks end with the test that has started them.
+--
+-- The events of busted cannot change the result of a test, and there is no event after `after_each`. So this module
+-- wraps three functions of busted's core, from the first kv.cluster of a file to the end of this file.
+local execution = require "kvserver.scenario.run.execution"
+local failure = require "kvserver.world.failure"
+local standalone = require "kvserver.scenario.run.standalone"
+local texts = require "kvserver.base.texts"
+
+local M = {}
+
+local TEST <const> = {} -- the owner of all that a test creates, including its before_each and after_each
+local OF_TEST <const> = { it = true, before_each = true, after_each = true }
+local HAS_TESTS <const> = { describe = true, file = true }
+
+local core -- the core of busted, while its functions are wrapped
+local originals <const> = {}
+local doubt -- why a check of the current test is undecided
+local has_ended = false -- whether a test has ended, so that only its after_each can follow
+
+-- Returns the core of the running busted, or nil. Only the metatable of the module `busted` refers to it.
+local function find_core()
+  local metatable <const> = getmetatable(package.loaded.busted or {})
+  if not metatable or type(metatable.__index) ~= "function" then return nil end
+  local _, found <const> = debug.getupvalue(metatable.__index, 1)
+  return type(found) == "table" and found.safe and found.context and found or nil
+end
+
+-- Returns the owner of a cluster, condition or task that is created now: TEST, a `describe` or a file.
+local function owner()
+  local element = core.context.get()
+  if OF_TEST[element.descriptor] then return TEST end
+  while element and not HAS_TESTS[element.descriptor] do element = core.context.parent(element) end
+  return element
+end
+
+-- Returns the full name of a block, and the command that runs only this block.
+local function identify(element)
+  local names <const>, is_test <const> = {}, element.descriptor == "it"
+  while element and element.descriptor ~= "file" do
+    if element.descriptor == "it" or element.descriptor == "describe" then table.insert(names, 1, element.name) end
+    element = core.context.parent(element)
+  end
+  if not element then return "kv.cluster" end
+  local name <const> = names[1] and table.concat(names, " ") or element.name
+  -- With --lua, busted passes its arguments to a shell without quoting them.
+  local pattern <const> = "^" .. name:gsub("%W", ".") .. (is_test and "$" or "")
+  return name, ("busted --lua=%s%s %s"):format(texts.shell_word(arg and arg[-1] or "kvserver"),
+    names[1] and " --filter=" .. texts.shell_word(pattern) or "", texts.shell_word(element.name))
+end
+
+-- ---- errors ----
+
+-- Makes busted count an error as a failure or as a pending test. busted recognizes both by their metatables.
+local function convert(why)
+  if why.skipped and core.context.get().descriptor ~= "it" then return nil end -- only a test can be pending
+  local _, model <const> = pcall(why.failed and core.fail or core.pending, "")
+  why.message = why.failed or why.skipped
+  return setmetatable(why, getmetatable(model))
+end
+
+-- Returns "FILE:LINE: " for the line of the spec that is running, or else for the first line of the block.
+local function position(element)
+  local file <const> = core.getFile(element)
+  for level = 2, math.maxinteger do
+    local frame = debug.getinfo(level, "Sl")
+    if not frame or file and frame.source == "@" .. file.name then
+      frame = frame or element.trace
+      return frame and ("%s:%d: "):format(frame.short_src, frame.currentline) or ""
+    end
+  end
+end
+
+-- busted calls this function at the place of an error, so `<close>` has not yet destroyed the clusters.
+local function rewrite_message(element, why, trace)
+  local reason <const> = type(why) == "table" and (why.failed or why.skipped)
+  local parts <const> = { originals.rewriteMessage(element, reason and position(element) .. reason or why, trace) }
+  if element.descriptor == "before_each" then has_ended = true end -- busted skips the test and the event of its end
+  local is_pending <const> = type(why) == "table" and (getmetatable(why) or {}).__type == "pending"
+  for _, run in ipairs(execution.runs()) do
+    if not run.error and not is_pending then
+      if element.descriptor == "it" then run.name, run.replay = identify(element) end
+      parts[#parts + 1] = standalone.explain(run, why)
+    end
+    run.error = run.error or why
+  end
+  return table.concat(parts, "\n")
+end
+
+-- ---- the end of a test or a block ----
+
+local function conclude(of)
+  for _, run in ipairs(execution.runs()) do
+    if not run.error then run:conclude { has_last_steps = run.owner == of } end
+  end
+end
+
+local function conclude_test()
+  conclude(TEST)
+  local why <const> = doubt
+  doubt = nil
+  if why then failure.raise { skipped = "undecided: " .. why } end
+end
+
+local function clean_up(of)
+  for _, run in ipairs(execution.runs()) do
+    if run.owner == of then run.cluster:discard() else run:forget(of) end
+  end
+end
+
+local function safe(descriptor, f, element)
+  if has_ended and descriptor ~= "after_each" and descriptor ~= "before_each" then
+    has_ended, doubt = false, nil
+    originals.safe("after_each", function() clean_up(TEST) end, core.context.get())
+  end
+  if descriptor == "finally" then -- it may destroy the cluster, which would skip the last steps
+    local status <const> = originals.safe("it", function() conclude(TEST) end, element)
+    local own <const> = originals.safe(descriptor, f, element)
+    own:update(status)
+    return own
+  end
+  local results <const> = table.pack(originals.safe(descriptor, f, element))
+  if descriptor == "after_each" then
+    originals.safe(descriptor, function() conclude(TEST) end, element)
+  end
+  return table.unpack(results, 1, results.n)
+end
+
+local function detach()
+  for name, f in pairs(originals) do core[name] = f end
+  core, failure.convert, execution.host = nil, nil, nil
+end
+
+local function safe_publish(descriptor, channel, element, ...)
+  local publish <const> = originals.safe_publish
+  if channel[2] ~= "end" then return publish(descriptor, channel, element, ...) end
+  if channel[1] == "test" then
+    local parent, status = ...
+    if status == "success" then status = tostring((originals.safe("it", conclude_test, element))) end
+    local ok <const> = publish(descriptor, channel, element, parent, status)
+    has_ended = true
+    return ok
+  end
+  safe(descriptor, function() conclude(element) end, element)
+  safe(descriptor, function() clean_up(element) end, element)
+  if channel[1] == "file" then detach() end
+  return publish(descriptor, channel, element, ...)
+end
+
+--- Connects to busted, if it is running a file.
+-- @treturn ?table the argument `test` of kvserver.scenario.standalone.open; nil without busted
+function M.attach()
+  if not core then
+    core = find_core()
+    if not core or not owner() then
+      core = nil
+      return nil
+    end
+    for name, f in pairs { safe = safe, safe_publish = safe_publish, rewriteMessage = rewrite_message } do
+      originals[name], core[name] = core[name], f
+    end
+    failure.convert = convert
+    execution.host = { owner = owner, undecided = function(why) doubt = doubt or why end }
+  end
+  local name <const>, replay <const> = identify(core.context.get())
+  return { name = name, replay = replay, owner = owner() }
+end
+
+return M

@@ -1,0 +1,197 @@
+--- Runs one scenario with many seeds, on all processors, until the first failure.
+--
+-- Each child process runs the scenario with a few seeds, and prints a line of JSON for each seed. The parent process
+-- adds up the results.
+local json = require "kvserver.json"
+local process = require "kvserver.process"
+local task = require "kvserver.task"
+local texts = require "kvserver.base.texts"
+local uv = require "luv"
+local verdicts = require "kvserver.scenario.run.verdict"
+
+local M = {}
+
+local SEEDS_PER_CHILD <const> = 10
+local CHILD_TIMEOUT_MS <const> = 600000
+-- In a campaign with at least this many seeds, each event of kv.sometimes must happen at least once. This does
+-- not apply to a shrunk scenario, which has too few faults.
+local SOMETIMES_SEEDS_MIN <const> = 50
+local PROGRESS_MS <const> = 1000
+-- Prefix that distinguishes the lines of JSON from other lines that a scenario prints.
+local JSON_PREFIX <const> = "\1seed "
+
+-- ---- the children ----
+
+--- Runs a scenario in a child process of a campaign.
+-- @tparam table list a list with the scenario as its only item
+-- @tparam table options the options of the runner, including `seeds`
+-- @tparam function run_once (scenario, options, seed) -> result
+-- @treturn integer the exit code
+function M.work(list, options, run_once)
+  options.quiet = true
+  for seed = options.seeds.first, options.seeds.last do
+    local result = run_once(list[1], options, seed)
+    if result.verdict == "fail" and not result.kept and not options.no_report then -- runs the seed again, with a report
+      options.is_repeated = true
+      result = run_once(list[1], options, seed)
+    end
+    print(JSON_PREFIX .. json.encode {
+      seed = seed, verdict = result.verdict, why = verdicts.text(result), ms = result.ms,
+      operations = result.operations, happened = result.happened, kept = result.kept,
+      counts = result.counts, gap_ms = result.gap_ms,
+    })
+    if result.verdict == "fail" then return 1 end
+  end
+  return 0
+end
+
+local function arguments(self, first, last)
+  local list = {
+    process.self(), "--script", self.options.file, "--worker", "--seeds", ("%d..%d"):format(first, last),
+    "--only", "^" .. self.scenario.name:gsub("%p", "%%%0") .. "$",
+  }
+  if self.options.no_report then list[#list + 1] = "--no-report" end
+  for _, name in ipairs { "report", "for", "slack" } do
+    local value <const> = self.options[name]
+    if value then table.move({ "--" .. name, value }, 1, 2, #list + 1, list) end
+  end
+  return list
+end
+
+-- ---- the results ----
+
+local Campaign = {}
+Campaign.__index = Campaign
+
+function Campaign:add(line)
+  local one = json.decode(line)
+  self.done = self.done + 1
+  self.ms = self.ms + one.ms
+  self.operations = self.operations + one.operations
+  self.verdicts[one.verdict] = (self.verdicts[one.verdict] or 0) + 1
+  for name, count in pairs(one.counts) do self.counts[name] = (self.counts[name] or 0) + count end
+  if one.gap_ms then self.gap_ms = math.max(self.gap_ms or 0, one.gap_ms) end
+  for name, happened in pairs(one.happened) do
+    self.happened[name] = (self.happened[name] or 0) + (happened and 1 or 0)
+  end
+  if one.verdict == "skipped" then self.skipped = one.why end
+  if one.verdict == "fail" then self:fail(one) end
+  return one.verdict
+end
+
+-- Records a failure, unless a failure with a smaller seed is known. This rule makes the result independent of timing.
+function Campaign:fail(one)
+  if not self.failure or one.seed < self.failure.seed then self.failure = one end
+end
+
+-- Returns the error message for a child process that failed without reporting the failure of a seed.
+local function why_it_ended(ended, stdout)
+  if not ended then return ("timeout: the program did not end within %d s"):format(CHILD_TIMEOUT_MS // 1000) end
+  local said <const> = stdout:gsub(JSON_PREFIX .. "[^\n]*\n", "")
+  return ("the program ended with exit code %d, signal %d\n%s"):format(ended.code, ended.signal, said)
+end
+
+local function run_child(self, first, last)
+  local child <close> = process.spawn { args = arguments(self, first, last), stderr = "inherit" }
+  local ended = child:wait(CHILD_TIMEOUT_MS)
+  local seen, verdict = 0, nil
+  for line in child.stdout:gmatch(JSON_PREFIX .. "([^\n]+)\n") do
+    verdict = self:add(line)
+    seen = seen + 1
+  end
+  local has_succeeded <const> = ended and ended.code == 0 and ended.signal == 0
+  if not has_succeeded and verdict ~= "fail" then
+    self:fail { seed = first + seen, why = why_it_ended(ended, child.stdout) }
+  end
+end
+
+function Campaign:work()
+  while self.next_seed <= self.last and not self.failure and not self.skipped do
+    local first <const> = self.next_seed
+    self.next_seed = first + SEEDS_PER_CHILD
+    run_child(self, first, math.min(self.last, first + SEEDS_PER_CHILD - 1))
+  end
+end
+
+local function print_progress(self, started)
+  local seconds <const> = (uv.hrtime() - started) / 1e9
+  local rate <const> = self.done / seconds
+  io.stderr:write(("\r%d of %d seeds, %.1f/s, %.0f s left, %d failures "):format(self.done, self.count, rate,
+    rate > 0 and (self.count - self.done) / rate or 0, self.failure and 1 or 0))
+end
+
+-- Starts a task that prints the progress every second, always on the same line of the terminal. Returns nil if stderr
+-- is not a terminal.
+local function show_progress(self, started)
+  if uv.guess_handle(2) ~= "tty" then return nil end
+  return task.spawn(function()
+    while true do
+      task.sleep(PROGRESS_MS)
+      print_progress(self, started)
+    end
+  end)
+end
+
+local function names_of(map)
+  local names = {}
+  for name in pairs(map) do names[#names + 1] = name end
+  table.sort(names)
+  return names
+end
+
+local function never_happened(self)
+  for _, name in ipairs(names_of(self.happened)) do
+    if self.happened[name] == 0 then return name end
+  end
+end
+
+local function print_sum(self, wall_s)
+  print(("%d seeds in %.1f s, %.1f/s; %.0f s of virtual time"):format(self.done, wall_s, self.done / wall_s,
+    self.ms / 1000))
+  print("  " .. texts.counts(self.counts, self.operations, self.gap_ms))
+  for _, name in ipairs(names_of(self.happened)) do
+    print(("  sometimes %s: in %d seeds"):format(name, self.happened[name]))
+  end
+end
+
+local function verdict_of(self)
+  if self.failure then return "fail", ("seed %d: %s"):format(self.failure.seed, self.failure.why) end
+  if self.skipped then return "skipped", self.skipped end
+  local missing <const> = self.done >= SOMETIMES_SEEDS_MIN and not self.scenario.plan and never_happened(self)
+  if missing then return "fail", ("this did not happen with any seed: %s"):format(missing) end
+  return self.verdicts.undecided and "undecided" or "pass",
+    self.verdicts.undecided and ("%d seeds are undecided"):format(self.verdicts.undecided) or nil
+end
+
+--- Runs a scenario with many seeds. Prints the totals.
+-- @tparam table scenario
+-- @tparam table options the options of the runner, including `seeds`
+-- @tparam function commands seed -> the command line that repeats the run with this seed, and the one that shrinks it
+-- @treturn table name, world, verdict, why, wall_ms
+function M.run(scenario, options, commands)
+  local self = setmetatable({
+    scenario = scenario, options = options, next_seed = options.seeds.first, last = options.seeds.last,
+    count = options.seeds.last - options.seeds.first + 1, done = 0, ms = 0, operations = 0, verdicts = {},
+    happened = {}, counts = {},
+  }, Campaign)
+  print(("%s (sim, seeds %d to %d)"):format(scenario.name, options.seeds.first, options.seeds.last))
+  local started <const> = uv.hrtime()
+  local progress <const> = show_progress(self, started)
+  local workers = {}
+  for i = 1, options.jobs or uv.available_parallelism() do workers[i] = task.spawn(self.work, self) end
+  for _, worker in ipairs(workers) do worker:join() end
+  if progress then
+    progress:cancel()
+    io.stderr:write "\n"
+  end
+  local verdict, why = verdict_of(self)
+  local wall_ms <const> = (uv.hrtime() - started) / 1e6
+  print_sum(self, wall_ms / 1000)
+  print(("%s: %s"):format(verdict:upper(), scenario.name))
+  if why then print((why:gsub("[^\n]+", "  %0"))) end
+  if self.failure then print(("  run again: %s\n  shrink: %s"):format(commands(self.failure.seed))) end
+  if self.failure and self.failure.kept then print("  report: " .. self.failure.kept .. "/report.html") end
+  return { name = scenario.name, world = "sim", verdict = verdict, why = why, wall_ms = wall_ms }
+end
+
+return M

@@ -1,0 +1,395 @@
+--- A run is a cluster with its output, its conditions (kv.always) and the task that checks them. Each scenario has a
+-- run, and so has each kv.cluster (kvserver.scenario.run.standalone). Only one scenario is active at a time. Functions such
+-- as kv.sleep and kv.mark refer to its run; outside a scenario, they refer to the newest run.
+local cluster = require "kvserver.scenario.verbs.cluster"
+local failure = require "kvserver.world.failure"
+local history = require "kvserver.scenario.history"
+local mistake = require "kvserver.base.mistake"
+local sandbox = require "kvserver.scenario.run.sandbox"
+local texts = require "kvserver.base.texts"
+local verdict = require "kvserver.scenario.run.verdict"
+
+local M = {}
+
+local WATCH_MS <const> = { sim = 10, inproc = 20, child = 50 }
+-- Polling interval of the task `watch` if there are no conditions. The task then only prints new leaders. The
+-- recording of real nodes gets their roles and terms from these requests.
+local IDLE_WATCH_MS <const> = { sim = 200, inproc = 50, child = 50 }
+local CHECK_WAIT_MS <const> = 5000 -- how long the last check of the conditions waits for the previous check
+local NODES <const> = 3
+local TIMEOUT <const> = "120s"
+
+local open <const> = {} -- the runs that have not ended, oldest first
+local scenario -- the run of the active scenario
+
+--- The test framework, if there is one (kvserver.scenario.run.busted): `owner()` returns the block with which a new
+-- condition or task ends, and `undecided(why)` takes the result of a check outside a scenario.
+M.host = nil
+
+--- Returns the runs that have not ended, newest first. In a scenario, returns only those that are part of it.
+-- @treturn {table,...}
+function M.runs()
+  local list <const> = {}
+  for i = #open, 1, -1 do
+    if open[i].scenario == scenario then list[#list + 1] = open[i] end
+  end
+  return list
+end
+
+--- Returns the run whose clock the caller uses: the run that has started the calling task, or else that of the active
+-- scenario, or else the newest one.
+-- @treturn ?table
+function M.nearest()
+  if #open > 1 then
+    local thread <const> = coroutine.running()
+    for _, run in ipairs(open) do
+      if run.cluster.world.tasks:has(thread) then return run end
+    end
+  end
+  return scenario or open[#open]
+end
+
+--- Returns the run that gets the caller's output and conditions: that of the active scenario, or else `nearest()`.
+-- @treturn ?table
+function M.current()
+  return scenario or M.nearest()
+end
+
+--- Adds a line to the output of the current run, if there is one. The arguments are those of string.format.
+function M.log(text, ...)
+  local run <const> = M.current()
+  if run then run:log(text, ...) end
+end
+
+--- Changes the verdict of the current run from "pass" to "undecided", because a check could not reach a result.
+-- @tparam string why
+function M.undecided(why)
+  local run <const> = M.current()
+  M.log("undecided: %s", why)
+  if run then run.doubt = run.doubt or why end
+  if scenario then return end
+  if M.host then M.host.undecided(why) elseif run then io.stderr:write("kvserver: undecided: ", why, "\n") end
+end
+
+local Run = {}
+Run.__index = Run
+
+--- Creates a run that has no cluster yet.
+-- @tparam table fields name, replay (the command that repeats the run), listener (called with each line of output)
+-- @return the run
+function M.new(fields)
+  fields.lines, fields.properties, fields.happened, fields.spawned = {}, {}, {}, setmetatable({}, { __mode = "k" })
+  return setmetatable(fields, Run)
+end
+
+local function remove(self)
+  for i, run in ipairs(open) do
+    if run == self then return table.remove(open, i) end
+  end
+end
+
+--- Creates the cluster of the run.
+-- @tparam table spec the argument of kvserver.scenario.cluster.new
+-- @return the cluster
+function Run:open(spec)
+  spec.log = function(...) self:log(...) end
+  self.cluster, self.scenario = cluster.new(spec), scenario
+  local world <const> = self.cluster.world
+  self.header = { name = self.name, world = world.name, seed = world.seed, replay = self.replay, nodes = world.ids }
+  world:note("run", self.header)
+  open[#open + 1] = self
+  self.cluster:on_destroy(function() remove(self) end)
+  self.cluster.run = self
+  return self.cluster
+end
+
+function Run:log(text, ...)
+  local world <const> = self.cluster and not self.cluster.is_gone and self.cluster.world
+  local line = { at = world and world:now() or 0, text = texts.printable(text:format(...)) }
+  self.lines[#self.lines + 1] = line
+  if world then world:note("mark", { text = line.text }) end
+  if self.listener then self.listener(line) end
+  return line
+end
+
+local function with_trace(why)
+  return { why = why, trace = mistake.trace() }
+end
+
+-- Checks the declared conditions. Returns the error with which the run fails, or nil.
+local function broken(self)
+  for _, property in ipairs(self.properties) do
+    local ok, holds, why = xpcall(property.f, with_trace)
+    local trace, text = property.trace, nil
+    if not ok then
+      trace = holds.trace[1] and holds.trace or trace
+      text = ("%s: %s"):format(property.name, verdict.message(holds.why, trace))
+    elseif property.kind == "always" and not holds then
+      text = ("%s: %s"):format(property.name, why or "does not hold")
+    elseif property.kind == "never" and holds then
+      text = ("%s happened"):format(property.name)
+    elseif property.kind == "sometimes" and holds then
+      self.happened[property.name] = true
+    end
+    if text then
+      local details <const> = not ok and type(holds.why) == "table" and holds.why or {}
+      return { -- without the coroutine of the trace, because busted can write an error as JSON
+        failed = text, trace = { table.unpack(trace) }, rule = details.rule, guarantee = details.guarantee,
+        operations = details.operations,
+      }
+    end
+  end
+end
+
+-- Checks the conditions of a run, unless another task is in the middle of this.
+local function check(self)
+  if self.is_checking then return nil end
+  self.is_checking = true
+  local _ <close> = self.check_guard
+  return broken(self)
+end
+
+-- A condition can be about any cluster, but a simulated cluster has a clock of its own, which stands still while the
+-- caller waits for another cluster. So its watcher also checks the conditions of the other runs.
+local function watch(self)
+  local world <const> = self.cluster.world
+  while true do
+    self.cluster:log_leader()
+    local is_idle = true
+    for _, run in ipairs(world.virtual and #open > 1 and M.runs() or { self }) do
+      local why <const> = check(run)
+      if why then return world:fail(failure.new(why)) end
+      is_idle = is_idle and #run.properties == 0
+    end
+    self.is_idle = is_idle
+    world:sleep((is_idle and IDLE_WATCH_MS or WATCH_MS)[world.name])
+    self.is_idle = false
+  end
+end
+
+--- Starts the task that checks the conditions and prints new leaders. Replaces an earlier one.
+function Run:start_watcher()
+  if self.watcher then self.watcher:cancel() end
+  self.check_guard = setmetatable({}, { __close = function() self.is_checking = false end })
+  self.watcher, self.is_idle = self.cluster.world:spawn(watch, self), false
+end
+
+local function end_in_time(self)
+  local world <const> = self.cluster.world
+  while world:now() < self.deadline do world:sleep(self.deadline - world:now()) end
+  world:fail {
+    failed = "timeout: the scenario is still running after " .. texts.duration(world:now()), rule = "timeout",
+  }
+end
+
+-- Implements kv.duration.
+function Run:duration(default)
+  if not self.for_time then return default end
+  self.has_used_for = true
+  self.deadline = self.deadline + math.max(0, texts.ms(self.for_time) - texts.ms(default))
+  return self.for_time
+end
+
+-- Implements kv.always, kv.never and kv.sometimes. `kind` is the name of the function.
+function Run:watch(kind, name, f)
+  if kind == "sometimes" then self.happened[name] = self.happened[name] or false end
+  self.properties[#self.properties + 1] = {
+    kind = kind, name = name, f = f, owner = M.host and M.host.owner(), trace = mistake.trace(),
+  }
+  for _, run in ipairs(M.runs()) do
+    if run.is_idle then run:start_watcher() end
+  end
+end
+
+-- Implements kv.spawn.
+function Run:spawn(f, ...)
+  local handle <const> = self.cluster.world:spawn(f, ...)
+  if M.host then self.spawned[handle] = M.host.owner() end
+  return handle
+end
+
+--- Ends the conditions and tasks of a test, and forgets its failure, so that the next test can use the cluster.
+-- @param owner a result of `host.owner`
+function Run:forget(owner)
+  for i = #self.properties, 1, -1 do
+    if self.properties[i].owner == owner then table.remove(self.properties, i) end
+  end
+  for handle, its_owner in pairs(self.spawned) do
+    if its_owner == owner then handle:cancel() end
+  end
+  if not self.error then return end
+  self.error, self.has_report, self.kept = nil, nil, nil
+  self.cluster.world.tasks:recover()
+  self:start_watcher()
+end
+
+--- Raises the failure of the run, if there is one. Before that, lets new tasks begin, and checks the conditions once
+-- more.
+-- @tparam table options has_last_steps (true: first runs the functions of c:at_end)
+function Run:conclude(options)
+  local world <const> = self.cluster.world
+  if options.has_last_steps and not world.tasks.failure then self.cluster:run_last_steps() end
+  if not self.by_hand then world:sleep(0) end -- a saved session must end at its last event
+  if not world.virtual then world:wait_until(function() return not self.is_checking end, CHECK_WAIT_MS) end
+  if world.tasks.failure then failure.raise(world.tasks.failure) end
+  local why <const> = broken(self)
+  if why then failure.raise(why) end
+end
+
+--- Implements c:destroy for the cluster of a scenario: ends its nodes, conditions and tasks, but not its world.
+function Run:dismantle()
+  local world <const> = self.cluster.world
+  self:conclude { has_last_steps = false }
+  self.properties, self.cluster.last_steps, self.is_idle = {}, {}, false
+  world.tasks:close(world.tasks.main)
+  for _, id in ipairs(world.ids) do
+    if world:state(id) ~= "down" then world:kill(id, {}) end
+  end
+  world:spawn(end_in_time, self)
+end
+
+--- Closes the clusters that the script or the active scenario has left open. Raises the first failure.
+function M.close_rest()
+  for _, run in ipairs(M.runs()) do
+    if run ~= scenario then run.cluster:__close() end
+  end
+end
+
+--- Judges the run, and ends its recording.
+-- @tparam boolean ok false if there was an error
+-- @param why the error
+-- @tparam ?table trace where it was raised (mistake.trace)
+-- @treturn table the result, as `run` describes it
+function Run:result(ok, why, trace)
+  local header <const> = self.header
+  local result <const> = {
+    name = self.name, world = header.world, seed = header.seed, replay = self.replay, lines = self.lines,
+    happened = self.happened,
+  }
+  header.name, header.replay = self.name, self.replay
+  verdict.judge(result, self.cluster, { ok = ok, why = why, trace = trace, doubt = self.doubt })
+  local world <const> = self.cluster and self.cluster.world
+  local stats <const> = world and world.inner and world.inner:stats()
+  result.cluster = self.cluster
+  result.history = self.cluster and self.cluster.history or {}
+  result.operations = #result.history + (stats and stats.load_operations or 0)
+  result.counts = self.cluster and self.cluster.counts or {}
+  result.gap_ms = stats and stats.load_gap_us > 0 and stats.load_gap_us / 1000 or history.longest_gap(result.history)
+  result.ms, result.events = world and world:now() or 0, stats and stats.events
+  header.verdict, header.why, header.ms = result.verdict, result.why, result.ms
+  if world then world:note("run", header) end
+  return result
+end
+
+local function undo(self)
+  for _, node in ipairs(self.cluster:nodes()) do
+    if node:state() == "paused" then node:resume() end
+    node.disk:restore()
+  end
+  self.cluster.net:heal()
+end
+
+local function play(self, f)
+  for _, need in ipairs(self.options.needs or {}) do self.cluster:need(need) end
+  if self.by_hand then self.hand = self.cluster.world:spawn(self.by_hand, self.cluster) end
+  if not self.is_down then self.cluster:start { wait = not self.options.at_once } end
+  self:start_watcher()
+  self.deadline = self.cluster.world:now() + texts.ms(self.options.timeout, TIMEOUT)
+  self.cluster.world:spawn(end_in_time, self)
+  f(self.cluster)
+  self:conclude { has_last_steps = true }
+  M.close_rest()
+  if not self.by_hand then undo(self) end -- ending the faults would change the last events of a saved session
+end
+
+-- Ends a scenario, and destroys the clusters that it has created with kv.cluster.
+local function leave(self)
+  remove(self)
+  local rest <const> = M.runs()
+  scenario = nil
+  if self.cluster then self.cluster.run = nil end
+  for _, run in ipairs(rest) do run.cluster:discard() end
+end
+
+local function abandon(self)
+  if scenario ~= self then return end
+  leave(self)
+  if self.cluster then self.cluster:destroy() end
+end
+
+--- Runs a scenario once.
+-- @tparam string name
+-- @tparam table options the options of kv.scenario
+-- @tparam function f runs the scenario; its argument is the cluster
+-- @tparam table how
+-- @tparam string how.world the name of the world
+-- @tparam integer how.seed
+-- @tparam string how.directory the directory for the files of the nodes
+-- @tparam boolean how.record whether the world keeps a recording of the run
+-- @tparam string how.replay the command that replays the run
+-- @tparam function how.listener called with each line of output: {at =, text =}
+-- @tparam integer how.stop_at the number of the event before which the run stops
+-- @tparam function how.on_stop called with the cluster when the run stops before the event `stop_at`
+-- @tparam string how.for_time the value of --for
+-- @tparam string how.slack the value of --slack
+-- @tparam function how.by_hand runs concurrently with f from the beginning, with the same argument (kv.by_hand)
+-- @treturn table the result:
+--
+--   name, world, seed, replay
+--   verdict   "pass", "fail", "undecided" or "skipped"
+--   why       the reason for the verdict
+--   rule      after a failure: the name of the check that failed, if it has one
+--   file, line, source   after a failure: the innermost line of the user's code, and its text. A rule of the simulator
+--             has none. `callers` lists the outer lines, each with the same three fields
+--   lines     the output
+--   history   the operations of the scenario's clients
+--   operations   their number, plus the number of operations of the simulator's own load
+--   happened  name of a kv.sometimes event -> whether it happened
+--   ms        the duration, measured on the scenario's clock
+--   counts    name -> count, for elected leaders and for each kind of fault
+--   gap_ms    the longest time without a response to a client
+--   events    the number of simulated events (only in sim)
+--   cluster   the cluster, which the caller must destroy
+function M.run(name, options, f, how)
+  assert(not scenario, "a scenario cannot run inside another scenario")
+  local self <const> = M.new {
+    name = name, options = options, listener = how.listener, for_time = how.for_time, by_hand = how.by_hand,
+    replay = how.replay, header = { world = how.world, seed = how.seed },
+  }
+  scenario = self
+  local _ <close> = setmetatable({}, { __close = function() abandon(self) end })
+  local trace
+  local ok, why = pcall(function()
+    local drawn <const> = options.sim and options.sim(how.seed)
+    self.is_down = drawn and drawn.down -- true: the scenario starts the nodes itself
+    self:open {
+      record = how.record,
+      nodes = drawn and drawn.nodes or options.nodes or NODES, founders = options.founders,
+      first_program = options.first_program, world = how.world,
+      seed = how.seed, config = options.config, sim = drawn, directory = how.directory,
+    }
+    self.cluster.slack_ms = texts.ms(how.slack, "0s")
+    local world <const> = self.cluster.world
+    if world.virtual then -- the sandbox makes Lua code deterministic, so that runs are reproducible
+      sandbox.enter { seed = world.seed, now_ms = function() return world:now() end }
+    end
+    if how.stop_at then
+      world:stop_at(how.stop_at, function()
+        how.on_stop(self.cluster)
+        world:fail { skipped = ("stopped before event %d"):format(how.stop_at) }
+      end)
+    end
+    local done = table.pack(world:run(function() play(self, f) end))
+    trace = done[3]
+    if not done[1] then error(done[2], 0) end
+  end)
+  if ok and how.for_time and not self.has_used_for then
+    self:log "--for has no effect, because this scenario does not call kv.duration"
+  end
+  sandbox.leave()
+  local result <const> = self:result(ok, why, trace)
+  leave(self)
+  return result
+end
+
+return M

@@ -1,0 +1,195 @@
+--- Writes the reports of scenarios. Each run has a folder SCENARIO-WORLD-SEED in the folder that `--report` names, with
+-- these files:
+--
+--   verdict.json     the result of the run
+--   account.txt      the printed lines of the run
+--   history.jsonl    the operations of the clients (kvserver.scenario.history)
+--   trace.jsonl      the recording of the run (src/ui/README.md)
+--   report.html      a page that shows the recording
+--   n1.log, ...      the logs of the nodes (only in child)
+--   n1/, ...         the data directories of the nodes (not in sim)
+--
+-- The link `latest` refers to the folder of the last run. Without `--report`, a run uses a temporary folder in /tmp.
+-- This folder is kept only if the scenario fails or is undecided.
+local files = require "kvserver.base.files"
+local histories = require "kvserver.scenario.history"
+local json = require "kvserver.json"
+local mistake = require "kvserver.base.mistake"
+local released = require "kvserver.base.released"
+local types = require "kvserver.types"
+local ui = require "kvserver.ui"
+local uv = require "luv"
+local verdict = require "kvserver.scenario.run.verdict"
+
+local M = {}
+
+local SLUG_MAX <const> = 60
+local needs_report <const> = { fail = true, undecided = true } -- verdicts that get a report even without --report
+
+local function slug(name)
+  return (name:lower():gsub("[^%w]+", "-"):gsub("^-", ""):gsub("-$", ""):sub(1, SLUG_MAX))
+end
+
+local function make_directory(path)
+  local ok, why = files.make_directory(path)
+  if not ok then mistake.raise("--report: " .. why) end
+end
+
+local function link_latest(parent, name)
+  local link <const> = parent .. "/latest"
+  local status <const> = uv.fs_lstat(link)
+  if status and status.type == "link" then uv.fs_unlink(link) end
+  if not status or status.type == "link" then uv.fs_symlink(name, link) end
+end
+
+local Folder = {}
+
+function Folder:__close()
+  if self.temporary and not self.is_settled then files.remove_tree(self.path) end
+end
+
+--- Creates an empty folder for a run. The runs of a campaign need a folder only with `--report`, or if
+-- `options.is_repeated` is true.
+-- @treturn ?table a `<close>` value with `path` and `temporary`; nil if the run needs no folder
+function M.open(options, scenario, seed)
+  if not options.report then
+    if options.worker and not options.is_repeated then return nil end
+    return setmetatable({ path = files.make_temporary "scenario", temporary = true }, Folder)
+  end
+  local name <const> = ("%s-%s-%d"):format(slug(scenario.name), options.world, seed)
+  local path <const> = options.report .. "/" .. name
+  make_directory(options.report)
+  files.remove_tree(path)
+  make_directory(path)
+  link_latest(options.report, name)
+  return setmetatable({ path = assert(uv.fs_realpath(path)) }, Folder)
+end
+
+local function write_file(path, text)
+  local file <close>, why = io.open(path, "w")
+  if not file then mistake.raise("cannot write a report: " .. why) end
+  local ok, problem = file:write(text)
+  if ok then ok, problem = file:flush() end
+  if not ok then mistake.raise(("cannot write a report: %s: %s"):format(path, problem)) end
+end
+
+local function write_lines(path, lines)
+  write_file(path, #lines > 0 and table.concat(lines, "\n") .. "\n" or "")
+end
+
+-- Returns the lines of history.jsonl. The operations of the simulator's own load get the ids after those of the
+-- scenario's clients.
+local function history_lines(history, world)
+  local ops <const>, places <const> = {}, {}
+  for i, op in ipairs(history) do ops[i] = histories.fields(op) end
+  for line in (world and world.inner and world.inner:recorded_operations() or ""):gmatch "[^\n]+" do
+    local op <const> = assert(json.decode(line))
+    local place <const> = places[op.id] or #ops + 1 -- a later line replaces an earlier one
+    places[op.id], ops[place] = place, op
+    op.id, op.attempts = place, json.array(op.attempts)
+  end
+  table.sort(ops, function(a, b) return a.called < b.called or a.called == b.called and a.id < b.id end)
+  local lines <const> = {}
+  for i, op in ipairs(ops) do lines[i] = json.encode(op) end
+  return lines
+end
+
+-- Merges a module of src/ui/ and all its imports into a single module. This works because no two of these files declare
+-- the same name at the top level.
+local function bundle(name, seen)
+  if seen[name] then return "" end
+  seen[name] = true
+  local imported = {}
+  local text <const> = ui.read(name):gsub('import [^;]- from "%./([%w.]+)";\n', function(other)
+    imported[#imported + 1] = bundle(other, seen)
+    return ""
+  end)
+  return table.concat(imported) .. text:gsub("\nexport ", "\n")
+end
+
+-- Returns a self-contained HTML page that shows a recording.
+local function page(recording)
+  local text <const> = ui.read("report.html"):gsub('<link rel="stylesheet" href="([%w.]+)">', function(name)
+    return "<style>\n" .. ui.read(name) .. "</style>"
+  end):gsub('<script type="module" src="([%w.]+)">', function(name)
+    return '<script type="module">\n' .. bundle(name, {})
+  end)
+  local before <const>, after <const> = text:match '^(.*id="recording">)(.*)$'
+  return before .. types.base64_encode(ui.compress(recording)) .. after
+end
+
+--- Formats a line of output, with its time in seconds as a prefix.
+function M.line_text(line)
+  return ("%10.3f  %s"):format(line.at / 1000, line.text)
+end
+
+--- Writes the files of the report. Call this function before closing the world.
+-- @tparam ?table folder the result of `open`
+-- @tparam table result the result of the run (see kvserver.scenario.run.execution)
+function M.write(folder, result)
+  if not folder or folder.temporary and not needs_report[result.verdict] then return end
+  write_lines(folder.path .. "/verdict.json", { json.encode {
+    name = result.name, world = result.world, seed = result.seed, verdict = result.verdict, why = result.why,
+    ms = result.ms, operations = result.operations, happened = result.happened, counts = result.counts,
+    gap_ms = result.gap_ms, replay = result.replay, figures = result.counts,
+    rule = result.rule, file = result.file, line = result.line, source = result.source, callers = result.callers,
+  } })
+  local account = {}
+  for i, line in ipairs(result.lines) do account[i] = M.line_text(line) end
+  write_lines(folder.path .. "/account.txt", account)
+  local world <const> = result.cluster and result.cluster.world
+  write_lines(folder.path .. "/history.jsonl", history_lines(result.history, world))
+  if not world then return end
+  local recording <const> = world:recording()
+  write_file(folder.path .. "/trace.jsonl", released.trace(recording))
+  write_file(folder.path .. "/report.html", page(recording))
+end
+
+--- Removes a temporary folder if the scenario passed or was skipped. Call this function after closing the world.
+function M.close(folder, result)
+  if not folder then return end
+  folder.is_settled = true
+  if folder.temporary and not needs_report[result.verdict] then
+    files.remove_tree(folder.path)
+  else
+    result.kept = folder.path
+  end
+end
+
+local ESCAPES <const> = { ["<"] = "&lt;", [">"] = "&gt;", ["&"] = "&amp;", ['"'] = "&quot;" }
+
+local function escape(text)
+  return (tostring(text):gsub('[<>&"]', ESCAPES):gsub("[%z\1-\8\11\12\14-\31]", "?"))
+end
+
+local function test_case(result, options)
+  local open <const> = ('  <testcase classname="%s" name="%s (%s)" time="%.3f"'):format(escape(options.file),
+    escape(result.name), escape(result.world), (result.wall_ms or 0) / 1000)
+  local tag <const> = ({ fail = "failure", undecided = "skipped", skipped = "skipped" })[result.verdict]
+  if not tag then return open .. "/>" end
+  local text <const> = verdict.text(result) or ""
+  local message <const> = tag == "failure" and text:match "[^\n]*" or result.verdict
+  return ('%s>\n    <%s message="%s">%s</%s>\n  </testcase>'):format(open, tag, escape(message), escape(text), tag)
+end
+
+--- Writes the verdicts as JUnit XML.
+-- @tparam string path
+-- @tparam table options `file`: the path of the scenario
+-- @tparam table results
+function M.junit(path, options, results)
+  local failures, skipped = 0, 0
+  for _, result in ipairs(results) do
+    if result.verdict == "fail" then failures = failures + 1 end
+    if result.verdict == "skipped" or result.verdict == "undecided" then skipped = skipped + 1 end
+  end
+  local lines = {
+    '<?xml version="1.0" encoding="UTF-8"?>',
+    ('<testsuite name="%s" tests="%d" failures="%d" skipped="%d">'):format(escape(options.file), #results, failures,
+      skipped),
+  }
+  for _, result in ipairs(results) do lines[#lines + 1] = test_case(result, options) end
+  lines[#lines + 1] = "</testsuite>"
+  write_lines(path, lines)
+end
+
+return M

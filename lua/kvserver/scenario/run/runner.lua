@@ -1,0 +1,226 @@
+--- Runs the scenarios of a file according to the command line, and prints the results.
+local arguments = require "kvserver.base.arguments"
+local campaign = require "kvserver.scenario.run.campaign"
+local candidate = require "kvserver.scenario.run.shrink.candidate"
+local options_table = require "kvserver.node.options"
+local prompt = require "kvserver.scenario.run.prompt"
+local report = require "kvserver.scenario.run.report"
+local execution = require "kvserver.scenario.run.execution"
+local shrink = require "kvserver.scenario.run.shrink"
+local texts = require "kvserver.base.texts"
+local uv = require "luv"
+local verdict = require "kvserver.scenario.run.verdict"
+local worlds = require "kvserver.world"
+
+local M = {}
+
+local USAGE <const> = "kvserver --script FILE [OPTIONS]"
+local JOBS_MAX <const> = 1024
+local EXIT_INTERRUPTED <const> = 130
+
+--- Parses a range of seeds, "A..B". Returns a table with first and last; or nil and what was expected.
+function M.range(text)
+  local first, last = text:match("^(%d+)%.%.(%d+)$")
+  first, last = math.tointeger(tonumber(first)), math.tointeger(tonumber(last))
+  if not first or not last or first > last then return nil, "A..B" end
+  return { first = first, last = last }
+end
+
+local number <const> = options_table.integer(0, math.maxinteger)
+
+M.options = {
+  { flag = "--world", argument = "W", choices = worlds.names, default = worlds.names[1],
+    help = "How nodes run: sim (simulated), inproc (in this process, with real sockets and files) or child (as "
+      .. "processes)" },
+  { flag = "--seed", argument = "N", parse = number,
+    help = "Seed of all random choices (default: random, and printed)" },
+  { flag = "--seeds", argument = "A..B", parse = M.range,
+    help = "Run each scenario with these seeds, until a seed fails; only in sim" },
+  { flag = "--shrink",
+    help = "Reduce the failure of --seed to few faults, and write a scenario with them, shrunk.lua; only in sim" },
+  { flag = "--jobs", argument = "N", parse = options_table.integer(1, JOBS_MAX),
+    help = "Number of parallel runs of --seeds or --shrink (default: one per processor)" },
+  { flag = "--only", argument = "PATTERN", help = "Run only the scenarios whose name matches this Lua pattern" },
+  { flag = "--until", argument = "EVENT", parse = options_table.integer(1, math.maxinteger),
+    help = "Stop before the event with this number, and open a Lua prompt; only in sim" },
+  { flag = "--for", argument = "DURATION", parse = options_table.duration,
+    help = "Duration, such as 5m, for scenarios that call kv.duration" },
+  { flag = "--slack", argument = "DURATION", parse = options_table.duration,
+    help = "Add this time to each `within` of a wait for the cluster, and to each `max_gap`; for a busy machine" },
+  { flag = "--report", argument = "DIR", completes = "directory",
+    help = "Write a report with history, events and logs to DIR" },
+  { flag = "--junit", argument = "FILE", completes = "file", help = "Write the results to FILE, as JUnit XML" },
+  { flag = "--quiet", help = "Print results only" },
+  { flag = "--no-report", hidden = true, help = "With --seeds: do not repeat a failed seed to write its report" },
+  { flag = "--worker", hidden = true, help = "Print a line of JSON for each seed" },
+  { flag = "--candidate", hidden = true, help = "Run the candidate of --shrink that stdin describes" },
+}
+
+-- ---- arguments ----
+
+local function usage(why)
+  arguments.fail(why, arguments.help(M.options, USAGE))
+end
+
+local function read(list)
+  local options <const> = arguments.read_script(M.options, list, USAGE)
+  options.world = options.world or worlds.names[1]
+  if options.world ~= "sim" and (options.seeds or options["until"]) then
+    usage "--seeds and --until: these options require --world sim"
+  end
+  if options.seed and options.seeds then usage "--seed and --seeds: expected only one of them" end
+  if options["until"] and not options.seed then usage "--until: expected together with --seed" end
+  if options.worker and not options.seeds then usage "--worker: expected together with --seeds" end
+  if options.shrink and options.world ~= "sim" then
+    usage "--shrink: requires --world sim, because only the simulator repeats a run exactly"
+  end
+  if options.shrink and not options.seed then
+    usage "--shrink: expected together with --seed; to find a seed that fails, run --seeds without --shrink"
+  end
+  if options.shrink and options["until"] then usage "--shrink and --until: expected only one of them" end
+  if options.jobs and not options.seeds and not options.shrink then
+    arguments.warn "--jobs: has no effect without --seeds or --shrink"
+  end
+  return options
+end
+
+local function choose(list, pattern)
+  local chosen = {}
+  for _, scenario in ipairs(list) do
+    local ok, found = pcall(string.find, scenario.name, pattern or "")
+    if not ok then usage(('--only: expected a Lua pattern, got "%s"'):format(pattern)) end
+    if found then chosen[#chosen + 1] = scenario end
+  end
+  if #chosen == 0 then usage(('--only: no scenario matches "%s"'):format(pattern)) end
+  return chosen
+end
+
+-- ---- one run ----
+
+local function quoted(text)
+  return "'" .. text:gsub("'", [['\'']]) .. "'"
+end
+
+-- Returns a command line that runs one scenario of the file, with `words` as its first options.
+local function command_line(options, name, words)
+  local file <const> = options.file:find "^[%w_./+-]+$" and options.file or quoted(options.file)
+  local only <const> = options.alone and "" or " --only " .. quoted("^" .. name:gsub("%p", "%%%0") .. "$")
+  local how_long <const> = options["for"] and " --for " .. options["for"] or ""
+  local slack <const> = options.slack and " --slack " .. options.slack or ""
+  return ("kvserver --script %s %s%s"):format(file, words, how_long .. slack .. only)
+end
+
+local function shrink_line(options, name, seed)
+  return command_line(options, name,
+    ("--seed %d --shrink --report %s"):format(seed, texts.shell_word(options.report or "reports")))
+end
+
+--- Returns the command line that replays a run.
+-- @tparam table options the options of the run, with `file` and `alone` (true: the file has only one scenario)
+-- @tparam table result seed, name
+-- @treturn string
+function M.replay_line(options, result)
+  return command_line(options, result.name, ("--world %s --seed %d"):format(options.world, result.seed))
+end
+
+local function is_in(list, item)
+  for _, other in ipairs(list) do
+    if other == item then return true end
+  end
+  return false
+end
+
+-- Runs a scenario once, writes its report, and closes its world. `listener` gets the lines of output, if they are not
+-- printed.
+local function run_once(scenario, options, seed, listener)
+  local worlds_of <const> = scenario.options.worlds
+  if worlds_of and not is_in(worlds_of, options.world) then
+    return { name = scenario.name, world = options.world, seed = seed, verdict = "skipped", lines = {}, history = {},
+      happened = {}, counts = {}, ms = 0, operations = 0,
+      why = "this scenario runs only in: " .. table.concat(worlds_of, ", ") }
+  end
+  local folder <close> = report.open(options, scenario, seed)
+  local result = execution.run(scenario.name, scenario.options, scenario.f, {
+    world = options.world, seed = seed, directory = folder and folder.path, record = folder ~= nil,
+    replay = M.replay_line(options, { name = scenario.name, seed = seed }), stop_at = options["until"],
+    on_stop = prompt.run, for_time = options["for"], by_hand = scenario.by_hand, slack = options.slack,
+    listener = not options.quiet and function(line) print(report.line_text(line)) end or listener,
+  })
+  report.write(folder, result)
+  if result.cluster then result.cluster:destroy() end
+  report.close(folder, result)
+  return result
+end
+
+local function print_verdict(result, wall_ms)
+  print(("%s: %s, %s of scenario time, ran in %s"):format(result.verdict:upper(), result.name,
+    texts.duration(result.ms), texts.duration(wall_ms)))
+  if result.why then print((verdict.text(result):gsub("[^\n]+", "  %0"))) end
+  if result.operations > 0 then print("  " .. texts.counts(result.counts, result.operations, result.gap_ms)) end
+end
+
+local function run_and_print(scenario, options, seed)
+  local started <const> = uv.hrtime()
+  print(("%s (%s, seed %d)"):format(scenario.name, options.world, seed))
+  local result = run_once(scenario, options, seed)
+  result.wall_ms = (uv.hrtime() - started) / 1e6
+  print_verdict(result, result.wall_ms)
+  if result.verdict == "fail" or result.verdict == "undecided" then
+    print("  run again: " .. result.replay)
+    if result.events and result.events > 0 then
+      print(("  add --until %d to stop just before the end"):format(result.events))
+    end
+  end
+  local had_random_faults <const> = result.cluster and result.cluster.nemeses_count and not scenario.plan
+  if result.verdict == "fail" and options.world == "sim" and had_random_faults then
+    print("  shrink: " .. shrink_line(options, scenario.name, seed))
+  end
+  local aim <const> = options["until"]
+  if aim and result.events and result.events < aim - 1 then print(("  the run ended before event %d"):format(aim)) end
+  if result.kept then print("  report: " .. result.kept .. "/report.html") end
+  return result
+end
+
+-- ---- all scenarios ----
+
+local function sum_up(results)
+  local counts = { pass = 0, fail = 0, undecided = 0, skipped = 0 }
+  for _, result in ipairs(results) do counts[result.verdict] = counts[result.verdict] + 1 end
+  print(("%d passed, %d failed, %d undecided, %d skipped"):format(counts.pass, counts.fail, counts.undecided,
+    counts.skipped))
+  return counts.fail > 0 and 1 or 0
+end
+
+--- Runs scenarios. Ends the program if the arguments are invalid.
+-- @tparam table list the declared scenarios: {{name=, options=, f=}, ...}
+-- @tparam {string,...} given the arguments
+-- @treturn integer the exit code: 1 if a scenario failed, 130 if Ctrl-C ended --shrink, otherwise 0
+function M.run(list, given)
+  io.stdout:setvbuf("line")
+  local options <const> = read(given)
+  options.file, options.alone = arg and arg[0] or "FILE", #list == 1
+  if options.candidate then return candidate.work(list, options, run_once) end
+  local chosen <const> = choose(list, options.only)
+  if options.worker then return campaign.work(chosen, options, run_once) end
+  if options.junit then -- a wrong path must not be noticed only after a long run
+    local file <close>, why = io.open(options.junit, "a")
+    if not file then usage("--junit: " .. why) end
+  end
+  local results = {}
+  for i, scenario in ipairs(chosen) do
+    if options.seeds then
+      results[i] = campaign.run(scenario, options, function(seed)
+        return M.replay_line(options, { name = scenario.name, seed = seed }), shrink_line(options, scenario.name, seed)
+      end)
+    elseif options.shrink then
+      results[i] = shrink.run(scenario, options)
+      if results[i].is_interrupted then return EXIT_INTERRUPTED end
+    else
+      results[i] = run_and_print(scenario, options, options.seed or scenario.seed or math.random(1 << 31))
+    end
+  end
+  if options.junit then report.junit(options.junit, options, results) end
+  return sum_up(results)
+end
+
+return M

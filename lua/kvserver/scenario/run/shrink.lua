@@ -1,0 +1,172 @@
+--- Implements --shrink: turns a seed that fails into a scenario with few faults, shrunk.lua.
+--
+--     local result = shrink.run(scenario, options)
+--
+-- shrink/search.lua chooses the candidates, shrink/candidate.lua runs them, and shrink/file.lua composes the file. Even
+-- the first run is in a child process, because the failure can be a crash of the program.
+local arguments = require "kvserver.base.arguments"
+local candidate = require "kvserver.scenario.run.shrink.candidate"
+local file = require "kvserver.scenario.run.shrink.file"
+local files = require "kvserver.base.files"
+local loop = require "kvserver.loop"
+local mistake = require "kvserver.base.mistake"
+local report = require "kvserver.scenario.run.report"
+local searches = require "kvserver.scenario.run.shrink.search"
+local task = require "kvserver.task"
+local texts = require "kvserver.base.texts"
+local uv = require "luv"
+
+local M = {}
+
+local NAME <const> = "shrunk.lua"
+local USAGE <const> = "Usage: kvserver --script FILE --seed N --shrink [--report DIR]"
+local RUN_TIMEOUT_MS <const> = 3600000
+-- A candidate can hang. It may take this much real time, and this multiple of the time of the first run.
+local CANDIDATE_TIMEOUT_MS <const>, CANDIDATE_TIMEOUT_TIMES <const> = 60000, 20
+local PROGRESS_MS <const> = 250
+
+local function print_indented(text)
+  print((text:gsub("[^\n]+", "  %0")))
+end
+
+-- ---- the search ----
+
+local function show_progress(search, started_ms)
+  while true do
+    task.sleep(PROGRESS_MS)
+    io.stderr:write(("\r\27[Kshrinking: %d faults left, %d runs, %.0f s; Ctrl-C keeps the best so far"):format(
+      #search.best.faults, search.runs, (task.now_ms() - started_ms) / 1000))
+  end
+end
+
+-- Runs a search until it ends, or until Ctrl-C. Returns whether it was interrupted.
+local function run_search(search, options)
+  local is_interrupted = false
+  local searcher <const> = task.spawn(search.run, search)
+  local watcher <const> = task.spawn(function()
+    loop.wait_interrupt()
+    is_interrupted = true
+    searcher:cancel()
+  end)
+  local progress <const> = not options.quiet and uv.guess_handle(2) == "tty"
+    and task.spawn(show_progress, search, task.now_ms())
+  local ok <const>, why = pcall(searcher.join, searcher)
+  watcher:cancel()
+  if progress then
+    progress:cancel()
+    io.stderr:write "\r\27[K"
+  end
+  if not ok and not is_interrupted then error(why, 0) end
+  return is_interrupted
+end
+
+-- ---- the result ----
+
+local function write_file(path, text)
+  local handle <close>, why = io.open(path, "w")
+  local ok = handle ~= nil
+  if ok then ok, why = handle:write(text) end
+  if ok then ok, why = handle:flush() end
+  if not ok then mistake.raise(("cannot write %s: %s"):format(NAME, why)) end
+end
+
+-- Runs shrunk.lua as a user would, and moves the report of this run next to it. Returns whether the same check fails.
+local function confirm(self, folder, offset, is_elsewhere)
+  local path <const>, reports <const> = folder .. "/" .. NAME, folder .. "/run"
+  assert(files.make_directory(reports))
+  local outcome <const> = candidate.run({ file = path, report = reports, cwd = is_elsewhere and reports or nil },
+    { name = self.scenario.name }, RUN_TIMEOUT_MS)
+  for _, name in ipairs(files.names(reports .. "/latest")) do
+    uv.fs_rename(reports .. "/latest/" .. name, folder .. "/" .. name)
+  end
+  files.remove_tree(reports)
+  if self.source.text and outcome.why then -- converts positions in the copy to positions in the original
+    outcome.why = outcome.why:gsub("shrunk%.lua:(%d+):", function(line)
+      return ("%s:%d:"):format(self.source.path:match "[^/]*$", tonumber(line) - offset)
+    end)
+  end
+  return candidate.check_of(outcome) == self.search.check
+end
+
+-- The folder has a name of its own, so that a later run of shrunk.lua with the same --report does not replace it.
+local function save(self)
+  local search <const>, seed <const> = self.search, self.options.seed
+  local folder <close> = report.open(self.options, { name = "shrunk " .. self.scenario.name }, seed)
+  local text <const>, offset <const> = file.text(self.source, {
+    name = self.scenario.name, seed = seed, plan = search.best, why = search.outcome.why,
+  })
+  local path <const> = folder.path .. "/" .. NAME
+  write_file(path, text)
+  report.close(folder, { verdict = "fail" })
+  if not confirm(self, folder.path, offset, true) then
+    arguments.warn(confirm(self, folder.path, offset, false)
+      and ("%s fails in the same way only in the working directory %s"):format(NAME, uv.cwd())
+      or NAME .. " did not fail in the same way; the scenario depends on something other than its seed")
+  end
+  print("  run again: kvserver --script " .. texts.shell_word(path))
+  if uv.fs_stat(folder.path .. "/report.html") then print(("  report: %s/report.html"):format(folder.path)) end
+end
+
+local function print_summary(search, first, wall_ms)
+  local before, faults <const> = 0, search.best.faults
+  for _, fault in ipairs(first.faults) do before = before + (fault.effect and 1 or 0) end
+  print(("shrunk from %d to %d faults"):format(math.max(before, #faults), #faults))
+  for _, fault in ipairs(faults) do print(("%10.3f  %s"):format(fault.at / 1000, fault.effect or fault.name)) end
+  if #first.starts == 0 then
+    print "  the run has no random faults: it fails without a call of c:nemesis"
+  elseif #faults == 0 then
+    print "  the failure needs none of the random faults"
+  end
+  local parts <const> = file.settings(search.best)
+  if not search.outcome.has_crashed then table.insert(parts, 1, "fails at " .. texts.duration(search.outcome.ms)) end
+  parts[#parts + 1] = ("%d run%s in %s"):format(search.runs + 1, search.runs > 0 and "s" or "", texts.duration(wall_ms))
+  print("  " .. table.concat(parts, ", "))
+end
+
+local function read_source(scenario, options)
+  local source <const>, why = file.source(options.file, scenario.plan ~= nil) -- the result can replace a shrunk file
+  if not source then arguments.fail("--shrink: " .. why, USAGE) end
+  if options.report then -- a wrong path must not be noticed only after the search
+    local ok <const>, problem = files.make_directory(options.report)
+    if not ok then mistake.raise("--report: " .. problem) end
+  end
+  return source
+end
+
+--- Runs a scenario with the seed of the options. If it fails, shrinks it and writes shrunk.lua. Prints the results.
+-- @tparam table scenario
+-- @tparam table options the options of the runner
+-- @treturn table name, world, verdict and why (of the original run), wall_ms, is_interrupted
+function M.run(scenario, options)
+  local self <const> = { scenario = scenario, options = options, source = read_source(scenario, options) }
+  local started_ms <const>, own <const> = task.now_ms(), scenario.plan or {}
+  local how <const> = { file = options.file, seed = options.seed }
+  local plan <const> = {
+    faults = own.faults, nodes = own.nodes, clients = own.clients, duration = options["for"] or own.duration,
+    slack = options.slack or own.slack,
+  }
+  print(("%s (sim, seed %d)"):format(scenario.name, options.seed))
+  local first <const> = candidate.run(how, { name = scenario.name, plan = plan }, RUN_TIMEOUT_MS)
+  local result <const> = { name = scenario.name, world = "sim", verdict = first.verdict, why = first.why }
+  print(("%s: %s, %s of scenario time"):format(first.verdict:upper(), scenario.name, texts.duration(first.ms)))
+  if first.why then print_indented(first.why) end
+  if first.verdict == "fail" then
+    local timeout_ms <const> = CANDIDATE_TIMEOUT_MS + CANDIDATE_TIMEOUT_TIMES * (task.now_ms() - started_ms)
+    self.search = searches.new {
+      plan = plan, outcome = first, check_of = candidate.check_of, jobs = options.jobs or uv.available_parallelism(),
+      run = function(other, limit_ms)
+        return candidate.run(how, { name = scenario.name, plan = other, limit_ms = limit_ms }, timeout_ms)
+      end,
+    }
+    result.is_interrupted = run_search(self.search, options)
+    if result.is_interrupted then print "interrupted: this is the smallest failure so far" end
+    print_summary(self.search, first, task.now_ms() - started_ms)
+    save(self)
+  else
+    print "  nothing to shrink, because this seed does not fail"
+  end
+  result.wall_ms = task.now_ms() - started_ms
+  return result
+end
+
+return M

@@ -1,0 +1,460 @@
+--- The clients of a scenario. A client finds the leader, retries requests, and records its operations in the history of
+-- the cluster.
+local errors = require "kvserver.errors"
+local fault = require "kvserver.scenario.verbs.fault"
+local locks = require "kvserver.lock"
+local mistake = require "kvserver.base.mistake"
+local operations = require "kvserver.scenario.history.operations"
+local signature = require "kvserver.base.signature"
+local texts = require "kvserver.base.texts"
+local ttl_ms_of = require("kvserver.client").ttl_ms
+local verbs = require "kvserver.scenario.verbs.signatures"
+local watches = require "kvserver.watch"
+
+local M = {}
+
+local Client = {}
+Client.__index = Client
+
+local TIMEOUT <const> = "5s"
+local ATTEMPT_MS <const> = 1000 -- timeout of the first attempt, if retries are allowed
+local RETRY_DELAY_MS <const> = 20
+local OUTCOME_WITHIN <const> = "10s"
+local DELETE_LIMIT <const> = 10000 -- default maximum number of keys for delete_prefix, as in the HTTP API
+
+--- Creates a client, which records its operations on keys in the history of the cluster.
+-- @verb c:client{id=, via=, read=, timeout="5s", retry="same_seq", record=true, token=}
+-- @tparam table cluster
+-- @tparam[opt] table options
+-- @tparam string|boolean options.id the client_id (default: a unique one). With false, the client has no client_id, so
+-- the cluster may apply a retried write twice
+-- @tparam node options.via the node to which the client sends each request first (default: the node that answered last)
+-- @tparam string options.read "readindex" or "stale"
+-- @tparam string options.timeout the time limit for an operation, including retries
+-- @tparam string options.retry "same_seq": if the outcome of a request is unknown, the client retries with the same
+-- sequence number. "none": the client retries only if a follower refuses the request
+-- @tparam boolean options.record false: the history does not record the operations of this client, which saves memory
+-- @tparam string|boolean options.token the secret of an access token, or false for none (default: all rights)
+-- @return the client
+function M.new(cluster, options)
+  options = options or {}
+  local retry <const> = options.retry or "same_seq"
+  cluster.clients_count = (cluster.clients_count or 0) + 1
+  local name <const> = options.id or "c" .. cluster.clients_count
+  cluster.history.client_ids[name] = true
+  return setmetatable({
+    cluster = cluster, world = cluster.world, clock = cluster.world, history = cluster.history, name = name,
+    client_id = options.id ~= false and name or nil, via = options.via, read = options.read,
+    timeout_ms = texts.ms(options.timeout, TIMEOUT), retry = retry, seq = 0, sent = {},
+    is_recorded = options.record ~= false, token = options.token,
+    accepted = setmetatable({}, { __mode = "k" }), -- result of an asynchronous write -> data for client:outcome
+    next_node = cluster.clients_count, sender = fault.sender(name),
+  }, Client)
+end
+
+-- ---- one operation ----
+
+local function choose_node(self)
+  if self.target then return self.target end
+  if self.via then return self.via.id end
+  self.next_node = self.next_node + 1
+  local ids <const> = self.world.ids
+  return ids[self.next_node % #ids + 1]
+end
+
+local function hint_of(response)
+  local id = response.leader_hint and response.leader_hint.leader_id
+  return id and id ~= "" and id or nil
+end
+
+-- Returns the timeout of the next attempt. The timeout doubles after each attempt that times out, because the cluster
+-- may be slow.
+local function attempt_timeout_ms(request, attempts)
+  local ms = request.timeout_ms or ATTEMPT_MS
+  for _, tried in ipairs(attempts) do
+    if tried.response == "timeout" then ms = 2 * ms end
+  end
+  return math.min(ms, request.timeout_ms_max or request.timeout_ms or ms)
+end
+
+-- Sends the request to one node. Returns:
+--   * the outcome: "done", "not_done" (the request had no effect) or "unknown"
+--   * the response, or nil
+--   * the node that answered if the outcome is "done", or the error if there is no response
+local function attempt(self, request, deadline, attempts)
+  local node <const> = choose_node(self)
+  local left <const> = deadline - self.world:now()
+  local attempt_ms <const> = attempt_timeout_ms(request, attempts) + (request.wait_ms or 0)
+  local limit <const> = self.retry ~= "none" and math.min(left, attempt_ms) or left
+  local tried = { node = node, at = self.world:now() }
+  attempts[#attempts + 1], request.token = tried, self.token
+  request.intercept = fault.interceptor(self, request, tried, math.max(1, limit))
+  local response, why = self.world:operate(node, request, math.max(1, limit))
+  tried.response = response and (response.err_code or "ok") or why
+  tried.answer = tried.response -- the former name
+  self.target = nil
+  local class <const> = errors.class(response, why)
+  if class == "unknown" then return response and request.is_read and "not_done" or "unknown", response, why end
+  if not response then return "not_done", nil, why end
+  if class ~= "done" or response.err_code == "not_found" and not request.is_read then
+    self.target = hint_of(response)
+    return "not_done", response
+  end
+  self.target = not self.via and node or nil
+  return "done", response, node
+end
+
+local function may_retry(self, state, response, redirected)
+  if state == "not_done" and response and response.err_code == "not_leader" and redirected < #self.world.ids then
+    return true
+  end
+  if self.retry == "none" then return false end
+  return not response or errors.can_retry(response)
+end
+
+-- Sends a request until a node answers it, the operation times out, or `may_retry` returns false. Returns:
+--   * the outcome: "ok", "fail" or "unknown"
+--   * the response
+--   * all attempts
+--   * the node that answered
+--   * the error, if there is no response
+--   * whether an earlier attempt may have taken effect
+local function ask(self, request)
+  local deadline <const> = self.world:now() + (request.retry_ms or self.timeout_ms) + (request.wait_ms or 0)
+  -- As in kvserver.client, an attempt that begins within `retry_ms` gets its whole `timeout_ms`.
+  local attempt_deadline <const> = deadline + (request.retry_ms and (request.timeout_ms_max or request.timeout_ms) or 0)
+  local attempts, unsure, redirected = {}, false, 0
+  while true do
+    local state, response, detail = attempt(self, request, attempt_deadline, attempts)
+    if state == "done" then return "ok", response, attempts, detail, nil, unsure end
+    unsure = unsure or state == "unknown"
+    redirected = redirected + 1
+    local again <const> = may_retry(self, state, response, redirected)
+    if not again or self.world:now() + RETRY_DELAY_MS >= deadline then
+      return unsure and not request.is_read and "unknown" or "fail", response, attempts, nil, detail, unsure
+    end
+    if not self.target then self.world:sleep(RETRY_DELAY_MS) end
+  end
+end
+
+local function finish(self, ops, outcome, node, attempts)
+  for _, op in ipairs(ops) do
+    op.outcome, op.node, op.attempts = outcome, node, attempts
+    op.returned = outcome ~= "unknown" and self.world:now() or nil
+    if self.is_recorded then self.history:note(op) end
+  end
+end
+
+local function result_of(outcome, response, node, attempts, detail)
+  local result = {}
+  for name, value in pairs(response or {}) do result[name] = value end
+  result.outcome, result.node, result.attempts = outcome, node, attempts
+  if not response then result.ok, result.err_code = false, detail end
+  return result
+end
+
+-- Records that a node has accepted an asynchronous write, whose outcome is not known yet. Returns the result for the
+-- caller.
+local function accepted(self, ops, see, response, node, attempts, unsure)
+  for _, op in ipairs(ops) do op.op_id = response.op_id end
+  finish(self, ops, "unknown", node, attempts)
+  local result = result_of("unknown", response, node, attempts)
+  self.accepted[result] = { ops = ops, see = see, unsure = unsure }
+  return result
+end
+
+local function run(self, request, ops, see)
+  request.operations = ops
+  local outcome, response, attempts, node, detail, unsure = ask(self, request)
+  if outcome == "ok" and response.op_id then return accepted(self, ops, see, response, node, attempts, unsure) end
+  -- Without an earlier attempt, a stored response is that of another client with the same client_id.
+  local is_foreign <const> = outcome == "ok" and (response.replay == "older" or response.replay and not unsure)
+  if outcome == "ok" and not is_foreign then see(response) end
+  finish(self, ops, is_foreign and "unknown" or outcome, node, attempts)
+  return result_of(outcome, response, node, attempts, detail)
+end
+
+local function ask_unrecorded(self, request, options)
+  request.mode = options and options.mode
+  request.retry_ms, request.timeout_ms = options and options.retry_ms, options and options.timeout_ms
+  local outcome <const>, response, attempts, node, detail = ask(self, request)
+  return result_of(outcome, response, node, attempts, detail)
+end
+
+-- ---- the verbs ----
+
+-- Adds the operations of a request to the history. Returns them, and the function that records their result.
+local function begin(self, request)
+  local ops <const>, see <const>, is_batch <const> = operations.of(request)
+  local batch <const> = is_batch and self.history:batch() or nil
+  for _, op in ipairs(ops) do
+    op.client, op.batch = self.name, batch
+    if self.is_recorded then self.history:begin(op) end
+  end
+  return ops, see
+end
+
+local function write_request(self, fields)
+  if self.client_id then
+    self.seq = self.seq + 1
+    fields.client_id, fields.seq = self.client_id, self.seq
+  end
+  return fields
+end
+
+local function write(self, fields, options)
+  local request <const> = write_request(self, fields)
+  local ops <const>, see <const> = begin(self, request)
+  local mode <const> = options and options.mode or "sync"
+  if not self.is_recorded then self.sent = {} end
+  if request.seq then self.sent[request.seq] = { request = request, ops = ops, see = see } end
+  request.mode = mode
+  request.retry_ms, request.timeout_ms = options and options.retry_ms, options and options.timeout_ms
+  request.timeout_ms_max = options and options.timeout_ms_max
+  local result <const> = run(self, request, ops, see)
+  request.mode = nil -- a retry by client:again must be synchronous
+  return result
+end
+
+local function read_request(self, fields, options)
+  fields.is_read = true
+  fields.retry_ms, fields.timeout_ms = options and options.retry_ms, options and options.timeout_ms
+  fields.read = options and options.read or self.read
+  fields.min_index = options and options.min_index
+  return fields
+end
+
+--- Reads a key. `value` is nil if the key does not exist.
+-- @verb client:get(key, {read=, min_index=})
+-- @treturn table the fields of the response, such as ok, value and err_code, and three more fields. `outcome` is "ok"
+-- (a node answered), "fail" (the request had no effect) or "unknown". `node` is the id of the node that answered.
+-- `attempts` has a table {node=, at=, response=} for each HTTP request, where response is "ok", an err_code, "connect",
+-- "closed" or "timeout"
+function Client:get(key, options)
+  local request <const> = read_request(self, { op = "get", key = key }, options)
+  if self.is_session then return ask_unrecorded(self, request, options) end -- a lock checks its key
+  return run(self, request, begin(self, request))
+end
+
+--- Writes a key. With {mode="async"}, a write returns as soon as the leader has accepted it. Call client:outcome to get
+-- the outcome, which is unknown until then.
+-- @verb client:put(key, value, {mode="sync", if_match=, if_none_match=, ttl_ms=, ttl=, lease=})
+-- @tparam string key
+-- @tparam string value
+-- @tparam[opt] table options
+-- @tparam integer|string options.if_match write only if the key has this version (`modified` of an earlier response).
+-- With "*", write only if the key exists. If the condition fails, outcome is "ok", ok is false, and err_code is
+-- "condition_failed"
+-- @tparam string options.if_none_match "*": write only if the key does not exist
+-- @tparam integer options.ttl_ms the key is deleted after this time
+-- @tparam string options.ttl the same time as a duration, such as "2s"
+-- @tparam integer options.lease the key is deleted when this lease ends
+function Client:put(key, value, options)
+  options = options or {}
+  return write(self, {
+    op = "put", key = key, value = value, ttl_ms = ttl_ms_of(options), lease = options.lease,
+    if_match = options.if_match, if_none_match = options.if_none_match,
+  }, options)
+end
+
+--- Writes a key if it has the expected value ("" for a missing key).
+-- @verb client:cas(key, expected, value, {mode="sync"})
+-- @treturn table as for client:get. If the key has a different value, outcome is "ok", ok is false, and err_code is
+-- "cas_failed"
+function Client:cas(key, expected, value, options)
+  return write(self, { op = "cas", key = key, expected = expected, value = value }, options)
+end
+
+--- Adds a number to a counter. A missing key counts as 0. A counter can have the same value several times, so the
+-- checks of the history leave out every key that has an add. Compare the sums in the scenario instead.
+-- @verb client:add(key, by, {min=, max=, ttl_ms=, ttl=, mode="sync"})
+-- @tparam string key
+-- @tparam[opt=1] integer by
+-- @tparam[opt] table options min and max (bounds for the sum), ttl_ms or ttl (only for a key that this call creates)
+-- @treturn table as for client:get. `value` is the sum, as a string. If the key is left unchanged, outcome is "ok", ok
+-- is false, and err_code is "out_of_range" or "not_a_number"
+function Client:add(key, by, options)
+  options = options or {}
+  return write(self, {
+    op = "increment", key = key, by = by, min = options.min, max = options.max, ttl_ms = ttl_ms_of(options),
+  }, options)
+end
+
+--- Deletes a key. `deleted` is 1, or 0 if the key did not exist.
+-- @verb client:delete(key, {mode="sync", if_match=})
+function Client:delete(key, options)
+  options = options or {}
+  return write(self, { op = "delete", key = key, if_match = options.if_match, if_none_match = options.if_none_match },
+    options)
+end
+
+--- Writes several keys. Either all of them are written, or none.
+-- @verb client:mput({{key=, value=}, ...}, {mode="sync"})
+function Client:mput(entries, options)
+  return write(self, { op = "mput", entries = entries }, options)
+end
+
+--- Reads several keys. `values` maps the keys that exist to their values.
+-- @verb client:mget({key, ...}, {read=})
+function Client:mget(keys, options)
+  local request <const> = read_request(self, { op = "mget", keys = keys }, options)
+  return run(self, request, begin(self, request))
+end
+
+--- Deletes several keys. `deleted` is the number of keys that existed.
+-- @verb client:mdelete({key, ...}, {mode="sync"})
+function Client:mdelete(keys, options)
+  return write(self, { op = "mdelete", keys = keys }, options)
+end
+
+--- Deletes the first `limit` keys that have a prefix. `deleted` is the number of deleted keys. `more` is true if keys
+-- with the prefix remain.
+-- @verb client:delete_prefix(prefix, {limit=10000, mode="sync"})
+function Client:delete_prefix(prefix, options)
+  local limit <const> = options and options.limit or DELETE_LIMIT
+  return write(self, { op = "delete_prefix", prefix = prefix, limit = limit }, options)
+end
+
+-- ---- transactions, leases, watches ----
+
+--- Atomically executes the operations of "then" if all conditions of "if" are true. If a condition is false, executes
+-- the operations of "else".
+-- @verb client:txn({["if"]={...}, ["then"]={...}, ["else"]={...}}, {mode="sync"})
+-- @tparam table txn the lists of `POST /txn`: conditions such as {key="a", modified=17}, {key="b", exists=false} or
+-- {key="c", value="x"}; operations such as {put="a", value="1"}, {get="a"}, {delete="a"} or {add="n", by=2}
+-- @treturn table as for client:get, with two more fields: `succeeded` (whether all conditions were true) and `results`
+-- (nil after a retry)
+function Client:txn(txn, options)
+  return write(self, { op = "txn", ["if"] = txn["if"] or {}, ["then"] = txn["then"] or {}, ["else"] = txn["else"] },
+    options)
+end
+
+--- Creates a lease. The field `lease` of the result is a number that identifies the lease in other calls. When the
+-- lease ends, its keys are deleted.
+-- @verb client:grant_lease(ttl_ms)
+-- @tparam integer ttl_ms the time until the lease ends, unless it is renewed
+function Client:grant_lease(ttl_ms, options)
+  return ask_unrecorded(self, write_request(self, { op = "lease", ttl_ms = ttl_ms }), options)
+end
+
+--- Renews a lease for its whole ttl_ms. If the lease has ended, err_code is "lease_not_found".
+-- @verb client:renew_lease(lease)
+function Client:renew_lease(lease, options)
+  return ask_unrecorded(self, write_request(self, { op = "renew", lease = lease }), options)
+end
+
+--- Ends a lease and deletes its keys.
+-- @verb client:release_lease(lease)
+function Client:release_lease(lease, options)
+  return ask_unrecorded(self, write_request(self, { op = "release", lease = lease }), options)
+end
+
+--- Sends one request for the changes of keys. kvserver.watch calls this function.
+-- @tparam table options key or prefix, after, wait_ms
+function Client:changes(options)
+  return ask_unrecorded(self, {
+    op = "watch", key = options.key, prefix = options.prefix, after = options.after, wait_ms = options.wait_ms,
+    is_read = true,
+  }, options)
+end
+
+local function create_session(self)
+  local session <const> = M.new(self.cluster, { via = self.via, token = self.token })
+  session.is_session, session.sender = true, self.sender
+  return session
+end
+
+--- Reports the changes of keys, without gaps or duplicates, even when nodes fail.
+-- @verb client:watch(what)
+-- @tparam string|table what a prefix, {key=, after=} or {prefix=, after=}. The watch begins after the index `after`
+-- (default: now)
+-- @return the watch. `watch:next(within)` waits for the next event, and returns it as {index=, changes=}. Each item of
+-- `changes` is {op="put", key=, value=, created=, modified=} or {op="delete", key=, reason=}. If no event arrives in
+-- time, the call returns nil and "timeout". If some changes are no longer in the cluster's history, the call returns
+-- nil and "compacted"
+function Client:watch(what)
+  return watches.open(create_session(self), what)
+end
+
+--- Acquires a lock, and renews it until it is released. Only one client at a time can hold a lock.
+-- @verb client:lock(name, {ttl="10s", wait=, on_lost=})
+-- @tparam string name the key of the lock
+-- @tparam[opt] table options
+-- @tparam string options.ttl if the client fails, other clients can get the lock after this time
+-- @tparam string options.wait the longest time to wait if another client holds the lock (default: no limit)
+-- @tparam function options.on_lost called with the reason if the lock is lost
+-- @return the lock: token (a number that increases with each new holder), `:is_held()`, `:release()`; or nil and "held"
+function Client:lock(name, options)
+  return locks.acquire(create_session(self), name, options)
+end
+
+-- ---- outcomes and retries ----
+
+-- Polls the node that accepted an asynchronous write, until the node returns a final response. Returns this response.
+-- After a timeout, returns nil and the last error.
+local function await_outcome(self, result, deadline)
+  local request <const> = { op = "operation", op_id = result.op_id, is_read = true, token = self.token }
+  local why
+  repeat
+    local left <const> = math.max(1, math.min(ATTEMPT_MS, deadline - self.world:now()))
+    local response
+    response, why = self.world:operate(result.node, request, left)
+    if response and response.ready ~= false then return response end
+    why = why or "pending"
+    self.world:sleep(RETRY_DELAY_MS)
+  until self.world:now() >= deadline
+  return nil, why
+end
+
+local function judge(entry, response)
+  local final <const> = response and response.result
+  local class <const> = errors.class(final)
+  if class == "unknown" or response.replay == "older" then return "unknown" end
+  if class == "done" then return "ok" end
+  return entry.unsure and "unknown" or "fail"
+end
+
+--- Waits for the outcome of an asynchronous write of this client, and records it in the history.
+-- @verb client:outcome(written, {within="10s"})
+-- @tparam table written the result of client:put, client:cas, ...
+-- @tparam[opt] table options within (the longest time to wait)
+-- @treturn table the result that a synchronous write would have returned. If the outcome is still unknown, err_code is
+-- the reason: "timeout" (the node cannot determine the outcome), "not_found" (the node has no record of the write, or
+-- no longer has one), "pending", "connect" or "closed"
+function Client:outcome(written, options)
+  local entry <const> = self.accepted[written]
+    or mistake.raise "client:outcome: expected the result of an asynchronous write"
+  local deadline <const> = self.world:now() + texts.ms(options and options.within, OUTCOME_WITHIN)
+  local response, why = await_outcome(self, written, deadline)
+  local outcome <const> = judge(entry, response)
+  local final <const> = response and response.result or response
+  if outcome == "ok" and entry.ops[1].outcome ~= "ok" then entry.see(final) end
+  if entry.ops[1].outcome == "unknown" then finish(self, entry.ops, outcome, written.node, written.attempts) end
+  local result = result_of(outcome, final, written.node, written.attempts, why)
+  result.replay, result.index = response and response.replay, response and response.index
+  return result
+end
+
+--- Retries a write of this client with the same sequence number, as after a timeout. The history gets no new operation.
+-- If the outcome of the write was unknown, the history gets the outcome from the new response.
+-- @verb client:again(seq)
+-- @tparam[opt] integer seq the sequence number of the write (default: the last write). The first write of a client has
+-- the number 1
+-- @treturn table as for client:get, with the field `replay`. "same" means that the cluster had already applied the
+-- write. "older" means that the cluster had already applied a later write of this client, and the response belongs to
+-- that later write
+function Client:again(seq)
+  local sent <const> = self.sent[seq or self.seq]
+    or mistake.raise "client:again: expected the seq of an earlier write"
+  local outcome, response, attempts, node, detail = ask(self, sent.request)
+  local is_its_response <const> = outcome == "ok" and response.replay ~= "older"
+  if sent.ops[1].outcome ~= "ok" and (is_its_response or outcome == "unknown") then
+    if is_its_response then sent.see(response) end
+    finish(self, sent.ops, outcome, node, attempts)
+  end
+  return result_of(outcome, response, node, attempts, detail)
+end
+
+signature.methods(Client, "client:", verbs.client)
+
+return M

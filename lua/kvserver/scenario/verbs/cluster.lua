@@ -1,0 +1,381 @@
+--- The cluster of a scenario: its nodes, its network, and functions that wait for a state of the cluster.
+local config = require "kvserver.node.config"
+local failure = require "kvserver.world.failure"
+local history = require "kvserver.scenario.history"
+local mistake = require "kvserver.base.mistake"
+local net = require "kvserver.scenario.verbs.net"
+local node = require "kvserver.scenario.verbs.node"
+local texts = require "kvserver.base.texts"
+local worlds = require "kvserver.world"
+
+local M = {}
+
+local Cluster = {}
+M.Cluster = Cluster
+Cluster.__index = Cluster
+
+local LEADER_WITHIN <const> = "10s"
+local CONVERGED_WITHIN <const> = "30s"
+
+-- ---- creating a cluster ----
+
+--- Creates a cluster. In sim, the initial members start at once. In other worlds, `start` starts them.
+-- @tparam table spec the arguments of kvserver.world.open, world (its name; default: "sim"), and log (a function that
+-- prints a line; it takes the same arguments as string.format)
+-- @return the cluster
+function M.new(spec)
+  if spec.founders and spec.founders > (spec.nodes or 3) then
+    mistake.raise(("founders: expected at most the %d nodes, got %d"):format(spec.nodes or 3, spec.founders))
+  end
+  local world = worlds.open(spec.world or "sim", {
+    nodes = spec.nodes or 3, founders = spec.founders, first_program = spec.first_program,
+    seed = spec.seed or 1, config = spec.config,
+    directory = spec.directory, record = spec.record, sim = spec.sim,
+  })
+  local self = setmetatable({
+    world = world, by_id = {}, list = {}, counts = {}, slack_ms = 0, log = spec.log or function() end,
+    last_steps = {}, cleanups = {}, config = spec.config or {}, directory = spec.directory,
+  }, Cluster)
+  self.history = history.new(self)
+  for i, id in ipairs(world.ids) do
+    self.list[i] = node.new(self, id, i)
+    self.list[i].is_member = i <= (spec.founders or #world.ids)
+    self.by_id[id] = self.list[i]
+  end
+  self.net = net.new(self)
+  return self
+end
+
+--- Returns whether this world has a feature, such as "pause" or "net.cut". For a list of all features, see the option
+-- `needs` of kv.scenario.
+-- @verb c:can(feature)
+-- @treturn boolean
+-- @treturn ?string the reason if the feature is missing
+function Cluster:can(feature)
+  return self.world:can(feature)
+end
+
+--- Ends the scenario with the result SKIPPED if this world lacks a feature. A test of busted becomes pending.
+-- @verb c:need(feature)
+function Cluster:need(feature)
+  local can, why = self.world:can(feature)
+  if not can then
+    failure.raise { skipped = ("the world %s does not support %s: %s"):format(self.world.name, feature, why) }
+  end
+end
+
+local function fail(text, ...)
+  failure.raise { failed = text:format(...) }
+end
+
+local function describe(self)
+  local parts = {}
+  for _, member in ipairs(self.list) do
+    local status <const> = member:status()
+    parts[#parts + 1] = status and ("%s %s, term %d, applied %d"):format(member.id, status.role, status.term,
+      status.last_applied) or ("%s %s"):format(member.id, (member:state()))
+  end
+  return table.concat(parts, "; ")
+end
+
+-- ---- nodes ----
+
+--- Starts all members that are down, and waits until all members are ready, as c:wait_ready does.
+-- @verb c:start{within="10s", wait=true}
+-- @tparam[opt] table options within (the longest time to wait), wait (false: do not wait)
+function Cluster:start(options)
+  for _, member in ipairs(self.list) do
+    if member.is_member and member:state() == "down" then member:start() end
+  end
+  if not options or options.wait ~= false then self:wait_ready { within = options and options.within } end
+end
+
+--- Stops all running nodes cleanly.
+-- @verb c:stop()
+function Cluster:stop()
+  for _, member in ipairs(self.list) do
+    if member:state() ~= "down" then member:stop() end
+  end
+end
+
+--- Adds a last step to the scenario or spec. The step runs once, unless there was an error before. Steps run in the
+-- order in which they were added.
+-- @tparam function f may wait, and may raise an error, which fails the scenario or spec
+function Cluster:at_end(f)
+  table.insert(self.last_steps, f)
+end
+
+--- Runs the functions of `at_end`.
+function Cluster:run_last_steps()
+  while self.last_steps[1] do table.remove(self.last_steps, 1)() end
+end
+
+--- Adds a function that always runs when the cluster is destroyed, before its world closes. The function that was
+-- added last runs first.
+-- @tparam function f must not wait
+function Cluster:on_destroy(f)
+  table.insert(self.cleanups, f)
+end
+
+-- Runs the functions of `on_destroy`. If one of them raises an error, the others still run.
+local function clean_up(self)
+  local f <const> = table.remove(self.cleanups)
+  if not f then return end
+  local _ <close> = setmetatable({}, { __close = function() clean_up(self) end })
+  f()
+end
+
+--- Destroys the cluster without a verdict.
+function Cluster:discard()
+  if self.is_gone then return end
+  local _ <close> = setmetatable({}, { __close = function()
+    self.is_gone = true
+    self.world:close()
+  end })
+  clean_up(self)
+end
+
+-- Destroys the cluster, and judges its run (kvserver.scenario.run.execution) unless the run has failed before. A task that
+-- is being cancelled cannot wait for a verdict.
+local function close(self, options)
+  local run <const> = self.run
+  if run and run.scenario == run then -- the scenario still needs the world for its verdict and its report
+    run:dismantle()
+    return clean_up(self)
+  end
+  local _ <close> = setmetatable({}, { __close = function(_, why)
+    if run then run.error = run.error or why end
+    self:discard()
+  end })
+  if run and not run.error and not self.is_gone and coroutine.isyieldable() then run:conclude(options) end
+end
+
+--- Ends all nodes, tasks and conditions at once, and removes the processes and temporary files. Raises the error
+-- of a condition or task that has failed.
+-- @verb c:destroy()
+function Cluster:destroy()
+  close(self, { has_last_steps = false })
+end
+
+function Cluster:__close(why)
+  if self.run then self.run.error = self.run.error or why end
+  close(self, { has_last_steps = true })
+end
+
+--- Returns the node with this id ("n2") or number (2).
+-- @verb c:node(id)
+function Cluster:node(id)
+  return self.by_id[id] or self.list[id]
+    or mistake.raise("c:node: expected the id or the number of a node, got " .. tostring(id))
+end
+
+--- Returns a list of all nodes, sorted by number.
+-- @verb c:nodes()
+function Cluster:nodes()
+  return table.move(self.list, 1, #self.list, 1, {})
+end
+
+--- Returns a list of all nodes except the given ones.
+-- @verb c:others(node, ...)
+-- @treturn {node,...}
+function Cluster:others(...)
+  local left_out, rest = {}, {}
+  for _, member in ipairs { ... } do
+    local id <const> = type(member) == "table" and member.id or member
+    if not self.by_id[id] then mistake.raise("c:others: expected nodes or their ids, got " .. config.quote(member)) end
+    left_out[id] = true
+  end
+  for _, member in ipairs(self.list) do
+    if not left_out[member.id] then rest[#rest + 1] = member end
+  end
+  return rest
+end
+
+--- Creates an access token, in a cluster with the option `tokens`.
+-- @verb c:create_token{id=, grants=, admin=, expires_in_ms=}
+-- @tparam table token the body of `POST /tokens`
+-- @treturn string the secret, for c:client or for the header X-Token
+function Cluster:create_token(token)
+  local request <const> = { op = "create_token", body = token }
+  local response <const>, why = self.world:operate(self:wait_leader().id, request, texts.ms(LEADER_WITHIN))
+  return response and response.secret or fail("the token was not created: %s", response and response.err_msg or why)
+end
+
+--- Returns the role of each member: "voter", "reader" (never votes), "learner" (becomes a voter when it has caught
+-- up) or, only in sim, "lost" (a member whose disk was lost).
+-- @verb c:members()
+-- @treturn ?table id -> role; nil if no leader responds
+function Cluster:members()
+  return self.world:members()
+end
+
+--- Returns the status of each node.
+-- @verb c:status()
+-- @treturn table id -> the response to `GET /status`; nil for a node that does not respond
+function Cluster:status()
+  local all = {}
+  for _, member in ipairs(self.list) do all[member.id] = member:status() end
+  return all
+end
+
+local function is_among(member, among)
+  if not among then return true end
+  for _, other in ipairs(among) do
+    if other == member then return true end
+  end
+  return false
+end
+
+--- Returns the leader and its term, or nil if no node leads. If several nodes lead, returns the one with the highest
+-- term.
+-- @verb c:leader()
+function Cluster:leader()
+  if self.world.leader then
+    local id, term = self.world:leader()
+    return self.by_id[id], term
+  end
+  local leader, term = nil, -1
+  for _, member in ipairs(self.list) do
+    local status = member:status()
+    if status and status.role == "leader" and status.term > term then leader, term = member, status.term end
+  end
+  return leader, leader and term
+end
+
+--- Increases a counter, which the summary of the run shows.
+-- @tparam string name
+-- @tparam[opt] integer times
+function Cluster:count(name, times)
+  self.counts[name] = (self.counts[name] or 0) + (times or 1)
+end
+
+--- Prints the leader if it has changed since the last call.
+function Cluster:log_leader()
+  local leader, term = self:leader()
+  local now <const> = leader and leader.id .. term
+  if leader and now ~= self.last_leader then
+    self:count "leader"
+    self.log("%s leads in term %d", leader.id, term)
+  end
+  self.last_leader = now or self.last_leader
+end
+
+--- Returns a list of all running nodes except the leader.
+-- @verb c:followers()
+function Cluster:followers()
+  local leader <const>, rest = self:leader(), {}
+  for _, member in ipairs(self.list) do
+    if member ~= leader and member:state() == "up" then rest[#rest + 1] = member end
+  end
+  return rest
+end
+
+-- ---- waiting ----
+
+-- Waits until a condition holds. Fails the scenario after a timeout, or if a node ends by itself. `failure_text`
+-- returns the error message for a timeout.
+function Cluster:await(within, failure_text, condition)
+  local ms <const> = texts.ms(within) + self.slack_ms
+  local function check()
+    for _, member in ipairs(self.list) do
+      local state, why = member:state()
+      if state == "dead" and not member.may_die then fail("%s ended by itself: %s", member.id, why) end
+    end
+    return condition()
+  end
+  return self.world:wait_until(check, ms) or fail("%s within %s", failure_text(), within)
+end
+
+--- Waits until there is a leader, and a majority of the members are in the leader's term.
+-- @verb c:wait_leader{among=, within="10s"}
+-- @tparam[opt] table options among (a list of nodes, one of which must lead), within
+-- @return the leader
+function Cluster:wait_leader(options)
+  options = options or {}
+  local found
+  local function has_leader()
+    local leader, term = self:leader()
+    if not leader or not is_among(leader, options.among) then return false end
+    local followers, members = 0, 0
+    for _, member in ipairs(self.list) do
+      local status <const> = member.is_member and member:status()
+      if status and status.term == term then followers = followers + 1 end
+      if member.is_member then members = members + 1 end
+    end
+    found = leader
+    return followers > members // 2
+  end
+  self:await(options.within or LEADER_WITHIN, function() return "no leader (" .. describe(self) .. ")" end,
+    has_leader)
+  self:log_leader()
+  return found
+end
+
+--- Waits until each running member is ready: it has caught up, knows a leader, and is a voter or a reader.
+-- @verb c:wait_ready{within="10s"}
+function Cluster:wait_ready(options)
+  self:await(options and options.within or LEADER_WITHIN,
+    function() return "not every node is ready (" .. describe(self) .. ")" end,
+    function()
+      for _, member in ipairs(self.list) do
+        local counts <const> = member.is_member and member:state() ~= "down"
+        if counts and not self.world:ready(member.id) then return false end
+      end
+      return true
+    end)
+end
+
+--- Waits until no node is leader.
+-- @verb c:wait_no_leader{within="10s"}
+function Cluster:wait_no_leader(options)
+  local within <const> = options and options.within or LEADER_WITHIN
+  self:await(within, function() return "there is still a leader (" .. describe(self) .. ")" end,
+    function() return not self:leader() end)
+end
+
+--- Waits until nodes have applied a log index.
+-- @verb c:wait_applied{index=, on=, within="30s"}
+-- @tparam table options index (default: the highest index that any node has applied at the time of the call), on (a
+-- list of nodes; default: all running nodes), within
+function Cluster:wait_applied(options)
+  options = options or {}
+  local index = options.index or 0
+  if not options.index then
+    for _, status in pairs(self:status()) do index = math.max(index, status.last_applied) end
+  end
+  self:await(options.within or CONVERGED_WITHIN,
+    function() return ("index %d is not applied (%s)"):format(index, describe(self)) end,
+    function()
+      for _, member in ipairs(options.on or self.list) do
+        local status <const> = member:status()
+        if member:state() == "up" and (not status or status.last_applied < index) then return false end
+      end
+      return true
+    end)
+end
+
+local function have_applied(self, term, index)
+  for _, member in ipairs(self.list) do
+    local status <const> = member:status()
+    local there <const> = status and status.term == term and status.last_applied >= index
+    if member:state() == "up" and not there then return false end
+  end
+  return true
+end
+
+--- Waits until there is a leader, and all running nodes have applied the leader's log.
+-- @verb c:wait_converged{within="30s"}
+function Cluster:wait_converged(options)
+  local within <const> = options and options.within or CONVERGED_WITHIN
+  local term, index
+  self:await(within, function() return "the nodes have not reached the same index (" .. describe(self) .. ")" end,
+    function()
+      local leader, now = self:leader()
+      local status <const> = leader and now ~= term and leader:status()
+      if status then term, index = now, status.last_index end
+      return leader ~= nil and now == term and have_applied(self, term, index)
+    end)
+  self.log("all running nodes have applied index %d", index)
+end
+
+return M

@@ -1,0 +1,270 @@
+--- Faults between a client and a node. Programs and the clients of c:client pass their requests through this module,
+-- which chooses the requests that a fault hits. kvserver.scenario.program.fault_kinds has what each kind does.
+--
+-- A sender is a program or a client, with the fields of M.sender. It can also have the methods `pause` and `resume`.
+-- A request has these fields:
+--
+--   sender, number    who sends the request, and how many requests that sender has sent with this one
+--   node              the id of the node
+--   method, target    as in HTTP
+--   meaning           writes, stale, waits and consul: see kvserver.scenario.history.traffic
+--   operations        its operations in the history
+--   deliver()         sends the request, and returns {status =, headers =, body =}; or nil and "closed", "timeout", ...
+--   await_timeout()   waits until the sender gives up
+--
+-- `pass` adds `fault` (the kind), `status` (of the node's response), and `lease_ms` and `lease_ms_after` (how long the
+-- sender's leases can last, before and after the request).
+local execution = require "kvserver.scenario.run.execution"
+local http = require "kvserver.http"
+local kinds = require "kvserver.scenario.program.fault_kinds"
+local mistake = require "kvserver.base.mistake"
+local signature = require "kvserver.base.signature"
+local texts = require "kvserver.base.texts"
+local traffic_http = require "kvserver.scenario.history.traffic.http"
+local verbs = require "kvserver.scenario.verbs.signatures"
+
+local M = {}
+
+local Faults, Fault = {}, {}
+Faults.__index, Fault.__index = Faults, Fault
+
+local WAIT_WITHIN <const> = "30s"
+local STORY_MAX <const> = 3 -- the number of faults that the failure of a program names
+
+--- Returns the fields that each sender has.
+-- @tparam string name
+-- @treturn table name, requests_count, and leases (anything -> the longest time until another client can get its lock)
+function M.sender(name)
+  return { name = name, requests_count = 0, leases = {}, story = {} }
+end
+
+--- Returns what the latest faults have done to a sender.
+-- @tparam table sender
+-- @treturn ?string
+function M.story(sender)
+  local sentences <const> = {}
+  for i = math.max(1, #sender.story - STORY_MAX + 1), #sender.story do
+    sentences[#sentences + 1] = sender.story[i].text
+  end
+  return sentences[1] and table.concat(sentences, "; ")
+end
+
+local function describe(fault)
+  return ("%s for request %d%s"):format(fault.kind, fault.count, (fault.method or fault.path)
+    and (" to %s %s"):format(fault.method or "any method", fault.path or "*") or "")
+end
+
+--- Returns the faults of a cluster.
+-- @param cluster
+-- @return the faults. If the caller sets their field `log` to a list, each request is added to it
+function M.of(cluster)
+  if cluster.faults then return cluster.faults end
+  local self <const> = setmetatable({
+    cluster = cluster, world = cluster.world, list = {},
+    in_flight = {}, -- request -> when it arrived
+    observers = {}, -- functions that get each request with its response, until they return true
+    writes_count = 0, answered_at = 0,
+  }, Faults)
+  cluster:at_end(function()
+    for _, fault in ipairs(self.list) do
+      if not fault.text and not fault.is_stopped then
+        execution.undecided(("the fault %s never happened; matching requests: %d"):format(describe(fault), fault.seen))
+      end
+    end
+  end)
+  cluster.faults = self
+  return self
+end
+
+-- ---- choosing ----
+
+local function decoded(path)
+  return http.percent_decode(path) or path
+end
+
+local function matches(fault, request)
+  if fault.is_stopped or fault.seen >= fault.count + fault.times - 1 then return false end
+  if fault.sender and fault.sender ~= request.sender then return false end
+  if fault.method and fault.method ~= request.method then return false end
+  if not fault.path then return true end
+  local path <const>, prefix <const> = decoded(request.target:match "^[^?]*"), fault.path:match "^(.*)%*$"
+  return prefix and path:sub(1, #decoded(prefix)) == decoded(prefix) or not prefix and path == decoded(fault.path)
+end
+
+-- Returns whether the node will handle a request itself or through the leader, instead of turning it away.
+local function is_served(self, request)
+  local status <const> = self.cluster.by_id[request.node]:status()
+  if not status then return false end
+  if not request.meaning.writes or request.meaning.consul or status.role == "leader" then return true end
+  return self.cluster.config.forward_writes or request.target:find "[?&]forward" ~= nil
+end
+
+-- Counts a request for all faults that match it. Returns the first fault whose turn has come.
+local function choose(self, request)
+  local chosen, counts
+  for _, fault in ipairs(self.list) do
+    if counts == nil and matches(fault, request) then counts = is_served(self, request) end
+    if counts and matches(fault, request) and not (chosen and fault.seen + 1 >= fault.count) then
+      fault.seen = fault.seen + 1
+      chosen = chosen or fault.seen >= fault.count and fault or nil
+    end
+  end
+  return chosen
+end
+
+-- ---- passing ----
+
+--- Names a request, without the secrets in its target.
+-- @tparam table request
+-- @treturn string such as "request 3, PUT /kv/count"
+function Faults.name(_, request)
+  return ("request %d, %s"):format(request.number, texts.terminal(traffic_http.parse(request).line))
+end
+
+--- Tells what a fault has done to a request. In the story of the sender, this replaces what was told of it before.
+-- @tparam table fault
+-- @tparam table request
+-- @tparam string what the rest of a sentence that begins with the request
+function Faults:tell(fault, request, what)
+  local sender <const>, ids <const> = request.sender, {}
+  if not request.told then
+    request.told = {}
+    table.insert(sender.story, request.told)
+    if #sender.story > STORY_MAX then table.remove(sender.story, 1) end
+  end
+  fault.text = ("%s, %s"):format(self:name(request), what)
+  request.told.text = fault.text
+  for i, op in ipairs(request.operations) do ids[i] = op.id end
+  self.cluster.log("%s: %s", sender.name, fault.text)
+  self.world:note("request_fault", {
+    fault = fault.kind, client = sender.name, node = request.node, operations = ids[1] and ids, text = fault.text,
+  })
+end
+
+local function lease_ms(sender)
+  local longest
+  for _, ms in pairs(sender.leases) do longest = math.max(longest or 0, ms) end
+  return longest
+end
+
+local function await_release(self, sender)
+  if sender.is_held then self.world:wait_until(function() return not sender.is_held end, math.huge) end
+end
+
+--- Sends a request to its node.
+-- @tparam table request
+-- @return the results of request.deliver
+function Faults:deliver(request)
+  self.in_flight[request] = self.world:now()
+  local _ <close> = setmetatable({}, { __close = function() self.in_flight[request] = nil end })
+  local response <const>, why = request.deliver()
+  request.status, request.lease_ms_after = response and response.status, lease_ms(request.sender)
+  if not request.meaning.waits then self.answered_at = self.world:now() end
+  if response and request.meaning.writes and response.status < 300 then self.writes_count = self.writes_count + 1 end
+  return response, why
+end
+
+--- Passes a request to its node, unless a fault hits it.
+-- @tparam table request
+-- @treturn ?table the response that the sender gets; or nil and why it gets none
+function Faults:pass(request)
+  await_release(self, request.sender)
+  if self.log then table.insert(self.log, request) end
+  request.lease_ms = lease_ms(request.sender)
+  local fault <const> = choose(self, request)
+  local response, why
+  if fault then
+    request.fault = fault.kind
+    self.cluster:count(fault.kind)
+    response, why = kinds[fault.kind].apply(self, fault, request)
+  else
+    response, why = self:deliver(request)
+  end
+  for _, observer in ipairs(table.move(self.observers, 1, #self.observers, 1, {})) do
+    if observer(request, response) then
+      for i = #self.observers, 1, -1 do
+        if self.observers[i] == observer then table.remove(self.observers, i) end
+      end
+    end
+  end
+  await_release(self, request.sender)
+  return response, why
+end
+
+--- Prepares one attempt of a client of c:client.
+-- @tparam table client
+-- @tparam table op the request, for kvserver.world.requests
+-- @tparam table attempt its entry in `attempts`
+-- @tparam number timeout_ms
+-- @treturn ?function the value for `op.intercept`; nil if the cluster has no faults of this kind
+function M.interceptor(client, op, attempt, timeout_ms)
+  local sender <const>, faults <const> = client.sender, client.cluster.faults
+  sender.requests_count = sender.requests_count + 1
+  if op.ttl_ms and (op.op == "lease" or op.if_none_match) then sender.leases[op.ttl_ms] = op.ttl_ms end
+  return faults and function(method, target, deliver)
+    local request <const> = {
+      sender = sender, number = sender.requests_count, node = attempt.node, method = method,
+      target = target:match "^[^?]*", -- the query has only options that the scenario did not write
+      meaning = { writes = not op.is_read, stale = op.read == "stale", waits = op.op == "watch" },
+      operations = op.operations or {}, deliver = deliver,
+      await_timeout = function() faults.world:sleep(timeout_ms) end,
+    }
+    local response <const>, why = faults:pass(request)
+    attempt.number, attempt.fault = request.number, request.fault
+    return response, why
+  end
+end
+
+-- ---- the verbs ----
+
+--- Injects a fault between a client and a node, for programs and for the clients of c:client. TESTING.md lists the
+-- kinds. Requests count from now on, except those that a follower redirects or that go to a node that is down. If the
+-- fault never happens, the scenario is undecided.
+-- @verb c:fault{kind=, method=, path=, count=1, times=1, client=, after=, lasts=, node=}
+-- @tparam table cluster
+-- @tparam table spec
+-- @tparam string spec.kind such as "lose_response"
+-- @tparam string spec.method only requests with this method
+-- @tparam string spec.path only requests with this path, without the query. A `*` at the end stands for any rest
+-- @tparam integer spec.count the fault hits the request with this number among the matching ones
+-- @tparam number spec.times the number of matching requests in a row that the fault hits; can be math.huge
+-- @tparam table spec.client only the requests of this program or client
+-- @return the fault. Its field `text` tells what it has done
+function M.new(cluster, spec)
+  local kind <const> = kinds[spec.kind]
+  for _, option in ipairs { "after", "lasts", "node" } do
+    if spec[option] and kind.takes ~= option then
+      mistake.raise(("c:fault: %s: has no effect on the kind %s"):format(option, spec.kind))
+    end
+  end
+  if spec.times and spec.times < 1 then mistake.raise("c:fault: times: expected 1 or more, got " .. spec.times) end
+  if spec.path and not spec.path:find "^[/*][^?]*$" then
+    mistake.raise(('c:fault: path: expected a path without a query, such as "/kv/count", got %q'):format(spec.path))
+  end
+  local sender <const> = spec.client and (spec.client.sender or spec.client)
+  if sender and not sender.story then mistake.raise "c:fault: client: expected a program or a client" end
+  if spec.kind == "late" and spec.after == 0 then mistake.raise "c:fault: after: expected 1 or more for late" end
+  if spec.kind == "lag" and #cluster.list < 3 then mistake.raise "c:fault: lag: expected at least three nodes" end
+  local self <const> = setmetatable({ cluster = cluster, count = 1, times = 1, seen = 0 }, Fault)
+  for name, value in pairs(spec) do self[name] = value or self[name] end
+  self.method, self.sender = spec.method and spec.method:upper(), sender
+  table.insert(M.of(cluster).list, self)
+  return self
+end
+
+--- Waits until the fault has happened.
+-- @verb fault:wait{within="30s"}
+function Fault:wait(options)
+  self.cluster:await(options and options.within or WAIT_WITHIN,
+    function() return ("the fault %s did not happen"):format(describe(self)) end, function() return self.text end)
+end
+
+--- Keeps the fault from hitting further requests.
+-- @verb fault:stop()
+function Fault:stop()
+  self.is_stopped = true
+end
+
+signature.methods(Fault, "fault:", verbs.fault)
+
+return M

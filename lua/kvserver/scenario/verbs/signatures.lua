@@ -1,0 +1,210 @@
+--- The signatures (kvserver.base.signature) of the verbs of scenarios, by the object that has them. The comments of the
+-- verbs explain the parameters.
+local bindings = require "kvserver.base.bindings"
+local client = require "kvserver.client.signatures"
+local config = require "kvserver.node.config"
+local fault_kinds = require "kvserver.scenario.program.fault_kinds"
+local locks = require "kvserver.lock"
+local node_options = require "kvserver.node.options"
+local signature = require "kvserver.base.signature"
+local watches = require "kvserver.watch"
+local worlds = require "kvserver.world"
+
+local optional <const>, options <const>, required <const> = signature.optional, signature.options, signature.required
+
+local M = {}
+
+local function one_of(...)
+  return { choices = { ... } }
+end
+
+local FEATURE <const> = one_of("pause", "clock", "lose_unsynced", "wipe", "swap_disk", "http", "log", "raft_log",
+  "transfer", "campaign", "net.cut", "net.link", "net.drop_next", "net.hold", "net.delay_next", "disk.full",
+  "disk.slow", "disk.fail_fsync", "disk.torn_next", "disk.flip")
+local WORLD <const> = { choices = worlds.names }
+local NODES_COUNT <const> = { min = 1, max = 16 }
+local WITHIN <const> = { within = "duration" }
+local NAME <const>, F <const> = required("name", "string"), required("f", "function")
+-- The term is accepted and unused, so that the results of c:leader() can be passed as they are.
+local TERM <const> = optional("term", "integer")
+
+local CONFIG <const> = { fields = {} }
+for _, rows in ipairs { node_options.by_key, node_options.of_node } do
+  for key, row in pairs(rows) do CONFIG.fields[key] = not row.flag_only and { parse = row.parse } or nil end
+end
+local CLUSTER <const> = { nodes = NODES_COUNT, founders = NODES_COUNT, config = CONFIG, first_program = "string" }
+
+M.kv = {
+  scenario = { NAME, required("options", options(CLUSTER, {
+    at_once = "boolean", task = "string", text = "string", timeout = "duration", needs = { items = FEATURE },
+    worlds = { items = WORLD }, sim = "function",
+  }).kind), F },
+  by_hand = { NAME, required("seed", "integer"), F },
+  with_faults = { NAME, required("plan", { needs = { "faults" }, fields = {
+    seed = "integer", nodes = NODES_COUNT, clients = "count", duration = "duration", slack = "duration",
+    faults = { items = { needs = { "at", "fault" }, fields = {
+      at = "duration", fault = "string", lasts = "duration", seed = "integer", nemesis = "count",
+    } } },
+  } }), F },
+  cluster = { options(CLUSTER, {
+    world = WORLD, seed = "integer", directory = "string", record = "boolean", sim = "table", log = "function",
+    report = "string",
+  }) },
+  mark = { required("text", "string"), more = true },
+  seed = {}, now = {}, wait_by_hand = {},
+  sleep = { required("time", "duration") },
+  at = { required("event", "count"), optional("time", "duration") },
+  duration = { required("default", "duration") },
+  spawn = { F, more = true },
+  eventually = { NAME, required("within", "duration"), F },
+  always = { NAME, F }, never = { NAME, F }, sometimes = { NAME, F },
+}
+
+-- ---- the cluster ----
+
+local READ_POLICY <const> = { choices = node_options.by_key.read_policy.choices }
+local CLIENT <const> = { read = READ_POLICY, retry = one_of("same_seq", "none"), timeout = "duration" }
+local POSITIVE <const> = { min = 1, max = 1000000000 }
+local MIX <const> = { fields = {
+  put = "weight", get = "weight", cas = "weight", delete = "weight", mput = "weight", mget = "weight",
+  update = "weight", txn = "weight", expire = "weight", delete_prefix = "weight", lease = "weight", lock = "weight",
+}, custom = { any_of = { "function", { fields = { weight = "weight", run = "function" }, needs = { "run" } } } } }
+
+local function fault(fields)
+  return options({ every = "duration", lasts = "duration" }, fields).kind
+end
+
+M.cluster = {
+  can = { required("feature", FEATURE) }, need = { required("feature", FEATURE) },
+  start = { options(WITHIN, { wait = "boolean" }) },
+  stop = {}, destroy = {}, nodes = {}, members = {}, status = {}, leader = {}, followers = {},
+  node = { required("id", "word") },
+  others = { more = true },
+  create_token = { required("token", options(client.TOKEN, { id = "string" }).kind) },
+  wait_leader = { options(WITHIN, { among = { items = { any_of = { "node", TERM.kind } } } }) },
+  wait_applied = { options(WITHIN, { index = "count", on = { items = "node" } }) },
+  wait_ready = { options(WITHIN) }, wait_no_leader = { options(WITHIN) }, wait_converged = { options(WITHIN) },
+  calm = { options(WITHIN) },
+  client = { options(CLIENT, { id = "string", via = "node", record = "boolean", token = "string" }) },
+  load = { options(CLIENT, {
+    clients = "count", keys = POSITIVE, mix = MIX, async = "fraction", watchers = "count", think = "duration",
+    prefix = "string",
+  }) },
+  nemesis = { required("spec", { fields = {
+    kill = fault { keep = "boolean" },
+    partition = fault { kinds = { items = one_of("isolate", "oneway", "halves", "flaky") } },
+    pause = fault {},
+    disk = fault { kinds = { items = one_of("slow", "full") }, by = "delay" },
+    mixed = { fields = { every = "duration" } },
+  } }) },
+  endpoints = {},
+  program = { required("command", { items = "word", fields = {
+    name = "string", via = "node", env = { values = { any_of = { "word", "boolean" } } }, cwd = "string",
+    token = "string", may_fail = "boolean",
+  } }) },
+  fault = { required("spec", { needs = { "kind" }, fields = {
+    kind = { choices = config.sorted_keys(fault_kinds) }, method = "string", path = "string", count = POSITIVE,
+    times = "number", client = "table", after = "count", lasts = "duration", node = "node",
+  } }) },
+}
+
+M.program = {
+  wait = { options(WITHIN) }, stop = { options(WITHIN) }, is_running = {}, output = {}, pause = {}, resume = {},
+  kill = {},
+}
+M.fault = { wait = { options(WITHIN) }, stop = {} }
+M.load = { stop = {}, stats = {} }
+M.nemesis = { stop = {} }
+
+-- ---- nodes ----
+
+M.node = {
+  state = {}, start = {}, try_start = {}, stop = {}, restart = {}, pause = {}, resume = {}, wipe = {}, status = {},
+  expect_death = {}, campaign = {},
+  kill = { options { lose_unsynced = "boolean", last_work = one_of("not_begun", "done", "cut_short") } },
+  swap_disk = { required("other", "node") },
+  join = { options(WITHIN, { role = one_of("voter", "reader") }) },
+  leave = { options(WITHIN) },
+  http = client.methods.http,
+  log = { required("pattern", "pattern") },
+  raft_log = { optional("from", { min = 1, max = math.maxinteger }), optional("to", "count") },
+  wait_role = { required("role", one_of("leader", "follower", "candidate")), options(WITHIN) },
+  wait_snapshot = { options(WITHIN, { after = "count" }) },
+  wait_death = { options(WITHIN) },
+  transfer = { required("to", "node"), TERM },
+}
+
+M.disk = {
+  full = {}, fail_fsync = {}, torn_next = {}, restore = {},
+  slow = { required("by", "delay") },
+  flip = { options { file = "pattern" } },
+}
+
+M.clock = { rate = { required("rate", "number") }, drift = { required("ppm", "number") } }
+
+-- ---- the network ----
+
+local FROM <const>, TO <const> = required("from", "node"), required("to", "node")
+local MESSAGE <const> = { from = "node", to = "node", type = { choices = bindings.MESSAGE_TYPES } }
+local WHICH <const> = required("which", { fields = MESSAGE, needs = { "from", "to" } })
+
+M.net = {
+  partition = { required("groups", { items = { items = "node" } }) },
+  isolate = { required("node", "node"), TERM },
+  oneway = { FROM, TO, TERM },
+  link = { FROM, TO, required("options", { fields = {
+    delay = "duration", jitter = "duration", drop = "fraction", dup = "fraction", reorder = "fraction",
+  } }) },
+  drop_next = { WHICH }, hold = { WHICH },
+  delay_next = {
+    required("which", { fields = options(MESSAGE, { by = "delay" }).kind.fields, needs = { "from", "to", "by" } }),
+  },
+  release = {}, heal = {},
+}
+
+-- ---- clients ----
+
+local KEY <const>, VALUE <const> = required("key", "word"), required("value", "string")
+local KEYS <const>, LEASE <const> = required("keys", { items = "string" }), required("lease", "count")
+local READ <const> = options(client.READ, { read = READ_POLICY, timeout_ms = "number", retry_ms = "number" })
+local IF_MATCH <const> = { if_match = client.CONDITIONS.if_match }
+
+local function write(...)
+  return options(client.RETRIES, { mode = { choices = node_options.by_key.write_mode.choices } }, ...)
+end
+
+-- The history has no operations on leases, so client:outcome could not wait for an asynchronous one.
+local OF_LEASE <const> = options { timeout_ms = "number", retry_ms = "number", mode = one_of "sync" }
+
+M.client = {
+  get = { KEY, READ }, mget = { KEYS, READ },
+  put = { KEY, VALUE, write(IF_MATCH, { if_none_match = one_of "*" }, client.EXPIRY) },
+  cas = { KEY, required("expected", "string"), VALUE, write() },
+  add = { KEY, optional("by", "integer"), write(client.ADD) },
+  delete = { KEY, write(IF_MATCH) },
+  mput = { required("entries", client.ENTRIES), write() },
+  mdelete = { KEYS, write() },
+  delete_prefix = { required("prefix", "string"), write { limit = "integer" } },
+  txn = { required("txn", client.TXN), write() },
+  grant_lease = { required("ttl_ms", "integer"), OF_LEASE },
+  renew_lease = { LEASE, OF_LEASE }, release_lease = { LEASE, OF_LEASE },
+  watch = { required("what", { any_of = { "string", { fields = watches.FIELDS } } }) },
+  lock = { NAME, locks.OPTIONS },
+  outcome = { required("written", "table"), options(WITHIN) },
+  again = { optional("seq", "integer") },
+}
+
+-- ---- checks ----
+
+local HISTORY <const> = required("history", "history")
+
+M.check = {
+  linearizable = { HISTORY }, exactly_once = { HISTORY }, no_acked_write_lost = { HISTORY }, watches = { HISTORY },
+  availability = { HISTORY, options { max_gap = "duration", kind = one_of("put", "get", "cas", "delete") } },
+  same_state = { required("c", "table"), options(WITHIN) },
+  raft = { required("c", "table") },
+}
+
+M.observer = { watch = { required("c", "table") }, retried = { HISTORY }, outcomes = { HISTORY } }
+
+return M

@@ -1,0 +1,246 @@
+--- Implements the commands for backups. A backup has the format of a snapshot.
+-- * `kvserver --inspect FILE` checks a backup.
+-- * `kvserver --restore FILE|DIR --data NEW` creates the data directory of a new cluster, from a backup or from the
+--   data directory of another node. It also converts a directory of format 1.
+--
+--     local report = assert(require("kvserver.tools.backup").look("kv.backup"))
+--     print(report.ok, report.index, report.keys)
+local config = require "kvserver.node.config"
+local datadir = require "kvserver.datadir"
+local json = require "kvserver.json"
+local log = require "kvserver.log"
+local options = require "kvserver.node.options"
+local shell_word = require("kvserver.base.texts").shell_word
+local uv = require "luv"
+
+local M = {}
+
+local EXIT_FAILED <const> = 1
+local EXIT_USAGE <const> = 2
+local EXIT_REFUSED <const> = 4
+local CLOCK_TOLERANCE_SECONDS <const> = 60 -- a backup can come from a machine whose clock is slightly ahead
+
+-- The error codes for a backup or a data directory that cannot be used.
+local REFUSED <const> = { invalid = true, corrupt = true, unsupported = true, not_found = true }
+
+local function fail(message, code)
+  log.say("kvserver: " .. message)
+  os.exit(code, true)
+end
+
+--- Checks a backup, which can be compressed with gzip.
+-- @tparam string path a file or a pipe; "-" is standard input
+-- @treturn ?table the report, as --json prints it; nil if the file cannot be read
+-- @treturn ?string the error message
+function M.look(path)
+  local found, _, message = datadir.check_backup(path)
+  if not found then return nil, ("%s: %s"):format(path, message) end
+  local about <const> = path ~= "-" and uv.fs_stat(path)
+  if about and about.type == "file" then path = uv.fs_realpath(path) or path end
+  local members
+  if found.members then members = json.array(found.members) end
+  return {
+    backup = path, ok = not found.what, reason = found.what, bytes = found.bytes, index = found.index,
+    keys = found.keys, clients = found.clients, digest = found.digest, keys_digest = found.keys_digest,
+    cluster = found.cluster, members = members,
+  }
+end
+
+local function report_text(report)
+  local lines = {}
+  local function add(format, ...) lines[#lines + 1] = format:format(...) end
+  if report.ok then
+    add("%s: a complete backup of %d bytes", report.backup, report.bytes)
+    add("index %d, %d keys, %d clients", report.index, report.keys, report.clients)
+    add("digest of the keys %s", report.keys_digest)
+    if #report.members > 0 then add("cluster %s, with these members:", report.cluster) end
+    for _, member in ipairs(report.members) do add("  %s %s, %s", member.id, member.address, member.role) end
+    add("verdict: kvserver --restore can use it")
+  else
+    add("%s: %d bytes", report.backup, report.bytes)
+    add("problem: %s", report.reason)
+    add("verdict: kvserver --restore cannot use it")
+  end
+  return table.concat(lines, "\n") .. "\n"
+end
+
+--- Prints the report on a backup. Ends the program with an error code if the backup is damaged or cannot be read.
+-- @tparam table given the options: `inspect` (the file), `json`
+function M.inspect(given)
+  local report <const>, message = M.look(given.inspect)
+  if not report then fail(message, EXIT_REFUSED) end
+  io.stdout:write(given.json and json.encode(report) .. "\n" or report_text(report))
+  if not report.ok then os.exit(EXIT_REFUSED, true) end
+end
+
+-- ---- command lines for the user ----
+
+-- Options that a printed command line sets itself, or must not have.
+local NOT_REPEATED <const> = { id = true, listen = true, advertise = true, peers = true, join = true, data = true }
+-- Options whose values make sense for only one node. The command lines of the other nodes omit them.
+local OF_ONE_NODE <const> = { admin_socket = true, seed = true }
+local SECURITY <const> = { "tokens", "insecure", "tls_required", "tls_cert", "tls_key", "tls_ca" }
+
+-- Returns the options that differ from their defaults, as flags. A printed command repeats them, also those from a
+-- configuration file, and does not name this file, because the file may have `peers` or `join`.
+local function repeated_flags(complete, is_for_others)
+  local flags, seen = {}, {}
+  local function add(row)
+    local value <const> = complete[row.key]
+    local default <const> = row.key == "admin_socket" and complete.data .. "/admin.sock" or row.default
+    if seen[row] or row.flag_only or NOT_REPEATED[row.key] or value == nil or value == default then return end
+    if is_for_others and OF_ONE_NODE[row.key] then return end
+    local text <const> = is_for_others and row.argument == "FILE" and "FILE" or shell_word(value)
+    seen[row], flags[#flags + 1] = true, " " .. row.flag .. (row.argument and " " .. text or "")
+  end
+  for _, key in ipairs(SECURITY) do add(options.by_key[key]) end
+  for _, row in ipairs(options.rows) do add(row) end
+  return table.concat(flags)
+end
+
+-- Returns the options that name the node and its addresses. `address` is the address for the other members.
+local function node_flags(id, listen, address)
+  return ("--id %s --listen %s%s"):format(id, shell_word(listen),
+    address ~= listen and " --advertise " .. shell_word(address) or "")
+end
+
+-- Returns the address of this node for the other members. It may be a wildcard address.
+local function address_of(complete)
+  return complete.advertise or complete.peers and complete.peers[complete.id] or complete.listen
+end
+
+-- Returns the sorted ids of the other nodes in --peers.
+local function other_peers(complete)
+  local ids <const> = {}
+  for _, id in ipairs(config.sorted_keys(complete.peers or {})) do
+    if id ~= complete.id then ids[#ids + 1] = id end
+  end
+  return ids
+end
+
+local function copy_with(complete, changes)
+  local copy <const> = {}
+  for key, value in pairs(complete) do copy[key] = value end
+  for key, value in pairs(changes) do copy[key] = value or nil end
+  return copy
+end
+
+-- ---- restoring ----
+
+local function warn(format, ...)
+  log.say("kvserver: warning: " .. format:format(...))
+end
+
+-- Returns the commands that start the other nodes, which must join the restored node at `address`.
+local function join_commands(complete, address)
+  local flags <const>, lines = repeated_flags(complete, true), {}
+  for i, id in ipairs(other_peers(complete)) do
+    lines[i] = ("  kvserver --id %s --listen %s%s --data %s --join %s\n"):format(id,
+      shell_word(complete.peers[id]), flags, shell_word(complete.data:gsub("/+$", "") .. "-" .. id), address)
+  end
+  if #lines > 0 then return table.concat(lines) end
+  return ("  kvserver --id ID --listen HOST:PORT%s --data DIR --join %s\n"):format(flags, address)
+end
+
+local function next_steps(complete)
+  local address <const> = address_of(complete)
+  local is_reachable <const> = not options.is_wildcard(address)
+  local start <const> = ("Start the node:\n  kvserver %s%s --data %s\n"):format(
+    node_flags(complete.id, complete.listen, is_reachable and address or complete.listen), repeated_flags(complete),
+    shell_word(complete.data))
+  if complete.fixed_leader then return start end
+  local remote <const> = is_reachable and shell_word(address) or "HOST:" .. address:match "%d+$"
+  return start
+    .. (is_reachable and "" or ("If other nodes must join, add --advertise %s; HOST is this machine.\n"):format(remote))
+    .. "Then start the others, each with an empty data directory:\n" .. join_commands(complete, remote)
+end
+
+local function check_restore_options(complete)
+  if not complete.data then fail("--restore: expected --data, not --memory", EXIT_USAGE) end
+  if complete.listen:find ":0$" then fail("--restore: expected a fixed port in --listen", EXIT_USAGE) end
+  if complete.fixed_leader and other_peers(complete)[1] then
+    fail("--restore: the other nodes in --peers could never join a cluster with a fixed leader; remove --fixed-leader",
+      EXIT_USAGE)
+  end
+end
+
+local function warn_about_clock(source, report)
+  local about <const> = uv.fs_stat(source)
+  if report.is_ahead or about and about.mtime.sec > os.time() + CLOCK_TOLERANCE_SECONDS then
+    warn("%s is newer than the clock of this machine (%s). If this clock is behind, set it and restore again; "
+      .. "otherwise indices and fencing tokens can go back", source, os.date "!%Y-%m-%d %H:%M UTC")
+  end
+end
+
+local function warn_about_others(complete)
+  local others <const> = complete.join or table.concat(other_peers(complete), ", ")
+  if others == "" then return end
+  warn("the other nodes in %s (%s) are not members of the new cluster. Do not restore them, because each restore "
+    .. "makes a separate cluster. Start all nodes with the printed commands", complete.join and "--join" or "--peers",
+    others)
+end
+
+--- Writes the data directory of a new cluster, and prints how to start the nodes of this cluster.
+-- @tparam table complete the configuration of the new node
+-- @tparam string source a backup, or a data directory
+function M.restore(complete, source)
+  check_restore_options(complete)
+  -- No node can connect to a wildcard address. The stored address changes when the node starts with --advertise.
+  local address = address_of(complete)
+  if options.is_wildcard(address) then
+    address = (address:find "^%[" and "[::1]:" or "127.0.0.1:") .. address:match "%d+$"
+  end
+  local node <const> = config.of_node(copy_with(complete, { advertise = address, peers = false, join = false }))
+  local report <const>, status, message = datadir.restore(node, source)
+  if not report then fail(message, REFUSED[status] and EXIT_REFUSED or EXIT_FAILED) end
+  io.stdout:write(([[
+restored %s to %s
+index %d, %d keys, %d clients; the new cluster continues at index %d
+digest of the keys %s
+
+]]):format(source, complete.data, report.source_index, report.keys, report.clients, report.index, report.keys_digest),
+    next_steps(complete))
+  io.stdout:flush()
+  warn_about_clock(source, report)
+  warn_about_others(complete)
+end
+
+-- ---- directories of format 1 ----
+
+-- Returns the command that converts the data directory of this node.
+local function conversion_command(complete, target)
+  local others <const> = other_peers(complete)
+  local listen <const> = complete.listen:find ":0$" and options.by_key.listen.default or complete.listen
+  local flags = node_flags(complete.id, listen, complete.advertise or listen)
+  if complete.peers and listen == complete.listen then
+    local peers <const> = {}
+    for i, id in ipairs(config.sorted_keys(complete.peers)) do peers[i] = id .. "=" .. complete.peers[id] end
+    flags = flags .. " --peers " .. shell_word(table.concat(peers, ","))
+  end
+  local repeated <const> = repeated_flags(others[1] and copy_with(complete, { fixed_leader = false }) or complete)
+  return ("kvserver --restore %s --data %s %s%s"):format(shell_word(complete.data), shell_word(target), flags, repeated)
+end
+
+--- Ends the program if the data directory has format 1, and prints the command that converts the directory. Changes
+-- nothing in the directory, so the older version can still use it.
+-- @tparam table complete the configuration of the node
+function M.refuse_format_1(complete)
+  local format <const> = complete.data and require("kvserver.tools.inspect").read_format(complete.data)
+  if not format or format.format ~= 1 then return end
+  local stem = complete.data:gsub("/+$", "")
+  if stem:find "^%.*$" or stem:find "/%.%.?$" then stem = assert(uv.fs_realpath(complete.data)) end
+  local target, count = stem .. "-new", 1
+  while uv.fs_lstat(target .. "/FORMAT") do
+    count = count + 1
+    target = stem .. "-new" .. count
+  end
+  local done <const> = count == 1 and ""
+    or (" If %s-new is its converted copy, start the node with that directory instead."):format(stem)
+  local how <const> = #format.peers == 1 and "Convert it"
+    or "Stop all members. Convert only the directory with the highest last term, and among those the highest last "
+    .. "entry (--inspect shows both); the other members then join the new cluster. Convert it"
+  fail(("%s: the directory has format 1, which an older version wrote.%s %s with this command: %s"):format(
+    complete.data, done, how, conversion_command(complete, target)), EXIT_REFUSED)
+end
+
+return M

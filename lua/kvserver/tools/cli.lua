@@ -1,0 +1,220 @@
+--- The command line `kvserver ARGUMENTS`. The C program calls `main` as the main task of the Lua VM.
+local arguments = require "kvserver.base.arguments"
+local config = require "kvserver.node.config"
+local config_file = require "kvserver.node.config_file"
+local log = require "kvserver.log"
+local options = require "kvserver.node.options"
+local program = require "kvserver.program"
+local released = require "kvserver.base.released"
+local script_file = require "kvserver.base.script_file"
+local texts = require "kvserver.base.texts"
+local uv = require "luv"
+local version = require "kvserver.version"
+
+local M = {}
+
+local EXIT_USAGE <const> = 2
+local SCRIPT_MEMORY_BYTES_MIN <const> = 1 << 20
+local CONSOLE_FLAG <const> = "--console"
+
+local function usage_error(message)
+  io.stderr:write("kvserver: ", message, "\nTry kvserver --help.\n")
+  os.exit(EXIT_USAGE, true)
+end
+
+local function help_text()
+  return arguments.help(options.rows, "kvserver [OPTIONS]                 run a node\n"
+    .. "       kvserver [OPTIONS] FILE [ARG...]   run a Lua file in the embedded VM, as `lua FILE` would\n"
+    .. "       kvserver --test -- COMMAND ...     test your own program under faults: see --test --help\n"
+    .. "       kvserver --console [TARGET] ...    open a console on a running node: see --console --help",
+    "A key-value store over HTTP, with an embedded Lua VM. To read and write keys, use kvctl.",
+    "SIGINT and SIGTERM stop a node cleanly. A second signal stops it at once. Exit codes: 0 done, 1 failed, "
+    .. "2 wrong command line or configuration, 3 the console found no node, 4 the data directory or the backup cannot "
+    .. "be used, or the cluster refused the node, 130 interrupted.")
+end
+
+local function mode_of(given)
+  for _, mode in ipairs(options.modes) do
+    if given[mode.key] then return mode end
+  end
+  return options.node_mode
+end
+
+-- Returns whether the further arguments belong to a script. The first word names a script, unless a mode takes it.
+local function has_script(given)
+  return given.script ~= nil or given.words[1] ~= nil and mode_of(given) == options.node_mode
+end
+
+-- Returns the message for an option that belongs to the console or to a scenario; nil for other options.
+local function misplaced(flag)
+  if arguments.find(require("kvserver.tools.console.options").rows, flag) then
+    return flag .. ": this is an option of the console; write --console as the first argument"
+  elseif arguments.find(require("kvserver.scenario.run.runner").options, flag) then
+    return flag .. ": this is an option of a scenario; write it after the name of the file"
+  elseif arguments.find(require("kvserver.tools.ctl.verbs").COMMON, flag) then
+    return flag .. ": this is an option of kvctl, the command that reads and writes keys"
+  end
+end
+
+local function why_unused(row, mode, given)
+  if mode.key == "script" then
+    return ("%s: has no effect on a script (%s); the script's options follow its name"):format(row.flag, given.script)
+  elseif mode.key then
+    return ("%s: cannot be used with %s"):format(row.flag, options.by_key[mode.key].flag)
+  end
+  for _, other in ipairs(options.modes) do
+    if options.is_used(other, row.key) then
+      return ("%s: expected together with %s"):format(row.flag, options.by_key[other.key].flag)
+    end
+  end
+end
+
+--- Reads the command line, and refuses everything that the chosen mode (options.modes) would not use.
+-- @tparam {string,...} list the arguments
+-- @treturn ?table key -> checked value; or nil and a message
+-- @treturn {string,...} the positional arguments of the mode
+-- @treturn ?integer the index of the script in the list. The arguments after it belong to the script
+function M.read(list)
+  local given <const>, why, flag = arguments.read(options.rows, list, has_script)
+  if not given then return nil, flag and misplaced(flag) or why end
+  if given.console then return nil, "--console: must be the first argument" end
+  if given.test then return nil, "--test: must be the first argument" end
+  local is_script <const>, words <const> = has_script(given), given.words
+  given.words = nil
+  if given.help or given.version then return given, words end
+  if is_script then given.script = given.script or table.remove(words, 1) end
+  local mode <const> = mode_of(given)
+  for _, row in ipairs(options.rows) do
+    if given[row.key] and not options.is_used(mode, row.key) then return nil, why_unused(row, mode, given) end
+  end
+  if is_script then return given, {}, #list - #words end
+  if list[#list] == "--" then return nil, "--: expected the name of a script after it" end
+  if #words <= mode.words_max then return given, words end
+  return nil, ("%s: %s takes no further argument"):format(words[mode.words_max + 1], options.by_key[mode.key].flag)
+end
+
+-- Sets the global `arg` as `lua` does: the script has index 0, and the arguments before it have negative indices.
+local function set_arg(name, list, script_index, script)
+  local arg = { [-script_index] = name }
+  for i, value in ipairs(list) do arg[i - script_index] = value end
+  arg[0] = script
+  _G.arg = arg
+  return table.unpack(arg)
+end
+
+local function run_script(name, list, script_index, script)
+  local chunk <const>, why = script_file.load(script)
+  if not chunk and not uv.fs_stat(script) and require("kvserver.tools.ctl.verbs").is_first_word(script) then
+    local words <const> = {}
+    for i = script_index, #list do words[#words + 1] = texts.shell_word(list[i]) end
+    usage_error(("%s: no such Lua file. To use a running cluster, run: kvctl %s"):format(script,
+      table.concat(words, " ")))
+  elseif not chunk then
+    io.stderr:write("kvserver: ", why, "\n")
+    os.exit(1, true)
+  end
+  return chunk(set_arg(name, list, script_index, script))
+end
+
+-- Runs the node. After the admin command node.restart, executes the program file again in the same process. The file
+-- may now contain a new version.
+local function serve(complete, name, list)
+  local node <const> = require "kvserver.tools.serve"
+  local path <const> = node.restart_path()
+  if not node.run(complete, path) then return end
+  local _, why = program.replace(path, { name, table.unpack(list) })
+  log.say("kvserver: cannot restart: " .. why)
+  os.exit(1, true)
+end
+
+local function merge_file(given)
+  if not given.config then return given end
+  local file <const>, problem = config_file.load(given.config, given)
+  if not file then usage_error(problem) end
+  local unused <const> = {}
+  for _, key in ipairs(config.sorted_keys(file)) do
+    if options.by_key[key] and not options.is_used(mode_of(given), key) then unused[#unused + 1] = key end
+  end
+  if unused[1] then
+    arguments.warn(("%s: these options have no effect on a script: %s"):format(given.config,
+      table.concat(unused, ", ")))
+  end
+  return config.merge(file, given)
+end
+
+--- Runs the scenarios that the script has declared. The C program calls this function after `main` has returned.
+function M.finish()
+  local scenario <const> = package.loaded["kvserver.scenario"]
+  local code <const> = scenario and scenario.finish(_G.arg)
+  if code then os.exit(code, true) end
+end
+
+local function console_arguments(list)
+  local first <const> = list[1] or ""
+  if first == CONSOLE_FLAG then return table.move(list, 2, #list, 1, {}) end
+  local target <const> = first:match "^%-%-console=(.*)$"
+  return target and table.move(list, 2, #list, 2, { target })
+end
+
+--- The entry point of the program: reads the command line, and runs a node, a script, the console or another command.
+-- @tparam string name the name of the program (argv[0]); under the name kvctl, the program runs kvserver.tools.ctl
+-- @param ... the arguments
+function M.main(name, ...)
+  script_file.install()
+  released.install_modules()
+  if ... == "--run-hooks" then return require("kvserver.tools.hook_worker").run(select(2, ...)) end
+  if ... == "--run-program" then return require("kvserver.scenario.program.processes").keep(select(2, ...)) end
+  local list <const> = { ... }
+  if name:match "[^/]*$" == "kvctl" then return require("kvserver.tools.ctl").run(list) end
+  if ... == "--test" then
+    program.outlive_terminal(false)
+    os.exit(require("kvserver.scenario.test").run { select(2, ...) }, true)
+  end
+  local for_console <const> = console_arguments(list)
+  if for_console then
+    program.outlive_terminal(false)
+    return require("kvserver.tools.console").run(for_console)
+  end
+  local given <const>, words <const>, script_index <const> = M.read(list)
+  if not given then usage_error(words) end
+  program.outlive_terminal(not (script_index or given.inspect or given.restore or given.pki or given.lab))
+  if given.inspect or given.restore then program.end_on_interrupt() end
+  if given.help then return print(help_text()) end
+  if given.version then return print("kvserver " .. version) end
+  if given.pki then return require("kvserver.tools.pki").run(given.pki, words) end
+  if given.inspect then return require("kvserver.tools.inspect").run(given) end
+  if given.lab then return require("kvserver.scenario.lab").run(words[1], given.seed) end
+  local complete, problem = config.complete(merge_file(given))
+  if not complete then usage_error(problem) end
+  if given.print_config then return io.stdout:write(config_file.text(complete)) end
+  if given.restore then return require("kvserver.tools.backup").restore(complete, given.restore) end
+  log.configure(complete.log_level, complete.log_format)
+  if complete.script_memory_bytes > 0 then
+    if complete.script_memory_bytes < SCRIPT_MEMORY_BYTES_MIN then
+      usage_error(("--script-memory-bytes: expected 0, or at least %d for the Lua code of kvserver itself, got %d")
+        :format(SCRIPT_MEMORY_BYTES_MIN, complete.script_memory_bytes))
+    end
+    program.set_memory_max(complete.script_memory_bytes)
+  end
+  if complete.seed then math.randomseed(complete.seed) end
+  if script_index then
+    arguments.process_seed = given.seed
+    return run_script(name, list, script_index, given.script)
+  end
+  local _, bad_token <const> = require("kvserver.client").default_token()
+  if complete.join and bad_token then usage_error(bad_token) end
+  require("kvserver.tools.backup").refuse_format_1(complete)
+  local reachable <const>, why = config.check_reachable(complete)
+  if not reachable then
+    if not (complete.data and uv.fs_lstat(complete.data .. "/FORMAT")) then usage_error(why) end
+    log.write("warn", "server", "wildcard_in_peers", { why = why })
+  end
+  local protected <const>, advice = config.check_protection(complete)
+  if not protected then
+    io.stderr:write("kvserver: ", advice, "\n")
+    os.exit(EXIT_USAGE, true)
+  end
+  return serve(complete, name, list)
+end
+
+return M

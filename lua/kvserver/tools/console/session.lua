@@ -1,0 +1,266 @@
+--- Runs the statements and admin scripts of a console, and prints their results. Statements and scripts can call the
+-- commands of a node as functions. The variables of a session keep their values when the node restarts.
+--
+--     local session <const> = session.new(node, { format = "json" })
+--     local outcome <const> = session:evaluate("status().role", "=stdin", 1)   --> "done"
+--
+-- A statement runs as a task, so the event loop continues, and Ctrl-C can cancel the statement. Results go to standard
+-- output, everything else to standard error.
+local arguments = require "kvserver.base.arguments"
+local commands = require "kvserver.tools.console.commands"
+local config = require "kvserver.node.config"
+local console_node = require "kvserver.tools.console.node"
+local json = require "kvserver.json"
+local loop = require "kvserver.loop"
+local mistake = require "kvserver.base.mistake"
+local render = require "kvserver.tools.console.render"
+local script_file = require "kvserver.base.script_file"
+local signature = require "kvserver.base.signature"
+local statement = require "kvserver.base.statement"
+local task = require "kvserver.task"
+local texts = require "kvserver.base.texts"
+local types = require "kvserver.types"
+local uv = require "luv"
+
+local M = {}
+
+local EXIT_FAILED <const>, EXIT_INTERRUPTED <const>, EXIT_BROKEN_PIPE <const> = 1, 130, 141
+local EPIPE <const> = 32
+-- Machine-readable formats. With these formats, `print` writes to standard error.
+local FOR_PROGRAMS <const> = { json = true, lua = true, yaml = true, csv = true, markdown = true }
+local RED <const>, NORMAL <const> = "\27[31m", "\27[0m"
+
+local Session = {}
+Session.__index = Session
+
+-- ---- output ----
+
+--- Writes to standard output or standard error. Ends the program if the write fails. If the reader has closed the pipe,
+-- the program ends without a message.
+-- @param file io.stdout or io.stderr
+-- @tparam string text
+function M.write(file, text)
+  local ok, why, code = file:write(text)
+  if ok then ok, why, code = file:flush() end
+  if ok then return end
+  if code == EPIPE then os.exit(EXIT_BROKEN_PIPE) end
+  arguments.warn("cannot write: " .. why)
+  os.exit(EXIT_FAILED)
+end
+
+--- Implements the function `print` that statements call.
+-- @tparam string text
+function Session:print(text)
+  local file, to_terminal = io.stdout, self.style.terminal
+  if FOR_PROGRAMS[self.style.format] then file, to_terminal = io.stderr, self.stderr_terminal end
+  M.write(file, (to_terminal and texts.terminal(text, true) or text) .. "\n")
+end
+
+function Session:show(value)
+  local text <const>, left_out = render.text(value, self.style)
+  self.paging = true
+  local is_shown <const> = self.page and self.page(text .. "\n")
+  self.paging = false
+  if not is_shown then M.write(io.stdout, text .. "\n") end
+  if left_out > 0 then self:complain { message = ("(%d more items were left out)"):format(left_out) } end
+end
+
+-- Shows the packed results of a call. The position at which a cut list continues is in the note about the cut, so it
+-- is not shown as a second result, which would break JSON or CSV.
+local function show_all(self, values)
+  for _, cut in pairs(self.cuts) do
+    if values.n == 2 and values[1] == cut.results[1] and values[2] == cut.results[2] then values.n = 1 end
+  end
+  for i = 1, values.n do self:show(values[i]) end
+end
+
+--- Prints an error.
+-- @tparam table failure `message`; optional: `kind`, `traceback`, `hint`
+function Session:complain(failure)
+  local text
+  if self.style.format == "json" and failure.kind then
+    local object <const> = { ok = false }
+    for _, name in ipairs { "kind", "message", "traceback", "hint" } do
+      local value <const> = failure[name]
+      object[name] = value and (types.utf8_valid(value) and value or texts.terminal(value, true))
+    end
+    text = json.encode(object)
+  else
+    text = (self.prompting and "" or "kvserver: ") .. failure.message
+      .. (failure.hint and "\n" .. failure.hint or "") .. (failure.traceback and "\n" .. failure.traceback or "")
+  end
+  if self.stderr_terminal then text = texts.terminal(text, true) end
+  if self.stderr_terminal and self.style.colour then text = RED .. text .. NORMAL end
+  M.write(io.stderr, text .. "\n")
+end
+
+-- ---- running ----
+
+--- A task that handles SIGINT. The first SIGINT cancels the running statement. If the statement does not stop, a
+-- second SIGINT ends the program.
+-- @tparam function on_idle called if SIGINT arrives while no statement is running, or while a pager shows a result
+function Session:watch_interrupts(on_idle)
+  while true do
+    loop.wait_interrupt()
+    if not self.running or self.paging then
+      on_idle()
+    elseif self.cancelled then
+      os.exit(EXIT_INTERRUPTED, true)
+    else
+      self.cancelled = true
+      self.running:cancel()
+    end
+  end
+end
+
+local function perform(self, chunk, ...)
+  local start_ns <const> = uv.hrtime()
+  local values <const>, failure = statement.run(chunk, ...)
+  local took_ms <const> = (uv.hrtime() - start_ns) / 1e6
+  if values then
+    if values.n > 0 and values[1] ~= nil then self.environment._ = values[1] end
+    show_all(self, values)
+  end
+  for _, name in ipairs(config.sorted_keys(self.cuts)) do self:complain { message = self.cuts[name].note } end
+  if self.timing then
+    M.write(io.stderr, ("(%.1f ms, %.1f ms of it waiting for nodes)\n"):format(took_ms, self.waited_ms))
+  end
+  return failure
+end
+
+-- Runs a chunk until it ends, is cancelled or reaches the timeout. If the chunk fails, prints the error and a hint.
+-- `code` is the source text of the chunk, from which the hint is derived. Returns the outcome (see `evaluate`).
+local function run(self, code, chunk, ...)
+  self.cancelled, self.waited_ms, self.cuts = false, 0, {}
+  local running <const>, timed_out = task.spawn(perform, self, chunk, ...), false
+  self.running = running
+  local timer <const> = self.timeout_s and task.spawn(function()
+    task.sleep(self.timeout_s * 1000)
+    timed_out = true
+    running:cancel()
+  end)
+  local ok <const>, result = pcall(running.join, running)
+  self.running = nil
+  if timer then timer:cancel() end
+  local failure = ok and result or not ok and { message = tostring(result):match "^[^\n]*" }
+  if timed_out then
+    failure = { kind = "timeout", message = ("timeout: the statement took more than %g s"):format(self.timeout_s) }
+  elseif self.cancelled or failure and failure.message:find "interrupted$" then
+    -- At the prompt, the terminal has just shown ^C, so the message begins on a new line.
+    self:complain { kind = "cancelled", message = (self.prompting and "\n" or "") .. "cancelled" }
+    return "cancelled"
+  end
+  if not failure then return "done" end
+  failure.hint = statement.hint(failure.message, code, self.environment)
+  if failure.message:find(commands.READ_ONLY, 1, true) then failure.kind = "refused" end
+  self:complain(failure)
+  return self.node:why_closed() and "disconnected" or "failed"
+end
+
+--- Runs a statement and prints its results.
+-- @tparam string code
+-- @tparam string name the chunk name for error messages, as in load
+-- @tparam integer line the number of the first line of the code
+-- @treturn string "done", "failed", "cancelled", or "disconnected" (the statement failed, and the connection to the
+-- node is lost)
+function Session:evaluate(code, name, line)
+  local chunk <const>, why = statement.compile(code, name, line, self.environment)
+  if chunk then return run(self, code, chunk) end
+  self:complain { kind = "syntax", message = why }
+  return "failed"
+end
+
+--- Runs an admin script.
+-- @tparam string name a file, "-" for standard input, or the name of a built-in script. A built-in script can write
+-- even without --rw
+-- @tparam {string,...} words the arguments of the script
+-- @treturn string the outcome (see `evaluate`)
+function Session:run_script(name, words)
+  local chunk <const>, why, is_own = script_file.load(name, self.environment)
+  if not chunk then
+    self:complain { kind = "syntax", message = why }
+    return "failed"
+  end
+  local rw <const> = self.rw
+  self.rw = rw or is_own
+  local outcome <const> = run(self, "", chunk, table.unpack(words))
+  self.rw = rw
+  return outcome
+end
+
+-- ---- functions for statements ----
+
+--- Asks the user a question. With --yes, returns true without asking.
+-- @tparam string question
+-- @treturn boolean whether the answer is yes
+function Session:confirm(question)
+  if self.yes then return true end
+  local file <close> = io.open("/dev/tty", "r+")
+  if not file then error(question .. " This question needs a terminal; use --yes to answer yes", 3) end
+  file:write(question, " [y/N] ")
+  file:flush()
+  return (file:read "l" or ""):lower():find "^%s*y" ~= nil
+end
+
+local function connect(self, name)
+  local ca <const> = self.ca or self.node.access.ca
+  local path, why = console_node.resolve(name)
+  local node
+  if path then node, why = console_node.attach(path, nil, ca) end
+  if not node then mistake.raise("connect: " .. why) end
+  local functions <const> = commands.of(node, self)
+  functions.about, functions.close = node.about, function() node:close() end
+  return setmetatable(functions, { __close = functions.close })
+end
+
+local function make_environment(self, words)
+  local environment <const> = commands.of(self.node, self)
+  environment.about, environment.arg, environment.access = self.node.about, words, self.node.access
+  function environment.print(...)
+    local parts <const> = table.pack(...)
+    for i = 1, parts.n do parts[i] = tostring(parts[i]) end
+    self:print(table.concat(parts, "\t"))
+  end
+  function environment.show(...) show_all(self, table.pack(...)) end
+  function environment.confirm(question) return (self:confirm(question)) end
+  function environment.connect(name) return (connect(self, name)) end
+  environment.nodes = console_node.nodes
+  signature.functions(environment, "", {
+    confirm = { signature.required("question", "string") }, connect = { signature.optional("target", "string") },
+    nodes = {},
+  })
+  return setmetatable(environment, { __index = _G })
+end
+
+--- Creates a session.
+-- @param node the node that the console is attached to (see kvserver.tools.console.node)
+-- @tparam table settings
+-- @tparam string settings.format the format of results (see kvserver.tools.console.options)
+-- @tparam boolean settings.terminal true: results go to a terminal
+-- @tparam boolean settings.colour true: the terminal shows colours
+-- @tparam integer settings.columns the width of the terminal
+-- @tparam boolean settings.stderr_terminal true: standard error is a terminal
+-- @tparam number settings.timeout_s the timeout of each statement
+-- @tparam boolean settings.rw true: commands that write are allowed
+-- @tparam boolean settings.yes true: `confirm` asks no questions
+-- @tparam string settings.ca the file with the certificate authorities, for `connect`
+-- @tparam table settings.words the global `arg`
+-- @return the session. The caller can change these fields:
+--   - `style` (see kvserver.tools.console.render), `timing` and `rw`
+--   - `prompting`: if true, messages do not begin with the name of the program
+--   - `page`: a function that shows a text in a pager. It returns false if it did not show the text
+function M.new(node, settings)
+  local self <const> = setmetatable({
+    node = node, timeout_s = settings.timeout_s, rw = settings.rw or false, yes = settings.yes or false,
+    stderr_terminal = settings.stderr_terminal or false, timing = false, prompting = false, waited_ms = 0,
+    cuts = {}, ca = settings.ca,
+    style = {
+      format = settings.format or "auto", terminal = settings.terminal or false, colour = settings.colour or false,
+      columns = settings.columns, thousands = settings.terminal or false,
+    },
+  }, Session)
+  self.environment = make_environment(self, settings.words or {})
+  return self
+end
+
+return M

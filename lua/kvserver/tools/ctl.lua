@@ -1,0 +1,206 @@
+--- The command line `kvctl COMMAND ...`: runs one admin command on a cluster, over HTTP. kvserver.tools.ctl.verbs derives the
+-- commands from the table of admin commands.
+local arguments = require "kvserver.base.arguments"
+local client = require "kvserver.client"
+local commands = require "kvserver.tools.console.commands"
+local editline = require "kvserver.editline"
+local environment = require "kvserver.environment"
+local mistake = require "kvserver.base.mistake"
+local program = require "kvserver.program"
+local remote = require "kvserver.tools.console.remote"
+local render = require "kvserver.tools.console.render"
+local sessions = require "kvserver.tools.console.session"
+local task = require "kvserver.task"
+local texts = require "kvserver.base.texts"
+local uv = require "luv"
+local verbs = require "kvserver.tools.ctl.verbs"
+local version = require "kvserver.version"
+
+local M = {}
+
+local EXIT_DONE <const>, EXIT_FAILED <const>, EXIT_USAGE <const>, EXIT_NO_CONNECTION <const> = 0, 1, 2, 3
+local STDOUT <const> = 1
+local TIMEOUT_S <const> = 10 -- default of --timeout
+local ATTEMPT_MS <const> = 5000 -- longest wait for one response; then a request that is safe goes to the next node
+local PROBE_MS <const> = 1000 -- the first wait for a sign of life of a node; it doubles in each round
+local REFUSED_MS <const>, PAUSE_MS <const> = 1000, 50 -- a node that is just starting refuses connections for a moment
+local USAGE_WIDTH <const> = 42
+local NO_RESPONSE <const> = { connect = true, timeout = true, closed = true } -- kinds of errors of kvserver.client
+
+local function fail(code, why)
+  arguments.warn(texts.terminal(why, true))
+  os.exit(code, true)
+end
+
+local function usage_error(why, name)
+  fail(EXIT_USAGE, ("%s\nTry kvctl help%s."):format(why, name and " " .. name or ""))
+end
+
+-- ---- the command line ----
+
+local function rows_of(verb)
+  local rows <const> = { takes_numbers = true, table.unpack(verb and verb.flags or {}) }
+  return table.move(verbs.COMMON, 1, #verbs.COMMON, #rows + 1, rows)
+end
+
+-- Returns the help of a verb, of a group such as "member", or of all verbs.
+local function help_text(name)
+  local verb <const> = verbs.by_name[name]
+  if verb then return arguments.help(rows_of(verb), ("kvctl %s"):format(verbs.usage(verb)), verb.help) .. "\n" end
+  local lines <const> = { "Usage: kvctl COMMAND [ARG...] [OPTIONS]", "", "Commands:" }
+  for _, one in ipairs(verbs.list) do
+    if name == "" or one.name:match "^%S+" == name then
+      lines[#lines + 1] = ("   %-" .. USAGE_WIDTH .. "s %s"):format(verbs.usage(one), one.summary)
+    end
+  end
+  local rest <const> = arguments.help(verbs.COMMON, "", nil, verbs.DESCRIPTION .. "\n\n`kvctl help COMMAND` explains a "
+    .. "command. Exit codes: 0 done, 1 a missing key, a false condition or another failure, 2 wrong command line, 3 no "
+    .. "connection.")
+  return table.concat(lines, "\n") .. rest:match "\n.*" .. "\n"
+end
+
+-- Takes the words that name the command out of the list; options can precede them. Returns the name, and whether it
+-- follows the word "help".
+local function take_name(list)
+  local name, wants_help, i = "", false, 1
+  while list[i] and list[i] ~= "--" and (name == "" or verbs.groups[name]) do
+    if list[i]:find "^%-." then
+      i = i + ((arguments.find(verbs.COMMON, list[i]) or {}).argument and 2 or 1)
+    elseif list[i] == "help" and not wants_help then
+      wants_help = table.remove(list, i) ~= nil
+    else
+      name = (name == "" and "" or name .. " ") .. table.remove(list, i)
+    end
+  end
+  return name, wants_help
+end
+
+--- Reads the command line.
+-- @tparam {string,...} list the arguments
+-- @treturn ?table the call; nil if the command line is wrong. A call has either `text`, which is to be printed, or
+--   `verb` (of kvserver.tools.ctl.verbs), `given` (the options), `words`, and `command` (the words of a command after --)
+-- @treturn ?string the error message
+-- @treturn ?string the name of the verb that the message is about
+function M.read(list)
+  list = table.move(list, 1, #list, 1, {})
+  local name <const>, wants_help = take_name(list)
+  local verb <const> = verbs.by_name[name]
+  if not verb and name ~= "" and not verbs.groups[name] then return nil, verbs.unknown(name) end
+  local given <const>, plain = arguments.read(rows_of(verb), list)
+  if not given then return nil, plain, verb and verb.name end
+  if given.help or wants_help then return { text = help_text(name) } end
+  if given.version then return { text = ("kvctl %s\n"):format(version) } end
+  if name == "" then return nil, "expected a command, such as put, get, ls or status" end
+  if not verb then return nil, ("%s: expected one of %s"):format(name, table.concat(verbs.groups[name], ", ")), name end
+  local call <const> = { verb = verb, given = given, words = given.words, plain = plain }
+  local why <const> = verbs.complete(call)
+  if why then return nil, ("%s: %s"):format(verb.name, why), verb.name end
+  return call
+end
+
+-- ---- running ----
+
+-- The counterpart of a console's session (see `of` in kvserver.tools.console.commands).
+local Shell = {}
+Shell.__index = Shell
+
+--- Writes to standard output.
+-- @tparam string text
+function Shell:write(text)
+  sessions.write(io.stdout, self.style.terminal and texts.terminal(text, true) or text)
+end
+
+function Shell:print(text)
+  self:write(text .. "\n")
+end
+
+--- Returns a value as text in the format of -o, without a line end.
+-- @param value
+-- @treturn string
+function Shell:render(value)
+  local text <const>, left_out = render.text(value, self.style)
+  if left_out > 0 then arguments.warn(("%d more items were left out; send the output to a pipe"):format(left_out)) end
+  return text
+end
+
+function Shell:show(value)
+  self:print(self:render(value))
+end
+
+--- Runs an admin command. Raises its error.
+-- @tparam string name such as "kv.put"
+-- @param ... the arguments
+-- @return the results
+function Shell:call(name, ...)
+  local f = self.functions
+  for part in name:gmatch "[^.]+" do f = f[part] end
+  local results <const> = table.pack(pcall(f, ...))
+  if not results[1] then error(results[2]:match(name:gsub("%.", "%%.") .. ": (.*)$") or results[2], 0) end
+  return table.unpack(results, 2, results.n)
+end
+
+-- Directs the client to a node that responds. The retries of a command would hide for a long time that no node runs.
+local function find_node(http, timeout_ms)
+  local start_ms <const>, probe_ms = task.now_ms(), PROBE_MS
+  while true do
+    local problems <const>, is_silent = {}, false
+    for i = 1, #http.targets do
+      local address <const> = http.targets[http.at].address
+      local response <const>, kind, text = http:healthz { timeout_ms = math.min(probe_ms, timeout_ms), retry_ms = 0 }
+      if response then return end
+      is_silent = is_silent or kind == "timeout"
+      problems[i] = ("%s: %s"):format(address, kind == "timeout" and "no response in time" or text)
+    end
+    if task.now_ms() - start_ms >= math.min(timeout_ms, is_silent and math.huge or REFUSED_MS) then
+      fail(EXIT_NO_CONNECTION, ("no connection to %s\nStart a node, or name one with --endpoints or "
+        .. "KVSERVER_ENDPOINTS. A node with TLS needs --ca."):format(table.concat(problems, "; ")))
+    end
+    probe_ms = is_silent and math.min(2 * probe_ms, math.max(1, start_ms + timeout_ms - task.now_ms())) or probe_ms
+    task.sleep(PAUSE_MS)
+  end
+end
+
+--- Runs kvctl, and ends the program.
+-- @tparam {string,...} list the arguments
+function M.run(list)
+  arguments.program = "kvctl"
+  program.outlive_terminal(false)
+  local call <const>, usage, name = M.read(list)
+  if not call then usage_error(usage, name) end
+  if call.text then return sessions.write(io.stdout, call.text) end
+  local verb <const>, given <const> = call.verb, call.given
+  local _, bad_token <const> = client.default_token()
+  if bad_token then usage_error(bad_token) end
+  local timeout_ms <const> = math.ceil((given.timeout_s or TIMEOUT_S) * 1000)
+  local node <const>, problem = remote.new(given.endpoints or verbs.ENDPOINTS, {
+    ca = given.ca, client_id = true, timeout_ms = math.min(timeout_ms, ATTEMPT_MS), retry_ms = timeout_ms,
+  })
+  if not node then usage_error(problem) end
+  if verb.is_bulk then
+    -- The hook that preempts tasks makes Lua code much slower. These verbs let the loop run after each block or page.
+    debug.sethook()
+    collectgarbage "generational"
+  end
+  if verb.reads_stdin then program.end_on_interrupt() end -- the loop cannot handle Ctrl-C during a blocking read
+  if not verb.connects_itself then find_node(node:http(), timeout_ms) end
+
+  local to_terminal <const> = uv.guess_handle(STDOUT) == "tty"
+  local shell <const> = setmetatable({
+    node = node, rw = true, waited_ms = 0, cuts = {}, format = given.format,
+    style = { format = given.format or "table", terminal = to_terminal, columns = editline.size() },
+  }, Shell)
+  shell.functions = commands.of(node, shell)
+  local ok <const>, code, kind = pcall(verb.run, shell, call)
+  for _, cut in pairs(shell.cuts) do arguments.warn(cut.note) end
+  if ok then os.exit(NO_RESPONSE[kind] and EXIT_NO_CONNECTION or code or EXIT_DONE, true) end
+
+  local why = mistake.text_of(code) or tostring(code)
+  kind = why:match "^([%l_]+): "
+  if verb.writes and (kind == "timeout" or kind == "closed") then why = why .. "; the outcome is unknown" end
+  if kind == "unauthorized" and not environment.get "KVSERVER_TOKEN" then
+    why = why .. "\nSet KVSERVER_TOKEN to the secret of an access token."
+  end
+  fail(NO_RESPONSE[kind] and EXIT_NO_CONNECTION or EXIT_FAILED, ("%s: %s"):format(verb.name, why))
+end
+
+return M

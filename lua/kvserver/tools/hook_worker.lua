@@ -1,0 +1,255 @@
+--- The process that runs the file of --hooks. kvserver.node.hooks.supervisor starts it, and describes its descriptors:
+--
+--     kvserver --run-hooks FILE AFTER_INDEX LUA_BYTES
+--
+-- The file runs like an admin script, with the additional functions `on` and `every`. One task calls the hooks for the
+-- events of the node, in order. Each hook for changes and each timer has a task of its own.
+local client = require "kvserver.client"
+local console_node = require "kvserver.tools.console.node"
+local errors = require "kvserver.errors"
+local events = require "kvserver.node.hooks.events"
+local json = require "kvserver.json"
+local lines = require "kvserver.base.lines"
+local mistake = require "kvserver.base.mistake"
+local processgroup = require "kvserver.processgroup"
+local program = require "kvserver.program"
+local script_file = require "kvserver.base.script_file"
+local sessions = require "kvserver.tools.console.session"
+local signature = require "kvserver.base.signature"
+local statement = require "kvserver.base.statement"
+local task = require "kvserver.task"
+local texts = require "kvserver.base.texts"
+local uv = require "luv"
+
+local required <const> = signature.required
+
+local M = {}
+
+local ADMIN <const>, EVENTS_FD <const>, REPORTS_FD <const>, LIFELINE_FD <const> = "/dev/fd/3", 4, 5, 6
+local EXIT_FAILED <const> = 1
+local TIMEOUT_MS <const> = 600000 -- default time limit for one call of a hook
+local ALIVE_MS <const> = 1000 -- time between two signs of life
+local RETRY_MS <const> = 10000 -- a command waits this long for a leader
+local WATCH_PAUSE_MS <const> = 200 -- pause after a watch request has failed
+local INTERVAL_MS_MIN <const> = 10
+local MESSAGE_BYTES_MAX <const> = 2000
+local NICENESS <const> = 5
+
+local registered <const> = {} -- the name of an event -> its hooks
+local running <const> = {} -- a hook that is being called -> the deadline of the call
+local loaded <const> = task.event()
+local silence_ms = 0 -- the longest timeout of all hooks
+local node, session
+
+-- ---- reports to the node ----
+
+local function send(report)
+  if not uv.fs_write(REPORTS_FD, json.encode(report) .. "\n") then os.exit(EXIT_FAILED) end
+end
+
+local function send_error(name, why, is_fatal)
+  local text <const> = texts.terminal(why:sub(1, MESSAGE_BYTES_MAX), true)
+  send { hook = texts.terminal(name:sub(1, MESSAGE_BYTES_MAX)), why = text, is_fatal = is_fatal }
+end
+
+local function give_up(name, why)
+  program.set_memory_max(0)
+  send_error(name, why, true)
+  os.exit(EXIT_FAILED)
+end
+
+-- Tells the node that this process is not blocked, and ends the process if a call is overdue.
+local function keep_alive()
+  while true do
+    task.sleep(ALIVE_MS)
+    for hook, deadline_ms in pairs(running) do
+      if task.now_ms() > deadline_ms then
+        give_up(hook.name, ("timeout: the call has taken more than %g s"):format(hook.timeout_ms / 1000))
+      end
+    end
+    if node:why_closed() then give_up("process", "the connection to the node is lost: " .. node:why_closed()) end
+    if loaded:is_set() then send { silence_ms = silence_ms } end
+  end
+end
+
+-- Runs a function of this module. If it fails, for example for lack of memory, hooks would stop silently. So the
+-- process ends.
+local function guard(name, f, ...)
+  local ok <const>, why = pcall(f, ...)
+  if not ok then give_up(name, tostring(why)) end
+end
+
+-- ---- calling hooks ----
+
+-- Calls a hook, and reports its error. After a lack of memory, the process ends, because variables can keep the memory.
+local function call(hook, ...)
+  running[hook], session.cuts = task.now_ms() + hook.timeout_ms, {}
+  local _, failure <const> = statement.run(hook.f, ...)
+  running[hook] = nil
+  if not failure then return end
+  local why <const> = type(failure) == "table" and failure.message or tostring(failure)
+  if hook.is_load or why:find "not enough memory$" then give_up(hook.name, why) end
+  send_error(hook.name, failure.traceback and why .. "\n" .. failure.traceback or why)
+end
+
+local function follow_events()
+  local pipe <const> = uv.new_pipe(false)
+  assert(pipe:open(EVENTS_FD))
+  local input <const> = lines.open(pipe)
+  for line in input.next, input do
+    for _, hook in ipairs(registered[json.decode(line).name] or {}) do call(hook, (json.decode(line))) end
+  end
+  os.exit(EXIT_FAILED) -- the node is gone
+end
+
+-- Asks only this node for changes, so that a hook can read from this node what it was told.
+local function follow_changes(hook, prefix, after)
+  loaded:wait()
+  local http <const> = client.connect(node.about.address, node.access)
+  local last_problem
+  while true do
+    local news <const>, kind, text = http:changes { prefix = prefix, after = after }
+    if news and news.ok then
+      after, last_problem = news.index, nil
+      for _, event in ipairs(news.events) do
+        for _, change in ipairs(event.changes) do
+          change.index = event.index
+          call(hook, change)
+        end
+      end
+    elseif news and news.err_code == "compacted" then
+      send_error(hook.name, ("changes after index %d were missed, because they are no longer in the history of the "
+        .. "node (--watch-history-bytes)"):format(after))
+      after = news.first_index - 1
+    else
+      local problem <const> = ("%s: %s"):format(news and news.err_code or kind, news and news.err_msg or text)
+      if not errors.can_retry(news, kind) and problem ~= last_problem then
+        send_error(hook.name, "cannot watch the keys: " .. problem)
+        last_problem = problem
+      end
+      task.sleep(WATCH_PAUSE_MS)
+    end
+  end
+end
+
+local function wall_ms()
+  local seconds <const>, microseconds = uv.gettimeofday()
+  return seconds * 1000 + microseconds // 1000
+end
+
+-- Calls a hook whenever the wall clock passes a multiple of the interval. A timer that counted from the start of the
+-- process would never fire if the process is restarted more often than that.
+local function follow_clock(hook, interval_ms, is_leader_only)
+  loaded:wait()
+  local last = wall_ms() // interval_ms
+  while true do
+    task.sleep(math.min(ALIVE_MS, interval_ms - wall_ms() % interval_ms)) -- the clock can be set meanwhile
+    local now <const> = wall_ms() // interval_ms
+    if now > last and (not is_leader_only or assert(node:call "ping").role == "leader") then
+      call(hook)
+      last = wall_ms() // interval_ms
+    else
+      last = now
+    end
+  end
+end
+
+-- ---- on and every ----
+
+local function new_hook(name, f, timeout_ms)
+  silence_ms = math.max(silence_ms, timeout_ms or TIMEOUT_MS)
+  if loaded:is_set() then send { silence_ms = silence_ms } end
+  return { name = name, f = f, timeout_ms = timeout_ms or TIMEOUT_MS }
+end
+
+local HOOK <const> = required("hook", "function")
+local EVENT <const> = required("event", { choices = { "change", table.unpack(events.NAMES) } })
+local INTERVAL <const> = required("interval", "duration")
+local check_on <const> = signature.checker("on", { EVENT, HOOK })
+local check_on_change <const> = signature.checker("on", { EVENT, required("prefix", "string"), HOOK })
+local check_every <const> = signature.checker("every", { INTERVAL, HOOK })
+local check_every_with <const> = signature.checker("every", {
+  INTERVAL, signature.options { leader_only = "boolean", timeout = "duration" }, HOOK,
+})
+
+local function add_functions(environment, first_after)
+  function environment.on(name, ...)
+    (name == "change" and check_on_change or check_on)(name, ...)
+    if name ~= "change" then
+      registered[name] = registered[name] or {}
+      return table.insert(registered[name], new_hook(name, (...)))
+    end
+    local prefix <const>, f <const> = ...
+    local hook <const> = new_hook("change " .. prefix, f)
+    local after <const> = loaded:is_set() and assert(node:call "status").applied or first_after
+    task.spawn(guard, hook.name, follow_changes, hook, prefix, after)
+  end
+
+  function environment.every(interval, ...)
+    local options, f = ...
+    if select("#", ...) < 2 then
+      check_every(interval, ...)
+      options, f = nil, options
+    else
+      check_every_with(interval, ...)
+    end
+    options = options or {}
+    local interval_ms <const> = math.ceil(texts.ms(interval))
+    if interval_ms < INTERVAL_MS_MIN then
+      mistake.raise(("every: interval: expected at least %dms, got %s"):format(INTERVAL_MS_MIN, interval))
+    end
+    local hook <const> = new_hook("every " .. interval, f, options.timeout and math.ceil(texts.ms(options.timeout)))
+    task.spawn(guard, hook.name, follow_clock, hook, interval_ms, options.leader_only)
+  end
+end
+
+-- ---- the process ----
+
+-- Lets the node go first when the machine is short of processor time or memory.
+local function give_way()
+  uv.os_setpriority(0, math.min(19, (uv.os_getpriority(0) or 0) + NICENESS))
+  local file <close> = io.open("/proc/self/oom_score_adj", "w")
+  if file then file:write "1000" end
+end
+
+-- Gives each task a client with a client_id of its own, so that commands are retried safely during an election.
+local function use_retrying_clients()
+  local clients <const> = setmetatable({}, { __mode = "k" })
+  local options <const> = {}
+  for name, value in pairs(node.access) do options[name] = value end
+  options.client_id, options.retry_ms = true, RETRY_MS
+  function node.http()
+    local caller <const> = coroutine.running()
+    clients[caller] = clients[caller] or client.connect(node.about.address, options)
+    return clients[caller]
+  end
+end
+
+--- Runs the hooks. Never returns.
+-- @tparam string path the file of the hooks
+-- @tparam string after the hooks for changes get the changes after this log index
+-- @tparam string lua_bytes the memory limit for Lua values
+function M.run(path, after, lua_bytes)
+  processgroup.follow(LIFELINE_FD)
+  program.outlive_terminal(false)
+  give_way()
+  uv.os_unsetenv "NOTIFY_SOCKET" -- only the node reports to the service manager
+  io.stdout:setvbuf "line"
+  local why
+  node, why = console_node.attach(ADMIN)
+  if not node then give_up("process", why) end
+  use_retrying_clients()
+  session = sessions.new(node, { rw = true })
+  add_functions(session.environment, math.tointeger(after))
+  program.set_memory_max(math.tointeger(lua_bytes))
+  local chunk <const>, problem = script_file.load(path:find "/" and path or "./" .. path, session.environment)
+  if not chunk then give_up("load", problem) end
+  task.spawn(guard, "process", keep_alive)
+  guard("load", call, { name = "load", f = chunk, timeout_ms = TIMEOUT_MS, is_load = true })
+  if silence_ms == 0 then silence_ms = TIMEOUT_MS end
+  send { silence_ms = silence_ms }
+  loaded:set()
+  guard("process", follow_events)
+end
+
+return M

@@ -1,0 +1,159 @@
+--- `kvserver --pki DIR n1=HOST n2=HOST,HOST ...`: creates the certificates of a cluster.
+--
+-- A certificate authority (CA) signs the certificates of the members. The CA's certificate and key are DIR/ca.pem and
+-- DIR/ca.key. The command creates a CA only if DIR has none. So you can run it again to add a member, or to replace
+-- certificates before they expire. Each member gets DIR/ID/cert.pem, DIR/ID/key.pem and the certificates of ca.pem.
+local files = require "kvserver.base.files"
+local options = require "kvserver.node.options"
+local tls = require "kvserver.tls"
+local uv = require "luv"
+
+local M = {}
+
+local SECRET <const> = 384 -- rw-------
+local PUBLIC <const> = 420 -- rw-r--r--
+local EXIT_FAILED <const> = 1
+local EXIT_USAGE <const> = 2
+local ENOENT <const> = 2
+local MEMBER_SECONDS <const> = 825 * 86400 -- MEMBER_DAYS in src/tls/certificate.h
+
+local function fail(why, code)
+  io.stderr:write("kvserver: --pki: ", why, "\n")
+  os.exit(code or EXIT_FAILED, true)
+end
+
+local function write_file(path, text, mode)
+  local temporary <const> = path .. ".new"
+  uv.fs_unlink(temporary)
+  local file, why = uv.fs_open(temporary, "wx", mode)
+  local written, synced
+  if file then
+    written, why = uv.fs_write(file, text)
+    if written == #text then synced, why = uv.fs_fsync(file) end
+    uv.fs_close(file)
+  end
+  local done = synced
+  if done then done, why = uv.fs_rename(temporary, path) end
+  if not done then fail(("cannot write %s: %s"):format(path, why or "the disk is full")) end
+end
+
+-- Returns nil if the file does not exist.
+local function read_file(path)
+  local file <close>, why, code = io.open(path, "rb")
+  if code == ENOENT then return nil end
+  if not file then fail("cannot read " .. why) end
+  local text <const>, problem = file:read "a"
+  return text or fail(("cannot read %s: %s"):format(path, problem))
+end
+
+local function make_directory(path)
+  local made, why = files.make_directory(path)
+  if not made then fail(("cannot create %s: %s"):format(path, why)) end
+end
+
+-- Returns the CA in the directory, and whether it was just created. The CA has the texts `cert` and `key`.
+local function authority_in(directory)
+  local cert_path <const>, key_path <const> = directory .. "/ca.pem", directory .. "/ca.key"
+  local authority = { cert = read_file(cert_path), key = read_file(key_path) }
+  for _, path in ipairs { cert_path, key_path } do
+    local owner <const> = (uv.fs_stat(path) or {}).uid
+    if owner and owner ~= uv.getuid() and owner ~= 0 then
+      fail(("%s belongs to another user (uid %d), who could then make member certificates; run the command as that "
+        .. "user, or choose another directory"):format(path, owner))
+    end
+  end
+  if authority.cert and authority.key then return authority, false end
+  if authority.cert or authority.key then
+    fail(("expected both %s and %s to exist, or neither"):format(cert_path, key_path))
+  end
+  authority = tls.authority()
+  write_file(key_path, authority.key, SECRET)
+  write_file(cert_path, authority.cert, PUBLIC)
+  return authority, true
+end
+
+-- Returns the certificate of the CA alone. Refuses a CA that is invalid or has expired, and warns if the CA expires
+-- before the new certificates.
+local function check_authority(directory, authority)
+  local cert <const>, expires_at, why = tls.inspect_authority(authority)
+  if not cert then
+    fail(("%s/ca.pem, %s/ca.key: %s\nCorrect or restore both files, or choose another directory."):format(directory,
+      directory, why), EXIT_USAGE)
+  end
+  local date <const> = os.date("!%Y-%m-%d %H:%M UTC", expires_at)
+  if expires_at <= os.time() then
+    fail(("%s/ca.pem: the CA has expired on %s; renew it, or choose another directory for a new CA"):format(directory,
+      date))
+  elseif expires_at < os.time() + MEMBER_SECONDS then
+    io.stderr:write(("kvserver: --pki: warning: %s/ca.pem expires on %s, and the new certificates stop working then\n")
+      :format(directory, date))
+  end
+  return cert
+end
+
+-- Returns whether the ca.pem in a member's directory contains the certificate `cert`; nil if there is no such file.
+-- While a CA is being replaced, the file contains two CAs.
+local function trusts(own, cert)
+  local text <const> = read_file(own .. "/ca.pem")
+  if not text then return nil end
+  local trusted <const>, _, why = tls.tidy(text)
+  if not trusted then fail(("cannot use %s/ca.pem: %s"):format(own, why)) end
+  return trusted:find(cert, 1, true) ~= nil
+end
+
+-- Returns {{id =, hosts = {HOST, ...}}, ...}. An id that is given twice gets the hosts of both arguments.
+local function read_members(arguments)
+  if #arguments == 0 then fail("expected ID=HOST for each member, such as n1=10.0.0.1", EXIT_USAGE) end
+  local members <const>, by_id <const> = {}, {}
+  for _, argument in ipairs(arguments) do
+    local id <const>, hosts <const> = argument:match "^([^=]+)=([^=]+)$"
+    if not id or not options.by_key.id.parse(id) then
+      fail(("expected ID=HOST or ID=HOST,HOST,... with spaces between the members, got %s"):format(argument),
+        EXIT_USAGE)
+    end
+    if id == "." or id == ".." then fail(('expected an id other than "." and "..", got %s'):format(id), EXIT_USAGE) end
+    if not by_id[id] then
+      by_id[id] = { id = id, hosts = {} }
+      members[#members + 1] = by_id[id]
+    end
+    for host in (hosts .. ","):gmatch "%s*(.-)%s*," do
+      if host:find "^[^:]+:%d+$" or host:find "^%[.*%]:%d+$" then
+        fail(("expected a host without a port, got %s"):format(argument), EXIT_USAGE)
+      end
+      table.insert(by_id[id].hosts, host:match "^%[(.*:.*)%]$" or host)
+    end
+  end
+  return members
+end
+
+--- Writes the certificates, and prints how to use them. Writes no certificate of a member if any of them is refused.
+-- @tparam string directory
+-- @tparam {string,...} arguments "ID=HOST" or "ID=HOST,HOST,..."
+function M.run(directory, arguments)
+  local members <const> = read_members(arguments)
+  make_directory(directory)
+  local authority <const>, is_new = authority_in(directory)
+  local cert <const> = check_authority(directory, authority)
+  for _, member in ipairs(members) do
+    local own <const>, hosts <const> = directory .. "/" .. member.id, table.concat(member.hosts, ",")
+    if (uv.fs_lstat(own) or {}).type == "link" then fail(own .. ": expected a directory, found a symbolic link") end
+    member.trusts = not is_new and trusts(own, cert)
+    if not is_new and member.trusts == false then
+      fail(("%s/ca.pem has a different CA than %s/ca.pem. If you have replaced the CA, copy the new ca.pem and ca.key "
+        .. "to %s; otherwise remove %s"):format(own, directory, directory, own))
+    end
+    local made <const>, _, why = tls.certificate(authority, member.id, hosts)
+    member.made = made or fail(("%s=%s: %s"):format(member.id, hosts, why), EXIT_USAGE)
+  end
+  local trusted <const> = tls.tidy(authority.cert) -- ca.pem may also contain the key, which members must not get
+  for _, member in ipairs(members) do
+    local own <const> = directory .. "/" .. member.id
+    make_directory(own)
+    write_file(own .. "/key.pem", member.made.key, SECRET)
+    write_file(own .. "/cert.pem", member.made.cert, PUBLIC)
+    if not member.trusts then write_file(own .. "/ca.pem", trusted, PUBLIC) end
+    print(("%s: --tls-cert %s/cert.pem --tls-key %s/key.pem --tls-ca %s/ca.pem"):format(member.id, own, own, own))
+  end
+end
+
+return M
