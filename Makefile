@@ -474,7 +474,7 @@ $(BUILD)/kvserver.service: lua/install/kvserver.service.in $(BUILD)/prefix.stamp
 	$(call show,unit $@)
 	$(Q)sed 's#@PREFIX@#$(PREFIX)#' $< >$@
 
-MANUAL = README.md $(shell find src lua scenarios spec -name '*.md') $(wildcard src/ui/pictures/*.png)
+MANUAL = README.md $(shell find src lua scenarios spec -name '*.md') $(wildcard src/manual/pictures/*.png)
 EXAMPLES := $(wildcard lua/install/alerts.yml lua/install/kubernetes/*)
 # The scenarios that are left out need the source tree.
 EXAMPLE_SCENARIOS := $(filter-out %/torture.lua %/soak.lua %/kubernetes.lua, \
@@ -564,7 +564,7 @@ make mutants      add known bugs to a copy of the code, one at a time; the tests
 make torture      kill nodes under load and cut their power; acknowledged writes must survive   ARGS="--rounds 200"
 make soak         run real nodes with 1 GB through 30 minutes of changing workloads and restarts   ARGS="--for 8h"
 make scenarios    run all scenarios, simulated with new seeds, then with processes   ARGS="--seeds 1..1000 --only chaos"
-make reference    write lua/MODULES.md, and the generated parts of scenarios/README.md and lua/README.md
+make reference    write src/manual/reference/lua-modules.md, and the generated parts of src/manual/scenarios.md and src/manual/configuration.md
 make fuzz         test the parsers with random input   FUZZ_SECONDS=60 (for each parser)
 make bench        compare kvserver with nginx, etcd, Consul and Redis in one table   BENCHES="main http" ARGS=--help
 make deps         install the packages for run and test; also: deps-build, deps-lint, deps-fuzz, deps-bench, deps-ui

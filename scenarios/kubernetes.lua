@@ -1,6 +1,7 @@
 --- Runs nodes with the configuration of the pods in Kubernetes (lua/install/kubernetes/pod.lua), and follows the steps
--- of lua/install/README.md while a client writes: the cluster grows from three pods to five, gets new volumes, shrinks,
--- and restarts. The script fails if a pod does not become ready, or if an acknowledged write is lost or applied twice.
+-- of src/manual/installation.md while a client writes: the cluster grows from three pods to five, gets new volumes,
+-- shrinks, and restarts. The script fails if a pod does not become ready, or if an acknowledged write is lost or
+-- applied twice.
 --
 --     kvserver --script scenarios/kubernetes.lua
 --

@@ -1,4 +1,5 @@
---- A client of the admin socket of a node (kvserver.admin.socket). Its functions wait for the response while other tasks run.
+--- A client of the admin socket of a node (kvserver.admin.socket). Its functions wait for the response while other
+-- tasks run.
 --
 --     local admin_client = require "kvserver.admin_client"
 --     local node <close> = assert(admin_client.connect("n1.data/admin.sock"))

@@ -1,5 +1,5 @@
---- The scenario language: functions for Lua programs that test a whole cluster under faults. scenarios/README.md is the
--- guide.
+--- The scenario language: functions for Lua programs that test a whole cluster under faults. src/manual/scenarios.md is
+-- the guide.
 --
 --     local kv = require "kvserver.scenario"
 --     local check = require "kvserver.check"

@@ -1,4 +1,4 @@
---- The former names of kvserver.observer (see "Former names" in src/server/UPGRADE.md).
+--- The former names of kvserver.observer (see "Former names" in src/manual/upgrade.md).
 --
 --     local seen = require("kvserver.sight").watch(c)
 local observer = require "kvserver.observer"

@@ -1,4 +1,4 @@
---- Runs the benchmarks, and prints one table. The exit code is 1 if a run is broken. See spec/BENCHMARKS.md.
+--- Runs the benchmarks, and prints one table. The exit code is 1 if a run is broken. See src/manual/benchmarks.md.
 --
 --     build/kvserver --script scenarios/bench/run.lua --only main --before ../old/build/kvserver
 local arguments = require "kvserver.base.arguments"

@@ -1,5 +1,5 @@
--- Runs the examples in the section "The console" of lua/README.md: the session at a terminal, the commands and the
--- script.
+-- Runs the examples in the section "The console" of src/manual/configuration.md: the session at a terminal, the
+-- commands and the script.
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
@@ -9,7 +9,7 @@ local terminal = require "spec.support.terminal"
 local TIMEOUT_MS <const> = 10000
 
 local function read_section()
-  return examples.open("lua/README.md"):section "The console"
+  return examples.open("src/manual/configuration.md"):section "The console"
 end
 
 -- Starts a node in a new directory, with its data in ./kvdata and the program in build/, as the document assumes.
@@ -41,7 +41,7 @@ local function replay(t, text)
   end
 end
 
-describe("lua/README.md on the console", function()
+describe("src/manual/configuration.md on the console", function()
   it("shows the actual output of its example session and of its example commands", function()
     local section <const> = read_section()
     local w <close> = world()

@@ -94,12 +94,12 @@ describe("the command line of kvctl", function()
 end)
 
 describe("kvctl", function()
-  it("prints what lua/KVCTL.md shows", function()
+  it("prints what src/manual/kvctl.md shows", function()
     local node <close>, address <const> = start_node()
     local dir <close> = directory.new()
     dir:write("kvctl", ('#!/bin/sh\nexec %s --timeout 1m "$@"\n'):format(KVCTL))
     assert(uv.fs_chmod(dir.path .. "/kvctl", tonumber("700", 8)))
-    for _, step in ipairs(examples.open("lua/KVCTL.md"):commands()) do
+    for _, step in ipairs(examples.open("src/manual/kvctl.md"):commands()) do
       local spec <const> = {
         args = { "bash", "--norc", "-c", "exec 2>&1; " .. step.command:gsub(" %-%-for 1s", "") }, cwd = dir.path,
         env = { PATH = dir.path .. ":" .. os.getenv "PATH", KVSERVER_ENDPOINTS = address }, timeout_ms = TIMEOUT_MS,

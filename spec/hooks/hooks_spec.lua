@@ -1,4 +1,4 @@
--- Tests --hooks with real processes, and runs the examples of lua/HOOKS.md.
+-- Tests --hooks with real processes, and runs the examples of src/manual/hooks.md.
 local admin = require "kvserver.admin.socket"
 local admin_client = require "kvserver.admin_client"
 local child = require "spec.support.child"
@@ -18,7 +18,7 @@ local TIMEOUT_MS <const> = 60000
 local ELECTION <const> = "6000-9000" -- a stall of the machine causes no election
 
 local EXAMPLES <const> = {}
-for block in examples.open("lua/HOOKS.md").text:gmatch "\n```lua\n(.-)```" do EXAMPLES[#EXAMPLES + 1] = block end
+for block in examples.open("src/manual/hooks.md").text:gmatch "\n```lua\n(.-)```" do EXAMPLES[#EXAMPLES + 1] = block end
 
 local function count(text, pattern) return select(2, text:gsub(pattern, "")) end
 

@@ -1,4 +1,4 @@
--- Tests what caches, proxies and browsers need from the responses (src/httpapi/PROXIES.md). The specs with the real
+-- Tests what caches, proxies and browsers need from the responses (src/manual/proxies.md). The specs with the real
 -- programs are in spec/proxies/.
 local fake_node = require "native.fake_node"
 local http = require "spec.support.http"

@@ -1,4 +1,4 @@
--- Runs the recipes of src/httpapi/RECIPES.md in a shell, with three nodes. Kills the Raft leader while the recipes
+-- Runs the recipes of src/manual/recipes.md in a shell, with three nodes. Kills the Raft leader while the recipes
 -- run. All recipes run at the same time, because they mostly wait.
 local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
@@ -11,7 +11,7 @@ local wait_until = require "spec.support.wait_until"
 
 local SOON_MS <const> = 30000
 
-local page <const> = examples.open "src/httpapi/RECIPES.md"
+local page <const> = examples.open "src/manual/recipes.md"
 
 -- Returns the ```sh blocks of a text.
 local function blocks_of(text)
@@ -46,7 +46,7 @@ local function new_world()
   return self
 end
 
--- Starts a shell with a code block of RECIPES.md. `name` is the value of HOSTNAME in this shell.
+-- Starts a shell with a code block of recipes.md. `name` is the value of HOSTNAME in this shell.
 function World:start(block, name)
   local job <const> = process.spawn {
     args = { "setpriv", "--pdeathsig", "KILL", "bash", "--norc", "-c", FUNCTION .. block }, cwd = self.home.path,
@@ -111,7 +111,7 @@ local function run_with_responses(block, responses)
   }
 end
 
-describe("the function kv of src/httpapi/RECIPES.md", function()
+describe("the function kv of src/manual/recipes.md", function()
   it("prints only the last response if it has retried a request", function()
     local done <const> = run_with_responses("kv /kv/a?raw",
       { { "503 Service Unavailable", '{"ok":false}' }, { "200 OK", "job" } })
@@ -119,7 +119,7 @@ describe("the function kv of src/httpapi/RECIPES.md", function()
   end)
 end)
 
-describe("the lock of src/httpapi/RECIPES.md", function()
+describe("the lock of src/manual/recipes.md", function()
   it("is not used if its lease has ended before the response arrived", function()
     local done <const> = run_with_responses(blocks_of(page:section "Lock")[2], {
       { "200 OK", '{"ok":true,"lease":16}' }, { "404 Not Found", '{"ok":false}' },
@@ -129,7 +129,7 @@ describe("the lock of src/httpapi/RECIPES.md", function()
   end)
 end)
 
-describe("the lock of src/httpapi/RECIPES.md, after the cluster was replaced,", function()
+describe("the lock of src/manual/recipes.md, after the cluster was replaced,", function()
   it("does not release the lock that has the same lease number in the new cluster", function()
     local address <const>, home <close> = cluster.own_host() .. ":7000", directory.new()
     local function start_node()
@@ -155,7 +155,7 @@ describe("the lock of src/httpapi/RECIPES.md, after the cluster was replaced,", 
   end)
 end)
 
-describe("a recipe of src/httpapi/RECIPES.md, while the Raft leader is killed,", function()
+describe("a recipe of src/manual/recipes.md, while the Raft leader is killed,", function()
   local w
   local checks <const> = {}
 

@@ -1,5 +1,5 @@
 #!/bin/bash
-# bare_debian.sh PACKAGE ROOT: follows lua/install/README.md on a bare Debian, for `make test-package`. Needs root.
+# bare_debian.sh PACKAGE ROOT: follows src/manual/installation.md on a bare Debian, for `make test-package`. Needs root.
 # ROOT is the result of debootstrap. One copy of it gets the package and no source tree. Another copy gets a clone of
 # the last commit, and `make install`. Both must have the same files, and run the same commands.
 #
@@ -12,7 +12,8 @@ trap 'rm -rf --one-file-system "$work"' EXIT
 # block SECTION NUMBER: prints a ```sh block of the page.
 block() {
   awk -v title="## $1" -v wanted="$2" '/^## / { inside = $0 == title }
-    /^```/ { number += inside && /sh$/; open = /sh$/; next } inside && open && number == wanted' lua/install/README.md
+    /^```/ { number += inside && /sh$/; open = /sh$/; next } inside && open && number == wanted' \
+    src/manual/installation.md
 }
 
 # inside ROOT COMMANDS [OPTION]: runs commands in /tmp of a copy. Their mounts and processes end with them.

@@ -71,7 +71,7 @@ describe("make install", function()
 
   it("installs the pages of the manual, the alert rules and the manifests", function()
     for installed, source in pairs {
-      ["manual/README.md"] = "README.md", ["manual/src/server/SECURITY.md"] = "src/server/SECURITY.md",
+      ["manual/README.md"] = "README.md", ["manual/src/manual/security.md"] = "src/manual/security.md",
       ["examples/alerts.yml"] = "lua/install/alerts.yml",
       ["examples/kubernetes/pod.lua"] = "lua/install/kubernetes/pod.lua",
     } do

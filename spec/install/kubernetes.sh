@@ -1,7 +1,7 @@
 #!/bin/bash
-# kubernetes.sh KVSERVER TOOLS: runs the commands of the section "Kubernetes" in lua/install/README.md against a real
-# API server, for `make test-kubernetes`. TOOLS is the directory with etcd, kube-apiserver, kube-controller-manager and
-# kubectl. The controllers create pods and claims, but no kubelet runs them.
+# kubernetes.sh KVSERVER TOOLS: runs the commands of the section "Kubernetes" in src/manual/installation.md against a
+# real API server, for `make test-kubernetes`. TOOLS is the directory with etcd, kube-apiserver, kube-controller-manager
+# and kubectl. The controllers create pods and claims, but no kubelet runs them.
 #
 # Everything runs in a network namespace that has only a loopback device, and in a namespace of processes that ends with
 # this script.
@@ -11,7 +11,7 @@ if [ $$ != 1 ]; then
 fi
 ip link set lo up
 PATH=$(realpath "$2"):$(dirname "$(realpath "$1")"):$PATH
-page=$PWD/lua/install/README.md
+page=$PWD/src/manual/installation.md
 work=$(mktemp -d)
 trap '[ $? = 0 ] || tail -n 5 "$work"/*.log; kill -9 $(jobs -p); wait 2>/dev/null; rm -rf "$work"' EXIT
 cp lua/install/kubernetes/* "$work"

@@ -1,5 +1,5 @@
--- Checks lua/install/README.md and the files that it describes, as far as this needs no other programs. The targets
--- test-package, test-kubernetes and test-alerts of the Makefile run the remaining commands of the page.
+-- Checks src/manual/installation.md and the files that it describes, as far as this needs no other programs. The
+-- targets test-package, test-kubernetes and test-alerts of the Makefile run the remaining commands of the page.
 local child = require "spec.support.child"
 local config_file = require "kvserver.node.config_file"
 local directory = require "spec.support.directory"
@@ -11,7 +11,7 @@ local uv = require "luv"
 local version = require "kvserver.version"
 
 local POD <const> = uv.fs_realpath "lua/install/kubernetes/pod.lua"
-local page <const> = examples.open "lua/install/README.md"
+local page <const> = examples.open "src/manual/installation.md"
 
 describe("the configuration of the pods", function()
   local function print_config(name)

@@ -1,4 +1,5 @@
---- Generates lua/MODULES.md, the reference of the Lua modules, from the comments in their source files.
+--- Generates src/manual/reference/lua-modules.md, the reference of the Lua modules, from the comments in their source
+-- files.
 --
 --     file:write(require("spec.lua.modules_page").text())
 --
@@ -15,8 +16,9 @@ local INTRODUCTION <const> = [[
 
 <!-- `make reference` generates this page from the comments in lua/ and src/script/bindings/. -->
 
-These modules are part of the program, so every [script](README.md#scripts) can `require` them. `kvserver.scenario`,
-`kvserver.check` and `kvserver.observer` are in the [reference of scenarios](../scenarios/README.md#functions). The
+These modules are part of the program, so every [script](../configuration.md#scripts) can `require` them.
+`kvserver.scenario`, `kvserver.check` and `kvserver.observer` are in the
+[reference of scenarios](../scenarios.md#functions). The
 program also contains `cjson` (lua-cjson), `luv` (libuv, on the same event loop) and `luassert`.
 
 `kvserver.kvsm`, `kvserver.http` and `kvserver.types` give access to parts of the server, mainly for tests. This page

@@ -3,11 +3,11 @@ local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local modules_page = require "spec.lua.modules_page"
 
-describe("lua/MODULES.md", function()
-  local text <const> = directory.read_file "lua/MODULES.md"
+describe("src/manual/reference/lua-modules.md", function()
+  local text <const> = directory.read_file "src/manual/reference/lua-modules.md"
 
   it("matches the output of `make reference`", function()
-    assert(text == modules_page.text(), "lua/MODULES.md is not up to date: run make reference")
+    assert(text == modules_page.text(), "src/manual/reference/lua-modules.md is not up to date: run make reference")
   end)
 
   it("describes each public function of its modules", function()
@@ -27,9 +27,9 @@ describe("lua/MODULES.md", function()
     assert.is_true(count > 20)
   end)
 
-  it("covers each module that lua/README.md lists", function()
+  it("covers each module that src/manual/configuration.md lists", function()
     local count = 0
-    for row in examples.open("lua/README.md"):section("Scripts"):gmatch "\n| (`kvserver[^|]*)" do
+    for row in examples.open("src/manual/configuration.md"):section("Scripts"):gmatch "\n| (`kvserver[^|]*)" do
       for name in row:gmatch "`(kvserver%.[%l_]+)`" do
         local is_scenario <const> = text:match("^.-\n## "):find("`" .. name .. "`", 1, true)
         assert.truthy(is_scenario or text:find("\n## " .. name .. "\n", 1, true), name)

@@ -1,4 +1,4 @@
---- Generates the table of options in lua/README.md from kvserver.node.options, for `make reference`.
+--- Generates the table of options in src/manual/configuration.md from kvserver.node.options, for `make reference`.
 --
 --     local options_table = require "spec.lua.options_table"
 --     file:write(options_table.fill_in(document))
@@ -21,7 +21,7 @@ end
 function M.fill_in(document)
   local first <const>, last = document:find(BEGIN, 1, true)
   local rest <const> = last and document:find("\n\n", last, true)
-  if not rest then error("lua/README.md: the table of options is missing", 0) end
+  if not rest then error("src/manual/configuration.md: the table of options is missing", 0) end
   local rows <const> = {}
   for i, row in ipairs(options.rows) do
     local flag <const> = "--" .. row.name .. (row.argument and " " .. row.argument or "")

@@ -1,14 +1,14 @@
--- Runs the examples of lua/README.md, and checks that its table of options matches the program's options.
+-- Runs the examples of src/manual/configuration.md, and checks that its table of options matches the program's options.
 local child = require "spec.support.child"
 local config_file = require "kvserver.node.config_file"
 local examples = require "spec.support.examples"
 local options_table = require "spec.lua.options_table"
 
 local function page()
-  return examples.open "lua/README.md"
+  return examples.open "src/manual/configuration.md"
 end
 
-describe("lua/README.md", function()
+describe("src/manual/configuration.md", function()
   it("has a working example script", function()
     local example = page():section("Scripts"):match "\n```lua\n(.-)```"
     local result = child.run_script(example)
@@ -33,6 +33,6 @@ describe("lua/README.md", function()
 
   it("has the table of options that `make reference` writes", function()
     local text <const> = page().text
-    assert(text == options_table.fill_in(text), "lua/README.md is not up to date: run make reference")
+    assert(text == options_table.fill_in(text), "src/manual/configuration.md is not up to date: run make reference")
   end)
 end)

@@ -1,4 +1,4 @@
--- Tests the names that the documents of earlier releases have used ("Former names" in src/server/UPGRADE.md).
+-- Tests the names that the documents of earlier releases have used ("Former names" in src/manual/upgrade.md).
 local admin_client = require "kvserver.admin_client"
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"

@@ -1289,7 +1289,8 @@ local mutants = {
     bug = "a lease ends before its TTL has passed",
     spec = "spec/kvsm/leases_spec.lua",
     expect = { "ends only after its TTL, and then deletes its keys" },
-    edits = { { "src/kvsm/apply/kvsm_apply.c", "deadline_ms >= leases->time_ms)", "deadline_ms >= leases->time_ms + 100)" } },
+    edits = { { "src/kvsm/apply/kvsm_apply.c", "deadline_ms >= leases->time_ms)",
+      "deadline_ms >= leases->time_ms + 100)" } },
   },
   -- ---- watchers ----
   {

@@ -1,4 +1,5 @@
-/* native.slabs: the allocator of kvsm/map/slabs.h. Each block is filled with a pattern, which is checked when it is freed.
+/* native.slabs: the allocator of kvsm/map/slabs.h. Each block is filled with a pattern, which is checked when it is
+ * freed.
  *
  *   run(steps) -> list    Runs the steps on a new allocator, and returns slabs_held_bytes after each one.
  *

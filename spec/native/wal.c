@@ -16,7 +16,8 @@
  *   w:failure() -> error message | nil
  *   w:seal() -> true | nil, status, message      closes the log as in a clean shutdown
  *   w:close()                                    closes the log abruptly, as if the process were killed
- *   wal.scan(disk) -> the report of datadir.scan_log (script/bindings/node/lua_datadir.c). The report also has the lists
+ *   wal.scan(disk) -> the report of datadir.scan_log (script/bindings/node/lua_datadir.c). The report also has the
+ *   lists
  *                     `heads`, `batches` and `records`, which contain the items that scan_log passes to its visitor. */
 #include "wal.h"
 

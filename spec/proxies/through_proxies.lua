@@ -1,4 +1,4 @@
--- Uses a node with access tokens through nginx and Varnish, and from Chromium: src/httpapi/PROXIES.md. These specs need
+-- Uses a node with access tokens through nginx and Varnish, and from Chromium: src/manual/proxies.md. These specs need
 -- further packages, so they are not part of `make test`. `make test-proxies` runs them.
 local browser = require "spec.support.browser"
 local child = require "spec.support.child"
@@ -97,7 +97,7 @@ for _, name in ipairs { "nginx", "varnish", "no proxy" } do
     end)
 
     it("the Python program of the manual gets each event at once, with all its characters", function()
-      local code <const> = directory.read_file("src/httpapi/PROXIES.md"):match "```python\n(.-)```"
+      local code <const> = directory.read_file("src/manual/proxies.md"):match "```python\n(.-)```"
         :gsub("http://127%.0%.0%.1:7000", front:url()):gsub("headers = {", ('%%0"X-Token": "%s", '):format(secret))
       local python <close> = process.spawn {
         args = { "python3", "-c", code }, env = { no_proxy = "*", PYTHONUTF8 = "1" }, stderr = "inherit",

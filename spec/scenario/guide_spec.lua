@@ -1,4 +1,4 @@
--- Compares the tables and lists of scenarios/README.md with the program.
+-- Compares the tables and lists of src/manual/scenarios.md with the program.
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local json = require "kvserver.json"
@@ -11,7 +11,7 @@ local TIMEOUT_MS <const> = 20000
 local ONE_OF <const> = { ["net.*"] = "net.cut", ["disk.*"] = "disk.torn_next" }
 
 local function read_guide()
-  return examples.open("scenarios/README.md").text
+  return examples.open("src/manual/scenarios.md").text
 end
 
 -- Reads the table of worlds. Returns the cells of each row, indexed by feature. Skips rows that describe only a part of
@@ -28,7 +28,7 @@ local function features()
   return list
 end
 
-describe("scenarios/README.md", function()
+describe("src/manual/scenarios.md", function()
   it("names all options of the runner", function()
     local help <const> = process.run { args = { process.self(), "--script", "scenarios/redirect.lua", "--help" } }
     local usage <const> = help.stdout
@@ -75,8 +75,9 @@ describe("scenarios/README.md", function()
     end
     check("verdict.json", section:match "\n| `verdict.json` |([^\n]*)")
     check("history.jsonl", section:match "\nAn operation in `history.jsonl`(.-)\nIf a value")
-    -- The fields of a `send` record depend on the type of the Raft message, so src/ui/README.md omits these fields.
-    local recording <const> = examples.open("src/ui/README.md").text:gsub("\n{[^\n]+", "")
+    -- The fields of a `send` record depend on the type of the Raft message, so src/manual/web-pages.md omits these
+    -- fields.
+    local recording <const> = examples.open("src/manual/web-pages.md").text:gsub("\n{[^\n]+", "")
     for line in dir:read("latest/trace.jsonl"):gmatch "[^\n]+" do
       local record <const> = json.decode(line)
       assert.truthy(recording:find("| `" .. record.kind .. "` |", 1, true), record.kind)

@@ -1,4 +1,4 @@
---- Generates the reference of the scenario language in scenarios/README.md from the doc comments of the verbs.
+--- Generates the reference of the scenario language in src/manual/scenarios.md from the doc comments of the verbs.
 --
 --     local reference = require "spec.scenario.reference"
 --     for _, verb in ipairs(reference.verbs()) do print(verb.text, verb.comment) end
@@ -107,7 +107,7 @@ end
 --- Replaces the section between the marks of a document with the generated section. Returns the new document.
 function M.fill_in(document)
   local first, last = document:find(BEGIN, 1, true), select(2, document:find(END, 1, true))
-  if not first or not last then error("scenarios/README.md: the marks of the reference are missing", 0) end
+  if not first or not last then error("src/manual/scenarios.md: the marks of the reference are missing", 0) end
   return document:sub(1, first - 1) .. M.text() .. document:sub(last + 1)
 end
 

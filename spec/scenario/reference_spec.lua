@@ -3,7 +3,7 @@ local kv = require "kvserver.scenario"
 local reference = require "spec.scenario.reference"
 
 local function readme()
-  local file <close> = assert(io.open "scenarios/README.md")
+  local file <close> = assert(io.open "src/manual/scenarios.md")
   return file:read "a"
 end
 
@@ -19,9 +19,9 @@ local function owners(c)
 end
 
 describe("the reference of verbs", function()
-  it("in scenarios/README.md matches the output of `make reference`", function()
+  it("in src/manual/scenarios.md matches the output of `make reference`", function()
     local text <const> = readme()
-    assert(text == reference.fill_in(text), "scenarios/README.md is not up to date: run make reference")
+    assert(text == reference.fill_in(text), "src/manual/scenarios.md is not up to date: run make reference")
   end)
 
   it("names functions that exist, each with its own comment", function()

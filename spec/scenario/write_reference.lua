@@ -1,4 +1,5 @@
---- Writes lua/MODULES.md and the generated parts of scenarios/README.md and lua/README.md, for `make reference`.
+--- Writes src/manual/reference/lua-modules.md and the generated parts of src/manual/scenarios.md and
+-- src/manual/configuration.md, for `make reference`.
 local modules_page = require "spec.lua.modules_page"
 local options_table = require "spec.lua.options_table"
 local reference = require "spec.scenario.reference"
@@ -10,6 +11,6 @@ local function rewrite(path, fill_in)
   assert(output:write(document))
 end
 
-rewrite("scenarios/README.md", reference.fill_in)
-rewrite("lua/README.md", options_table.fill_in)
-rewrite("lua/MODULES.md", modules_page.text)
+rewrite("src/manual/scenarios.md", reference.fill_in)
+rewrite("src/manual/configuration.md", options_table.fill_in)
+rewrite("src/manual/reference/lua-modules.md", modules_page.text)

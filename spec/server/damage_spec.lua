@@ -1,4 +1,4 @@
--- Damages each file of a data directory in each way, while the node runs or not (RECOVERY.md, "Damage").
+-- Damages each file of a data directory in each way, while the node runs or not (recovery.md, "Damage").
 local datadir = require "kvserver.datadir"
 local directory = require "spec.support.directory"
 local http = require "spec.support.http"

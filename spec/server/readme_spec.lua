@@ -1,14 +1,14 @@
--- Runs the cluster example of src/server/README.md, and compares the tables of that document with the program.
+-- Runs the cluster example of src/manual/operations.md, and compares the tables of that document with the program.
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
 
 local function page()
-  return examples.open "src/server/README.md"
+  return examples.open "src/manual/operations.md"
 end
 
-describe("src/server/README.md", function()
+describe("src/manual/operations.md", function()
   it("has a cluster example whose commands work when they are pasted in order", function()
     local responses <const>, started <const> = page():run_cluster "A cluster"
     assert.equal(5, started)

@@ -1,4 +1,4 @@
--- Runs the commands of src/server/RECOVERY.md in a shell. They must repair a cluster of real processes that has lost
+-- Runs the commands of src/manual/recovery.md in a shell. They must repair a cluster of real processes that has lost
 -- some of its data.
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
@@ -34,18 +34,18 @@ local function run(lines)
   return result.stdout
 end
 
-local START <const> = commands("src/server/README.md", "A cluster")[1] .. [[
+local START <const> = commands("src/manual/operations.md", "A cluster")[1] .. [[
 crash() { kill -9 $(cat "$@"); wait $(cat "$@") || true; }
 until curl -sf http://127.0.0.1:7001/readyz; do sleep 0.1; done
 curl -sfL -X PUT http://127.0.0.1:7001/kv/greeting -d '{"value":"hello"}'
 for id in n1 n2 n3; do curl -sf http://127.0.0.1:700${id#n}/kv/greeting; done
 ]]
 
--- Starts a cluster, runs the command `loss`, and then runs the commands in the section `title` of RECOVERY.md. Checks
+-- Starts a cluster, runs the command `loss`, and then runs the commands in the section `title` of recovery.md. Checks
 -- that the recovered cluster has all data, and that its voters are the nodes in the list `voters`.
 local function recover(title, loss, voters)
   local lines = { START, loss }
-  table.move(commands("src/server/RECOVERY.md", title), 1, 9, #lines + 1, lines)
+  table.move(commands("src/manual/recovery.md", title), 1, 9, #lines + 1, lines)
   lines[#lines + 1] = "echo; curl -sf http://127.0.0.1:7001/kv/greeting; echo; curl -sf http://127.0.0.1:7001/cluster"
   local greeting <const>, members <const> = run(lines):match "([^\n]*)\n([^\n]*)$"
   assert.equal("hello", json.decode(greeting).value)
@@ -56,16 +56,16 @@ local function recover(title, loss, voters)
   assert.same(voters, found)
 end
 
-describe("src/server/UPGRADE.md", function()
+describe("src/manual/upgrade.md", function()
   it("has commands that make one cluster from a directory of format 1", function()
     local lines <const> = { ("tar -xzf '%s/spec/server/formats/1.tar.gz'; mv killed kvdata-n1"):format(uv.cwd()) }
-    table.move(commands("src/server/UPGRADE.md", "From format 1"), 1, 9, 2, lines)
+    table.move(commands("src/manual/upgrade.md", "From format 1"), 1, 9, 2, lines)
     lines[#lines + 1] = "echo; curl -sf --retry 30 --retry-delay 1 http://127.0.0.1:7003/kv/b/x"
     assert.equal("2", json.decode(run(lines):match "[^\n]*$").value)
   end)
 end)
 
-describe("src/server/RECOVERY.md", function()
+describe("src/manual/recovery.md", function()
   it("has commands that work after the loss of one disk", function()
     recover("One disk is lost", "crash kvdata-n3/LOCK; echo damaged >kvdata-n3/FORMAT", { "n1", "n2", "n3" })
   end)
@@ -79,7 +79,7 @@ describe("src/server/RECOVERY.md", function()
   end)
 
   it("has commands that work if only a backup is left", function()
-    local backup <const> = table.concat(commands("src/server/RECOVERY.md", "Making backups"))
+    local backup <const> = table.concat(commands("src/manual/recovery.md", "Making backups"))
     recover("Only a backup is left", backup .. "crash kvdata-n?/LOCK; rm -r kvdata-n?", { "n1" })
   end)
 end)

@@ -1,4 +1,4 @@
--- Runs the commands of src/server/SECURITY.md that start a cluster on a network and replace its certificates.
+-- Runs the commands of src/manual/security.md that start a cluster on a network and replace its certificates.
 local client = require "kvserver.client"
 local examples = require "spec.support.examples"
 local task = require "kvserver.task"
@@ -66,10 +66,10 @@ printf '%s\n' $TOKEN $NEW $ADMIN >>secrets
 wc -l <secrets]]
 
 -- The specs share one cluster. They pass in any order.
-describe("src/server/SECURITY.md", function()
+describe("src/manual/security.md", function()
   local blocks, shell, first_output
   lazy_setup(function()
-    blocks = examples.open("src/server/SECURITY.md"):blocks "A cluster on a network"
+    blocks = examples.open("src/manual/security.md"):blocks "A cluster on a network"
     shell = examples.shell()
     -- With a fixed leader and these timeouts, a stall of the machine costs neither an election nor the majority.
     shell:run((blocks[1]:gsub("%-%-tokens", "%0 --fixed-leader n1 --election-ms 5000-6000 --log-level debug")))

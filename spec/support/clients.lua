@@ -21,11 +21,11 @@ M.TIMEOUT_MS = 180000
 local POLL_MS <const> = 200
 local LOG_TAIL_BYTES <const> = 3000
 
---- Returns the code blocks below a heading of src/httpapi/CONSUL.md.
+--- Returns the code blocks below a heading of src/manual/consul.md.
 -- @tparam string heading
 -- @treturn {string,...} the text of each block
 function M.manual(heading)
-  local text <const> = examples.open("src/httpapi/CONSUL.md").text
+  local text <const> = examples.open("src/manual/consul.md").text
   local _, start = text:find("# " .. heading .. "\n", 1, true)
   local blocks <const> = {}
   for block in text:sub((assert(start, heading))):gsub("\n##+ .*$", ""):gmatch "```%l+\n(.-)```" do

@@ -1,7 +1,7 @@
 --- Runs the commands in a document and compares their output with the output that the document shows.
 --
 --     local examples = require "spec.support.examples"
---     local page <const> = examples.open "src/httpapi/README.md"
+--     local page <const> = examples.open "src/manual/http-api.md"
 --     page:check_requests()
 local child = require "spec.support.child"
 local cluster = require "kvserver.cluster"

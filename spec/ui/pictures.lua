@@ -3,8 +3,8 @@
 --     kvserver spec/ui/pictures.lua SECONDS    (make ui-pictures)
 --
 -- Each page is captured at widths of 1280 and 390 pixels, in light and dark mode. All pictures are saved in build/ui/.
--- The pictures for the documents are also saved in src/ui/pictures/. Before the pictures are taken, the cluster runs
--- under load for SECONDS seconds, so that its charts show data.
+-- The pictures for the documents are also saved in src/manual/pictures/. Before the pictures are taken, the cluster
+-- runs under load for SECONDS seconds, so that its charts show data.
 local browser = require "spec.support.browser"
 local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
@@ -18,7 +18,7 @@ local SHOWN <const> = { -- maps the name of a picture in build/ui to its name in
   ["cluster-1280-light"] = "cluster", ["data-1280-light"] = "data", ["lab-1280-light"] = "lab",
   ["report-1280-light"] = "report",
 }
-local BUILD <const>, DOCUMENTS <const> = "build/ui", "src/ui/pictures"
+local BUILD <const>, DOCUMENTS <const> = "build/ui", "src/manual/pictures"
 local WRITES <const> = 6 -- tasks that write
 local LAB_START_MS <const> = 20000
 local LAB_EVENTS_MAX <const> = 40 -- between the first commit of a new leader and the response to a write

@@ -10,8 +10,8 @@ local TIMEOUT_MS <const> = 60000
 -- Patterns for the commands that other specs compare, because these commands need a prepared node or a terminal.
 local ELSEWHERE <const> = {
   ["README.md"] = { "^curl ", "^build/kvctl ", "^build/kvserver " }, -- readme_spec.lua
-  ["lua/KVCTL.md"] = { "" }, -- spec/ctl/kvctl_spec.lua
-  ["src/httpapi/README.md"] = { "curl .*http://127%.0%.0%.1:7000" }, -- spec/httpapi/readme_spec.lua
+  ["src/manual/kvctl.md"] = { "" }, -- spec/ctl/kvctl_spec.lua
+  ["src/manual/http-api.md"] = { "curl .*http://127%.0%.0%.1:7000" }, -- spec/httpapi/readme_spec.lua
 }
 
 -- Stands in for `nc -NU SOCKET`, so that the specs do not need netcat.
@@ -34,23 +34,23 @@ end
 
 -- Functions that prepare the directory as a document assumes. Each returns a `<close>` value.
 local PREPARE <const> = {
-  ["lua/README.md"] = function(dir)
+  ["src/manual/configuration.md"] = function(dir)
     assert(uv.fs_mkdir(dir.path .. "/build", 448))
     dir:write("build/nc", "#!/usr/bin/env kvserver\n" .. NC)
     assert(uv.fs_chmod(dir.path .. "/build/nc", 448))
     return node_with_greeting(dir, "kvdata")
   end,
-  ["scenarios/TESTING.md"] = function(dir) -- only Debian's Python is sure to have the module requests
+  ["src/manual/testing-programs.md"] = function(dir) -- only Debian's Python is sure to have the module requests
     assert(uv.fs_mkdir(dir.path .. "/build", 448))
     assert(uv.fs_symlink("/usr/bin/python3", dir.path .. "/build/python3"))
   end,
-  ["src/server/README.md"] = function(dir)
+  ["src/manual/operations.md"] = function(dir)
     local node <const> = node_with_greeting(dir, "kvdata")
     node:kill "sigterm"
     node:wait(TIMEOUT_MS)
     return node
   end,
-  ["src/server/SECURITY.md"] = function(dir) return node_with_greeting(dir, "data") end,
+  ["src/manual/security.md"] = function(dir) return node_with_greeting(dir, "data") end,
 }
 
 local function is_elsewhere(path, command)

@@ -1,4 +1,4 @@
-/* The HTTP API of a node (src/httpapi/README.md). It uses DistributedKV, but never Raft, sockets or files directly.
+/* The HTTP API of a node (src/manual/http-api.md). It uses DistributedKV, but never Raft, sockets or files directly.
  * Only the loop thread may use it. */
 #ifndef KV_HTTPAPI_HTTPAPI_H
 #define KV_HTTPAPI_HTTPAPI_H

@@ -491,7 +491,7 @@ static enum status open_server(struct sim_node *node, struct error *err) {
   node->loop = io_virtual_create(&node->host);
   node->server = server_create(node->loop, &config, &node->probe);
   node->sm = server_kvsm(node->server);
-  /* A copy that is started often enough is no longer recognized (server/RECOVERY.md), which is not under test. */
+  /* A copy that is started often enough is no longer recognized (manual/recovery.md), which is not under test. */
   enum status status =
       node->copy_starts++ > 0 && node->is_on_copy ? datadir_reset_starts(node->probe.disk, err) : STATUS_OK;
   if (status == STATUS_OK) status = server_open(node->server, err);

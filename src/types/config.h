@@ -1,5 +1,5 @@
-/* The complete configuration of one node. lua/kvserver/node/config.lua builds it from the command line and the config file,
- * and validates it. lua/kvserver/node/options.lua has the defaults and ranges. */
+/* The complete configuration of one node. lua/kvserver/node/config.lua builds it from the command line and the config
+ * file, and validates it. lua/kvserver/node/options.lua has the defaults and ranges. */
 #ifndef KV_TYPES_CONFIG_H
 #define KV_TYPES_CONFIG_H
 

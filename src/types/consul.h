@@ -1,4 +1,4 @@
-/* The operands and results of the commands for Consul's API (src/httpapi/CONSUL.md): sessions, and transactions on keys
+/* The operands and results of the commands for Consul's API (src/manual/consul.md): sessions, and transactions on keys
  * that have flags and holders. They need the command level SESSIONS_LEVEL. Any thread may call these functions.
  *
  * Encodings, little endian:

@@ -1,5 +1,5 @@
-// The laboratory: a page that controls a simulated cluster. The program (lua/kvserver/scenario/lab.lua) executes each command,
-// and sends the new records of the run.
+// The laboratory: a page that controls a simulated cluster. The program (lua/kvserver/scenario/lab.lua) executes each
+// command, and sends the new records of the run.
 
 import { Run } from "./run.js";
 import { Diagram } from "./diagram.js";

@@ -1,5 +1,5 @@
-// The recording of a run in memory (README.md describes its records). It can grow, and it can go back to an earlier
-// event.
+// The recording of a run in memory (src/manual/web-pages.md describes its records). It can grow, and it can go back to
+// an earlier event.
 
 const CHECKPOINT_RECORDS = 128; // a state is computed from the last checkpoint and at most this many changes
 

@@ -1,12 +1,13 @@
---- The table of all admin commands. Each command is run by the admin socket (kvserver.admin.socket) or by the console. The
--- manual is generated from this table. The console gets the table from its node. The functions, help and completion of
--- the console are derived from the table, and so are the verbs of kvctl (kvserver.tools.ctl.verbs). The rows for keys are in
--- kvserver.admin.commands.keys.
+--- The table of all admin commands. Each command is run by the admin socket (kvserver.admin.socket) or by the console.
+-- The manual is generated from this table. The console gets the table from its node. The functions, help and completion
+-- of the console are derived from the table, and so are the verbs of kvctl (kvserver.tools.ctl.verbs). The rows for
+-- keys are in kvserver.admin.commands.keys.
 --
 -- To add a command, add a row:
 --
 --     name       "raft.log"
---     takes      the signature of the command (kvserver.base.signature). The field `arguments` is derived from it, and has
+--     takes      the signature of the command (kvserver.base.signature). The field `arguments` is derived from it, and
+--     has
 --                the parameter list for the help: "[from [, to]]"
 --     summary    one line
 --     help       details, in sentences

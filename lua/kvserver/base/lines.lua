@@ -67,7 +67,8 @@ local function stdin_reader()
   return { next = function() return next_line() end }
 end
 
---- Opens standard input, which can be a terminal, a pipe or a file, to read Lua statements (see kvserver.base.script_file).
+--- Opens standard input, which can be a terminal, a pipe or a file, to read Lua statements (see
+-- kvserver.base.script_file).
 -- @return an object with `next()`
 function M.open_stdin()
   local reader <const> = stdin_reader()

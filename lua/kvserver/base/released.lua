@@ -1,4 +1,4 @@
---- Keeps the names and results of earlier releases working (see "Former names" in src/server/UPGRADE.md).
+--- Keeps the names and results of earlier releases working (see "Former names" in src/manual/upgrade.md).
 --
 --     local former <const> = released.admin_commands.raft_log
 --     former(run, { 1, 10 })   -- calls run("raft.log", { 1, 10 }), and converts the result

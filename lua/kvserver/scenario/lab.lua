@@ -1,8 +1,9 @@
 --- The laboratory: `kvserver --lab [SCENARIO.lua]`. It serves a local web page that controls a simulated cluster.
 --
 -- The page sends each command as `POST /do`, such as {"do":"step"}. The first line of the response is a JSON object
--- with the new state of the session (kvserver.scenario.lab.session). The other lines are the new records of the recording
--- (src/ui/README.md). The simulation runs only during a request, so an idle laboratory uses no processor time.
+-- with the new state of the session (kvserver.scenario.lab.session). The other lines are the new records of the
+-- recording (src/manual/web-pages.md). The simulation runs only during a request, so an idle laboratory uses no
+-- processor time.
 --
 -- Each command increments the revision number of the session, and the response contains the new number. If a request
 -- does not carry the newest revision, the response contains the whole recording. This happens if the page was just

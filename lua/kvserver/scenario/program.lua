@@ -1,5 +1,5 @@
 --- Real programs in a scenario. They reach the cluster through ports of the scenario, so their requests enter the
--- history, and can suffer faults (kvserver.scenario.verbs.fault). scenarios/TESTING.md is the guide.
+-- history, and can suffer faults (kvserver.scenario.verbs.fault). src/manual/testing-programs.md is the guide.
 local failure = require "kvserver.world.failure"
 local fault = require "kvserver.scenario.verbs.fault"
 local mistake = require "kvserver.base.mistake"

@@ -1,5 +1,5 @@
 --- `kvserver --test -- COMMAND`: runs the user's command under each fault between a client and a node, and prints the
--- first fault that makes it fail. scenarios/TESTING.md is the guide.
+-- first fault that makes it fail. src/manual/testing-programs.md is the guide.
 local arguments = require "kvserver.base.arguments"
 local files = require "kvserver.base.files"
 local json = require "kvserver.json"

@@ -1,5 +1,5 @@
---- The command line `kvctl COMMAND ...`: runs one admin command on a cluster, over HTTP. kvserver.tools.ctl.verbs derives the
--- commands from the table of admin commands.
+--- The command line `kvctl COMMAND ...`: runs one admin command on a cluster, over HTTP. kvserver.tools.ctl.verbs
+-- derives the commands from the table of admin commands.
 local arguments = require "kvserver.base.arguments"
 local client = require "kvserver.client"
 local commands = require "kvserver.tools.console.commands"
@@ -78,7 +78,8 @@ end
 --- Reads the command line.
 -- @tparam {string,...} list the arguments
 -- @treturn ?table the call; nil if the command line is wrong. A call has either `text`, which is to be printed, or
---   `verb` (of kvserver.tools.ctl.verbs), `given` (the options), `words`, and `command` (the words of a command after --)
+--   `verb` (of kvserver.tools.ctl.verbs), `given` (the options), `words`, and `command` (the words of a command after
+--   --)
 -- @treturn ?string the error message
 -- @treturn ?string the name of the verb that the message is about
 function M.read(list)

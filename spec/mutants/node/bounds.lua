@@ -39,5 +39,6 @@ return {
     "src/kvsm/map/kvmap.c", "  if (!is_of_this_era(map, original)) {", "  if (original->birth == 0) {"),
   bug("entries-never-move", "a few entries keep all their slabs",
     MAP_SPEC, "gives their memory back",
-    "src/kvsm/map/kvmap.c", "  if (old == NULL || !slabs_is_draining(", "  if (slot < NODE_SLOTS || !slabs_is_draining("),
+    "src/kvsm/map/kvmap.c", "  if (old == NULL || !slabs_is_draining(",
+    "  if (slot < NODE_SLOTS || !slabs_is_draining("),
 }

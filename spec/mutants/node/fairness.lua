@@ -52,5 +52,6 @@ return {
     "of 100,000 keys at once delays writes", { CLOCK, "BATCH_GROWTH_MS = 1750,", "BATCH_GROWTH_MS = 1," }),
   by_spec("sessions-end-in-one-entry", "one entry ends hundreds of large sessions",
     "of many large sessions lets writes pass",
-    { "src/kvsm/apply/kvsm_consul.c", "state->level >= SESSION_ENDINGS_LEVEL", "state->level > SESSION_ENDINGS_LEVEL" }),
+    { "src/kvsm/apply/kvsm_consul.c", "state->level >= SESSION_ENDINGS_LEVEL",
+      "state->level > SESSION_ENDINGS_LEVEL" }),
 }

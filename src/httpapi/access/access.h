@@ -1,4 +1,4 @@
-/* Checks what a client may do (--tokens). The user documentation of tokens is in src/server/SECURITY.md.
+/* Checks what a client may do (--tokens). The user documentation of tokens is in src/manual/security.md.
  *
  * The identity of a request is a struct token:
  *   - the token whose secret is in the header Authorization, X-Token or X-Consul-Token, or in the cookie of the web

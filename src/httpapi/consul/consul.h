@@ -1,4 +1,4 @@
-/* Consul's API for keys, sessions and transactions (src/httpapi/CONSUL.md), on the same keys as the native API. Only
+/* Consul's API for keys, sessions and transactions (src/manual/consul.md), on the same keys as the native API. Only
  * the loop thread may use this module.
  *
  * Its routes are rows of the common table, and pass the same checks of tokens, quotas and old states. They differ from

@@ -111,7 +111,8 @@ static bool judge(const struct request *request, enum consul_param param, struct
   if (param != CONSUL_PARAMS)
     input_ignore(request, name);
   else if (!input_judge(request, NULL, name, &why))
-    return request_refuse(request, ERR_BAD_REQUEST, "%s: not supported by Consul's API; see CONSUL.md", shown);
+    return request_refuse(request, ERR_BAD_REQUEST, "%s: not supported by Consul's API; see consul.md in the manual",
+                          shown);
   return true;
 }
 

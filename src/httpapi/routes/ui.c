@@ -1,4 +1,5 @@
-/* GET /ui/{file}: the files of the web page, which src/ui/README.md describes. GET / and GET /ui redirect to it. */
+/* GET /ui/{file}: the files of the web page, which src/manual/web-pages.md describes. GET / and GET /ui redirect to
+ * it. */
 #include "ui/ui.h"
 #include "http/negotiation.h"
 #include "httpapi/routes/routes.h"

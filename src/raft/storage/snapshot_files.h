@@ -2,7 +2,8 @@
  *
  * Files in the directory snap/:
  *   INDEX-TERM.snap  a complete, durable snapshot of all entries up to INDEX. Both numbers have 16 lower-case hex
- *                    digits. The content is exactly what was written (for a node: the lines of kvsm/snapshot/kvsm_snapshot.c).
+ *                    digits. The content is exactly what was written (for a node: the lines of
+ *                    kvsm/snapshot/kvsm_snapshot.c).
  *   writing-N.tmp    a snapshot that is being written; the next start removes it
  *   Any other file is an error.
  *

@@ -12,8 +12,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/* Runs the command line (main in lua/kvserver/tools/cli.lua) as a task, closes everything and returns the exit code. Does not
- * return if Lua calls os.exit. */
+/* Runs the command line (main in lua/kvserver/tools/cli.lua) as a task, closes everything and returns the exit code.
+ * Does not return if Lua calls os.exit. */
 int script_main(int argc, char **argv);
 
 /* ---- for the other files of src/script ---- */

@@ -5,7 +5,8 @@
 --
 -- A format is a table with these fields. Only `read` is required:
 --
---     read       function(input, emit): reads a source (kvserver.admin.transfer.source), and calls emit(line, key, value,
+--     read       function(input, emit): reads a source (kvserver.admin.transfer.source), and calls emit(line, key,
+--     value,
 --                flags, ttl_ms) for each key. The last two are strings, or nil. Raises an error that names the line
 --     first      the text at the beginning of an export
 --     entry      function(key, value, flags, count) -> the text of one key; `count` includes this key. If the result is

@@ -1,4 +1,4 @@
---- Derives the events of hooks from successive looks at the state of a node. lua/HOOKS.md defines the events.
+--- Derives the events of hooks from successive looks at the state of a node. src/manual/hooks.md defines the events.
 --
 --     local seen <const> = events.new("n1", 600)
 --     for _, event in ipairs(seen:look(node:status(), node:raft().peers, task.now_ms())) do print(event.name) end

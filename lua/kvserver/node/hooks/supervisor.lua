@@ -1,5 +1,5 @@
---- The node's side of --hooks: starts the process that runs the hooks (kvserver.tools.hook_worker), sends it the events,
--- logs its errors and its output, and starts it again when it ends. No code of the hooks runs in the node.
+--- The node's side of --hooks: starts the process that runs the hooks (kvserver.tools.hook_worker), sends it the
+-- events, logs its errors and its output, and starts it again when it ends. No code of the hooks runs in the node.
 --
 --     assert(supervisor.check(config.hooks))
 --     local hooks <close> = supervisor.start(node, config, socket, index)

@@ -1,5 +1,6 @@
---- Serves one connection of a program. Each request enters the history, passes the faults (kvserver.scenario.verbs.fault),
--- and goes to the node. Addresses of nodes in the response become the addresses of their ports.
+--- Serves one connection of a program. Each request enters the history, passes the faults
+-- (kvserver.scenario.verbs.fault), and goes to the node. Addresses of nodes in the response become the addresses of
+-- their ports.
 local http = require "kvserver.http"
 local json = require "kvserver.json"
 local socket = require "kvserver.world.socket"

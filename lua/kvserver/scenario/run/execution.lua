@@ -1,6 +1,6 @@
 --- A run is a cluster with its output, its conditions (kv.always) and the task that checks them. Each scenario has a
--- run, and so has each kv.cluster (kvserver.scenario.run.standalone). Only one scenario is active at a time. Functions such
--- as kv.sleep and kv.mark refer to its run; outside a scenario, they refer to the newest run.
+-- run, and so has each kv.cluster (kvserver.scenario.run.standalone). Only one scenario is active at a time. Functions
+-- such as kv.sleep and kv.mark refer to its run; outside a scenario, they refer to the newest run.
 local cluster = require "kvserver.scenario.verbs.cluster"
 local failure = require "kvserver.world.failure"
 local history = require "kvserver.scenario.history"

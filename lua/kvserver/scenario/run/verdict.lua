@@ -1,5 +1,5 @@
 --- Turns the end of a run into its verdict. For a failure, also finds the line of the scenario that failed, and adds
--- the record `violation` to the recording (src/ui/README.md).
+-- the record `violation` to the recording (src/manual/web-pages.md).
 --
 -- A scenario fails with an error. This is a string, or a table with the message in `failed` and any of these fields:
 --
@@ -60,7 +60,8 @@ local function note_violation(cluster, result, details, trace)
   })
 end
 
---- Sets the fields verdict, why, rule, file, line, source and callers of a result (see kvserver.scenario.run.execution).
+--- Sets the fields verdict, why, rule, file, line, source and callers of a result (see
+-- kvserver.scenario.run.execution).
 -- @tparam table result
 -- @tparam ?table cluster nil if the run failed before it had a cluster
 -- @tparam table ending `ok` (whether the scenario returned), `why` (its error), `trace` (see mistake.trace), and

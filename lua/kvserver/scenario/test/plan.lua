@@ -118,8 +118,8 @@ end
 
 --- Returns the trials for a program, most promising first.
 -- @tparam table all the requests of a run without faults (kvserver.scenario.test.run)
--- @treturn table a list of tables with `number` (of the request), `fault` (kvserver.scenario.test.spec), and `other_path`: the
--- fault for a program whose path differs from run to run
+-- @treturn table a list of tables with `number` (of the request), `fault` (kvserver.scenario.test.spec), and
+-- `other_path`: the fault for a program whose path differs from run to run
 -- @treturn integer the number of requests that have trials
 function M.trials(all)
   local requests <const>, trials <const> = without_redirects(all), {}

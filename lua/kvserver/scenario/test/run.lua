@@ -63,10 +63,11 @@ local function summary_of(request)
 end
 
 --- Runs the command once, and writes the report.
--- @tparam table options the options of `kvserver --test`, with `fault` as a list of faults of kvserver.scenario.test.spec, and
--- `limit` (the time for the command)
+-- @tparam table options the options of `kvserver --test`, with `fault` as a list of faults of
+-- kvserver.scenario.test.spec, and `limit` (the time for the command)
 -- @tparam[opt] function listener gets each line of the run
--- @treturn table the result of kvserver.scenario.run.execution, with `wall_ms`, and `requests` for kvserver.scenario.test.plan
+-- @treturn table the result of kvserver.scenario.run.execution, with `wall_ms`, and `requests` for
+-- kvserver.scenario.test.plan
 function M.once(options, listener)
   local started <const>, log <const> = uv.hrtime(), {}
   local scenario <const> = { name = M.name(options.fault) }

@@ -135,8 +135,8 @@ function Cluster:discard()
   clean_up(self)
 end
 
--- Destroys the cluster, and judges its run (kvserver.scenario.run.execution) unless the run has failed before. A task that
--- is being cancelled cannot wait for a verdict.
+-- Destroys the cluster, and judges its run (kvserver.scenario.run.execution) unless the run has failed before. A task
+-- that is being cancelled cannot wait for a verdict.
 local function close(self, options)
   local run <const> = self.run
   if run and run.scenario == run then -- the scenario still needs the world for its verdict and its report

@@ -217,9 +217,9 @@ end
 
 -- ---- the verbs ----
 
---- Injects a fault between a client and a node, for programs and for the clients of c:client. TESTING.md lists the
--- kinds. Requests count from now on, except those that a follower redirects or that go to a node that is down. If the
--- fault never happens, the scenario is undecided.
+--- Injects a fault between a client and a node, for programs and for the clients of c:client. testing-programs.md lists
+-- the kinds. Requests count from now on, except those that a follower redirects or that go to a node that is down. If
+-- the fault never happens, the scenario is undecided.
 -- @verb c:fault{kind=, method=, path=, count=1, times=1, client=, after=, lasts=, node=}
 -- @tparam table cluster
 -- @tparam table spec

@@ -1,7 +1,7 @@
 --- Causes random faults in a scenario, until nemesis:stop.
 --
--- A nemesis draws a series of faults, each with a time, a name, a duration and a seed. A plan (kvserver.scenario.verbs.plan)
--- can replace this series.
+-- A nemesis draws a series of faults, each with a time, a name, a duration and a seed. A plan
+-- (kvserver.scenario.verbs.plan) can replace this series.
 --
 -- The table `faults` has a function for each name. Its first argument is the nemesis, with two more fields: `random`
 -- returns the random numbers of this fault, and `describe` takes the comment that the fault gets in a shrunk scenario.

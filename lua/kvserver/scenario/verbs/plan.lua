@@ -49,8 +49,9 @@ end
 -- @tparam table scenario name, options, f
 -- @tparam table plan
 -- @tparam[opt] function observe called during the run, with one of these events and its value: "begin" (the run of
--- kvserver.scenario.run.execution), "nemesis" (the time of its start), "fault" (the fault that begins), "effect" ({fault,
--- text}), "clients" and "clients_min" (how many a load has and needs), "duration" (a result of kv.duration, in ms)
+-- kvserver.scenario.run.execution), "nemesis" (the time of its start), "fault" (the fault that begins), "effect"
+-- ({fault, text}), "clients" and "clients_min" (how many a load has and needs), "duration" (a result of kv.duration, in
+-- ms)
 -- @treturn table
 function M.apply(scenario, plan, observe)
   local original <const> = scenario.original or scenario

@@ -1,6 +1,6 @@
 --- The connection of a console to a node over HTTP or HTTPS. It has the same methods as a connection from
--- kvserver.tools.console.node, but supports only the commands that need no admin socket. The access token in KVSERVER_TOKEN
--- determines what the console is allowed to do.
+-- kvserver.tools.console.node, but supports only the commands that need no admin socket. The access token in
+-- KVSERVER_TOKEN determines what the console is allowed to do.
 --
 --     local node <close> = assert(remote.attach("https://10.0.0.1:7000", 5000, "ca.pem"))
 --     print(node.about.id, node:call("status").role, node:http():get("a").value)

@@ -1,5 +1,5 @@
---- The input and output of the verbs of kvctl that deal with keys. The functions receive the `shell` of kvserver.tools.ctl,
--- and a call that kvserver.tools.ctl.verbs has checked. They raise errors as strings.
+--- The input and output of the verbs of kvctl that deal with keys. The functions receive the `shell` of
+-- kvserver.tools.ctl, and a call that kvserver.tools.ctl.verbs has checked. They raise errors as strings.
 local arguments = require "kvserver.base.arguments"
 local json = require "kvserver.json"
 local render = require "kvserver.tools.console.render"

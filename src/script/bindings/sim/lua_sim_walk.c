@@ -1,5 +1,6 @@
 /* sim.walk(t): iterates over the fields of a table in a fixed order: numbers first, then strings in byte order. It
- * ignores metamethods. It is written in C for speed, because kvserver.scenario.run.sandbox calls it often on small tables.
+ * ignores metamethods. It is written in C for speed, because kvserver.scenario.run.sandbox calls it often on small
+ * tables.
  *
  * Returns:
  *   - true if Lua's `next` already returns the fields in this order;

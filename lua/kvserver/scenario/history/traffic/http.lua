@@ -1,5 +1,5 @@
---- Takes HTTP requests and responses apart for kvserver.scenario.history.traffic. Nothing is validated here: the response of
--- the node tells whether a request was valid.
+--- Takes HTTP requests and responses apart for kvserver.scenario.history.traffic. Nothing is validated here: the
+-- response of the node tells whether a request was valid.
 --
 --     local request = http.parse { method = "GET", target = "/v1/kv/a%2Fb?raw&token=secret" }
 --     http.flag(request, "raw"), request.line   --> true, "GET /v1/kv/a%2Fb?raw&token=..."

@@ -1,5 +1,5 @@
---- Describes the requests and responses of the native API (src/httpapi/README.md) for kvserver.scenario.history.traffic, which
--- also defines the two functions of this module.
+--- Describes the requests and responses of the native API (src/manual/http-api.md) for
+-- kvserver.scenario.history.traffic, which also defines the two functions of this module.
 local errors = require "kvserver.errors"
 local http = require "kvserver.scenario.history.traffic.http"
 local json = require "kvserver.json"
