@@ -11,7 +11,7 @@ describe("the include table", function()
     { "lets a folder include itself and the folders in its row of the table", "kvsm/a.c",
       '#include "kvsm/a.h"\n#include "base/list.h"\n#include "types/command.h"\n', "" },
     { "reports an #include of a folder that is not in the row", "kvsm/a.c", '\n#include "http/parser.h"\n',
-      'kvsm/a.c:2: "http/parser.h": kvsm may include only itself, base, types\n' },
+      'kvsm/a.c:2: "http/parser.h": kvsm may include only itself, base, types, kvsm/map\n' },
     { "lets a folder include a single header of another folder if its row says so", "http/a.c",
       '#include "types/limits.h"\n', "" },
     { "reports other headers of a folder if the row allows only one of them", "http/a.c", '#include "types/json.h"\n',
@@ -26,8 +26,8 @@ describe("the include table", function()
     { "lets the Raft node include the Raft core and the storage", "raft/node.c",
       '#include "raft/core/raft.h"\n#include "raft/storage/storage.h"\n', "" },
     { "reports an #include of sockets in the Raft node", "raft/node.c", '#include "io/tcp.h"\n',
-      'raft/node.c:1: "io/tcp.h": raft may include only itself, base, types, metrics/histogram.h, kvsm, raft/core, '
-        .. "raft/storage, distributedkv/consensus.h\n" },
+      'raft/node.c:1: "io/tcp.h": raft may include only itself, base, types, metrics/histogram.h, kvsm, '
+        .. "kvsm/map/kvmap.h, raft/core, raft/storage, distributedkv/consensus.h\n" },
     { "keeps the parts of the Raft node below the node", "raft/members/a.c", '#include "raft/node/internal.h"\n',
       'raft/members/a.c:1: "raft/node/internal.h": raft/members may include only itself, base, raft\n' },
     { "reports an #include of libuv in the simulator", "sim/a.c", "#include <uv.h>\n",
