@@ -374,6 +374,7 @@ lint-includes: program
 	$(call show,include table)
 	$(Q)$(BUILD)/kvserver spec/lint/include_table.lua src
 	$(Q)$(BUILD)/kvserver spec/lint/gate.lua src
+	$(Q)$(BUILD)/kvserver spec/lint/layers.lua lua
 lint-purity: program
 	$(call show,purity of raft/core)
 	$(Q)$(BUILD)/kvserver spec/lint/purity.lua $(BUILD)/src/raft/core

@@ -1,5 +1,5 @@
 -- Tests the console command `backup`.
-local backups = require "kvserver.tools.backup"
+local backups = require "kvserver.node.backup"
 local console = require "spec.support.console"
 local directory = require "spec.support.directory"
 local link = require "kvserver.admin.transfer.link"

@@ -4,6 +4,7 @@ local child = require "spec.support.child"
 local config = require "kvserver.node.config"
 local config_file = require "kvserver.node.config_file"
 local options = require "kvserver.node.options"
+local values = require "kvserver.base.values"
 
 -- Loads a configuration file with this text. Returns its options, or nil and the error message. In the message,
 -- the path of the file is replaced by "F".
@@ -36,7 +37,7 @@ describe("a configuration file", function()
   end)
 
   it("can set every option of a node, with the same values as the flags", function()
-    local values <const> = {
+    local samples <const> = {
       id = "a", listen = "a:1", peers = "a=a:1,b=b:2", heartbeat_ms = 10, election_ms = "20-30", fixed_leader = "a",
       host_names = "kv.example.com,kv", advertise = "a:1", join = "a:1,b:2",
       tokens = true, hooks = "h.lua", datacenter = "east",
@@ -48,10 +49,10 @@ describe("a configuration file", function()
     }
     for _, row in ipairs(options.rows) do
       if not row.flag_only then
-        local value <const> = assert(values[row.key] or row.default, row.key)
+        local value <const> = assert(samples[row.key] or row.default, row.key)
         local given <const> = assert(load(("return { %s = %q }"):format(row.key, value)))
         local text <const> = row.argument and tostring(value) or value
-        assert.same({ [row.key] = assert(config.check(row, text, "--" .. row.name)) }, given)
+        assert.same({ [row.key] = assert(values.check(row, text, "--" .. row.name)) }, given)
       end
     end
   end)

@@ -7,7 +7,6 @@ local cli = require "kvserver.tools.cli"
 local client = require "kvserver.client"
 local client_signatures = require "kvserver.client.signatures"
 local commands = require "kvserver.tools.console.commands"
-local config = require "kvserver.node.config"
 local console = require "spec.support.console"
 local files = require "kvserver.base.files"
 local httpclient = require "kvserver.httpclient"
@@ -18,6 +17,7 @@ local process = require "kvserver.process"
 local server = require "kvserver.server"
 local signature = require "kvserver.base.signature"
 local sim = require "kvserver.sim"
+local values = require "kvserver.base.values"
 
 local UNKNOWN <const> = "xyzzy_plugh"
 local SAMPLES <const> = {
@@ -276,7 +276,7 @@ describe("each command line", function()
   -- Returns an option with a valid value.
   local function words_of(row)
     for _, text in ipairs { "4096", "1", "1048576", "h:1", "n1=h:1", "300-600", row.choices and row.choices[1] } do
-      if not row.argument or config.check(row, text, "") then return row.flag, row.argument and text end
+      if not row.argument or values.check(row, text, "") then return row.flag, row.argument and text end
     end
     error(row.flag .. ": expected a sample of its value")
   end

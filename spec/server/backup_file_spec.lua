@@ -1,5 +1,5 @@
 -- Tests the reader of backups (src/server/backup_file.h) with files as people save them.
-local backup = require "kvserver.tools.backup"
+local backup = require "kvserver.node.backup"
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 local http = require "spec.support.http"

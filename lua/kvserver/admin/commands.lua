@@ -23,7 +23,6 @@
 --                the command itself (kvserver.tools.console.commands)
 local bindings = require "kvserver.base.bindings"
 local client = require "kvserver.client.signatures"
-local config_check = require "kvserver.node.config"
 local files = require "kvserver.base.files"
 local json = require "kvserver.json"
 local key_rows = require "kvserver.admin.commands.keys"
@@ -36,6 +35,7 @@ local signature = require "kvserver.base.signature"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
+local values = require "kvserver.base.values"
 local version = require "kvserver.version"
 
 local M = {}
@@ -110,7 +110,7 @@ local function members_of(context)
   local known <const>, config, members = context.node:members(), context.config, {}
   if known then return known.members end
   local addresses <const> = config.peers or { [config.id] = config.listen or "" }
-  for i, id in ipairs(config_check.sorted_keys(addresses)) do members[i] = { id = id, address = addresses[id] } end
+  for i, id in ipairs(values.sorted_keys(addresses)) do members[i] = { id = id, address = addresses[id] } end
   return members
 end
 
@@ -300,7 +300,7 @@ local function config_show(context)
     local value = context.config[row.key]
     if type(value) == "table" then
       local parts <const> = {}
-      for i, key in ipairs(config_check.sorted_keys(value)) do parts[i] = key .. "=" .. value[key] end
+      for i, key in ipairs(values.sorted_keys(value)) do parts[i] = key .. "=" .. value[key] end
       value = table.concat(parts, ",")
     end
     if not row.flag_only then
@@ -312,13 +312,13 @@ end
 
 local function config_set(context, name, value)
   local row <const> = options.by_key[name]
-  local live <const> = config_check.sorted_keys(LIVE)
+  local live <const> = values.sorted_keys(LIVE)
   if not row then
-    error(mistake.unknown("option", name, config_check.sorted_keys(options.by_key)), 0)
+    error(mistake.unknown("option", name, values.sorted_keys(options.by_key)), 0)
   elseif not LIVE[name] then
     error(("%s: needs a restart; only %s can change while the node runs"):format(name, table.concat(live, ", ")), 0)
   end
-  local checked <const>, why = config_check.check(row, value, name)
+  local checked <const>, why = values.check(row, value, name)
   if checked == nil then error(why, 0) end
   local old <const> = context.config[name]
   context.temporary[name] = nil -- keeps the expiry of a temporary log.level from overwriting the new value
@@ -400,7 +400,7 @@ end
 
 local function fault_heal(context)
   local count = 0
-  for _, name in ipairs(config_check.sorted_keys(context.temporary)) do
+  for _, name in ipairs(values.sorted_keys(context.temporary)) do
     if name:find "^fault%." and context:finish(name) then count = count + 1 end
   end
   return count
@@ -700,7 +700,7 @@ function M.run(context, name, list)
   if former then return former(function(...) return M.run(context, ...) end, list) end
   local row <const> = M.by_name[released.command_name(name)]
   if not row then
-    error(("do: unknown command %q%s"):format(name, mistake.suggestion(name, config_check.sorted_keys(M.by_name))), 0)
+    error(("do: unknown command %q%s"):format(name, mistake.suggestion(name, values.sorted_keys(M.by_name))), 0)
   end
   if not row.run then error(row.name .. ": only the console has this command; use the HTTP API", 0) end
   if row.faults and not context.config.enable_faults then

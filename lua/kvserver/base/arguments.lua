@@ -1,7 +1,7 @@
 --- Reads a command line according to a table of options, and generates the help text.
 --
 --     local rows <const> = {
---       { flag = "--rounds", argument = "N", parse = options.integer(0, 1000), help = "Number of rounds" },
+--       { flag = "--rounds", argument = "N", parse = values.integer(0, 1000), help = "Number of rounds" },
 --       { flag = "--quiet", help = "Print results only" },
 --     }
 --     arguments.read(rows, { "--rounds", "7", "a" })  --> { rounds = 7, words = { "a" } }
@@ -21,11 +21,10 @@
 --   environment  the environment variable that is used if the flag is missing
 --   hidden       true: the help does not show the option
 local argparse = require "argparse"
-local config = require "kvserver.node.config"
 local environment = require "kvserver.environment"
 local mistake = require "kvserver.base.mistake"
-local options = require "kvserver.node.options"
 local types = require "kvserver.types"
+local values = require "kvserver.base.values"
 
 local M = {}
 
@@ -34,6 +33,9 @@ local HELP_WIDTH <const> = 110
 
 --- The seed that the command line gives before the name of the script, or nil. M.read_script passes it on.
 M.process_seed = nil
+
+--- The options of the program itself. M.read_script reports one that follows the name of the script.
+M.process_rows = {}
 
 --- The name of the program in messages.
 M.program = "kvserver"
@@ -48,8 +50,8 @@ local function parse_switch(text)
 end
 
 local function check(row, text, place)
-  local parse <const> = not row.argument and parse_switch or row.parse or row.choices and options.one_of(row.choices)
-  local value <const>, why = config.check({ parse = parse or function(same) return same end }, text, place)
+  local parse <const> = not row.argument and parse_switch or row.parse or row.choices and values.one_of(row.choices)
+  local value <const>, why = values.check({ parse = parse or function(same) return same end }, text, place)
   return value, why and why .. mistake.suggestion(text, row.choices or {})
 end
 
@@ -105,7 +107,7 @@ local function store(given, texts, row, text)
     return nil
   end
   if texts[key] and texts[key] ~= text and not row.is_list then
-    M.warn(("%s: %s replaces the earlier value %s"):format(row.flag, config.quote(text), config.quote(texts[key])))
+    M.warn(("%s: %s replaces the earlier value %s"):format(row.flag, values.quote(text), values.quote(texts[key])))
   end
   given[key], texts[key] = value, text
   return nil
@@ -147,6 +149,15 @@ function M.read(rows, list, is_over)
   return given, plain
 end
 
+--- Returns the help text of an option, followed by its environment variable or its default value.
+-- @tparam table row
+-- @treturn string
+function M.describe(row)
+  if row.environment then return ("%s (also: %s)"):format(row.help, row.environment) end
+  if row.default and row.argument then return ("%s (default: %s)"):format(row.help, row.default) end
+  return row.help
+end
+
 --- Generates the help text.
 -- @tparam table rows
 -- @tparam string usage the synopsis, such as "kvserver [OPTIONS]"; several lines are possible
@@ -158,7 +169,7 @@ function M.help(rows, usage, description, epilog)
     :usage("Usage: " .. usage)
   for _, row in ipairs(rows) do
     local option <const> = row.argument and parser:option(row.flag):argname(row.argument) or parser:flag(row.flag)
-    option:description(options.describe(row)):hidden(row.hidden == true)
+    option:description(M.describe(row)):hidden(row.hidden == true)
   end
   return parser:get_help()
 end
@@ -182,7 +193,7 @@ function M.read_script(rows, list, usage)
   if flag == "--help" then
     print(M.help(rows, usage))
     os.exit(0, true)
-  elseif flag and M.find(options.rows, flag) then
+  elseif flag and M.find(M.process_rows, flag) then
     M.fail(flag .. ": this is an option of kvserver, not of the script", M.help(rows, usage))
   elseif not given or given.words[1] then
     M.fail(given and given.words[1] .. ": expected an option" or why, M.help(rows, usage))

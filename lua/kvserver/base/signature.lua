@@ -21,10 +21,10 @@
 --   { parse = function }                              a value that the parser accepts (see kvserver.node.options)
 --
 -- An optional parameter or field can be false, so that callers can write `lease = has_lease and lease`.
-local config = require "kvserver.node.config"
 local endpoint = require "kvserver.base.endpoint"
 local mistake = require "kvserver.base.mistake"
 local types = require "kvserver.types"
+local values = require "kvserver.base.values"
 
 local M = {}
 
@@ -90,7 +90,7 @@ local SIMPLE <const> = {
 local function expected(kind)
   if SIMPLE[kind] then return SIMPLE[kind].expected end
   if kind.choices then
-    return #kind.choices == 1 and config.quote(kind.choices[1]) or "one of " .. table.concat(kind.choices, ", ")
+    return #kind.choices == 1 and values.quote(kind.choices[1]) or "one of " .. table.concat(kind.choices, ", ")
   end
   if kind.min then return ("an integer from %d to %d"):format(kind.min, kind.max) end
   if not kind.any_of then return kind.items and not kind.fields and "a list" or "a table" end
@@ -100,12 +100,12 @@ local function expected(kind)
 end
 
 local function mismatch(kind, value)
-  return ("expected %s, got %s%s"):format(expected(kind), config.quote(value),
+  return ("expected %s, got %s%s"):format(expected(kind), values.quote(value),
     not SIMPLE[kind] and kind.choices and mistake.suggestion(value, kind.choices) or "")
 end
 
 local function unknown_field(fields, name)
-  local names <const> = config.sorted_keys(fields)
+  local names <const> = values.sorted_keys(fields)
   local suggestion <const> = mistake.suggestion(name, names)
   local list <const> = suggestion == "" and #names <= NAMES_LISTED_MAX and "; expected " .. table.concat(names, ", ")
   return (type(name) == "string" and "unknown option" or "a value without a name") .. (list or suggestion)
@@ -161,7 +161,7 @@ function problem_of(kind, value)
     if is_integer(value) and value >= kind.min and value <= kind.max then return end
   elseif kind.parse then
     local parsed <const>, wanted <const> = kind.parse(value)
-    return parsed == nil and ("expected %s, got %s"):format(wanted, config.quote(value)) or nil
+    return parsed == nil and ("expected %s, got %s"):format(wanted, values.quote(value)) or nil
   elseif kind.any_of then
     local problem, path
     for _, other in ipairs(kind.any_of) do
@@ -188,7 +188,7 @@ function M.problem(parameters, ...)
       if problem then
         local is_list <const> = parameter.kind.items and not parameter.kind.fields
         local name = path and type(path[1]) == "string" and not is_list and "" or parameter.name
-        for _, key in ipairs(path or {}) do name = config.join(name, key) end
+        for _, key in ipairs(path or {}) do name = values.join(name, key) end
         return name .. ": " .. problem
       end
     end
@@ -198,7 +198,7 @@ function M.problem(parameters, ...)
     local value <const> = select(i, ...)
     if value ~= nil then
       return ("argument %d: expected %s, got %s"):format(i,
-        #parameters == 0 and "no arguments" or "nothing after " .. parameters[#parameters].name, config.quote(value))
+        #parameters == 0 and "no arguments" or "nothing after " .. parameters[#parameters].name, values.quote(value))
     end
   end
   return nil
@@ -284,7 +284,7 @@ end
 
 local function kind_text(name, kind)
   if SIMPLE[kind] then return name end
-  if kind.fields then return "{" .. table.concat(config.sorted_keys(kind.fields), "=, ") .. "=}" end
+  if kind.fields then return "{" .. table.concat(values.sorted_keys(kind.fields), "=, ") .. "=}" end
   if kind.choices and #kind.choices == 1 then return ("'%s'"):format(kind.choices[1]) end
   if not kind.any_of then return name end
   local parts <const> = {}

@@ -5,60 +5,9 @@
 local endpoint = require "kvserver.base.endpoint"
 local mistake = require "kvserver.base.mistake"
 local options = require "kvserver.node.options"
-local texts = require "kvserver.base.texts"
+local values = require "kvserver.base.values"
 
 local M = {}
-
--- Maximum length of a value in a message; a longer value is truncated to QUOTED_BYTES_KEPT bytes.
-local QUOTED_BYTES_MAX <const> = 100
-local QUOTED_BYTES_KEPT <const> = 80
-
---- Returns a value as one short line of text, for messages.
--- @param value
--- @treturn string
-function M.quote(value)
-  local kind <const> = type(value)
-  if kind == "string" then
-    return ('"%s"'):format(texts.short(value, QUOTED_BYTES_MAX, QUOTED_BYTES_KEPT):gsub("%c", function(byte)
-      return ("\\x%02x"):format(byte:byte())
-    end))
-  end
-  if value ~= value then return "nan" end
-  return (kind == "number" or kind == "boolean" or kind == "nil") and tostring(value) or "a " .. kind
-end
-
---- Returns the keys of a table, sorted as text.
--- @tparam table map
--- @treturn table a list
-function M.sorted_keys(map)
-  local keys = {}
-  for key in next, map do keys[#keys + 1] = key end
-  table.sort(keys, function(a, b) return tostring(a) < tostring(b) end)
-  return keys
-end
-
---- Returns the name of a value in nested tables, for messages: "peers.n1", "peers[2]" or "id".
--- @tparam string parent the name of the table that contains the value; "" for the outermost table
--- @param key the key of the value in the containing table
--- @treturn string
-function M.join(parent, key)
-  if type(key) ~= "string" then return ("%s[%s]"):format(parent, M.quote(key)) end
-  return parent == "" and key or parent .. "." .. key
-end
-
---- Parses and checks the value of one option.
--- @tparam table row the row of the option in options.rows
--- @param value the text of a flag, or a value from a configuration file
--- @tparam string name the name of the option in messages: "--listen" or "listen"
--- @return the parsed value, or nil and a message
--- @treturn ?string after an error: the name of the invalid option, or of its invalid entry, such as "peers.n1"
-function M.check(row, value, name)
-  local parsed, expected, below, actual = row.parse(value)
-  if parsed ~= nil then return parsed end
-  if below then name = M.join(name, below) end
-  if actual == nil then actual = value end
-  return nil, ("%s: expected %s, got %s"):format(name, expected, M.quote(actual)), name
-end
 
 local function port_of(address)
   return address:match(":(%d+)$")
@@ -79,7 +28,7 @@ local function convert_urls(config)
   config.join = config.join and config.join:gsub("[^,]+", function(text) return convert("--join", text) end)
   if config.peers then
     local peers <const> = {}
-    for _, id in ipairs(M.sorted_keys(config.peers)) do peers[id] = convert("--peers", config.peers[id]) end
+    for _, id in ipairs(values.sorted_keys(config.peers)) do peers[id] = convert("--peers", config.peers[id]) end
     config.peers = peers
   end
   return not problem or nil, problem
@@ -105,14 +54,14 @@ local function check_peers(config)
   if not peers then return true end
   if not peers[id] then
     return nil, ("--peers: expected this node (%s) among the peers (%s)"):format(id,
-      table.concat(M.sorted_keys(peers), ", "))
+      table.concat(values.sorted_keys(peers), ", "))
   end
   if not config.advertise and port_of(peers[id]) ~= port_of(config.listen) then
     return nil, ("--peers: expected %s at port %s (from --listen), got %s=%s"):format(id, port_of(config.listen), id,
       peers[id])
   end
   local taken = {}
-  for _, peer in ipairs(M.sorted_keys(peers)) do
+  for _, peer in ipairs(values.sorted_keys(peers)) do
     local address = peers[peer]
     if next(peers, next(peers)) and port_of(address) == "0" then
       return nil, ("--peers: expected a fixed port, got %s=%s"):format(peer, address)
@@ -230,7 +179,7 @@ end
 -- @tparam table config the result of M.complete
 -- @treturn ?boolean true; or nil and a message
 function M.check_reachable(config)
-  local ids <const> = M.sorted_keys(config.peers or {})
+  local ids <const> = values.sorted_keys(config.peers or {})
   for _, id in ipairs(ids) do
     if #ids > 1 and options.is_wildcard(config.peers[id]) then
       return nil, ("--peers: expected an address that other nodes can connect to, got %s=%s; to listen on all "
@@ -256,8 +205,8 @@ function M.node(given)
   local config = { data = "" }
   for key, value in next, given do
     local row <const> = options.of_node[key]
-    if not row then mistake.raise(mistake.unknown("option", key, M.sorted_keys(options.of_node))) end
-    local checked <const>, why = M.check(row, value, key)
+    if not row then mistake.raise(mistake.unknown("option", key, values.sorted_keys(options.of_node))) end
+    local checked <const>, why = values.check(row, value, key)
     if checked == nil then mistake.raise(why) end
     config[key] = checked
   end

@@ -10,6 +10,7 @@ local mistake = require "kvserver.base.mistake"
 local options = require "kvserver.node.options"
 local program = require "kvserver.program"
 local script_file = require "kvserver.base.script_file"
+local values = require "kvserver.base.values"
 
 local M = {}
 
@@ -64,7 +65,7 @@ end
 
 local function split_message(message)
   if type(message) ~= "string" then
-    return "expected a string as the argument of error, got " .. config.quote(message)
+    return "expected a string as the argument of error, got " .. values.quote(message)
   end
   local line, rest = message:match("^" .. CHUNK .. ":(%d+): (.*)$")
   return rest or message, math.tointeger(line)
@@ -87,7 +88,7 @@ function M.run(text)
   end
   if not ok then return nil, split_message(result) end
   if type(result) ~= "table" then
-    return nil, ("expected the file to return a table, got %s"):format(config.quote(result))
+    return nil, ("expected the file to return a table, got %s"):format(values.quote(result))
   end
   return result
 end
@@ -202,7 +203,7 @@ local function add_lines(tokens, opened, name, found)
     local after <const> = after_value(tokens, value)
     if math.type(key) then count = key end
     if key then
-      local below <const> = config.join(name, key)
+      local below <const> = values.join(name, key)
       if found.lines[below] then
         found.twice = found.twice or { name = below, line = tokens[i].line, first_line = found.lines[below] }
       end
@@ -256,16 +257,16 @@ local function known_keys(is_node)
 end
 
 local function unknown_key(name, key, is_node)
-  if type(key) ~= "string" then return problem_at(config.join(name, key), "expected options, as name = value") end
-  return problem_at(config.join(name, key), "unknown option%s", mistake.suggestion(key, known_keys(is_node)))
+  if type(key) ~= "string" then return problem_at(values.join(name, key), "expected options, as name = value") end
+  return problem_at(values.join(name, key), "unknown option%s", mistake.suggestion(key, known_keys(is_node)))
 end
 
 local function check_key(name, key, is_node)
   local row <const> = options.by_key[key]
   if is_node and (key == "id" or key == "nodes") then
-    return problem_at(config.join(name, key), "expected among the common options, not in the options of a node")
+    return problem_at(values.join(name, key), "expected among the common options, not in the options of a node")
   elseif row and row.flag_only then
-    return problem_at(config.join(name, key), "expected on the command line (--%s), not in a configuration file",
+    return problem_at(values.join(name, key), "expected on the command line (--%s), not in a configuration file",
       row.name)
   elseif not row then
     return unknown_key(name, key, is_node)
@@ -276,11 +277,11 @@ end
 -- Checks a table of options, except `nodes`, and returns the parsed values.
 local function check_options(name, given, is_node)
   local checked = {}
-  for _, key in ipairs(config.sorted_keys(given)) do
+  for _, key in ipairs(values.sorted_keys(given)) do
     if is_node or key ~= "nodes" then
       local row <const>, why, where = check_key(name, key, is_node)
       if not row then return nil, why, where end
-      local value <const>, problem, wrong = config.check(row, rawget(given, key), config.join(name, key))
+      local value <const>, problem, wrong = values.check(row, rawget(given, key), values.join(name, key))
       if value == nil then return nil, problem, wrong end
       checked[key] = value
     end
@@ -289,17 +290,17 @@ local function check_options(name, given, is_node)
 end
 
 local function list(map)
-  return table.concat(config.sorted_keys(map), ", ")
+  return table.concat(values.sorted_keys(map), ", ")
 end
 
 local function check_nodes(nodes, peers)
   if type(nodes) ~= "table" or not next(nodes) then
     return problem_at("nodes", "expected a table of id = { options }, got %s",
-      type(nodes) == "table" and "none" or config.quote(nodes))
+      type(nodes) == "table" and "none" or values.quote(nodes))
   end
   local checked = {}
-  for _, id in ipairs(config.sorted_keys(nodes)) do
-    local name <const> = config.join("nodes", id)
+  for _, id in ipairs(values.sorted_keys(nodes)) do
+    local name <const> = values.join("nodes", id)
     local parsed <const>, expected = options.by_key.id.parse(id)
     if not parsed then return problem_at(name, "expected %s as the key", expected) end
     local given <const> = rawget(nodes, id)
@@ -308,7 +309,7 @@ local function check_nodes(nodes, peers)
       return problem_at(name, "expected one of the peers (%s)", list(peers))
     end
     if type(given) ~= "table" then
-      return problem_at(name, "expected a table of options, got %s", config.quote(given))
+      return problem_at(name, "expected a table of options, got %s", values.quote(given))
     end
     local own <const>, why, where = check_options(name, given, true)
     if not own then return nil, why, where end
@@ -373,7 +374,7 @@ end
 local function literal(value)
   if type(value) ~= "table" then return ("%q"):format(value) end
   local items = {}
-  for i, key in ipairs(config.sorted_keys(value)) do items[i] = ("[%q] = %q"):format(key, value[key]) end
+  for i, key in ipairs(values.sorted_keys(value)) do items[i] = ("[%q] = %q"):format(key, value[key]) end
   return ("{ %s }"):format(table.concat(items, ", "))
 end
 

@@ -13,8 +13,10 @@
 --   flag_only   true: the option is not allowed in a configuration file
 --   is_list     true: the value is a list, so a repeated option adds to it
 --   of_process  true: the option concerns the process, so kvserver.server does not accept it
+local arguments = require "kvserver.base.arguments"
 local endpoint = require "kvserver.base.endpoint"
 local types = require "kvserver.types"
+local values = require "kvserver.base.values"
 
 local M = {}
 
@@ -27,50 +29,12 @@ local MEMBERS_MAX <const> = 16
 local HOST_NAMES_BYTES_MAX <const> = 4095
 local DAY_SECONDS <const> = 86400
 
---- Returns a parser for integers in a range.
--- @treturn function value -> number; or nil and what was expected
-function M.integer(min, max)
-  local expected <const> = ("an integer from %d to %d"):format(min, max)
-  return function(value)
-    local digits <const> = type(value) == "string" and value:match("^%d+$")
-    -- In a configuration file, 2^20 is a float. tointeger accepts it.
-    local number <const> = (digits or math.type(value)) and math.tointeger(tonumber(value))
-    if not number or number < min or number > max then return nil, expected end
-    return number
-  end
-end
-
 -- Returns a parser for a time in a range: an integer of the unit, or a duration such as "1.5s".
 local function time(unit_ms, min, max)
-  local parse_integer <const> = M.integer(min, max)
+  local parse_integer <const> = values.integer(min, max)
   return function(value)
     local ms <const> = type(value) == "string" and types.duration_ms(value)
     return parse_integer(ms and ms / unit_ms or value)
-  end
-end
-
---- Parses a duration such as "1m30s". Returns the text, or nil and what was expected.
-function M.duration(value)
-  if type(value) ~= "string" or not types.duration_ms(value) then return nil, "a duration such as 30s or 5m" end
-  return value
-end
-
---- Parses a time of up to a day: a number of seconds, or a duration. Returns the seconds, or nil and what was expected.
-function M.seconds(value)
-  local ms <const> = types.duration_ms(value)
-  local number <const> = tonumber(value) or ms and ms / 1000
-  if number and number > 0 and number <= DAY_SECONDS then return number end
-  return nil, ("more than 0 and at most %d seconds"):format(DAY_SECONDS)
-end
-
---- Returns a parser that accepts only the given strings.
--- @treturn function text -> the same text; or nil and what was expected
-function M.one_of(names)
-  return function(value)
-    for _, name in ipairs(names) do
-      if value == name then return value end
-    end
-    return nil, "one of " .. table.concat(names, ", ")
   end
 end
 
@@ -277,9 +241,9 @@ M.rows = {
     help = "Data directory. If it does not exist, the node creates it; its parent directory must exist" },
   { name = "memory", of_process = true, parse = flag, default = false,
     help = "Keep everything in memory and write nothing to disk" },
-  { name = "segment-bytes", argument = "N", parse = M.integer(4096, GIB), default = 64 * MIB,
+  { name = "segment-bytes", argument = "N", parse = values.integer(4096, GIB), default = 64 * MIB,
     help = "Size of one segment of the write-ahead log" },
-  { name = "snapshot-threshold", argument = "N", parse = M.integer(0, math.maxinteger), default = 100000,
+  { name = "snapshot-threshold", argument = "N", parse = values.integer(0, math.maxinteger), default = 100000,
     help = "Take a snapshot after this many new log entries, or after 64 MiB of new entries. The node postpones the "
       .. "snapshot while the new entries are smaller in total than the last snapshot. 0: take no snapshots" },
   { name = "config", argument = "FILE", parse = text, completes = "file", flag_only = true,
@@ -299,13 +263,13 @@ M.rows = {
       .. "request can override this with ?forward=true or ?forward=false" },
   { name = "async-result-ttl", argument = "SECONDS", parse = time(1000, 1, DAY_SECONDS), default = 60,
     help = "Time for which the node keeps the result of an asynchronous write" },
-  { name = "max-body-bytes", argument = "N", parse = M.integer(1, 67108864), default = 8 * MIB,
+  { name = "max-body-bytes", argument = "N", parse = values.integer(1, 67108864), default = 8 * MIB,
     help = "Maximum size of a request body" },
-  { name = "max-key-bytes", argument = "N", parse = M.integer(1, 65535), default = 4096,
+  { name = "max-key-bytes", argument = "N", parse = values.integer(1, 65535), default = 4096,
     help = "Maximum length of a key" },
-  { name = "max-value-bytes", argument = "N", parse = M.integer(1, 16777215), default = MIB,
+  { name = "max-value-bytes", argument = "N", parse = values.integer(1, 16777215), default = MIB,
     help = "Maximum size of a value" },
-  { name = "max-connections", argument = "N", parse = M.integer(1, 1000000), default = 10000,
+  { name = "max-connections", argument = "N", parse = values.integer(1, 1000000), default = 10000,
     help = "Maximum number of client connections. At this limit, the node makes room for a new connection by closing "
       .. "an idle one. The idle connection must belong to a client with more connections than the new client. If "
       .. "there is none, the new connection gets status 503" },
@@ -315,12 +279,12 @@ M.rows = {
   { name = "idle-timeout-ms", argument = "MS", parse = time(1, 1, 3600000), default = 60000,
     help = "Close a connection after this time without a request, or if the client does not read a response in this "
       .. "time" },
-  { name = "connections-bytes", argument = "N", parse = M.integer(MIB, math.maxinteger), default = 128 * MIB,
+  { name = "connections-bytes", argument = "N", parse = values.integer(MIB, math.maxinteger), default = 128 * MIB,
     help = "Memory limit for the requests and responses of all clients together. At this limit, new requests wait" },
-  { name = "watch-history-bytes", argument = "N", parse = M.integer(4096, 1024 * GIB), default = 64 * MIB,
+  { name = "watch-history-bytes", argument = "N", parse = values.integer(4096, 1024 * GIB), default = 64 * MIB,
     help = "Memory for the latest changes of keys. After an interruption, a client of GET /watch gets the missed "
       .. "changes from this memory" },
-  { name = "seed", argument = "N", parse = M.integer(0, math.maxinteger),
+  { name = "seed", argument = "N", parse = values.integer(0, math.maxinteger),
     help = "Seed of all random choices of this process (default: from the operating system)" },
   { name = "log-level", of_process = true, argument = "LEVEL", choices = { "debug", "info", "warn", "error" },
     default = "info",
@@ -335,10 +299,10 @@ M.rows = {
       .. "reacts to a new leader, to changes of keys and to the clock. SIGHUP loads the file again" },
   { name = "enable-faults", parse = flag, default = false,
     help = "Allow clients of the admin socket to simulate failures of the network and the disk of this node" },
-  { name = "command-level", argument = "N", parse = M.integer(1, types.command_level),
+  { name = "command-level", argument = "N", parse = values.integer(1, types.command_level),
     help = "Behave like an older version, which only understands commands up to this level. Use this option only to "
       .. "test upgrades, and only with --enable-faults" },
-  { name = "script-memory-bytes", of_process = true, argument = "N", parse = M.integer(0, math.maxinteger),
+  { name = "script-memory-bytes", of_process = true, argument = "N", parse = values.integer(0, math.maxinteger),
     default = 0, help = "Memory limit for Lua. A script that needs more fails with an error. 0: no limit, except "
       .. "256 MiB for --hooks" },
   { name = "console", argument = "[TARGET] ...", parse = text, completes = "directory", flag_only = true,
@@ -372,11 +336,11 @@ M.rows = {
 M.by_key, M.of_node = {}, {}
 for _, row in ipairs(M.rows) do
   row.flag, row.key = "--" .. row.name, row.name:gsub("-", "_")
-  if row.choices and not row.parse then row.parse = M.one_of(row.choices) end
+  if row.choices and not row.parse then row.parse = values.one_of(row.choices) end
   M.by_key[row.key] = row
   if not row.flag_only and not row.of_process then M.of_node[row.key] = row end
 end
-M.of_node.async_ops_max = { parse = M.integer(1, 1000000), default = 1000000 } -- an option for specs only
+M.of_node.async_ops_max = { parse = values.integer(1, 1000000), default = 1000000 } -- an option for specs only
 
 --- The modes of the program. The option `key` selects a mode; without such an option, the program runs a node.
 --
@@ -404,13 +368,8 @@ function M.is_used(mode, key)
   return key == mode.key or mode.of_node == true and not M.by_key[key].flag_only
 end
 
---- Returns the help text of an option, followed by its environment variable or its default value.
--- @tparam table row a row of M.rows, or of another table of options that kvserver.base.arguments accepts
--- @treturn string
-function M.describe(row)
-  if row.environment then return ("%s (also: %s)"):format(row.help, row.environment) end
-  if row.default and row.argument then return ("%s (default: %s)"):format(row.help, row.default) end
-  return row.help
-end
+-- The scripts of releases find these functions here.
+M.integer, M.duration, M.seconds, M.one_of = values.integer, values.duration, values.seconds, values.one_of
+M.describe = arguments.describe
 
 return M

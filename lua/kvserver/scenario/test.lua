@@ -3,7 +3,6 @@
 local arguments = require "kvserver.base.arguments"
 local files = require "kvserver.base.files"
 local json = require "kvserver.json"
-local node_options = require "kvserver.node.options"
 local program = require "kvserver.program"
 local report = require "kvserver.scenario.run.report"
 local run = require "kvserver.scenario.test.run"
@@ -12,6 +11,7 @@ local specs = require "kvserver.scenario.test.spec"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
+local values = require "kvserver.base.values"
 
 local M = {}
 
@@ -27,14 +27,14 @@ local PROGRESS_MS <const> = 200
 local EXIT_CODES <const> = { sighup = 129, sigterm = 143 }
 
 M.options = {
-  { flag = "--for", argument = "DURATION", parse = node_options.duration, default = FOR,
+  { flag = "--for", argument = "DURATION", parse = values.duration, default = FOR,
     help = "Stop after this time, even if faults are left" },
   { flag = "--fault", argument = "SPEC", parse = specs.parse, repeatable = true,
     help = "Run the command only once, with this fault: KIND:COUNT[:METHOD[:PATH]], or none" },
-  { flag = "--timeout", argument = "DURATION", parse = node_options.duration,
+  { flag = "--timeout", argument = "DURATION", parse = values.duration,
     help = "Fail a run that takes longer (default: 60s; with a fault from the search, 15s plus five times the first "
       .. "run)" },
-  { flag = "--jobs", argument = "N", parse = node_options.integer(1, JOBS_MAX),
+  { flag = "--jobs", argument = "N", parse = values.integer(1, JOBS_MAX),
     help = "Number of runs at the same time (default: two per processor, and at least 4)" },
   { flag = "--report", argument = "DIR", completes = "directory",
     help = "Write the report of the failed run to DIR; if none fails, that of the run without faults" },

@@ -9,6 +9,7 @@ local released = require "kvserver.base.released"
 local script_file = require "kvserver.base.script_file"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
+local values = require "kvserver.base.values"
 local version = require "kvserver.version"
 
 local M = {}
@@ -132,7 +133,7 @@ local function merge_file(given)
   local file <const>, problem = config_file.load(given.config, given)
   if not file then usage_error(problem) end
   local unused <const> = {}
-  for _, key in ipairs(config.sorted_keys(file)) do
+  for _, key in ipairs(values.sorted_keys(file)) do
     if options.by_key[key] and not options.is_used(mode_of(given), key) then unused[#unused + 1] = key end
   end
   if unused[1] then
@@ -187,7 +188,7 @@ function M.main(name, ...)
   local complete, problem = config.complete(merge_file(given))
   if not complete then usage_error(problem) end
   if given.print_config then return io.stdout:write(config_file.text(complete)) end
-  if given.restore then return require("kvserver.tools.backup").restore(complete, given.restore) end
+  if given.restore then return require("kvserver.tools.restore").restore(complete, given.restore) end
   log.configure(complete.log_level, complete.log_format)
   if complete.script_memory_bytes > 0 then
     if complete.script_memory_bytes < SCRIPT_MEMORY_BYTES_MIN then
@@ -198,12 +199,12 @@ function M.main(name, ...)
   end
   if complete.seed then math.randomseed(complete.seed) end
   if script_index then
-    arguments.process_seed = given.seed
+    arguments.process_seed, arguments.process_rows = given.seed, options.rows
     return run_script(name, list, script_index, given.script)
   end
   local _, bad_token <const> = require("kvserver.client").default_token()
   if complete.join and bad_token then usage_error(bad_token) end
-  require("kvserver.tools.backup").refuse_format_1(complete)
+  require("kvserver.tools.restore").refuse_format_1(complete)
   local reachable <const>, why = config.check_reachable(complete)
   if not reachable then
     if not (complete.data and uv.fs_lstat(complete.data .. "/FORMAT")) then usage_error(why) end

@@ -4,6 +4,7 @@
 --
 --     local report = assert(require("kvserver.tools.inspect").look("kvdata"))
 --     print(report.log.verdict, #report.problems)
+local backup = require "kvserver.node.backup"
 local datadir = require "kvserver.datadir"
 local json = require "kvserver.json"
 local task = require "kvserver.task"
@@ -478,13 +479,21 @@ local function json_text(report, records)
   return ('%s,"records":[%s]}\n'):format(json.encode(report):sub(1, -2), table.concat(records, ","))
 end
 
+local function inspect_backup(given)
+  local report <const>, message = backup.look(given.inspect)
+  if not report then
+    io.stderr:write("kvserver: ", message, "\n")
+    os.exit(EXIT_REFUSED, true)
+  end
+  io.stdout:write(given.json and json.encode(report) .. "\n" or backup.text(report))
+  if not report.ok then os.exit(EXIT_REFUSED, true) end
+end
+
 --- Prints the report. Ends the program with an error code if there is a problem.
 -- @tparam table given the options: `inspect` (a data directory or a backup), `json`, `records`
 function M.run(given)
   local about <const> = uv.fs_stat(given.inspect)
-  if given.inspect == "-" or about and about.type ~= "directory" then
-    return require("kvserver.tools.backup").inspect(given)
-  end
+  if given.inspect == "-" or about and about.type ~= "directory" then return inspect_backup(given) end
   -- Converts each record to text during the scan, because keeping the records as tables needs far more memory.
   local show <const> = given.json and function(record) return json.encode(record) end or record_text
   local report <const>, records = M.look(given.inspect, { records = given.records, show = show })

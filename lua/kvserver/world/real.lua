@@ -9,7 +9,6 @@
 --   * send_fault(id, name, ...): sends a fault command
 --   * state, raft_log, transfer and close
 local cluster = require "kvserver.cluster"
-local config = require "kvserver.node.config"
 local failure = require "kvserver.world.failure"
 local faults = require "kvserver.world.faults"
 local files = require "kvserver.base.files"
@@ -22,6 +21,7 @@ local socket = require "kvserver.world.socket"
 local task = require "kvserver.task"
 local tasks = require "kvserver.world.tasks"
 local uv = require "luv"
+local values = require "kvserver.base.values"
 local worlds = require "kvserver.world"
 
 local M = {}
@@ -57,7 +57,7 @@ local function check_config(given)
     if not row or row.flag_only or GIVEN_BY_WORLD[key] then
       error(("config.%s: a scenario cannot set this option"):format(tostring(key)), 0)
     end
-    local parsed, why = config.check(row, value, "config." .. key)
+    local parsed, why = values.check(row, value, "config." .. key)
     if parsed == nil then error(why, 0) end
     checked[key] = parsed
   end

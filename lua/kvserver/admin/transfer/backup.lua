@@ -5,7 +5,7 @@
 --
 -- The names in a directory contain the id of the cluster. So a cluster that was wiped and created again cannot replace
 -- the good backups of its predecessor with empty ones, and several clusters can share a directory.
-local backups = require "kvserver.tools.backup"
+local backups = require "kvserver.node.backup"
 local files = require "kvserver.base.files"
 local json = require "kvserver.json"
 local link = require "kvserver.admin.transfer.link"
@@ -71,7 +71,7 @@ function M.run(node, path, options)
   if path == "" then error("path: expected a file or a directory, got an empty string", 0) end
   local keep <const> = options and options.keep
   local directory <const> = directory_of(path, keep)
-  local file <close> = spool.destination(directory and directory .. "kvserver.tools.backup" or path)
+  local file <close> = spool.destination(directory and directory .. "kvserver.backup" or path)
   local response <const> = link.download(node, "/backup?read=readindex", file)
   if response.status ~= 200 then error(link.error_text(response), 0) end
   local report <const>, why = backups.look(file.path)

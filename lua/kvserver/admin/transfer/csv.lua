@@ -6,9 +6,9 @@
 --
 -- The header names the columns, in any order and letter case, and shows the separator. An apostrophe keeps a formula
 -- text; an import removes it. Values that are not text are in a third column, value_base64.
-local config = require "kvserver.node.config"
 local json_formats = require "kvserver.admin.transfer.json_formats"
 local types = require "kvserver.types"
+local values = require "kvserver.base.values"
 
 local M = {}
 
@@ -84,7 +84,7 @@ local function split(text, ending, layout, next_line)
       stop = find(text, "[^ ]", at)
       if stop and text:sub(stop, stop) ~= separator then
         return nil, ("expected %s after a quoted cell; write a quote in a cell as two quotes"):format(
-          config.quote(separator))
+          values.quote(separator))
       end
       quoted = quoted or {}
       quoted[#cells + 1] = true
@@ -134,15 +134,15 @@ local function read_header(input, next_line)
       for _, title in ipairs(titles) do input:note(title[1], "skipped above the header: " .. title[2]) end
       for i, cell in ipairs(layout.cells) do
         local name <const> = NAMES[trim(cell):lower()]
-        if cell:lower():find "^ttl" and not name then input:fail(line, "%s: expected ttl_ms", config.quote(cell)) end
+        if cell:lower():find "^ttl" and not name then input:fail(line, "%s: expected ttl_ms", values.quote(cell)) end
         if cell ~= "" and (not name or name == "name" and i ~= layout.key) then
-          input:note(line, ("the column %s is ignored"):format(config.quote(cell)))
+          input:note(line, ("the column %s is ignored"):format(values.quote(cell)))
         end
       end
       return layout, text
     end
     if find(text, '[^%s,;|"]') and not find(text, "^%s*#") and not find(text, '^"?sep=') then
-      titles[#titles + 1] = { line, config.quote(text) }
+      titles[#titles + 1] = { line, values.quote(text) }
     end
     if #titles > TITLE_LINES_MAX then break end
   end
@@ -153,22 +153,22 @@ local function emit_row(input, line, layout, cells, quoted, emit)
   for i = layout.key + 1, #cells do
     if cells[i] ~= "" and (layout.cells[i] or "") == "" then
       input:fail(line, "the header has no column for cell %d; put a value with %s in double quotes", i,
-        config.quote(layout.separator))
+        values.quote(layout.separator))
     end
   end
   local key <const>, value, encoded <const> = cells[layout.key], cells[layout.value], cells[layout.value_base64]
   if not key or not value and not encoded then
-    input:fail(line, "expected %d cells with %s between them, got %d", #layout.cells, config.quote(layout.separator),
+    input:fail(line, "expected %d cells with %s between them, got %d", #layout.cells, values.quote(layout.separator),
       #cells)
   end
   if not (quoted and quoted[layout.key]) and (byte(key) == SPACE or byte(key, -1) == SPACE or byte(key) == TAB) then
-    input:fail(line, "the key %s has spaces around it; remove them, or put the key in double quotes", config.quote(key))
+    input:fail(line, "the key %s has spaces around it; remove them, or put the key in double quotes", values.quote(key))
   end
   input:check_utf8(line, key)
   if encoded and encoded ~= "" then
     if value and value ~= "" then input:fail(line, "value and value_base64 are mutually exclusive") end
     value = types.base64_decode(from_text(encoded))
-      or input:fail(line, "value_base64: expected base64, got %s", config.quote(encoded))
+      or input:fail(line, "value_base64: expected base64, got %s", values.quote(encoded))
   else
     value = from_text(value or "")
     input:check_utf8(line, value)

@@ -7,8 +7,8 @@
 --
 -- An export uses the quotes of the shell, so a shell that reads it runs nothing that a value contains. An import never
 -- expands variables or commands.
-local config = require "kvserver.node.config"
 local types = require "kvserver.types"
+local values = require "kvserver.base.values"
 
 local M = {}
 
@@ -55,7 +55,7 @@ local function read_quoted(input, line, text, at, next_line)
       elseif find(text, "^%s*$", at) or find(text, "^%s*#", at) then
         return table.concat(parts)
       else
-        input:fail(line, "expected nothing after the closing quote, got %s", config.quote(text:sub(at)))
+        input:fail(line, "expected nothing after the closing quote, got %s", values.quote(text:sub(at)))
       end
     elseif not stop then
       parts[#parts + 1], bytes = text:sub(at) .. "\n", bytes + #text + 1
@@ -94,7 +94,7 @@ function M.read(input, emit)
       end
       emit(line, name, value)
     elseif find(text, "^%s*[^%s#]") then
-      input:fail(line, "expected NAME=VALUE or a comment with #, got %s", config.quote(text))
+      input:fail(line, "expected NAME=VALUE or a comment with #, got %s", values.quote(text))
     end
   end
 end
@@ -117,7 +117,7 @@ local NEED_QUOTES <const>, NEED_ESCAPES <const> = bytes_of "[^%w_./:,=@+-]", byt
 
 function M.entry(key, value)
   if has_any(key, NOT_IN_NAMES) then
-    error(("%s: the format env has no way to write this key; use the format jsonl"):format(config.quote(key)), 0)
+    error(("%s: the format env has no way to write this key; use the format jsonl"):format(values.quote(key)), 0)
   elseif not has_any(value, NEED_QUOTES) then
     return key .. "=" .. value .. "\n"
   elseif types.utf8_valid(value) and not has_any(value, NEED_ESCAPES) then

@@ -9,7 +9,6 @@
 -- 2. It sends these items in batches. Other clients can see the batches one by one. Each key occurs only once, so the
 --    order of the batches does not matter, and an interrupted import can be repeated.
 local arguments = require "kvserver.base.arguments"
-local config = require "kvserver.node.config"
 local formats = require "kvserver.admin.transfer.formats"
 local json = require "kvserver.json"
 local json_formats = require "kvserver.admin.transfer.json_formats"
@@ -20,6 +19,7 @@ local spool = require "kvserver.admin.transfer.spool"
 local task = require "kvserver.task"
 local types = require "kvserver.types"
 local uv = require "luv"
+local values = require "kvserver.base.values"
 
 local M = {}
 
@@ -58,16 +58,16 @@ local function collector(plan, input, prefix, writable)
     if key == "" then input:fail(line, "the key is empty") end
     key = prefix .. key
     if key:find("\0", 1, true) or not types.utf8_valid(key) or #key > KEY_BYTES_MAX then
-      input:fail(line, "%s: expected a key of up to %d bytes in UTF-8, without NUL", config.quote(key), KEY_BYTES_MAX)
+      input:fail(line, "%s: expected a key of up to %d bytes in UTF-8, without NUL", values.quote(key), KEY_BYTES_MAX)
     elseif writable and not has_any_prefix(key, writable) then
-      input:fail(line, "forbidden: the token may not write the key %s", config.quote(key))
+      input:fail(line, "forbidden: the token may not write the key %s", values.quote(key))
     end
     local item
     if ttl_ms then
       local ms <const> = ttl_ms:find "^%d+$" and tonumber(ttl_ms) or 0
       if ms < TTL_MS_MIN or ms > TTL_MS_MAX then
         input:fail(line, "ttl_ms: expected an integer from %d to %d, got %s", TTL_MS_MIN, TTL_MS_MAX,
-          config.quote(ttl_ms))
+          values.quote(ttl_ms))
       end
       if flags then input:fail(line, "a key cannot have both flags and ttl_ms") end
       item = ('{%s,"ttl_ms":%d},\n'):format(json_formats.key_and_value(key, value), ms)
@@ -119,7 +119,7 @@ local function check_duplicates(plan, input, line)
       end
       each_fingerprint(plan.fingerprints, function(other, _, first)
         if other ~= key then return end
-        input:fail(second, "the key %s already has another value in line %d; remove one of them", config.quote(key),
+        input:fail(second, "the key %s already has another value in line %d; remove one of them", values.quote(key),
           first)
       end)
     end)
@@ -137,7 +137,7 @@ local function check_limits(plan, input, to)
     local padding <const> = name == "item" and body and entry.bytes + #'{"entries":[]}' - #body or 0
     local response <const> = body and to:send("POST", "/kv/mput", { body = body .. (" "):rep(padding) })
     if response and response.status == TOO_LARGE then
-      input:fail(entry.line, "%s: %s", config.quote(entry.key), link.error_text(response):gsub("entries%[0%]%.", ""))
+      input:fail(entry.line, "%s: %s", values.quote(entry.key), link.error_text(response):gsub("entries%[0%]%.", ""))
     end
   end
 end

@@ -6,11 +6,11 @@
 --     etcd     {"header":{},"kvs":[{"key":"YQ==","value":"MQ=="}]}    etcdctl get -w json
 --
 -- kvserver.admin.transfer.import describes `read`, and kvserver.admin.transfer.export describes the writers.
-local config = require "kvserver.node.config"
 local json = require "kvserver.json"
 local json_stream = require "kvserver.admin.transfer.json_stream"
 local mistake = require "kvserver.base.mistake"
 local types = require "kvserver.types"
+local values = require "kvserver.base.values"
 
 local M = { jsonl = {}, json = {}, consul = {}, etcd = {} }
 
@@ -30,7 +30,7 @@ local HISTORY <const> = {
 }
 
 local function kind_of(value)
-  return value == null and "null" or type(value) ~= "table" and config.quote(value) or value[0] and "a list"
+  return value == null and "null" or type(value) ~= "table" and values.quote(value) or value[0] and "a list"
     or "an object"
 end
 
@@ -52,7 +52,7 @@ local function tidy(input, line, record)
     elseif lower == "ttl" or lower == "tll" or lower == "ttlms" then
       input:fail(line, "%s", mistake.unknown("field", lower, USED))
     elseif not HISTORY[lower] then
-      input:note(line, ("the field %s is ignored%s"):format(config.quote(name), mistake.suggestion(lower, USED)))
+      input:note(line, ("the field %s is ignored%s"):format(values.quote(name), mistake.suggestion(lower, USED)))
     end
   end
   return clean
@@ -70,7 +70,7 @@ local function read_record(input, stream)
 end
 
 local function decode(input, line, name, text)
-  return base64_decode(text) or input:fail(line, "%s: expected base64, got %s", name, config.quote(text))
+  return base64_decode(text) or input:fail(line, "%s: expected base64, got %s", name, values.quote(text))
 end
 
 --- Checks the flags of a key in an imported file.
@@ -81,7 +81,7 @@ end
 function M.flags(input, line, flags)
   if not flags or flags == "0" then return nil end
   if not flags:find "^[1-9]%d*$" or #flags > #FLAGS_MAX or #flags == #FLAGS_MAX and flags > FLAGS_MAX then
-    input:fail(line, "flags: expected an integer from 0 to %s, got %s", FLAGS_MAX, config.quote(flags))
+    input:fail(line, "flags: expected an integer from 0 to %s, got %s", FLAGS_MAX, values.quote(flags))
   end
   return flags
 end
@@ -97,7 +97,7 @@ local function emit_record(input, stream, emit, is_encoded)
   elseif is_encoded then
     value = decode(input, line, "value", value or "")
   elseif not value then
-    input:fail(line, "%s: expected the field value or value_base64", config.quote(record.key))
+    input:fail(line, "%s: expected the field value or value_base64", values.quote(record.key))
   end
   emit(line, record.key, value, M.flags(input, line, record.flags), record.ttl_ms)
 end
@@ -133,7 +133,7 @@ function M.json.read(input, emit)
     local value <const> = stream:value()
     if type(value) ~= "string" then
       input:fail(line, "%s: expected a string, a number or a boolean, got %s; write the value as a string",
-        config.quote(key), kind_of(value))
+        values.quote(key), kind_of(value))
     end
     emit(line, key, value)
   end
@@ -156,7 +156,7 @@ function M.etcd.read(input, emit)
       if name == "kvs" and stream:peek() == json_stream.ARRAY then
         read_etcd_keys(input, stream, emit)
       elseif name ~= "header" and name ~= "count" and name ~= "more" then
-        input:fail(line, "%s: expected header, kvs, more or count, as etcdctl get -w json writes", config.quote(name))
+        input:fail(line, "%s: expected header, kvs, more or count, as etcdctl get -w json writes", values.quote(name))
       elseif stream:value() == "true" and name == "more" then
         input:fail(line, "the export lacks keys, because etcd has cut it; run etcdctl get without --limit")
       end

@@ -2,13 +2,13 @@
 local arguments = require "kvserver.base.arguments"
 local campaign = require "kvserver.scenario.run.campaign"
 local candidate = require "kvserver.scenario.run.shrink.candidate"
-local options_table = require "kvserver.node.options"
 local prompt = require "kvserver.scenario.run.prompt"
 local report = require "kvserver.scenario.run.report"
 local execution = require "kvserver.scenario.run.execution"
 local shrink = require "kvserver.scenario.run.shrink"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
+local values = require "kvserver.base.values"
 local verdict = require "kvserver.scenario.run.verdict"
 local worlds = require "kvserver.world"
 
@@ -26,7 +26,7 @@ function M.range(text)
   return { first = first, last = last }
 end
 
-local number <const> = options_table.integer(0, math.maxinteger)
+local number <const> = values.integer(0, math.maxinteger)
 
 M.options = {
   { flag = "--world", argument = "W", choices = worlds.names, default = worlds.names[1],
@@ -38,14 +38,14 @@ M.options = {
     help = "Run each scenario with these seeds, until a seed fails; only in sim" },
   { flag = "--shrink",
     help = "Reduce the failure of --seed to few faults, and write a scenario with them, shrunk.lua; only in sim" },
-  { flag = "--jobs", argument = "N", parse = options_table.integer(1, JOBS_MAX),
+  { flag = "--jobs", argument = "N", parse = values.integer(1, JOBS_MAX),
     help = "Number of parallel runs of --seeds or --shrink (default: one per processor)" },
   { flag = "--only", argument = "PATTERN", help = "Run only the scenarios whose name matches this Lua pattern" },
-  { flag = "--until", argument = "EVENT", parse = options_table.integer(1, math.maxinteger),
+  { flag = "--until", argument = "EVENT", parse = values.integer(1, math.maxinteger),
     help = "Stop before the event with this number, and open a Lua prompt; only in sim" },
-  { flag = "--for", argument = "DURATION", parse = options_table.duration,
+  { flag = "--for", argument = "DURATION", parse = values.duration,
     help = "Duration, such as 5m, for scenarios that call kv.duration" },
-  { flag = "--slack", argument = "DURATION", parse = options_table.duration,
+  { flag = "--slack", argument = "DURATION", parse = values.duration,
     help = "Add this time to each `within` of a wait for the cluster, and to each `max_gap`; for a busy machine" },
   { flag = "--report", argument = "DIR", completes = "directory",
     help = "Write a report with history, events and logs to DIR" },

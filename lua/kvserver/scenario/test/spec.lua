@@ -1,9 +1,9 @@
 --- The value of `kvserver --test --fault`: KIND[=OPTION]:COUNT[:METHOD[:PATH]], such as lose_response:2:PUT:/kv/count.
 -- The parts are those of c:fault. OPTION is the one option that the kind takes.
-local config = require "kvserver.node.config"
 local kinds = require "kvserver.scenario.program.fault_kinds"
 local mistake = require "kvserver.base.mistake"
 local types = require "kvserver.types"
+local values = require "kvserver.base.values"
 
 local M = {}
 
@@ -31,7 +31,7 @@ local OPTIONS <const> = {
 function M.parse(text)
   if text == M.NONE then return {} end
   local name <const>, option <const>, rest <const> = text:match "^([^=:]*)=?([^:]*)(.*)$"
-  local kind <const>, names <const> = kinds[name], config.sorted_keys(kinds)
+  local kind <const>, names <const> = kinds[name], values.sorted_keys(kinds)
   if not kind then
     return nil, ("a kind from %s%s"):format(table.concat(names, ", "), mistake.suggestion(name, names))
   end

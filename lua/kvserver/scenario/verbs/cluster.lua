@@ -1,11 +1,11 @@
 --- The cluster of a scenario: its nodes, its network, and functions that wait for a state of the cluster.
-local config = require "kvserver.node.config"
 local failure = require "kvserver.world.failure"
 local history = require "kvserver.scenario.history"
 local mistake = require "kvserver.base.mistake"
 local net = require "kvserver.scenario.verbs.net"
 local node = require "kvserver.scenario.verbs.node"
 local texts = require "kvserver.base.texts"
+local values = require "kvserver.base.values"
 local worlds = require "kvserver.world"
 
 local M = {}
@@ -182,7 +182,7 @@ function Cluster:others(...)
   local left_out, rest = {}, {}
   for _, member in ipairs { ... } do
     local id <const> = type(member) == "table" and member.id or member
-    if not self.by_id[id] then mistake.raise("c:others: expected nodes or their ids, got " .. config.quote(member)) end
+    if not self.by_id[id] then mistake.raise("c:others: expected nodes or their ids, got " .. values.quote(member)) end
     left_out[id] = true
   end
   for _, member in ipairs(self.list) do

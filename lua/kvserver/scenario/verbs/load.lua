@@ -1,11 +1,11 @@
 --- The load of a scenario: clients that read and write a few keys until the scenario stops them.
 local client = require "kvserver.scenario.verbs.client"
-local config = require "kvserver.node.config"
 local mistake = require "kvserver.base.mistake"
 local plans = require "kvserver.scenario.verbs.plan"
 local signature = require "kvserver.base.signature"
 local sim = require "kvserver.sim"
 local texts = require "kvserver.base.texts"
+local values = require "kvserver.base.values"
 local verbs = require "kvserver.scenario.verbs.signatures"
 
 local M = {}
@@ -45,7 +45,7 @@ local function read_mix(mix)
   for _, kind in ipairs(KINDS) do
     if type(mix[kind]) == "number" then add(kind, mix[kind]) end
   end
-  for _, name in ipairs(config.sorted_keys(mix)) do
+  for _, name in ipairs(values.sorted_keys(mix)) do
     local own <const> = mix[name]
     if type(own) == "table" and own.run then
       add(name, own.weight or 1, own.run)

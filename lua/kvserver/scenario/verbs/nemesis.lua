@@ -8,11 +8,11 @@
 -- The function causes the fault, and returns:
 --   * a function that ends the fault; or nil if the fault is not possible at the moment, or ends by itself
 --   * the affected node, if the fault makes a node unavailable
-local config = require "kvserver.node.config"
 local plans = require "kvserver.scenario.verbs.plan"
 local signature = require "kvserver.base.signature"
 local sim = require "kvserver.sim"
 local texts = require "kvserver.base.texts"
+local values = require "kvserver.base.values"
 local verbs = require "kvserver.scenario.verbs.signatures"
 
 local M = {}
@@ -476,7 +476,7 @@ end
 
 --- Returns the sorted names of all faults that a plan can have.
 function M.names()
-  return config.sorted_keys(faults)
+  return values.sorted_keys(faults)
 end
 
 -- Returns a function that draws the next fault of one kind. These faults do not overlap.

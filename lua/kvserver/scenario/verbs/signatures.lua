@@ -2,11 +2,11 @@
 -- verbs explain the parameters.
 local bindings = require "kvserver.base.bindings"
 local client = require "kvserver.client.signatures"
-local config = require "kvserver.node.config"
 local fault_kinds = require "kvserver.scenario.program.fault_kinds"
 local locks = require "kvserver.lock"
 local node_options = require "kvserver.node.options"
 local signature = require "kvserver.base.signature"
+local values = require "kvserver.base.values"
 local watches = require "kvserver.watch"
 local worlds = require "kvserver.world"
 
@@ -103,7 +103,7 @@ M.cluster = {
     token = "string", may_fail = "boolean",
   } }) },
   fault = { required("spec", { needs = { "kind" }, fields = {
-    kind = { choices = config.sorted_keys(fault_kinds) }, method = "string", path = "string", count = POSITIVE,
+    kind = { choices = values.sorted_keys(fault_kinds) }, method = "string", path = "string", count = POSITIVE,
     times = "number", client = "table", after = "count", lasts = "duration", node = "node",
   } }) },
 }

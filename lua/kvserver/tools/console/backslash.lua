@@ -1,7 +1,7 @@
 --- The commands of the console itself, such as \o and \watch: lines that begin with a backslash or a question mark.
 local mistake = require "kvserver.base.mistake"
 local options = require "kvserver.tools.console.options"
-local parse_seconds = require("kvserver.node.options").seconds
+local parse_seconds = require("kvserver.base.values").seconds
 local sessions = require "kvserver.tools.console.session"
 local statement = require "kvserver.base.statement"
 local task = require "kvserver.task"

@@ -1,13 +1,13 @@
 --- Completes the typed text when the user presses Tab, and shows the arguments of a command as a grey hint. This
 -- module never evaluates the text or calls metamethods.
 local backslash = require "kvserver.tools.console.backslash"
-local config = require "kvserver.node.config"
 local editline = require "kvserver.editline"
 local files = require "kvserver.base.files"
 local node_options = require "kvserver.node.options"
 local options = require "kvserver.tools.console.options"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
+local values = require "kvserver.base.values"
 local variables = require "kvserver.environment"
 
 local M = {}
@@ -66,7 +66,7 @@ function words_of.node(session)
 end
 
 function words_of.option()
-  return config.sorted_keys(node_options.by_key)
+  return values.sorted_keys(node_options.by_key)
 end
 
 local function arguments(text, session)

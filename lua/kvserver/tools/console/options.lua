@@ -3,7 +3,7 @@
 --     local given <const>, why = options.read({ "n1.data", "-e", "status()" })
 --     --> { target = "n1.data", programs = { { flag = "-e", text = "status()" } }, words = {} }
 local arguments = require "kvserver.base.arguments"
-local options = require "kvserver.node.options"
+local values = require "kvserver.base.values"
 
 local M = {}
 
@@ -23,7 +23,7 @@ M.rows = {
   { flag = "-X", key = "no_startup", help = "Do not run the start-up file ~/.kvserverrc.lua" },
   { flag = "--rw", key = "rw", help = "Allow commands that write data or change the node's behaviour" },
   { flag = "--yes", key = "yes", help = "Answer yes to the questions of \\rw and of admin scripts" },
-  { flag = "--timeout", key = "timeout_s", argument = "SECONDS", parse = options.seconds,
+  { flag = "--timeout", key = "timeout_s", argument = "SECONDS", parse = values.seconds,
     environment = "KVSERVER_TIMEOUT",
     help = "Cancel a statement after this time (default: never)" },
   { flag = "--ca", key = "ca", argument = "FILE", environment = "KVSERVER_CA",

@@ -8,7 +8,6 @@
 -- output, everything else to standard error.
 local arguments = require "kvserver.base.arguments"
 local commands = require "kvserver.tools.console.commands"
-local config = require "kvserver.node.config"
 local console_node = require "kvserver.tools.console.node"
 local json = require "kvserver.json"
 local loop = require "kvserver.loop"
@@ -16,6 +15,7 @@ local mistake = require "kvserver.base.mistake"
 local render = require "kvserver.tools.console.render"
 local script_file = require "kvserver.base.script_file"
 local signature = require "kvserver.base.signature"
+local sorted_keys = require("kvserver.base.values").sorted_keys
 local statement = require "kvserver.base.statement"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
@@ -121,7 +121,7 @@ local function perform(self, chunk, ...)
     if values.n > 0 and values[1] ~= nil then self.environment._ = values[1] end
     show_all(self, values)
   end
-  for _, name in ipairs(config.sorted_keys(self.cuts)) do self:complain { message = self.cuts[name].note } end
+  for _, name in ipairs(sorted_keys(self.cuts)) do self:complain { message = self.cuts[name].note } end
   if self.timing then
     M.write(io.stderr, ("(%.1f ms, %.1f ms of it waiting for nodes)\n"):format(took_ms, self.waited_ms))
   end

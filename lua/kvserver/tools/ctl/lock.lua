@@ -27,6 +27,7 @@ local program = require "kvserver.program"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
+local values = require "kvserver.base.values"
 
 local M = {}
 
@@ -48,10 +49,10 @@ end
 M.FLAGS = {
   { flag = "--ttl", key = "ttl", argument = "DURATION", parse = ttl,
     help = "If this machine fails, another machine can get the lock after this time (default: 10s)" },
-  { flag = "--wait", key = "wait", argument = "DURATION", parse = options.duration,
+  { flag = "--wait", key = "wait", argument = "DURATION", parse = values.duration,
     help = "Give up if the lock is not free after this time (default: wait until it is free). If no node responds at "
       .. "the start, give up after about 5s, or after this time if it is longer" },
-  { flag = "--kill-after", key = "kill_after", argument = "DURATION", parse = options.duration,
+  { flag = "--kill-after", key = "kill_after", argument = "DURATION", parse = values.duration,
     help = "Time between SIGTERM and SIGKILL (default: 5s). SIGKILL comes earlier if the lease can end: if renewals "
       .. "fail, the command gets at most a third of the TTL" },
 }

@@ -18,14 +18,13 @@
 --     connects_itself  true: the verb has its own rules for a cluster that does not respond
 --     brief            without -o, the verb prints only this field of the result; "": nothing
 --     run              function(shell, call) -> nil, or an exit code; raises errors as strings (see kvserver.tools.ctl)
-local config = require "kvserver.node.config"
 local endpoint = require "kvserver.base.endpoint"
 local keys = require "kvserver.tools.ctl.keys"
 local lock = require "kvserver.tools.ctl.lock"
 local mistake = require "kvserver.base.mistake"
-local options = require "kvserver.node.options"
 local remote = require "kvserver.tools.console.remote"
 local signature = require "kvserver.base.signature"
+local values = require "kvserver.base.values"
 
 local M = {}
 
@@ -57,7 +56,7 @@ M.COMMON = {
   { flag = "-o", key = "format", argument = "FORMAT", choices = FORMATS,
     help = "Print the whole result in this format: table, json or csv" },
   { flag = "--output", key = "format", argument = "FORMAT", choices = FORMATS, hidden = true, help = "The same as -o" },
-  { flag = "--timeout", key = "timeout_s", argument = "DURATION", parse = options.seconds,
+  { flag = "--timeout", key = "timeout_s", argument = "DURATION", parse = values.seconds,
     help = "Stop retrying a request after this time (default: 10s)" },
   { flag = "--version", help = "Print the version and exit" },
   { flag = "--help", help = "Print this text and exit" },
@@ -150,7 +149,7 @@ local function derive(row, own)
       table.insert(verb.parameters, (fields and optional or parameter.is_optional and optional or required)(
         parameter.name, fields and "string" or kind))
     end
-    for _, name in ipairs(config.sorted_keys(fields or {})) do
+    for _, name in ipairs(values.sorted_keys(fields or {})) do
       local help <const> = (own.options or {})[name]
       if help ~= false then
         table.insert(verb.flags, flag_of(name, fields[name], help or FLAG_HELP[name] or "See the description above"))
@@ -175,7 +174,7 @@ local function check_grants(call)
   for _, grant in ipairs(call.given.grants or {}) do
     local prefix <const>, rights = grant.text:match "^(.*)=(.*)$"
     call.options.grants = call.options.grants or {}
-    if call.options.grants[prefix] then return ("--grant: the prefix %s occurs twice"):format(config.quote(prefix)) end
+    if call.options.grants[prefix] then return ("--grant: the prefix %s occurs twice"):format(values.quote(prefix)) end
     call.options.grants[prefix] = rights
   end
 end
@@ -366,7 +365,7 @@ end
 -- @tparam string name
 -- @treturn string
 function M.unknown(name)
-  local names <const> = config.sorted_keys(M.groups)
+  local names <const> = values.sorted_keys(M.groups)
   for _, verb in ipairs(M.list) do names[#names + 1] = verb.name end
   return mistake.unknown("command", name, names)
 end
@@ -388,12 +387,12 @@ function M.complete(call)
     for i = #words, own + 1, -1 do words[i] = nil end
   end
   if #words > #verb.parameters then
-    return ("%s: unexpected word; expected %s"):format(config.quote(words[#verb.parameters + 1]), M.usage(verb))
+    return ("%s: unexpected word; expected %s"):format(values.quote(words[#verb.parameters + 1]), M.usage(verb))
   end
   for i, parameter in ipairs(verb.parameters) do
     if not words[i] and not parameter.is_optional then return "expected " .. verb.words end
     if words[i] then
-      local value <const>, why = config.check({ parse = parser_of(parameter.kind) }, words[i], parameter.name:upper())
+      local value <const>, why = values.check({ parse = parser_of(parameter.kind) }, words[i], parameter.name:upper())
       if value == nil then return why end
       call.values[i] = value
     end

@@ -1,17 +1,12 @@
---- Implements the commands for backups. A backup has the format of a snapshot.
--- * `kvserver --inspect FILE` checks a backup.
--- * `kvserver --restore FILE|DIR --data NEW` creates the data directory of a new cluster, from a backup or from the
---   data directory of another node. It also converts a directory of format 1.
---
---     local report = assert(require("kvserver.tools.backup").look("kv.backup"))
---     print(report.ok, report.index, report.keys)
+--- Implements `kvserver --restore FILE|DIR --data NEW`, which creates the data directory of a new cluster, from a
+-- backup or from the data directory of another node. It also converts a directory of format 1.
 local config = require "kvserver.node.config"
 local datadir = require "kvserver.datadir"
-local json = require "kvserver.json"
 local log = require "kvserver.log"
 local options = require "kvserver.node.options"
 local shell_word = require("kvserver.base.texts").shell_word
 local uv = require "luv"
+local values = require "kvserver.base.values"
 
 local M = {}
 
@@ -26,51 +21,6 @@ local REFUSED <const> = { invalid = true, corrupt = true, unsupported = true, no
 local function fail(message, code)
   log.say("kvserver: " .. message)
   os.exit(code, true)
-end
-
---- Checks a backup, which can be compressed with gzip.
--- @tparam string path a file or a pipe; "-" is standard input
--- @treturn ?table the report, as --json prints it; nil if the file cannot be read
--- @treturn ?string the error message
-function M.look(path)
-  local found, _, message = datadir.check_backup(path)
-  if not found then return nil, ("%s: %s"):format(path, message) end
-  local about <const> = path ~= "-" and uv.fs_stat(path)
-  if about and about.type == "file" then path = uv.fs_realpath(path) or path end
-  local members
-  if found.members then members = json.array(found.members) end
-  return {
-    backup = path, ok = not found.what, reason = found.what, bytes = found.bytes, index = found.index,
-    keys = found.keys, clients = found.clients, digest = found.digest, keys_digest = found.keys_digest,
-    cluster = found.cluster, members = members,
-  }
-end
-
-local function report_text(report)
-  local lines = {}
-  local function add(format, ...) lines[#lines + 1] = format:format(...) end
-  if report.ok then
-    add("%s: a complete backup of %d bytes", report.backup, report.bytes)
-    add("index %d, %d keys, %d clients", report.index, report.keys, report.clients)
-    add("digest of the keys %s", report.keys_digest)
-    if #report.members > 0 then add("cluster %s, with these members:", report.cluster) end
-    for _, member in ipairs(report.members) do add("  %s %s, %s", member.id, member.address, member.role) end
-    add("verdict: kvserver --restore can use it")
-  else
-    add("%s: %d bytes", report.backup, report.bytes)
-    add("problem: %s", report.reason)
-    add("verdict: kvserver --restore cannot use it")
-  end
-  return table.concat(lines, "\n") .. "\n"
-end
-
---- Prints the report on a backup. Ends the program with an error code if the backup is damaged or cannot be read.
--- @tparam table given the options: `inspect` (the file), `json`
-function M.inspect(given)
-  local report <const>, message = M.look(given.inspect)
-  if not report then fail(message, EXIT_REFUSED) end
-  io.stdout:write(given.json and json.encode(report) .. "\n" or report_text(report))
-  if not report.ok then os.exit(EXIT_REFUSED, true) end
 end
 
 -- ---- command lines for the user ----
@@ -112,7 +62,7 @@ end
 -- Returns the sorted ids of the other nodes in --peers.
 local function other_peers(complete)
   local ids <const> = {}
-  for _, id in ipairs(config.sorted_keys(complete.peers or {})) do
+  for _, id in ipairs(values.sorted_keys(complete.peers or {})) do
     if id ~= complete.id then ids[#ids + 1] = id end
   end
   return ids
@@ -214,7 +164,7 @@ local function conversion_command(complete, target)
   local flags = node_flags(complete.id, listen, complete.advertise or listen)
   if complete.peers and listen == complete.listen then
     local peers <const> = {}
-    for i, id in ipairs(config.sorted_keys(complete.peers)) do peers[i] = id .. "=" .. complete.peers[id] end
+    for i, id in ipairs(values.sorted_keys(complete.peers)) do peers[i] = id .. "=" .. complete.peers[id] end
     flags = flags .. " --peers " .. shell_word(table.concat(peers, ","))
   end
   local repeated <const> = repeated_flags(others[1] and copy_with(complete, { fixed_leader = false }) or complete)
