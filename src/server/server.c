@@ -6,19 +6,18 @@
 #include "server/server.h"
 
 #include "base/check.h"
-#include "base/hash.h"
 #include "base/log.h"
 #include "base/machine.h"
 #include "base/thresholds.h"
 #include "http/server/server.h"
 #include "httpapi/httpapi.h"
 #include "io/tcp.h"
-#include "io/workers.h"
 #include "raft/node.h"
 #include "raft/transporthttp/transporthttp.h"
 #include "server/forwarder.h"
 #include "server/loopback.h"
 #include "server/metrics.h"
+#include "server/raft_host.h"
 #include "server/storage.h"
 #include "tls/tls.h"
 
@@ -38,11 +37,6 @@ enum {
   SNAPSHOT_LOG_BYTES = 1 << 26,            /* log size that triggers a snapshot, whatever the number of entries */
   LOG_TAIL_DIVISOR = 10,                   /* log kept after a snapshot = snapshot threshold / this divisor */
   CATCH_UP_BYTES = 2 * SNAPSHOT_LOG_BYTES, /* bytes of log that a leader keeps for members that catch up */
-  /* How long a lone node listens for a cluster: the longest delay before a member reconnects, plus a margin, plus the
-   * time between the member's messages. */
-  LISTEN_MS_MIN = 450,
-  LISTEN_MS_MAX = 900,
-  LINK_TIMEOUT_ELECTIONS = 5 /* the timeout of a message to another member, in election timeouts */
 };
 
 struct server {
@@ -55,16 +49,11 @@ struct server {
   struct hook_metrics hooks;
 
   /* server_serve sets the following fields. Until then, `raft` is NULL. */
-  struct io_pool *pool; /* thread pool for the background work of the Raft node */
-  struct tls *tls;      /* NULL: not configured */
+  struct tls *tls; /* NULL: not configured */
   uint64_t tls_checked_ms;
-  struct transporthttp *transport;
-  struct fault_transport *faults; /* NULL: not enabled */
-  struct raft_node *raft;
+  struct raft_host host;
+  struct raft_node *raft; /* the node of `host` */
   struct io_hook raft_hook;
-  struct io_timer *raft_timer;               /* timer that only wakes the loop; its callback does nothing */
-  uint64_t raft_timer_ms;                    /* the deadline of raft_timer; UINT64_MAX: none */
-  char logged_leader[NODE_ID_BYTES_MAX + 1]; /* the leader that was logged last; "": none */
 
   struct distributedkv dkv;
   struct httpapi *api;
@@ -181,50 +170,6 @@ void server_stop(struct server *server, uint32_t grace_ms, void (*stopped)(void 
 
 /* ---- the Raft node's part of a turn ---- */
 
-static bool complete_syncs(struct server *server, uint64_t now_ms) {
-  bool any = false;
-  uint64_t number, last_index;
-  while (storage_take_completed(server->storage, &number, &last_index)) {
-    raft_node_synced(server->raft, number, last_index, now_ms);
-    if (server->probe != NULL) server->probe->stepped(server->probe);
-    any = true;
-  }
-  return any;
-}
-
-static void log_leader(struct server *server) {
-  struct leader_hint hint;
-  struct consensus *node = raft_node_consensus(server->raft);
-  node->ops->leader_hint(node, &hint);
-  if (strcmp(hint.leader_id, server->logged_leader) == 0 || raft_node_members(server->raft)->count < 2) return;
-  uint64_t term = raft_node_core(server->raft)->hard_state.term;
-  if (hint.leader_id[0] == '\0')
-    LOG_WARN("raft", "leader_lost", LOG_STR("was", server->logged_leader), LOG_U64("term", term));
-  else
-    LOG_INFO("raft", "leader_known", LOG_STR("leader", hint.leader_id), LOG_U64("term", term));
-  memcpy(server->logged_leader, hint.leader_id, sizeof server->logged_leader);
-}
-
-static void arm_raft_timer(struct server *server, uint64_t now_ms) {
-  uint64_t deadline_ms = raft_node_deadline_ms(server->raft);
-  if (server->is_transferring && server->transfer_deadline_ms < deadline_ms) deadline_ms = server->transfer_deadline_ms;
-  if (deadline_ms <= now_ms) {
-    io_loop_wake(server->loop);
-    return;
-  }
-  if (deadline_ms == server->raft_timer_ms) return;
-  server->raft_timer_ms = deadline_ms;
-  if (deadline_ms == UINT64_MAX)
-    io_timer_disarm(server->raft_timer);
-  else
-    io_timer_arm(server->raft_timer, deadline_ms - now_ms);
-}
-
-static void on_raft_timer(void *context) {
-  struct server *server = context;
-  server->raft_timer_ms = UINT64_MAX;
-}
-
 /* A node that will lead alone lets requests wait until it does, but for no longer than a request may take. */
 static void end_starting(struct server *server, uint64_t now_ms) {
   if (raft_node_will_lead(server->raft) && now_ms < server->starting_until_ms && server->stopped == NULL) return;
@@ -232,116 +177,29 @@ static void end_starting(struct server *server, uint64_t now_ms) {
   httpapi_set_starting(server->api, false);
 }
 
-/* Runs the Raft node's part of a turn. For an in-memory node, a sync is complete as soon as it is requested, and can
- * commit more entries. So the loop repeats until no sync completes. */
 static void on_raft_turn(struct io_hook *hook) {
   struct server *server = CONTAINER_OF(hook, struct server, raft_hook);
   uint64_t now_ms = io_loop_now_ms(server->loop);
-  struct storage_snapshot_file file;
-  if (storage_take_snapshot_file(server->storage, &file)) raft_node_check_snapshot(server->raft, file.mark, file.bytes);
-  complete_syncs(server, now_ms);
-  do
-    raft_node_turn(server->raft, now_ms);
-  while (complete_syncs(server, now_ms));
-  if (raft_node_is_outdated(server->raft)) storage_reset_starts(server->storage);
+  raft_host_turn(&server->host, now_ms);
   if (server->starting_until_ms != 0) end_starting(server, now_ms);
   if (httpapi_wake_watchers(server->api)) io_loop_wake(server->loop);
-  log_leader(server);
   if (server->is_transferring &&
       (now_ms >= server->transfer_deadline_ms ||
        (!transfer_leadership(server, now_ms) && raft_node_writes_waiting(server->raft) == 0)))
     drain(server);
-  arm_raft_timer(server, now_ms);
-}
-
-static void on_message(void *context, const struct raft_message *message, struct bytes entries, void *token,
-                       uint64_t now_ms) {
-  raft_node_receive(((struct server *)context)->raft, message, entries, token, now_ms);
-}
-
-static void on_peer_down(void *context, uint64_t peer, uint64_t now_ms) {
-  raft_node_peer_down(((struct server *)context)->raft, peer, now_ms);
-}
-
-static void run_work(void *subject) {
-  struct raft_work *work = subject;
-  work->run(work);
-}
-
-static void on_work_done(void *owner, void *subject) {
-  raft_node_work_done(((struct server *)owner)->raft, subject);
-}
-
-static void submit_work(void *context, struct raft_work *work) {
-  struct server *server = context;
-  io_pool_run(server->pool, run_work, on_work_done, server, work);
-}
-
-static uint64_t clock_us(void *context) {
-  (void)context;
-  return machine_clock_us();
-}
-
-/* No cluster can list a port that the system picks, so such a node need not listen for one. */
-static uint32_t listen_ms(const struct config *config) {
-  uint32_t gap_ms =
-      config->election_min_ms / 2 > config->heartbeat_ms ? config->election_min_ms / 2 : config->heartbeat_ms;
-  if (config->self.port == 0) return 0;
-  return gap_ms < LISTEN_MS_MAX - LISTEN_MS_MIN ? LISTEN_MS_MIN + gap_ms : LISTEN_MS_MAX;
+  raft_host_plan_turn(&server->host, now_ms, server->is_transferring ? server->transfer_deadline_ms : UINT64_MAX);
 }
 
 static void create_raft(struct server *server) {
-  const struct config *config = &server->config;
-  const struct datadir_identity identity = storage_identity(server->storage);
-  /* Members with the same --seed must not draw the same timeouts. */
-  struct hash128 seeds = hash128_of(bytes_of(config->id), config->seed);
-  struct transporthttp_options link = {.loop = server->loop,
-                                       .id = config->id,
-                                       .timeout_ms = LINK_TIMEOUT_ELECTIONS * config->election_max_ms,
-                                       .seed = seeds.low,
-                                       .tls = server->tls,
-                                       .tls_required = config->tls_required};
-  server->transport = transporthttp_create(&link);
-  struct raft_transport *transport = transporthttp_base(server->transport);
-  if (server->probe != NULL) {
-    transport = server->probe->transport;
-  } else if (config->enable_faults) {
-    uint64_t seed = hash128_of(bytes_of("faults"), seeds.low).low;
-    server->faults = fault_transport_create(server->loop, transport, seed);
-    transport = fault_transport_base(server->faults);
-  }
-
-  storage_start(server->storage, server->loop);
-  server->pool = io_pool_create(server->loop);
-  struct raft_node_options options = {.self = config->self,
-                                      .number = identity.number,
-                                      .start = identity.start,
-                                      .program = {program_version_parse(config->version), config->command_level},
-                                      .new_cluster = machine_random(),
-                                      .founders = config->peers,
-                                      .founders_count = config->joins ? 0 : config->peers_count,
-                                      .listen_ms = listen_ms(config),
-                                      .is_advertised = strcmp(config->self.host, config->listen_host) != 0 ||
-                                                       config->self.port != config->listen_port,
-                                      .fixed_leader = config->fixed_leader,
-                                      .heartbeat_ms = config->heartbeat_ms,
-                                      .election_min_ms = config->election_min_ms,
-                                      .election_max_ms = config->election_max_ms,
-                                      .inflight_max = server->sizes.inflight_max,
-                                      .message_bytes_max = threshold(THRESHOLD_MESSAGE_BYTES_MAX),
-                                      .seed = seeds.high,
-                                      .snapshots = server->sizes.snapshots,
-                                      .worker = {server, submit_work},
-                                      .clock_us = clock_us};
-  if (server->probe != NULL) options.observer = server->probe->observer;
-  server->raft =
-      raft_node_create(&options, storage_base(server->storage), transport, server->sm, io_loop_now_ms(server->loop));
-  struct transporthttp_events events = {server, on_message, on_peer_down, identity.number,
-                                        raft_node_members(server->raft)};
-  if (server->probe == NULL) transporthttp_start(server->transport, &events);
-
-  server->raft_timer_ms = UINT64_MAX;
-  server->raft_timer = io_timer_create(server->loop, on_raft_timer, server);
+  struct raft_host_options options = {.loop = server->loop,
+                                      .config = &server->config,
+                                      .sizes = &server->sizes,
+                                      .probe = server->probe,
+                                      .storage = server->storage,
+                                      .sm = server->sm,
+                                      .tls = server->tls};
+  raft_host_open(&server->host, &options);
+  server->raft = server->host.node;
   server->raft_hook = (struct io_hook){.run = on_raft_turn, .name = "raft"};
   io_hook_add(server->loop, &server->raft_hook);
   io_loop_wake(server->loop);
@@ -369,7 +227,7 @@ static void on_turn_end(struct io_hook *hook) {
 }
 
 static void handle_member(void *context, const struct http_message *request, struct http_exchange *exchange) {
-  transporthttp_handle(((struct server *)context)->transport, request, exchange);
+  transporthttp_handle(((struct server *)context)->host.transport, request, exchange);
 }
 
 static bool relay(void *context, const char *to, const struct http_message *request, struct http_exchange *exchange,
@@ -514,13 +372,7 @@ void server_destroy(struct server *server) {
     io_hook_remove(&server->end_hook);
     io_timer_destroy(server->backup_timer);
     io_hook_remove(&server->raft_hook);
-    io_timer_destroy(server->raft_timer);
-    raft_node_stop_work(server->raft);
-    storage_hurry(server->storage);
-    io_pool_destroy(server->pool);
-    raft_node_destroy(server->raft);
-    if (server->faults != NULL) fault_transport_destroy(server->faults);
-    transporthttp_destroy(server->transport);
+    raft_host_close(&server->host);
     dkv_deinit(&server->dkv);
     if (server->stopped != NULL) end_stop(server);
   }
@@ -623,7 +475,7 @@ void server_durations(const struct server *server, struct server_durations *out)
 }
 
 struct fault_transport *server_fault_transport(struct server *server) {
-  return server->faults;
+  return server->host.faults;
 }
 
 struct fault_disk *server_fault_disk(struct server *server) {

@@ -22,7 +22,7 @@ enum {
   LOSS_NOTICED_US = 50000,
 
   /* With connections: */
-  TIMEOUT_ELECTIONS = 5,       /* timeout of a response, in election timeouts (as in server/server.c) */
+  TIMEOUT_ELECTIONS = 5,       /* timeout of a response, in election timeouts (as in server/raft_host.c) */
   BACKOFF_MIN_US = 10000,      /* as in transporthttp.c */
   BACKOFF_MAX_US = 320000,     /* as in transporthttp.c */
   INFLIGHT_BYTES_FACTOR = 32,  /* limit for the entry bytes in flight, as a multiple of message_bytes_max */

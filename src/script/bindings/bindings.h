@@ -1,4 +1,5 @@
-/* The C modules that Lua can load with `require`. The module "kvserver.<name>" is in src/script/lua_<name>.c. */
+/* The C modules that Lua can load with `require`. The module "kvserver.NAME" is in a file lua_NAME.c, in one of
+ * the folders beside this header. */
 #ifndef KV_SCRIPT_BINDINGS_H
 #define KV_SCRIPT_BINDINGS_H
 
