@@ -155,7 +155,7 @@ FUZZ_TARGETS := $(patsubst spec/fuzz/%.c,$(BUILD)/%,$(sort $(wildcard spec/fuzz/
 # ---- the program ----
 
 .PHONY: all program native run test specs check mutants torture soak scenarios reference fuzz fuzz-now bench install clean
-.PHONY: help requirements lint-scripts FORCE
+.PHONY: help mutants-now requirements lint-scripts FORCE
 .PHONY: lint lint-clang lint-format lint-includes lint-purity lint-words lint-lua lint-js lint-tidy
 .PHONY: deps deps-lint deps-fuzz deps-bench deps-ui test-ui test-openapi ui-pictures deps-proxies test-proxies
 .PHONY: deps-clients deps-python-client test-clients test-python-client
@@ -325,7 +325,15 @@ check:
 
 mutants: deps
 	+@$(AGAIN) all
-	@$(BUILD)/kvserver --script spec/mutants/run.lua --build $(BUILD) $(ARGS)
+	@$(MAKE) --no-print-directory mutants-now
+
+# A program with a bug runs one test, so a short build is worth more than fast code and debugging information.
+mutants-now: export MUTANTS_COMPILE = $(CC) $(COMMON) -Og $(SANITIZE) -Werror=implicit-function-declaration \
+                                      -Werror=incompatible-pointer-types -Werror=int-conversion
+mutants-now: export MUTANTS_LINK = $(LINK) $(if $(shell command -v ld.gold),-fuse-ld=gold) -Wl,--strip-debug \
+                                   $(OBJECTS) $(LLHTTP_OBJECTS) $(EMBEDDED) $(LIBS)
+mutants-now:
+	@KVSERVER_SPEC_CPATH="$(BUILD)/spec/?.so" $(BUILD)/kvserver --script spec/mutants/run.lua $(ARGS)
 
 torture: deps
 	+@$(AGAIN) all
@@ -561,7 +569,7 @@ make test-alerts  check the alert rules with promtool
 make ui-pictures  take the pictures of the web pages for the documents
 make lint         check the warnings, the format and the include rules, run the linters and tsc
 make check        make lint, then make test three times: normally, with SAN=address, with SAN=thread
-make mutants      add known bugs to a copy of the code, one at a time; the tests must find each   ARGS="--only NAME"
+make mutants      add known bugs to the program, one at a time; the tests must find each   ARGS="--only NAME"
 make torture      kill nodes under load and cut their power; acknowledged writes must survive   ARGS="--rounds 200"
 make soak         run real nodes with 1 GB through 30 minutes of changing workloads and restarts   ARGS="--for 8h"
 make scenarios    run all scenarios, simulated with new seeds, then with processes   ARGS="--seeds 1..1000 --only chaos"

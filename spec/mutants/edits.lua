@@ -17,4 +17,20 @@ function M.apply(edit, source)
   return source:sub(1, first - 1) .. to .. source:sub(last + 1)
 end
 
+--- Applies the edits of a bug, in their order.
+-- @tparam {table,...} list the edits
+-- @tparam function read path -> the content of the file
+-- @treturn table path -> the changed content
+function M.apply_all(list, read)
+  local sources <const> = {}
+  for _, edit in ipairs(list) do
+    local path <const> = edit[1]
+    if not (path:find "^src/.*%.c$" or path:find "^lua/.*%.lua$") then
+      error(path .. ": expected a C file in src/ or a module in lua/", 0)
+    end
+    sources[path] = M.apply(edit, sources[path] or read(path))
+  end
+  return sources
+end
+
 return M

@@ -1,3 +1,4 @@
+local choice = require "spec.mutants.choice"
 local directory = require "spec.support.directory"
 local detectors = require "spec.mutants.detectors"
 local edits = require "spec.mutants.edits"
@@ -5,18 +6,13 @@ local mutants = require "spec.mutants.list"
 local scenarios = require "spec.mutants.scenarios"
 local syncs = require "spec.mutants.syncs"
 
-local all <const> = {}
-for _, list in ipairs { mutants, syncs, scenarios } do table.move(list, 1, #list, #all + 1, all) end
+local all <const> = choice.all()
 
 describe("the known bugs", function()
   it("change only texts that occur exactly once in the source", function()
     for _, mutant in ipairs(all) do
-      local sources = {}
-      for _, edit in ipairs(mutant.edits) do
-        local source = sources[edit[1]] or directory.read_file(edit[1])
-        sources[edit[1]] = edits.apply(edit, source)
-        assert.is_not_equal(source, sources[edit[1]], mutant.name)
-      end
+      edits.apply_all(mutant.edits, directory.read_file)
+      for _, edit in ipairs(mutant.edits) do assert.is_not_equal(edit[2], edit[3], mutant.name) end
     end
   end)
 
@@ -34,6 +30,20 @@ describe("the known bugs", function()
       end
     end
     assert.is_true(#mutants >= 25)
+    for name in pairs(require "spec.mutants.seeds") do assert.is_true(names[name], name) end
+  end)
+
+  it("are each in exactly one tenth, unless their test depends on luck", function()
+    local tenths <const> = {}
+    for commit = 0, 9 do
+      for _, mutant in ipairs(choice.tenth(all, ("%08xabc"):format(commit))) do
+        tenths[mutant] = (tenths[mutant] or 0) + 1
+      end
+    end
+    for _, mutant in ipairs(all) do
+      local needs_luck <const> = mutant.luck or mutant.torture or mutant.scenario and mutant.scenario.world ~= "sim"
+      assert.equal(needs_luck and 0 or 1, tenths[mutant] or 0, mutant.name)
+    end
   end)
 end)
 

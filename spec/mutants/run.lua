@@ -1,51 +1,66 @@
---- Applies known bugs (mutants) one at a time to a copy of the source, and checks that the tests find them.
+--- Builds a program for each known bug (mutant), and checks that the tests find the bug.
 --
---     kvserver --script spec/mutants/run.lua --build DIR [--seeds N] [--only NAME,...] [--no-clean-run]
+--     make mutants ARGS="[--only NAME,...] [--tenth COMMIT] [--seeds N] [--jobs N] [--record] [--no-clean-run]"
 --
--- DIR must contain a finished build of this source. The copy is created in DIR/mutants. The bugs are in list.lua,
--- syncs.lua and scenarios.lua. Each bug names the test that must find it. If this test is the campaign, it must find
--- the bug within N seeds. The unchanged source must pass all these tests.
+-- The bugs are in list.lua, syncs.lua and scenarios.lua. Each bug names the test that must find it (trials.lua). The
+-- unchanged source must pass all these tests. The source tree is not changed: only the files with the bug are
+-- compiled, and linked with the other objects of the build. make passes its commands in MUTANTS_COMPILE and
+-- MUTANTS_LINK.
 --
--- Prints a table. The exit code is 1 if a bug was not found as expected, or if the unchanged source failed a test.
-local directory = require "spec.support.directory"
+-- A test in the simulator first runs with the seed in seeds.lua, and then with a few others. The bugs that are still
+-- missing get all other seeds at the end. With --tenth there is no time for that. Any change to the simulator gives a
+-- seed another run, so these bugs are then "undecided", which is no failure.
+--
+-- Prints a line for each bug as soon as its result is known. The exit code is 1 if a bug was not found as expected, or
+-- if the unchanged source failed a test.
 local arguments = require "kvserver.base.arguments"
-local child = require "spec.support.child"
-local detectors = require "spec.mutants.detectors"
+local choice = require "spec.mutants.choice"
+local directory = require "spec.support.directory"
 local edits = require "spec.mutants.edits"
-local mutants = require "spec.mutants.list"
 local options_table = require "kvserver.node.options"
 local process = require "kvserver.process"
-local scenarios = require "spec.mutants.scenarios"
-local syncs = require "spec.mutants.syncs"
+local recorded = require "spec.mutants.seeds"
 local task = require "kvserver.task"
+local trials = require "spec.mutants.trials"
+local uv = require "luv"
 
-local BUILD_TIMEOUT_MS <const> = 300000
-local RUN_TIMEOUT_MS <const> = 600000
-local SCENARIO_SEEDS <const> = 200
-local SCENARIO_RUNS <const> = 10
-local FORMAT <const> = "%-29s %-24s %-21s %6s  %s %s"
+local BUILD <const> = process.self():match "^(.*)/"
+local BUILD_TIMEOUT_MS <const> = 600000
+local TIMEOUT_MS <const> = 900000
+local TENTH_TIMEOUT_MS <const> = 120000
+local FEW_SEEDS <const> = 4
+local SEEDS_PER_RUN <const> = 40 -- a longer run could exceed the timeout
+local SEEDS_FILE <const> = "spec/mutants/seeds.lua"
+local FORMAT <const> = "%-40s %-24s %-21s %5s %6s  %s"
+
+local function commit(text)
+  if text:find "^%x+$" then return text end
+  return nil, "expected the hexadecimal name of a commit"
+end
 
 local OPTIONS <const> = {
-  { flag = "--build", argument = "DIR", help = "The directory of a finished build (default: build)" },
+  { flag = "--only", argument = "NAME,...",
+    help = "Test only bugs whose name contains one of these texts. A text with a slash selects by the test's file" },
+  { flag = "--tenth", argument = "COMMIT", parse = commit,
+    help = "Test a tenth of the bugs, which the commit chooses, with few seeds" },
   { flag = "--seeds", argument = "N", parse = options_table.integer(1, 1000000),
-    help = "The number of seeds after which the campaign gives up (default: 2000)" },
-  { flag = "--only", argument = "NAME,...", help = "Test only bugs whose name contains one of these texts" },
+    help = "The number of seeds after which the search for a bug gives up (default: 2000)" },
+  { flag = "--jobs", argument = "N", parse = options_table.integer(1, 1000),
+    help = "The number of bugs that are tested at the same time (default: the number of processors)" },
+  { flag = "--record", help = "Write the seeds that find the bugs to " .. SEEDS_FILE },
   { flag = "--no-clean-run", help = "Skip the run on the unchanged source, which must pass all tests" },
 }
 local USAGE <const> = "run.lua [OPTIONS]"
 
--- ---- the copy ----
+-- ---- the program with a bug ----
 
-local function shell(line)
-  local done = process.run { args = { "/bin/sh", "-ec", line }, timeout_ms = BUILD_TIMEOUT_MS }
-  if done.code ~= 0 then error(line .. ": " .. done.stderr, 0) end
+local function shell(line, stdin)
+  local done <const> = process.run { args = { "/bin/sh", "-ec", line }, stdin = stdin, timeout_ms = BUILD_TIMEOUT_MS }
+  if done.code ~= 0 then error("the bug does not compile: " .. done.stderr, 0) end
 end
 
--- Copies the source and the build. The files keep their modification times, so that make only rebuilds the files that
--- a bug changes.
-local function make_copy(build, copy)
-  shell(("rm -rf %s && mkdir -p %s/build && cp -a Makefile src lua %s"):format(copy, copy, copy))
-  shell(("cd %s && cp -a src $(ls -d llhttp 2>/dev/null) *.stamp lua_modules.* mutants/build"):format(build))
+local function command_of_make(name)
+  return os.getenv(name) or error(name .. " is not set: run this script with `make mutants`", 0)
 end
 
 local function write_file(path, text)
@@ -53,253 +68,160 @@ local function write_file(path, text)
   file:write(text)
 end
 
--- Returns the paths of the source file that an edit changes and of the corresponding object file.
-local function places(copy, edit)
-  return copy .. "/" .. edit[1], copy .. "/build/" .. (edit[1]:gsub("%.c$", ".o"))
-end
-
-local function plant(copy, mutant)
-  for _, edit in ipairs(mutant.edits) do
-    local path <const>, object <const> = places(copy, edit)
-    for _, place in ipairs { path, object } do
-      shell(("test -e %s.before || cp -a %s %s.before"):format(place, place, place))
-    end
-    write_file(path, edits.apply(edit, directory.read_file(path)))
+-- Returns the path of the program, which is in `folder`.
+local function build(folder, mutant)
+  local link, modules = command_of_make "MUTANTS_LINK", nil
+  local function compile(original, flags, source)
+    local object <const> = ("%s/%s"):format(folder, original:gsub("/", "-"))
+    shell(("%s %s -c -o %s -"):format(command_of_make "MUTANTS_COMPILE", flags, object), source)
+    link = link:gsub("%S+", function(word) return word:sub(-#original - 1) == "/" .. original and object end)
   end
-end
-
--- Restores the source files and the object files with their old modification times.
-local function undo(copy, mutant)
-  for _, edit in ipairs(mutant.edits) do
-    for _, place in ipairs { places(copy, edit) } do
-      shell(("if test -e %s.before; then mv %s.before %s; fi"):format(place, place, place))
+  for path, source in pairs(edits.apply_all(mutant.edits, directory.read_file)) do
+    if path:find "%.c$" then
+      compile(path:gsub("c$", "o"), "-x c -iquote " .. path:match "^(.*)/", ('#line 1 "%s"\n%s'):format(path, source))
+    else -- a Lua module, which the program embeds
+      local copy <const> = ("%s/%s"):format(folder, path:gsub("/", "-"))
+      local is_valid <const>, why <const> = load(source, "@" .. path)
+      if not is_valid then error("the bug does not compile: " .. why, 0) end
+      write_file(copy, source)
+      modules = modules or directory.read_file(BUILD .. "/lua_modules.S")
+      modules = edits.apply({ "lua_modules.S", ('"%s"'):format(path), ('"%s"'):format(copy) }, modules)
     end
   end
+  if modules then compile("lua_modules.o", "-x assembler", modules) end
+  shell(("%s -o %s/kvserver"):format(link, folder))
+  return folder .. "/kvserver"
 end
 
-local function make(copy)
-  local done = process.run {
-    args = { "make", "-s", "-j2", "-C", copy, "build/kvserver" }, timeout_ms = BUILD_TIMEOUT_MS,
-    env = { MAKEFLAGS = false, MFLAGS = false, MAKELEVEL = false, MAKEOVERRIDES = false },
-  }
-  if done.code ~= 0 then error("the mutant does not compile: " .. done.stderr, 0) end
-end
+-- ---- one bug ----
 
--- ---- the campaign ----
-
-local function campaign(kvserver, file, seeds)
-  local done <const> = process.run {
-    args = { kvserver, "--script", file or "scenarios/campaign.lua", "--seeds", "1.." .. seeds, "--no-report" },
-    timeout_ms = RUN_TIMEOUT_MS,
-  }
-  done.stdout = child.repeatable(done.stdout)
-  return done
-end
-
--- Returns the detector, the message and the seed of the first failure. Returns nil if the campaign passes.
-local function by_campaign(kvserver, mutant, seeds)
-  local done = campaign(kvserver, mutant.campaign, seeds)
-  if done.code == 0 then return nil end
-  local seed, why = done.stdout:match("\n  seed (%d+): (.*)\n  run again: ")
-  if not seed and done.stdout:find "this did not happen with any seed" then return nil end -- too few seeds
-  if not seed then error("the campaign failed, but reported no seed: " .. done.stdout .. done.stderr, 0) end
-  why = done.stderr:match("[^\n]*check failed[^\n]*") or why:match("^[^\n]*")
-  return detectors.of(why), why, math.tointeger(seed)
-end
-
-local function run_spec(kvserver, file)
-  local line <const> = 'exec "$0" "$(command -v busted)" --ignore-lua --output=plainTerminal "$1"'
-  return process.run { args = { "/bin/sh", "-c", line, kvserver, file }, timeout_ms = RUN_TIMEOUT_MS }
-end
-
-local function by_spec(kvserver, mutant)
-  local done = run_spec(kvserver, mutant.spec)
-  if done.code == 0 then return nil end
-  if done.stdout:find(mutant.expect[1], 1, true) then return "its spec", mutant.expect[1] end
-  return "another spec", done.stdout:match("Failure[^\n]*\n[^\n]*") or done.stdout .. done.stderr
-end
-
--- Runs a single node on a disk that loses unsynced data. Kills the node at many of its disk calls, and then at random
--- times.
-local function torture(kvserver)
-  return process.run {
-    args = {
-      kvserver, "--script", "scenarios/torture.lua", "--disk", "lossy", "--size", "1", "--rounds", "10", "--seed", "1",
-    },
-    timeout_ms = RUN_TIMEOUT_MS,
-  }
-end
-
-local function by_torture(kvserver)
-  local done = torture(kvserver)
-  if done.code == 0 then return nil end
-  local why = done.stdout:match("FAILED: ([^\n]*)")
-  if not why then error("scenarios/torture.lua failed, but reported no failure: " .. done.stdout .. done.stderr, 0) end
-  return "torture", why
-end
-
-local function run_scenario(kvserver, scenario, ...)
-  local done <const> = process.run {
-    args = {
-      kvserver, "--script", scenario.file, "--world", scenario.world, "--only", scenario.only or ".", "--quiet", ...,
-    },
-    timeout_ms = RUN_TIMEOUT_MS,
-  }
-  done.stdout = child.repeatable(done.stdout)
-  return done
-end
-
--- Looks for a seed with which the scenario fails in the simulator. A second run with this seed must fail in the same
--- way.
-local function by_seeds(kvserver, scenario)
-  local done = run_scenario(kvserver, scenario, "--seeds", "1.." .. SCENARIO_SEEDS)
-  if done.code == 0 then return nil end
-  local seed = done.stdout:match "again: [^\n]* %-%-seed (%d+)"
-  if not seed then error("the scenario failed, but reported no seed: " .. done.stdout .. done.stderr, 0) end
-  local once = run_scenario(kvserver, scenario, "--seed", seed)
-  local again = run_scenario(kvserver, scenario, "--seed", seed)
-  if once.stdout ~= again.stdout then
-    return nil, "the failure cannot be repeated with the same seed"
-  end
-  return once.stdout, seed
-end
-
--- Runs the scenario with real nodes until it fails. These runs are not repeatable, so several runs may be needed
--- to find the bug.
-local function by_runs(kvserver, scenario)
-  for seed = 1, SCENARIO_RUNS do
-    local done = run_scenario(kvserver, scenario, "--seed", tostring(seed))
-    if done.code ~= 0 then return done.stdout, seed end
+-- Runs the test of a bug with ranges of seeds, up to the first finding. A test without seeds runs once.
+local function search(trial, mutant, ranges)
+  local way <const> = trials.way_of(mutant)
+  if not way.has_seeds then return way.try(trial, mutant) end
+  for _, range in ipairs(ranges) do
+    for first = range[1], range[2], SEEDS_PER_RUN do
+      local finding <const> = way.try(trial, mutant, first, math.min(range[2], first + SEEDS_PER_RUN - 1))
+      if finding then return finding end
+    end
   end
   return nil
 end
 
-local function by_scenario(kvserver, mutant)
-  local scenario <const> = mutant.scenario
-  local how <const> = scenario.world == "sim" and by_seeds or by_runs
-  local output, seed = how(kvserver, scenario)
-  if not output then return nil, seed end
-  local text <const> = mutant.expect[1]
-  if output:find(text, 1, true) then return "its scenario", text, math.tointeger(tonumber(seed)) end
-  local why <const> = output:match("FAIL[^\n]*\n(.-)\n  run again:") or output
-  return "something else", why, math.tointeger(tonumber(seed))
+local function timeout_ms(options)
+  return options.tenth and TENTH_TIMEOUT_MS or TIMEOUT_MS
 end
 
--- Returns the function that tests a bug, and the name of the test in the printed table. Returns nil if the campaign
--- must find the bug.
-local function way_of(mutant)
-  if mutant.spec then return by_spec, "its spec" end
-  if mutant.torture then return by_torture, "torture" end
-  if mutant.scenario then return by_scenario, "its scenario" end
+local function try(options, mutant, ranges)
+  local folder <const> = assert(uv.fs_mkdtemp(BUILD .. "/mutant.XXXXXX"))
+  local _ <close> = setmetatable({}, { __close = function() process.run { args = { "rm", "-rf", folder } } end })
+  return search({ program = build(folder, mutant), timeout_ms = timeout_ms(options) }, mutant, ranges)
 end
 
-local function expected(mutant, detector)
-  local _, its = way_of(mutant)
-  if its then return detector == its end
-  for _, name in ipairs(mutant.expect) do
-    if name == detector then return true end
+-- Returns "found", "undecided" or "failed", and a remark. `ok` and `finding` are the results of `try` under pcall.
+local function judge(options, mutant, ok, finding)
+  if not ok then
+    return options.tenth and finding == trials.TIMEOUT and "undecided" or "failed", "ERROR: " .. tostring(finding)
   end
-  return false
+  if finding and finding.is_expected then return "found" end
+  local way <const> = trials.way_of(mutant)
+  local remark <const> = finding and ("NOT EXPECTED (%s): %s"):format(table.concat(mutant.expect, ", "), finding.why)
+    or "NOT FOUND by " .. way.test(mutant)
+  return options.tenth and way.has_seeds and "undecided" or "failed", remark
 end
 
--- ---- the table ----
+-- ---- all bugs ----
 
 local function print_row(...)
   print((FORMAT:format(...):gsub("%s+$", "")))
 end
 
--- Applies a bug, builds the copy and runs the test. Returns whether the bug was found as expected, and the seed.
-local function try(options, copy, mutant)
-  local kvserver <const> = copy .. "/build/kvserver"
-  plant(copy, mutant)
-  make(copy)
-  local detector, why, seed
-  local find <const> = way_of(mutant)
-  if find then
-    detector, why, seed = find(kvserver, mutant)
-  else
-    detector, why, seed = by_campaign(kvserver, mutant, options.seeds)
+local function write_seeds()
+  local lines <const> = {}
+  for _, mutant in ipairs(choice.all()) do
+    if recorded[mutant.name] then lines[#lines + 1] = ("  [%q] = %d,\n"):format(mutant.name, recorded[mutant.name]) end
   end
-  local right = detector ~= nil and expected(mutant, detector)
-  local want <const> = mutant.spec or mutant.torture and "torture: " .. (why or "") or table.concat(mutant.expect, ", ")
-  local remark = ""
-  if not right then remark = detector and "<- NOT EXPECTED: " .. why or "<- NOT FOUND" end
-  print_row(mutant.name, mutant.seen, detector or "-", seed or "-", want, remark)
-  return right, seed
+  table.sort(lines)
+  local heading <const> = directory.read_file(SEEDS_FILE):match "^[^\n]*\n"
+  write_file(SEEDS_FILE, ("%sreturn {\n%s}\n"):format(heading, table.concat(lines)))
 end
 
-local function chosen(only)
-  local list = {}
-  for _, source in ipairs { mutants, syncs, scenarios } do
-    for _, mutant in ipairs(source) do
-      local wanted = not only
-      for name in (only or ""):gmatch("[^,]+") do wanted = wanted or mutant.name:find(name, 1, true) ~= nil end
-      if wanted then list[#list + 1] = mutant end
+local function in_parallel(options, list, work)
+  local taken, workers = 0, {}
+  for i = 1, options.jobs or uv.available_parallelism() do
+    workers[i] = task.spawn(function()
+      while taken < #list do
+        taken = taken + 1
+        work(list[taken])
+      end
+    end)
+  end
+  for _, worker in ipairs(workers) do worker:join() end
+end
+
+-- Tests the bugs, and adds their verdicts to `totals`. Returns the list of the findings, each with its `mutant`.
+local function with_bugs(options, bugs, totals)
+  local findings, missing = {}, {}
+  local function test(mutant, ranges, is_last)
+    local started <const> = task.now_ms()
+    local ok <const>, result <const> = pcall(try, options, mutant, ranges)
+    local has_seeds <const> = trials.way_of(mutant).has_seeds
+    if ok and not result and has_seeds and not is_last then return table.insert(missing, mutant) end
+    local verdict <const>, remark <const> = judge(options, mutant, ok, result)
+    local finding <const> = ok and result or {}
+    totals[verdict] = totals[verdict] + 1
+    print_row(mutant.name, mutant.seen, finding.by or "-", finding.seed or "-",
+      ("%.1f"):format((task.now_ms() - started) / 1000), remark and ("<- %s: %s"):format(verdict, remark) or "")
+    if verdict ~= "found" then return end
+    finding.mutant = mutant
+    findings[#findings + 1] = finding
+    if options.record and has_seeds then
+      recorded[mutant.name] = finding.seed
+      write_seeds()
     end
   end
-  if #list == 0 then arguments.fail("--only: expected a part of the name of a bug", arguments.help(OPTIONS, USAGE)) end
-  return list
+  print_row("bug", "seen in", "found by", "seed", "s", "")
+  local few <const> = math.min(FEW_SEEDS, options.seeds)
+  in_parallel(options, bugs, function(mutant)
+    local seed <const> = recorded[mutant.name]
+    test(mutant, seed and { { seed, seed }, { 1, few } } or { { 1, few } }, options.tenth or few == options.seeds)
+  end)
+  in_parallel(options, missing, function(mutant) test(mutant, { { few + 1, options.seeds } }, true) end)
+  return findings
 end
 
--- Runs a scenario on the unchanged source: with all seeds in the simulator, or once with real nodes.
-local function run_without_bug(scenario)
-  if scenario.world == "sim" then return run_scenario(process.self(), scenario, "--seeds", "1.." .. SCENARIO_SEEDS) end
-  return run_scenario(process.self(), scenario, "--seed", "1")
-end
-
-local function without_bugs(options, list)
-  local started <const> = task.now_ms()
-  local seeds, tortured, finished, campaigns, done = 0, false, {}, {}, { code = 0 }
-  for _, mutant in ipairs(list) do
-    if mutant.spec and done.code == 0 then done = run_spec(process.self(), mutant.spec) end
-    local scenario <const> = mutant.scenario
-    local once <const> = scenario and not finished[scenario.file .. scenario.world]
-    if once then finished[scenario.file .. scenario.world] = true end
-    if once and done.code == 0 then done = run_without_bug(scenario) end
-    if not way_of(mutant) then
-      campaigns[mutant.campaign or "scenarios/campaign.lua"] = true
-      seeds = options.seeds
-    end
-    tortured = tortured or mutant.torture
-  end
-  for file in pairs(campaigns) do
-    if done.code == 0 then done = campaign(process.self(), file, seeds) end
-  end
-  if tortured and done.code == 0 then done = torture(process.self()) end
-  local passed <const> = done.code == 0
-  print(("the unchanged source %s: %d seeds%s, the scenarios and the specs, in %.0f s"):format(
-    passed and "passed" or "FAILED", seeds, tortured and ", the torture" or "", (task.now_ms() - started) / 1000))
-  if not passed then print(done.stdout) end
-  return passed
+-- Repeats each run that has found a bug with the unchanged program. A test that always fails would find every bug.
+local function without_bugs(options, findings, totals)
+  local trial <const>, repeated <const> = { program = process.self(), timeout_ms = TIMEOUT_MS, is_clean = true }, {}
+  in_parallel(options, findings, function(finding)
+    local way <const> = trials.way_of(finding.mutant)
+    local test <const> = way.test(finding.mutant) .. (way.has_seeds and ", seed " .. finding.seed or "")
+    if repeated[test] then return end
+    repeated[test] = true
+    local ok <const>, failure <const> = pcall(way.try, trial, finding.mutant, finding.seed, finding.seed)
+    if not failure then return end
+    totals.failed = totals.failed + 1
+    print(("the unchanged source FAILED %s: %s"):format(test, ok and failure.why or failure))
+  end)
 end
 
 local function main(...)
   io.stdout:setvbuf("line")
   local options <const> = arguments.read_script(OPTIONS, { ... }, USAGE)
-  options.build, options.seeds = options.build or "build", options.seeds or 2000
-  local copy <const> = options.build .. "/mutants"
-  local list <const> = chosen(options.only)
-  local started <const> = task.now_ms()
-  local wrong, seeds, campaigns = 0, 0, 0
-  make_copy(options.build, copy)
-  print_row("mutant", "seen in", "found by", "seed", "expected", "")
-  for _, mutant in ipairs(list) do
-    local ok, right, seed = pcall(try, options, copy, mutant)
-    undo(copy, mutant)
-    if not ok then
-      print_row(mutant.name, mutant.seen, "-", "-", "", "<- ERROR: " .. tostring(right))
-      right = false
-    end
-    wrong = wrong + (right and 0 or 1)
-    if not way_of(mutant) then
-      campaigns = campaigns + 1
-      seeds = seeds + (seed or options.seeds)
-    end
+  options.seeds = options.seeds or 2000
+  local bugs = choice.all()
+  if options.tenth then bugs = choice.tenth(bugs, options.tenth) end
+  if options.only then bugs = choice.matching(bugs, options.only) end
+  if #bugs == 0 then arguments.fail("--only: expected a part of the name of a bug", arguments.help(OPTIONS, USAGE)) end
+  local started <const>, totals <const> = task.now_ms(), { found = 0, undecided = 0, failed = 0 }
+  local findings <const> = with_bugs(options, bugs, totals)
+  if not options.no_clean_run then without_bugs(options, findings, totals) end
+  print(("%d of %d bugs found as expected, in %.0f s"):format(totals.found, #bugs, (task.now_ms() - started) / 1000))
+  if totals.undecided > 0 then
+    print(('%d undecided: search their seeds with make mutants ARGS="--record --only NAME"'):format(totals.undecided))
   end
-  print(("%d of %d bugs found as expected, after %.0f seeds on average, in %.0f s"):format(#list - wrong, #list,
-    seeds / math.max(1, campaigns), (task.now_ms() - started) / 1000))
-  local passed = options.no_clean_run or without_bugs(options, list)
-  if wrong > 0 or not passed then os.exit(1, true) end
+  print(("%d passed, %d failed"):format(totals.found, totals.failed))
+  if totals.failed > 0 then os.exit(1, true) end
 end
 
 main(...)

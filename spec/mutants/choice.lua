@@ -1,0 +1,52 @@
+--- Chooses the known bugs for a run of `make mutants`.
+--
+--     local choice = require "spec.mutants.choice"
+--     local bugs = choice.tenth(choice.all(), "5b8ac32b")
+local trials = require "spec.mutants.trials"
+
+local M = {}
+
+local function those(bugs, is_wanted)
+  local list <const> = {}
+  for number, mutant in ipairs(bugs) do
+    if is_wanted(mutant, number) then list[#list + 1] = mutant end
+  end
+  return list
+end
+
+--- Returns all bugs. Those that a spec must find come first, because they take the least time.
+-- @treturn {table,...}
+function M.all()
+  local bugs <const> = {}
+  for _, name in ipairs { "list", "syncs", "scenarios" } do
+    local list <const> = require("spec.mutants." .. name)
+    table.move(list, 1, #list, #bugs + 1, bugs)
+  end
+  local first <const> = those(bugs, function(mutant) return mutant.spec end)
+  local others <const> = those(bugs, function(mutant) return not mutant.spec end)
+  return table.move(others, 1, #others, #first + 1, first)
+end
+
+--- Returns the bugs with one of the texts in their name, or in the name of their test.
+-- @tparam {table,...} bugs
+-- @tparam string texts separated by commas
+-- @treturn {table,...}
+function M.matching(bugs, texts)
+  return those(bugs, function(mutant)
+    local file <const> = trials.way_of(mutant).test(mutant):match "^[^: ]*"
+    for text in texts:gmatch "[^,]+" do
+      if mutant.name:find(text, 1, true) or text:find "/" and file:find(text, 1, true) then return true end
+    end
+  end)
+end
+
+--- Returns every tenth of the bugs whose test does not depend on luck. The commit decides which tenth.
+-- @tparam {table,...} bugs
+-- @tparam string commit hexadecimal digits
+-- @treturn {table,...}
+function M.tenth(bugs, commit)
+  local certain <const> = those(bugs, function(mutant) return not (mutant.luck or trials.way_of(mutant).luck) end)
+  return those(certain, function(_, number) return number % 10 == tonumber(commit:sub(1, 8), 16) % 10 end)
+end
+
+return M
