@@ -44,9 +44,10 @@
 -- timeout or a closed connection, the client retries a request only if it is a read or a write that has a client_id.
 -- The cluster applies such a write only once. If the client gives up, and any attempt may have applied the write, it
 -- returns the error of the last such attempt. kvserver.errors lists the errors after which the client retries.
+local calls = require "kvserver.client.call"
+local dedicated = require "kvserver.client.dedicated"
 local endpoint = require "kvserver.base.endpoint"
 local environment = require "kvserver.environment"
-local errors = require "kvserver.errors"
 local httpclient = require "kvserver.httpclient"
 local json = require "kvserver.json"
 local locks = require "kvserver.lock"
@@ -60,28 +61,17 @@ local types = require "kvserver.types"
 local uv = require "luv"
 local watches = require "kvserver.watch"
 
+local call <const> = calls.send
+
 local M = {}
 
 local TIMEOUT_MS <const> = 5000
 local REDIRECTS_MAX <const> = 5
 local WAIT_MS <const> = 30000 -- default time for which the node waits for changes before it answers a watch request
-local PAUSE_MS <const> = 20 -- pause before a retry
-local NOT_MODIFIED <const> = 304
-local NO_CLUSTER <const> = "0000000000000000" -- X-Cluster of a node that belongs to no cluster yet
-local SESSION_TIMEOUT_MS <const> = 2000 -- a lock or a watch leaves a node whose response is later than this
-local SLOW_FACTOR_MAX <const> = 16 -- limit for the growth of a watch request's timeout on a slow network
-local MEMBERS_MS <const> = 10000 -- a lock or a watch asks for the members of the cluster at this interval
-local CONDITIONS <const> = { if_match = "If-Match", if_none_match = "If-None-Match" }
 local READ_OPTIONS <const> = { "read", "min_index" }
 
 local Client = {}
 Client.__index = Client
-
--- Splits "http://HOST:PORT/path" into HOST, PORT and the rest. Returns nothing for an invalid URL.
-local function split_url(url)
-  local found <const>, rest <const> = endpoint.split(url)
-  if found then return found.host, found.port, rest end
-end
 
 local function trust(options)
   local trusted <const>, _, why = tls.trust(options)
@@ -211,144 +201,12 @@ function Client:http(method, path, options)
     if not response then return nil, kind, text end
     local location = response.headers.location
     if response.status ~= 307 or options.follow == false or not location then return response end
-    host, port, request.target = split_url(location)
-    if not host or not port then return nil, "bad_response", "expected a redirect to a node, got " .. location end
+    local leader <const>, target <const> = endpoint.split(location)
+    if not leader then return nil, "bad_response", "expected a redirect to a node, got " .. location end
+    host, port, request.target = leader.host, leader.port, target
     left_ms = math.max(1, deadline_ms - self.clock:now())
   end
   return nil, "bad_response", ("expected at most %d redirects"):format(REDIRECTS_MAX)
-end
-
-local function decode_response(response)
-  local result, why = { ok = true }, nil
-  if response.status ~= NOT_MODIFIED then result, why = json.decode(response.body) end
-  if type(result) ~= "table" then return nil, "bad_response", why or "expected a JSON object" end
-  result.status = response.status
-  result.modified = result.modified or math.tointeger(tonumber((response.headers.etag or ""):match '^"(%d+)"$'))
-  result.index = math.tointeger(tonumber(response.headers["x-raft-index"])) or result.index
-  result.replay = response.headers["x-replay"]
-  return result
-end
-
--- Returns the headers of a request with these options.
-local function headers_of(options)
-  local headers <const> = {}
-  for name, value in pairs(options.headers or {}) do headers[name] = value end
-  for option, name in pairs(CONDITIONS) do
-    local version <const> = options[option]
-    headers[name] = version and (version == "*" and version or ('"%d"'):format(version)) or headers[name]
-  end
-  return headers
-end
-
--- Sends a request once. Returns the decoded response; or nil, an error kind and a message.
---
--- A session belongs to the first cluster that executes one of its requests. One node of another cluster does not show
--- that this cluster is gone, so it counts as an unreachable node. The error "other_cluster" is returned only when the
--- session has tried all its addresses without reaching its own cluster.
-local function try(self, method, path, body, options, timeout_ms)
-  local response, kind, text = self:http(method, path, {
-    headers = options and headers_of(options),
-    timeout_ms = timeout_ms,
-    follow = self.follow,
-    connection = options and options.connection,
-    body = body and json.encode(body),
-  })
-  local result, cluster
-  if response then
-    result, kind, text = decode_response(response)
-    cluster = response.headers["x-cluster"] -- nil if the node has an older version
-  end
-  if cluster ~= NO_CLUSTER and errors.class(result, kind) == "done" then
-    self.last_cluster = cluster
-    if self.is_session then self.own_cluster = self.own_cluster or cluster end
-  end
-  if not self.own_cluster then return result, kind, text end
-  if result and (cluster or self.own_cluster) == self.own_cluster then
-    self.misses, self.foreign_response = 0, nil
-    return result
-  end
-  self.misses = self.misses + 1
-  if result and result.err_code == "other_cluster" then
-    self.foreign_response = result
-    result, kind, text = nil, "connect", "the node belongs to another cluster"
-  end
-  if self.foreign_response and self.misses >= #self.targets then return self.foreign_response end
-  return result, kind, text
-end
-
--- Directs all further requests to the next node in `targets`.
-local function use_next_target(self)
-  self.at = self.at % #self.targets + 1
-  self.host, self.port = self.targets[self.at].host, self.targets[self.at].port
-end
-
--- Sends a request. After an error that can be temporary, retries the request for up to `retry_ms`, at the next node if
--- there are several. If the outcome is unknown, for example after a timeout, only these requests are retried:
--- * a read
--- * a write that has a client_id and a seq
--- * a request for which `is_safe` is true
--- `has_new_seq` is true if this client has chosen the seq. Then a replayed response is an error, unless an earlier
--- attempt may have applied the write.
-local function call(self, method, path, body, options, is_safe, has_new_seq)
-  local deadline_ms <const> = self.clock:now() + (options and options.retry_ms or self.retry_ms)
-  local is_numbered <const> = body and body.client_id and body.seq
-  local timeout_ms = options and options.timeout_ms or self.timeout_ms
-  local timeouts, slow_factor = 0, 1
-  local unknown -- the results of the last attempt that may have applied the write
-  is_safe = is_safe or method == "GET" or is_numbered
-  while not self.has_ended do
-    local result <const>, kind, text = try(self, method, path, body, options, timeout_ms * slow_factor)
-    local class <const> = errors.class(result, kind)
-    -- "older" means that the cluster has applied a higher seq since then, so the response is not about this write.
-    local is_overtaken <const> = result and result.replay == "older" and has_new_seq
-    -- A refusal says nothing about an earlier attempt. But the cluster looks for the seq before it looks for the lease.
-    local is_refused <const> = class == "refused" and result.err_code ~= "lease_not_found"
-    if unknown and (is_refused or is_overtaken) then return table.unpack(unknown, 1, 3) end
-    if result and result.replay and has_new_seq and not unknown then
-      return nil, "seq_used", ("the cluster has already seen seq %d or a higher one from the client_id %q; give each "
-        .. "client a new id, and send one write at a time"):format(body.seq, body.client_id)
-    end
-    if not errors.can_retry(result, kind) then return result end
-    if is_numbered and class == "unknown" then unknown = { result, kind, text } end
-    if kind == "timeout" and options and options.timeout_ms_max then
-      timeout_ms = math.min(2 * timeout_ms, options.timeout_ms_max)
-    elseif kind == "timeout" and options and options.may_be_slow then
-      -- If all nodes have timed out although this one responds, the response needs more time for the network.
-      timeouts = timeouts + 1
-      if timeouts > #self.targets and self:http("GET", "/healthz") then
-        slow_factor = math.min(2 * slow_factor, SLOW_FACTOR_MAX)
-      end
-    end
-    use_next_target(self)
-    if self.clock:now() >= deadline_ms or class == "unknown" and not is_safe then
-      return table.unpack(unknown or { result, kind, text }, 1, 3)
-    end
-    self.retries = self.retries + 1
-    self.clock:sleep(PAUSE_MS)
-  end
-  return nil, "closed", "the lock or the watch was closed"
-end
-
--- Sets the addresses of a session: those that the user has given, and those in a response to GET /cluster.
-local function learn_members(self, cluster)
-  self.members_due_ms = self.clock:now() + MEMBERS_MS
-  if not cluster or not cluster.members or #cluster.members == 0 then return end
-  local targets <const>, positions <const> = {}, {}
-  local function add(host, port)
-    if not host or positions[host .. " " .. port] then return end
-    targets[#targets + 1] = { host = host, port = port }
-    positions[host .. " " .. port] = #targets
-  end
-  for _, target in ipairs(self.given_targets) do add(target.host, target.port) end
-  for _, member in ipairs(cluster.members) do add(split_url(member.address)) end
-  self.targets, self.at = targets, positions[self.host .. " " .. self.port] or #targets
-end
-
--- Lets a session follow membership changes, because a lock or a watch can outlive all members that it began with. Call
--- this after a successful read, when the node is known to respond.
-local function refresh_members(self, timeout_ms)
-  if not self.is_session or self.clock:now() < self.members_due_ms then return end
-  learn_members(self, (try(self, "GET", "/cluster", nil, nil, timeout_ms)))
 end
 
 local function query(options, names)
@@ -379,8 +237,8 @@ local function write(self, method, path, body, options)
     self.seq = self.seq + 1
     body.seq = self.seq
   end
-  return call(self, method, path .. query(options, { "prefix", "limit", "mode" }), body, options, false,
-    not options.seq)
+  return call(self, method, path .. query(options, { "prefix", "limit", "mode" }), body, options,
+    { has_new_seq = not options.seq })
 end
 
 --- Returns the outcome of an asynchronous write. `ready` is true when the outcome is known. Then `result` is the
@@ -396,7 +254,7 @@ end
 function Client:get(key, options)
   local result, kind, text = call(self, "GET", path_of(key) .. query(options, READ_OPTIONS), nil, options)
   if not result then return nil, kind, text end
-  if result.ok then refresh_members(self, options and options.timeout_ms or self.timeout_ms) end
+  if result.ok then dedicated.refresh_members(self, options and options.timeout_ms or self.timeout_ms) end
   return json.restore_bytes(result)
 end
 
@@ -445,7 +303,8 @@ end
 --- Reads several keys. `values` maps each existing key to its value.
 function Client:mget(keys, options)
   local body = { keys = copy_items(keys) }
-  local result, kind, text = call(self, "POST", "/kv/mget" .. query(options, READ_OPTIONS), body, options, true)
+  local path <const> = "/kv/mget" .. query(options, READ_OPTIONS)
+  local result, kind, text = call(self, "POST", path, body, options, { is_read = true })
   if not result then return nil, kind, text end
   for key, encoded in pairs(result.values_base64 or {}) do
     result.values = result.values or {}
@@ -534,35 +393,12 @@ function Client:changes(options)
   }, { "key", "prefix", "after", "wait" })
   local result, kind, text = call(self, "GET", path, nil, {
     headers = options.headers, timeout_ms = wait_ms + (options.timeout_ms or self.timeout_ms), connection = number,
-    retry_ms = options.retry_ms, may_be_slow = self.is_session,
+    retry_ms = options.retry_ms, may_be_slow = self.is_dedicated,
   })
   self.watches[number] = nil
   if not result then return nil, kind, text end
-  if result.ok then refresh_members(self, self.timeout_ms) end
+  if result.ok then dedicated.refresh_members(self, self.timeout_ms) end
   return json.restore_bytes(result)
-end
-
--- Creates a session: the client of one lock or watch. A session knows all members of its cluster, and sends X-Cluster,
--- so that no other cluster executes its requests. It has its own client_id, because a client_id can only have one
--- request in flight.
--- Returns nil, an error kind and a message if no node responds. Tries each address, and tries for at least `wait_ms`.
-local function create_session(self, wait_ms)
-  local timeout_ms <const> = math.min(self.timeout_ms, SESSION_TIMEOUT_MS)
-  local session <const> = M.connect({ host = self.host, port = self.port }, {
-    client_id = true, timeout_ms = timeout_ms, token = self.token or false,
-    retry_ms = math.max(self.retry_ms, self.timeout_ms, #self.targets * timeout_ms),
-  })
-  session.tls, session.members = self.tls, self.members
-  session.given_targets, session.targets, session.at = self.targets, self.targets, self.at
-  session.is_session = true
-  session.misses = 0 -- the number of attempts since the last response of the session's own cluster
-  local cluster <const>, kind, text = session:cluster { retry_ms = math.max(session.retry_ms, wait_ms) }
-  if not cluster then
-    session:close()
-    return nil, kind, text
-  end
-  learn_members(session, cluster)
-  return session
 end
 
 --- Reports the changes of keys, without gaps or duplicates, even when nodes fail:
@@ -576,14 +412,14 @@ end
 -- @return the watch (see kvserver.watch); or nil, an error kind and a message
 function Client:watch(what)
   local read_from <const> = self.last_cluster
-  local session <const>, kind, text = create_session(self, 0)
-  if not session then return nil, kind, text end
+  local own <const>, kind, text = dedicated.connect(self, M.connect, 0)
+  if not own then return nil, kind, text end
   if type(what) == "table" and what.after and read_from then
     -- The index `after` belongs to the cluster that this client has read from, which may have been replaced since.
-    self.last_cluster, session.own_cluster = session.own_cluster, read_from
+    self.last_cluster, own.own_cluster = own.own_cluster, read_from
   end
-  local watch <const>, why, explanation = watches.open(session, what)
-  if not watch then session:close() end
+  local watch <const>, why, explanation = watches.open(own, what)
+  if not watch then own:close() end
   return watch, why, explanation
 end
 
@@ -594,10 +430,10 @@ end
 -- @return the lock, a `<close>` value; or nil, an error kind ("held": another client has the lock) and a message
 function Client:lock(name, options)
   local since_ms <const> = self.clock:now()
-  local session <const>, kind, text = create_session(self, texts.ms(options and options.wait, "0s"))
-  if not session then return nil, kind, text end
-  local lock <const>, why, explanation = locks.acquire(session, name, options, since_ms)
-  if not lock then session:close() end
+  local own <const>, kind, text = dedicated.connect(self, M.connect, texts.ms(options and options.wait, "0s"))
+  if not own then return nil, kind, text end
+  local lock <const>, why, explanation = locks.acquire(own, name, options, since_ms)
+  if not lock then own:close() end
   return lock, why, explanation
 end
 
@@ -706,7 +542,7 @@ end
 
 --- Closes all connections. Requests in flight end with "closed". A later request opens a new connection.
 function Client:close()
-  self.has_ended = self.is_session -- a session must not retry the requests that end here
+  self.has_ended = self.is_dedicated -- the client of a lock or a watch must not retry the requests that end here
   for name, connection in pairs(self.connections) do
     self.connections[name] = nil
     connection:close()

@@ -12,6 +12,7 @@ local errors = require "kvserver.errors"
 local httpclient = require "kvserver.httpclient"
 local json = require "kvserver.json"
 local progress = require "kvserver.base.progress"
+local retry = require "kvserver.client.retry"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
@@ -19,7 +20,7 @@ local uv = require "luv"
 local M = {}
 
 local RETRY_MS <const> = 10000 -- default time from the first failure of a request to its last attempt
-local PAUSE_MS <const>, PROGRESS_MS <const> = 50, 100
+local PROGRESS_MS <const> = 100
 local REDIRECT <const> = 307
 local MESSAGE_BYTES_MAX <const> = 300
 
@@ -56,9 +57,15 @@ function M.error_text(response)
     texts.short(response.body:gsub("%s+$", ""), MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX))
 end
 
-local function can_retry(response)
+local function client_of(self, address)
+  self.clients[address] = self.clients[address] or client.connect(address, self.options)
+  return self.clients[address]
+end
+
+-- Returns the fields of a response that kvserver.client.retry needs, and the response itself as `whole`.
+local function summary_of(response)
   local body <const> = response.status > REDIRECT and json.decode(response.body)
-  return errors.can_retry { status = response.status, err_code = type(body) == "table" and body.err_code or nil }
+  return { status = response.status, err_code = type(body) == "table" and body.err_code or nil, whole = response }
 end
 
 --- Sends a request until a node gives a final response. After a redirect, further requests go to the leader, too.
@@ -67,27 +74,31 @@ end
 -- @tparam[opt] table request `body`, `headers`
 -- @treturn table the response (see kvserver.httpclient), which can be an error that a retry would not change
 function Link:send(method, path, request)
-  local deadline_ms
-  while true do
-    local address <const> = self.address
-    self.clients[address] = self.clients[address] or client.connect(address, self.options)
+  local transport <const>, address, has_failed = {}, nil, false
+  function transport.send()
+    address = self.address
     if self.file then self.file:clear() end
-    local response <const>, kind, text = self.clients[address]:http(method, path,
+    local response <const>, kind, text = client_of(self, address):http(method, path,
       { body = request and request.body, headers = request and request.headers, follow = false })
-    if response and not can_retry(response) then return response end
     if kind == "invalid" then error(("%s: %s"):format(self.file.name, text), 0) end
-    local is_first <const> = not deadline_ms
-    deadline_ms = deadline_ms or task.now_ms() + (self.options.retry_ms or RETRY_MS)
-    if task.now_ms() >= deadline_ms then
-      error(response and M.error_text(response) or ("%s: %s"):format(kind, text), 0)
-    end
-    local leader <const> = response and response.status == REDIRECT and endpoint.split(response.headers.location)
+    return response and summary_of(response), kind, text
+  end
+  function transport.move_on(summary)
+    local leader <const> = summary and summary.status == REDIRECT and endpoint.split(summary.whole.headers.location)
     if self.address == address then -- otherwise another task has chosen the next node
       self.at = leader and self.at or self.at % #self.targets + 1
       self.address = (leader or self.targets[self.at]).address
     end
-    if not (leader and is_first) then task.sleep(PAUSE_MS) end
+    local is_first <const> = not has_failed -- later redirects get a pause, because nodes can name each other
+    has_failed = true
+    return leader and is_first and "leader" or "other"
   end
+  local result <const> = retry.run(client_of(self, self.address).clock, transport, {
+    effect = "repeatable", retry_ms = self.options.retry_ms or RETRY_MS, counts_from_failure = true,
+  })
+  local summary <const> = result.response
+  if not errors.can_retry(summary, result.kind) then return summary.whole end
+  error(summary and M.error_text(summary.whole) or ("%s: %s"):format(result.kind, result.text), 0)
 end
 
 function Link:__close()

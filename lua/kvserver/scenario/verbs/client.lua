@@ -5,6 +5,7 @@ local fault = require "kvserver.scenario.verbs.fault"
 local locks = require "kvserver.lock"
 local mistake = require "kvserver.base.mistake"
 local operations = require "kvserver.scenario.history.operations"
+local retry = require "kvserver.client.retry"
 local signature = require "kvserver.base.signature"
 local texts = require "kvserver.base.texts"
 local ttl_ms_of = require("kvserver.client").ttl_ms
@@ -18,7 +19,7 @@ Client.__index = Client
 
 local TIMEOUT <const> = "5s"
 local ATTEMPT_MS <const> = 1000 -- timeout of the first attempt, if retries are allowed
-local RETRY_DELAY_MS <const> = 20
+local POLL_MS <const> = 20 -- pause between two questions for the outcome of an asynchronous write
 local OUTCOME_WITHIN <const> = "10s"
 local DELETE_LIMIT <const> = 10000 -- default maximum number of keys for delete_prefix, as in the HTTP API
 
@@ -38,14 +39,13 @@ local DELETE_LIMIT <const> = 10000 -- default maximum number of keys for delete_
 -- @return the client
 function M.new(cluster, options)
   options = options or {}
-  local retry <const> = options.retry or "same_seq"
   cluster.clients_count = (cluster.clients_count or 0) + 1
   local name <const> = options.id or "c" .. cluster.clients_count
   cluster.history.client_ids[name] = true
   return setmetatable({
     cluster = cluster, world = cluster.world, clock = cluster.world, history = cluster.history, name = name,
     client_id = options.id ~= false and name or nil, via = options.via, read = options.read,
-    timeout_ms = texts.ms(options.timeout, TIMEOUT), retry = retry, seq = 0, sent = {},
+    timeout_ms = texts.ms(options.timeout, TIMEOUT), retry = options.retry or "same_seq", seq = 0, sent = {},
     is_recorded = options.record ~= false, token = options.token,
     accepted = setmetatable({}, { __mode = "k" }), -- result of an asynchronous write -> data for client:outcome
     next_node = cluster.clients_count, sender = fault.sender(name),
@@ -67,74 +67,52 @@ local function hint_of(response)
   return id and id ~= "" and id or nil
 end
 
--- Returns the timeout of the next attempt. The timeout doubles after each attempt that times out, because the cluster
--- may be slow.
-local function attempt_timeout_ms(request, attempts)
-  local ms = request.timeout_ms or ATTEMPT_MS
-  for _, tried in ipairs(attempts) do
-    if tried.response == "timeout" then ms = 2 * ms end
-  end
-  return math.min(ms, request.timeout_ms_max or request.timeout_ms or ms)
+-- Returns the transport for kvserver.client.retry. It adds each attempt to `attempts`, and ends it by `end_ms`.
+local function transport_of(self, request, attempts, end_ms)
+  return {
+    send = function(timeout_ms)
+      local tried <const> = { node = choose_node(self), at = self.world:now() }
+      local limit_ms <const> = math.max(1, math.min(end_ms - tried.at, timeout_ms + (request.wait_ms or 0)))
+      attempts[#attempts + 1], request.token = tried, self.token
+      request.intercept = fault.interceptor(self, request, tried, limit_ms)
+      local response <const>, why = self.world:operate(tried.node, request, limit_ms)
+      tried.response = response and (response.err_code or "ok") or why
+      tried.answer = tried.response -- the former name
+      self.target = response and errors.class(response) ~= "unknown" and hint_of(response) or nil
+      return response, why
+    end,
+    move_on = function(response)
+      local is_redirect <const> = response and response.err_code == "not_leader" and #attempts < #self.world.ids
+      if self.retry == "none" and not is_redirect then return nil end
+      return self.target and "leader" or "other"
+    end,
+  }
 end
 
--- Sends the request to one node. Returns:
---   * the outcome: "done", "not_done" (the request had no effect) or "unknown"
---   * the response, or nil
---   * the node that answered if the outcome is "done", or the error if there is no response
-local function attempt(self, request, deadline, attempts)
-  local node <const> = choose_node(self)
-  local left <const> = deadline - self.world:now()
-  local attempt_ms <const> = attempt_timeout_ms(request, attempts) + (request.wait_ms or 0)
-  local limit <const> = self.retry ~= "none" and math.min(left, attempt_ms) or left
-  local tried = { node = node, at = self.world:now() }
-  attempts[#attempts + 1], request.token = tried, self.token
-  request.intercept = fault.interceptor(self, request, tried, math.max(1, limit))
-  local response, why = self.world:operate(node, request, math.max(1, limit))
-  tried.response = response and (response.err_code or "ok") or why
-  tried.answer = tried.response -- the former name
-  self.target = nil
-  local class <const> = errors.class(response, why)
-  if class == "unknown" then return response and request.is_read and "not_done" or "unknown", response, why end
-  if not response then return "not_done", nil, why end
-  if class ~= "done" or response.err_code == "not_found" and not request.is_read then
-    self.target = hint_of(response)
-    return "not_done", response
-  end
-  self.target = not self.via and node or nil
-  return "done", response, node
-end
-
-local function may_retry(self, state, response, redirected)
-  if state == "not_done" and response and response.err_code == "not_leader" and redirected < #self.world.ids then
-    return true
-  end
-  if self.retry == "none" then return false end
-  return not response or errors.can_retry(response)
-end
-
--- Sends a request until a node answers it, the operation times out, or `may_retry` returns false. Returns:
---   * the outcome: "ok", "fail" or "unknown"
---   * the response
---   * all attempts
---   * the node that answered
---   * the error, if there is no response
---   * whether an earlier attempt may have taken effect
+-- Sends a request until a node answers it, or the client gives up. Returns the result of kvserver.client.retry, with
+-- `attempts`, and with `node` if a node has answered.
 local function ask(self, request)
-  local deadline <const> = self.world:now() + (request.retry_ms or self.timeout_ms) + (request.wait_ms or 0)
+  local within_ms <const> = (request.retry_ms or self.timeout_ms) + (request.wait_ms or 0)
+  local timeout_ms_max <const> = request.timeout_ms_max or request.timeout_ms
   -- As in kvserver.client, an attempt that begins within `retry_ms` gets its whole `timeout_ms`.
-  local attempt_deadline <const> = deadline + (request.retry_ms and (request.timeout_ms_max or request.timeout_ms) or 0)
-  local attempts, unsure, redirected = {}, false, 0
-  while true do
-    local state, response, detail = attempt(self, request, attempt_deadline, attempts)
-    if state == "done" then return "ok", response, attempts, detail, nil, unsure end
-    unsure = unsure or state == "unknown"
-    redirected = redirected + 1
-    local again <const> = may_retry(self, state, response, redirected)
-    if not again or self.world:now() + RETRY_DELAY_MS >= deadline then
-      return unsure and not request.is_read and "unknown" or "fail", response, attempts, nil, detail, unsure
-    end
-    if not self.target then self.world:sleep(RETRY_DELAY_MS) end
+  local end_ms <const> = self.world:now() + within_ms + (request.retry_ms and timeout_ms_max or 0)
+  local rules <const> = {
+    effect = request.is_read and "read" or request.seq and "numbered" or "repeatable",
+    retry_ms = within_ms - retry.PAUSE_MS, -- the last attempt begins in time, even after a pause
+    timeout_ms = math.huge,
+  }
+  if self.retry ~= "none" then
+    rules.timeout_ms_max = timeout_ms_max or math.huge
+    rules.timeout_ms = math.min(request.timeout_ms or ATTEMPT_MS, rules.timeout_ms_max)
   end
+  local attempts <const> = {}
+  local asked <const> = retry.run(self.world, transport_of(self, request, attempts, end_ms), rules)
+  asked.attempts = attempts
+  if asked.outcome == "ok" then
+    asked.node = attempts[#attempts].node
+    self.target = not self.via and asked.node or nil
+  end
+  return asked
 end
 
 local function finish(self, ops, outcome, node, attempts)
@@ -145,40 +123,40 @@ local function finish(self, ops, outcome, node, attempts)
   end
 end
 
-local function result_of(outcome, response, node, attempts, detail)
+-- Returns the result of a verb. `asked` has the fields outcome, response, kind, node and attempts.
+local function result_of(asked)
   local result = {}
-  for name, value in pairs(response or {}) do result[name] = value end
-  result.outcome, result.node, result.attempts = outcome, node, attempts
-  if not response then result.ok, result.err_code = false, detail end
+  for name, value in pairs(asked.response or {}) do result[name] = value end
+  result.outcome, result.node, result.attempts = asked.outcome, asked.node, asked.attempts
+  if not asked.response then result.ok, result.err_code = false, asked.kind end
   return result
 end
 
 -- Records that a node has accepted an asynchronous write, whose outcome is not known yet. Returns the result for the
 -- caller.
-local function accepted(self, ops, see, response, node, attempts, unsure)
-  for _, op in ipairs(ops) do op.op_id = response.op_id end
-  finish(self, ops, "unknown", node, attempts)
-  local result = result_of("unknown", response, node, attempts)
-  self.accepted[result] = { ops = ops, see = see, unsure = unsure }
+local function accepted(self, ops, see, asked)
+  for _, op in ipairs(ops) do op.op_id = asked.response.op_id end
+  finish(self, ops, "unknown", asked.node, asked.attempts)
+  local result <const> = result_of(asked)
+  result.outcome = "unknown"
+  self.accepted[result] = { ops = ops, see = see, unsure = asked.doubt ~= nil }
   return result
 end
 
 local function run(self, request, ops, see)
   request.operations = ops
-  local outcome, response, attempts, node, detail, unsure = ask(self, request)
-  if outcome == "ok" and response.op_id then return accepted(self, ops, see, response, node, attempts, unsure) end
-  -- Without an earlier attempt, a stored response is that of another client with the same client_id.
-  local is_foreign <const> = outcome == "ok" and (response.replay == "older" or response.replay and not unsure)
-  if outcome == "ok" and not is_foreign then see(response) end
-  finish(self, ops, is_foreign and "unknown" or outcome, node, attempts)
-  return result_of(outcome, response, node, attempts, detail)
+  local asked <const> = ask(self, request)
+  if asked.outcome == "ok" and asked.response.op_id then return accepted(self, ops, see, asked) end
+  local outcome <const> = asked.outcome == "ok" and asked.is_of_other_write and "unknown" or asked.outcome
+  if outcome == "ok" then see(asked.response) end
+  finish(self, ops, outcome, asked.node, asked.attempts)
+  return result_of(asked)
 end
 
 local function ask_unrecorded(self, request, options)
   request.mode = options and options.mode
   request.retry_ms, request.timeout_ms = options and options.retry_ms, options and options.timeout_ms
-  local outcome <const>, response, attempts, node, detail = ask(self, request)
-  return result_of(outcome, response, node, attempts, detail)
+  return result_of(ask(self, request))
 end
 
 -- ---- the verbs ----
@@ -232,7 +210,7 @@ end
 -- "closed" or "timeout"
 function Client:get(key, options)
   local request <const> = read_request(self, { op = "get", key = key }, options)
-  if self.is_session then return ask_unrecorded(self, request, options) end -- a lock checks its key
+  if self.is_dedicated then return ask_unrecorded(self, request, options) end -- a lock checks its key
   return run(self, request, begin(self, request))
 end
 
@@ -358,10 +336,11 @@ function Client:changes(options)
   }, options)
 end
 
-local function create_session(self)
-  local session <const> = M.new(self.cluster, { via = self.via, token = self.token })
-  session.is_session, session.sender = true, self.sender
-  return session
+-- Creates the client of one lock or watch.
+local function dedicated_client(self)
+  local own <const> = M.new(self.cluster, { via = self.via, token = self.token })
+  own.is_dedicated, own.sender = true, self.sender
+  return own
 end
 
 --- Reports the changes of keys, without gaps or duplicates, even when nodes fail.
@@ -373,7 +352,7 @@ end
 -- time, the call returns nil and "timeout". If some changes are no longer in the cluster's history, the call returns
 -- nil and "compacted"
 function Client:watch(what)
-  return watches.open(create_session(self), what)
+  return watches.open(dedicated_client(self), what)
 end
 
 --- Acquires a lock, and renews it until it is released. Only one client at a time can hold a lock.
@@ -385,7 +364,7 @@ end
 -- @tparam function options.on_lost called with the reason if the lock is lost
 -- @return the lock: token (a number that increases with each new holder), `:is_held()`, `:release()`; or nil and "held"
 function Client:lock(name, options)
-  return locks.acquire(create_session(self), name, options)
+  return locks.acquire(dedicated_client(self), name, options)
 end
 
 -- ---- outcomes and retries ----
@@ -401,7 +380,7 @@ local function await_outcome(self, result, deadline)
     response, why = self.world:operate(result.node, request, left)
     if response and response.ready ~= false then return response end
     why = why or "pending"
-    self.world:sleep(RETRY_DELAY_MS)
+    self.world:sleep(POLL_MS)
   until self.world:now() >= deadline
   return nil, why
 end
@@ -430,7 +409,9 @@ function Client:outcome(written, options)
   local final <const> = response and response.result or response
   if outcome == "ok" and entry.ops[1].outcome ~= "ok" then entry.see(final) end
   if entry.ops[1].outcome == "unknown" then finish(self, entry.ops, outcome, written.node, written.attempts) end
-  local result = result_of(outcome, final, written.node, written.attempts, why)
+  local result = result_of {
+    outcome = outcome, response = final, kind = why, node = written.node, attempts = written.attempts,
+  }
   result.replay, result.index = response and response.replay, response and response.index
   return result
 end
@@ -446,13 +427,13 @@ end
 function Client:again(seq)
   local sent <const> = self.sent[seq or self.seq]
     or mistake.raise "client:again: expected the seq of an earlier write"
-  local outcome, response, attempts, node, detail = ask(self, sent.request)
-  local is_its_response <const> = outcome == "ok" and response.replay ~= "older"
-  if sent.ops[1].outcome ~= "ok" and (is_its_response or outcome == "unknown") then
-    if is_its_response then sent.see(response) end
-    finish(self, sent.ops, outcome, node, attempts)
+  local asked <const> = ask(self, sent.request)
+  local is_its_response <const> = asked.outcome == "ok" and asked.response.replay ~= "older"
+  if sent.ops[1].outcome ~= "ok" and (is_its_response or asked.outcome == "unknown") then
+    if is_its_response then sent.see(asked.response) end
+    finish(self, sent.ops, asked.outcome, asked.node, asked.attempts)
   end
-  return result_of(outcome, response, node, attempts, detail)
+  return result_of(asked)
 end
 
 signature.methods(Client, "client:", verbs.client)

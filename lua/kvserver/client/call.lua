@@ -1,0 +1,151 @@
+--- Sends the request of an operation of kvserver.client: encodes it, retries it at the client's addresses, and decodes
+-- the response.
+--
+--     local response, kind, text = calls.send(client, "PUT", "/kv/greeting", { value = "hello" }, options)
+local errors = require "kvserver.errors"
+local json = require "kvserver.json"
+local retry = require "kvserver.client.retry"
+
+local M = {}
+
+local NOT_MODIFIED <const> = 304
+local NO_CLUSTER <const> = "0000000000000000" -- X-Cluster of a node that belongs to no cluster yet
+local SLOW_FACTOR_MAX <const> = 16 -- limit for the growth of a watch request's timeout on a slow network
+local CONDITIONS <const> = { if_match = "If-Match", if_none_match = "If-None-Match" }
+local NONE <const> = {}
+
+-- ---- one attempt ----
+
+local function decode_response(response)
+  local result, why = { ok = true }, nil
+  if response.status ~= NOT_MODIFIED then result, why = json.decode(response.body) end
+  if type(result) ~= "table" then return nil, "bad_response", why or "expected a JSON object" end
+  result.status = response.status
+  result.modified = result.modified or math.tointeger(tonumber((response.headers.etag or ""):match '^"(%d+)"$'))
+  result.index = math.tointeger(tonumber(response.headers["x-raft-index"])) or result.index
+  result.replay = response.headers["x-replay"]
+  return result
+end
+
+-- Returns the headers of a request with these options.
+local function headers_of(options)
+  local headers <const> = {}
+  for name, value in pairs(options.headers or {}) do headers[name] = value end
+  for option, name in pairs(CONDITIONS) do
+    local version <const> = options[option]
+    headers[name] = version and (version == "*" and version or ('"%d"'):format(version)) or headers[name]
+  end
+  return headers
+end
+
+--- Sends a request once.
+--
+-- A dedicated client (kvserver.client.dedicated) belongs to the first cluster that executes one of its requests. One
+-- node of another cluster does not show that this cluster is gone, so it counts as an unreachable node. The error
+-- "other_cluster" is returned only when the client has tried all its addresses without reaching its own cluster.
+-- @param client a kvserver.client
+-- @tparam string method
+-- @tparam string path the path and the query
+-- @tparam ?table body
+-- @tparam ?table options the options of the operation
+-- @tparam number timeout_ms
+-- @treturn ?table the decoded response; or nil, an error kind and a message
+function M.send_once(client, method, path, body, options, timeout_ms)
+  local response, kind, text = client:http(method, path, {
+    headers = options and headers_of(options),
+    timeout_ms = timeout_ms,
+    follow = client.follow,
+    connection = options and options.connection,
+    body = body and json.encode(body),
+  })
+  local result, cluster
+  if response then
+    result, kind, text = decode_response(response)
+    cluster = response.headers["x-cluster"] -- nil if the node has an older version
+  end
+  if cluster ~= NO_CLUSTER and errors.class(result, kind) == "done" then
+    client.last_cluster = cluster
+    if client.is_dedicated then client.own_cluster = client.own_cluster or cluster end
+  end
+  if not client.own_cluster then return result, kind, text end
+  if result and (cluster or client.own_cluster) == client.own_cluster then
+    client.misses, client.other_cluster_response = 0, nil
+    return result
+  end
+  client.misses = client.misses + 1
+  if result and result.err_code == "other_cluster" then
+    client.other_cluster_response = result
+    result, kind, text = nil, "connect", "the node belongs to another cluster"
+  end
+  if client.other_cluster_response and client.misses >= #client.targets then return client.other_cluster_response end
+  return result, kind, text
+end
+
+-- ---- all attempts ----
+
+-- Returns the transport for kvserver.client.retry. It tries the addresses of the client in turn.
+local function transport_of(client, method, path, body, options)
+  local timeouts, slow_factor, is_retry = 0, 1, false
+  return {
+    send = function(timeout_ms)
+      if client.has_ended then return nil, "closed", "the lock or the watch was closed" end
+      if is_retry then client.retries = client.retries + 1 end
+      is_retry = true
+      return M.send_once(client, method, path, body, options, timeout_ms * slow_factor)
+    end,
+    move_on = function(_, kind)
+      if client.has_ended then return nil end
+      if kind == "timeout" and options and options.may_be_slow then
+        -- If all nodes have timed out although this one responds, the response needs more time for the network.
+        timeouts = timeouts + 1
+        if timeouts > #client.targets and client:http("GET", "/healthz") then
+          slow_factor = math.min(2 * slow_factor, SLOW_FACTOR_MAX)
+        end
+      end
+      client.at = client.at % #client.targets + 1
+      client.host, client.port = client.targets[client.at].host, client.targets[client.at].port
+      return "other"
+    end,
+  }
+end
+
+local function effect_of(method, body, about)
+  if method == "GET" or about.is_read then return "read" end
+  return body and body.client_id and body.seq and "numbered" or "single"
+end
+
+local function results_of(attempt)
+  if attempt.response then return attempt.response end
+  return nil, attempt.kind, attempt.text
+end
+
+--- Sends a request. After an error that can be temporary, retries it for up to `retry_ms`. If the outcome of a write
+-- stays unknown, returns the error of the last attempt that may have applied the write.
+-- @param client a kvserver.client
+-- @tparam string method
+-- @tparam string path the path and the query
+-- @tparam ?table body
+-- @tparam ?table options the options of the operation
+-- @tparam[opt] table about
+-- @tparam boolean about.is_read true: the request only reads, although its method is not GET
+-- @tparam boolean about.has_new_seq true: the client has chosen the seq, so the response of another write is an error
+-- @treturn ?table the decoded response; or nil, an error kind and a message
+function M.send(client, method, path, body, options, about)
+  about = about or NONE
+  local given <const> = options or NONE
+  local result <const> = retry.run(client.clock, transport_of(client, method, path, body, options), {
+    effect = effect_of(method, body, about), retry_ms = given.retry_ms or client.retry_ms,
+    timeout_ms = given.timeout_ms or client.timeout_ms, timeout_ms_max = given.timeout_ms_max,
+  })
+  local is_useless <const> = result.is_of_other_write and about.has_new_seq
+  if result.doubt and (result.outcome == "unknown" or is_useless) then
+    return results_of(result.doubt)
+  end
+  if is_useless then
+    return nil, "seq_used", ("the cluster has already seen seq %d or a higher one from the client_id %q; give each "
+      .. "client a new id, and send one write at a time"):format(body.seq, body.client_id)
+  end
+  return results_of(result)
+end
+
+return M

@@ -1,0 +1,63 @@
+--- A dedicated client is the kvserver.client of one lock or watch.
+--
+--     local own = assert(dedicated.connect(c, client.connect, 0))
+--
+-- It knows all members of its cluster, and sends X-Cluster, so that no other cluster executes its requests. It has its
+-- own client_id, because a client_id can only have one request in flight.
+local calls = require "kvserver.client.call"
+local endpoint = require "kvserver.base.endpoint"
+
+local M = {}
+
+local TIMEOUT_MS <const> = 2000 -- a lock or a watch leaves a node whose response is later than this
+local MEMBERS_MS <const> = 10000 -- a lock or a watch asks for the members of the cluster at this interval
+
+-- Sets the addresses of the client: those that the user has given, and those in a response to GET /cluster.
+local function learn_members(client, cluster)
+  client.members_due_ms = client.clock:now() + MEMBERS_MS
+  if not cluster or not cluster.members or #cluster.members == 0 then return end
+  local targets <const>, positions <const> = {}, {}
+  local function add(target)
+    if not target or positions[target.host .. " " .. target.port] then return end
+    targets[#targets + 1] = { host = target.host, port = target.port }
+    positions[target.host .. " " .. target.port] = #targets
+  end
+  for _, target in ipairs(client.given_targets) do add(target) end
+  for _, member in ipairs(cluster.members) do add((endpoint.split(member.address))) end
+  client.targets, client.at = targets, positions[client.host .. " " .. client.port] or #targets
+end
+
+--- Lets a dedicated client follow membership changes, because a lock or a watch can outlive all members that it began
+-- with. Call this after a successful read, when the node is known to respond. Does nothing for other clients.
+-- @param client a kvserver.client
+-- @tparam number timeout_ms
+function M.refresh_members(client, timeout_ms)
+  if not client.is_dedicated or client.clock:now() < client.members_due_ms then return end
+  learn_members(client, (calls.send_once(client, "GET", "/cluster", nil, nil, timeout_ms)))
+end
+
+--- Creates a dedicated client. Tries each address, and tries for at least `wait_ms`.
+-- @param parent the kvserver.client whose addresses and rights the new client gets
+-- @tparam function connect kvserver.client.connect
+-- @tparam number wait_ms
+-- @return the client; or nil, an error kind and a message if no node responds
+function M.connect(parent, connect, wait_ms)
+  local timeout_ms <const> = math.min(parent.timeout_ms, TIMEOUT_MS)
+  local client <const> = connect({ host = parent.host, port = parent.port }, {
+    client_id = true, timeout_ms = timeout_ms, token = parent.token or false,
+    retry_ms = math.max(parent.retry_ms, parent.timeout_ms, #parent.targets * timeout_ms),
+  })
+  client.tls, client.members = parent.tls, parent.members
+  client.given_targets, client.targets, client.at = parent.targets, parent.targets, parent.at
+  client.is_dedicated = true
+  client.misses = 0 -- the number of attempts since the last response of the client's own cluster
+  local cluster <const>, kind, text = client:cluster { retry_ms = math.max(client.retry_ms, wait_ms) }
+  if not cluster then
+    client:close()
+    return nil, kind, text
+  end
+  learn_members(client, cluster)
+  return client
+end
+
+return M

@@ -1,0 +1,90 @@
+--- The retry loop of all Lua clients: kvserver.client (and with it kvctl, the console and hooks), the clients of
+-- scenarios, and the links of imports and exports.
+--
+--     local result = retry.run(clock, transport, { effect = "numbered", retry_ms = 10000, timeout_ms = 1000 })
+--     if result.outcome == "unknown" then print "the write may have been applied" end
+--
+-- The loop decides whether a request is sent again, how long an attempt may take, and what all attempts together say
+-- about a write. It has no clock and no connections of its own. So it also runs in the simulator, where the checks of
+-- the history compare its outcomes with what the cluster has done.
+local errors = require "kvserver.errors"
+
+local M = {}
+
+--- The pause before a retry, in milliseconds.
+M.PAUSE_MS = 20
+
+-- Returns the class of an attempt (see kvserver.errors). A write gets "not_found" only if its path does not exist.
+local function class_of(rules, response, kind)
+  if rules.effect ~= "read" and response and response.err_code == "not_found" then return "refused" end
+  return errors.class(response, kind)
+end
+
+-- Returns whether a refusal shows that no earlier attempt was applied. Most refusals say nothing about earlier
+-- attempts. But the cluster looks for the seq before it looks for the lease.
+local function clears_doubt(rules, response)
+  return rules.effect == "numbered" and response and response.err_code == "lease_not_found"
+end
+
+-- Adds the conclusions from all attempts to the last attempt.
+local function conclude(rules, last, class, doubt)
+  local replay <const> = last.response and last.response.replay
+  if class == "done" then
+    last.outcome = "ok"
+  else
+    last.outcome = doubt and not clears_doubt(rules, last.response) and "unknown" or "fail"
+  end
+  last.doubt = doubt
+  -- "older" means that the cluster has applied a higher seq since then. Without an earlier attempt, any stored response
+  -- is that of another client with the same client_id.
+  last.is_of_other_write = replay == "older" or replay ~= nil and not doubt
+  return last
+end
+
+--- Sends a request until it gets a response that a retry would not change, or until a retry is not allowed.
+-- @tparam table clock `:now()` and `:sleep(ms)`, in milliseconds
+-- @tparam table transport
+-- @tparam function transport.send timeout_ms -> the response; or nil, an error kind and a message. Makes one attempt
+-- @tparam function transport.move_on (response, kind) -> chooses the node for the next attempt, after an error that can
+-- be temporary. Returns "leader" if the response has named that node, which then gets the request without a pause;
+-- "other" for any other node; or nil to give up
+-- @tparam table rules
+-- @tparam string rules.effect what happens if the request arrives twice:
+--
+--   "read"        nothing
+--   "numbered"    the write has a client_id and a seq, so the cluster applies it only once
+--   "repeatable"  the write can be applied twice, and the caller accepts this
+--   "single"      the write can be applied twice, so it is not sent again after an unknown outcome
+-- @tparam number rules.retry_ms the loop gives up if an attempt fails after this time
+-- @tparam ?boolean rules.counts_from_failure true: `retry_ms` begins when the first attempt fails
+-- @tparam ?number rules.timeout_ms the timeout of the first attempt (default: the transport chooses it)
+-- @tparam ?number rules.timeout_ms_max after each attempt that times out, the timeout doubles up to this limit, because
+-- the cluster may be slow
+-- @treturn table the result:
+--
+--   response, kind, text  what `send` has returned for the last attempt
+--   outcome               "ok" (the cluster has executed the request), "fail" (it had no effect) or "unknown"
+--   doubt                 response, kind and text of the last attempt that may have applied the write, or nil
+--   is_of_other_write     true if the cluster has sent the stored response of another write
+function M.run(clock, transport, rules)
+  local deadline_ms = not rules.counts_from_failure and clock:now() + rules.retry_ms
+  local timeout_ms, doubt = rules.timeout_ms, nil
+  while true do
+    local response <const>, kind, text = transport.send(timeout_ms)
+    local attempt <const> = { response = response, kind = kind, text = text }
+    local class <const> = class_of(rules, response, kind)
+    if class == "done" or class == "refused" then return conclude(rules, attempt, class, doubt) end
+    if class == "unknown" and rules.effect ~= "read" then doubt = attempt end
+    if rules.timeout_ms_max and (response and response.err_code or kind) == "timeout" then
+      timeout_ms = math.min(2 * timeout_ms, rules.timeout_ms_max)
+    end
+    local next_node <const> = transport.move_on(response, kind)
+    deadline_ms = deadline_ms or clock:now() + rules.retry_ms
+    if not next_node or clock:now() >= deadline_ms or doubt and rules.effect == "single" then
+      return conclude(rules, attempt, class, doubt)
+    end
+    if next_node ~= "leader" then clock:sleep(M.PAUSE_MS) end
+  end
+end
+
+return M
