@@ -7,7 +7,7 @@ return {
     name = "retry-forgets-doubt", seen = "this project",
     bug = "a client reports that a write had no effect because its last attempt had none",
     scenario = { file = "scenarios/power_cut_all.lua", world = "sim" },
-    expect = { "EXPECT" },
+    expect = { "not linearizable" },
     edits = { { RETRY, [[if class == "unknown" and rules.effect ~= "read" then doubt = attempt end]],
       [[doubt = class == "unknown" and rules.effect ~= "read" and attempt or nil]] } },
   },
