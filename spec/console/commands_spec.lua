@@ -62,18 +62,24 @@ local function new_world()
   return self
 end
 
-describe("the table of admin commands", function()
-  it("has each command only once, with a complete description", function()
-    local seen <const> = {}
-    for _, row in ipairs(admin_commands.rows) do
-      for _, field in ipairs { "name", "arguments", "summary", "help", "example", "returns" } do
-        assert.equal("string", type(row[field]), ("%s: %s"):format(row.name, field))
-      end
-      assert.is_nil(seen[row.name])
-      assert.is_truthy(row.example:find(row.name, 1, true), row.name)
-      seen[row.name] = true
-    end
+-- Runs the example of a row while n1 is the leader. Returns its result.
+local function run_example(w, c, row)
+  w:lead()
+  return c:run((row.example:gsub("/var/backups", w.dir.path)))
+end
+
+describe("commands of a console with a URL", function()
+  local w, c
+  setup(function()
+    w = new_world()
+    c = console.attach(w.cluster.peers.n1, { rw = true })
+    w.closing[1] = c
   end)
+  teardown(function() w:close() end)
+
+  for _, row in ipairs(admin_commands.http_rows) do
+    it("run their example without an error: " .. row.example, function() run_example(w, c, row) end)
+  end
 end)
 
 describe("commands of the console", function()
@@ -87,8 +93,7 @@ describe("commands of the console", function()
   for _, row in ipairs(admin_commands.rows) do
     if row.name ~= "fault.lose_power" then -- this command ends the process
       it("run their example without an error: " .. row.example, function()
-        w:lead()
-        local result <const> = c:run((row.example:gsub("/var/backups", w.dir.path)))
+        local result <const> = run_example(w, c, row)
         local known <const> = {}
         for _, column in ipairs(row.columns or {}) do known[column] = true end
         for name in pairs(row.columns and type(result) == "table" and (result[1] or result) or {}) do

@@ -183,7 +183,7 @@ describe("each admin command", function()
     for _, row in ipairs(admin_commands.rows) do
       local f <const> = load("return " .. row.name, "=", "t", c.environment)()
       assert_refuses(row.name, row.takes, function(...) return select(2, pcall(f, ...)) end)
-      if row.run then
+      if row.on_node then
         assert_refuses(row.name, row.takes, function(...) return select(2, socket:call(row.name, ...)) end)
       end
     end

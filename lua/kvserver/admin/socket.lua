@@ -10,7 +10,8 @@
 -- A task serves each connection. All tasks together get only a fraction of each iteration of the event loop, so they
 -- cannot block the node. A connection keeps at most one response in memory, because its task reads the next request
 -- only after sending the response.
-local commands = require "kvserver.admin.commands"
+local contexts = require "kvserver.admin.context"
+local dispatch = require "kvserver.admin.dispatch"
 local json = require "kvserver.json"
 local lines = require "kvserver.base.lines"
 local log = require "kvserver.log"
@@ -40,9 +41,9 @@ local function answer(context, line)
   end
   context.afterwards = nil
   local ok <const>, text = pcall(function()
-    return json.encode { ok = true, result = commands.run(context, request["do"], request.args) }
+    return json.encode { ok = true, result = dispatch.run(context, request["do"], request.args) }
   end)
-  return ok and text or refusal(commands.reason(text)), context.afterwards
+  return ok and text or refusal(dispatch.reason(text)), context.afterwards
 end
 
 local Connection = {}
@@ -123,7 +124,7 @@ function M.listen(options)
     connections = {}, count = 0,
     send_timeout_ms = options.send_timeout_ms or SEND_TIMEOUT_MS,
   }, Socket)
-  self.context = commands.context(self, options)
+  self.context = contexts.new(self, options)
   if not fd then return self end
   assert(self.listener:open(fd))
   local ok <const>, problem = self.listener:listen(BACKLOG, function(failed)

@@ -71,6 +71,17 @@ function M.shell_word(value)
   return text:find "^[%w_./:,=@+-]+$" and text or "'" .. text:gsub("'", [['\'']]) .. "'"
 end
 
+local LUA_ESCAPES <const> = { ['"'] = '\\"', ["\\"] = "\\\\", ["\n"] = "\\n", ["\t"] = "\\t", ["\r"] = "\\r" }
+
+--- Returns a string as Lua code on one line.
+-- @tparam string text
+-- @treturn string
+function M.lua_string(text)
+  return ('"%s"'):format(text:gsub(utf8.len(text) and '[%c"\\]' or '[%c"\\\x80-\xff]', function(byte)
+    return LUA_ESCAPES[byte] or ("\\x%02x"):format(byte:byte())
+  end))
+end
+
 --- Parses a duration such as "80ms", "1.5s", "1m30s" or "1h". If the text is not a duration, raises an error at level
 -- 3, so that the message points to the caller's caller.
 -- @tparam ?string text

@@ -101,7 +101,8 @@ end
 
 -- ---- running ----
 
--- The counterpart of a console's session (see `of` in kvserver.tools.console.commands).
+-- The counterpart of a console's session (see `of` in kvserver.tools.console.commands). The function `run` of a verb
+-- gets it. The field `format` is the value of -o.
 local Shell = {}
 Shell.__index = Shell
 
@@ -128,6 +129,24 @@ function Shell:show(value)
   self:print(self:render(value))
 end
 
+--- Returns a value in the format of -o, without a line end. Unlike `render`, ignores the size of the terminal.
+-- @param value
+-- @treturn string
+function Shell:text(value)
+  return (render.text(value, { format = self.format }))
+end
+
+--- Returns a piece of a long list, as CSV or as items of a JSON array. The caller writes the closing bracket.
+-- @tparam {table,...} records
+-- @tparam table layout its field `columns` has the order of the fields
+-- @tparam boolean is_first the first piece has the header of CSV, or the opening bracket
+-- @treturn string
+function Shell:piece(records, layout, is_first)
+  local text <const> = self:text(setmetatable(records, layout))
+  if self.format == "json" then return (is_first and "[" or ",") .. text:sub(2, -2) end
+  return (is_first and text or text:match "\n(.*)$") .. "\n"
+end
+
 --- Runs an admin command. Raises its error.
 -- @tparam string name such as "kv.put"
 -- @param ... the arguments
@@ -138,6 +157,24 @@ function Shell:call(name, ...)
   local results <const> = table.pack(pcall(f, ...))
   if not results[1] then error(results[2]:match(name:gsub("%.", "%%.") .. ": (.*)$") or results[2], 0) end
   return table.unpack(results, 2, results.n)
+end
+
+--- Runs the admin command of a verb with the words and flags of a call, and prints the result.
+-- @tparam table call
+-- @treturn ?integer the exit code, unless it is 0
+function Shell:run(call)
+  local verb <const> = call.verb
+  local list <const> = table.move(call.values, 1, #verb.parameters, 1, {})
+  list[#verb.parameters + 1] = next(call.options) and call.options or nil
+  local result <const> = self:call(verb.row.name, table.unpack(list, 1, #verb.parameters + 1))
+  if result == nil then error(("%s: does not exist"):format(call.words[1]), 0) end
+  if result == false then error("the condition is false", 0) end
+  if self.format or not verb.brief then
+    self:show(result)
+  elseif verb.brief ~= "" then
+    self:print(tostring(result[verb.brief]))
+  end
+  return verb.has_failed and verb.has_failed(result) and EXIT_FAILED or nil
 end
 
 -- Directs the client to a node that responds. The retries of a command would hide for a long time that no node runs.

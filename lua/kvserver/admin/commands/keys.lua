@@ -1,94 +1,310 @@
---- The rows of kvserver.admin.commands that read and write keys, one by one or as files. The console runs all of them.
-local client = require "kvserver.client.signatures"
+--- The admin commands that read and write keys (see kvserver.admin.commands). They use the HTTP API, which does not
+-- enter the Lua VM of the node.
+local common = require "kvserver.admin.commands.common"
+local json = require "kvserver.json"
+local progress = require "kvserver.base.progress"
 local signature = require "kvserver.base.signature"
-local watches = require "kvserver.watch"
+local signatures = require "kvserver.client.signatures"
+local task = require "kvserver.task"
+local texts = require "kvserver.base.texts"
+
+local expect <const>, merged <const> = common.expect, common.merged
+local optional <const>, required <const>, with <const> = signature.optional, signature.required, signature.options
+local LINEARIZABLE <const>, SYNC <const> = common.LINEARIZABLE, common.SYNC
+
+local KEY <const>, VALUE <const> = required("key", "string"), required("value", "string")
+local PREFIX <const> = { fields = { prefix = "string" }, needs = { "prefix" } }
+local COUNT_PAGE <const>, PAGE_KEYS <const> = 1000, 10000 -- keys per request of kv.count, and of kvctl ls
+local VALUE_BYTES_MAX <const> = 1 << 24 -- no node accepts more
+local ENTRY <const> = { columns = { "key", "value", "created", "modified" } }
 
 local CONDITIONS <const> = "if_match: the command fails unless the key has this version (`modified` in kv.scan), or "
   .. "with '*' unless it exists. if_none_match='*': the command fails if the key exists."
 
-local optional <const>, required <const>, with <const> = signature.optional, signature.required, signature.options
-local KEY <const>, VALUE <const> = required("key", "string"), required("value", "string")
-local PATH <const> = required("path", "string")
-local PREFIX <const> = { fields = { prefix = "string" }, needs = { "prefix" } }
-local FOR <const> = { for_ = "duration" }
-local EXPORTED <const> = { choices = { "jsonl", "csv", "env", "consul" } }
-local IMPORTED <const> = { choices = { "jsonl", "csv", "env", "consul", "etcd", "json" } }
+-- The help of kvctl for the options that several commands have.
+local FLAGS <const> = {
+  if_match = "Fail unless the key has this version (`modified` in get -o table), or with * unless it exists",
+  if_none_match = "With *: fail if the key exists",
+  lease = "Delete the key when this lease ends",
+  min_index = "Wait until the node has applied this log index",
+  read = "With stale, the node answers from its own state, which can be old",
+  ttl = "Delete the key after this time, such as 30s",
+  ttl_ms = "Delete the key after this number of milliseconds",
+}
 
-local function prefix_or(...)
-  return optional("prefix", { any_of = { "string", with(...).kind } })
+-- Returns `kvctl.options` for a command: the help of its own flags, and that of FLAGS.
+local function flags(own)
+  return setmetatable(own, { __index = FLAGS })
+end
+
+local function get(node, key, options)
+  local reply <const>, kind, text = node:http():get(key, merged(LINEARIZABLE, options))
+  if reply and reply.err_code == "not_found" then return nil end
+  return expect(reply, kind, text).value
+end
+
+local function delete_prefix(node, prefix)
+  local line <close> = progress.open()
+  local deleted = 0
+  while true do
+    local reply <const> = expect(node:http():delete_prefix(prefix, SYNC))
+    deleted = deleted + reply.deleted
+    if not reply.more then return { deleted = deleted, index = reply.index } end
+    line:show("deleted %d keys", deleted)
+  end
+end
+
+-- Returns the value of a put: the word itself, standard input for "-", or the content of FILE for "@FILE".
+local function value_of(call)
+  local word <const> = call.values[2]
+  if call.plain < 2 or word ~= "-" and not word:find "^@." then return word end
+  local opened, why = nil, nil
+  if word ~= "-" then opened, why = io.open(word:sub(2), "rb") end
+  if why then error(why .. "; for a value that begins with @, write -- before it", 0) end
+  local file <close> = opened
+  local value <const>, problem = (file or io.stdin):read(VALUE_BYTES_MAX + 1)
+  task.yield() -- updates the clock of the loop, from which the timeout of the request counts
+  if problem then error(("%s: %s"):format(word, problem), 0) end
+  if #(value or "") > VALUE_BYTES_MAX then error(word .. ": expected a value of less than 16 MiB", 0) end
+  return value or ""
+end
+
+local function key_line(key)
+  return key:find "[\r\n]" and json.encode(key) or key
+end
+
+-- Prints all keys with a prefix, page by page.
+local function list(shell, call)
+  local what <const>, count = call.options, 0
+  what.limit, what.keys_only = PAGE_KEYS, not shell.format
+  repeat
+    local entries <const>, after = shell:call("kv.scan", what)
+    if not shell.format then
+      local lines <const> = {}
+      for i, entry in ipairs(entries) do lines[i] = key_line(entry.key) .. "\n" end
+      shell:write(table.concat(lines))
+    elseif shell.format == "table" then
+      if entries[1] then shell:print(shell:text(entries)) end
+    elseif entries[1] then
+      for _, entry in ipairs(entries) do -- all pages must have the same columns
+        if shell.format == "csv" then entry.lease, entry.expires_in_ms = nil, nil end
+      end
+      shell:write(shell:piece(entries, ENTRY, count == 0))
+    end
+    what.after, count = after, count + #entries
+  until not after
+  if shell.format == "json" then shell:print(count == 0 and "[]" or "]") end
+  if shell.format == "csv" and count == 0 then shell:print(table.concat(ENTRY.columns, ",")) end
 end
 
 return {
-  { name = "kv.get", takes = { KEY, with(client.READ) },
-    example = "kv.get('greeting')", summary = "Reads the value of a key",
+  {
+    name = "kv.get",
+    takes = { KEY, with(signatures.READ) },
+    summary = "Reads the value of a key",
+    help = "The read is linearizable, even if the node was started with --read-policy stale. With read='stale', the "
+      .. "node answers from its own state, after it has applied min_index.",
     returns = "the value; nil if the key does not exist",
-    help = "The read is linearizable, even if the node was started with --read-policy stale. With "
-      .. "read='stale', the node answers from its own state, after it has applied min_index." },
-  { name = "kv.put", takes = { KEY, VALUE, with(client.CONDITIONS, client.EXPIRY) }, writes = true,
-    example = "kv.put('greeting', 'hello')",
-    columns = { "index", "lease" }, summary = "Sets a key",
-    returns = "a record: index is the position in the log; lease is set only if the key expires",
+    example = "kv.get('greeting')",
+    in_console = get,
+    kvctl = {
+      summary = "Prints the value of a key", options = flags {},
+      help = "The output has exactly the bytes of the value. On a terminal, control characters are escaped, and a "
+        .. "newline is added. With -o, the output also has the version of the key.",
+      run = function(shell, call)
+        local key <const> = call.values[1]
+        if shell.format then
+          call.options.prefix, call.options.limit = key, 1
+          local entry <const> = shell:call("kv.scan", call.options)[1]
+          shell.cuts = {}
+          if entry and entry.key == key then return shell:show(shell.format == "csv" and { entry } or entry) end
+        else
+          local value <const> = shell:call("kv.get", key, call.options)
+          if value then return shell:write(shell.style.terminal and not value:find "\n$" and value .. "\n" or value) end
+        end
+        error(key .. ": the key does not exist", 0)
+      end,
+    },
+  },
+  {
+    name = "kv.put", writes = true,
+    takes = { KEY, VALUE, with(signatures.CONDITIONS, signatures.EXPIRY) },
+    summary = "Sets a key",
     help = "ttl (such as '10s'), ttl_ms or lease: the key expires. " .. CONDITIONS .. " When the command returns, the "
-      .. "write is on disk at a majority. After a timeout or a closed connection, the outcome is unknown." },
-  { name = "kv.delete", takes = { required("key", { any_of = { "string", PREFIX } }), with(client.CONDITIONS) },
-    writes = true, example = "kv.delete('greeting')",
-    columns = { "deleted", "index" }, summary = "Deletes a key, or all keys with a prefix",
-    returns = "a record: deleted is the number of deleted keys; index is the position in the log",
+      .. "write is on disk at a majority. After a timeout or a closed connection, the outcome is unknown.",
+    returns = "a record: index is the position in the log; lease is set only if the key expires",
+    example = "kv.put('greeting', 'hello')",
+    columns = { "index", "lease" },
+    in_console = function(node, key, value, options)
+      local reply <const> = expect(node:http():put(key, value, merged(SYNC, options)))
+      return { index = reply.index, lease = reply.lease }
+    end,
+    kvctl = {
+      words = "KEY VALUE|-|@FILE", brief = "", aliases = { "set" }, reads_stdin = true,
+      options = flags {}, more_flags = { { flag = "--create", help = "Fail if the key exists" } },
+      help = "With -, the value comes from standard input, and with @FILE from a file. After --, these words are "
+        .. "ordinary values. The command prints nothing.",
+      check = function(call)
+        if not call.given.create then return nil end
+        if call.options.if_match or call.options.if_none_match then return "--create: expected no other condition" end
+        call.options.if_none_match = "*"
+      end,
+      run = function(shell, call)
+        call.values[2] = value_of(call)
+        return shell:run(call)
+      end,
+    },
+  },
+  {
+    name = "kv.delete", writes = true,
+    takes = { required("key", { any_of = { "string", PREFIX } }), with(signatures.CONDITIONS) },
+    summary = "Deletes a key, or all keys with a prefix",
     help = "Deleting a missing key is not an error. With a prefix, the command deletes 10000 keys at a time. "
-      .. CONDITIONS },
-  { name = "kv.mput", takes = { required("entries", { any_of = { client.ENTRIES, { values = "string" } } }) },
-    writes = true, example = "kv.mput { a = '1', b = '2' }", columns = { "index" },
-    summary = "Sets several keys: either all of them, or none", returns = "a record: index is the position in the log",
-    help = "entries: a table from keys to values, or a list such as { { key = 'a', value = '1', ttl_ms = 500 } }." },
-  { name = "kv.add", takes = { KEY, optional("by", "integer"), with(client.ADD) }, writes = true,
-    example = "kv.add('visits', 1, { max = 100 })", summary = "Adds a number to a counter", returns = "the sum",
+      .. CONDITIONS,
+    returns = "a record: deleted is the number of deleted keys; index is the position in the log",
+    example = "kv.delete('greeting')",
+    columns = { "deleted", "index" },
+    in_console = function(node, key, options)
+      if type(key) == "table" then
+        if next(merged({}, options)) then error("a condition needs a single key, not a prefix", 0) end
+        return delete_prefix(node, key.prefix)
+      end
+      local reply <const> = expect(node:http():delete(key, merged(SYNC, options)))
+      return { deleted = reply.deleted, index = reply.index }
+    end,
+    kvctl = {
+      name = "del", aliases = { "rm" }, words = "KEY | --prefix PREFIX", brief = "deleted",
+      options = flags { prefix = "Delete all keys with this prefix" },
+      help = "The command prints the number of deleted keys. A missing key is not an error.",
+      check = function(call)
+        if call.options.prefix and (call.options.if_match or call.options.if_none_match) then
+          return "a condition needs a single key, not --prefix"
+        end
+        return common.check_key_or_prefix(call)
+      end,
+      run = function(shell, call)
+        call.values[1], call.options.prefix = call.values[1] or { prefix = call.options.prefix }, nil
+        return shell:run(call)
+      end,
+    },
+  },
+  {
+    name = "kv.mput", writes = true,
+    takes = { required("entries", { any_of = { signatures.ENTRIES, { values = "string" } } }) },
+    summary = "Sets several keys: either all of them, or none",
+    help = "entries: a table from keys to values, or a list such as { { key = 'a', value = '1', ttl_ms = 500 } }.",
+    returns = "a record: index is the position in the log",
+    example = "kv.mput { a = '1', b = '2' }",
+    columns = { "index" },
+    in_console = function(node, entries)
+      return { index = expect(node:http():mput(entries, SYNC)).index }
+    end,
+    no_kvctl = "its entries are a table; kvctl import sets many keys",
+  },
+  {
+    name = "kv.add", writes = true,
+    takes = { KEY, optional("by", "integer"), with(signatures.ADD) },
+    summary = "Adds a number to a counter",
     help = "by is 1 by default, and a missing key counts as 0. The command fails if the sum would be below min or "
-      .. "above max. ttl or ttl_ms apply only if the command creates the key." },
-  { name = "kv.cas", takes = { KEY, required("expected", "string"), VALUE },
-    writes = true, example = "kv.cas('greeting', '', 'hello')",
-    summary = "Sets a key if it has the expected value", returns = "true; false if the key has a different value",
-    help = "A missing key counts as the empty string." },
-  { name = "kv.txn",
+      .. "above max. ttl or ttl_ms apply only if the command creates the key.",
+    returns = "the sum",
+    example = "kv.add('visits', 1, { max = 100 })",
+    in_console = function(node, key, by, options)
+      return math.tointeger(tonumber(expect(node:http():add(key, by, merged(SYNC, options))).value))
+    end,
+    kvctl = {
+      words = "KEY [N]",
+      options = flags { max = "Fail if the sum would be greater", min = "Fail if the sum would be less" },
+      help = "N is 1 by default, and can be negative. A missing key counts as 0. The command prints the sum. A TTL "
+        .. "applies only if the command creates the key.",
+    },
+  },
+  {
+    name = "kv.cas", writes = true,
+    takes = { KEY, required("expected", "string"), VALUE },
+    summary = "Sets a key if it has the expected value",
+    help = "A missing key counts as the empty string.",
+    returns = "true; false if the key has a different value",
+    example = "kv.cas('greeting', '', 'hello')",
+    in_console = function(node, key, expected, value)
+      local reply <const>, kind, text = node:http():cas(key, expected, value, SYNC)
+      if reply and reply.err_code == "cas_failed" then return false end
+      return expect(reply, kind, text).ok
+    end,
+    kvctl = { brief = "" },
+  },
+  {
+    name = "kv.txn", writes = true,
     takes = {
-      optional("conditions", client.IF), optional("operations", client.THEN), optional("otherwise", client.THEN),
-    }, writes = true,
-    example = "kv.txn({{key='a', exists=true}}, {{get='a'}, {delete='a'}, {put='b', value='1'}})",
+      optional("conditions", signatures.IF), optional("operations", signatures.THEN),
+      optional("otherwise", signatures.THEN),
+    },
     summary = "Atomically writes and reads several keys if conditions are true",
+    help = "otherwise: the operations to execute if a condition is false. A condition has a key and one of the fields "
+      .. "exists, value, modified and created, as in POST /txn.",
     returns = "whether all conditions are true, and the results of the executed operations",
-    help = "otherwise: the operations to execute if a condition is false. A condition has a key and one of the "
-      .. "fields exists, value, modified and created, as in POST /txn." },
-  { name = "kv.scan",
-    takes = { prefix_or(client.READ, { prefix = "word", after = "word", limit = "index", keys_only = "boolean" }) },
-    example = "kv.scan('greet')", columns = { "key", "value", "created", "modified" },
+    example = "kv.txn({{key='a', exists=true}}, {{get='a'}, {delete='a'}, {put='b', value='1'}})",
+    in_console = function(node, conditions, operations, otherwise)
+      local txn <const> = { ["if"] = conditions, ["then"] = operations, ["else"] = otherwise }
+      local reply <const>, kind, text = node:http():txn(txn, SYNC)
+      if reply and reply.err_code == "condition_failed" then return false end
+      expect(reply, kind, text)
+      return reply.succeeded, reply.results
+    end,
+    no_kvctl = "its conditions and operations are lists of tables, which words and flags cannot express",
+  },
+  {
+    name = "kv.scan",
+    takes = {
+      common.prefix_or(signatures.READ, { prefix = "word", after = "word", limit = "index", keys_only = "boolean" }),
+    },
     summary = "Lists keys and values in byte order",
-    returns = "a list of records. If there are more keys, also the last key: pass it as after= in the next call",
     help = "limit is 100 by default, and 10000 at most. If the list is cut, the console says so on standard error. "
-      .. "created and modified: the log indices at which the key was created and last written." },
-  { name = "kv.count", takes = { optional("prefix", "string") },
-    example = "kv.count()", summary = "Counts keys", returns = "a number",
+      .. "created and modified: the log indices at which the key was created and last written.",
+    returns = "a list of records. If there are more keys, also the last key: pass it as after= in the next call",
+    example = "kv.scan('greet')",
+    columns = { "key", "value", "created", "modified" },
+    in_console = function(node, what)
+      what = type(what) == "string" and { prefix = what } or what
+      local reply <const> = expect(node:http():scan(merged(LINEARIZABLE, what)))
+      if reply.next == "" then return reply.entries end
+      return reply.entries, reply.next
+    end,
+    cut = function(results, what)
+      local prefix <const> = type(what) == "table" and what.prefix or type(what) == "string" and what or ""
+      local after <const> = results[2]
+      return prefix, after and ("the list is cut after %d keys; raise limit, or continue with kv.scan { prefix = %s, "
+        .. "after = %s }"):format(#results[1], texts.lua_string(tostring(prefix)), texts.lua_string(after))
+    end,
+    kvctl = {
+      name = "ls", aliases = { "list" }, run = list, summary = "Lists all keys, or those with a prefix",
+      options = flags { prefix = "The same as PREFIX", after = false, limit = false, keys_only = false },
+      help = "The command prints one key per line, in byte order. A key with a line end is printed as a JSON string. "
+        .. "With -o, the output also has values and versions. A long list is read in pages, each from another moment.",
+      check = common.check_prefix, is_bulk = true,
+    },
+  },
+  {
+    name = "kv.count",
+    takes = { optional("prefix", "string") },
+    summary = "Counts keys",
     help = "With a prefix, the command reads all keys with this prefix, page by page. The result may include keys that "
-      .. "are written or deleted during the command." },
-  { name = "kv.watch", takes = { prefix_or(watches.FIELDS, FOR) }, shows = true,
-    example = "kv.watch { prefix = 'greet', for_ = '10ms' }", summary = "Shows the changes of keys as they happen",
-    returns = "nothing",
-    help = "The command runs until Ctrl-C, or until the duration for_ is over. after: show the changes after this "
-      .. "log index (default: only new changes). If this node fails, the command continues at another node." },
-
-  { name = "export", takes = { PATH, with { prefix = "string", strip_prefix = "boolean", format = EXPORTED } },
-    example = "export('/var/backups/keys.jsonl', { prefix = 'greet' })", columns = { "keys", "format", "index" },
-    summary = "Writes keys and values to a file, as they are at one moment",
-    returns = "a record with the number of keys, and the log index of the moment",
-    help = "format: jsonl (default), csv, env or consul. The file appears only when it is complete. It has no TTLs." },
-  { name = "import", takes = { PATH, with { prefix = "string", format = IMPORTED, dry_run = "boolean" } },
-    writes = true, example = "import('/var/backups/keys.jsonl', { prefix = 'copy/' })", columns = { "keys", "format" },
-    summary = "Sets the keys that a file lists", returns = "a record with the number of keys and the format",
-    help = "The command recognizes JSON Lines, CSV, .env, a JSON object, and the exports of Consul and etcd. It checks "
-      .. "the whole file before it writes. prefix is put before each key. With dry_run, nothing is written." },
-  { name = "backup", takes = { PATH, with { keep = { min = 1, max = 1000000 } } },
-    example = "backup('/var/backups/kv', { keep = 24 })", columns = { "path", "bytes", "index", "keys", "deleted" },
-    summary = "Writes a backup of the whole cluster to a file, and verifies it",
-    returns = "a record with the path of the file, and the paths of the deleted backups",
-    help = "The file appears only when it is complete, verified and on disk. If path is a directory, the file gets a "
-      .. "name with the time and the id of the cluster. keep: path is a directory, and all but this number of the "
-      .. "cluster's newest backups in it are deleted afterwards." },
+      .. "are written or deleted during the command.",
+    returns = "a number",
+    example = "kv.count()",
+    in_console = function(node, prefix)
+      if not prefix or prefix == "" then
+        get(node, "-") -- a linearizable read of any key brings the node up to date
+        return expect(node:call "status").keys
+      end
+      local count, after = 0, nil
+      repeat
+        local page <const> = expect(node:http():scan {
+          prefix = prefix, after = after, limit = COUNT_PAGE, keys_only = true, read = LINEARIZABLE.read,
+        })
+        count, after = count + #page.entries, page.next
+      until after == ""
+      return count
+    end,
+  },
 }

@@ -317,21 +317,11 @@ end
 -- ---- Lua: the text is valid code; functions and userdata are written as nil, followed by a comment ----
 
 local LUA_COLUMNS <const> = 100
-local LUA_ESCAPES <const> = { ['"'] = '\\"', ["\\"] = "\\\\", ["\n"] = "\\n", ["\t"] = "\\t", ["\r"] = "\\r" }
-
---- Returns a string as Lua code on one line.
--- @tparam string text
--- @treturn string
-function M.lua_string(text)
-  return ('"%s"'):format(text:gsub(utf8.len(text) and '[%c"\\]' or '[%c"\\\x80-\xff]', function(byte)
-    return LUA_ESCAPES[byte] or ("\\x%02x"):format(byte:byte())
-  end))
-end
 
 function formats.lua(view, _, indent)
   indent = indent or ""
   if view == json.null then return "nil" end
-  if type(view) == "string" then return M.lua_string(view) end
+  if type(view) == "string" then return texts.lua_string(view) end
   -- Writes a float with 14 digits if that loses no precision. Otherwise uses %q, which also writes inf as valid Lua.
   if math.type(view) == "float" then
     local short <const> = ("%.14g"):format(view)

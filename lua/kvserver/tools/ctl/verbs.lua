@@ -3,26 +3,29 @@
 --
 --     token.rotate("app", { expires_in_ms = 5000 })     kvctl token rotate app --expires-in-ms 5000
 --
--- So a new row of kvserver.admin.commands needs no entry here. The table DIFFERENCES has what the shell does in another
--- way than Lua: a shorter name, input from files, or output for pipes. A verb has these fields:
+-- The field `kvctl` of a row of kvserver.admin.commands replaces the fields of the verb for which the shell needs
+-- something else than Lua: a shorter name, input from files, or output for pipes. A verb has these fields:
 --
 --     name, aliases    "member rm", and other names with the same meaning
 --     summary, help    one line, and the whole description
 --     words            the positional arguments, for the help: "KEY [N]"
 --     parameters       the positional arguments, as a signature (kvserver.base.signature)
---     flags            rows of kvserver.base.arguments
+--     options          the name of each option of the admin command -> the help of its flag, or false for no flag
+--     more_flags       the flags that the admin command does not have, as rows of kvserver.base.arguments
+--     flags            all flags; they are derived from `options` and `more_flags`
 --     check            function(call) -> nil, or what is wrong with the command line
 --     takes_command    true: the words after -- are a command to run
 --     reads_stdin      true: the verb can block while it reads standard input
 --     is_bulk          true: the verb works on any number of keys
 --     connects_itself  true: the verb has its own rules for a cluster that does not respond
 --     brief            without -o, the verb prints only this field of the result; "": nothing
---     run              function(shell, call) -> nil, or an exit code; raises errors as strings (see kvserver.tools.ctl)
+--     has_failed       function(result) -> true if the exit code is 1 although the admin command has a result
+--     run              function(shell, call) -> nil, or an exit code; raises errors as strings. The default is
+--                      shell:run(call), which uses `brief` and `has_failed` (see kvserver.tools.ctl)
+local admin_commands = require "kvserver.admin.commands"
 local endpoint = require "kvserver.base.endpoint"
-local keys = require "kvserver.tools.ctl.keys"
 local lock = require "kvserver.tools.ctl.lock"
 local mistake = require "kvserver.base.mistake"
-local remote = require "kvserver.tools.console.remote"
 local signature = require "kvserver.base.signature"
 local values = require "kvserver.base.values"
 
@@ -83,28 +86,6 @@ local function parser_of(kind)
   end
 end
 
-local FLAG_HELP <const> = {
-  address = "The new address of the member",
-  admin = "Give the token all rights, also for members, tokens and backups",
-  after = "Begin with the changes after this log index (default: only new changes)",
-  dry_run = "Show the result, but change nothing",
-  expires_in_ms = "The secret becomes invalid after this number of milliseconds",
-  for_ = "End after this time",
-  if_match = "Fail unless the key has this version (`modified` in get -o table), or with * unless it exists",
-  if_none_match = "With *: fail if the key exists",
-  keep = "FILE is a directory. Afterwards, delete all but the newest N backups of this cluster in it",
-  lease = "Delete the key when this lease ends",
-  max = "Fail if the sum would be greater",
-  min = "Fail if the sum would be less",
-  min_index = "Wait until the node has applied this log index",
-  read = "With stale, the node answers from its own state, which can be old",
-  remove_others = "Remove all other tokens",
-  role = "The role of the member: voter or reader",
-  strip_prefix = "Write the keys without PREFIX",
-  ttl = "Delete the key after this time, such as 30s",
-  ttl_ms = "Delete the key after this number of milliseconds",
-}
-
 -- Returns the flag for the option `name` of an admin command. Its value is stored under the key "option NAME".
 local function flag_of(name, kind, help)
   local flag <const> = "--" .. name:gsub("_$", ""):gsub("_", "-")
@@ -119,24 +100,13 @@ local function is_word(kind)
   return kind ~= "table" and (type(kind) == "string" or kind.choices or kind.min)
 end
 
--- Runs the admin command of a verb, and prints the result.
 local function run_command(shell, call)
-  local verb <const> = call.verb
-  local list <const> = table.move(call.values, 1, #verb.parameters, 1, {})
-  list[#verb.parameters + 1] = next(call.options) and call.options or nil
-  local result <const> = shell:call(verb.row.name, table.unpack(list, 1, #verb.parameters + 1))
-  if result == nil then error(("%s: does not exist"):format(call.words[1]), 0) end
-  if result == false then error("the condition is false", 0) end
-  if shell.format or not verb.brief then
-    shell:show(result)
-  elseif verb.brief ~= "" then
-    shell:print(tostring(result[verb.brief]))
-  end
-  return type(result) == "table" and result.ready == false and EXIT_FAILED or nil
+  return shell:run(call)
 end
 
--- Returns the verb of an admin command; nil if the command needs a table that a command line cannot express.
-local function derive(row, own)
+-- Returns the verb of an admin command.
+local function derive(row)
+  local own <const> = row.kvctl or {}
   local verb <const> = {
     row = row, name = row.name:gsub("^kv%.", ""):gsub("%.", " "), summary = row.summary, writes = row.writes,
     parameters = {}, flags = {}, run = run_command,
@@ -144,16 +114,17 @@ local function derive(row, own)
   for _, parameter in ipairs(row.takes) do
     local kind <const> = parameter.kind
     local fields <const> = (kind.any_of and kind.any_of[2] or kind).fields
-    if not fields and not is_word(kind) then return nil end
+    if not fields and not is_word(kind) and not own.parameters then
+      error(("%s: %s cannot be a word of a command line; give the row kvctl.parameters or no_kvctl")
+        :format(row.name, parameter.name))
+    end
     if not kind.fields then
       table.insert(verb.parameters, (fields and optional or parameter.is_optional and optional or required)(
         parameter.name, fields and "string" or kind))
     end
     for _, name in ipairs(values.sorted_keys(fields or {})) do
       local help <const> = (own.options or {})[name]
-      if help ~= false then
-        table.insert(verb.flags, flag_of(name, fields[name], help or FLAG_HELP[name] or "See the description above"))
-      end
+      if help ~= false then table.insert(verb.flags, flag_of(name, fields[name], help)) end
     end
   end
   verb.aliases = { verb.name, table.unpack(own.aliases or {}) }
@@ -162,140 +133,6 @@ local function derive(row, own)
   verb.help = (own.summary or row.summary) .. ". " .. (own.help or row.help)
   return verb
 end
-
--- ---- where the shell differs from Lua ----
-
-local function parse_grant(text)
-  if text:find "=r$" or text:find "=r?w$" then return text end
-  return nil, "PREFIX=r, PREFIX=w or PREFIX=rw"
-end
-
-local function check_grants(call)
-  for _, grant in ipairs(call.given.grants or {}) do
-    local prefix <const>, rights = grant.text:match "^(.*)=(.*)$"
-    call.options.grants = call.options.grants or {}
-    if call.options.grants[prefix] then return ("--grant: the prefix %s occurs twice"):format(values.quote(prefix)) end
-    call.options.grants[prefix] = rights
-  end
-end
-
-local function check_key_or_prefix(call)
-  if (call.values[1] == nil) == (call.options.prefix == nil) then return "expected either KEY or --prefix PREFIX" end
-end
-
-local DRY_RUN <const> = "With --dry-run, the command only shows the members after the change."
-
--- The name of an admin command -> fields of its verb, or false for no verb. `options` has the help of a flag, or false
--- for no flag. `more_flags` are flags that the admin command does not have.
-local DIFFERENCES <const> = {
-  help = false, apropos = false, ["raft.peers"] = false,
-  status = {
-    parameters = {}, summary = "Shows the state of all members",
-    help = "The command asks each member, with a timeout of one second. It works without a leader.",
-    run = function(shell) shell:show(shell:call("status", "all")) end,
-  },
-  health = { summary = "Shows whether a node is ready to serve", help = "The exit code is 1 if it is not." },
-  ping = { summary = "Shows the id and the role of the first node that responds" },
-  ["kv.get"] = {
-    run = keys.get, summary = "Prints the value of a key",
-    help = "The output has exactly the bytes of the value. On a terminal, control characters are escaped, and a "
-      .. "newline is added. With -o, the output also has the version of the key.",
-  },
-  ["kv.put"] = {
-    words = "KEY VALUE|-|@FILE", brief = "", aliases = { "set" }, check = keys.check_put, reads_stdin = true,
-    more_flags = { { flag = "--create", help = "Fail if the key exists" } },
-    help = "With -, the value comes from standard input, and with @FILE from a file. After --, these words are "
-      .. "ordinary values. The command prints nothing.",
-    run = function(shell, call)
-      call.values[2] = keys.value_of(call)
-      return run_command(shell, call)
-    end,
-  },
-  ["kv.delete"] = {
-    name = "del", aliases = { "rm" }, words = "KEY | --prefix PREFIX", brief = "deleted",
-    options = { prefix = "Delete all keys with this prefix" },
-    help = "The command prints the number of deleted keys. A missing key is not an error.",
-    check = function(call)
-      if call.options.prefix and (call.options.if_match or call.options.if_none_match) then
-        return "a condition needs a single key, not --prefix"
-      end
-      return check_key_or_prefix(call)
-    end,
-    run = function(shell, call)
-      call.values[1], call.options.prefix = call.values[1] or { prefix = call.options.prefix }, nil
-      return run_command(shell, call)
-    end,
-  },
-  ["kv.add"] = {
-    words = "KEY [N]",
-    help = "N is 1 by default, and can be negative. A missing key counts as 0. The command prints the sum. A TTL "
-      .. "applies only if the command creates the key.",
-  },
-  ["kv.cas"] = { brief = "" },
-  ["kv.scan"] = {
-    name = "ls", aliases = { "list" }, run = keys.list, summary = "Lists all keys, or those with a prefix",
-    options = { prefix = "The same as PREFIX", after = false, limit = false, keys_only = false },
-    help = "The command prints one key per line, in byte order. A key with a line end is printed as a JSON string. "
-      .. "With -o, the output also has values and versions. A long list is read in pages, each from another moment.",
-    check = keys.check_prefix, is_bulk = true,
-  },
-  ["kv.watch"] = {
-    words = "KEY | --prefix PREFIX [-- COMMAND]", parameters = { optional("key", "string") }, takes_command = true,
-    options = { key = false, prefix = "Watch all keys with this prefix" }, check = check_key_or_prefix,
-    run = keys.watch,
-    help = "The command prints a line for each change, until Ctrl-C. If a node fails, it continues at another one. "
-      .. "With COMMAND, it runs this command for each change instead, one at a time. COMMAND gets the value on "
-      .. "standard input, and the variables KVSERVER_KEY, KVSERVER_VALUE, KVSERVER_OP (put or delete) and "
-      .. "KVSERVER_INDEX.",
-  },
-  export = {
-    parameters = { optional("prefix", "string") }, summary = "Prints keys and values, as they are at one moment",
-    options = { prefix = "The same as PREFIX", format = "The format: jsonl (default), csv, env or consul" },
-    help = "kvctl import gives back the same bytes. An export has no TTLs; only jsonl and consul have Consul's flags.",
-    check = function(call)
-      if call.given.format then return "-o: choose the format of an export with --format" end
-      return keys.check_prefix(call)
-    end,
-    run = function(shell, call) shell:call("export", "-", call.options) end, is_bulk = true,
-  },
-  import = {
-    words = "FILE|-", run = keys.import, reads_stdin = true, is_bulk = true,
-    options = {
-      prefix = "Put this text before each key", dry_run = "Check the file, but write nothing",
-      format = "The format, if the command cannot recognize it: jsonl, csv, env, consul, etcd or json",
-    },
-    help = "The command recognizes JSON Lines, CSV, .env, a JSON object, and the output of `consul kv export` and "
-      .. "`etcdctl get -w json`. It checks the whole file before it writes. An interrupted import can be repeated.",
-  },
-  backup = {
-    words = "FILE", run = keys.backup, summary = "Writes a backup of the whole cluster, and verifies it",
-    help = "The file appears only when it is complete, verified and on disk. If FILE is a directory, the file gets a "
-      .. "name with the time and the id of the cluster. - is standard output.",
-    check = function(call)
-      if call.given.format and call.values[1] == "-" then return "-o: the backup already goes to standard output" end
-    end,
-  },
-  ["lease.grant"] = { brief = "lease", help = "The command prints the number of the lease, for put --lease." },
-  ["raft.transfer"] = { help = "The command waits up to five seconds for the other member to become the leader." },
-  ["raft.snapshot"] = { summary = "Takes a snapshot at the first node that responds", help = "" },
-  cluster = { name = "member ls", aliases = { "member list" } },
-  ["cluster.add"] = { name = "member add", help = "Start the new node with --join first. " .. DRY_RUN },
-  ["cluster.set"] = { name = "member set", help = DRY_RUN },
-  ["cluster.remove"] = {
-    name = "member rm", aliases = { "member remove" },
-    help = "The leader refuses the change if it cannot reach a majority of the remaining voters. " .. DRY_RUN,
-  },
-  ["token.list"] = { name = "token ls" },
-  ["token.create"] = {
-    brief = "secret", options = { grants = false }, check = check_grants,
-    help = "The command prints the secret of the token, which is shown only once.",
-    more_flags = { { flag = "--grant", key = "grants", argument = "PREFIX=RIGHTS", parse = parse_grant,
-      repeatable = true, help = "Allow r, w or rw for all keys with this prefix. The option can be repeated" } },
-  },
-  ["token.rotate"] = { brief = "secret" },
-  ["token.reset"] = { brief = "secret" },
-  ["token.remove"] = { name = "token rm", brief = "" },
-}
 
 -- The only verb without an admin command: it takes over the signals and the exit code of the process.
 local LOCK <const> = {
@@ -323,7 +160,6 @@ M.by_name = {}
 M.groups = {}
 
 local function add(verb)
-  if not verb then return end
   local words <const> = {}
   for i, parameter in ipairs(verb.parameters) do
     words[i] = (parameter.is_optional and "[%s]" or "%s"):format(parameter.name:upper())
@@ -336,8 +172,8 @@ local function add(verb)
   table.insert(M.groups[first], second)
 end
 
-for _, row in ipairs(remote.commands) do
-  if DIFFERENCES[row.name] ~= false then add(derive(row, DIFFERENCES[row.name] or {})) end
+for _, row in ipairs(admin_commands.http_rows) do
+  if not row.no_kvctl then add(derive(row)) end
   if row.name == "kv.watch" then add(LOCK) end
 end
 for _, verb in ipairs(M.list) do

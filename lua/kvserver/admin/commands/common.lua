@@ -1,0 +1,101 @@
+--- The parameters and functions that the rows of several subjects use (see kvserver.admin.commands).
+--
+--     return expect(node:http():put(key, value, merged(SYNC, options))).index
+local signature = require "kvserver.base.signature"
+local texts = require "kvserver.base.texts"
+
+local M = {}
+
+local DAY_MS <const> = 24 * 3600 * 1000
+
+--- The parameter `id`.
+M.ID = signature.required("id", "string")
+--- The option that limits the duration of a command, or of its effect.
+M.FOR = { for_ = "duration" }
+--- Request options that make writes synchronous and reads linearizable, regardless of the node's defaults.
+M.SYNC, M.LINEARIZABLE = { mode = "sync" }, { read = "readindex" }
+
+--- Declares the optional parameter `prefix`, which can also be a table of options.
+-- @param ... tables of name -> kind
+-- @treturn table
+function M.prefix_or(...)
+  return signature.optional("prefix", { any_of = { "string", signature.options(...).kind } })
+end
+
+-- ---- on the node ----
+
+--- Splits the options of a command.
+-- @tparam ?table given
+-- @treturn ?table the options except `for_`
+-- @treturn ?integer `for_` in milliseconds
+function M.take_duration(given)
+  if not given then return nil end
+  local rest <const>, ms <const> = {}, given.for_ and math.ceil(texts.ms(given.for_)) or nil
+  if ms and (ms == 0 or ms > DAY_MS) then
+    error(('for_: expected more than "0s" and at most "24h", got "%s"'):format(given.for_), 0)
+  end
+  for name, value in pairs(given) do rest[name] = value end
+  rest.for_ = nil
+  return rest, ms
+end
+
+-- ---- in the console ----
+
+--- Takes the results of node:call or of a method of kvserver.client. Raises an error if the call has failed.
+-- @param result
+-- @tparam ?string why
+-- @tparam ?string text
+-- @return the result
+function M.expect(result, why, text)
+  if result == nil then error(text and ("%s: %s"):format(why, text) or why, 0) end
+  if type(result) == "table" and result.err_code then
+    local modified <const> = result.err_code == "condition_failed" and result.modified
+    local state <const> = modified and (modified == 0 and "the key does not exist"
+      or ("the key exists, and has the version %d"):format(modified))
+    error(("%s: %s"):format(result.err_code, state or result.err_msg or ""), 0)
+  end
+  return result
+end
+
+--- Takes the results of a method of kvserver.client, and returns them in the form that `over_http` returns.
+-- @tparam ?table response
+-- @tparam ?string kind
+-- @tparam ?string text
+-- @treturn ?table the response; nil if there is no response, or if the response is an error
+-- @treturn ?string the error message
+function M.checked(response, kind, text)
+  if not response then return nil, ("%s: %s"):format(kind, text) end
+  if response.err_code then return nil, ("%s: %s"):format(response.err_code, response.err_msg) end
+  return response
+end
+
+--- Returns the options of a request: the defaults, overridden by the options of the user.
+-- @tparam table defaults
+-- @tparam ?table given
+-- @treturn table
+function M.merged(defaults, given)
+  local all <const> = {}
+  for _, options in ipairs { defaults, given or {} } do
+    for name, value in pairs(options) do all[name] = value or all[name] end
+  end
+  return all
+end
+
+-- ---- in kvctl ----
+
+--- Merges the word PREFIX and the flag --prefix into the option `prefix`.
+-- @tparam table call
+-- @treturn ?string what is wrong
+function M.check_prefix(call)
+  if call.values[1] and call.options.prefix then return "expected either PREFIX or --prefix" end
+  call.options.prefix = call.options.prefix or call.values[1]
+end
+
+--- Checks that a call has the word KEY or the flag --prefix, but not both.
+-- @tparam table call
+-- @treturn ?string what is wrong
+function M.check_key_or_prefix(call)
+  if (call.values[1] == nil) == (call.options.prefix == nil) then return "expected either KEY or --prefix PREFIX" end
+end
+
+return M

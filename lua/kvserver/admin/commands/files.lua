@@ -1,0 +1,98 @@
+--- The admin commands that move keys between a cluster and a file (see kvserver.admin.commands). The modules in
+-- admin/transfer do the work. They are loaded on first use, because a node loads these rows, but never runs them.
+local common = require "kvserver.admin.commands.common"
+local signature = require "kvserver.base.signature"
+
+local optional <const>, required <const>, with <const> = signature.optional, signature.required, signature.options
+
+local PATH <const> = required("path", "string")
+local EXPORTED <const> = { choices = { "jsonl", "csv", "env", "consul" } }
+local IMPORTED <const> = { choices = { "jsonl", "csv", "env", "consul", "etcd", "json" } }
+
+local function keys_text(count)
+  return ("%d %s"):format(count, count == 1 and "key" or "keys")
+end
+
+return {
+  {
+    name = "export",
+    takes = { PATH, with { prefix = "string", strip_prefix = "boolean", format = EXPORTED } },
+    summary = "Writes keys and values to a file, as they are at one moment",
+    help = "format: jsonl (default), csv, env or consul. The file appears only when it is complete. It has no TTLs.",
+    returns = "a record with the number of keys, and the log index of the moment",
+    example = "export('/var/backups/keys.jsonl', { prefix = 'greet' })",
+    columns = { "keys", "format", "index" },
+    in_console = function(...) return require("kvserver.admin.transfer.export").run(...) end,
+    kvctl = {
+      parameters = { optional("prefix", "string") }, is_bulk = true,
+      options = {
+        format = "The format: jsonl (default), csv, env or consul", prefix = "The same as PREFIX",
+        strip_prefix = "Write the keys without PREFIX",
+      },
+      summary = "Prints keys and values, as they are at one moment",
+      help = "kvctl import gives back the same bytes. An export has no TTLs; only jsonl and consul have Consul's "
+        .. "flags.",
+      check = function(call)
+        if call.given.format then return "-o: choose the format of an export with --format" end
+        return common.check_prefix(call)
+      end,
+      run = function(shell, call) shell:call("export", "-", call.options) end,
+    },
+  },
+  {
+    name = "import", writes = true,
+    takes = { PATH, with { prefix = "string", format = IMPORTED, dry_run = "boolean" } },
+    summary = "Sets the keys that a file lists",
+    help = "The command recognizes JSON Lines, CSV, .env, a JSON object, and the exports of Consul and etcd. It checks "
+      .. "the whole file before it writes. prefix is put before each key. With dry_run, nothing is written.",
+    returns = "a record with the number of keys and the format",
+    example = "import('/var/backups/keys.jsonl', { prefix = 'copy/' })",
+    columns = { "keys", "format" },
+    in_console = function(...) return require("kvserver.admin.transfer.import").run(...) end,
+    kvctl = {
+      words = "FILE|-", reads_stdin = true, is_bulk = true,
+      options = {
+        prefix = "Put this text before each key", dry_run = "Check the file, but write nothing",
+        format = "The format, if the command cannot recognize it: jsonl, csv, env, consul, etcd or json",
+      },
+      help = "The command recognizes JSON Lines, CSV, .env, a JSON object, and the output of `consul kv export` and "
+        .. "`etcdctl get -w json`. It checks the whole file before it writes. An interrupted import can be repeated.",
+      -- Imports a file, and prints a summary.
+      run = function(shell, call)
+        local result <const> = shell:call("import", call.values[1], call.options)
+        if shell.format then return shell:show(result) end
+        shell:print(("%s %s (%s)"):format(call.options.dry_run and "would import" or "imported", keys_text(result.keys),
+          result.format))
+      end,
+    },
+  },
+  {
+    name = "backup",
+    takes = { PATH, with { keep = { min = 1, max = 1000000 } } },
+    summary = "Writes a backup of the whole cluster to a file, and verifies it",
+    help = "The file appears only when it is complete, verified and on disk. If path is a directory, the file gets a "
+      .. "name with the time and the id of the cluster. keep: path is a directory, and all but this number of the "
+      .. "cluster's newest backups in it are deleted afterwards.",
+    returns = "a record with the path of the file, and the paths of the deleted backups",
+    example = "backup('/var/backups/kv', { keep = 24 })",
+    columns = { "path", "bytes", "index", "keys", "deleted" },
+    in_console = function(...) return require("kvserver.admin.transfer.backup").run(...) end,
+    kvctl = {
+      words = "FILE", summary = "Writes a backup of the whole cluster, and verifies it",
+      options = { keep = "FILE is a directory. Afterwards, delete all but the newest N backups of this cluster in it" },
+      help = "The file appears only when it is complete, verified and on disk. If FILE is a directory, the file gets a "
+        .. "name with the time and the id of the cluster. - is standard output.",
+      check = function(call)
+        if call.given.format and call.values[1] == "-" then return "-o: the backup already goes to standard output" end
+      end,
+      -- Writes a backup, and prints a summary.
+      run = function(shell, call)
+        local result <const> = shell:call("backup", call.values[1], call.options)
+        if result.path == "-" or result.path == "/dev/stdout" then return end
+        if shell.format then return shell:show(result) end
+        shell:print(("%s: a verified backup of %s"):format(result.path, keys_text(result.keys)))
+        for _, path in ipairs(result.deleted or {}) do shell:print("deleted " .. path) end
+      end,
+    },
+  },
+}

@@ -1,0 +1,48 @@
+--- The admin commands that show the stored results of writes (see kvserver.admin.commands).
+local common = require "kvserver.admin.commands.common"
+local json = require "kvserver.json"
+local signature = require "kvserver.base.signature"
+
+local expect <const> = common.expect
+local optional <const> = signature.optional
+local ID <const> = common.ID
+
+local CLIENTS_MAX <const> = 1000 -- the maximum number of records that the command `sessions` returns
+
+return {
+  {
+    name = "ops.get",
+    takes = { ID },
+    summary = "Shows the result of an asynchronous write",
+    help = "ready: whether the result is known. The command sends GET /ops/{id}.",
+    returns = "a record; nil if the id is unknown or expired",
+    example = "ops.get('n1-6f1d0c2b9a3e4857-1')",
+    in_console = function(node, id)
+      local reply <const>, kind, text = node:http():operation(id)
+      if reply and reply.err_code == "not_found" then return nil end
+      expect(reply, kind, text)
+      return { op_id = reply.op_id, ready = reply.ready, result = reply.result }
+    end,
+    kvctl = { has_failed = function(result) return result.ready == false end },
+  },
+  {
+    name = "sessions",
+    takes = { optional("prefix", "word") },
+    summary = "Lists the last write of each client, which the cluster stores so that a retry is not applied twice",
+    help = "The list is sorted by client_id. reply: the result of the write with the sequence number last_seq. A retry "
+      .. "of this write gets the same result. For the sessions of Consul's API, see consul.sessions.",
+    returns = "a list of at most 1000 records",
+    example = "sessions()",
+    columns = { "client_id", "last_seq", "last_index", "reply", "deleted" },
+    on_node = function(context, prefix)
+      local clients <const> = context.node:clients(prefix, CLIENTS_MAX)
+      for _, one in ipairs(clients) do one.last_seq = tostring(one.last_seq) end
+      return json.array(clients)
+    end,
+    cut = function(results, prefix)
+      return prefix or "", #results[1] >= CLIENTS_MAX
+        and ("the list is cut after %d clients; give a longer prefix"):format(CLIENTS_MAX)
+    end,
+    no_http = "no route lists the clients",
+  },
+}
