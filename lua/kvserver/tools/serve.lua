@@ -12,6 +12,7 @@ local server = require "kvserver.server"
 local task = require "kvserver.task"
 local unixsocket = require "kvserver.unixsocket"
 local uv = require "luv"
+local values = require "kvserver.base.values"
 
 local M = {}
 
@@ -140,7 +141,7 @@ local function retry_until_sent(send, text)
 end
 
 local function ids_of(members)
-  return table.concat(configuration.sorted_keys(members), ",")
+  return table.concat(values.sorted_keys(members), ",")
 end
 
 -- Writes a warning to the log if --peers differs from the members of the cluster. This is not an error, because only a
