@@ -3,8 +3,11 @@
 --     local line <close> = progress.open()
 --     line:show("wrote %d keys", 1000)
 --
+--     local _ <close> = progress.follow(function() return ("%d seeds"):format(done) end)
+--
 -- Work that ends within half a second shows nothing. The line is erased at the end.
 local environment = require "kvserver.environment"
+local task = require "kvserver.task"
 local uv = require "luv"
 
 local M = {}
@@ -23,6 +26,20 @@ function M.open()
   return setmetatable({ is_shown = is_shown, due_ns = uv.hrtime() + FIRST_NS }, Line)
 end
 
+--- Begins a piece of work whose progress a task of its own shows.
+-- @tparam function describe returns the current text of the line
+-- @return the line, a `<close>` value
+function M.follow(describe)
+  local self <const> = M.open()
+  self.follower = self.is_shown and task.spawn(function()
+    while true do
+      task.sleep(INTERVAL_NS / 1e6)
+      self:show("%s", describe())
+    end
+  end)
+  return self
+end
+
 --- Replaces the line, unless it was replaced a moment ago.
 -- @tparam string format
 -- @param ... the arguments of string.format
@@ -33,6 +50,7 @@ function Line:show(format, ...)
 end
 
 function Line:__close()
+  if self.follower then self.follower:cancel() end
   if self.has_text then io.stderr:write(ERASE) end
 end
 

@@ -1,9 +1,10 @@
 --- `kvserver --test -- COMMAND`: runs the user's command under each fault between a client and a node, and prints the
 -- first fault that makes it fail. src/manual/testing-programs.md is the guide.
 local arguments = require "kvserver.base.arguments"
+local children = require "kvserver.scenario.run.children"
 local files = require "kvserver.base.files"
-local json = require "kvserver.json"
 local program = require "kvserver.program"
+local progress = require "kvserver.base.progress"
 local report = require "kvserver.scenario.run.report"
 local run = require "kvserver.scenario.test.run"
 local searches = require "kvserver.scenario.test.search"
@@ -23,7 +24,6 @@ local EPILOG <const> = "Exit codes: 0 every run passed, 1 a run failed, 2 wrong 
 local FOR <const>, LIMIT <const> = "60s", "60s"
 local JOBS_MIN <const>, JOBS_MAX <const> = 4, 1024
 local JOBS_PER_PROCESSOR <const> = 2 -- a run mostly waits
-local PROGRESS_MS <const> = 200
 local EXIT_CODES <const> = { sighup = 129, sigterm = 143 }
 
 M.options = {
@@ -40,7 +40,7 @@ M.options = {
     help = "Write the report of the failed run to DIR; if none fails, that of the run without faults" },
   { flag = "--junit", argument = "FILE", completes = "file", help = "Write the results to FILE, as JUnit XML" },
   { flag = "--help", help = "Print this text and exit" },
-  { flag = "--worker", argument = "LIMIT", hidden = true, help = "Print the result of the run as JSON" },
+  { flag = "--worker", argument = "LIMIT", hidden = true, help = "Send the result of the run to the parent" },
 }
 
 local function help()
@@ -90,22 +90,6 @@ local function coverage(search)
     requests_count, counted(search.requests_count, "request"))
 end
 
--- Shows the progress on one line of the terminal, until the result is closed.
-local function show_progress(search, deadline_ms)
-  if uv.guess_handle(2) ~= "tty" then return nil end
-  local shows <const> = task.spawn(function()
-    while true do
-      io.stderr:write(("\rtried %s; at most %d s left\27[K"):format(coverage(search),
-        math.max(0, deadline_ms - task.now_ms()) // 1000))
-      task.sleep(PROGRESS_MS)
-    end
-  end)
-  return setmetatable({}, { __close = function()
-    shows:cancel()
-    io.stderr:write "\r\27[K"
-  end })
-end
-
 local function print_coverage(search, wall_ms, has_failed)
   print(("%s %s, in %.1f s"):format(has_failed and "tried" or "PASS: your program survived", coverage(search),
     wall_ms / 1000))
@@ -141,7 +125,9 @@ local function publish(options, result)
 end
 
 local function find_with_progress(search, deadline_ms)
-  local _ <close> = show_progress(search, deadline_ms)
+  local _ <close> = progress.follow(function()
+    return ("tried %s; at most %d s left"):format(coverage(search), math.max(0, deadline_ms - task.now_ms()) // 1000)
+  end)
   return search:find(deadline_ms)
 end
 
@@ -183,7 +169,7 @@ end
 
 local function work(options)
   local result <const> = run.once(options)
-  print(json.encode {
+  children.send("result", {
     name = result.name, world = result.world, verdict = result.verdict, why = result.why, wall_ms = result.wall_ms,
     replay = result.replay, kept = result.kept, requests = not options.fault[1].kind and result.requests or nil,
   })

@@ -13,14 +13,12 @@ local httpclient = require "kvserver.httpclient"
 local json = require "kvserver.json"
 local progress = require "kvserver.base.progress"
 local retry = require "kvserver.client.retry"
-local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
 
 local M = {}
 
 local RETRY_MS <const> = 10000 -- default time from the first failure of a request to its last attempt
-local PROGRESS_MS <const> = 100
 local REDIRECT <const> = 307
 local MESSAGE_BYTES_MAX <const> = 300
 
@@ -112,14 +110,9 @@ end
 -- @treturn table the response; the file has its body only if the status is 200
 function M.download(node, path, file)
   local self <close> = M.open(node, file)
-  local line <close> = progress.open()
-  local ticker <const> = task.spawn(function()
-    while line.is_shown do
-      task.sleep(PROGRESS_MS)
-      line:show("downloaded %.1f MB", uv.fs_fstat(file.fd).size / 1e6)
-    end
+  local _ <close> = progress.follow(function()
+    return ("downloaded %.1f MB"):format(uv.fs_fstat(file.fd).size / 1e6)
   end)
-  local _ <close> = setmetatable({}, { __close = function() ticker:cancel() end })
   return self:send("GET", path)
 end
 

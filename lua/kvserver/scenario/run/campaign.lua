@@ -1,10 +1,9 @@
 --- Runs one scenario with many seeds, on all processors, until the first failure.
 --
--- Each child process runs the scenario with a few seeds, and prints a line of JSON for each seed. The parent process
--- adds up the results.
-local json = require "kvserver.json"
-local process = require "kvserver.process"
-local task = require "kvserver.task"
+-- Each child process (kvserver.scenario.run.children) runs the scenario with a few seeds, and sends a message for each
+-- seed. The parent process adds up the results.
+local children = require "kvserver.scenario.run.children"
+local progress = require "kvserver.base.progress"
 local texts = require "kvserver.base.texts"
 local uv = require "luv"
 local verdicts = require "kvserver.scenario.run.verdict"
@@ -16,9 +15,6 @@ local CHILD_TIMEOUT_MS <const> = 600000
 -- In a campaign with at least this many seeds, each event of kv.sometimes must happen at least once. This does
 -- not apply to a shrunk scenario, which has too few faults.
 local SOMETIMES_SEEDS_MIN <const> = 50
-local PROGRESS_MS <const> = 1000
--- Prefix that distinguishes the lines of JSON from other lines that a scenario prints.
-local JSON_PREFIX <const> = "\1seed "
 
 -- ---- the children ----
 
@@ -35,7 +31,7 @@ function M.work(list, options, run_once)
       options.is_repeated = true
       result = run_once(list[1], options, seed)
     end
-    print(JSON_PREFIX .. json.encode {
+    children.send("seed", {
       seed = seed, verdict = result.verdict, why = verdicts.text(result), ms = result.ms,
       operations = result.operations, happened = result.happened, kept = result.kept,
       counts = result.counts, gap_ms = result.gap_ms,
@@ -47,7 +43,7 @@ end
 
 local function arguments(self, first, last)
   local list = {
-    process.self(), "--script", self.options.file, "--worker", "--seeds", ("%d..%d"):format(first, last),
+    "--script", self.options.file, "--worker", "--seeds", ("%d..%d"):format(first, last),
     "--only", "^" .. self.scenario.name:gsub("%p", "%%%0") .. "$",
   }
   if self.options.no_report then list[#list + 1] = "--no-report" end
@@ -63,8 +59,7 @@ end
 local Campaign = {}
 Campaign.__index = Campaign
 
-function Campaign:add(line)
-  local one = json.decode(line)
+function Campaign:add(one)
   self.done = self.done + 1
   self.ms = self.ms + one.ms
   self.operations = self.operations + one.operations
@@ -84,24 +79,14 @@ function Campaign:fail(one)
   if not self.failure or one.seed < self.failure.seed then self.failure = one end
 end
 
--- Returns the error message for a child process that failed without reporting the failure of a seed.
-local function why_it_ended(ended, stdout)
-  if not ended then return ("timeout: the program did not end within %d s"):format(CHILD_TIMEOUT_MS // 1000) end
-  local said <const> = stdout:gsub(JSON_PREFIX .. "[^\n]*\n", "")
-  return ("the program ended with exit code %d, signal %d\n%s"):format(ended.code, ended.signal, said)
-end
-
 local function run_child(self, first, last)
-  local child <close> = process.spawn { args = arguments(self, first, last), stderr = "inherit" }
-  local ended = child:wait(CHILD_TIMEOUT_MS)
-  local seen, verdict = 0, nil
-  for line in child.stdout:gmatch(JSON_PREFIX .. "([^\n]+)\n") do
-    verdict = self:add(line)
-    seen = seen + 1
-  end
-  local has_succeeded <const> = ended and ended.code == 0 and ended.signal == 0
-  if not has_succeeded and verdict ~= "fail" then
-    self:fail { seed = first + seen, why = why_it_ended(ended, child.stdout) }
+  local ended <const> = children.run {
+    arguments = arguments(self, first, last), timeout_ms = CHILD_TIMEOUT_MS, shares_terminal = true,
+  }
+  local verdict
+  for _, message in ipairs(ended.messages) do verdict = self:add(message.value) end
+  if not ended.has_succeeded and verdict ~= "fail" then
+    self:fail { seed = first + #ended.messages, why = (ended.has_timed_out and "timeout: " or "") .. ended.why }
   end
 end
 
@@ -113,23 +98,13 @@ function Campaign:work()
   end
 end
 
-local function print_progress(self, started)
-  local seconds <const> = (uv.hrtime() - started) / 1e9
-  local rate <const> = self.done / seconds
-  io.stderr:write(("\r%d of %d seeds, %.1f/s, %.0f s left, %d failures "):format(self.done, self.count, rate,
-    rate > 0 and (self.count - self.done) / rate or 0, self.failure and 1 or 0))
-end
-
--- Starts a task that prints the progress every second, always on the same line of the terminal. Returns nil if stderr
--- is not a terminal.
-local function show_progress(self, started)
-  if uv.guess_handle(2) ~= "tty" then return nil end
-  return task.spawn(function()
-    while true do
-      task.sleep(PROGRESS_MS)
-      print_progress(self, started)
-    end
+local function run_children(self, started)
+  local _ <close> = progress.follow(function()
+    local rate <const> = self.done / ((uv.hrtime() - started) / 1e9)
+    return ("%d of %d seeds, %.1f/s, %.0f s left, %d failures"):format(self.done, self.count, rate,
+      rate > 0 and (self.count - self.done) / rate or 0, self.failure and 1 or 0)
   end)
+  children.in_parallel(self.options.jobs or uv.available_parallelism(), self.work, self)
 end
 
 local function names_of(map)
@@ -176,14 +151,7 @@ function M.run(scenario, options, commands)
   }, Campaign)
   print(("%s (sim, seeds %d to %d)"):format(scenario.name, options.seeds.first, options.seeds.last))
   local started <const> = uv.hrtime()
-  local progress <const> = show_progress(self, started)
-  local workers = {}
-  for i = 1, options.jobs or uv.available_parallelism() do workers[i] = task.spawn(self.work, self) end
-  for _, worker in ipairs(workers) do worker:join() end
-  if progress then
-    progress:cancel()
-    io.stderr:write "\n"
-  end
+  run_children(self, started)
   local verdict, why = verdict_of(self)
   local wall_ms <const> = (uv.hrtime() - started) / 1e6
   print_sum(self, wall_ms / 1000)

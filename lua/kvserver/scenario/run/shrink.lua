@@ -10,6 +10,7 @@ local file = require "kvserver.scenario.run.shrink.file"
 local files = require "kvserver.base.files"
 local loop = require "kvserver.loop"
 local mistake = require "kvserver.base.mistake"
+local progress = require "kvserver.base.progress"
 local report = require "kvserver.scenario.run.report"
 local searches = require "kvserver.scenario.run.shrink.search"
 local task = require "kvserver.task"
@@ -23,21 +24,12 @@ local USAGE <const> = "Usage: kvserver --script FILE --seed N --shrink [--report
 local RUN_TIMEOUT_MS <const> = 3600000
 -- A candidate can hang. It may take this much real time, and this multiple of the time of the first run.
 local CANDIDATE_TIMEOUT_MS <const>, CANDIDATE_TIMEOUT_TIMES <const> = 60000, 20
-local PROGRESS_MS <const> = 250
 
 local function print_indented(text)
   print((text:gsub("[^\n]+", "  %0")))
 end
 
 -- ---- the search ----
-
-local function show_progress(search, started_ms)
-  while true do
-    task.sleep(PROGRESS_MS)
-    io.stderr:write(("\r\27[Kshrinking: %d faults left, %d runs, %.0f s; Ctrl-C keeps the best so far"):format(
-      #search.best.faults, search.runs, (task.now_ms() - started_ms) / 1000))
-  end
-end
 
 -- Runs a search until it ends, or until Ctrl-C. Returns whether it was interrupted.
 local function run_search(search, options)
@@ -48,14 +40,13 @@ local function run_search(search, options)
     is_interrupted = true
     searcher:cancel()
   end)
-  local progress <const> = not options.quiet and uv.guess_handle(2) == "tty"
-    and task.spawn(show_progress, search, task.now_ms())
+  local started_ms <const> = task.now_ms()
+  local _ <close> = not options.quiet and progress.follow(function()
+    return ("shrinking: %d faults left, %d runs, %.0f s; Ctrl-C keeps the best so far"):format(#search.best.faults,
+      search.runs, (task.now_ms() - started_ms) / 1000)
+  end)
   local ok <const>, why = pcall(searcher.join, searcher)
   watcher:cancel()
-  if progress then
-    progress:cancel()
-    io.stderr:write "\r\27[K"
-  end
   if not ok and not is_interrupted then error(why, 0) end
   return is_interrupted
 end

@@ -1,8 +1,7 @@
 --- Searches for a fault that makes the user's command fail. Each run has a child process and a cluster of its own.
+local children = require "kvserver.scenario.run.children"
 local files = require "kvserver.base.files"
-local json = require "kvserver.json"
 local plan = require "kvserver.scenario.test.plan"
-local process = require "kvserver.process"
 local run = require "kvserver.scenario.test.run"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
@@ -16,7 +15,6 @@ local LIMIT_MS <const>, LIMIT_FACTOR <const> = 15000, 5 -- for the command, from
 local WORKER_MARGIN_MS <const> = 120000
 local REPEATS <const> = 2
 local REPEATS_MS <const>, REPEATS_SHARE <const> = 5000, 0.1 -- they may take this time, or this share of --for
-local POLL_MS <const> = 100
 
 --- Creates a search.
 -- @tparam table options the options of `kvserver --test`, with `limit` (the time for the first run), `for` and `jobs`
@@ -37,7 +35,7 @@ end
 Search.__close = Search.close
 
 local function worker_arguments(self, fault, folder)
-  local list <const> = { process.self() }
+  local list <const> = {}
   for _, part in ipairs {
     run.arguments(self.options, { fault }), { "--worker", self.limit, "--report", folder .. "/report", "--" },
     self.options.words,
@@ -53,20 +51,15 @@ local function run_worker(self, fault, is_cancelled)
   local folder <const> = ("%s/%d"):format(self.folder, self.runs_count)
   assert(files.make_directory(folder))
   assert(files.make_directory(folder .. "/tmp"))
-  local child <close> = process.spawn {
-    args = worker_arguments(self, fault, folder), env = { TMPDIR = folder .. "/tmp" }, detached = true,
+  local ended <const> = children.run {
+    arguments = worker_arguments(self, fault, folder), env = { TMPDIR = folder .. "/tmp" },
+    timeout_ms = texts.ms(self.limit) + WORKER_MARGIN_MS, is_cancelled = is_cancelled,
   }
-  local deadline_ms <const>, ended = task.now_ms() + texts.ms(self.limit) + WORKER_MARGIN_MS, nil
-  while not ended and task.now_ms() < deadline_ms do
-    if is_cancelled and is_cancelled() then
-      child:kill "sigint" -- the worker ends the processes of the command before it exits
-      child:wait()
-      return nil
-    end
-    ended = child:wait(POLL_MS)
+  if not ended then return nil end
+  if ended.has_timed_out or not ended.messages[1] then
+    error(("the run of %s has failed: %s"):format(run.name { fault }, ended.why), 0)
   end
-  local result <const> = ended and json.decode(ended.stdout)
-  if not result then error(("the run of %s has failed: %s"):format(run.name { fault }, child.stderr), 0) end
+  local result <const> = ended.messages[1].value
   if result.verdict ~= "fail" and fault.kind then files.remove_tree(folder) end
   return result
 end
@@ -135,9 +128,7 @@ end
 function Search:find(deadline_ms)
   local chance_failure
   while self.queue[1] and task.now_ms() < deadline_ms do
-    local workers <const> = {}
-    for i = 1, self.options.jobs do workers[i] = task.spawn(work, self, deadline_ms) end
-    for _, worker in ipairs(workers) do worker:join() end
+    children.in_parallel(self.options.jobs, work, self, deadline_ms)
     local suspect <const> = self.suspect
     if suspect then
       finish(self, suspect, suspect.result)

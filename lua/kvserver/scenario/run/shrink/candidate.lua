@@ -2,21 +2,15 @@
 --
 --     local outcome = candidate.run({ file = "mine.lua", seed = 7 }, { name = "mine", plan = plan }, 60000)
 --
--- The child gets its request as JSON on stdin. It prints a line of JSON for each event at once, so that the parent also
--- learns the faults of a run that ends with a crash of the program.
+-- The child (kvserver.scenario.run.children) gets its request as JSON on stdin. It sends a message for each event, so
+-- that the parent also learns the faults of a run that ends with a crash of the program.
+local children = require "kvserver.scenario.run.children"
 local json = require "kvserver.json"
 local plans = require "kvserver.scenario.verbs.plan"
-local process = require "kvserver.process"
 
 local M = {}
 
-local JSON_PREFIX <const> = "\1candidate " -- distinguishes the lines of JSON from other lines that a scenario prints
-
 -- ---- the child ----
-
-local function send(event, value)
-  io.stdout:write(JSON_PREFIX, json.encode { event = event, value = value }, "\n")
-end
 
 local function end_at(world, ms)
   world:sleep(math.max(0, ms - world:now()))
@@ -54,21 +48,21 @@ function M.work(list, options, run_once)
     if event == "begin" then
       run = value
       if request.limit_ms then run.cluster.world:spawn(end_at, run.cluster.world, request.limit_ms) end
-      return send("nodes", #run.cluster:nodes())
+      return children.send("nodes", #run.cluster:nodes())
     elseif event == "fault" then
       faults_count = faults_count + 1
       numbers[value] = faults_count
     elseif event == "effect" then
       value = { number = numbers[value.fault], text = value.text }
     end
-    send(event, value)
+    children.send(event, value)
   end
   options.quiet, options.worker = true, true
   local planned <const> = plans.apply(scenario, request.plan or scenario.plan or {}, observe)
   local result <const> = run_once(planned, options, options.seed or scenario.seed, function(line)
-    send("time", line.at)
+    children.send("time", line.at)
   end)
-  send("result", {
+  children.send("result", {
     verdict = result.verdict, why = result.why, rule = result.rule, ms = result.ms,
     condition = result.why and condition_of(run, result.why),
   })
@@ -77,10 +71,9 @@ end
 
 -- ---- the parent ----
 
-local function read_outcome(stdout)
+local function read_outcome(messages)
   local outcome <const> = { faults = {}, starts = {}, ms = 0, clients = 0, clients_min = 1 }
-  for line in stdout:gmatch(JSON_PREFIX .. "([^\n]+)\n") do
-    local message <const> = json.decode(line)
+  for _, message in ipairs(messages) do
     local event <const>, value <const> = message.event, message.value
     if event == "fault" then
       outcome.faults[#outcome.faults + 1], outcome.ms = value, math.max(outcome.ms, value.at)
@@ -99,11 +92,6 @@ local function read_outcome(stdout)
     end
   end
   return outcome
-end
-
-local function why_it_ended(ended)
-  local check <const> = ended.stderr:match "[^\n]*check failed[^\n]*"
-  return check or ("the program ended with exit code %d, signal %d\n%s"):format(ended.code, ended.signal, ended.stderr)
 end
 
 --- Runs a candidate. Cancelling the calling task ends the child.
@@ -125,17 +113,18 @@ end
 --   clients_min           the number of clients that a load needs
 --   duration_ms           the shortest result of kv.duration, or nil
 function M.run(how, request, timeout_ms)
-  local args <const> = { process.self(), "--script", how.file, "--candidate" }
+  local args <const> = { "--script", how.file, "--candidate" }
   for _, name in ipairs { "seed", "report" } do
     if how[name] then table.move({ "--" .. name, tostring(how[name]) }, 1, 2, #args + 1, args) end
   end
-  local child <close> = process.spawn { args = args, stdin = json.encode(request), cwd = how.cwd, detached = true }
-  local ended <const> = child:wait(timeout_ms)
-  local outcome <const> = read_outcome(child.stdout)
-  if not ended then
-    outcome.verdict, outcome.why = "undecided", ("the program did not end within %.0f s"):format(timeout_ms / 1000)
+  local ended <const> = children.run {
+    arguments = args, stdin = json.encode(request), cwd = how.cwd, timeout_ms = timeout_ms,
+  }
+  local outcome <const> = read_outcome(ended.messages)
+  if ended.has_timed_out then
+    outcome.verdict, outcome.why = "undecided", ended.why
   elseif not outcome.verdict then
-    outcome.verdict, outcome.why, outcome.has_crashed = "fail", why_it_ended(ended), true
+    outcome.verdict, outcome.why, outcome.has_crashed = "fail", ended.why, true
   end
   return outcome
 end

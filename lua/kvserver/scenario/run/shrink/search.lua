@@ -11,8 +11,8 @@
 -- and the clients.
 --
 -- Of several candidates, the first in their order wins, not the fastest. So the result does not depend on `jobs`.
+local children = require "kvserver.scenario.run.children"
 local sim = require "kvserver.sim"
-local task = require "kvserver.task"
 
 local M = {}
 
@@ -77,12 +77,6 @@ local function limit_of(self, candidate)
   return (self.outcome.ms - (candidate.saved_ms or 0)) * (1 + MARGIN_SHARE) + MARGIN_MS
 end
 
-local Workers = {}
-
-function Workers:__close()
-  for _, worker in ipairs(self) do worker:cancel() end
-end
-
 -- Accepts the first candidate that fails the same check, and whose outcome satisfies `is_better`. Returns the
 -- candidate, or nil.
 local function accept_first(self, list, is_better)
@@ -96,9 +90,7 @@ local function accept_first(self, list, is_better)
       if counts and index < (found or math.huge) then found, found_outcome = index, outcome end
     end
   end
-  local workers <close> = setmetatable({}, Workers)
-  for i = 1, math.min(self.jobs, #list) do workers[i] = task.spawn(work) end
-  for _, worker in ipairs(workers) do worker:join() end
+  children.in_parallel(math.min(self.jobs, #list), work)
   if found then accept(self, list[found].plan, found_outcome) end
   return list[found]
 end

@@ -1,0 +1,90 @@
+--- Runs scenarios in child processes, for --seeds, --shrink and --test. A crash of the program then ends only one run,
+-- and several runs can use several processors.
+--
+--     children.send("result", { verdict = "pass" })   -- in the child
+--
+--     children.in_parallel(jobs, function()           -- in the parent
+--       local ended = children.run { arguments = { "--script", "mine.lua", "--worker" }, timeout_ms = 60000 }
+--       for _, message in ipairs(ended.messages) do print(message.event, message.value.verdict) end
+--     end)
+--
+-- A child prints each message at once, as a line of JSON. So the parent also gets the messages from before a crash.
+local json = require "kvserver.json"
+local process = require "kvserver.process"
+local task = require "kvserver.task"
+
+local M = {}
+
+local PREFIX <const> = "\1child " -- distinguishes the messages from other lines that a scenario prints
+local MESSAGE <const> = PREFIX .. "([^\n]+)\n"
+local POLL_MS <const> = 100 -- the interval at which `is_cancelled` is called
+
+--- Sends a message from a child to its parent.
+-- @tparam string event what the message is about
+-- @param value anything that kvserver.json can encode
+function M.send(event, value)
+  io.stdout:write(PREFIX, json.encode { event = event, value = value }, "\n")
+  io.stdout:flush()
+end
+
+local function why_it_ended(ended)
+  local output <const> = ended.stderr ~= "" and ended.stderr or ended.stdout:gsub(MESSAGE, "")
+  return ended.stderr:match "[^\n]*check failed[^\n]*"
+    or ("the program ended with exit code %d, signal %d\n%s"):format(ended.code, ended.signal, output)
+end
+
+--- Runs this program in a child process, and waits for its end. Cancelling the calling task kills the child.
+-- @tparam table spec
+-- @tparam {string,...} spec.arguments
+-- @tparam number spec.timeout_ms the child is killed after this time
+-- @tparam ?string spec.stdin
+-- @tparam ?string spec.cwd
+-- @tparam ?table spec.env additional environment variables
+-- @tparam ?boolean spec.shares_terminal true: the child writes to the stderr of this process, and gets Ctrl-C, too
+-- @tparam ?function spec.is_cancelled if it returns true, the child gets SIGINT, so that it can end its own children
+-- @treturn ?table nil if the run was cancelled. Otherwise:
+--
+--   messages       {{event=, value=}, ...}
+--   has_succeeded  whether the child has exited with 0
+--   has_timed_out  whether the child was killed after `timeout_ms`
+--   why            how the child has ended, for the case that its messages do not explain this
+function M.run(spec)
+  local child <close> = process.spawn {
+    args = { process.self(), table.unpack(spec.arguments) }, stdin = spec.stdin, cwd = spec.cwd, env = spec.env,
+    stderr = spec.shares_terminal and "inherit" or nil, detached = not spec.shares_terminal,
+  }
+  local deadline_ms <const>, ended = task.now_ms() + spec.timeout_ms, nil
+  while not ended and task.now_ms() < deadline_ms do
+    if spec.is_cancelled and spec.is_cancelled() then
+      child:kill "sigint"
+      child:wait()
+      return nil
+    end
+    ended = child:wait(spec.is_cancelled and POLL_MS or spec.timeout_ms)
+  end
+  local messages <const> = {}
+  for line in child.stdout:gmatch(MESSAGE) do messages[#messages + 1] = json.decode(line) end
+  return {
+    messages = messages, has_succeeded = ended ~= nil and ended.code == 0 and ended.signal == 0,
+    has_timed_out = not ended,
+    why = ended and why_it_ended(ended) or ("the program did not end within %.0f s"):format(spec.timeout_ms / 1000),
+  }
+end
+
+local Workers = {}
+
+function Workers:__close()
+  for _, worker in ipairs(self) do worker:cancel() end
+end
+
+--- Calls a function in several tasks, and waits for all of them. They end with the calling task.
+-- @tparam integer jobs the number of tasks
+-- @tparam function work runs one child after the other, as long as there is work
+-- @param ... the arguments of `work`
+function M.in_parallel(jobs, work, ...)
+  local workers <close> = setmetatable({}, Workers)
+  for i = 1, jobs do workers[i] = task.spawn(work, ...) end
+  for _, worker in ipairs(workers) do worker:join() end
+end
+
+return M
