@@ -2,11 +2,14 @@
 -- on the admin socket and over HTTP.
 local admin_client = require "kvserver.admin_client"
 local admin_commands = require "kvserver.admin.commands"
+local client_signatures = require "kvserver.client.signatures"
 local console = require "spec.support.console"
+local directory = require "spec.support.directory"
 local files = require "kvserver.base.files"
 local signature = require "kvserver.base.signature"
 local verbs = require "kvserver.tools.ctl.verbs"
 
+local FOLDER <const> = "lua/kvserver/admin/commands"
 local TEXTS <const> = { items = "string" }
 
 local VERB <const> = { fields = {
@@ -50,7 +53,7 @@ end
 describe("the table of admin commands", function()
   it("has the rows of each file in lua/kvserver/admin/commands", function()
     local count = 0
-    for _, name in ipairs(files.names "lua/kvserver/admin/commands") do
+    for _, name in ipairs(files.names(FOLDER)) do
       for _, row in ipairs((require("kvserver.admin.commands." .. name:match "^(.*)%.lua$"))) do
         assert(admin_commands.by_name[row.name] == row,
           ("%s: the name occurs twice, or %s is missing in SUBJECTS"):format(row.name, name))
@@ -58,6 +61,20 @@ describe("the table of admin commands", function()
       end
     end
     assert.equal(#admin_commands.rows, count)
+  end)
+
+  it("has a command for each write of kvserver.client, or a reason why not", function()
+    local reasons <const> = { mdelete = "kv.txn deletes several keys at once" }
+    local source, writes = "", 0
+    for _, name in ipairs(files.names(FOLDER)) do source = source .. directory.read_file(FOLDER .. "/" .. name) end
+    for name, parameters in pairs(client_signatures.methods) do
+      if (parameters[#parameters].kind.fields or {}).seq then
+        local is_used <const> = source:find("node:http():" .. name .. "(", 1, true) ~= nil
+        assert(is_used == not reasons[name], name .. ": expected either a row that calls it, or a reason in this spec")
+        writes = writes + 1
+      end
+    end
+    assert.is_true(writes > 1)
   end)
 end)
 
