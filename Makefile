@@ -353,7 +353,7 @@ endif
 	@$(BUILD)/kvserver --script scenarios/all.lua $(ARGS)
 
 reference: program
-	@$(BUILD)/kvserver --script spec/scenario/write_reference.lua
+	@$(BUILD)/kvserver --script spec/manual/reference/write.lua
 
 # ---- lint ----
 
@@ -483,22 +483,19 @@ $(BUILD)/kvserver.service: lua/install/kvserver.service.in $(BUILD)/prefix.stamp
 	$(call show,unit $@)
 	$(Q)sed 's#@PREFIX@#$(PREFIX)#' $< >$@
 
-MANUAL = README.md $(shell find src lua scenarios spec -name '*.md') $(wildcard src/manual/pictures/*.png)
-EXAMPLES := $(wildcard lua/install/alerts.yml lua/install/kubernetes/*)
+DOC = $(DESTDIR)$(PREFIX)/share/doc/kvserver
 # The scenarios that are left out need the source tree.
-EXAMPLE_SCENARIOS := $(filter-out %/torture.lua %/soak.lua %/kubernetes.lua, \
-                       $(wildcard scenarios/*.lua scenarios/campaign/*.lua))
-
-# $(call install_documents,FOLDER,FILES,PREFIX) installs files with their paths, from which it removes the prefix.
-define install_documents
-@echo 'install $(DESTDIR)$(PREFIX)/share/doc/kvserver/$(1)'; for file in $(2); do \
-  install -D -m 644 $$file $(DESTDIR)$(PREFIX)/share/doc/kvserver/$(1)/$${file#$(3)}; \
-done
-endef
+EXAMPLE_SCENARIOS := $(filter-out %/torture.lua %/soak.lua %/kubernetes.lua,$(wildcard scenarios/*.lua))
 
 install: program $(DOCUMENTS)
-	$(call install_documents,manual,$(MANUAL))
-	$(call install_documents,examples,$(EXAMPLES) $(EXAMPLE_SCENARIOS),lua/install/)
+	install -D -m 644 -t $(DOC)/manual src/manual/*.md
+	install -D -m 644 -t $(DOC)/manual/reference src/manual/reference/*.md
+	install -D -m 644 -t $(DOC)/manual/pictures src/manual/pictures/*.png
+	install -D -m 644 -t $(DOC)/examples lua/install/alerts.yml
+	install -D -m 644 -t $(DOC)/examples/kubernetes lua/install/kubernetes/*
+	@install -D -m 644 -t $(DOC)/examples/scenarios $(EXAMPLE_SCENARIOS)
+	install -D -m 644 -t $(DOC)/examples/scenarios/campaign scenarios/campaign/*.lua
+	install -D -m 644 -t $(DOC) lua/install/cluster.lua lua/install/backup-hooks.lua
 	install -D -m 755 $(BUILD)/kvserver $(DESTDIR)$(PREFIX)/bin/kvserver
 	install -D -m 644 $(BUILD)/kvserver.1 $(DESTDIR)$(PREFIX)/share/man/man1/kvserver.1
 	install -D -m 644 $(BUILD)/kvserver.bash $(DESTDIR)$(PREFIX)/share/bash-completion/completions/kvserver
@@ -506,8 +503,6 @@ install: program $(DOCUMENTS)
 	install -D -m 644 $(BUILD)/kvctl.1 $(DESTDIR)$(PREFIX)/share/man/man1/kvctl.1
 	install -D -m 644 $(BUILD)/kvctl.bash $(DESTDIR)$(PREFIX)/share/bash-completion/completions/kvctl
 	install -D -m 644 $(BUILD)/kvserver.service $(DESTDIR)$(PREFIX)/lib/systemd/system/kvserver.service
-	install -D -m 644 lua/install/cluster.lua $(DESTDIR)$(PREFIX)/share/doc/kvserver/cluster.lua
-	install -D -m 644 lua/install/backup-hooks.lua $(DESTDIR)$(PREFIX)/share/doc/kvserver/backup-hooks.lua
 
 clean:
 	rm -rf build
@@ -573,7 +568,7 @@ make mutants      add known bugs to the program, one at a time; the tests must f
 make torture      kill nodes under load and cut their power; acknowledged writes must survive   ARGS="--rounds 200"
 make soak         run real nodes with 1 GB through 30 minutes of changing workloads and restarts   ARGS="--for 8h"
 make scenarios    run all scenarios, simulated with new seeds, then with processes   ARGS="--seeds 1..1000 --only chaos"
-make reference    write src/manual/reference/lua-modules.md, and the generated parts of src/manual/scenarios.md and src/manual/configuration.md
+make reference    write the generated pages in src/manual/reference
 make fuzz         test the parsers with random input   FUZZ_SECONDS=60 (for each parser)
 make bench        compare kvserver with nginx, etcd, Consul and Redis in one table   BENCHES="main http" ARGS=--help
 make deps         install the packages for run and test; also: deps-build, deps-lint, deps-fuzz, deps-bench, deps-ui

@@ -17,7 +17,7 @@ Open http://LEADING/ui/ in a browser, or try in another terminal:
   curl http://LEADING/status
   kill -9 PID                                                      # kills the leader; another node takes over
   AGAIN &
-src/manual/http-api.md describes all requests. Ctrl-C stops the nodes.
+http-api.md in the manual describes all requests. Ctrl-C stops the nodes.
 ]]
 
 local function stop_signal()

@@ -172,6 +172,12 @@ return {
 }
 ]]
 
+local MANUAL <const> = [[
+.PP
+The manual begins with /usr/share/doc/kvserver/manual/contents.md.
+After make install, it is below the prefix, which is /usr/local by default.
+]]
+
 local SEE_ALSO <const> = [[
 .BR kvctl (1),
 .BR curl (1),
@@ -237,7 +243,7 @@ function M.text()
     { "EXIT STATUS", list(EXIT_STATUS) },
     { "ENVIRONMENT", list(ENVIRONMENT) },
     { "FILES", list(FILES) },
-    { "SEE ALSO", SEE_ALSO },
+    { "SEE ALSO", SEE_ALSO .. MANUAL },
   }
   return page("KVSERVER", sections)
 end
@@ -273,7 +279,7 @@ function M.kvctl()
     { "COMMANDS", table.concat(entries) },
     { "EXIT STATUS", list(KVCTL_EXIT_STATUS) },
     { "ENVIRONMENT", list(KVCTL_ENVIRONMENT) },
-    { "SEE ALSO", ".BR kvserver (1)\n" },
+    { "SEE ALSO", ".BR kvserver (1)\n" .. MANUAL },
   })
 end
 

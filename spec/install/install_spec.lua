@@ -2,6 +2,7 @@
 
 local cluster = require "kvserver.cluster"
 local directory = require "spec.support.directory"
+local examples = require "spec.support.examples"
 local files = require "kvserver.base.files"
 local process = require "kvserver.process"
 local version = require "kvserver.version"
@@ -71,11 +72,30 @@ describe("make install", function()
 
   it("installs the pages of the manual, the alert rules and the manifests", function()
     for installed, source in pairs {
-      ["manual/README.md"] = "README.md", ["manual/src/manual/security.md"] = "src/manual/security.md",
+      ["manual/contents.md"] = "src/manual/contents.md", ["manual/security.md"] = "src/manual/security.md",
       ["examples/alerts.yml"] = "lua/install/alerts.yml",
       ["examples/kubernetes/pod.lua"] = "lua/install/kubernetes/pod.lua",
     } do
       assert.equal(directory.read_file(source), read("/share/doc/kvserver/" .. installed))
+    end
+  end)
+
+  it("installs a manual whose links lead to installed pages, headings and pictures", function()
+    local folder <const> = home.path .. PREFIX .. "/share/doc/kvserver/manual"
+    assert.same(files.list "src/manual", files.list(folder))
+    for _, name in ipairs(files.list(folder)) do
+      if name:find "%.md$" then assert.same({}, examples.open(folder .. "/" .. name):dead_links(folder), name) end
+    end
+  end)
+
+  it("installs the documents that the unit, the manual pages and the files of the package name", function()
+    for name, text in pairs {
+      unit = read "/lib/systemd/system/kvserver.service", ["kvserver(1)"] = read "/share/man/man1/kvserver.1",
+      ["kvctl(1)"] = read "/share/man/man1/kvctl.1", changelog = directory.read_file "lua/install/debian/build.sh",
+      configuration = directory.read_file "lua/install/debian/kvserver.lua",
+    } do
+      local path <const> = assert(text:match "/share/doc/kvserver/manual/%S+%.md", name)
+      assert.matches("^# ", read(path))
     end
   end)
 

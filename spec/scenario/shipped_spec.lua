@@ -16,7 +16,7 @@ end
 describe("the shipped scenarios", function()
   it("are listed in scenarios/all.lua and in the manual, and begin with a comment on when they fail", function()
     local all <const> = directory.read_file "scenarios/all.lua"
-    local guide <const> = directory.read_file "src/manual/scenarios.md"
+    local guide <const> = directory.read_file "src/manual/example-scenarios.md"
     local names <const> = shipped()
     assert.is_true(#names >= 13)
     for _, name in ipairs(names) do

@@ -1,7 +1,6 @@
 -- Runs the commands of src/manual/recovery.md in a shell. They must repair a cluster of real processes that has lost
 -- some of its data.
 local cluster = require "kvserver.cluster"
-local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local json = require "kvserver.json"
 local process = require "kvserver.process"
@@ -18,14 +17,11 @@ end
 
 -- Runs the commands in a shell, in an empty directory with build/kvserver. When the shell ends, all nodes end.
 local function run(lines)
-  local home <close> = directory.new()
-  os.execute(("mkdir '%s/build'"):format(home.path))
-  home:write("build/kvserver", ("#!/bin/sh\nexec setpriv --pdeathsig KILL '%s' \"$@\"\n"):format(process.self()))
-  os.execute(("chmod +x '%s/build/kvserver'"):format(home.path))
+  local home <close> = examples.home()
   local script <const> = "set -e; trap 'kill -9 $(jobs -p)' EXIT\n" .. table.concat(lines, "\n")
   home:write(".curlrc", examples.CURL_RETRIES)
   local text <const> = script:gsub("127%.0%.0%.1", cluster.own_host())
-    :gsub("until curl ([^\n]*); do sleep [%d.]+;", "until curl --disable %1; do sleep 0.1;") -- without the .curlrc
+    :gsub("; do sleep 1;", "; do sleep 0.2;")
   local result <const> = process.run {
     args = { "setpriv", "--pdeathsig", "KILL", "bash", "--norc", "-c", text }, cwd = home.path, timeout_ms = TIMEOUT_MS,
     env = { CURL_HOME = home.path },
@@ -34,9 +30,9 @@ local function run(lines)
   return result.stdout
 end
 
-local START <const> = commands("src/manual/operations.md", "A cluster")[1] .. [[
+local START <const> = commands("src/manual/cluster.md", "Starting")[1] .. [[
 crash() { kill -9 $(cat "$@"); wait $(cat "$@") || true; }
-until curl -sf http://127.0.0.1:7001/readyz; do sleep 0.1; done
+until curl --disable -sf http://127.0.0.1:7001/readyz; do sleep 0.1; done
 curl -sfL -X PUT http://127.0.0.1:7001/kv/greeting -d '{"value":"hello"}'
 for id in n1 n2 n3; do curl -sf http://127.0.0.1:700${id#n}/kv/greeting; done
 ]]
@@ -79,7 +75,7 @@ describe("src/manual/recovery.md", function()
   end)
 
   it("has commands that work if only a backup is left", function()
-    local backup <const> = table.concat(commands("src/manual/recovery.md", "Making backups"))
+    local backup <const> = table.concat(commands("src/manual/backups.md", "Making backups"))
     recover("Only a backup is left", backup .. "crash kvdata-n?/LOCK; rm -r kvdata-n?", { "n1" })
   end)
 end)

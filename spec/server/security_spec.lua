@@ -48,7 +48,6 @@ end
 -- the file `responses`.
 local USE_SECRETS <const> = [[
 ask() { REQUESTS+=(--next --silent --cacert certs/ca.pem -H "X-Token: $1" "${@:3}" "https://127.0.0.1:700$node$2"); }
-ADMIN=$(build/kvserver --console kvdata-n1 --rw -e "token.create('ops', { admin = true }).secret")
 NEW=$(build/kvserver --console kvdata-n2 --rw -e "token.rotate('app').secret")
 for node in 1 2 3; do
   for secret in $TOKEN $NEW $ADMIN ${ADMIN}x; do
@@ -79,8 +78,7 @@ describe("src/manual/security.md", function()
 
   it("has commands that start a cluster with TLS and tokens", function()
     assert.equal(6, #blocks)
-    local written <const>, read <const> = first_output:match '({"ok":true})\n?({"ok":true,"value":"hello".*)$'
-    assert.truthy(written and read, shell.process.stderr)
+    assert.matches("ready = true\nhello$", first_output, 1, false, shell.process.stderr)
   end)
 
   it("starts nodes that never write a secret to their data, logs, metrics, backups or responses", function()
@@ -104,7 +102,7 @@ describe("src/manual/security.md", function()
       local offset <const> = #shell.process.stderr
       local output <const> = shell:run(blocks[i])
       if i == 4 then load.ca = shell.home.path .. "/ca.pem" end
-      if i == 6 then assert.matches('{"ok":true,"value":"hello"', output) end
+      if i == 6 then assert.equal("hello", output) end
       wait_for_certificates(shell, offset)
       wait_for_requests(load)
     end

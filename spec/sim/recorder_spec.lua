@@ -1,4 +1,4 @@
--- Tests the recording of a simulated world. Web pages display such recordings (src/manual/web-pages.md).
+-- Tests the recording of a simulated world. Web pages display such recordings (src/manual/recording.md).
 local consul = require "spec.support.consul"
 local json = require "kvserver.json"
 local sim = require "kvserver.sim"

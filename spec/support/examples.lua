@@ -44,6 +44,43 @@ function Page:section(title)
   return (self.text:sub(start - 1):gsub("\n## .*$", "\n"))
 end
 
+--- Returns the links to other files and to headings.
+-- @treturn {table,...} one table per link, with `text`, `anchor` ("" for none) and `file` (the real path; nil if there
+-- is no such file)
+function Page:links()
+  local list <const> = {}
+  for text in self.text:gsub("\n```.-\n```", ""):gmatch "%]%(([^)%s]+)%)" do
+    if not text:find "^https?:" then
+      local target <const>, anchor <const> = text:match "^([^#]*)#?(.*)$"
+      local path <const> = target == "" and self.path or (self.path:match "^.*/" or "") .. target
+      list[#list + 1] = { text = text, anchor = anchor, file = uv.fs_realpath(path) }
+    end
+  end
+  return list
+end
+
+-- The anchor of a heading is its text in lower case, with "-" for spaces and without punctuation.
+local function has_anchor(page, anchor)
+  for heading in ("\n" .. page.text):gsub("\n```.-\n```", ""):gmatch "\n#+ ([^\n]+)" do
+    if heading:lower():gsub("[^%w _-]", ""):gsub(" ", "-") == anchor then return true end
+  end
+  return false
+end
+
+--- Returns the links to a file or a heading that does not exist.
+-- @tparam[opt] string folder a link to a file outside this folder counts as dead, too
+-- @treturn {string,...}
+function Page:dead_links(folder)
+  local dead <const>, root <const> = {}, folder and assert(uv.fs_realpath(folder)) .. "/" or ""
+  for _, link in ipairs(self:links()) do
+    local exists <const> = link.file and link.file:sub(1, #root) == root
+    if not exists or link.anchor ~= "" and not has_anchor(M.open(link.file), link.anchor) then
+      dead[#dead + 1] = link.text
+    end
+  end
+  return dead
+end
+
 --- Returns the fenced blocks, in order.
 -- @treturn {table,...} one table per block, with `kind` (such as "console"), `line` (the number of its first line),
 -- `lines` and `intro` (the last line of text before the block)
@@ -156,15 +193,28 @@ function Shell:run(commands)
   return (directory.read_file(name .. ".out"):gsub("\n+$", ""))
 end
 
---- Starts a shell in a new directory, in which build/kvserver is this program. `run` replaces 127.0.0.1 in the commands
--- with an address that no other cluster uses.
--- @treturn table the shell, a `<close>` value with the fields `process` (see kvserver.process), `home` (see
--- spec.support.directory) and `host`
-function M.shell()
+--- Creates a directory with build/kvserver and build/kvctl, as the documents assume. A node ends with its shell, and
+-- kvctl retries for long enough to outlast a stall of the machine.
+-- @treturn table the directory, a `<close>` value (see spec.support.directory)
+function M.home()
   local home <const> = directory.new()
   assert(uv.fs_mkdir(home.path .. "/build", 448))
-  home:write("build/kvserver", ('#!/bin/sh\nexec setpriv --pdeathsig KILL %s "$@"\n'):format(process.self()))
-  assert(uv.fs_chmod(home.path .. "/build/kvserver", 448))
+  assert(uv.fs_symlink(process.self(), home.path .. "/kvctl"))
+  for name, command in pairs {
+    kvserver = ("setpriv --pdeathsig KILL '%s'"):format(process.self()),
+    kvctl = ("'%s/kvctl' --timeout 1m"):format(home.path),
+  } do
+    home:write("build/" .. name, ('#!/bin/sh\nexec %s "$@"\n'):format(command))
+    assert(uv.fs_chmod(home.path .. "/build/" .. name, 448))
+  end
+  return home
+end
+
+--- Starts a shell in a new directory from `home`. `run` replaces 127.0.0.1 in the commands with an address that no
+-- other cluster uses.
+-- @treturn table the shell, a `<close>` value with the fields `process` (see kvserver.process), `home` and `host`
+function M.shell()
+  local home <const> = M.home()
   return setmetatable({
     home = home, host = cluster.own_host(), count = 0, process = process.spawn {
       args = { "setpriv", "--pdeathsig", "KILL", "bash", "--norc", "-c", SHELL }, cwd = home.path,
@@ -188,23 +238,28 @@ function Page:blocks(title)
   return blocks
 end
 
---- Runs the ```sh blocks of a section line by line. The lines can use variables, start nodes in the background,
--- run `kill -9 %N`, and send requests.
--- @treturn {string,...} the responses to the requests
+--- Runs the ```sh blocks of sections line by line. The lines can use variables, start nodes in the background,
+-- run `kill -9 %N`, and send requests with curl or kvctl.
+-- @tparam string ... the titles of the sections
+-- @treturn {string,...} the outputs of the requests; each ends with the exit code unless that is 0
 -- @treturn integer the number of started nodes
-function Page:run_cluster(title)
+function Page:run_cluster(...)
   local shell <close> = M.shell()
   shell.home:write(".curlrc", M.CURL_RETRIES)
   shell:run "export CURL_HOME=$PWD"
-  local responses <const>, nodes = {}, 0
-  for line in table.concat(self:blocks(title)):gmatch "[^\n]+" do
+  local responses <const>, nodes, commands = {}, 0, ""
+  for _, title in ipairs { ... } do commands = commands .. table.concat(self:blocks(title)) end
+  for line in commands:gmatch "[^\n]+" do
     local url <const> = line:match "^curl .-(http://[^/]+)"
     if url then wait_ready((url:gsub("127%.0%.0%.1", shell.host))) end
     line = line:gsub("^build/kvserver ", "%0--election-ms 2500-3000 ") -- so that a stall causes no election
     line = line:gsub(" %-%-retry %d+ ", " ") -- these elections take longer, so curl needs the retries of CURL_RETRIES
     local job <const> = line:match "^kill .*(%%%d)$"
-    local output <const> = shell:run(job and ("%s; wait %s"):format(line, job) or line)
-    if url then responses[#responses + 1] = output end
+    if url or line:find "^build/kvctl " then
+      responses[#responses + 1] = shell:run(('{ %s\n} || echo "exit code $?"'):format(line))
+    else
+      shell:run(job and ("%s; wait %s"):format(line, job) or line)
+    end
     if line:find "^build/kvserver .* &$" then nodes = nodes + 1 end
   end
   return responses, nodes
@@ -251,6 +306,7 @@ end
 -- @tparam[opt] table options
 -- @tparam string options.only a pattern: runs only the blocks whose first command matches
 -- @tparam table options.dir the directory (spec.support.directory), if the caller has prepared one
+-- @tparam table options.env more variables for the commands
 -- @treturn integer the number of commands
 function Page:check_transcripts(options)
   options = options or {}
@@ -261,6 +317,8 @@ function Page:check_transcripts(options)
   for name, target in pairs { ["build/kvserver"] = program, ["build/kvctl"] = program, scenarios = "scenarios" } do
     uv.fs_symlink(assert(uv.fs_realpath(target)), dir.path .. "/" .. name)
   end
+  local env <const> = { PATH = dir.path .. "/build:" .. os.getenv "PATH", LUA_CPATH = ";;" } -- undoes quiet.lua
+  for name, value in pairs(options.env or {}) do env[name] = value end
   for _, block in ipairs(self:fenced()) do
     local name <const> = block.kind ~= "console" and block.intro:match "`([%w_/-]+%.%a+)`[^`]*:$"
     if name then
@@ -271,7 +329,7 @@ function Page:check_transcripts(options)
     for _, step in ipairs(steps[1] and steps[1].command:find(options.only or "") and steps or {}) do
       local done <const> = process.run {
         args = { "bash", "--norc", "-c", "exec 2>&1; " .. step.command }, cwd = dir.path, timeout_ms = 180000,
-        env = { PATH = dir.path .. "/build:" .. os.getenv "PATH", LUA_CPATH = ";;" }, -- undoes quiet.lua
+        env = env,
       }
       step.printed = done.stdout:gsub("\n+$", "")
       for folder in step.printed:gmatch "report: (/tmp/kvserver%-%l+%-%w+)/" do

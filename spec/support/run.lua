@@ -17,8 +17,8 @@ local WAITING <const> = {
   "spec/server/security_spec.lua", "spec/world/nodes_spec.lua", "spec/server/recovery_spec.lua",
   "spec/torture/torture_spec.lua", "spec/console/rolling_restart_spec.lua", "spec/integration/one_cluster_spec.lua",
   "spec/server/member_spec.lua", "spec/soak/nodes_spec.lua",
-  "spec/console/restart_spec.lua", "spec/integration/join_spec.lua", "spec/server/readme_spec.lua",
-  "spec/workshop/readme_spec.lua", "spec/io/names_spec.lua", "spec/integration/cluster_processes_spec.lua",
+  "spec/console/restart_spec.lua", "spec/integration/join_spec.lua", "spec/manual/cluster_spec.lua",
+  "spec/manual/tour_spec.lua", "spec/io/names_spec.lua", "spec/integration/cluster_processes_spec.lua",
 }
 local WAITING_AT_A_TIME <const> = 3
 -- Spec files that need the most processor time.

@@ -9,9 +9,10 @@ local TIMEOUT_MS <const> = 60000
 
 -- Patterns for the commands that other specs compare, because these commands need a prepared node or a terminal.
 local ELSEWHERE <const> = {
-  ["README.md"] = { "^curl ", "^build/kvctl ", "^build/kvserver " }, -- readme_spec.lua
+  ["README.md"] = { "^curl ", "^build/kvctl ", "^build/kvserver " }, -- spec/manual/readme_spec.lua
+  ["src/manual/tour.md"] = { "^curl ", "^build/kvctl ", "^build/kvserver " }, -- spec/manual/tour_spec.lua
   ["src/manual/kvctl.md"] = { "" }, -- spec/ctl/kvctl_spec.lua
-  ["src/manual/http-api.md"] = { "curl .*http://127%.0%.0%.1:7000" }, -- spec/httpapi/readme_spec.lua
+  ["src/manual/http-api.md"] = { "curl .*http://127%.0%.0%.1:7000" }, -- spec/manual/http_api_spec.lua
 }
 
 -- Stands in for `nc -NU SOCKET`, so that the specs do not need netcat.
@@ -32,9 +33,10 @@ local function node_with_greeting(dir, data)
   return node
 end
 
--- Functions that prepare the directory as a document assumes. Each returns a `<close>` value.
+-- Functions that prepare the directory as a document assumes. Each can return a `<close>` value, and variables for the
+-- environment of the commands.
 local PREPARE <const> = {
-  ["src/manual/configuration.md"] = function(dir)
+  ["src/manual/admin-socket.md"] = function(dir)
     assert(uv.fs_mkdir(dir.path .. "/build", 448))
     dir:write("build/nc", "#!/usr/bin/env kvserver\n" .. NC)
     assert(uv.fs_chmod(dir.path .. "/build/nc", 448))
@@ -44,13 +46,19 @@ local PREPARE <const> = {
     assert(uv.fs_mkdir(dir.path .. "/build", 448))
     assert(uv.fs_symlink("/usr/bin/python3", dir.path .. "/build/python3"))
   end,
-  ["src/manual/operations.md"] = function(dir)
+  ["src/manual/data-directory.md"] = function(dir)
     local node <const> = node_with_greeting(dir, "kvdata")
     node:kill "sigterm"
     node:wait(TIMEOUT_MS)
     return node
   end,
-  ["src/manual/security.md"] = function(dir) return node_with_greeting(dir, "data") end,
+  ["src/manual/security.md"] = function(dir)
+    local node <const> = node_with_greeting(dir, "data")
+    return node, { KVSERVER_ENDPOINTS = "127.0.0.1:" .. node.port }
+  end,
+  ["src/manual/busted.md"] = function(dir)
+    dir:write("bank.lua", examples.open("src/manual/scenarios.md").text:match "`bank.lua`:\n\n```lua\n(.-)```")
+  end,
 }
 
 local function is_elsewhere(path, command)
@@ -71,8 +79,8 @@ describe("the transcripts", function()
     elseif commands[1] then
       it(("of %s show the actual output"):format(path), function()
         local dir <close> = directory.new()
-        local _ <close> = PREPARE[path] and PREPARE[path](dir)
-        assert.equal(#commands, page:check_transcripts { dir = dir })
+        local _ <close>, env <const> = (PREPARE[path] or function() end)(dir)
+        assert.equal(#commands, page:check_transcripts { dir = dir, env = env })
       end)
     end
   end

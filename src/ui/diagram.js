@@ -82,7 +82,7 @@ function axisText(ms, step) {
 }
 
 export class Diagram {
-  // `on` has the callbacks onselect, onmoment, onnode, onlink and onview (src/manual/web-pages.md).
+  // `on` has the callbacks onselect, onmoment, onnode, onlink and onview (src/ui/README.md).
   constructor(parent, run, on = {}) {
     this.run = run;
     this.on = on;

@@ -1,4 +1,4 @@
-/* The files of the web pages, embedded in the program. src/manual/web-pages.md describes the pages. The build
+/* The files of the web pages, embedded in the program. src/ui/README.md describes the pages. The build
  * compresses each file with gzip. All functions can be called by any thread. */
 #ifndef KV_UI_UI_H
 #define KV_UI_UI_H

@@ -39,7 +39,7 @@ metadata:
   name: kvserver
   labels: {app.kubernetes.io/name: kvserver}
 spec:
-  # At least 3. Before you lower this number, remove the members: see ../README.md.
+  # At least 3. Before you lower this number, remove the members: see installation.md in the manual.
   replicas: 3
   serviceName: kvserver-members
   # The first start needs all founders before any of them is ready. Updates still restart one pod at a time.

@@ -224,8 +224,8 @@ end
 -- @tparam integer options.keys the number of keys
 -- @tparam table options.mix the relative frequency of put, get, cas, delete, mput, mget, update (a put with if_match),
 -- txn, expire (a put with ttl_ms), delete_prefix, lease (grants, renews or releases a lease, or puts a key with the
--- lease) and lock (acquires a lock, and releases it). An [operation of your own](#your-own-operations) is
--- `NAME = function(client, worker)`, which has the frequency 1, or `NAME = {weight=, run=function}`
+-- lease) and lock (acquires a lock, and releases it). An [operation of your own](../scenarios.md#your-own-operations)
+-- is `NAME = function(client, worker)`, which has the frequency 1, or `NAME = {weight=, run=function}`
 -- @tparam integer options.watchers the number of additional clients that watch the keys, for check.watches
 -- @tparam number options.async the fraction of put, cas, delete and mput operations that are asynchronous, from 0 to 1
 -- @tparam string options.think the average pause of a client after an operation

@@ -276,8 +276,9 @@ static int get_stats(lua_State *L) {
   return 1;
 }
 
-/* status() -> a table with the fields of lua_set_raft_status, and `leader_id` ("" if no leader is known). These fields
- * are set only if the node is not ready:
+/* status() -> {role, term, voted_for, leader_id, commit_index, last_applied, first_index, last_index, last_term,
+ * snapshot_index, snapshot_term}. `leader_id` is "" if no leader is known. These fields are set only if the node is not
+ * ready:
  *   - not_ready: the reason;
  *   - not_ready_code: the same reason as a word, as in GET /readyz;
  *   - next_action: what the user should do;
@@ -419,8 +420,8 @@ static void copy_entry(void *context, const struct log_entry *entry) {
 }
 
 /* raft_log([from [, to]]) -> {{index =, term =, op =, ...}, ...}, or nil and a message. Returns the log entries from
- * `from` (default: the first) to `to` (default: the last). The result is limited to LOG_ENTRIES_MAX entries and
- * LOG_BYTES_MAX bytes, but the first entry is returned even if it exceeds LOG_BYTES_MAX. */
+ * `from` (default: the first) to `to` (default: the last). The result is limited to 1000 entries and 256 KiB, but
+ * the first entry is returned even if it is larger. */
 static int raft_log(lua_State *L) {
   struct lua_server *self = check_open(L);
   lua_Integer from = luaL_optinteger(L, 2, 1), to = luaL_optinteger(L, 3, LUA_MAXINTEGER);

@@ -22,8 +22,8 @@
  *                                       `withheld` the number of replies that a cut holds back. `disk` is absent if
  *                                       the node has no data directory
  *
- * Probabilities are numbers from 0 to 1, times are milliseconds up to 60000. See faults/transport.h and faults/disk.h
- * for the exact meaning of each fault. */
+ * Probabilities are numbers from 0 to 1, times are milliseconds up to 60000. */
+/* faults/transport.h and faults/disk.h have the exact meaning of each fault. */
 #include <lauxlib.h>
 #include <lua.h>
 #include <string.h>

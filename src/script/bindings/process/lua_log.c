@@ -1,7 +1,7 @@
-/* kvserver.log: the log of the process (base/log.h) in Lua.
+/* kvserver.log: the log of the process, in Lua.
  *
  *   configure(level, format)                       `level`: debug, info, warn, error or none; `format`: logfmt or json
- *   write(level, module, event, {key = value...})  writes a log line with at most FIELDS_MAX fields. Values are strings
+ *   write(level, module, event, {key = value...})  writes a log line with at most 8 fields. Values are strings
  *                                                  or non-negative integers
  *   audit(event, {key = value...})                 records an administrative action in the audit log
  *   disable_audit()                                turns the audit log off (log_disable_audit)

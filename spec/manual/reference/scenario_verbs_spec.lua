@@ -1,11 +1,7 @@
 -- Checks that the reference of the scenario language is complete, and names only functions that exist.
+local directory = require "spec.support.directory"
 local kv = require "kvserver.scenario"
-local reference = require "spec.scenario.reference"
-
-local function readme()
-  local file <close> = assert(io.open "src/manual/scenarios.md")
-  return file:read "a"
-end
+local reference = require "spec.manual.reference.scenario_verbs"
 
 -- Returns a table that maps the prefix of a verb, such as "c.net" in c.net:heal, to the object that has the verb.
 local function owners(c)
@@ -18,10 +14,10 @@ local function owners(c)
   }
 end
 
-describe("the reference of verbs", function()
-  it("in src/manual/scenarios.md matches the output of `make reference`", function()
-    local text <const> = readme()
-    assert(text == reference.fill_in(text), "src/manual/scenarios.md is not up to date: run make reference")
+describe(reference.PATH, function()
+  it("matches the output of `make reference`", function()
+    local text <const> = directory.read_file(reference.PATH)
+    assert(text == reference.text(), reference.PATH .. " is not up to date: run make reference")
   end)
 
   it("names functions that exist, each with its own comment", function()

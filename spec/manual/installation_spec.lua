@@ -104,10 +104,11 @@ describe("the alert rules", function()
     assert.is_true(count >= 12)
   end)
 
-  it("are all on the page, with their severity, and all fire in spec/install/alerts_test.yml", function()
+  it("are all in src/manual/monitoring.md, with their severity, and all fire in alerts_test.yml", function()
     local defined <const>, listed <const>, tested <const> = {}, {}, {}
     for name, severity in rules:gmatch "alert: (%w+).-severity: (%l+)" do defined[name] = severity end
-    for name, severity in page:section("Alerts"):gmatch "\n| `(%w+)` | (%l+) |" do listed[name] = severity end
+    local section <const> = examples.open("src/manual/monitoring.md"):section "Alerts"
+    for name, severity in section:gmatch "\n| `(%w+)` | (%l+) |" do listed[name] = severity end
     for name in directory.read_file("spec/install/alerts_test.yml"):gmatch 'alertname="(%w+)"' do
       tested[name] = defined[name]
     end

@@ -1,7 +1,7 @@
 --- Generates src/manual/reference/lua-modules.md, the reference of the Lua modules, from the comments in their source
 -- files.
 --
---     file:write(require("spec.lua.modules_page").text())
+--     file:write(require("spec.manual.reference.lua_modules").text())
 --
 -- The comment at the beginning of a file introduces the module. In a Lua file, each public function has an LDoc
 -- comment. In a C file, the comment of a function begins with its call, such as `port() -> ...`; or the comment at the
@@ -11,48 +11,52 @@ local doc_comments = require "spec.support.doc_comments"
 
 local M = {}
 
+--- The path of the page.
+M.PATH = "src/manual/reference/lua-modules.md"
+
 local INTRODUCTION <const> = [[
 # Lua modules
 
 <!-- `make reference` generates this page from the comments in lua/ and src/script/bindings/. -->
 
-These modules are part of the program, so every [script](../configuration.md#scripts) can `require` them.
-`kvserver.scenario`, `kvserver.check` and `kvserver.observer` are in the
-[reference of scenarios](../scenarios.md#functions). The
-program also contains `cjson` (lua-cjson), `luv` (libuv, on the same event loop) and `luassert`.
-
-`kvserver.kvsm`, `kvserver.http` and `kvserver.types` give access to parts of the server, mainly for tests. This page
-has their main functions; the files `src/script/bindings/lua_NAME.c` have all of them.
+These modules are part of the program, so every [script](../scripts.md) can `require` them. `kvserver.scenario`,
+`kvserver.check` and `kvserver.observer` are in the [reference of scenarios](scenario-verbs.md). The program also
+contains `cjson` (lua-cjson), `luv` (libuv, on the same event loop) and `luassert`.
 
 ]]
 
 --- The modules, in the order of the page. `owners` has the prefix with which the page shows the functions of each Lua
--- table, or of each luaL_Reg array. A module that is written in C has `c`, its files in src/script/bindings. The page
--- can omit the functions in `internal`, and any function of a module with `is_low_level`.
+-- table, or of each luaL_Reg array. A module that is written in C has `c`, its files in src/script/bindings.
+-- `internal` has the public names that only the program itself needs; the page leaves them out. `unlisted` has such
+-- names that the manual of a release has listed, so they must keep working.
 M.MODULES = {
-  { name = "client", owners = { M = "client.", Client = "c:" } },
-  { name = "lock", owners = { Lock = "lock:", M = "lock." } },
-  { name = "watch", owners = { Watch = "watch:", M = "watch." } },
+  { name = "client", owners = { M = "client.", Client = "c:" }, unlisted = { "default_token", "ttl_ms" } },
+  { name = "lock", owners = { Lock = "lock:", M = "lock." }, unlisted = { "OPTIONS" } },
+  { name = "watch", owners = { Watch = "watch:", M = "watch." }, unlisted = { "FIELDS", "open", "next_before" } },
   { name = "errors", owners = { M = "errors." } },
   { name = "httpclient", c = { "io/lua_httpclient.c" },
     owners = { functions = "httpclient.", client_methods = "c:", call_methods = "call:" } },
   { name = "admin_client", owners = { M = "admin_client.", Client = "node:" } },
-  { name = "server", c = { "node/lua_server.c", "node/lua_server_look.c", "node/lua_server_faults.c" },
-    owners = { methods = "node:" } },
+  { name = "server", c = { "node/lua_server.c", "node/lua_server_faults.c" }, owners = { methods = "node:" },
+    unlisted = { "count_hook", "durations", "console_secret", "reload_tls", "is_certified" } },
   { name = "cluster", owners = { M = "cluster.", Cluster = "c:" } },
   { name = "task", owners = { M = "task.", Event = "event:" } },
-  { name = "process", owners = { M = "process.", Process = "child:" }, internal = { changed = true } },
+  { name = "process", owners = { M = "process.", Process = "child:" }, internal = { "changed" },
+    unlisted = { "environment", "is_gone" } },
   { name = "json", owners = { M = "json." } },
   { name = "environment", c = { "preload.c" }, owners = { functions = "environment." },
     introduction = "/%* (kvserver%.environment .-) %*/" },
-  { name = "log", c = { "process/lua_log.c" }, owners = { functions = "log." } },
-  { name = "kvsm", c = { "parts/lua_kvsm.c" }, is_low_level = true,
-    owners = { functions = "kvsm.", machine_methods = "sm:", view_methods = "view:" } },
-  { name = "http", c = { "parts/lua_http.c" }, is_low_level = true,
-    owners = { functions = "http.", parser_methods = "parser:" } },
-  { name = "types", c = { "parts/lua_types.c", "parts/lua_types_commands.c" }, is_low_level = true,
-    owners = { functions = "types." } },
+  { name = "log", c = { "process/lua_log.c" }, owners = { functions = "log." },
+    unlisted = { "audit", "disable_audit", "say", "print" } },
 }
+
+-- Returns the set of the names that the page leaves out.
+local function hidden(module)
+  local set <const> = {}
+  for _, name in ipairs(module.internal or {}) do set[name] = true end
+  for _, name in ipairs(module.unlisted or {}) do set[name] = true end
+  return set
+end
 
 -- Converts the lines of a comment to Markdown. Indented lines are code or aligned tables, and become a code block,
 -- unless they are a list.
@@ -159,25 +163,34 @@ local function read_c(module)
   return table.concat(introductions, "\n"), entries
 end
 
---- Returns the public functions of a module that the page does not describe.
+-- Returns the introduction and the entries of a module, without its hidden names. In the introduction, the description
+-- of a function is one line that begins with its call.
+local function read(module)
+  local introduction <const>, entries <const> = (module.c and read_c or read_lua)(module)
+  local is_hidden <const>, listed <const> = hidden(module), {}
+  for _, entry in ipairs(entries) do listed[#listed + 1] = not is_hidden[entry.name] and entry or nil end
+  return introduction:gsub("%f[^\n]([%l_]+)%([^\n]*\n", function(name) return is_hidden[name] and "" end), listed
+end
+
+--- Returns the public functions of a module that the page should describe, but does not.
 -- @tparam table module an item of M.MODULES
 -- @treturn {string,...}
 function M.undescribed(module)
-  if module.is_low_level then return {} end
-  local introduction <const>, entries <const> = (module.c and read_c or read_lua)(module)
+  local introduction <const>, entries <const> = read(module)
+  local is_hidden <const> = hidden(module)
   local described <const>, missing <const> = {}, {}
   for _, entry in ipairs(entries) do described[entry.title:match "^[%w_.:]+"] = true end
   for _, file in ipairs(module.c or {}) do
     for _, one in ipairs(registered(module, c_source(file))) do
-      local is_introduced <const> = introduction:find("%f[%w_]" .. one.name .. " ?[({]")
-      if not described[one.prefix .. one.name] and not is_introduced then missing[#missing + 1] = one.name end
+      local is_settled <const> = is_hidden[one.name] or introduction:find("%f[%w_]" .. one.name .. " ?[({]")
+      if not described[one.prefix .. one.name] and not is_settled then missing[#missing + 1] = one.name end
     end
   end
   if module.c then return missing end
   local source <const> = directory.read_file(("lua/kvserver/%s.lua"):format(module.name))
   for owner, name in source:gmatch "\nfunction (%w+)[.:](%a[%w_]*)" do
-    local is_internal <const> = module.internal and module.internal[name]
-    if not described[(module.owners[owner] or owner) .. name] and not is_internal then missing[#missing + 1] = name end
+    local is_described <const> = described[(module.owners[owner] or owner) .. name]
+    if not is_described and not is_hidden[name] then missing[#missing + 1] = name end
   end
   return missing
 end
@@ -187,10 +200,11 @@ end
 function M.text()
   local parts <const>, links <const> = {}, {}
   for i, module in ipairs(M.MODULES) do
-    local introduction <const>, entries <const> = (module.c and read_c or read_lua)(module)
+    local introduction <const>, entries <const> = read(module)
     links[i] = ("[%s](#kvserver%s)"):format(module.name, module.name)
-    parts[#parts + 1] = ("\n## kvserver.%s\n\n%s"):format(module.name, introduction)
-    for _, entry in ipairs(entries) do parts[#parts + 1] = ("\n### `%s`\n\n%s"):format(entry.title, entry.text) end
+    local text = ("\n## kvserver.%s\n\n%s"):format(module.name, introduction)
+    for _, entry in ipairs(entries) do text = ("%s\n### `%s`\n\n%s"):format(text, entry.title, entry.text) end
+    parts[i] = text:gsub("%f[%w](%u%a*)[.:]%f[%l]", module.owners) -- M.spawn in a comment is process.spawn for a user
   end
   local text <const> = INTRODUCTION .. doc_comments.wrapped(table.concat(links, ", "), "", "") .. table.concat(parts)
   return (text:gsub("\n\n\n+", "\n\n"):gsub("\n+$", "\n"))

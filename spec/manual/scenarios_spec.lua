@@ -1,4 +1,4 @@
--- Compares the tables and lists of src/manual/scenarios.md with the program.
+-- Compares the tables and lists of the pages on scenarios with the program.
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local json = require "kvserver.json"
@@ -10,14 +10,14 @@ local TIMEOUT_MS <const> = 20000
 -- Maps a family of faults, such as net.*, to one fault that represents the family in these specs.
 local ONE_OF <const> = { ["net.*"] = "net.cut", ["disk.*"] = "disk.torn_next" }
 
-local function read_guide()
-  return examples.open("src/manual/scenarios.md").text
+local function read(name)
+  return examples.open("src/manual/" .. name).text
 end
 
 -- Reads the table of worlds. Returns the cells of each row, indexed by feature. Skips rows that describe only a part of
 -- a feature.
 local function features()
-  local section <const>, list = read_guide():match "\n## Worlds\n(.-)\n## ", {}
+  local section <const>, list = read "worlds.md", {}
   for row in section:gmatch "\n(| `[^\n]+)" do
     local cells = {}
     for cell in row:gmatch "| ([^|]+) " do cells[#cells + 1] = cell end
@@ -28,12 +28,12 @@ local function features()
   return list
 end
 
-describe("src/manual/scenarios.md", function()
+describe("the manual on scenarios", function()
   it("names all options of the runner", function()
     local help <const> = process.run { args = { process.self(), "--script", "scenarios/redirect.lua", "--help" } }
     local usage <const> = help.stdout
     assert.matches("--seeds", usage, 1, true)
-    local section <const> = read_guide():match "\n## Options\n(.-)\n## "
+    local section <const> = examples.open("src/manual/scenarios.md"):section "Options"
     for option in usage:gmatch "%-%-(%l+)" do
       if option ~= "script" and option ~= "help" then
         assert.truthy(section:find("--" .. option, 1, true), option)
@@ -62,7 +62,7 @@ describe("src/manual/scenarios.md", function()
   end)
 
   it("lists the fields of a verdict and of an operation", function()
-    local section <const> = read_guide():match "\n## Reports\n(.-)\n## "
+    local section <const> = read "reports.md"
     local dir <close> = directory.new()
     process.run {
       args = { process.self(), "--script", "scenarios/redirect.lua", "--seed", "1", "--report", dir.path },
@@ -75,9 +75,8 @@ describe("src/manual/scenarios.md", function()
     end
     check("verdict.json", section:match "\n| `verdict.json` |([^\n]*)")
     check("history.jsonl", section:match "\nAn operation in `history.jsonl`(.-)\nIf a value")
-    -- The fields of a `send` record depend on the type of the Raft message, so src/manual/web-pages.md omits these
-    -- fields.
-    local recording <const> = examples.open("src/manual/web-pages.md").text:gsub("\n{[^\n]+", "")
+    -- The fields of a `send` record depend on the type of the Raft message, so recording.md omits these fields.
+    local recording <const> = read("recording.md"):gsub("\n{[^\n]+", "")
     for line in dir:read("latest/trace.jsonl"):gmatch "[^\n]+" do
       local record <const> = json.decode(line)
       assert.truthy(recording:find("| `" .. record.kind .. "` |", 1, true), record.kind)
@@ -88,7 +87,7 @@ describe("src/manual/scenarios.md", function()
   end)
 
   it("names all features that a scenario can require", function()
-    local table_of_worlds <const> = read_guide():match "\n## Worlds\n(.-)\n## "
+    local table_of_worlds <const> = read "worlds.md"
     local file <close> = assert(io.open "lua/kvserver/scenario.lua")
     local needs <const> = file:read("a"):match "options%.needs (.-)options%.worlds"
     for feature in needs:gmatch '"([%l_.]+)"' do

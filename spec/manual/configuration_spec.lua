@@ -1,24 +1,21 @@
--- Runs the examples of src/manual/configuration.md, and checks that its table of options matches the program's options.
+-- Runs the examples of src/manual/scripts.md and src/manual/configuration.md.
 local child = require "spec.support.child"
 local config_file = require "kvserver.node.config_file"
 local examples = require "spec.support.examples"
-local options_table = require "spec.lua.options_table"
 
-local function page()
-  return examples.open "src/manual/configuration.md"
-end
-
-describe("src/manual/configuration.md", function()
+describe("src/manual/scripts.md", function()
   it("has a working example script", function()
-    local example = page():section("Scripts"):match "\n```lua\n(.-)```"
+    local example = examples.open("src/manual/scripts.md").text:match "\n```lua\n(.-)```"
     local result = child.run_script(example)
     assert.equal("", result.stderr)
     assert.equal('200\n{"ok":true,"value":"1","created":3,"modified":3}\n', result.stdout)
     assert.equal(0, result.code)
   end)
+end)
 
+describe("src/manual/configuration.md", function()
   it("has a valid configuration file, and quotes the actual error message for a misspelled option", function()
-    local section = page():section "Configuration"
+    local section = examples.open("src/manual/configuration.md").text
     local example = section:match "\n```lua\n(.-)```"
     local file <close> = child.file(example)
     assert.same({
@@ -29,10 +26,5 @@ describe("src/manual/configuration.md", function()
     local mistaken <close> = child.file((example:gsub('log_level = "debug"', 'log_levl = "debug"')))
     local _, why = config_file.load(mistaken.path, { id = "n1" })
     assert.matches("`cluster.lua" .. why:sub(#mistaken.path + 1) .. "`", section, 1, true)
-  end)
-
-  it("has the table of options that `make reference` writes", function()
-    local text <const> = page().text
-    assert(text == options_table.fill_in(text), "src/manual/configuration.md is not up to date: run make reference")
   end)
 end)

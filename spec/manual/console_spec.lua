@@ -1,5 +1,5 @@
--- Runs the examples in the section "The console" of src/manual/configuration.md: the session at a terminal, the
--- commands and the script.
+-- Runs the examples of src/manual/console.md and src/manual/admin-scripts.md: the session at a terminal, the commands
+-- and the script.
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
@@ -7,10 +7,6 @@ local process = require "kvserver.process"
 local terminal = require "spec.support.terminal"
 
 local TIMEOUT_MS <const> = 10000
-
-local function read_section()
-  return examples.open("src/manual/configuration.md"):section "The console"
-end
 
 -- Starts a node in a new directory, with its data in ./kvdata and the program in build/, as the document assumes.
 local function world()
@@ -41,9 +37,9 @@ local function replay(t, text)
   end
 end
 
-describe("src/manual/configuration.md on the console", function()
+describe("src/manual/console.md", function()
   it("shows the actual output of its example session and of its example commands", function()
-    local section <const> = read_section()
+    local section <const> = examples.open("src/manual/console.md").text
     local w <close> = world()
     do
       local t <close> = terminal.start({ process.self(), "--console", w.path .. "/kvdata" }, { HOME = w.path })
@@ -61,10 +57,12 @@ describe("src/manual/configuration.md on the console", function()
     end
     assert.equal(5, count)
   end)
+end)
 
+describe("src/manual/admin-scripts.md", function()
   it("has an admin script that runs", function()
     local w <close> = world()
-    w.dir:write("script.lua", read_section():match "\n```lua\n(.-)```")
+    w.dir:write("script.lua", examples.open("src/manual/admin-scripts.md").text:match "\n```lua\n(.-)```")
     local result <const> = child.run { "--console", w.path .. "/kvdata", "-f", w.path .. "/script.lua", "key" }
     assert.same({ 0, "", "n1\tleads in term\t1\nnil\n" }, { result.code, result.stderr, result.stdout })
   end)

@@ -1,29 +1,21 @@
--- Runs the examples of README.md and spec/README.md as a reader would, and checks the links of all documents.
+-- Runs the examples of src/manual/tour.md as a reader would, and the example spec of spec/README.md.
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 local examples = require "spec.support.examples"
 local process = require "kvserver.process"
 local terminal = require "spec.support.terminal"
-local uv = require "luv"
 
--- Returns the set of a document's anchors: its headings in lower case, with "-" for spaces and without punctuation.
-local function anchors(page)
-  local found <const> = {}
-  for heading in page.text:gmatch "\n#+ ([^\n]+)" do
-    found[heading:lower():gsub("[^%w _-]", ""):gsub(" ", "-")] = true
-  end
-  return found
-end
+local TOUR <const> = "src/manual/tour.md"
 
-describe("README.md", function()
+describe(TOUR, function()
   it("shows the actual responses of a new node", function()
-    assert.equal(5, examples.open("README.md"):check_requests())
+    assert.equal(5, examples.open(TOUR):check_requests())
   end)
 
   it("shows the actual output of kvctl", function()
     local node <close> = child.node { "--memory" }
     local count = 0
-    for _, step in ipairs(examples.open("README.md"):commands()) do
+    for _, step in ipairs(examples.open(TOUR):commands()) do
       if step.command:find "^build/kvctl " then
         local result <const> = process.run {
           args = { "bash", "--norc", "-c", (step.command:gsub("^build", process.self():match "^(.*)/")) },
@@ -38,7 +30,7 @@ describe("README.md", function()
   end)
 
   it("shows the actual output of its console session", function()
-    local session <const> = examples.open("README.md"):section("The console"):match "\n```text\n(.-)```"
+    local session <const> = examples.open(TOUR):section("The console"):match "\n```text\n(.-)```"
     local home <close> = directory.new()
     local node <close> = child.node { "--memory" }
     local args <const> = { process.self() }
@@ -58,19 +50,19 @@ describe("README.md", function()
   end)
 
   it("has an example with three nodes, in which a read succeeds after one node was killed", function()
-    local responses <const>, nodes <const> = examples.open("README.md"):run_cluster "Three nodes"
+    local responses <const>, nodes <const> = examples.open(TOUR):run_cluster "Three nodes"
     assert.equal(3, nodes)
     assert.same({ 2, '{"ok":true}' }, { #responses, responses[1] })
     assert.matches('^{"ok":true,"value":"hello",', responses[2])
   end)
 
   it("shows the actual output of its scenario", function()
-    assert.is_true(examples.open("README.md"):check_transcripts { only = "^build/kvserver " } >= 1)
+    assert.is_true(examples.open(TOUR):check_transcripts { only = "^build/kvserver " } >= 1)
   end)
 end)
 
 describe("the example spec", function()
-  for _, path in ipairs { "README.md", "spec/README.md" } do
+  for _, path in ipairs { TOUR, "spec/README.md" } do
     it(("of %s passes"):format(path), function()
       local dir <close> = directory.new()
       dir:write("example_spec.lua", examples.open(path).text:match "\n```lua\n([^`]-\ndescribe.-)```")
@@ -81,24 +73,4 @@ describe("the example spec", function()
       assert.equal(0, result.code)
     end)
   end
-end)
-
-describe("the documents", function()
-  it("link to files and headings that exist, and each document is the target of a link", function()
-    local linked <const> = { [uv.fs_realpath "README.md"] = true }
-    for _, path in ipairs(examples.documents()) do
-      local page <const> = examples.open(path)
-      for link in page.text:gsub("\n```.-\n```", ""):gmatch "%]%(([^)%s]+)%)" do
-        if not link:find "^https?:" then
-          local target <const>, anchor <const> = link:match "^([^#]*)#?(.*)$"
-          local file <const> = target == "" and path or (path:match "^.*/" or "") .. target
-          local where <const> = ("%s: %s"):format(path, link)
-          assert.truthy(uv.fs_stat(file), where)
-          assert.is_true(anchor == "" or anchors(examples.open(file))[anchor], where)
-          if target ~= "" then linked[uv.fs_realpath(file)] = true end
-        end
-      end
-    end
-    for _, path in ipairs(examples.documents()) do assert.is_true(linked[uv.fs_realpath(path)], path) end
-  end)
 end)

@@ -1,19 +1,36 @@
---- Generates the reference of the scenario language in src/manual/scenarios.md from the doc comments of the verbs.
+--- Generates the reference of the scenario language from the doc comments of the verbs.
 --
---     local reference = require "spec.scenario.reference"
+--     local reference = require "spec.manual.reference.scenario_verbs"
 --     for _, verb in ipairs(reference.verbs()) do print(verb.text, verb.comment) end
---     file:write(reference.fill_in(readme))
+--     file:write(reference.text())
 --
 -- A verb is a function whose comment has a `@verb` line. This line shows how to call the function. `make reference`
--- updates the document.
+-- writes the page.
 local doc_comments = require "spec.support.doc_comments"
 
 local wrapped <const> = doc_comments.wrapped
 
 local M = {}
 
-local BEGIN <const> = "<!-- `make reference` generates the list of verbs from the comments in lua/. -->\n"
-local END <const> = "<!-- The generated list of verbs ends here. -->\n"
+--- The path of the page.
+M.PATH = "src/manual/reference/scenario-verbs.md"
+
+local INTRODUCTION <const> = [[
+# Scenario verbs
+
+<!-- `make reference` generates this page from the comments in lua/. -->
+
+These are the functions that a [scenario](../scenarios.md) can call. The page uses these names:
+
+- `kv`, `check` and `observer` are the modules `kvserver.scenario`, `kvserver.check` and `kvserver.observer`.
+- `c` is the cluster that is passed to the scenario's function.
+- `n` is a node, such as `c:node(1)` or `c:leader()`.
+- `client`, `load` and `nemesis` are the results of `c:client()`, `c:load{}` and `c:nemesis{}`.
+
+Options in braces may be omitted. The text after `=` is the default value. An unknown option, a wrong value or a
+surplus argument fails the scenario. Scenarios can use the assertions of luassert, such as `assert.equal`; the program
+contains this library.
+]]
 
 -- The files that contain verbs, in the order of the reference.
 local FILES <const> = {
@@ -89,26 +106,19 @@ local function shown(verb)
   return table.concat(parts)
 end
 
---- Returns the generated section, with the marks around it.
+--- Returns the text of the page.
+-- @treturn string
 function M.text()
   local by_group = {}
   for _, verb in ipairs(M.verbs()) do
     by_group[verb.group] = by_group[verb.group] or {}
     table.insert(by_group[verb.group], shown(verb))
   end
-  local parts = { BEGIN }
+  local parts = { INTRODUCTION }
   for _, group in ipairs(GROUPS) do
-    parts[#parts + 1] = ("\n### %s\n\n%s"):format(group, table.concat(by_group[group]))
+    parts[#parts + 1] = ("\n## %s\n\n%s"):format(group, table.concat(by_group[group]))
   end
-  parts[#parts + 1] = "\n" .. END
   return table.concat(parts)
-end
-
---- Replaces the section between the marks of a document with the generated section. Returns the new document.
-function M.fill_in(document)
-  local first, last = document:find(BEGIN, 1, true), select(2, document:find(END, 1, true))
-  if not first or not last then error("src/manual/scenarios.md: the marks of the reference are missing", 0) end
-  return document:sub(1, first - 1) .. M.text() .. document:sub(last + 1)
 end
 
 return M

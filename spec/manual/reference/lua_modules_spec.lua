@@ -1,0 +1,59 @@
+-- Checks that the reference of the Lua modules is up to date and complete.
+local directory = require "spec.support.directory"
+local examples = require "spec.support.examples"
+local modules_page = require "spec.manual.reference.lua_modules"
+
+describe(modules_page.PATH, function()
+  local text <const> = directory.read_file(modules_page.PATH)
+
+  it("matches the output of `make reference`", function()
+    assert(text == modules_page.text(), modules_page.PATH .. " is not up to date: run make reference")
+  end)
+
+  it("describes each public function of its modules", function()
+    local missing <const> = {}
+    for _, module in ipairs(modules_page.MODULES) do
+      for _, name in ipairs(modules_page.undescribed(module)) do missing[#missing + 1] = module.name .. ": " .. name end
+    end
+    assert.same({}, missing)
+  end)
+
+  it("names only functions and fields that the modules have", function()
+    local count = 0
+    for module, name in text:gmatch "\n### `([%l_]+)%.([%w_]+)" do
+      assert.is_not_nil(require("kvserver." .. module)[name], module .. "." .. name)
+      count = count + 1
+    end
+    assert.is_true(count > 20)
+  end)
+
+  it("names no file, constant or struct of the C code", function()
+    assert.is_nil(text:match "[%w_/]+%.[ch]%f[^%w_]" or text:match "[%u_]+_MAX" or text:match "struct [%w_]+")
+  end)
+
+  it("leaves out names of earlier releases that still work", function()
+    local node <close> = assert(require("kvserver.server").start { listen = "127.0.0.1:0" })
+    local c <close> = require("kvserver.client").connect("127.0.0.1:" .. node:port())
+    local watch <close> = assert(c:watch { prefix = "a", after = 0 })
+    local objects <const> = { server = node, watch = watch }
+    for _, module in ipairs(modules_page.MODULES) do
+      local section <const> = (text .. "\n## "):match("\n## kvserver%." .. module.name .. "\n(.-)\n## ")
+      for _, name in ipairs(module.unlisted or {}) do
+        assert.is_not_nil(require("kvserver." .. module.name)[name] or (objects[module.name] or {})[name], name)
+        assert.not_matches("[.:\n]" .. name .. "[(`]", section)
+      end
+    end
+  end)
+
+  it("covers each module that src/manual/scripts.md lists", function()
+    local count = 0
+    for row in examples.open("src/manual/scripts.md").text:gmatch "\n| (`kvserver[^|]*)" do
+      for name in row:gmatch "`(kvserver%.[%l_]+)`" do
+        local is_scenario <const> = text:match("^.-\n## "):find("`" .. name .. "`", 1, true)
+        assert.truthy(is_scenario or text:find("\n## " .. name .. "\n", 1, true), name)
+        count = count + 1
+      end
+    end
+    assert.is_true(count > 10)
+  end)
+end)
