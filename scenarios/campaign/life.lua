@@ -64,7 +64,9 @@ function Life:insist(line, body, headers, node)
     local response <const> = self.run.c.world:request(to.number, request)
     local status <const>, text <const> = response and response.status or 0, response and response.body or "no response"
     if status == 200 then return text end
-    self:check(status < 400 or status >= 500 or status == 429 or status == 408 or self.has_faults and status == 410,
+    -- Faults can explain a 410, and can remove the node from the cluster.
+    local is_explained <const> = self.has_faults and (status == 410 or text:find('"err_code":"removed"', 1, true))
+    self:check(status < 400 or status >= 500 or status == 429 or status == 408 or is_explained,
       "answers: %s gets %d %s", line, status, text)
     self:check(self.has_faults or status ~= 507, "disk space: %s gets 507, although the disks have the manual's size",
       line)
