@@ -1201,7 +1201,7 @@ local mutants = {
     expect = {
       "changes nothing if a condition is false and there is no `else`; the result names the first false condition",
     },
-    edits = { { "src/kvsm/apply/kvsm_apply.c", "i < PART_ITEMS && !parts->has_failed && txn_next_item",
+    edits = { { "src/kvsm/apply/kvsm_items.c", "i < PART_ITEMS && !parts->has_failed && txn_next_item",
       "i < PART_ITEMS && txn_next_item" } },
   },
   {
@@ -1209,7 +1209,7 @@ local mutants = {
     bug = "a transaction returns a wrong version of a key, so later conditions with this version are false",
     spec = "spec/sim/txn_spec.lua",
     expect = { "have the same results as a replay of the log, and later writes have higher indices" },
-    edits = { { "src/kvsm/apply/kvsm_apply.c", "      kvsm_put_key(sm->state, index, item.key,",
+    edits = { { "src/kvsm/apply/kvsm_items.c", "      kvsm_put_key(sm->state, index, item.key,",
       "      kvsm_put_key(sm->state, index - 1, item.key," } },
   },
   {
@@ -1217,8 +1217,8 @@ local mutants = {
     bug = "a repeated write fails because its first attempt has changed the key",
     spec = "spec/kvsm/kvsm_spec.lua",
     expect = { "has the same result for a retry, even if the key has changed since" },
-    edits = { { "src/kvsm/apply/kvsm_apply.c", "  if (!has_used_seq(own, command->seq)) {",
-      "  if (!has_used_seq(own, command->seq) || command->condition.type != CONDITION_NONE) {" } },
+    edits = { { "src/kvsm/apply/kvsm_clients.c", "  if (!kvsm_has_used_seq(own, command->seq)) {",
+      "  if (!kvsm_has_used_seq(own, command->seq) || command->condition.type != CONDITION_NONE) {" } },
   },
   {
     name = "level-too-early", seen = "consul#2889",
@@ -1268,7 +1268,7 @@ local mutants = {
     name = "reason-by-node", seen = "nats.py#966",
     bug = "some nodes tell watchers that a key has expired, and others that it was deleted",
     expect = { "watch" },
-    edits = { { "src/kvsm/apply/kvsm_apply.c", "CHECK(kvsm_end_lease_part(sm, id, CHANGE_EXPIRE));",
+    edits = { { "src/kvsm/apply/kvsm_leases.c", "CHECK(kvsm_end_lease_part(sm, id, CHANGE_EXPIRE));",
       "CHECK(kvsm_end_lease_part(sm, id, sm->leases_ended % 8 == 0 ? CHANGE_DELETE : CHANGE_EXPIRE));" } },
   },
   {
@@ -1289,7 +1289,7 @@ local mutants = {
     bug = "a lease ends before its TTL has passed",
     spec = "spec/kvsm/leases_spec.lua",
     expect = { "ends only after its TTL, and then deletes its keys" },
-    edits = { { "src/kvsm/apply/kvsm_apply.c", "deadline_ms >= leases->time_ms)",
+    edits = { { "src/kvsm/apply/kvsm_leases.c", "deadline_ms >= leases->time_ms)",
       "deadline_ms >= leases->time_ms + 100)" } },
   },
   -- ---- watchers ----

@@ -25,22 +25,23 @@ local function scenario(check, bug, file, world, edits, expect, only)
   }
 end
 
-local KVSM <const> = "src/kvsm/apply/kvsm_apply.c"
+local CLIENTS <const> = "src/kvsm/apply/kvsm_clients.c"
+local EXECUTE <const> = "src/kvsm/apply/kvsm_execute.c"
 local NO_DEDUPE <const> = {
-  { KVSM, "if (!has_used_seq(own, command->seq))", "if (own->last_seq <= command->seq)" },
+  { CLIENTS, "if (!kvsm_has_used_seq(own, command->seq))", "if (own->last_seq <= command->seq)" },
 }
 local FORGETS_LAST <const> = {
-  { KVSM, "      else\n        kvsm_put_key(sm->state, index, keys[i],",
+  { "src/kvsm/apply/kvsm_items.c", "      else\n        kvsm_put_key(sm->state, index, keys[i],",
     "else if (rest->len > 0 || i + 1 < count)\n kvsm_put_key(sm->state, index, keys[i]," },
 }
 local CURRENT <const> = "found ? key_versions_split(old, NULL) : no_bytes"
 local COMPARES_LENGTHS <const> = {
-  { KVSM, "!bytes_equal(" .. CURRENT .. ", command->expected)", "(" .. CURRENT .. ").len != command->expected.len" },
+  { EXECUTE, "!bytes_equal(" .. CURRENT .. ", command->expected)", "(" .. CURRENT .. ").len != command->expected.len" },
 }
 local WRITES_WHAT_WAS_EXPECTED <const> = {
-  { KVSM, "  if (!bytes_equal(" .. CURRENT .. ", command->expected)) return false;",
+  { EXECUTE, "  if (!bytes_equal(" .. CURRENT .. ", command->expected)) return false;",
     "  bool equal = bytes_equal(" .. CURRENT .. ", command->expected);" },
-  { KVSM, "&cursor, old, command->key, command->value, 0);\n  return true;",
+  { EXECUTE, "&cursor, old, command->key, command->value, 0);\n  return true;",
     "&cursor, old, command->key, equal ? command->value : command->expected, 0);\n  return equal;" },
 }
 local IGNORES_TIMEOUT_NOW <const> = {
@@ -49,12 +50,12 @@ local IGNORES_TIMEOUT_NOW <const> = {
     "  (void)out;\n  raft->transfer_sent = true;" },
 }
 local VERSIONS_BEGIN_AGAIN <const> = {
-  { KVSM, "|| result->is_txn) result->modified = index;",
-    "|| result->is_txn) result->modified = index;\n" ..
+  { CLIENTS, "OP_REPORTS_VERSION)) result->modified = index;",
+    "OP_REPORTS_VERSION)) result->modified = index;\n" ..
       "  if (command->condition.type == CONDITION_MODIFIED) result->modified = command->condition.index + 1;" },
 }
 local HIDES_LEASED_KEYS <const> = {
-  { KVSM, "  if (state->history != NULL)\n    history_add(",
+  { EXECUTE, "  if (state->history != NULL)\n    history_add(",
     "  if (state->history != NULL && lease == 0)\n    history_add(" },
 }
 

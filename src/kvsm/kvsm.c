@@ -245,6 +245,13 @@ void kvsm_end_parts(struct kvsm *sm) {
   sm->parts = (struct parts){0};
 }
 
+void kvsm_add_lease(const struct leases *leases, struct bytes key, struct key_versions *versions) {
+  struct lease lease;
+  versions->lease = leases_of_key(leases, key);
+  if (versions->lease != 0 && leases_find(leases, versions->lease, &lease))
+    versions->expires_in_ms = lease_rest_ms(leases->time_ms, lease.deadline_ms);
+}
+
 bool kvsm_get(struct kvsm *sm, struct bytes key, struct buffer *out, struct key_versions *versions) {
   struct bytes stored;
   mutex_lock(&sm->mutex);

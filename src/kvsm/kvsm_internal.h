@@ -1,5 +1,5 @@
-/* The internals of the state machine, shared by kvsm.c (reads, views, snapshots), kvsm_apply.c, kvsm_add.c and
- * kvsm_consul.c (commands). The caller of the functions below must hold the mutex. */
+/* The internals of the state machine, shared by kvsm.c (reads, views, snapshots), work.c and the files in apply/.
+ * The caller of the functions below must hold the mutex. */
 #ifndef KV_KVSM_KVSM_INTERNAL_H
 #define KV_KVSM_KVSM_INTERNAL_H
 
@@ -70,38 +70,13 @@ void kvsm_add_lease(const struct leases *leases, struct bytes key, struct key_ve
 bool kvsm_next_with_prefix(struct kvmap_cursor *cursor, struct bytes prefix, struct bytes after, struct bytes *key,
                            struct bytes *value);
 
-/* These functions change a key together with its lease, its marks and the history; see kvsm_apply.c. */
-void kvsm_write_key(struct kvsm_state *state, uint64_t index, struct kvmap_cursor *cursor, struct bytes old,
-                    struct bytes key, struct bytes value, uint64_t lease);
-void kvsm_put_key(struct kvsm_state *state, uint64_t index, struct bytes key, struct bytes value, uint64_t lease);
-/* Returns the number of an item's lease. If the item has a TTL, grants a new lease first. */
-uint64_t kvsm_grant_item(struct kvsm *sm, uint64_t index, const struct command *command, uint64_t lease);
-
-/* Deletes a key, if it exists. `kind` is CHANGE_DELETE or CHANGE_EXPIRE. Returns the number of deleted keys. */
-uint64_t kvsm_delete_key(struct kvsm_state *state, struct bytes key, enum change_kind kind);
-/* Deletes the first `max` keys with a prefix. Returns their number, and adds it to parts.deleted. */
-uint64_t kvsm_delete_prefix(struct kvsm *sm, struct bytes prefix, uint64_t max);
-/* Deletes up to PART_ITEMS keys of a lease, and adds their number to parts.deleted. Returns true if the lease has no
- * keys left, and has ended. */
-bool kvsm_end_lease_part(struct kvsm *sm, uint64_t id, enum change_kind kind);
 /* Counts the keys of a map that start with `prefix`. Stops counting at `max`. */
 uint64_t kvsm_count_prefix(const struct kvmap *map, struct bytes prefix, uint64_t max);
 
-struct apply_result kvsm_execute_add(struct kvsm_state *state, uint64_t index, const struct command *command);
-/* Returns the result for ERR_OUT_OF_RANGE or ERR_NOT_A_NUMBER. */
-struct apply_result kvsm_add_failure(enum err_code code);
-/* Tries the next additions in the chosen branch of a transaction, up to the first one that would fail. Sets
- * parts.add_error and parts.position. Returns false if there are more items to try. */
-bool kvsm_try_adds_part(struct kvsm *sm, const struct command *command);
-/* Executes an addition that was tried. The value of the result is borrowed until the state changes. */
-struct txn_result kvsm_execute_txn_add(struct kvsm *sm, uint64_t index, const struct command *command,
-                                       const struct txn_item *item);
-
-/* Executes the next part of a command for Consul's API (op_is_consul). Returns false if there are more parts. */
-bool kvsm_execute_consul(struct kvsm *sm, uint64_t index, const struct command *command, struct apply_result *result);
-/* Returns whether a session or a lock delay has a deadline before `time_ms`. */
-bool kvsm_has_due_sessions(const struct kvsm_state *state, uint64_t time_ms);
-/* Ends up to PART_ITEMS sessions and lock delays whose deadline has passed. Returns false if there are more parts. */
-bool kvsm_end_due_sessions(struct kvsm *sm, uint64_t index);
+/* These functions return the part of a command's work that depends on the state; see kvsm_command_work. */
+typedef uint64_t kvsm_estimator(const struct kvsm_state *state, const struct command *command, uint64_t ahead,
+                                uint64_t max);
+kvsm_estimator kvsm_delete_work, kvsm_mdelete_work, kvsm_delete_prefix_work, kvsm_release_work, kvsm_txn_work,
+    kvsm_consul_txn_work, kvsm_session_destroy_work;
 
 #endif

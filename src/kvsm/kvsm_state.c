@@ -7,37 +7,6 @@
 #include "kvsm/rights.h"
 #include "kvsm/snapshot_size.h"
 
-static bool has_lease_ms(enum client_reply reply) {
-  return reply == CLIENT_REPLY_LEASE || reply == CLIENT_REPLY_LEASED_PUT;
-}
-
-struct bytes client_record_encode(const struct client_record *record, uint8_t out[CLIENT_RECORD_BYTES_MAX]) {
-  uint8_t *at = le_store(le_store(out, record->last_seq, 8), record->last_index, 8);
-  *at++ = (uint8_t)record->reply;
-  at = le_store(at, record->number, 8);
-  if (record->reply == CLIENT_REPLY_TXN_FAILED) at = le_store(at, record->condition, 4);
-  if (has_lease_ms(record->reply)) at = le_store(at, record->lease_ms, 8);
-  if (record->fingerprint != 0) at = le_store(at, record->fingerprint, 8);
-  return bytes_make(out, (size_t)(at - out));
-}
-
-struct client_record client_record_decode(struct bytes encoded) {
-  CHECK(encoded.len >= CLIENT_RECORD_BYTES && encoded.len <= CLIENT_RECORD_BYTES_MAX);
-  struct client_record record = {
-      .last_seq = le_load(encoded.data, 8),
-      .last_index = le_load(encoded.data + 8, 8),
-      .reply = (enum client_reply)encoded.data[16],
-      .number = le_load(encoded.data + 17, 8),
-  };
-  struct bytes rest = bytes_make(encoded.data + CLIENT_RECORD_BYTES, encoded.len - CLIENT_RECORD_BYTES);
-  uint64_t condition = 0;
-  if (record.reply == CLIENT_REPLY_TXN_FAILED) CHECK(bytes_take_le(&rest, 4, &condition));
-  if (has_lease_ms(record.reply)) CHECK(bytes_take_le(&rest, 8, &record.lease_ms));
-  if (rest.len > 0) CHECK(bytes_take_le(&rest, 8, &record.fingerprint));
-  record.condition = (uint32_t)condition;
-  return record;
-}
-
 struct bytes client_key_encode(struct bytes client_id, uint64_t token, uint8_t out[CLIENT_KEY_BYTES_MAX]) {
   if (token == 0 || client_id.len == 0) return client_id;
   CHECK(client_id.len <= CLIENT_ID_BYTES_MAX);

@@ -23,50 +23,8 @@
 #include "kvsm/kvsm.h"
 #include "kvsm/leases.h"
 #include "kvsm/map/kvmap.h"
+#include "kvsm/replies.h"
 #include "kvsm/sessions.h"
-#include "types/result.h"
-
-enum client_reply {
-  CLIENT_REPLY_OK,      /* put, cas, mput */
-  CLIENT_REPLY_DELETED, /* delete, mdelete, release */
-  CLIENT_REPLY_CAS_FAILED,
-  CLIENT_REPLY_CONDITION_FAILED,
-  CLIENT_REPLY_TXN_THEN,     /* a transaction whose conditions were true */
-  CLIENT_REPLY_TXN_ELSE,     /* a transaction with a false condition, and with `else` */
-  CLIENT_REPLY_TXN_FAILED,   /* a transaction with a false condition, and without `else` */
-  CLIENT_REPLY_PREFIX_MORE,  /* a delete_prefix that left some matching keys */
-  CLIENT_REPLY_PREFIX_LAST,  /* a delete_prefix that deleted all matching keys */
-  CLIENT_REPLY_TAKEN_BACK,   /* a change of the members that was taken back; last_seq can be used again */
-  CLIENT_REPLY_LEASE,        /* lease, renew */
-  CLIENT_REPLY_LEASED_PUT,   /* a put with a TTL or a lease */
-  CLIENT_REPLY_SUM,          /* add */
-  CLIENT_REPLY_OUT_OF_RANGE, /* an add that has failed, alone or in a transaction */
-  CLIENT_REPLY_NOT_A_NUMBER
-};
-
-struct client_record {
-  uint64_t last_seq;   /* 1 to 2^63-1 */
-  uint64_t last_index; /* log index at which last_seq was applied */
-  enum client_reply reply;
-  /* The result's `deleted`, `lease` or `sum`; its `modified` if a condition was false; 1 + its `operation` if an add in
-   * a transaction has failed; otherwise 0. */
-  uint64_t number;
-  uint32_t condition;   /* TXN_FAILED: `condition` of the result; otherwise 0 */
-  uint64_t lease_ms;    /* LEASE: `ttl_ms` of the result; LEASED_PUT: `expires_in_ms`; otherwise 0 */
-  uint64_t fingerprint; /* the hash in the fingerprint of the request; 0: unknown */
-};
-
-/* The size of an encoded client_record. Its fields are little endian: u64 last_seq, u64 last_index, u8 reply, u64
- * number. Some replies have one more field:
- *   - TXN_FAILED: u32 condition
- *   - LEASE and LEASED_PUT: u64 lease_ms
- * The u64 fingerprint comes last, unless it is 0. Most records of a client have the same size, so they are overwritten
- * in place. */
-enum { CLIENT_RECORD_BYTES = 25, CLIENT_RECORD_BYTES_MAX = 41 };
-
-/* Encodes the record into `out`, and returns the used part of `out`. */
-struct bytes client_record_encode(const struct client_record *record, uint8_t out[CLIENT_RECORD_BYTES_MAX]);
-struct client_record client_record_decode(struct bytes encoded);
 
 /* The key of a client is its client_id. If the client has a token, the byte 0xff and the u64 number of the token
  * follow. A client_id is UTF-8, which never contains 0xff. So a client cannot forge the key of a client that has a

@@ -3,8 +3,6 @@
 #include "base/mutex.h"
 #include "kvsm/kvsm_internal.h"
 
-enum { LEASED_ITEM_WORK = 2 }; /* a key and its lease */
-
 uint64_t kvsm_count_prefix(const struct kvmap *map, struct bytes prefix, uint64_t max) {
   struct kvmap_cursor cursor;
   struct bytes key, value;
@@ -41,7 +39,39 @@ static uint64_t count_held_keys(const struct kvsm_state *state, struct bytes ses
   return kvsm_count_prefix(state->sessions.maps[SESSIONS_KEYS], session_id, max);
 }
 
-static uint64_t mdelete_work(const struct kvsm_state *state, struct bytes items, uint64_t max) {
+/* ---- the work that depends on the state ----
+ *
+ * A key can be deleted only once, so the keys that earlier commands will write (`ahead`) are left out for a deletion:
+ * their work was counted for these commands. */
+
+uint64_t kvsm_delete_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead, uint64_t max) {
+  (void)ahead, (void)max;
+  return count_guests(&state->leases, command->key);
+}
+
+uint64_t kvsm_delete_prefix_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead,
+                                 uint64_t max) {
+  (void)ahead;
+  return kvsm_count_prefix(state->entries, command->key, command->limit < max ? command->limit : max);
+}
+
+uint64_t kvsm_release_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead,
+                           uint64_t max) {
+  struct lease lease;
+  (void)ahead, (void)max;
+  return leases_find(&state->leases, command->lease, &lease) ? lease.keys : 0;
+}
+
+uint64_t kvsm_session_destroy_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead,
+                                   uint64_t max) {
+  (void)ahead;
+  return count_held_keys(state, command->value, max);
+}
+
+uint64_t kvsm_mdelete_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead,
+                           uint64_t max) {
+  struct bytes items = command->items;
+  (void)ahead;
   uint64_t work = 0;
   if (state->leases.guests == 0) return 0;
   for (struct bytes key, value; work < max && command_next_item(OP_BATCH_DELETE, &items, &key, &value);)
@@ -49,7 +79,9 @@ static uint64_t mdelete_work(const struct kvsm_state *state, struct bytes items,
   return work;
 }
 
-static uint64_t txn_work(const struct kvsm_state *state, struct bytes items, uint64_t max) {
+uint64_t kvsm_txn_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead, uint64_t max) {
+  struct bytes items = command->items;
+  (void)ahead;
   uint64_t work = 0;
   for (struct txn_item item; work < max && txn_next_item(&items, &item);) {
     if (item.part != TXN_IF && item.op == TXN_GET) work += read_value_work(state, item.key);
@@ -58,7 +90,9 @@ static uint64_t txn_work(const struct kvsm_state *state, struct bytes items, uin
   return work;
 }
 
-static uint64_t consul_txn_work(const struct kvsm_state *state, struct bytes ops, uint64_t ahead, uint64_t max) {
+uint64_t kvsm_consul_txn_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead,
+                              uint64_t max) {
+  struct bytes ops = command->value;
   uint64_t work = 0;
   for (struct consul_op op; work < max && consul_next_op(&ops, &op); work++) {
     if (op.verb == VERB_GET_TREE) work += ahead + read_tree_work(state, op.key, max - work);
@@ -69,62 +103,9 @@ static uint64_t consul_txn_work(const struct kvsm_state *state, struct bytes ops
   return work;
 }
 
-/* Returns the work that depends on the state. A key can be deleted only once, so the keys that earlier commands will
- * write are left out for a deletion: their work was counted for these commands. */
-static uint64_t state_work(const struct kvsm_state *state, const struct command *command, uint64_t ahead,
-                           uint64_t max) {
-  struct lease lease;
-  switch (command->op) {
-  case OP_DELETE:
-    return count_guests(&state->leases, command->key);
-  case OP_BATCH_DELETE:
-    return mdelete_work(state, command->items, max);
-  case OP_DELETE_PREFIX:
-    return kvsm_count_prefix(state->entries, command->key, command->limit < max ? command->limit : max);
-  case OP_RELEASE:
-    return leases_find(&state->leases, command->lease, &lease) ? lease.keys : 0;
-  case OP_TXN:
-    return txn_work(state, command->items, max);
-  case OP_CONSUL_TXN:
-    return consul_txn_work(state, command->value, ahead, max);
-  case OP_SESSION_DESTROY:
-    return count_held_keys(state, command->value, max);
-  case OP_PUT:
-  case OP_CAS:
-  case OP_ADD:
-  case OP_BATCH_PUT:
-  case OP_BATCH_PUT_LEASED:
-  case OP_MEMBERS:
-  case OP_LEVEL:
-  case OP_TIME:
-  case OP_LEASE:
-  case OP_RENEW:
-  case OP_TOKENS:
-  case OP_SESSION_CREATE:
-  case OP_SESSION_RENEW:
-  case OP_TYPES:
-    break;
-  }
-  return 0;
-}
-
-uint64_t kvsm_command_work(struct kvsm *sm, struct bytes encoded, uint64_t ahead, uint64_t max) {
-  struct command command;
-  uint64_t work = 1 + encoded.len / WORK_UNIT_BYTES;
-  bool is_plain_put = encoded.len > 1 && encoded.data[1] == OP_PUT; /* the most frequent command is not decoded */
-  if (!is_plain_put && work < max && command_decode(encoded, &command) == STATUS_OK) {
-    bool has_leases = command.op == OP_BATCH_PUT_LEASED || command.has_leases;
-    work += (uint64_t)command.items_count * (has_leases ? LEASED_ITEM_WORK : 1);
-    mutex_lock(&sm->mutex);
-    if (work < max) work += state_work(sm->state, &command, ahead, max - work);
-    mutex_unlock(&sm->mutex);
-  }
-  return work < max ? work : max;
-}
-
 /* ---- expiry ---- */
 
-/* Follows end_due_leases in kvsm_apply.c: a command ends PART_ITEMS leases and keys, or one larger lease. */
+/* Follows end_due_leases in apply/kvsm_leases.c: a command ends PART_ITEMS leases and keys, or one larger lease. */
 static struct kvsm_endings count_lease_endings(const struct leases *leases, uint64_t time_ms, uint64_t work_max) {
   struct kvsm_endings endings = {0};
   struct kvmap_cursor cursor;

@@ -239,22 +239,24 @@ static void append_consul_ops(struct buffer *out, struct bytes ops) {
 /* Appends a command in words. The second word is the key or the session, by which a report filters entries. */
 static void append_command(struct buffer *out, const struct command *command) {
   struct session session;
-  if (command->op == OP_CONSUL_TXN) {
+  bool has_session = op_has_operand(command->op, OPERAND_SESSION);
+  bool has_session_id = op_has_operand(command->op, OPERAND_SESSION_ID);
+  if (op_has_operand(command->op, OPERAND_CONSUL_OPS)) {
     append_consul_ops(out, command->value);
     return;
   }
   buffer_append_text(out, op_type_name(command->op));
-  if (command->key.len > 0 || op_is_consul(command->op)) buffer_append_byte(out, ' ');
+  if (command->key.len > 0 || has_session || has_session_id) buffer_append_byte(out, ' ');
   append_short(out, command->key);
-  if (command->op == OP_PUT || command->op == OP_CAS) {
+  if (op_has_operand(command->op, OPERAND_VALUE)) {
     buffer_append_text(out, " = ");
     append_short(out, command->value);
-  } else if (command->op == OP_SESSION_CREATE) {
+  } else if (has_session) {
     CHECK(session_decode(command->value, &session));
     append_session(out, session.id);
     buffer_append_format(out, " (TTL %llu ms, lock delay %llu ms)", (unsigned long long)session.ttl_ms,
                          (unsigned long long)session.delay_ms);
-  } else if (op_is_consul(command->op)) {
+  } else if (has_session_id) {
     memcpy(session.id.bytes, command->value.data, SESSION_ID_BYTES);
     append_session(out, session.id);
   }

@@ -16,7 +16,7 @@ enum {
   IS_ADMIN = 1, /* flags of the head */
   IS_IDEMPOTENCY_KEY = 2,
   COMMAND_HEAD_BYTES = 12, /* total size of: version, op, length of client_id, seq */
-  OP_CONDITIONAL = 8,      /* op code of a put or delete with a condition; the real op follows the condition */
+  OP_CONDITIONAL = 8,      /* op code of a command with a condition; the real op follows the condition */
   OP_PUT_LEASED = 15,      /* op code of a put with a lease */
   OP_BATCH_PUT_TTLS = 18,  /* op code of an mput in which an entry has its own TTL */
   CONDITION_BYTES = 10,    /* total size of: condition type, condition index, op */
@@ -27,11 +27,6 @@ enum {
   TXN_ITEM_HEAD_BYTES = 10,  /* total size of: part, condition or operation, index or lease */
   TXN_RESULT_HEAD_BYTES = 26 /* total size of: operation, is_omitted, number, lease, expires_in_ms */
 };
-
-static bool is_known(enum op_type op) {
-  return op >= OP_PUT && op < OP_TYPES && (int)op != OP_CONDITIONAL && (int)op != OP_PUT_LEASED &&
-         (int)op != OP_BATCH_PUT_TTLS;
-}
 
 /* Returns whether the command is an mput in which an entry has its own TTL. */
 static bool has_entry_ttl(const struct command *command) {
@@ -57,7 +52,7 @@ static bool is_leased_put(const struct command *command) {
 }
 
 static void append_head(struct buffer *out, const struct command *command) {
-  CHECK(is_known(command->op));
+  CHECK(op_is_known(command->op));
   bool is_conditional = command->condition.type != CONDITION_NONE && command->op != OP_TOKENS;
   uint64_t op = is_conditional ? OP_CONDITIONAL : (uint64_t)command->op;
   if (is_leased_put(command)) op = OP_PUT_LEASED;
@@ -87,10 +82,62 @@ static void append_head(struct buffer *out, const struct command *command) {
     return;
   }
   if (!is_conditional) return;
-  CHECK(command->op == OP_PUT || command->op == OP_DELETE);
+  CHECK(op_has_flag(command->op, OP_TAKES_CONDITION));
   buffer_append_byte(out, (uint8_t)command->condition.type);
   buffer_append_le(out, command->condition.index, 8);
   buffer_append_byte(out, (uint8_t)command->op);
+}
+
+static void append_operand(struct buffer *out, const struct command *command, enum operand operand) {
+  switch (operand) {
+  case OPERAND_NONE:
+    return;
+  case OPERAND_KEY:
+  case OPERAND_PREFIX:
+    append_counted(out, command->key);
+    return;
+  case OPERAND_VALUE:
+  case OPERAND_ADDITION:
+  case OPERAND_MEMBERS:
+  case OPERAND_TOKENS:
+  case OPERAND_CONSUL_OPS:
+  case OPERAND_SESSION:
+  case OPERAND_SESSION_ID:
+    append_counted(out, command->value);
+    return;
+  case OPERAND_EXPECTED:
+    append_counted(out, command->expected);
+    return;
+  case OPERAND_LIMIT:
+    buffer_append_le(out, command->limit, 4);
+    return;
+  case OPERAND_LEASE:
+    buffer_append_le(out, command->lease, 8);
+    return;
+  case OPERAND_TTL_MS:
+  case OPERAND_OPTIONAL_TTL_MS:
+    buffer_append_le(out, command->ttl_ms, 8);
+    return;
+  case OPERAND_ELAPSED_MS:
+    buffer_append_le(out, command->elapsed_ms, 4);
+    return;
+  case OPERAND_LEVEL:
+    buffer_append_le(out, command->level, 4);
+    return;
+  case OPERAND_TOKENS_INDEX:
+    buffer_append_le(out, command->condition.index, 8);
+    return;
+  case OPERAND_TXN:
+  case OPERAND_ENTRIES:
+  case OPERAND_LEASED_ENTRIES:
+  case OPERAND_KEYS:
+    if (operand == OPERAND_TXN)
+      buffer_append_byte(out, (command->has_else ? HAS_ELSE : 0) | (command->has_leases ? HAS_LEASES : 0) |
+                                  (command->has_adds ? HAS_ADDS : 0));
+    buffer_append_le(out, command->items_count, 4);
+    buffer_append_bytes(out, command->items);
+    return;
+  }
 }
 
 /* ---- reading ---- */
@@ -125,17 +172,111 @@ static bool take_head(struct bytes *cursor, struct command *command) {
          fingerprint->hash != 0 && fingerprint->hash <= INT64_MAX;
 }
 
+/* The items are the rest of the command. */
 static bool take_items(struct bytes *cursor, struct command *command) {
   uint64_t items_count;
   if (!bytes_take_le(cursor, 4, &items_count)) return false;
   command->items_count = (uint32_t)items_count;
-  command->items = *cursor;
-  struct bytes key;
-  struct bytes value;
+  return bytes_take(cursor, cursor->len, &command->items);
+}
+
+static bool take_txn(struct bytes *cursor, struct command *command) {
+  uint64_t flags;
+  if (!bytes_take_le(cursor, 1, &flags) || flags > (HAS_ELSE | HAS_LEASES | HAS_ADDS)) return false;
+  command->has_else = (flags & HAS_ELSE) != 0;
+  command->has_leases = (flags & HAS_LEASES) != 0;
+  command->has_adds = (flags & HAS_ADDS) != 0;
+  return take_items(cursor, command);
+}
+
+static bool take_level(struct bytes *cursor, uint64_t *level) {
+  return bytes_take_le(cursor, 4, level) && *level != 0;
+}
+
+static bool take_condition(struct bytes *cursor, struct command *command) {
+  struct bytes raw;
+  if (!bytes_take(cursor, CONDITION_BYTES, &raw)) return false;
+  struct condition condition = {(enum condition_type)raw.data[0], le_load(raw.data + 1, 8)};
+  command->condition = condition;
+  command->op = (enum op_type)raw.data[CONDITION_BYTES - 1];
+  if (!op_is_known(command->op) || !op_has_flag(command->op, OP_TAKES_CONDITION)) return false;
+  return condition.type == CONDITION_MODIFIED || (condition.type == CONDITION_EXISTS && condition.index == 0);
+}
+
+static bool take_leased(struct bytes *cursor, struct command *command) {
+  struct bytes raw;
+  if (!bytes_take(cursor, LEASED_BYTES, &raw)) return false;
+  struct condition condition = {(enum condition_type)raw.data[0], le_load(raw.data + 1, 8)};
+  command->op = OP_PUT;
+  command->condition = condition;
+  command->lease = le_load(raw.data + 9, 8);
+  command->ttl_ms = le_load(raw.data + 17, 8);
+  return is_leased_put(command) &&
+         (condition.type == CONDITION_MODIFIED || (condition.type <= CONDITION_EXISTS && condition.index == 0));
+}
+
+static bool take_operand(struct bytes *cursor, struct command *command, enum operand operand) {
+  switch (operand) {
+  case OPERAND_NONE:
+    break;
+  case OPERAND_KEY:
+  case OPERAND_PREFIX:
+    return take_counted(cursor, &command->key);
+  case OPERAND_VALUE:
+  case OPERAND_ADDITION:
+  case OPERAND_MEMBERS:
+  case OPERAND_TOKENS:
+  case OPERAND_CONSUL_OPS:
+  case OPERAND_SESSION:
+  case OPERAND_SESSION_ID:
+    return take_counted(cursor, &command->value);
+  case OPERAND_EXPECTED:
+    return take_counted(cursor, &command->expected);
+  case OPERAND_LIMIT:
+    return bytes_take_le(cursor, 4, &command->limit);
+  case OPERAND_LEASE:
+    return bytes_take_le(cursor, 8, &command->lease);
+  case OPERAND_TTL_MS:
+  case OPERAND_OPTIONAL_TTL_MS:
+    return bytes_take_le(cursor, 8, &command->ttl_ms);
+  case OPERAND_ELAPSED_MS:
+    return bytes_take_le(cursor, 4, &command->elapsed_ms);
+  case OPERAND_LEVEL:
+    return take_level(cursor, &command->level);
+  case OPERAND_TOKENS_INDEX:
+    command->condition.type = CONDITION_MODIFIED;
+    return bytes_take_le(cursor, 8, &command->condition.index);
+  case OPERAND_ENTRIES:
+  case OPERAND_LEASED_ENTRIES:
+  case OPERAND_KEYS:
+    return take_items(cursor, command);
+  case OPERAND_TXN:
+    return take_txn(cursor, command);
+  }
+  return false;
+}
+
+/* Splits a command into its fields, in constant time. Does not look into the items, or into an encoded value. */
+static enum status split(struct bytes encoded, struct command *command) {
+  *command = (struct command){0};
+  if (!take_head(&encoded, command)) return STATUS_INVALID;
+  if ((int)command->op == OP_CONDITIONAL && !take_condition(&encoded, command)) return STATUS_INVALID;
+  if ((int)command->op == OP_PUT_LEASED && !take_leased(&encoded, command)) return STATUS_INVALID;
+  if ((int)command->op == OP_BATCH_PUT_TTLS) command->op = OP_BATCH_PUT_LEASED;
+  if (!op_is_known(command->op)) return STATUS_UNSUPPORTED;
+  for (const enum operand *operand = command_row(command)->operands; *operand != OPERAND_NONE; operand++)
+    if (!take_operand(&encoded, command, *operand)) return STATUS_INVALID;
+  return encoded.len == 0 ? STATUS_OK : STATUS_INVALID;
+}
+
+/* ---- the content of operands ---- */
+
+static bool items_are_wellformed(const struct command *command) {
+  struct bytes rest = command->items, key, value;
   uint32_t count = 0;
-  while (command_next_item(command->op, cursor, &key, &value))
+  while (command_next_item(command->op, &rest, &key, &value))
     count++;
-  return count == command->items_count;
+  return count == command->items_count && rest.len == 0;
 }
 
 /* Counts the items of each part of a transaction. Returns false in these cases:
@@ -160,85 +301,55 @@ static bool count_txn_items(const struct command *command, uint32_t counts[TXN_P
          has_adds == command->has_adds;
 }
 
-static bool take_level(struct bytes *cursor, uint64_t *level) {
-  return bytes_take_le(cursor, 4, level) && *level != 0;
-}
-
-static bool take_condition(struct bytes *cursor, struct command *command) {
-  struct bytes raw;
-  if (!bytes_take(cursor, CONDITION_BYTES, &raw)) return false;
-  struct condition condition = {(enum condition_type)raw.data[0], le_load(raw.data + 1, 8)};
-  command->condition = condition;
-  command->op = (enum op_type)raw.data[CONDITION_BYTES - 1];
-  if (command->op != OP_PUT && command->op != OP_DELETE) return false;
-  return condition.type == CONDITION_MODIFIED || (condition.type == CONDITION_EXISTS && condition.index == 0);
-}
-
-static bool take_leased(struct bytes *cursor, struct command *command) {
-  struct bytes raw;
-  if (!bytes_take(cursor, LEASED_BYTES, &raw)) return false;
-  struct condition condition = {(enum condition_type)raw.data[0], le_load(raw.data + 1, 8)};
-  command->op = OP_PUT;
-  command->condition = condition;
-  command->lease = le_load(raw.data + 9, 8);
-  command->ttl_ms = le_load(raw.data + 17, 8);
-  return is_leased_put(command) &&
-         (condition.type == CONDITION_MODIFIED || (condition.type <= CONDITION_EXISTS && condition.index == 0));
-}
-
-static bool take_operands(struct bytes *cursor, struct command *command) {
-  switch (command->op) {
-  case OP_PUT:
-    return take_counted(cursor, &command->key) && take_counted(cursor, &command->value);
-  case OP_DELETE:
-    return take_counted(cursor, &command->key);
-  case OP_CAS:
-    return take_counted(cursor, &command->key) && take_counted(cursor, &command->expected) &&
-           take_counted(cursor, &command->value);
-  case OP_BATCH_PUT:
-  case OP_BATCH_DELETE:
-    return take_items(cursor, command);
-  case OP_BATCH_PUT_LEASED:
-    return bytes_take_le(cursor, 8, &command->ttl_ms) && take_items(cursor, command);
-  case OP_MEMBERS:
-    return take_counted(cursor, &command->value) && members_decode(command->value, &(struct members){0}) == STATUS_OK;
-  case OP_LEVEL:
-    return take_level(cursor, &command->level);
-  case OP_TXN: {
-    uint64_t flags;
-    if (!bytes_take_le(cursor, 1, &flags) || flags > (HAS_ELSE | HAS_LEASES | HAS_ADDS)) return false;
-    command->has_else = (flags & HAS_ELSE) != 0;
-    command->has_leases = (flags & HAS_LEASES) != 0;
-    command->has_adds = (flags & HAS_ADDS) != 0;
-    return take_items(cursor, command) && count_txn_items(command, (uint32_t[TXN_PARTS]){0});
-  }
-  case OP_TIME:
-    return bytes_take_le(cursor, 4, &command->elapsed_ms);
-  case OP_LEASE:
-    return bytes_take_le(cursor, 8, &command->ttl_ms);
-  case OP_RENEW:
-  case OP_RELEASE:
-    return bytes_take_le(cursor, 8, &command->lease);
-  case OP_DELETE_PREFIX:
-    return bytes_take_le(cursor, 4, &command->limit) && take_counted(cursor, &command->key);
-  case OP_TOKENS:
-    command->condition.type = CONDITION_MODIFIED;
-    return bytes_take_le(cursor, 8, &command->condition.index) && take_counted(cursor, &command->value) &&
-           tokens_valid(command->value);
-  case OP_CONSUL_TXN:
-    return take_counted(cursor, &command->value) && consul_ops_decode(command->value);
-  case OP_SESSION_CREATE:
-    return take_counted(cursor, &command->value) && session_decode(command->value, &(struct session){0});
-  case OP_SESSION_RENEW:
-  case OP_SESSION_DESTROY:
-    return take_counted(cursor, &command->value) && command->value.len == SESSION_ID_BYTES;
-  case OP_ADD:
-    return bytes_take_le(cursor, 8, &command->ttl_ms) && take_counted(cursor, &command->key) &&
-           take_counted(cursor, &command->value) && command->value.len == ADDITION_BYTES;
-  case OP_TYPES:
+/* Returns whether an operand that has an encoding of its own can be decoded. */
+static bool operand_is_wellformed(const struct command *command, enum operand operand) {
+  switch (operand) {
+  case OPERAND_ENTRIES:
+  case OPERAND_LEASED_ENTRIES:
+  case OPERAND_KEYS:
+    return items_are_wellformed(command);
+  case OPERAND_TXN:
+    return count_txn_items(command, (uint32_t[TXN_PARTS]){0});
+  case OPERAND_ADDITION:
+    return command->value.len == ADDITION_BYTES;
+  case OPERAND_MEMBERS:
+    return members_decode(command->value, &(struct members){0}) == STATUS_OK;
+  case OPERAND_TOKENS:
+    return tokens_valid(command->value);
+  case OPERAND_CONSUL_OPS:
+    return consul_ops_decode(command->value);
+  case OPERAND_SESSION:
+    return session_decode(command->value, &(struct session){0});
+  case OPERAND_SESSION_ID:
+    return command->value.len == SESSION_ID_BYTES;
+  case OPERAND_NONE:
+  case OPERAND_KEY:
+  case OPERAND_PREFIX:
+  case OPERAND_VALUE:
+  case OPERAND_EXPECTED:
+  case OPERAND_LIMIT:
+  case OPERAND_LEASE:
+  case OPERAND_TTL_MS:
+  case OPERAND_OPTIONAL_TTL_MS:
+  case OPERAND_ELAPSED_MS:
+  case OPERAND_LEVEL:
+  case OPERAND_TOKENS_INDEX:
     break;
   }
-  return false;
+  return true;
+}
+
+/* Returns the level that the content of an operand needs. It can be lower than the level of the operation. */
+static uint64_t operand_level(const struct command *command, enum operand operand) {
+  struct session session;
+  if (operand == OPERAND_LEVEL) return command->level;
+  if (operand == OPERAND_MEMBERS && command->client_id.len > 0) return MEMBERS_SEQ_LEVEL;
+  if (operand == OPERAND_TXN) return command->has_adds ? ADD_LEVEL : command->has_leases ? 3 : 1;
+  if (operand == OPERAND_CONSUL_OPS && consul_ops_count(command->value) > CONSUL_OPS_OF_LEVEL_5)
+    return CONSUL_LIMITS_LEVEL;
+  if (operand == OPERAND_SESSION && session_decode(command->value, &session) && session.ttl_ms == 0)
+    return CONSUL_LIMITS_LEVEL;
+  return 1;
 }
 
 /* ---- rules ---- */
@@ -273,12 +384,7 @@ static const char *items_count_fault(const struct command *command) {
   bool put = command->op != OP_BATCH_DELETE;
   if (command->items_count == 0) return put ? "entries: must not be empty" : "keys: must not be empty";
   if (command->items_count > BATCH_ITEMS_MAX) return put ? "entries: more than 100000" : "keys: more than 100000";
-  struct bytes cursor = command->items;
-  struct bytes key, value;
-  uint32_t count = 0;
-  while (command_next_item(command->op, &cursor, &key, &value))
-    count++;
-  if (count != command->items_count || cursor.len > 0) return put ? "entries: malformed" : "keys: malformed";
+  if (!items_are_wellformed(command)) return put ? "entries: malformed" : "keys: malformed";
   return NULL;
 }
 
@@ -293,59 +399,66 @@ static const char *txn_count_fault(const struct command *command) {
   return NULL;
 }
 
-static const char *single_fault(const struct command *command) {
-  const char *fault = key_validate(command->key);
-  if (fault != NULL) return fault;
-  if (command->op == OP_CAS && command->expected.len > VALUE_BYTES_CAP) {
-    return "expected: longer than 16777215 bytes";
+static bool ttl_is_valid(uint64_t ttl_ms) {
+  return ttl_ms >= LEASE_TTL_MS_MIN && ttl_ms <= LEASE_TTL_MS_MAX;
+}
+
+static const char bad_ttl[] = "ttl_ms: expected 500 to 315360000000 (10 years)";
+
+static const char *lease_fault(const struct command *command) {
+  if (command->ttl_ms == 0 && command->lease == 0) return NULL;
+  if (command->ttl_ms != 0 && !ttl_is_valid(command->ttl_ms)) return bad_ttl;
+  if (command->ttl_ms != 0 && command->lease != 0) return "lease: lease and ttl_ms are mutually exclusive";
+  return command->key.len > LEASED_KEY_BYTES_MAX ? "key: a key with a lease is longer than 65527 bytes" : NULL;
+}
+
+static const char *operand_fault(const struct command *command, enum operand operand) {
+  struct session session;
+  switch (operand) {
+  case OPERAND_KEY:
+    return key_validate(command->key);
+  case OPERAND_PREFIX:
+    if (command->key.len == 0 || key_fault(command->key) == KEY_FINE) return NULL;
+    return "prefix: expected at most 65535 bytes of UTF-8 without NUL";
+  case OPERAND_VALUE:
+    return command->value.len <= VALUE_BYTES_CAP ? NULL : "value: longer than 16777215 bytes";
+  case OPERAND_EXPECTED:
+    return command->expected.len <= VALUE_BYTES_CAP ? NULL : "expected: longer than 16777215 bytes";
+  case OPERAND_LIMIT:
+    if (command->limit >= 1 && command->limit <= SCAN_LIMIT_MAX) return NULL;
+    return "limit: expected an integer from 1 to 10000";
+  case OPERAND_TTL_MS:
+    return ttl_is_valid(command->ttl_ms) ? NULL : bad_ttl;
+  case OPERAND_ELAPSED_MS:
+    return command->elapsed_ms <= ELAPSED_MS_MAX ? NULL : "elapsed_ms: more than 1000";
+  case OPERAND_LEVEL:
+    return command->level >= 1 && command->level <= COMMAND_LEVEL ? NULL : "level: unknown to this version";
+  case OPERAND_ENTRIES:
+  case OPERAND_LEASED_ENTRIES:
+  case OPERAND_KEYS:
+    return items_count_fault(command);
+  case OPERAND_TXN:
+    return txn_count_fault(command);
+  case OPERAND_ADDITION:
+    return command->value.len == ADDITION_BYTES ? NULL : "value: expected an encoded addition";
+  case OPERAND_CONSUL_OPS:
+    return consul_ops_validate(command->value);
+  case OPERAND_SESSION:
+    return session_decode(command->value, &session) ? session_validate(&session) : "value: expected an encoded session";
+  case OPERAND_SESSION_ID:
+    return command->value.len == SESSION_ID_BYTES ? NULL : "value: expected the id of a session";
+  case OPERAND_NONE:
+  case OPERAND_LEASE:
+  case OPERAND_OPTIONAL_TTL_MS: /* see lease_fault */
+  case OPERAND_MEMBERS:
+  case OPERAND_TOKENS_INDEX:
+  case OPERAND_TOKENS:
+    break;
   }
-  if (command->op != OP_DELETE && command->value.len > VALUE_BYTES_CAP) return "value: longer than 16777215 bytes";
   return NULL;
 }
 
-static const char *consul_fault(const struct command *command) {
-  struct session session;
-  if (command->client_id.len > 0) return "client_id: must be empty for this operation";
-  if (command->op == OP_CONSUL_TXN) return consul_ops_validate(command->value);
-  if (command->op != OP_SESSION_CREATE)
-    return command->value.len == SESSION_ID_BYTES ? NULL : "value: expected the id of a session";
-  return session_decode(command->value, &session) ? session_validate(&session) : "value: expected an encoded session";
-}
-
 /* ---- public ---- */
-
-const char *op_type_name(enum op_type op) {
-  static const char *const names[OP_TYPES] = {
-      [OP_PUT] = "put",
-      [OP_DELETE] = "delete",
-      [OP_CAS] = "cas",
-      [OP_BATCH_PUT] = "mput",
-      [OP_BATCH_DELETE] = "mdelete",
-      [OP_MEMBERS] = "members",
-      [OP_LEVEL] = "level",
-      [OP_TXN] = "txn",
-      [OP_TIME] = "time",
-      [OP_LEASE] = "lease",
-      [OP_RENEW] = "renew",
-      [OP_RELEASE] = "release",
-      [OP_BATCH_PUT_LEASED] = "mput_leased",
-      [OP_DELETE_PREFIX] = "delete_prefix",
-      [OP_TOKENS] = "tokens",
-      [OP_CONSUL_TXN] = "consul_txn",
-      [OP_SESSION_CREATE] = "session_create",
-      [OP_SESSION_RENEW] = "session_renew",
-      [OP_SESSION_DESTROY] = "session_destroy",
-      [OP_ADD] = "add",
-  };
-  return op < OP_TYPES && names[op] != NULL ? names[op] : "unknown";
-}
-
-enum op_type op_type_parse(struct bytes name) {
-  if (bytes_equal(name, bytes_of("unknown"))) return (enum op_type)0;
-  for (enum op_type op = OP_PUT; op < OP_TYPES; op++)
-    if (bytes_equal(name, bytes_of(op_type_name(op)))) return op;
-  return (enum op_type)0;
-}
 
 struct bytes addition_encode(struct addition addition, uint8_t out[ADDITION_BYTES]) {
   le_store(le_store(le_store(out, (uint64_t)addition.by, 8), (uint64_t)addition.min, 8), (uint64_t)addition.max, 8);
@@ -374,68 +487,8 @@ uint64_t command_hash(const struct command *command) {
 
 void command_encode(const struct command *command, struct buffer *out) {
   append_head(out, command);
-  switch (command->op) {
-  case OP_ADD:
-    buffer_append_le(out, command->ttl_ms, 8);
-    append_counted(out, command->key);
-    append_counted(out, command->value);
-    return;
-  case OP_PUT:
-    append_counted(out, command->key);
-    append_counted(out, command->value);
-    return;
-  case OP_DELETE:
-    append_counted(out, command->key);
-    return;
-  case OP_CAS:
-    append_counted(out, command->key);
-    append_counted(out, command->expected);
-    append_counted(out, command->value);
-    return;
-  case OP_BATCH_PUT:
-  case OP_BATCH_DELETE:
-  case OP_BATCH_PUT_LEASED:
-    if (command->op == OP_BATCH_PUT_LEASED) buffer_append_le(out, command->ttl_ms, 8);
-    buffer_append_le(out, command->items_count, 4);
-    buffer_append_bytes(out, command->items);
-    return;
-  case OP_MEMBERS:
-  case OP_CONSUL_TXN:
-  case OP_SESSION_CREATE:
-  case OP_SESSION_RENEW:
-  case OP_SESSION_DESTROY:
-    append_counted(out, command->value);
-    return;
-  case OP_LEVEL:
-    buffer_append_le(out, command->level, 4);
-    return;
-  case OP_TXN:
-    buffer_append_byte(out, (command->has_else ? HAS_ELSE : 0) | (command->has_leases ? HAS_LEASES : 0) |
-                                (command->has_adds ? HAS_ADDS : 0));
-    buffer_append_le(out, command->items_count, 4);
-    buffer_append_bytes(out, command->items);
-    return;
-  case OP_TIME:
-    buffer_append_le(out, command->elapsed_ms, 4);
-    return;
-  case OP_LEASE:
-    buffer_append_le(out, command->ttl_ms, 8);
-    return;
-  case OP_RENEW:
-  case OP_RELEASE:
-    buffer_append_le(out, command->lease, 8);
-    return;
-  case OP_DELETE_PREFIX:
-    buffer_append_le(out, command->limit, 4);
-    append_counted(out, command->key);
-    return;
-  case OP_TOKENS:
-    buffer_append_le(out, command->condition.index, 8);
-    append_counted(out, command->value);
-    return;
-  case OP_TYPES:
-    break;
-  }
+  for (const enum operand *operand = command_row(command)->operands; *operand != OPERAND_NONE; operand++)
+    append_operand(out, command, *operand);
 }
 
 void command_append_item(struct buffer *items, enum op_type op, struct bytes key, struct bytes value) {
@@ -451,57 +504,45 @@ void command_append_leased_item(struct buffer *items, uint64_t lease, struct byt
 }
 
 enum status command_decode(struct bytes encoded, struct command *out) {
-  struct command command = {0};
-  struct bytes cursor = encoded;
-  if (!take_head(&cursor, &command)) return STATUS_INVALID;
-  if ((int)command.op == OP_CONDITIONAL && !take_condition(&cursor, &command)) return STATUS_INVALID;
-  if ((int)command.op == OP_PUT_LEASED && !take_leased(&cursor, &command)) return STATUS_INVALID;
-  bool has_ttls = (int)command.op == OP_BATCH_PUT_TTLS;
-  if (has_ttls) command.op = OP_BATCH_PUT_LEASED;
-  if (!is_known(command.op)) return STATUS_UNSUPPORTED;
-  if (!take_operands(&cursor, &command) || cursor.len > 0 || has_ttls != has_entry_ttl(&command)) return STATUS_INVALID;
+  struct command command;
+  enum status status = split(encoded, &command);
+  if (status != STATUS_OK) return status;
+  for (const enum operand *operand = command_row(&command)->operands; *operand != OPERAND_NONE; operand++)
+    if (!operand_is_wellformed(&command, *operand)) return STATUS_INVALID;
+  if ((encoded.data[1] == OP_BATCH_PUT_TTLS) != has_entry_ttl(&command)) return STATUS_INVALID;
   if (command.level > COMMAND_LEVEL) return STATUS_UNSUPPORTED;
   *out = command;
   return STATUS_OK;
 }
 
-static bool is_txn_with(uint8_t flag, enum op_type op, struct bytes operands) {
-  return op == OP_TXN && operands.len > 0 && (operands.data[0] & flag) != 0;
-}
-
 uint64_t command_leases_max(struct bytes encoded) {
   struct command command;
-  if (!take_head(&encoded, &command)) return 0;
-  if (command.op == OP_LEASE || command.op == OP_RENEW || (int)command.op == OP_PUT_LEASED) return 1;
-  if (command.op == OP_ADD) return bytes_take_le(&encoded, 8, &command.ttl_ms) && command.ttl_ms != 0 ? 1 : 0;
-  /* The end of a session starts lock delays. */
-  if (op_is_consul(command.op) && command.op != OP_CONSUL_TXN) return 1;
-  bool is_mput = command.op == OP_BATCH_PUT_LEASED || (int)command.op == OP_BATCH_PUT_TTLS;
-  if (!is_mput && !is_txn_with(HAS_LEASES, command.op, encoded)) return 0;
-  struct bytes skipped; /* the ttl_ms of an mput, or the flags of a transaction */
-  uint64_t items_count;
-  return bytes_take(&encoded, is_mput ? 8 : 1, &skipped) && bytes_take_le(&encoded, 4, &items_count) ? items_count : 0;
+  if (command_is_plain_put(encoded) || split(encoded, &command) != STATUS_OK) return 0;
+  if (command.has_leases || op_has_operand(command.op, OPERAND_LEASED_ENTRIES)) return command.items_count;
+  return op_has_flag(command.op, OP_USES_TIME) || command.ttl_ms != 0 || is_leased_put(&command) ? 1 : 0;
 }
 
-static uint64_t consul_level(enum op_type op, struct bytes operands) {
-  struct bytes value;
-  struct session session;
-  if (!take_counted(&operands, &value)) return SESSIONS_LEVEL;
-  if (op == OP_CONSUL_TXN && consul_ops_count(value) > CONSUL_OPS_OF_LEVEL_5) return CONSUL_LIMITS_LEVEL;
-  return op == OP_SESSION_CREATE && session_decode(value, &session) && session.ttl_ms == 0 ? CONSUL_LIMITS_LEVEL
-                                                                                           : SESSIONS_LEVEL;
+/* Returns the level that the version and the op code in the head of a command need. */
+static uint64_t head_level(struct bytes encoded) {
+  uint8_t version = encoded.data[0], code = encoded.data[1];
+  if (version == VERSION_WITH_FINGERPRINT) return FINGERPRINT_LEVEL;
+  if (version == VERSION_WITH_TOKEN || code == OP_BATCH_PUT_TTLS) return 3;
+  return code == OP_CONDITIONAL || code == OP_PUT_LEASED ? 2 : 1;
 }
 
 uint64_t command_level(struct bytes encoded) {
-  struct command command = {0};
-  if (!take_head(&encoded, &command)) return 1;
-  if (command.op == OP_LEVEL && take_level(&encoded, &command.level)) return command.level;
-  if (op_is_consul(command.op)) return consul_level(command.op, encoded);
-  if (command.op == OP_ADD || is_txn_with(HAS_ADDS, command.op, encoded)) return ADD_LEVEL;
-  if (command.fingerprint.hash != 0) return FINGERPRINT_LEVEL;
-  if (command.op == OP_MEMBERS && command.client_id.len > 0) return MEMBERS_SEQ_LEVEL;
-  if (command.op >= OP_DELETE_PREFIX || command.token != 0 || is_txn_with(HAS_LEASES, command.op, encoded)) return 3;
-  return command.op > OP_LEVEL ? 2 : 1;
+  struct command command;
+  if (command_is_plain_put(encoded)) return head_level(encoded);
+  enum status status = split(encoded, &command);
+  if (status != STATUS_OK) return status == STATUS_UNSUPPORTED ? COMMAND_LEVEL + 1 : 1;
+  const struct op_row *row = command_row(&command);
+  uint64_t level = head_level(encoded);
+  if (row->level > level) level = row->level;
+  for (const enum operand *operand = row->operands; *operand != OPERAND_NONE; operand++) {
+    uint64_t needed = operand_level(&command, *operand);
+    if (needed > level) level = needed;
+  }
+  return level;
 }
 
 void command_explain_unsupported(struct bytes encoded, uint64_t level, char out[COMMAND_REASON_MAX]) {
@@ -544,72 +585,23 @@ uint64_t command_item_lease(enum op_type op, struct bytes cursor) {
   return op == OP_BATCH_PUT_LEASED && bytes_take_le(&cursor, 8, &lease) ? lease : 0;
 }
 
-static bool ttl_is_valid(uint64_t ttl_ms) {
-  return ttl_ms >= LEASE_TTL_MS_MIN && ttl_ms <= LEASE_TTL_MS_MAX;
-}
-
-static const char *lease_fault(const struct command *command) {
-  bool grants = command->op == OP_LEASE || command->ttl_ms != 0;
-  if (grants && !ttl_is_valid(command->ttl_ms)) return "ttl_ms: expected 500 to 315360000000 (10 years)";
-  if (grants && command->lease != 0) return "lease: lease and ttl_ms are mutually exclusive";
-  bool is_leased = (command->op == OP_PUT || command->op == OP_ADD) && (grants || command->lease != 0);
-  return is_leased && command->key.len > LEASED_KEY_BYTES_MAX ? "key: a key with a lease is longer than 65527 bytes"
-                                                              : NULL;
-}
-
-static const char *delete_prefix_fault(const struct command *command) {
-  enum key_fault fault = key_fault(command->key);
-  if (command->limit == 0 || command->limit > SCAN_LIMIT_MAX) return "limit: expected an integer from 1 to 10000";
-  return fault == KEY_FINE || fault == KEY_EMPTY ? NULL : "prefix: expected at most 65535 bytes of UTF-8 without NUL";
-}
-
 const char *command_validate_head(const struct command *command) {
   if (command->client_id.len > CLIENT_ID_BYTES_MAX) return "client_id: longer than 256 bytes";
   if (!utf8_valid(command->client_id)) return "client_id: not valid UTF-8";
   if (command->seq > INT64_MAX) return "seq: more than 9223372036854775807";
   if (command->condition.index > INT64_MAX) return "if_modified: more than 9223372036854775807";
-  if (command->condition.type != CONDITION_NONE && command->op != OP_PUT && command->op != OP_DELETE &&
+  if (!op_is_known(command->op)) return "op: unknown";
+  if (command->condition.type != CONDITION_NONE && !op_has_flag(command->op, OP_TAKES_CONDITION) &&
       command->op != OP_TOKENS)
     return "If-Match, If-None-Match: only allowed for a put or a delete of one key";
   const char *fault = lease_fault(command);
   if (fault != NULL) return fault;
-  switch (command->op) {
-  case OP_PUT:
-  case OP_DELETE:
-  case OP_CAS:
-    return single_fault(command);
-  case OP_ADD:
-    return command->value.len == ADDITION_BYTES ? key_validate(command->key) : "value: expected an encoded addition";
-  case OP_BATCH_PUT_LEASED:
-  case OP_BATCH_PUT:
-  case OP_BATCH_DELETE:
-    return items_count_fault(command);
-  case OP_MEMBERS:
-  case OP_TOKENS:
-    return NULL;
-  case OP_LEVEL:
-    if (command->client_id.len > 0) return "client_id: must be empty for this operation";
-    return command->level >= 1 && command->level <= COMMAND_LEVEL ? NULL : "level: unknown to this version";
-  case OP_TXN:
-    return txn_count_fault(command);
-  case OP_TIME:
-    if (command->client_id.len > 0) return "client_id: must be empty for this operation";
-    return command->elapsed_ms <= ELAPSED_MS_MAX ? NULL : "elapsed_ms: more than 1000";
-  case OP_LEASE:
-  case OP_RENEW:
-  case OP_RELEASE:
-    return NULL;
-  case OP_DELETE_PREFIX:
-    return delete_prefix_fault(command);
-  case OP_CONSUL_TXN:
-  case OP_SESSION_CREATE:
-  case OP_SESSION_RENEW:
-  case OP_SESSION_DESTROY:
-    return consul_fault(command);
-  case OP_TYPES:
-    break;
-  }
-  return "op: unknown";
+  if (command->client_id.len > 0 && op_has_flag(command->op, OP_HAS_NO_CLIENT))
+    return "client_id: must be empty for this operation";
+  for (const enum operand *operand = command_row(command)->operands; fault == NULL && *operand != OPERAND_NONE;
+       operand++)
+    fault = operand_fault(command, *operand);
+  return fault;
 }
 
 const char *command_validate_items(enum op_type op, struct bytes *rest, uint32_t items_max) {

@@ -2,47 +2,17 @@
  *
  * Encoding, little endian, version 1:
  *   u8 version = 1 | u8 op | u16 client_id bytes | u64 seq | client_id | operands
- *   operands: put      u32 n, key   u32 n, value
- *             delete   u32 n, key
- *             cas      u32 n, key   u32 n, expected   u32 n, value
- *             mput     u32 count, then count x (u32 n, key  u32 n, value)
- *             mdelete  u32 count, then count x (u32 n, key)
- *             members  u32 n, configuration (types/members.h)
- *             level    u32 level
- *             txn      u8 flags (1: has_else, 2: has_leases)   u32 count, then count x
- *                      (u8 part  u8 condition or operation  u64 index or lease  u32 n, key  u32 n, value)
- * Since level 2, a put or delete with a condition has op = 8, and these fields before its operands:
- *   u8 condition   u64 index   u8 op
- * Transactions (txn) and the following commands also need level 2:
- *             time     u32 elapsed_ms
- *             lease    u64 ttl_ms
- *             renew    u64 lease
- *             release  u64 lease
- *             mput_leased  u64 ttl_ms   u32 count, then count x (u64 lease   u32 n, key  u32 n, value)
- * A put with a lease has op = 15 and these operands, where condition 0 means none:
- *   u8 condition   u64 index   u64 lease   u64 ttl_ms   u32 n, key   u32 n, value
+ * The row of the operation lists its operands, and types/operations.h has their encodings. Three more op codes exist:
+ *   - 8 (level 2): a command with a condition. These fields come before its operands:
+ *       u8 condition   u64 index   u8 op
+ *   - 15 (level 2): a put with a lease. These fields come before its operands, where condition 0 means none:
+ *       u8 condition   u64 index   u64 lease   u64 ttl_ms
+ *   - 18 (level 3): an mput_leased in which an entry has its own TTL.
  * A command with a token needs level 3. It has version = 2, and these fields between client_id and the rest:
  *   u64 token   u8 is_admin
- * These commands need level 3, too:
- *             txn with has_leases
- *             mput_leased in which an entry has its own TTL. It has op = 18.
- *             delete_prefix  u32 limit   u32 n, prefix
- *             tokens   u64 index   u32 n, list (types/tokens.h)
- *             members with a client_id. A configuration is in force as soon as it is in the log, so this command is
- *                      always applied. The leader checks the seq before it appends the command. If the next
- *                      configuration has the same client_id and seq, it takes the change back, and the client can use
- *                      this seq again.
  * A command with a fingerprint needs level 4. It has version = 3, and these fields between client_id and the rest:
  *   u64 token (0: none)   u8 flags (1: is_admin, 2: is_idempotency_key)   u64 fingerprint
- * The commands for Consul's API need level 5. They have no client_id, and types/consul.h describes their operands:
- *             consul_txn       u32 n, operations
- *             session_create   u32 n, session
- *             session_renew    u32 16, id
- *             session_destroy  u32 16, id
- * A consul_txn with more than 64 operations and a session_create without a TTL need level 6.
- * Additions to counters need level 5, too. An addition is i64 by   i64 min   i64 max:
- *             add              u64 ttl_ms   u32 n, key   u32 24, addition
- *             txn with the flag 4, has_adds. The value of each item TXN_ADD is an addition.
+ *
  * Decoding checks every length and rejects trailing bytes. It never allocates: a decoded command is a view of the
  * encoded bytes. command_validate checks the values, such as the length of a key. Any thread may call these
  * functions. */
@@ -53,57 +23,8 @@
 #include "base/status.h"
 #include "types/consul.h"
 #include "types/limits.h"
+#include "types/operations.h"
 #include "types/result.h"
-
-enum op_type {
-  OP_PUT = 1,
-  OP_DELETE,
-  OP_CAS,
-  OP_BATCH_PUT,
-  OP_BATCH_DELETE,
-  OP_MEMBERS,   /* the configuration of the cluster; only leaders propose it */
-  OP_LEVEL,     /* allows the cluster to use all commands of this level; only leaders propose it */
-  OP_TXN = 9,   /* a transaction; the op codes 8 and 15 are reserved for the encoding (see above) */
-  OP_TIME = 10, /* advances the cluster time, and ends leases; only leaders propose it */
-  OP_LEASE,
-  OP_RENEW,
-  OP_RELEASE,          /* ends a lease, and deletes its keys */
-  OP_BATCH_PUT_LEASED, /* an mput in which at least one entry has a lease */
-  OP_DELETE_PREFIX = 16,
-  OP_TOKENS,          /* replaces the list of access tokens */
-  OP_CONSUL_TXN = 19, /* the encoding uses 18 for an mput in which an entry has its own TTL */
-  OP_SESSION_CREATE,
-  OP_SESSION_RENEW,
-  OP_SESSION_DESTROY,
-  OP_ADD,  /* adds a number to the value of a key */
-  OP_TYPES /* not an operation */
-};
-
-/* Returns whether the operation belongs to Consul's API. All its operands are in `value`. */
-static inline bool op_is_consul(enum op_type op) {
-  return op >= OP_CONSUL_TXN && op <= OP_SESSION_DESTROY;
-}
-
-/* The newest level of commands that this version understands. Increase it when you add an operation, or change the
- * meaning of an existing one. The leader waits until all members understand a new level. Then it proposes OP_LEVEL with
- * this level, and uses the new commands only after that. A node that does not understand the level in an OP_LEVEL stops
- * with an error message. The encoding and the effect of a command never change after its level was released
- * (spec/kvsm/level_*_spec.lua). */
-enum { COMMAND_LEVEL = 6 };
-enum {
-  SHARED_USE_LEVEL = 6,      /* the command level from which its keys decide who may use a lease (kvsm/rights.h) */
-  CHANGE_INDEX_LEVEL = 6,    /* the command level from which the state records deletions (kvsm/deletions.h) */
-  CONSUL_LIMITS_LEVEL = 6,   /* the command level for more than 64 operations, and for a session without a TTL */
-  MEMBERS_SEQ_LEVEL = 3,     /* the command level that an OP_MEMBERS with a client_id needs */
-  FINGERPRINT_LEVEL = 4,     /* the command level that a command with a fingerprint needs */
-  LEASE_GUESTS_LEVEL = 4,    /* the command level from which a lease can have guests (kvsm/leases.h) */
-  SESSIONS_LEVEL = 5,        /* the command level that the commands for Consul's API need */
-  SESSION_ENDINGS_LEVEL = 6, /* the command level from which an OP_TIME ends at most one large session */
-  ADD_LEVEL = 5              /* the command level that OP_ADD and TXN_ADD need */
-};
-
-const char *op_type_name(enum op_type op);     /* "put", "mdelete", ...; "unknown" for an invalid op */
-enum op_type op_type_parse(struct bytes name); /* 0: there is none */
 
 /* A put or delete with a condition changes nothing if the condition is false when the command is applied. */
 enum condition_type {
@@ -172,9 +93,7 @@ struct command {
   enum op_type op;
   struct condition condition; /* put, delete: optional; tokens: CONDITION_MODIFIED with the current list's index */
   struct bytes key;           /* put, delete, cas, add: the key; delete_prefix: the prefix, which can be empty */
-  /* put, cas: the new value; add: the encoded addition; members: the encoded configuration; tokens: the encoded list;
-   * see also op_is_consul */
-  struct bytes value;
+  struct bytes value; /* put, cas: the new value; or an operand with an encoding of its own, such as an addition */
   struct bytes expected;
   uint32_t items_count; /* mput, mdelete, txn */
   struct bytes items;   /* mput, mdelete, txn: the encoded items; read them with command_next_item or txn_next_item */
@@ -195,8 +114,12 @@ static inline uint64_t command_lease_owner(const struct command *command) {
 }
 
 /* Returns the hash of the operation and its operands, for struct fingerprint. The state stores such hashes, so all
- * versions must compute the same hash. */
+ * versions must compute the same hash for the commands that they have in common. */
 uint64_t command_hash(const struct command *command);
+
+static inline const struct op_row *command_row(const struct command *command) {
+  return &op_rows[command->op];
+}
 
 /* Appends the encoding of `command`. The items of a batch must already be encoded in command->items. */
 void command_encode(const struct command *command, struct buffer *out);
@@ -206,6 +129,10 @@ void command_append_item(struct buffer *items, enum op_type op, struct bytes key
  * LEASE_NEW plus a TTL. */
 void command_append_leased_item(struct buffer *items, uint64_t lease, struct bytes key, struct bytes value);
 
+/* A put without a condition and a lease is the most frequent command, so some functions avoid decoding it. */
+static inline bool command_is_plain_put(struct bytes encoded) {
+  return encoded.len > 1 && encoded.data[1] == OP_PUT;
+}
 static inline bool command_is_members(struct bytes encoded) {
   return encoded.len > 1 && encoded.data[1] == OP_MEMBERS;
 }

@@ -1,6 +1,6 @@
 --- Bugs that make the response to a write untrue. ../list.lua describes the fields.
 
-local APPLY <const> = "src/kvsm/apply/kvsm_apply.c"
+local CLIENTS <const> = "src/kvsm/apply/kvsm_clients.c"
 local PROPOSALS <const> = "src/raft/proposals.c"
 local HTTP_RETRIES <const> = "spec/httpapi/retries_spec.lua"
 local KVSM_RETRIES <const> = "spec/kvsm/retries_spec.lua"
@@ -23,7 +23,7 @@ return {
     name = "idempotency-key-unchecked", seen = "this project",
     bug = "a different request with a used Idempotency-Key gets the stored response",
     expect = { "answers" },
-    edits = { { APPLY, "is_idempotency_key && !is_same_request(own, command)",
+    edits = { { CLIENTS, "is_idempotency_key && !is_same_request(own, command)",
       "is_idempotency_key && own->last_seq != command->seq" } },
   },
   {
@@ -52,21 +52,22 @@ return {
     bug = "a retry is applied again if only one of the attempts has a token",
     spec = KVSM_RETRIES,
     expect = { "a retry is recognized if only one of the attempts has a token" },
-    edits = { { APPLY, "hash == 0 || state->tokens_index == 0)", "hash == 0 || state->tokens_index != 0)" } },
+    edits = { { CLIENTS, "hash == 0 || state->tokens_index == 0)", "hash == 0 || state->tokens_index != 0)" } },
   },
   {
     name = "request-of-another-token", seen = "this project",
     bug = "a request gets the response of a client that has the same client_id, but no token",
     spec = KVSM_RETRIES,
     expect = { "a different request with the same client_id and another token is applied" },
-    edits = { { APPLY, " && is_same_request(other, command);", ";" } },
+    edits = { { CLIENTS, "is_same_request(other, command);", "true;" } },
   },
   {
     name = "overwrite-deletes-guests", seen = "this project",
     bug = "a write of a key with a TTL deletes the other keys of its lease",
     spec = "spec/kvsm/leases_spec.lua",
     expect = { "continues as an ordinary lease if this key is overwritten" },
-    edits = { { APPLY, "leases_detach(&state->leases, key, false);", "leases_detach(&state->leases, key, true);" } },
+    edits = { { "src/kvsm/apply/kvsm_execute.c", "leases_detach(&state->leases, key, false);",
+      "leases_detach(&state->leases, key, true);" } },
   },
   {
     name = "async-write-with-removed-token", seen = "this project",
@@ -79,6 +80,6 @@ return {
     name = "retried-add-forgets-sum", seen = "this project", campaign = "scenarios/add_failover.lua",
     bug = "the sum of an add is not stored, so a retry gets 0",
     expect = { "exactly once" },
-    edits = { { APPLY, "record.number = (uint64_t)result->sum;", "record.number = 0;" } },
+    edits = { { "src/kvsm/replies.c", "return (uint64_t)result->sum;", "return 0;" } },
   },
 }

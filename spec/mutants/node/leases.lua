@@ -1,7 +1,7 @@
 --- Bugs that end a lease early, late or never, or show a part of a command. ../list.lua describes the fields.
 
-local APPLY <const> = "src/kvsm/apply/kvsm_apply.c"
 local CLOCK <const> = "src/raft/lease_clock.c"
+local EXECUTE <const> = "src/kvsm/apply/kvsm_execute.c"
 local KVSM <const> = "src/kvsm/kvsm.c"
 local KVSM_LEASES <const> = "spec/kvsm/leases_spec.lua"
 local NODE_LEASES <const> = "spec/raft/node/lease_spec.lua"
@@ -33,20 +33,21 @@ return {
     name = "lease-outlives-its-key", seen = "this project",
     bug = "another key keeps the lease of a deleted lock alive",
     expect = { "answers" },
-    edits = { { APPLY, "state->level >= LEASE_GUESTS_LEVEL", "state->level > LEASE_GUESTS_LEVEL" } },
+    edits = { { EXECUTE, "state->level >= LEASE_GUESTS_LEVEL", "state->level > LEASE_GUESTS_LEVEL" } },
   },
   {
     name = "lease-guests-half-deleted", seen = "this project",
     bug = "readers see that a lock is deleted while other keys of its lease still exist",
     spec = KVSM_LEASES, expect = ENDS_WITH_KEY,
-    edits = { { APPLY, "  if (leases->guests == 0) return false;", "  if (leases->guests != 0) return false;" } },
+    edits = { { "src/kvsm/apply/kvsm_leases.c", "  if (leases->guests == 0) return false;",
+      "  if (leases->guests != 0) return false;" } },
   },
   {
     name = "lease-guests-at-level-3", seen = "this project",
     bug = "a member ends a lease that members of an older version keep",
     spec = "spec/kvsm/level_3_spec.lua",
     expect = { "keeps the effect of its commands, and its digest" },
-    edits = { { APPLY, "state->level >= LEASE_GUESTS_LEVEL", "state->level >= 3" } },
+    edits = { { EXECUTE, "state->level >= LEASE_GUESTS_LEVEL", "state->level >= 3" } },
   },
   {
     name = "lease-half-counted", seen = "this project",

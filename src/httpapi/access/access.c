@@ -313,7 +313,7 @@ static bool is_retry(const struct request *request, const struct command *comman
  * the first attempt. The state machine checks the token again. */
 static bool check_lease(const struct request *request, const struct command *command, uint64_t lease) {
   const struct token *token = identify(request);
-  enum kvsm_use use = command->op == OP_RELEASE ? KVSM_END : KVSM_USE;
+  enum kvsm_use use = command_row(command)->rights == RIGHTS_END_LEASE ? KVSM_END : KVSM_USE;
   struct kvsm_lease found;
   return token->admin || !kvsm_lease(request->api->dkv->sm, lease, &found) ||
          kvsm_allows_lease(request->api->dkv->sm, number_for_leases(token), lease, found.owner, use) ||
@@ -371,37 +371,23 @@ bool access_check_read(const struct request *request) {
 }
 
 bool access_check_command(const struct request *request, const struct command *command) {
-  bool reads = command->op == OP_CAS || command->op == OP_ADD || command->condition.type != CONDITION_NONE;
+  enum op_rights rights = command_row(command)->rights;
+  bool reads = rights == RIGHTS_READ_WRITE || command->condition.type != CONDITION_NONE;
   if (request->api->access == NULL) return true;
-  switch (command->op) {
-  case OP_PUT:
-  case OP_DELETE:
-  case OP_CAS:
-  case OP_ADD:
-  case OP_DELETE_PREFIX:
+  switch (rights) {
+  case RIGHTS_WRITE:
+  case RIGHTS_READ_WRITE:
     return check_prefix(request, RIGHT_WRITE, command->key) &&
            (!reads || check_prefix(request, RIGHT_READ, command->key)) &&
            (command->lease == 0 || check_lease(request, command, command->lease));
-  case OP_BATCH_PUT:
-  case OP_BATCH_PUT_LEASED:
-  case OP_BATCH_DELETE:
-  case OP_TXN:
+  case RIGHTS_OF_ITEMS:
     return check_items(request, RIGHT_WRITE, command);
-  case OP_CONSUL_TXN:
+  case RIGHTS_OF_CONSUL_OPS:
     return check_consul_ops(request, command->value);
-  case OP_LEASE:
-  case OP_SESSION_CREATE:
-  case OP_SESSION_RENEW:
-  case OP_SESSION_DESTROY:
-    return may_use_leases(request);
-  case OP_RENEW:
-  case OP_RELEASE:
-    return may_use_leases(request) && check_lease(request, command, command->lease);
-  case OP_MEMBERS:
-  case OP_LEVEL:
-  case OP_TIME:
-  case OP_TOKENS:
-  case OP_TYPES:
+  case RIGHTS_USE_LEASE:
+  case RIGHTS_END_LEASE:
+    return may_use_leases(request) && (command->lease == 0 || check_lease(request, command, command->lease));
+  case RIGHTS_ADMIN:
     break;
   }
   return identify(request)->admin;

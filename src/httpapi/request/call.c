@@ -201,12 +201,10 @@ void call_write(struct call *call, const struct request *request, struct command
   call_proposed(call, status, why);
 }
 
-/* Returns whether the client must learn the outcome of a command before it acts. It would take a 202 for success, and
- * for example believe that it holds a lock. A renewal has the condition that its lease still exists. An add has
- * bounds, and its client needs the sum. */
+/* Returns whether the client must learn the outcome of a command before it acts; see OP_NEEDS_OUTCOME. */
 static bool is_conditional(const struct request *request, const struct command *command) {
-  return command->condition.type != CONDITION_NONE || command->op == OP_CAS || command->op == OP_RENEW ||
-         command->op == OP_ADD || command->has_adds || request->body->txn[TXN_IF].count > 0;
+  return op_has_flag(command->op, OP_NEEDS_OUTCOME) || command->condition.type != CONDITION_NONE || command->has_adds ||
+         request->body->txn[TXN_IF].count > 0;
 }
 
 void call_write_command(const struct request *request, struct command *command) {

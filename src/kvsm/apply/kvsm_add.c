@@ -3,7 +3,7 @@
  * A counter is an ordinary key whose value is a decimal integer. An addition changes only the value and the version of
  * the key. The key keeps its lease, so that a rate limiter's window ends on time, and its marks (kvsm/sessions.h). */
 #include "base/check.h"
-#include "kvsm/kvsm_internal.h"
+#include "kvsm/apply/apply.h"
 #include "types/json.h"
 
 /* A counter before an addition, with the results of kvmap_find. */
@@ -36,21 +36,23 @@ static void write_sum(struct kvsm_state *state, uint64_t index, struct bytes key
 }
 
 struct apply_result kvsm_add_failure(enum err_code code) {
-  return (struct apply_result){
-      .err_code = code,
-      .err_msg = code == ERR_NOT_A_NUMBER
-                     ? "the current value is not a decimal 64-bit integer such as 42 or -7; nothing was changed"
-                     : "the sum would be below min, above max, or beyond 64 bits; nothing was changed"};
+  return reply_result(code == ERR_NOT_A_NUMBER ? CLIENT_REPLY_NOT_A_NUMBER : CLIENT_REPLY_OUT_OF_RANGE, 0);
 }
 
-struct apply_result kvsm_execute_add(struct kvsm_state *state, uint64_t index, const struct command *command) {
+bool kvsm_execute_add(struct kvsm *sm, uint64_t index, const struct command *command, struct apply_result *result) {
+  struct kvsm_state *state = sm->state;
   struct counter counter;
   enum err_code code = compute(state, command->key, command->value, &counter);
-  if (code != ERR_NONE) return kvsm_add_failure(code);
+  if (code != ERR_NONE) {
+    *result = kvsm_add_failure(code);
+    return true;
+  }
   bool grants = !counter.cursor.found && command->ttl_ms != 0;
   if (grants) leases_grant(&state->leases, index, command->ttl_ms, true, command_lease_owner(command));
   write_sum(state, index, command->key, &counter, grants ? index : 0);
-  return (struct apply_result){.ok = true, .has_sum = true, .sum = counter.sum, .modified = index, .err_msg = ""};
+  *result = reply_result(CLIENT_REPLY_SUM, (uint64_t)counter.sum);
+  result->modified = index;
+  return true;
 }
 
 /* The state has no way to undo a change, so all additions of a branch are tried before its first operation runs. A

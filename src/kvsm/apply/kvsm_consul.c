@@ -3,7 +3,7 @@
  * The state has no way to undo a change. So a transaction is first tried on copies of the entries that it names, and is
  * executed only if no operation has failed. Both passes get the effect of an operation from `decide`. */
 #include "base/check.h"
-#include "kvsm/kvsm_internal.h"
+#include "kvsm/apply/apply.h"
 #include "kvsm/rights.h"
 
 static const struct bytes no_bytes;
@@ -106,12 +106,18 @@ static struct apply_result create(struct kvsm *sm, uint64_t index, const struct 
   return renew(sm, &session);
 }
 
-static bool renew_or_destroy(struct kvsm *sm, uint64_t index, const struct command *command,
-                             struct apply_result *result) {
+bool kvsm_execute_session_create(struct kvsm *sm, uint64_t index, const struct command *command,
+                                 struct apply_result *result) {
+  *result = create(sm, index, command);
+  return true;
+}
+
+bool kvsm_execute_renew_or_destroy(struct kvsm *sm, uint64_t index, const struct command *command,
+                                   struct apply_result *result) {
   struct session_id id;
   struct session session;
   uint32_t work = 0;
-  enum kvsm_use use = command->op == OP_SESSION_DESTROY ? KVSM_END : KVSM_USE;
+  enum kvsm_use use = command_row(command)->rights == RIGHTS_END_LEASE ? KVSM_END : KVSM_USE;
   bool is_checked = sm->parts.index != 0; /* later parts find fewer keys */
   memcpy(id.bytes, command->value.data, SESSION_ID_BYTES);
   if (!sessions_find(&sm->state->sessions, id, &session)) {
@@ -322,7 +328,7 @@ static bool can_take_parts(const struct kvsm_state *state, struct bytes ops) {
   return false;
 }
 
-static bool transaction_part(struct kvsm *sm, uint64_t index, const struct command *command,
+bool kvsm_execute_consul_txn(struct kvsm *sm, uint64_t index, const struct command *command,
                              struct apply_result *result) {
   struct parts *parts = &sm->parts;
   struct bytes ops = command->value;
@@ -347,12 +353,5 @@ static bool transaction_part(struct kvsm *sm, uint64_t index, const struct comma
   *result =
       is_ok ? done : (struct apply_result){.err_code = ERR_CONDITION_FAILED, .err_msg = "an operation has failed"};
   result->results = buffer_view(&sm->results);
-  return true;
-}
-
-bool kvsm_execute_consul(struct kvsm *sm, uint64_t index, const struct command *command, struct apply_result *result) {
-  if (command->op == OP_CONSUL_TXN) return transaction_part(sm, index, command, result);
-  if (command->op != OP_SESSION_CREATE) return renew_or_destroy(sm, index, command, result);
-  *result = create(sm, index, command);
   return true;
 }

@@ -1,8 +1,8 @@
 /* Deletes keys, together with all that refers to them: their leases, their marks, the history, and the record of
  * deletions. All other commands wait for a deletion of many keys, so it searches the maps as little as possible. */
 #include "base/check.h"
+#include "kvsm/apply/apply.h"
 #include "kvsm/deletions.h"
-#include "kvsm/kvsm_internal.h"
 
 /* The steps that are the same for every deleted key. */
 static void forget_key(struct kvsm_state *state, struct bytes key, enum change_kind kind) {
@@ -25,6 +25,12 @@ uint64_t kvsm_delete_key(struct kvsm_state *state, struct bytes key, enum change
   if (!delete_entry(state, key, kind)) return 0;
   leases_detach(&state->leases, key, true);
   return 1;
+}
+
+bool kvsm_execute_delete(struct kvsm *sm, uint64_t index, const struct command *command, struct apply_result *result) {
+  (void)index;
+  *result = reply_result(CLIENT_REPLY_DELETED, kvsm_delete_key(sm->state, command->key, CHANGE_DELETE));
+  return true;
 }
 
 /* ---- the keys of a lease ---- */
@@ -79,4 +85,19 @@ uint64_t kvsm_delete_prefix(struct kvsm *sm, struct bytes prefix, uint64_t max) 
   buffer_deinit(&deletion.last);
   sm->parts.deleted += count;
   return count;
+}
+
+/* Each part deletes up to PART_ITEMS keys. */
+bool kvsm_execute_delete_prefix(struct kvsm *sm, uint64_t index, const struct command *command,
+                                struct apply_result *result) {
+  (void)index;
+  struct kvsm_state *state = sm->state;
+  struct parts *parts = &sm->parts;
+  uint64_t rest = command->limit - parts->deleted;
+  uint64_t count = kvsm_count_prefix(state->entries, command->key, rest < PART_ITEMS ? rest + 1 : PART_ITEMS + 1);
+  bool is_last = rest <= PART_ITEMS || count <= PART_ITEMS, more = count > rest;
+  if (!is_last) kvsm_keep_before(sm);
+  kvsm_delete_prefix(sm, command->key, rest < PART_ITEMS ? rest : PART_ITEMS);
+  *result = reply_result(more ? CLIENT_REPLY_PREFIX_MORE : CLIENT_REPLY_PREFIX_LAST, parts->deleted);
+  return is_last;
 }

@@ -5,140 +5,9 @@
 #include "base/encoding.h"
 #include "kvsm/deletions.h"
 #include "kvsm/kvsm_state.h"
+#include "kvsm/snapshot/line.h"
 #include "kvsm/snapshot/snapshot_format.h"
-#include "types/json.h"
 #include "types/tokens.h"
-
-/* ---- reading one line ---- */
-
-/* The following functions return false if the line does not continue with the expected text. The position in the
- * line is then undefined. */
-
-struct line {
-  const uint8_t *at;
-  const uint8_t *end; /* without the newline */
-};
-
-/* Skips `text`. If the line does not continue with it, the position does not change. */
-static bool line_take_text(struct line *line, const char *text) {
-  size_t len = strlen(text);
-  if ((size_t)(line->end - line->at) < len || memcmp(line->at, text, len) != 0) return false;
-  line->at += len;
-  return true;
-}
-
-static bool line_at_end(const struct line *line) {
-  return line->at == line->end;
-}
-
-static bool line_take_number(struct line *line, uint64_t max, uint64_t *out) {
-  const uint8_t *first = line->at, *at = first;
-  uint64_t number = 0;
-  for (; at < line->end && *at >= '0' && *at <= '9'; at++) {
-    uint64_t digit = *at - (uint64_t)'0';
-    if (number >= UINT64_MAX / 10 && (number > UINT64_MAX / 10 || digit > UINT64_MAX % 10)) return false;
-    number = number * 10 + digit;
-  }
-  if (at == first || (at - first > 1 && *first == '0') || number > max) return false;
-  line->at = at;
-  *out = number;
-  return true;
-}
-
-/* Skips bytes that need no escape: all but quotes, backslashes and control characters. */
-static const uint8_t *skip_plain(const uint8_t *at, const uint8_t *end) {
-  return at + json_plain_bytes(bytes_make(at, (size_t)(end - at)));
-}
-
-/* Returns the byte for the letter of an escape such as \n; 0 if there is no such escape. */
-static uint8_t short_escape(uint8_t letter) {
-  switch (letter) {
-  case 'b':
-    return '\b';
-  case 't':
-    return '\t';
-  case 'n':
-    return '\n';
-  case 'f':
-    return '\f';
-  case 'r':
-    return '\r';
-  case '"':
-  case '\\':
-    return letter;
-  default:
-    return 0;
-  }
-}
-
-static bool has_short_escape(uint8_t control) {
-  return control >= '\b' && control <= '\r' && control != '\v';
-}
-
-/* Reads the lower-case hex digits of an escape \u00xx. Rejects bytes that have a short escape, such as \n. */
-static bool take_control(struct line *line, uint8_t *out) {
-  if (!line_take_text(line, "00") || line->end - line->at < 2) return false;
-  uint8_t high = line->at[0];
-  uint8_t low = line->at[1];
-  bool decimal = low >= '0' && low <= '9';
-  if ((high != '0' && high != '1') || (!decimal && (low < 'a' || low > 'f'))) return false;
-  line->at += 2;
-  *out = (uint8_t)((high - '0') * 16 + (decimal ? low - '0' : low - 'a' + 10));
-  return !has_short_escape(*out);
-}
-
-static bool take_escape(struct line *line, struct buffer *out) {
-  if (line->at == line->end) return false;
-  uint8_t letter = *line->at++;
-  uint8_t byte = short_escape(letter);
-  if (byte == 0 && (letter != 'u' || !take_control(line, &byte))) return false;
-  buffer_append_byte(out, byte);
-  return true;
-}
-
-static bool take_escaped(struct line *line, struct bytes head, struct buffer *scratch) {
-  buffer_clear(scratch);
-  buffer_append_bytes(scratch, head);
-  while (line->at < line->end && *line->at == '\\') {
-    line->at++;
-    if (!take_escape(line, scratch)) return false;
-    const uint8_t *plain = line->at;
-    line->at = skip_plain(plain, line->end);
-    buffer_append(scratch, plain, (size_t)(line->at - plain));
-  }
-  return line_take_text(line, "\"");
-}
-
-/* Reads a string of valid UTF-8. `out` points into the line, or to `scratch` if there are escapes. */
-static bool line_take_string(struct line *line, struct buffer *scratch, struct bytes *out) {
-  if (!line_take_text(line, "\"")) return false;
-  const uint8_t *first = line->at;
-  line->at = skip_plain(first, line->end);
-  struct bytes text = bytes_make(first, (size_t)(line->at - first));
-  if (!line_take_text(line, "\"")) {
-    if (!take_escaped(line, text, scratch)) return false;
-    text = buffer_view(scratch);
-  }
-  if (!utf8_valid(text)) return false;
-  *out = text;
-  return true;
-}
-
-/* Decodes a base64 string into `scratch`. Rejects a value that is valid UTF-8, because such a value must be written as
- * a plain string. */
-static bool line_take_base64(struct line *line, struct buffer *scratch, struct bytes *out) {
-  if (!line_take_text(line, "\"")) return false;
-  const uint8_t *first = line->at;
-  line->at = skip_plain(first, line->end);
-  struct bytes text = bytes_make(first, (size_t)(line->at - first));
-  if (!line_take_text(line, "\"")) return false;
-  buffer_clear(scratch);
-  if (base64_decode(text, scratch) != STATUS_OK || utf8_valid(buffer_view(scratch))) return false;
-  *out = buffer_view(scratch);
-  return true;
-}
-
-/* ---- restore ---- */
 
 /* Lines are read directly from a chunk. Only a line that continues in the next chunk is copied to `partial`. */
 
@@ -184,18 +53,6 @@ struct kvsm_restore {
 /* The take_ functions read a part of a line, and return false if it is invalid. The read_ functions read a line or
  * several of its fields. They return NULL, or a static message that says what is wrong. */
 
-static bool take_hex(struct line *line, uint64_t *out) {
-  static const char digits[] = "0123456789abcdef";
-  *out = 0;
-  for (int i = 0; i < HEX_CHARS; i++) {
-    const char *digit = line_at_end(line) ? NULL : memchr(digits, *line->at, sizeof digits - 1);
-    if (digit == NULL) return false;
-    *out = *out << 4 | (uint64_t)(digit - digits);
-    line->at++;
-  }
-  return true;
-}
-
 /* Reads a string without NUL. */
 static bool take_text(struct kvsm_restore *restore, struct line *line, char *out, size_t max) {
   struct bytes text;
@@ -219,8 +76,8 @@ static bool take_member(struct kvsm_restore *restore, struct line *line, struct 
   if (!line_take_text(line, ",\"host\":") || !take_text(restore, line, out->at.host, HOST_BYTES_MAX)) return false;
   if (!line_take_text(line, ",\"port\":") || !line_take_number(line, UINT16_MAX, &port)) return false;
   out->at.port = (uint16_t)port;
-  return line_take_text(line, ",\"number\":\"") && take_hex(line, &out->number) &&
-         line_take_text(line, "\",\"start\":\"") && take_hex(line, &out->start) &&
+  return line_take_text(line, ",\"number\":\"") && line_take_hex(line, &out->number) &&
+         line_take_text(line, "\",\"start\":\"") && line_take_hex(line, &out->start) &&
          line_take_text(line, "\",\"version\":") && line_take_number(line, INT64_MAX, &out->program.version) &&
          line_take_text(line, ",\"level\":") && line_take_number(line, INT64_MAX, &out->program.level) &&
          line_take_text(line, ",\"role\":\"") && take_role(line, &out->role) && line_take_text(line, "\"}");
@@ -231,7 +88,7 @@ static bool take_member(struct kvsm_restore *restore, struct line *line, struct 
 static bool take_members(struct kvsm_restore *restore, struct line *line) {
   struct members members = {0}, checked;
   uint64_t index;
-  if (!line_take_text(line, ",\"cluster\":\"") || !take_hex(line, &members.cluster)) return false;
+  if (!line_take_text(line, ",\"cluster\":\"") || !line_take_hex(line, &members.cluster)) return false;
   if (!line_take_text(line, "\",\"members_index\":")) return false;
   if (!line_take_number(line, restore->state->last_applied, &index) || !line_take_text(line, ",\"members\":["))
     return false;
@@ -290,18 +147,15 @@ static const char *read_header(struct kvsm_restore *restore, struct line *line) 
 
 static const char *read_tokens(struct kvsm_restore *restore, struct line *line) {
   uint64_t index;
+  struct bytes list;
   if (restore->phase != PHASE_TOKENS) return "tokens_index: expected this line directly after the header";
   if (!line_take_number(line, restore->state->last_applied, &index) || index == 0)
     return "tokens_index: expected a number from 1 to the last_index of the header";
-  if (!line_take_text(line, ",\"tokens\":\"")) return "tokens: is missing";
-  const uint8_t *first = line->at;
-  line->at = skip_plain(first, line->end);
-  buffer_clear(&restore->value);
-  if (base64_decode(bytes_make(first, (size_t)(line->at - first)), &restore->value) != STATUS_OK ||
-      !tokens_valid(buffer_view(&restore->value)))
+  if (!line_take_text(line, ",\"tokens\":")) return "tokens: is missing";
+  if (!line_take_base64(line, &restore->value, &list) || !tokens_valid(list))
     return "tokens: expected the base64 form of a list of tokens";
-  if (!line_take_text(line, "\"}") || !line_at_end(line)) return no_line_end;
-  kvsm_state_set_tokens(restore->state, index, buffer_view(&restore->value));
+  if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
+  kvsm_state_set_tokens(restore->state, index, list);
   restore->phase = PHASE_TIME;
   return NULL;
 }
@@ -350,7 +204,7 @@ static const char *read_value(struct kvsm_restore *restore, struct line *line, s
     if (!line_take_string(line, &restore->value, value))
       return "value: expected a string with only the necessary escapes";
   } else if (line_take_text(line, ",\"value_base64\":")) {
-    if (!line_take_base64(line, &restore->value, value))
+    if (!line_take_base64(line, &restore->value, value) || utf8_valid(*value)) /* UTF-8 must be a plain string */
       return "value_base64: expected the base64 form of a value that is not UTF-8";
   } else {
     return "value: is missing";
@@ -423,14 +277,7 @@ static const char *read_delay(struct kvsm_restore *restore, struct line *line) {
 
 /* Reads one end of a range of deleted keys, with its quotes. */
 static bool take_deleted_key(struct line *line, struct buffer *scratch, struct bytes *out) {
-  struct bytes text;
-  if (!line_take_text(line, "\"")) return false;
-  text = bytes_make(line->at, (size_t)(skip_plain(line->at, line->end) - line->at));
-  line->at += text.len;
-  buffer_clear(scratch);
-  if (!line_take_text(line, "\"") || base64_decode(text, scratch) != STATUS_OK) return false;
-  *out = buffer_view(scratch);
-  return out->len > 0 && out->len <= DELETION_KEY_BYTES;
+  return line_take_base64(line, scratch, out) && out->len > 0 && out->len <= DELETION_KEY_BYTES;
 }
 
 static const char *read_deletion(struct kvsm_restore *restore, struct line *line) {
@@ -541,78 +388,34 @@ static const char *read_entry(struct kvsm_restore *restore, struct line *line) {
   return NULL;
 }
 
-/* Reads the rest of a reply that begins with `sum_is`. */
-static bool take_sum(struct line *line, struct client_record *record) {
-  const uint8_t *end = memchr(line->at, '}', (size_t)(line->end - line->at));
-  int64_t sum;
-  if (end == NULL || !json_number_i64(bytes_make(line->at, (size_t)(end - line->at)), &sum)) return false;
-  line->at = end + 1;
-  record->reply = CLIENT_REPLY_SUM;
-  record->number = (uint64_t)sum;
-  return true;
+static bool take_reply_field(struct line *line, const struct reply_field_row *field, uint64_t index_max,
+                             uint64_t *out) {
+  if (!line_take_text(line, field->text)) return field->kind == NUMBER_OPTIONAL;
+  if (field->kind == NUMBER_SIGNED) return line_take_signed(line, out);
+  if (!line_take_number(line, field->kind == NUMBER_INDEX ? index_max : field->max, out)) return false;
+  if (field->kind == NUMBER_OPTIONAL) ++*out;
+  return *out >= field->min;
 }
 
-/* Reads the rest of the reply to an add that has failed. */
-static bool take_add_failure(struct line *line, enum client_reply reply, struct client_record *record) {
-  record->reply = reply;
-  if (line_take_text(line, ",\"operation\":")) {
-    if (!line_take_number(line, BATCH_ITEMS_MAX - 1, &record->number)) return false;
-    record->number++;
+static bool take_reply_of_row(struct line *line, uint64_t index_max, struct client_record *record) {
+  const struct reply_row *row = &reply_rows[record->reply];
+  record->number = record->extra = 0;
+  if (!line_take_text(line, row->text)) return false;
+  for (const enum reply_field *next = row->fields; *next != REPLY_FIELD_NONE; next++) {
+    const struct reply_field_row *field = &reply_field_rows[*next];
+    if (!take_reply_field(line, field, index_max, field->extra_bytes > 0 ? &record->extra : &record->number))
+      return false;
   }
-  return line_take_text(line, "}");
-}
-
-/* Reads the rest of a deletion's reply, after "deleted":. */
-static bool take_deletion(struct line *line, struct client_record *record) {
-  if (!line_take_number(line, UINT32_MAX, &record->number)) return false;
-  record->reply = CLIENT_REPLY_PREFIX_MORE;
-  if (line_take_text(line, some_left)) return true;
-  record->reply = CLIENT_REPLY_PREFIX_LAST;
-  if (line_take_text(line, none_left)) return true;
-  record->reply = CLIENT_REPLY_DELETED;
-  return line_take_text(line, "}");
+  return line_take_text(line, row->end_text);
 }
 
 static bool take_reply(struct line *line, uint64_t index_max, struct client_record *record) {
-  record->number = 0;
-  record->condition = 0;
-  record->lease_ms = 0;
-  if (line_take_text(line, sum_is)) return take_sum(line, record);
-  if (line_take_text(line, out_of_range)) return take_add_failure(line, CLIENT_REPLY_OUT_OF_RANGE, record);
-  if (line_take_text(line, not_a_number)) return take_add_failure(line, CLIENT_REPLY_NOT_A_NUMBER, record);
-  record->reply = CLIENT_REPLY_TXN_THEN;
-  if (line_take_text(line, txn_then)) return true;
-  record->reply = CLIENT_REPLY_TAKEN_BACK;
-  if (line_take_text(line, taken_back)) return true;
-  record->reply = CLIENT_REPLY_TXN_ELSE;
-  if (line_take_text(line, txn_else)) return true;
-  if (line_take_text(line, txn_failed)) {
-    uint64_t condition;
-    record->reply = CLIENT_REPLY_TXN_FAILED;
-    if (!line_take_number(line, BATCH_ITEMS_MAX - 1, &condition)) return false;
-    record->condition = (uint32_t)condition;
-    return line_take_text(line, ",\"modified\":") && line_take_number(line, index_max, &record->number) &&
-           line_take_text(line, "}");
+  const struct line start = *line;
+  for (record->reply = CLIENT_REPLY_OK; record->reply < CLIENT_REPLIES; record->reply++) {
+    *line = start;
+    if (take_reply_of_row(line, index_max, record)) return true;
   }
-  if (line_take_text(line, "{\"ok\":true}")) {
-    record->reply = CLIENT_REPLY_OK;
-    return true;
-  }
-  if (line_take_text(line, "{\"ok\":false,\"err_code\":\"cas_failed\"}")) {
-    record->reply = CLIENT_REPLY_CAS_FAILED;
-    return true;
-  }
-  if (line_take_text(line, "{\"ok\":true,\"lease\":")) {
-    if (!line_take_number(line, INT64_MAX, &record->number) || record->number == 0) return false;
-    record->reply = line_take_text(line, ",\"ttl_ms\":") ? CLIENT_REPLY_LEASE : CLIENT_REPLY_LEASED_PUT;
-    return (record->reply == CLIENT_REPLY_LEASE || line_take_text(line, ",\"expires_in_ms\":")) &&
-           line_take_number(line, LEASE_TTL_MS_MAX, &record->lease_ms) && line_take_text(line, "}");
-  }
-  if (line_take_text(line, condition_failed)) {
-    record->reply = CLIENT_REPLY_CONDITION_FAILED;
-    return line_take_number(line, index_max, &record->number) && line_take_text(line, "}");
-  }
-  return line_take_text(line, "{\"ok\":true,\"deleted\":") && take_deletion(line, record);
+  return false;
 }
 
 static const char *read_record(struct line *line, uint64_t index_max, struct client_record *record) {
@@ -628,7 +431,7 @@ static const char *read_record(struct line *line, uint64_t index_max, struct cli
     return "reply: expected the result of a write";
   record->fingerprint = 0;
   if (line_take_text(line, ",\"fingerprint\":\"") &&
-      (!take_hex(line, &record->fingerprint) || record->fingerprint == 0 || !line_take_text(line, "\"")))
+      (!line_take_hex(line, &record->fingerprint) || record->fingerprint == 0 || !line_take_text(line, "\"")))
     return "fingerprint: expected 16 hex digits that are not all 0";
   return line_take_text(line, "}") && line_at_end(line) ? NULL : no_line_end;
 }

@@ -163,58 +163,21 @@ static void append_part(struct kvsm_writer *writer, struct buffer *out) {
 }
 
 static void append_reply(struct buffer *out, const struct client_record *record) {
-  switch (record->reply) {
-  case CLIENT_REPLY_OK:
-    buffer_append_text(out, "{\"ok\":true}");
-    return;
-  case CLIENT_REPLY_DELETED:
-    append_number(out, "{\"ok\":true,\"deleted\":", record->number);
-    buffer_append_byte(out, '}');
-    return;
-  case CLIENT_REPLY_LEASE:
-  case CLIENT_REPLY_LEASED_PUT:
-    append_number(out, "{\"ok\":true,\"lease\":", record->number);
-    append_number(out, record->reply == CLIENT_REPLY_LEASE ? ",\"ttl_ms\":" : ",\"expires_in_ms\":", record->lease_ms);
-    buffer_append_byte(out, '}');
-    return;
-  case CLIENT_REPLY_PREFIX_MORE:
-  case CLIENT_REPLY_PREFIX_LAST:
-    append_number(out, "{\"ok\":true,\"deleted\":", record->number);
-    buffer_append_text(out, record->reply == CLIENT_REPLY_PREFIX_MORE ? some_left : none_left);
-    return;
-  case CLIENT_REPLY_TAKEN_BACK:
-    buffer_append_text(out, taken_back);
-    return;
-  case CLIENT_REPLY_CONDITION_FAILED:
-    append_number(out, condition_failed, record->number);
-    buffer_append_byte(out, '}');
-    return;
-  case CLIENT_REPLY_TXN_THEN:
-    buffer_append_text(out, txn_then);
-    return;
-  case CLIENT_REPLY_TXN_ELSE:
-    buffer_append_text(out, txn_else);
-    return;
-  case CLIENT_REPLY_TXN_FAILED:
-    append_number(out, txn_failed, record->condition);
-    append_number(out, ",\"modified\":", record->number);
-    buffer_append_byte(out, '}');
-    return;
-  case CLIENT_REPLY_SUM:
-    buffer_append_text(out, sum_is);
-    buffer_append_bytes(out, json_format_i64((int64_t)record->number, (char[JSON_I64_CHARS_MAX]){0}));
-    buffer_append_byte(out, '}');
-    return;
-  case CLIENT_REPLY_OUT_OF_RANGE:
-  case CLIENT_REPLY_NOT_A_NUMBER:
-    buffer_append_text(out, record->reply == CLIENT_REPLY_OUT_OF_RANGE ? out_of_range : not_a_number);
-    if (record->number > 0) append_number(out, ",\"operation\":", record->number - 1);
-    buffer_append_byte(out, '}');
-    return;
-  case CLIENT_REPLY_CAS_FAILED:
-    buffer_append_text(out, "{\"ok\":false,\"err_code\":\"cas_failed\"}");
-    return;
+  const struct reply_row *row = &reply_rows[record->reply];
+  buffer_append_text(out, row->text);
+  for (const enum reply_field *next = row->fields; *next != REPLY_FIELD_NONE; next++) {
+    const struct reply_field_row *field = &reply_field_rows[*next];
+    uint64_t number = field->extra_bytes > 0 ? record->extra : record->number;
+    if (field->kind == NUMBER_SIGNED) {
+      buffer_append_text(out, field->text);
+      buffer_append_bytes(out, json_format_i64((int64_t)number, (char[JSON_I64_CHARS_MAX]){0}));
+    } else if (field->kind != NUMBER_OPTIONAL) {
+      append_number(out, field->text, number);
+    } else if (number > 0) {
+      append_number(out, field->text, number - 1);
+    }
   }
+  buffer_append_text(out, row->end_text);
 }
 
 static void append_client(struct buffer *out, struct bytes key, struct bytes encoded) {

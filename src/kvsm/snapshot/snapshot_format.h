@@ -33,20 +33,7 @@
  *   - If the last request of a client has a fingerprint, "fingerprint":"X" follows the reply.
  *   - If a value is not UTF-8, "value_base64" replaces "value".
  *
- * R is one of:
- *   {"ok":true}
- *   {"ok":true,"lease":N,"ttl_ms":N}
- *   {"ok":true,"lease":N,"expires_in_ms":N}
- *   {"ok":true,"deleted":N}
- *   {"ok":true,"deleted":N,"more":true or false}
- *   {"ok":false,"err_code":"cas_failed"}
- *   {"ok":false,"err_code":"condition_failed","modified":N}
- *   {"ok":true,"succeeded":true or false}                                    for a transaction
- *   {"ok":false,"err_code":"condition_failed","condition":N,"modified":N}    for a transaction
- *   {"ok":false,"err_code":"timeout"}                                        for a change that was taken back
- *   {"ok":true,"value":N}                                                    for an add; this N can be negative
- *   {"ok":false,"err_code":"out_of_range" or "not_a_number"}                 for an add
- *   {"ok":false,"err_code":"out_of_range" or "not_a_number","operation":N}   for a transaction
+ * R is a stored reply, such as {"ok":true,"deleted":N}. The table in kvsm/replies.c has the text of each one.
  *
  * Each state has exactly one encoding, and a restore accepts no other. The last line repeats the last_index of the
  * header, so that a change of any single byte is detected.
@@ -61,16 +48,6 @@ enum { HEX_CHARS = 16 };
 /* Parts of lines. */
 static const char guest[] = ",\"guest\":true";
 static const char ends_with_keys[] = ",\"ends_with_keys\":true";
-static const char condition_failed[] = "{\"ok\":false,\"err_code\":\"condition_failed\",\"modified\":";
-static const char txn_failed[] = "{\"ok\":false,\"err_code\":\"condition_failed\",\"condition\":";
-static const char txn_then[] = "{\"ok\":true,\"succeeded\":true}";
-static const char txn_else[] = "{\"ok\":true,\"succeeded\":false}";
-static const char taken_back[] = "{\"ok\":false,\"err_code\":\"timeout\"}";
-static const char sum_is[] = "{\"ok\":true,\"value\":";
-static const char out_of_range[] = "{\"ok\":false,\"err_code\":\"out_of_range\"";
-static const char not_a_number[] = "{\"ok\":false,\"err_code\":\"not_a_number\"";
-static const char some_left[] = ",\"more\":true}"; /* after `deleted` */
-static const char none_left[] = ",\"more\":false}";
 static const char deletes_keys[] = ",\"deletes_keys\":true";
 
 #endif

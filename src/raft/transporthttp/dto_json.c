@@ -102,6 +102,7 @@ enum {
   IS_IDEMPOTENCY_KEY,
   COMMAND_FIELDS
 };
+#define LISTS (JSON_BIT(ITEMS) | JSON_BIT(KEYS) | JSON_BIT(LEASED_ITEMS))
 
 static const struct json_field command_fields[COMMAND_FIELDS] = {
     [CLIENT_ID] = {"client_id", JSON_STRING, AT(command.client_id)},
@@ -142,39 +143,68 @@ static void take_txn(struct command *command) {
   }
 }
 
+static uint32_t field_of_operand(enum operand operand) {
+  switch (operand) {
+  case OPERAND_NONE:
+  case OPERAND_OPTIONAL_TTL_MS:
+    break;
+  case OPERAND_KEY:
+  case OPERAND_PREFIX:
+    return JSON_BIT(KEY);
+  case OPERAND_VALUE:
+  case OPERAND_TXN:
+  case OPERAND_ADDITION:
+  case OPERAND_MEMBERS:
+  case OPERAND_TOKENS:
+  case OPERAND_CONSUL_OPS:
+  case OPERAND_SESSION:
+  case OPERAND_SESSION_ID:
+    return JSON_BIT(VALUE);
+  case OPERAND_EXPECTED:
+    return JSON_BIT(EXPECTED);
+  case OPERAND_LIMIT:
+    return JSON_BIT(LIMIT);
+  case OPERAND_LEASE:
+    return JSON_BIT(LEASE);
+  case OPERAND_TTL_MS:
+    return JSON_BIT(TTL_MS);
+  case OPERAND_ELAPSED_MS:
+    return JSON_BIT(ELAPSED_MS);
+  case OPERAND_LEVEL:
+    return JSON_BIT(LEVEL);
+  case OPERAND_ENTRIES:
+    return JSON_BIT(ITEMS);
+  case OPERAND_LEASED_ENTRIES:
+    return JSON_BIT(LEASED_ITEMS);
+  case OPERAND_KEYS:
+    return JSON_BIT(KEYS);
+  case OPERAND_TOKENS_INDEX:
+    return JSON_BIT(IF_MODIFIED);
+  }
+  return 0;
+}
+
+/* Returns the fields that every command of this operation has. */
+static uint32_t required_fields(enum op_type op) {
+  uint32_t fields = 0;
+  for (const enum operand *operand = op_rows[op].operands; *operand != OPERAND_NONE; operand++)
+    fields |= field_of_operand(*operand);
+  return fields;
+}
+
 static const char *end_command(struct json_object *object, uint32_t present) {
-  static const uint32_t operands[] = {[OP_PUT] = JSON_BIT(KEY) | JSON_BIT(VALUE),
-                                      [OP_DELETE] = JSON_BIT(KEY),
-                                      [OP_CAS] = JSON_BIT(KEY) | JSON_BIT(VALUE) | JSON_BIT(EXPECTED),
-                                      [OP_BATCH_PUT] = JSON_BIT(ITEMS),
-                                      [OP_BATCH_DELETE] = JSON_BIT(KEYS),
-                                      [OP_MEMBERS] = JSON_BIT(VALUE),
-                                      [OP_LEVEL] = JSON_BIT(LEVEL),
-                                      [OP_TXN] = JSON_BIT(VALUE),
-                                      [OP_TIME] = JSON_BIT(ELAPSED_MS),
-                                      [OP_LEASE] = JSON_BIT(TTL_MS),
-                                      [OP_RENEW] = JSON_BIT(LEASE),
-                                      [OP_RELEASE] = JSON_BIT(LEASE),
-                                      [OP_BATCH_PUT_LEASED] = JSON_BIT(LEASED_ITEMS),
-                                      [OP_DELETE_PREFIX] = JSON_BIT(KEY) | JSON_BIT(LIMIT),
-                                      [OP_TOKENS] = JSON_BIT(VALUE) | JSON_BIT(IF_MODIFIED),
-                                      [OP_CONSUL_TXN] = JSON_BIT(VALUE),
-                                      [OP_SESSION_CREATE] = JSON_BIT(VALUE),
-                                      [OP_SESSION_RENEW] = JSON_BIT(VALUE),
-                                      [OP_SESSION_DESTROY] = JSON_BIT(VALUE),
-                                      [OP_ADD] = JSON_BIT(KEY) | JSON_BIT(VALUE)};
   struct reader *reader = object->target;
   struct command *command = &reader->command;
-  const uint32_t lists = present & (JSON_BIT(ITEMS) | JSON_BIT(KEYS) | JSON_BIT(LEASED_ITEMS));
+  const uint32_t lists = present & LISTS;
   command->op = op_type_parse(reader->op);
   if (command->op == 0)
     return json_object_refuse(object, "op", "expected the name of an operation, such as put, delete or mput");
   if ((lists & (lists - 1)) != 0)
     return json_object_refuse(object, "keys", "entries, leased_entries and keys are mutually exclusive");
-  const char *message = json_object_missing(object, &command_shape, operands[command->op], present);
+  const char *message = json_object_missing(object, &command_shape, required_fields(command->op), present);
   if (message != NULL) return message;
   command->items = buffer_view(&reader->scratch->items);
-  if (command->op == OP_TXN) take_txn(command);
+  if (op_has_operand(command->op, OPERAND_TXN)) take_txn(command);
   if ((present & JSON_BIT(IF_MODIFIED)) != 0) command->condition.type = CONDITION_MODIFIED;
   if (reader->if_exists) command->condition = (struct condition){CONDITION_EXISTS, 0};
   reader->if_exists = false;
@@ -410,38 +440,23 @@ static void write_client(struct buffer *out, const struct command *command) {
 }
 
 static void write_command(struct buffer *out, const struct command *command) {
+  uint32_t fields = required_fields(command->op);
+  bool is_txn = op_has_operand(command->op, OPERAND_TXN);
   buffer_append_byte(out, '{');
   write_client(out, command);
   write_text(out, "op", bytes_of(op_type_name(command->op)));
-  if (command->lease != 0 || command->op == OP_RENEW || command->op == OP_RELEASE)
-    write_number(out, "lease", command->lease);
+  if (command->lease != 0 || (fields & JSON_BIT(LEASE)) != 0) write_number(out, "lease", command->lease);
   if (command->ttl_ms != 0) write_number(out, "ttl_ms", command->ttl_ms);
-  if (command->op == OP_TIME) {
-    write_number(out, "elapsed_ms", command->elapsed_ms);
-  } else if (command->op == OP_TXN) {
-    write_flag(out, "has_else", command->has_else);
-    write_bytes(out, "value", command->items);
-  } else if (command->items_count > 0) {
-    write_items(out, command);
-  } else if (command->op == OP_LEASE || command->op == OP_RENEW || command->op == OP_RELEASE) {
-    /* The fields of these operations were already written above. */
-  } else if (command->op == OP_MEMBERS || op_is_consul(command->op)) {
-    write_bytes(out, "value", command->value);
-  } else if (command->op == OP_TOKENS) {
-    write_number(out, "if_modified", command->condition.index);
-    write_bytes(out, "value", command->value);
-  } else if (command->op == OP_LEVEL) {
-    write_number(out, "level", command->level);
-  } else if (command->op == OP_DELETE_PREFIX) {
-    write_text(out, "key", command->key);
-    write_number(out, "limit", command->limit);
-  } else {
-    write_text(out, "key", command->key);
-    if (command->condition.type == CONDITION_MODIFIED) write_number(out, "if_modified", command->condition.index);
-    if (command->condition.type == CONDITION_EXISTS) write_flag(out, "if_exists", true);
-    if (command->op == OP_CAS) write_bytes(out, "expected", command->expected);
-    if (command->op != OP_DELETE) write_bytes(out, "value", command->value);
-  }
+  if ((fields & JSON_BIT(ELAPSED_MS)) != 0) write_number(out, "elapsed_ms", command->elapsed_ms);
+  if ((fields & JSON_BIT(LEVEL)) != 0) write_number(out, "level", command->level);
+  if ((fields & JSON_BIT(KEY)) != 0) write_text(out, "key", command->key);
+  if ((fields & JSON_BIT(LIMIT)) != 0) write_number(out, "limit", command->limit);
+  if (command->condition.type == CONDITION_MODIFIED) write_number(out, "if_modified", command->condition.index);
+  if (command->condition.type == CONDITION_EXISTS) write_flag(out, "if_exists", true);
+  if ((fields & JSON_BIT(EXPECTED)) != 0) write_bytes(out, "expected", command->expected);
+  if (is_txn) write_flag(out, "has_else", command->has_else);
+  if ((fields & JSON_BIT(VALUE)) != 0) write_bytes(out, "value", is_txn ? command->items : command->value);
+  if ((fields & LISTS) != 0) write_items(out, command);
   buffer_append_byte(out, '}');
 }
 

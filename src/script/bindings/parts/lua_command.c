@@ -214,73 +214,70 @@ static struct condition check_condition(lua_State *L, int table) {
   return condition;
 }
 
-/* Reads the fields that this type of command needs. String values stay on the stack. */
-static void push_operands(lua_State *L, int table, struct command *command) {
-  switch (command->op) {
-  case OP_ADD:
-    command->key = push_string_field(L, table, "key");
-    command->value = push_addition(L, table);
-    command->ttl_ms = opt_number(L, table, "ttl_ms");
+/* Reads the fields of an operand. String values stay on the stack. */
+static void push_operand(lua_State *L, int table, struct command *command, enum operand operand) {
+  switch (operand) {
+  case OPERAND_NONE:
     return;
-  case OP_CAS:
+  case OPERAND_KEY:
+  case OPERAND_PREFIX:
+    command->key = push_string_field(L, table, operand == OPERAND_KEY ? "key" : "prefix");
+    return;
+  case OPERAND_VALUE:
+  case OPERAND_MEMBERS:
+  case OPERAND_TOKENS:
+    command->value = push_string_field(L, table, "value");
+    return;
+  case OPERAND_EXPECTED:
     command->expected = push_string_field(L, table, "expected");
-    command->value = push_string_field(L, table, "value");
-    command->key = push_string_field(L, table, "key");
     return;
-  case OP_PUT:
-    command->value = push_string_field(L, table, "value");
-    command->key = push_string_field(L, table, "key");
-    command->condition = check_condition(L, table);
+  case OPERAND_LIMIT:
+    command->limit = opt_number(L, table, "limit");
+    return;
+  case OPERAND_LEASE:
     command->lease = opt_number(L, table, "lease");
+    return;
+  case OPERAND_TTL_MS:
+  case OPERAND_OPTIONAL_TTL_MS:
     command->ttl_ms = opt_number(L, table, "ttl_ms");
     return;
-  case OP_DELETE:
-    command->key = push_string_field(L, table, "key");
-    command->condition = check_condition(L, table);
+  case OPERAND_ELAPSED_MS:
+    command->elapsed_ms = opt_number(L, table, "elapsed_ms");
     return;
-  case OP_BATCH_PUT:
-  case OP_BATCH_DELETE:
-  case OP_BATCH_PUT_LEASED:
-    push_items(L, table, command);
-    if (command->op == OP_BATCH_PUT_LEASED) command->ttl_ms = opt_number(L, table, "ttl_ms");
-    return;
-  case OP_MEMBERS:
-    command->value = push_string_field(L, table, "value");
-    return;
-  case OP_TOKENS:
-    command->value = push_string_field(L, table, "value");
-    command->condition = check_condition(L, table);
-    return;
-  case OP_LEVEL:
+  case OPERAND_LEVEL:
     if (lua_getfield(L, table, "level") != LUA_TNUMBER || !lua_isinteger(L, -1))
       raise_type(L, (struct field_name){.field = "level"}, "an integer");
     command->level = (uint64_t)lua_tointeger(L, -1);
     return;
-  case OP_TXN:
+  case OPERAND_ENTRIES:
+  case OPERAND_LEASED_ENTRIES:
+  case OPERAND_KEYS:
+    push_items(L, table, command);
+    return;
+  case OPERAND_TXN:
     push_txn(L, table, command);
     return;
-  case OP_TIME:
-    command->elapsed_ms = opt_number(L, table, "elapsed_ms");
+  case OPERAND_ADDITION:
+    command->value = push_addition(L, table);
     return;
-  case OP_LEASE:
-    command->ttl_ms = opt_number(L, table, "ttl_ms");
+  case OPERAND_TOKENS_INDEX:
+    command->condition = check_condition(L, table);
     return;
-  case OP_RENEW:
-  case OP_RELEASE:
-    command->lease = opt_number(L, table, "lease");
-    return;
-  case OP_DELETE_PREFIX:
-    command->key = push_string_field(L, table, "prefix");
-    command->limit = opt_number(L, table, "limit");
-    return;
-  case OP_CONSUL_TXN:
-  case OP_SESSION_CREATE:
-  case OP_SESSION_RENEW:
-  case OP_SESSION_DESTROY:
+  case OPERAND_CONSUL_OPS:
+  case OPERAND_SESSION:
+  case OPERAND_SESSION_ID:
     command->value = lua_consul_push_operands(L, table, command->op);
     return;
-  case OP_TYPES:
-    return;
+  }
+}
+
+static void push_operands(lua_State *L, int table, struct command *command) {
+  for (const enum operand *operand = command_row(command)->operands; *operand != OPERAND_NONE; operand++)
+    push_operand(L, table, command, *operand);
+  if (op_has_flag(command->op, OP_TAKES_CONDITION)) command->condition = check_condition(L, table);
+  if (op_has_flag(command->op, OP_TAKES_LEASE)) {
+    command->lease = opt_number(L, table, "lease");
+    command->ttl_ms = opt_number(L, table, "ttl_ms");
   }
 }
 
@@ -400,71 +397,61 @@ struct bytes lua_command_push(lua_State *L, int index, struct command *out) {
   lua_settop(L, result);
   if (command_decode(buffer_view(encoded), out) != STATUS_OK) {
     if (command.op == OP_TOKENS) luaL_error(L, "value: expected an encoded list of tokens");
-    CHECK(command.op == OP_MEMBERS || command.op == OP_LEVEL);
-    luaL_error(L, command.op == OP_MEMBERS ? "value: expected an encoded configuration"
-                                           : "level: unknown to this version");
+    if (command.op == OP_MEMBERS) luaL_error(L, "value: expected an encoded configuration");
+    if (command.op == OP_LEVEL) luaL_error(L, "level: unknown to this version");
+    luaL_error(L, "%s: the operands are malformed", op_type_name(command.op));
   }
   return buffer_view(encoded);
 }
 
-static void set_operands(lua_State *L, const struct command *command) {
-  switch (command->op) {
-  case OP_BATCH_PUT:
-  case OP_BATCH_DELETE:
-  case OP_BATCH_PUT_LEASED:
-    set_items(L, command);
-    if (command->ttl_ms != 0) lua_set_integer(L, "ttl_ms", command->ttl_ms);
+static void set_operand(lua_State *L, const struct command *command, enum operand operand) {
+  switch (operand) {
+  case OPERAND_NONE:
+  case OPERAND_OPTIONAL_TTL_MS: /* the caller sets these fields */
+  case OPERAND_TOKENS_INDEX:
     return;
-  case OP_ADD:
-    set_bytes(L, "key", command->key);
-    set_addition(L, command->value);
-    if (command->ttl_ms != 0) lua_set_integer(L, "ttl_ms", command->ttl_ms);
+  case OPERAND_KEY:
+  case OPERAND_PREFIX:
+    set_bytes(L, operand == OPERAND_KEY ? "key" : "prefix", command->key);
     return;
-  case OP_CAS:
+  case OPERAND_VALUE:
+  case OPERAND_MEMBERS:
+  case OPERAND_TOKENS:
+    set_bytes(L, "value", command->value);
+    return;
+  case OPERAND_EXPECTED:
     set_bytes(L, "expected", command->expected);
-    set_bytes(L, "value", command->value);
-    set_bytes(L, "key", command->key);
     return;
-  case OP_PUT:
-    set_bytes(L, "value", command->value);
-    set_bytes(L, "key", command->key);
-    if (command->lease != 0) lua_set_integer(L, "lease", command->lease);
-    if (command->ttl_ms != 0) lua_set_integer(L, "ttl_ms", command->ttl_ms);
-    return;
-  case OP_DELETE:
-    set_bytes(L, "key", command->key);
-    return;
-  case OP_MEMBERS:
-  case OP_TOKENS:
-    set_bytes(L, "value", command->value);
-    return;
-  case OP_LEVEL:
-    lua_set_integer(L, "level", command->level);
-    return;
-  case OP_TXN:
-    set_txn(L, command);
-    return;
-  case OP_TIME:
-    lua_set_integer(L, "elapsed_ms", command->elapsed_ms);
-    return;
-  case OP_LEASE:
-    lua_set_integer(L, "ttl_ms", command->ttl_ms);
-    return;
-  case OP_RENEW:
-  case OP_RELEASE:
-    lua_set_integer(L, "lease", command->lease);
-    return;
-  case OP_DELETE_PREFIX:
-    set_bytes(L, "prefix", command->key);
+  case OPERAND_LIMIT:
     lua_set_integer(L, "limit", command->limit);
     return;
-  case OP_CONSUL_TXN:
-  case OP_SESSION_CREATE:
-  case OP_SESSION_RENEW:
-  case OP_SESSION_DESTROY:
-    lua_consul_set_operands(L, command);
+  case OPERAND_LEASE:
+    lua_set_integer(L, "lease", command->lease);
     return;
-  case OP_TYPES:
+  case OPERAND_TTL_MS:
+    lua_set_integer(L, "ttl_ms", command->ttl_ms);
+    return;
+  case OPERAND_ELAPSED_MS:
+    lua_set_integer(L, "elapsed_ms", command->elapsed_ms);
+    return;
+  case OPERAND_LEVEL:
+    lua_set_integer(L, "level", command->level);
+    return;
+  case OPERAND_ENTRIES:
+  case OPERAND_LEASED_ENTRIES:
+  case OPERAND_KEYS:
+    set_items(L, command);
+    return;
+  case OPERAND_TXN:
+    set_txn(L, command);
+    return;
+  case OPERAND_ADDITION:
+    set_addition(L, command->value);
+    return;
+  case OPERAND_CONSUL_OPS:
+  case OPERAND_SESSION:
+  case OPERAND_SESSION_ID:
+    lua_consul_set_operands(L, command);
     return;
   }
 }
@@ -481,7 +468,10 @@ void lua_command_push_table(lua_State *L, const struct command *command) {
   if (command->is_admin) lua_set_boolean(L, "is_admin", true);
   if (command->condition.type == CONDITION_MODIFIED) lua_set_integer(L, "if_modified", command->condition.index);
   if (command->condition.type == CONDITION_EXISTS) lua_set_boolean(L, "if_exists", true);
-  set_operands(L, command);
+  if (command->lease != 0) lua_set_integer(L, "lease", command->lease);
+  if (command->ttl_ms != 0) lua_set_integer(L, "ttl_ms", command->ttl_ms);
+  for (const enum operand *operand = command_row(command)->operands; *operand != OPERAND_NONE; operand++)
+    set_operand(L, command, *operand);
 }
 
 static void push_entry(lua_State *L, const struct log_entry *entry) {
