@@ -1,6 +1,6 @@
 -- Tests faults.flip, which flips a single bit in a file of a node.
 local directory = require "spec.support.directory"
-local faults = require "kvserver.world.faults"
+local faults = require "kvserver.world.active_faults"
 local sim = require "kvserver.sim"
 local uv = require "luv"
 

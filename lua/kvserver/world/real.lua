@@ -10,7 +10,7 @@
 --   * state, raft_log, transfer and close
 local cluster = require "kvserver.cluster"
 local failure = require "kvserver.world.failure"
-local faults = require "kvserver.world.faults"
+local faults = require "kvserver.world.active_faults"
 local files = require "kvserver.base.files"
 local json = require "kvserver.json"
 local options = require "kvserver.node.options"

@@ -1,5 +1,5 @@
--- Tests kvserver.world.faults, which sends faults to real nodes. After a restart, a node gets its active faults again.
-local faults = require "kvserver.world.faults"
+-- Tests kvserver.world.active_faults, which sends faults to real nodes. After a restart, a node gets its active faults again.
+local faults = require "kvserver.world.active_faults"
 
 -- Returns an object that manages faults, and the list of the commands that it sends to nodes.
 local function recorded()
