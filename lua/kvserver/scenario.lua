@@ -70,9 +70,7 @@ end
 -- reader has done this task
 -- @tparam string options.timeout the time limit, measured on the scenario's clock
 -- @tparam table options.needs a list of required features. The scenario is skipped in a world that lacks one of them.
--- The features are "pause", "clock", "lose_unsynced", "wipe", "swap_disk", "http", "log", "raft_log", "transfer",
--- "campaign", "net.cut", "net.link", "net.drop_next", "net.hold", "net.delay_next", "disk.full", "disk.slow",
--- "disk.fail_fsync", "disk.torn_next" and "disk.flip"
+-- The features are "http", "log", "raft_log", "lose_unsynced", and those that the verbs of faults name
 -- @tparam table options.worlds a list of the worlds in which the scenario can run (default: all)
 -- @tparam function options.sim seed -> the configuration of a simulated world, which replaces `nodes` and `config`
 -- @tparam function f runs the scenario; its argument is the cluster

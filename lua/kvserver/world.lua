@@ -4,15 +4,31 @@
 -- Every world has the following functions, unless it does not support the corresponding feature:
 --
 --   time     now (milliseconds since the world was opened), spawn, sleep, wait_until, run, fail (ends the main task)
---   nodes    start, stop, kill, pause, resume, wipe, swap_disk, state, status, ready, raft_log, transfer, members
---   faults   cut, reconnect, link, drop_next, hold, release, disk, flip, clock
+--   nodes    state, status, ready, raft_log, members
+--   faults   start, stop, kill, cut, disk and the other rows of kvserver.world.faults
 --   outside  dial (opens a TCP connection to a node), post, signal, follow_wall_clock: for real programs
 --   others   operate (sends a client request), http (sends any HTTP request), can (whether the world supports a
 --            feature, or why not), note (adds a record to the recording), recording, close
 --
--- sim and child also have `log` (the log of a node). Only sim has `campaign`, `delay_next`, `violation`, `digest`, and
--- functions for simulated events, such as `step`.
+-- sim and child also have `log` (the log of a node). Only sim has `violation`, `digest`, and functions for simulated
+-- events, such as `step`.
+local failure = require "kvserver.world.failure"
+local faults = require "kvserver.world.faults"
+local mistake = require "kvserver.base.mistake"
+local values = require "kvserver.base.values"
+
 local M = {}
+
+--- The features of worlds: name -> a table with `lacks` and `needs_disk`, as in kvserver.world.faults.
+M.features = { http = {}, raft_log = {}, log = { lacks = { inproc = "the nodes share one log" } } }
+for _, row in ipairs(faults.rows) do
+  if row.feature then M.features[row.feature] = row end
+end
+
+-- Returns why a world lacks the feature of a row, or nil.
+local function why_lacking(name, row)
+  return row.lacks and (row.lacks[name] or name ~= "sim" and row.lacks.real) or nil
+end
 
 --- The base class of all worlds. It uses the fields `tasks` (kvserver.world.tasks in real time, kvserver.world.virtual
 -- in virtual time), `poll_ms` and `requests` (kvserver.world.requests).
@@ -63,17 +79,67 @@ function World:http(id, method, path, given)
   return self.requests:http(id, method, path, given)
 end
 
+--- Returns whether this world supports a feature.
+-- @tparam string feature
+-- @treturn boolean
+-- @treturn ?string the reason if the feature is missing
+function World:can(feature)
+  local row <const> = M.features[feature]
+  if not row then return false, (self.virtual and "simulated" or "real") .. " nodes do not have this feature" end
+  local why <const> = row.needs_disk and self.config.memory and "the nodes have no disk" or why_lacking(self.name, row)
+  return not why, why
+end
+
+--- Skips the scenario if this world lacks a feature.
+-- @tparam string feature
+function World:need(feature)
+  local can <const>, why = self:can(feature)
+  if not can then
+    failure.raise { skipped = ("the world %s does not support %s: %s"):format(self.name, feature, why) }
+  end
+end
+
+-- Returns the function that causes the fault of a row in a world; its arguments are those of `world:NAME`.
+local function cause_of(class, name, row)
+  if name ~= "sim" or not row.sim then
+    return name ~= "sim" and row.real or class[row.name]
+      or error(("the fault %s: expected a function for the world %s, or a reason in `lacks`"):format(row.name, name))
+  elseif row.between then
+    return function(self, from, to, ...) return row.sim(self, self.numbers[from], self.numbers[to], ...) end
+  end
+  return function(self, id, ...) return row.sim(self, self.numbers[id], ...) end
+end
+
+--- Gives the class of a world the functions of the table of faults.
+-- @tparam table class
+-- @tparam string name the name of the world
+function M.add_faults(class, name)
+  for _, row in ipairs(faults.rows) do
+    if row.name and why_lacking(name, row) then
+      class[row.name] = function(self) self:need(row.feature) end
+    elseif row.name then
+      local cause <const> = cause_of(class, name, row)
+      class[row.name] = function(self, ...)
+        if row.check then row.check(self, ...) end
+        if self.recorder then return self.recorder:fault(row, cause, ...) end
+        return cause(self, ...)
+      end
+    end
+  end
+end
+
 --- The names of all worlds. The first one is the default.
 M.names = { "sim", "inproc", "child" }
 
-local function is_known(name)
-  for _, known in ipairs(M.names) do
-    if name == known then return true end
-  end
-  return false
-end
+-- The fields of the argument of `open` -> the worlds that use them.
+local ALL <const> = { sim = true, inproc = true, child = true }
+local USED_BY <const> = {
+  nodes = ALL, founders = ALL, seed = ALL, config = ALL, record = ALL, directory = { inproc = true, child = true },
+  first_program = { child = true }, sim = { sim = true },
+}
 
 --- Opens a world. In sim, this also starts the nodes that create the cluster. In other worlds, call `start` for them.
+-- A world refuses the fields and options that it would not use.
 -- @tparam string name one of M.names
 -- @tparam table spec
 -- @tparam integer spec.nodes the number of nodes
@@ -87,8 +153,15 @@ end
 -- @tparam table spec.sim only in sim: the configuration of the simulated world, which replaces `nodes` and `config`
 -- @return the world, a `<close>` value
 function M.open(name, spec)
-  if not is_known(name) then
+  if not ALL[name] then
     error(("world: expected one of %s, got %s"):format(table.concat(M.names, ", "), tostring(name)), 0)
+  end
+  for _, field in ipairs(values.sorted_keys(spec)) do
+    if not USED_BY[field] then mistake.raise(mistake.unknown("option", field, values.sorted_keys(USED_BY))) end
+    if spec[field] and not USED_BY[field][name] then
+      mistake.raise(("%s: the world %s cannot follow this option; it needs the world %s"):format(field, name,
+        table.concat(values.sorted_keys(USED_BY[field]), " or ")))
+    end
   end
   return require("kvserver.world." .. name).open(spec)
 end

@@ -1,10 +1,20 @@
--- Tests kvserver.world.active_faults, which sends faults to real nodes. After a restart, a node gets its active faults again.
-local faults = require "kvserver.world.active_faults"
+-- Tests the commands that real nodes get for their faults. After a restart, a node gets its active faults again.
+local active_faults = require "kvserver.world.active_faults"
+local faults = require "kvserver.world.faults"
+local json = require "kvserver.json"
 
--- Returns an object that manages faults, and the list of the commands that it sends to nodes.
+-- Returns a world without nodes that has the functions for real nodes, and the list of the commands that it sends. The
+-- field `down` has the nodes that are not running.
 local function recorded()
-  local sent = {}
-  return faults.new(function(...) sent[#sent + 1] = { ... } end), sent
+  local sent <const>, world <const> = {}, { down = {}, destroy = function() end }
+  for _, row in ipairs(faults.rows) do
+    if row.real then world[row.name] = row.real end
+  end
+  world.active = active_faults.new(function(id, ...)
+    if not world.down[id] then sent[#sent + 1] = { id, table.unpack(json.decode(json.encode { ... })) } end
+    return not world.down[id]
+  end)
+  return world, sent
 end
 
 local function last(list)
@@ -49,36 +59,37 @@ describe("a node that starts", function()
     f:disk("n2", { full = true })
     f:disk("n2", {})
     local before <const> = #sent
-    f:apply "n2"
+    f.active:apply "n2"
     assert.same({ { "n2", "link", "n1", { cut = true } } }, table.move(sent, before + 1, #sent, 1, {}))
     local again <const> = #sent
-    f:apply "n1"
+    f.active:apply "n1"
     local of_first = table.move(sent, again + 1, #sent, 1, {})
     table.sort(of_first, function(a, b) return a[2] .. tostring(a[3]) < b[2] .. tostring(b[3]) end)
     assert.same({
       { "n1", "disk", { slow_ms = 1 } }, { "n1", "hold", "n3" }, { "n1", "link", "n2", { cut = true } },
-      { "n1", "link", "n3", { cut = false } },
     }, of_first)
   end)
 
   it("gets a `drop_next` command that it has missed, but does not get it again at later starts", function()
     local f <const>, sent = recorded()
-    f:drop_next("n1", "n2", "vote", true)
+    f:drop_next("n1", "n2", "vote")
     assert.same({ { "n1", "drop_next", "n2", "vote", 1 } }, sent)
-    f:drop_next("n1", "n2", nil, false)
+    f.down.n1 = true
+    f:drop_next("n1", "n2")
     assert.equal(1, #sent)
-    f:apply "n1"
+    f.down.n1 = false
+    f.active:apply "n1"
     assert.same({ "n1", "drop_next", "n2", "any", 1 }, last(sent))
-    f:apply "n1"
-    assert.same({ "n1", "link", "n2", { cut = false } }, last(sent))
+    f.active:apply "n1"
+    assert.equal(2, #sent)
   end)
 
   it("gets no command for a torn write that has already happened", function()
     local f <const>, sent = recorded()
     f:disk("n1", { torn_next = true, slow_ms = 5 })
-    f:torn "n1"
-    f:torn "n2"
-    f:apply "n1"
+    f:kill("n1", { lose_unsynced = true })
+    f:kill("n2", { lose_unsynced = true })
+    f.active:apply "n1"
     assert.same({ "n1", "disk", { slow_ms = 5 } }, last(sent))
   end)
 end)

@@ -1,6 +1,6 @@
--- Tests faults.flip, which flips a single bit in a file of a node.
+-- Tests rot.flip, which flips a single bit in a file of a node.
 local directory = require "spec.support.directory"
-local faults = require "kvserver.world.active_faults"
+local rot = require "kvserver.world.rot"
 local sim = require "kvserver.sim"
 local uv = require "luv"
 
@@ -24,7 +24,7 @@ describe("a flipped bit", function()
     local content <const> = TEXT .. ("\0"):rep(200000)
     for seed = 1, 30 do
       dir:write("file", content)
-      assert.equal("file", faults.flip(dir.path, nil, sim.prng(seed)))
+      assert.equal("file", rot.flip(dir.path, nil, sim.prng(seed)))
       local now <const> = dir:read "file"
       assert.equal(#content, #now)
       assert.equal(1, bits_that_differ(TEXT, now:sub(1, #TEXT)))
@@ -36,7 +36,7 @@ describe("a flipped bit", function()
     local dir <close> = directory.new()
     local content <const> = ("\0"):rep(200000) .. "\1"
     dir:write("file", content)
-    faults.flip(dir.path, nil, sim.prng(1))
+    rot.flip(dir.path, nil, sim.prng(1))
     assert.equal(1, bits_that_differ(content, dir:read "file"))
   end)
 
@@ -45,9 +45,9 @@ describe("a flipped bit", function()
     assert(uv.fs_mkdir(dir.path .. "/wal", 448))
     for _, name in ipairs { "LOCK", "FORMAT", "wal/1.wal", "wal/2.wal" } do dir:write(name, TEXT) end
     local seen = {}
-    for seed = 1, 40 do seen[faults.flip(dir.path, nil, sim.prng(seed))] = true end
+    for seed = 1, 40 do seen[rot.flip(dir.path, nil, sim.prng(seed))] = true end
     assert.same({ FORMAT = true, ["wal/1.wal"] = true, ["wal/2.wal"] = true }, seen)
-    assert.equal("wal/2.wal", faults.flip(dir.path, "2%.wal$", sim.prng(1)))
+    assert.equal("wal/2.wal", rot.flip(dir.path, "2%.wal$", sim.prng(1)))
     assert.equal(TEXT, dir:read "LOCK")
   end)
 
@@ -55,17 +55,17 @@ describe("a flipped bit", function()
     local dir <close> = directory.new()
     dir:write("zeros", ("\0"):rep(100))
     dir:write("empty", "")
-    assert.is_nil(faults.flip(dir.path, nil, sim.prng(1)))
-    assert.is_nil(faults.flip(dir.path .. "/nowhere", nil, sim.prng(1)))
+    assert.is_nil(rot.flip(dir.path, nil, sim.prng(1)))
+    assert.is_nil(rot.flip(dir.path .. "/nowhere", nil, sim.prng(1)))
   end)
 
   it("is the same bit if the seed is the same", function()
     local dir <close> = directory.new()
     dir:write("a", TEXT)
     dir:write("b", TEXT)
-    local first <const> = faults.flip(dir.path, nil, sim.prng(5))
+    local first <const> = rot.flip(dir.path, nil, sim.prng(5))
     assert.not_equal(TEXT, dir:read(first))
-    assert.equal(first, faults.flip(dir.path, nil, sim.prng(5)))
+    assert.equal(first, rot.flip(dir.path, nil, sim.prng(5)))
     assert.equal(TEXT, dir:read(first))
   end)
 end)

@@ -1,31 +1,7 @@
 // Describes records and states in words.
 
+import { FAULT_TEXTS } from "./fault_texts.js";
 import { lastAfter } from "./run.js";
-
-const FAULT_TEXTS = {
-  crash: "loses power", kill: "is killed", restart: "starts again", pause: "is paused", resume: "continues",
-  wipe: "gets an empty disk", old_copy: "gets an older copy of its disk", slow_disk: "has a slow disk",
-  normal_disk: "has a fast disk again", full_disk: "has a full disk", fail_disk: "has a disk that fails",
-  fail_sync: "has a disk whose syncs fail", rot: "has flipped bits on its disk", flip: "has a flipped bit on its disk",
-  rot_found: "finds damage on its disk and does not start", cut_short: "stops in the middle of a disk write",
-  start_cut: "loses power while it starts", full_start: "cannot start, because its disk is full",
-  untold: "finds more log entries on its disk than it knew to be durable", clock_rate: "changes its clock rate",
-  stop: "is stopped", swap_disk: "gets the disk of another node", campaign: "is made to start an election",
-};
-
-// The faults of the link from `peer` to `node`.
-const LINK_TEXTS = {
-  cut: (node, peer) => `${node} no longer receives messages from ${peer}`,
-  reconnect: (node, peer) => `${node} receives messages from ${peer} again`,
-  transfer: (node, peer) => `${node} begins to transfer its leadership to ${peer}`,
-  link_down: (node, peer) => `${node} loses its connection to ${peer}`,
-  bad_link: (node, peer) => `the link from ${peer} to ${node} becomes slow or unreliable`,
-  normal_link: (node, peer) => `the link from ${peer} to ${node} works normally again`,
-  hold: (node, peer) => `messages from ${peer} to ${node} are held back`,
-  release: (node, peer) => `the held messages from ${peer} to ${node} are delivered`,
-  drop_next: (node, peer) => `the next message from ${peer} to ${node} is dropped`,
-  delayed: (node, peer) => `a message from ${peer} to ${node} is delayed`,
-};
 
 const LOSSES = {
   cut: "the link is cut", dropped: "the scenario dropped it", network: "the network lost it",
@@ -145,9 +121,8 @@ export function recordText(record) {
     return record.node + " creates entry " + record.index + ": " + record.text +
       (record.client ? " (client " + record.client + ", seq " + record.seq + ")" : "");
   case "fault":
-    if (record.fault === "heal") return "all links work again";
-    if (record.fault in LINK_TEXTS) return LINK_TEXTS[record.fault](record.node, record.peer);
-    return (record.node ?? "") + " " + (FAULT_TEXTS[record.fault] ?? record.fault.replaceAll("_", " "));
+    return (FAULT_TEXTS[record.fault]?.text ?? "NODE " + record.fault.replaceAll("_", " "))
+      .replace(/NODE|PEER/g, (name) => record[name.toLowerCase()] ?? "");
   case "operation": {
     const fields = (record.item ?? record).fields ?? record.operation;
     const now = record.operation ?? fields;

@@ -3,6 +3,7 @@
 // and each fault together with its end.
 
 import { recordText } from "./describe.js";
+import { FAULT_TEXTS } from "./fault_texts.js";
 
 /** @typedef {{kind: string, at: number, fault: string, node?: string, peer?: string}} FaultRecord */
 /**
@@ -17,15 +18,7 @@ import { recordText } from "./describe.js";
 
 const SAME_PARTITION_MS = 50; // real nodes cut the links of a partition one after the other
 
-/** @type {Record<string, [string, string]>} a fault that lasts -> the fault that ends it, and this end in words */
-const ENDS = {
-  crash: ["restart", "starts again"], kill: ["restart", "starts again"], stop: ["restart", "starts again"],
-  pause: ["resume", "continues"], slow_disk: ["normal_disk", "has a fast disk again"],
-  cut: ["reconnect", "is connected again"], hold: ["release", "are delivered"],
-  bad_link: ["normal_link", "works again"],
-};
-const ENDING_FAULTS = ["heal", ...Object.values(ENDS).map(([fault]) => fault)];
-const MINOR_FAULTS = ["untold", "clock_rate", "delayed", "link_down", "bad_link", "cut_short", "start_cut"];
+const ENDING_FAULTS = ["heal", ...Object.values(FAULT_TEXTS).flatMap(({ endedBy }) => endedBy ?? [])];
 
 /** @param {string[]} ids */
 function listText(ids) {
@@ -70,13 +63,13 @@ function describeCuts(cuts, ids) {
 export function findFaults(records, ids) {
   const faults = [];
   for (let i = 0; i < records.length; i++) {
-    const record = records[i], [endedBy, ending] = ENDS[record.fault] ?? [];
+    const record = records[i], { endedBy, ending, isMinor = false } = FAULT_TEXTS[record.fault] ?? {};
     if (ENDING_FAULTS.includes(record.fault)) continue;
     const end = endedBy && records.find(({ fault, node, peer }, later) =>
       later > i && fault === endedBy && node === record.node && peer === record.peer);
     const fault = {
       record, text: recordText(record), nodes: ids.filter((id) => id === record.node || id === record.peer),
-      until: end ? end.at : endedBy ? Infinity : record.at, ending, isMinor: MINOR_FAULTS.includes(record.fault),
+      until: end ? end.at : endedBy ? Infinity : record.at, ending, isMinor,
     };
     if (record.fault === "cut") {
       const cuts = [record];

@@ -7,6 +7,7 @@ local files = require "kvserver.base.files"
 local options = require "kvserver.node.options"
 local real = require "kvserver.world.real"
 local uv = require "luv"
+local worlds = require "kvserver.world"
 
 local M = {}
 
@@ -19,8 +20,6 @@ local READY <const> = "ready on http://"
 local END_MS <const> = 10000
 local RESPONSE_MS <const> = 5000
 local TAIL_LINES <const> = 3
-
-local MISSING <const> = { clock = "the nodes share the clock of this machine" }
 
 local function flags_of(self, id)
   local list = { "--enable-faults", "--admin-socket", self.sockets .. "/" .. id }
@@ -40,7 +39,7 @@ end
 -- @tparam table spec the argument of kvserver.world.open
 -- @return the world
 function M.open(spec)
-  local self = real.open(World, spec, { name = "child", poll_ms = POLL_MS, missing = MISSING })
+  local self = real.open(World, spec, { name = "child", poll_ms = POLL_MS })
   self.sockets = files.make_temporary "admin" -- the directory for the admin sockets, whose paths must be short
   self.admins = {}    -- id -> kvserver.admin_client
   self.serves = {}    -- id -> true while the node is expected to serve
@@ -217,5 +216,7 @@ function World:close()
 end
 
 World.__close = World.close
+
+worlds.add_faults(World, "child")
 
 return M

@@ -2,10 +2,13 @@
 -- them. kvserver.world lists the functions of all worlds.
 local failure = require "kvserver.world.failure"
 local log = require "kvserver.log"
+local mistake = require "kvserver.base.mistake"
 local options = require "kvserver.node.options"
 local real = require "kvserver.world.real"
 local server = require "kvserver.server"
 local task = require "kvserver.task"
+local values = require "kvserver.base.values"
+local worlds = require "kvserver.world"
 
 local M = {}
 
@@ -16,16 +19,20 @@ local POLL_MS <const> = 5
 local GRACE_MS <const> = 2000 -- time limit for a stopping node to answer its pending requests
 local STOP_MS <const> = 10000
 local LOG_LEVEL <const> = "error" -- at a more verbose level, the nodes' log would clutter the scenario's output
-
-local MISSING <const> = {
-  pause = "the nodes share a process", log = "the nodes share one log", clock = "the nodes share a clock",
-}
+-- The options of a process that this world follows for all its nodes together.
+local OF_PROCESS <const> = { memory = true, log_level = true, log_format = true }
 
 --- Opens a world. Does not start any node.
 -- @tparam table spec the argument of kvserver.world.open
 -- @return the world
 function M.open(spec)
-  local self = real.open(World, spec, { name = "inproc", poll_ms = POLL_MS, missing = MISSING })
+  for _, key in ipairs(values.sorted_keys(spec.config or {})) do
+    if spec.config[key] and (options.by_key[key] or {}).of_process and not OF_PROCESS[key] then
+      mistake.raise(("config.%s: the world inproc cannot follow this option, because the nodes share a process")
+        :format(key))
+    end
+  end
+  local self = real.open(World, spec, { name = "inproc", poll_ms = POLL_MS })
   self.servers = {} -- id -> kvserver.server
   self.deaths = {}  -- id -> why the node ended by itself
   self.watches = {} -- id -> the task that waits for a failure of the node
@@ -116,5 +123,7 @@ function World:close()
 end
 
 World.__close = World.close
+
+worlds.add_faults(World, "inproc")
 
 return M

@@ -8,9 +8,8 @@
 --   * destroy(id, how): ends a node at once
 --   * send_fault(id, name, ...): sends a fault command
 --   * state, raft_log, transfer and close
+local active_faults = require "kvserver.world.active_faults"
 local cluster = require "kvserver.cluster"
-local failure = require "kvserver.world.failure"
-local faults = require "kvserver.world.active_faults"
 local files = require "kvserver.base.files"
 local json = require "kvserver.json"
 local options = require "kvserver.node.options"
@@ -20,7 +19,6 @@ local sim = require "kvserver.sim"
 local socket = require "kvserver.world.socket"
 local task = require "kvserver.task"
 local tasks = require "kvserver.world.tasks"
-local uv = require "luv"
 local values = require "kvserver.base.values"
 local worlds = require "kvserver.world"
 
@@ -35,15 +33,6 @@ local FLIP_SEED_OFFSET <const> = 11 -- gives `flip` its own sequence of random n
 local GIVEN_BY_WORLD <const> = {
   id = true, listen = true, peers = true, data = true, enable_faults = true, admin_socket = true,
 }
-local NEEDS_DISK <const> = {
-  lose_unsynced = true, swap_disk = true, ["disk.full"] = true, ["disk.slow"] = true, ["disk.fail_fsync"] = true,
-  ["disk.torn_next"] = true, ["disk.flip"] = true,
-}
-local FEATURES <const> = {
-  pause = true, wipe = true, http = true, log = true, raft_log = true, transfer = true, ["net.cut"] = true,
-  ["net.link"] = true, ["net.drop_next"] = true, ["net.hold"] = true,
-}
-for feature in pairs(NEEDS_DISK) do FEATURES[feature] = true end
 
 local World = setmetatable({}, { __index = worlds.World })
 M.World = World
@@ -70,12 +59,11 @@ end
 -- @tparam table own the settings that are specific to the class
 -- @tparam string own.name the name of the world
 -- @tparam integer own.poll_ms the time between two checks of a condition
--- @tparam table own.missing the features that this world lacks: name -> reason
 -- @return the world
 function M.open(class, spec, own)
   local self = setmetatable({
     name = own.name, seed = spec.seed or 1, config = check_config(spec.config), ids = {}, addresses = {},
-    founders = {}, starts = {}, missing = own.missing, tasks = tasks.new(), poll_ms = own.poll_ms, queued = {},
+    founders = {}, starts = {}, tasks = tasks.new(), poll_ms = own.poll_ms, queued = {},
     is_recorded = spec.record, records = {}, console_tokens = {}, sockets_open = {}, host = cluster.own_host(),
   }, class)
   for i = 1, spec.nodes do
@@ -87,18 +75,9 @@ function M.open(class, spec, own)
   self.directory, self.is_temporary = spec.directory or files.make_temporary "world", not spec.directory
   self.random = sim.prng(self.seed + FLIP_SEED_OFFSET)
   self.requests = requests.new(self.addresses, function(id) return self.console_tokens[id] end)
-  self.faults = faults.new(function(...) self:pass_on(...) end)
-  if spec.record then recorder.attach(self) end
+  self.active = active_faults.new(function(...) return self:pass_on(...) end)
+  self.recorder = spec.record and recorder.new(self) or nil
   return self
-end
-
---- Returns whether this world supports a feature.
--- @treturn boolean
--- @treturn ?string the reason if the feature is missing
-function World:can(feature)
-  local why = self.missing[feature] or not FEATURES[feature] and "real nodes do not have this feature"
-  if self.config.memory and NEEDS_DISK[feature] then why = "the nodes have no disk" end
-  return not why, why or nil
 end
 
 function World:note(kind, fields)
@@ -116,46 +95,30 @@ end
 
 -- ---- nodes ----
 
-local function runs(self, id)
+--- Returns whether a node is up or paused.
+function World:is_running(id)
   local state <const> = self:state(id)
   return state == "up" or state == "paused"
 end
 
 function World:start(id)
-  if runs(self, id) then return true end
+  if self:is_running(id) then return true end
   if self:state(id) == "dead" then self:destroy(id, {}) end
   self.starts[id] = self.starts[id] + 1
   self.queued[id] = {}
   local ok, why = self:launch(id)
   if not ok then return false, why end
-  self.faults:apply(id)
+  self.active:apply(id)
   return true
 end
 
 function World:stop(id)
   if self:state(id) == "paused" then self:resume(id) end
-  if runs(self, id) then self:halt(id) end
-end
-
-function World:kill(id, how)
-  self:destroy(id, how)
-  if how.lose_unsynced then self.faults:torn(id) end
-end
-
-function World:wipe(id)
-  files.remove_tree(self:data_of(id))
-end
-
---- Exchanges the data directories of two nodes that are down. The nodes can belong to different worlds.
-function World:swap_disk(id, other_world, other_id)
-  local own <const>, other <const> = self:data_of(id), other_world:data_of(other_id)
-  local aside <const> = own .. ".aside"
-  assert(uv.fs_rename(own, aside))
-  assert(uv.fs_rename(other, own))
-  assert(uv.fs_rename(aside, other))
+  if self:is_running(id) then self:halt(id) end
 end
 
 -- Sends a fault command to a running node. If the node is paused, stores the command until the node resumes.
+-- Returns false if the node is not running.
 function World:pass_on(id, ...)
   local state <const> = self:state(id)
   if state == "up" then
@@ -163,6 +126,7 @@ function World:pass_on(id, ...)
   elseif state == "paused" then
     table.insert(self.queued[id], table.pack(...))
   end
+  return state == "up" or state == "paused"
 end
 
 function World:pass_on_queued(id)
@@ -173,10 +137,10 @@ end
 
 --- Returns the response to GET /status. An added field, `starts`, counts how many times the node has been started.
 function World:status(id)
-  if self:state(id) ~= "up" then return nil end
   local starts <const> = self.starts[id]
-  local status <const> = self.requests:status(id)
+  local status <const> = self:state(id) == "up" and self.requests:status(id) or nil
   if status then status.starts = starts end
+  if self.recorder then self.recorder:status(id, status) end
   return status
 end
 
@@ -218,47 +182,6 @@ function World.signal()
 end
 
 function World.follow_wall_clock() end
-
--- ---- faults ----
-
-function World:cut(from, to)
-  self.faults:cut(from, to)
-end
-
-function World:reconnect(from, to)
-  self.faults:reconnect(from, to)
-end
-
-function World:link(from, to, given)
-  self.faults:link(from, to, given)
-end
-
-function World:drop_next(from, to, kind)
-  self.faults:drop_next(from, to, kind, runs(self, from))
-end
-
-function World:hold(from, to, kind)
-  if kind then
-    failure.raise {
-      skipped = ("the world %s does not support net.hold with a type: real nodes hold messages of all types or none")
-        :format(self.name),
-    }
-  end
-  self.faults:hold(from, to)
-end
-
-function World:release(from, to)
-  self.faults:release(from, to)
-end
-
-function World:disk(id, state)
-  self.faults:disk(id, state)
-end
-
-function World:flip(id, pattern)
-  if runs(self, id) then return nil end
-  return faults.flip(self:data_of(id), pattern, self.random)
-end
 
 -- ---- the end ----
 

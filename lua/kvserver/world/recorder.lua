@@ -20,74 +20,48 @@ local function fields_of(status)
   }
 end
 
-local function disk_fault(_, _, state)
-  return state.full and "full_disk" or state.fail_sync and "fail_sync" or state.slow_ms and "slow_disk"
-    or not state.torn_next and "normal_disk"
-end
+local Recorder = {}
+Recorder.__index = Recorder
 
-local function if_in(state, fault)
-  return function(world, id) return world:state(id) == state and fault end
-end
-
--- For each function of a world that affects one node: a function with the same arguments, which returns the name of
--- the fault, or false if the call changes nothing.
-local FAULTS <const> = {
-  start = function(world, id) return world.starts[id] > 0 and world:state(id) == "down" and "restart" end,
-  stop = function(world, id) return world:state(id) ~= "down" and "stop" end,
-  kill = function(world, id, how) return world:state(id) ~= "down" and (how.lose_unsynced and "crash" or "kill") end,
-  pause = if_in("up", "pause"), resume = if_in("paused", "resume"), wipe = if_in("down", "wipe"),
-  flip = if_in("down", "flip"), swap_disk = if_in("down", "swap_disk"), disk = disk_fault,
-}
-
---- Makes a world record its nodes, by wrapping its functions.
+--- Creates the recorder of a world.
 -- @tparam table world a world of real nodes
-function M.attach(world)
-  local known <const>, is_cut <const> = {}, {}
+-- @return the recorder
+function M.new(world)
+  return setmetatable({ world = world, known = {} }, Recorder)
+end
 
-  -- Records the state of a node, and those of `fields` that have changed.
-  local function note_node(id, fields)
-    local state <const>, changes = world:state(id), {}
-    fields.state = state == "dead" and "failed" or state
-    if state == "down" or state == "dead" then fields.role, fields.leader = "follower", json.null end
-    known[id] = known[id] or {}
-    for name, value in pairs(fields) do
-      if known[id][name] ~= value then known[id][name], changes[name], changes.node = value, value, id end
-    end
-    if changes.node then world:note("node", changes) end
+--- Records the state of a node, and those fields of its status that have changed.
+-- @tparam string id
+-- @tparam ?table status the response to GET /status
+function Recorder:status(id, status)
+  local state <const>, fields <const>, changes = self.world:state(id), status and fields_of(status) or {}, {}
+  fields.state = state == "dead" and "failed" or state
+  if state == "down" or state == "dead" then fields.role, fields.leader = "follower", json.null end
+  local known <const> = self.known[id] or {}
+  self.known[id] = known
+  for name, value in pairs(fields) do
+    if known[name] ~= value then known[name], changes[name], changes.node = value, value, id end
   end
+  if changes.node then self.world:note("node", changes) end
+end
 
-  for name, fault_of in pairs(FAULTS) do
-    local act <const> = world[name]
-    world[name] = act and function(_, id, ...)
-      local fault <const> = fault_of(world, id, ...)
-      if fault then world:note("fault", { fault = fault, node = id }) end
-      local result <const>, why <const> = act(world, id, ...)
-      note_node(id, {})
-      return result, why
-    end
+--- Records a fault, and causes it.
+-- @tparam table row its row in kvserver.world.faults
+-- @tparam function cause (world, id, ...) causes the fault
+-- @tparam string id
+-- @param ... the other arguments of `cause`
+-- @return the results of `cause`
+function Recorder:fault(row, cause, id, ...)
+  local world <const>, node = self.world, id
+  local record, peer = row.record, nil
+  if type(record) == "function" then record, peer = record(world, id, ...) end
+  if row.between then node, peer = ..., id end
+  for _, name in ipairs(type(record) == "table" and record or { record or nil }) do
+    world:note("fault", { fault = name, node = node, peer = peer })
   end
-
-  for name, cuts in pairs { cut = true, reconnect = false } do
-    local act <const> = world[name]
-    world[name] = function(_, from, to)
-      local link <const> = from .. ">" .. to
-      if (is_cut[link] or false) ~= cuts then world:note("fault", { fault = name, node = to, peer = from }) end
-      is_cut[link] = cuts
-      act(world, from, to)
-    end
-  end
-
-  local transfer <const>, status_of <const> = world.transfer, world.status
-  function world.transfer(_, id, to)
-    world:note("fault", { fault = "transfer", node = id, peer = to })
-    return transfer(world, id, to)
-  end
-
-  function world.status(_, id)
-    local status <const> = status_of(world, id)
-    note_node(id, status and fields_of(status) or {})
-    return status
-  end
+  local result <const>, why <const> = cause(world, id, ...)
+  self:status(id, nil)
+  return result, why
 end
 
 return M

@@ -9,6 +9,7 @@ local requests = require "kvserver.world.requests"
 local sim = require "kvserver.sim"
 local socket = require "kvserver.world.socket"
 local streams = require "kvserver.world.streams"
+local values = require "kvserver.base.values"
 local virtual = require "kvserver.world.virtual"
 local wall_clock = require "kvserver.world.wall_clock"
 local worlds = require "kvserver.world"
@@ -18,31 +19,22 @@ local M = {}
 local World = setmetatable({}, { __index = worlds.World })
 World.__index = World
 
-local NET <const> = { delay = "delay_us", jitter = "jitter_us", drop = "loss", dup = "duplicate", reorder = "reorder" }
-local US_PER_MS <const> = 1000
 local NODES_MAX <const> = 7
 local POLL_MS <const>, WALL_CLOCK_POLL_MS <const> = 1, 5
 local TRACE_RECORDS <const> = 4096
 local STOP_TIMEOUT_MS <const> = 2000 -- the time after which a real node exits, whatever it is doing
 -- The options that a simulation cannot follow, because it places the nodes, has its own faults, and has no TLS.
-local IGNORED <const> = {
+local REFUSED <const> = {
   id = true, listen = true, advertise = true, peers = true, join = true, data = true, seed = true, tls_cert = true,
   tls_key = true, tls_ca = true, tls_required = true, enable_faults = true,
 }
-
-local SUPPORTED <const> = {
-  lose_unsynced = true, pause = true, wipe = true, clock = true, ["net.cut"] = true, ["net.link"] = true,
-  ["net.drop_next"] = true, ["net.hold"] = true, ["disk.full"] = true, ["disk.slow"] = true,
-  ["disk.fail_fsync"] = true, ["disk.torn_next"] = true, ["disk.flip"] = true, raft_log = true, transfer = true,
-  campaign = true, ["net.delay_next"] = true, http = true, log = true,
-}
-local MISSING <const> = { swap_disk = "each simulation has one cluster" }
 
 local function world_config(spec)
   local config <const> = {
     nodes = spec.nodes, founders = spec.founders, seed = spec.seed, connections = true, options = {},
   }
-  for key, value in pairs(spec.config or {}) do
+  for _, key in ipairs(values.sorted_keys(spec.config or {})) do
+    local value <const> = spec.config[key]
     if key == "segment_bytes" or key == "command_level" then
       config[key] = value
     elseif key == "fixed_leader" then
@@ -50,8 +42,11 @@ local function world_config(spec)
       if not config.fixed_leader or config.fixed_leader < 1 or config.fixed_leader > spec.nodes then
         mistake.raise(("config.fixed_leader: expected one of n1 to n%d, got %s"):format(spec.nodes, value))
       end
-    elseif options.of_node[key] and not IGNORED[key] then
+    elseif options.of_node[key] and not REFUSED[key] then
       config.options[key] = value
+    elseif value then
+      mistake.raise(("config.%s: the world sim cannot follow this option, because it has no real processes, addresses, "
+        .. "files or TLS"):format(key))
     end
   end
   return config
@@ -85,6 +80,9 @@ function M.open(spec)
   if spec.nodes > NODES_MAX then
     mistake.raise(("nodes: expected at most %d in the world sim, got %d"):format(NODES_MAX, spec.nodes))
   end
+  if spec.sim and next(spec.config or {}) then
+    mistake.raise "config: the option sim replaces this option; put the options of the nodes into its field `options`"
+  end
   local config <const> = spec.sim and released.sim_config(spec.sim) or world_config(spec)
   local self = setmetatable({
     name = "sim", virtual = true, seed = spec.seed, ids = {}, numbers = {}, torn = {}, starts = {}, stops = {},
@@ -112,13 +110,6 @@ function M.open(spec)
     on_stop = function() on_stop(self) end,
   }
   return self
-end
-
---- Returns whether this world supports a feature.
--- @treturn boolean
--- @treturn ?string the reason if the feature is missing
-function World.can(_, feature)
-  return SUPPORTED[feature] == true, MISSING[feature] or "simulated nodes do not have this feature"
 end
 
 -- ---- time ----
@@ -193,27 +184,6 @@ function World:stop(id)
   self.inner:kill(self.numbers[id], "done")
 end
 
-function World:kill(id, how)
-  if not how.lose_unsynced then
-    self.inner:kill(self.numbers[id], how.last_work)
-  else
-    self.inner:crash(self.numbers[id], how.last_work or self.torn[id] and "cut_short" or "not_begun")
-    self.torn[id] = nil
-  end
-end
-
-function World:pause(id)
-  self.inner:pause(self.numbers[id])
-end
-
-function World:resume(id)
-  self.inner:resume(self.numbers[id])
-end
-
-function World:wipe(id)
-  return self.inner:wipe(self.numbers[id])
-end
-
 --- Returns "up", "paused", "down" or "dead" (the node ended by itself). After "dead", also returns the reason.
 function World:state(id)
   local state <const> = self.inner:state(self.numbers[id])
@@ -242,15 +212,6 @@ end
 
 function World:raft_log(id, from, to)
   return self.inner:raft_log(self.numbers[id], from, to)
-end
-
---- Makes the election timeout of a node expire now. Returns false if the node is the leader, or is not up.
-function World:campaign(id)
-  return self.inner:campaign(self.numbers[id])
-end
-
-function World:transfer(id, to)
-  return self.inner:transfer(self.numbers[id], self.numbers[to])
 end
 
 --- Returns the members of the cluster according to its newest committed configuration.
@@ -325,66 +286,6 @@ function World:follow_wall_clock(follows)
   self.poll_ms = follows and WALL_CLOCK_POLL_MS or POLL_MS
 end
 
--- ---- faults ----
-
-local function between(self, from, to)
-  return self.numbers[from], self.numbers[to]
-end
-
-function World:cut(from, to)
-  self.inner:cut(between(self, from, to))
-end
-
-function World:reconnect(from, to)
-  self.inner:reconnect(between(self, from, to))
-end
-
-function World:link(from, to, given)
-  local net = {}
-  for name, value in pairs(given or {}) do
-    local time <const> = name == "delay" or name == "jitter"
-    net[NET[name]] = time and value * US_PER_MS // 1 | 0 or value
-  end
-  self.inner:net(net, between(self, from, to))
-end
-
-function World:drop_next(from, to, kind)
-  local a, b = between(self, from, to)
-  self.inner:drop_next(a, b, kind)
-end
-
-function World:delay_next(from, to, ms, kind)
-  local a, b = between(self, from, to)
-  self.inner:delay_next(a, b, ms, kind)
-end
-
-function World:hold(from, to, kind)
-  local a, b = between(self, from, to)
-  self.inner:hold(a, b, kind)
-end
-
-function World:release(from, to)
-  self.inner:release(between(self, from, to))
-end
-
---- Sets the faults of a disk: full, slow_ms, fail_sync, torn_next. If a field is missing, its fault ends.
-function World:disk(id, state)
-  local n <const> = self.numbers[id]
-  self.inner:set_free_space(n, state.full and 0 or nil)
-  self.inner:slow_disk(n, state.slow_ms or 0)
-  self.torn[id] = state.torn_next
-  if state.fail_sync then self.inner:fail_disk(n, { call = "sync" }) end
-end
-
---- Flips a bit in a file of a node that is down. Returns the name of the file, or nil if no file matches the pattern.
-function World:flip(id, pattern)
-  return self.inner:flip(self.numbers[id], pattern)
-end
-
-function World:clock(id, rate)
-  self.inner:clock_rate(self.numbers[id], rate)
-end
-
 -- ---- the end ----
 
 function World:trace()
@@ -422,5 +323,7 @@ function World:close()
 end
 
 World.__close = World.close
+
+worlds.add_faults(World, "sim")
 
 return M

@@ -27,10 +27,11 @@ function M.new(spec)
   if spec.founders and spec.founders > (spec.nodes or 3) then
     mistake.raise(("founders: expected at most the %d nodes, got %d"):format(spec.nodes or 3, spec.founders))
   end
-  local world = worlds.open(spec.world or "sim", {
+  local name <const> = spec.world or "sim"
+  local world = worlds.open(name, {
     nodes = spec.nodes or 3, founders = spec.founders, first_program = spec.first_program,
-    seed = spec.seed or 1, config = spec.config,
-    directory = spec.directory, record = spec.record, sim = spec.sim,
+    seed = spec.seed or 1, config = spec.config, record = spec.record, sim = spec.sim,
+    directory = name ~= "sim" and spec.directory, -- in sim, only the programs of the cluster write files
   })
   local self = setmetatable({
     world = world, by_id = {}, list = {}, counts = {}, slack_ms = 0, log = spec.log or function() end,
@@ -46,8 +47,7 @@ function M.new(spec)
   return self
 end
 
---- Returns whether this world has a feature, such as "pause" or "net.cut". For a list of all features, see the option
--- `needs` of kv.scenario.
+--- Returns whether this world has a feature, such as "pause" or "net.cut". The verb of a fault names its feature.
 -- @verb c:can(feature)
 -- @treturn boolean
 -- @treturn ?string the reason if the feature is missing
@@ -58,10 +58,7 @@ end
 --- Ends the scenario with the result SKIPPED if this world lacks a feature. A test of busted becomes pending.
 -- @verb c:need(feature)
 function Cluster:need(feature)
-  local can, why = self.world:can(feature)
-  if not can then
-    failure.raise { skipped = ("the world %s does not support %s: %s"):format(self.world.name, feature, why) }
-  end
+  self.world:need(feature)
 end
 
 local function fail(text, ...)

@@ -1,20 +1,18 @@
---- A node of a scenario's cluster, with its disk and its clock.
+--- A node of a scenario's cluster, with its disk and its clock. The verbs of their faults are in
+-- kvserver.world.faults.
 local failure = require "kvserver.world.failure"
-local mistake = require "kvserver.base.mistake"
 local signature = require "kvserver.base.signature"
-local texts = require "kvserver.base.texts"
 local verbs = require "kvserver.scenario.verbs.signatures"
 
 local M = {}
 
-local Node = {}
-Node.__index = Node
+local Node, Disk, Clock = {}, {}, {}
+Node.__index, Disk.__index, Clock.__index = Node, Disk, Clock
 
 local ROLE_WITHIN <const> = "10s"
 local SNAPSHOT_WITHIN <const> = "30s"
 local JOIN_WITHIN <const> = "30s"
 local CHANGE_MS <const> = 2000
-local CLOCK_RATE_MIN <const>, CLOCK_RATE_MAX <const> = 0.5, 2
 
 function Node:__tostring()
   return self.id
@@ -22,8 +20,8 @@ end
 
 function M.new(cluster, id, number)
   local self = setmetatable({ cluster = cluster, world = cluster.world, id = id, number = number }, Node)
-  self.disk = setmetatable({ node = self, state = {} }, M.Disk)
-  self.clock = setmetatable({ node = self }, M.Clock)
+  self.disk = setmetatable({ cluster = cluster, world = cluster.world, node = self, state = {} }, Disk)
+  self.clock = setmetatable({ cluster = cluster, world = cluster.world, node = self }, Clock)
   return self
 end
 
@@ -53,83 +51,11 @@ function Node:try_start()
   return ok, why
 end
 
---- Stops the node cleanly. A leader first transfers its leadership.
--- @verb n:stop()
-function Node:stop()
-  self.last_status = self:status()
-  self.cluster.log("%s stops", self.id)
-  self.world:stop(self.id)
-end
-
 --- Stops the node cleanly and starts it again.
 -- @verb n:restart()
 function Node:restart()
   self:stop()
   self:start()
-end
-
---- Kills the node. `n.last_status` keeps the last status of the node before the kill.
--- @verb n:kill{lose_unsynced=false}
--- @tparam[opt] table options lose_unsynced (true: as in a power cut, data that was not synced to disk is lost)
-function Node:kill(options)
-  options = options or {}
-  if options.lose_unsynced then self.cluster:need "lose_unsynced" end
-  self.last_status = self:status() or self.last_status
-  self.cluster.log(options.lose_unsynced and "%s loses power" or "%s is killed", self.id)
-  self.world:kill(self.id, options)
-end
-
---- Suspends the node, as SIGSTOP does, until n:resume().
--- @verb n:pause()
-function Node:pause()
-  self.cluster:need "pause"
-  self.last_status = self:status() or self.last_status
-  self.cluster.log("%s is paused", self.id)
-  self.world:pause(self.id)
-end
-
---- Resumes a paused node.
--- @verb n:resume()
-function Node:resume()
-  self.cluster.log("%s resumes", self.id)
-  self.world:resume(self.id)
-end
-
--- Returns whether the cluster's data survives the loss of this node's disk. If the node is a voter, a majority of the
--- voters must be ready, not counting this node.
-local function survives_loss(self)
-  local members, voters, ready = self.cluster:members(), 0, 0
-  if not members or members[self.id] ~= "voter" then return members ~= nil end
-  for id, role in pairs(members) do
-    voters = voters + (role == "voter" and 1 or 0)
-    if role == "voter" and id ~= self.id and self.world:ready(id) then ready = ready + 1 end
-  end
-  return ready > voters // 2
-end
-
---- Deletes the data of a node that is down, as if its disk were lost. If the node is a voter, a majority of the voters
--- must be ready, not counting this node. After its next start, the node gets all data from the other nodes.
--- @verb n:wipe()
-function Node:wipe()
-  self.cluster:need "wipe"
-  if self:state() ~= "down" then mistake.raise(self.id .. ":wipe(): expected a node that is down") end
-  if not survives_loss(self) or self.world:wipe(self.id) == false then
-    mistake.raise(self.id .. ":wipe(): expected a majority of the voters to be ready without this node")
-  end
-  self.wiped = (self.wiped or 0) + 1
-  self.cluster.log("the data of %s is deleted", self.id)
-end
-
---- Exchanges the disks of two nodes that are down, even if they belong to different clusters (not in sim).
--- @verb n:swap_disk(other)
-function Node:swap_disk(other)
-  self.cluster:need "swap_disk"
-  for _, node in ipairs { self, other } do
-    if node:state() ~= "down" then mistake.raise(node.id .. ":swap_disk(): expected a node that is down") end
-    node.wiped = (node.wiped or 0) + 1
-  end
-  self.world:swap_disk(self.id, other.world, other.id)
-  self.cluster.log("%s exchanges its disk with %s", self.id, other.id)
 end
 
 --- Allows the node to end by itself until its next start. Without this call, the scenario fails if a node ends by
@@ -276,104 +202,7 @@ function Node:wait_death(options)
   return why
 end
 
---- Asks the node, which must be the leader, to transfer its leadership to another node.
--- @verb n:transfer(to)
-function Node:transfer(to)
-  self.cluster:need "transfer"
-  self.cluster.log("%s is asked to transfer its leadership to %s", self.id, to.id)
-  return self.world:transfer(self.id, to.id)
-end
-
---- Makes the election timeout of the node expire now (only in sim). The node then asks the other nodes for their votes.
--- They refuse as long as they receive messages from a leader.
--- @verb n:campaign()
--- @treturn boolean false if the node leads, or is not running
-function Node:campaign()
-  self.cluster:need "campaign"
-  self.cluster.log("the election timeout of %s expires", self.id)
-  return self.world:campaign(self.id)
-end
-
--- ---- disk faults ----
-
-local Disk = {}
-Disk.__index = Disk
-M.Disk = Disk
-
-local function change(self, feature, name, value, text, ...)
-  self.node.cluster:need(feature)
-  self.state[name] = value
-  self.node.cluster.log(text, self.node.id, ...)
-  self.node.world:disk(self.node.id, self.state)
-end
-
---- Simulates a full disk.
--- @verb n.disk:full()
-function Disk:full()
-  change(self, "disk.full", "full", true, "the disk of %s is full")
-end
-
---- Delays every sync by up to the given duration.
--- @verb n.disk:slow("80ms")
-function Disk:slow(by)
-  change(self, "disk.slow", "slow_ms", texts.ms(by), "the disk of %s delays each sync by up to %s", by)
-end
-
---- Makes every sync fail. The node must then end by itself.
--- @verb n.disk:fail_fsync()
-function Disk:fail_fsync()
-  self.node.may_die = true
-  change(self, "disk.fail_fsync", "fail_sync", true, "the syncs of %s fail")
-end
-
---- Makes the next power cut interrupt a write: only a part of the written data is on the disk.
--- @verb n.disk:torn_next()
-function Disk:torn_next()
-  change(self, "disk.torn_next", "torn_next", true, "the next power cut will tear the last write of %s")
-end
-
---- Flips one bit in a file of a node that is down.
--- @verb n.disk:flip{file=}
--- @tparam[opt] table options file (a Lua pattern that matches the name of the file; default: any file)
--- @treturn string the name of the file
-function Disk:flip(options)
-  self.node.cluster:need "disk.flip"
-  local pattern <const> = options and options.file
-  local name = self.node.world:flip(self.node.id, pattern)
-  if not name then
-    failure.raise { failed = ("expected %s to be down and to have a file that matches %s"):format(self.node.id,
-      pattern or "any name") }
-  end
-  self.node.cluster.log("one bit is flipped in %s on the disk of %s", name, self.node.id)
-  return name
-end
-
---- Ends all faults of the disk. A flipped bit stays flipped.
--- @verb n.disk:restore()
-function Disk:restore()
-  if not next(self.state) then return end
-  self.state = {}
-  self.node.cluster.log("the disk of %s works again", self.node.id)
-  self.node.world:disk(self.node.id, self.state)
-end
-
 -- ---- the clock ----
-
-local Clock = {}
-Clock.__index = Clock
-M.Clock = Clock
-
---- Makes the node's clock run faster or slower.
--- @verb n.clock:rate(0.5)
--- @tparam number rate the speed of the clock, from 0.5 (half the speed) to 2; 1 is the normal speed
-function Clock:rate(rate)
-  if not (rate >= CLOCK_RATE_MIN and rate <= CLOCK_RATE_MAX) then
-    mistake.raise(("n.clock: expected a rate from %g to %g, got %g"):format(CLOCK_RATE_MIN, CLOCK_RATE_MAX, rate))
-  end
-  self.node.cluster:need "clock"
-  self.node.cluster.log("the clock of %s runs at %g times the normal speed", self.node.id, rate)
-  self.node.world:clock(self.node.id, rate)
-end
 
 --- Makes the node's clock run faster by this many parts per million, or slower if the number is negative.
 -- @verb n.clock:drift(ppm)
@@ -382,7 +211,9 @@ function Clock:drift(ppm)
 end
 
 signature.methods(Node, "n:", verbs.node)
-signature.methods(Disk, "n.disk:", verbs.disk)
 signature.methods(Clock, "n.clock:", verbs.clock)
+verbs.add_faults(Node, "n:")
+verbs.add_faults(Disk, "n.disk:")
+verbs.add_faults(Clock, "n.clock:")
 
 return M

@@ -1,8 +1,8 @@
 --- The signatures (kvserver.base.signature) of the verbs of scenarios, by the object that has them. The comments of the
--- verbs explain the parameters.
-local bindings = require "kvserver.base.bindings"
+-- verbs explain the parameters. The verbs of faults have their signatures in kvserver.world.faults.
 local client = require "kvserver.client.signatures"
 local fault_kinds = require "kvserver.scenario.program.fault_kinds"
+local faults = require "kvserver.world.faults"
 local locks = require "kvserver.lock"
 local node_options = require "kvserver.node.options"
 local signature = require "kvserver.base.signature"
@@ -18,9 +18,23 @@ local function one_of(...)
   return { choices = { ... } }
 end
 
-local FEATURE <const> = one_of("pause", "clock", "lose_unsynced", "wipe", "swap_disk", "http", "log", "raft_log",
-  "transfer", "campaign", "net.cut", "net.link", "net.drop_next", "net.hold", "net.delay_next", "disk.full",
-  "disk.slow", "disk.fail_fsync", "disk.torn_next", "disk.flip")
+--- Adds the verbs of kvserver.world.faults to a class.
+-- @tparam table class its objects have the field `world`
+-- @tparam string prefix the beginning of the names of these verbs, such as "c.net:"
+function M.add_faults(class, prefix)
+  for _, row in ipairs(faults.rows) do
+    if row.verb and row.verb:sub(1, #prefix) == prefix then
+      local name <const> = row.verb:sub(#prefix + 1)
+      class[name] = function(self, ...)
+        if row.feature then self.world:need(row.feature) end
+        return row.run(self, ...)
+      end
+      signature.methods(class, prefix, { [name] = row.takes })
+    end
+  end
+end
+
+local FEATURE <const> = { choices = values.sorted_keys(worlds.features) }
 local WORLD <const> = { choices = worlds.names }
 local NODES_COUNT <const> = { min = 1, max = 16 }
 local WITHIN <const> = { within = "duration" }
@@ -119,10 +133,7 @@ M.nemesis = { stop = {} }
 -- ---- nodes ----
 
 M.node = {
-  state = {}, start = {}, try_start = {}, stop = {}, restart = {}, pause = {}, resume = {}, wipe = {}, status = {},
-  expect_death = {}, campaign = {},
-  kill = { options { lose_unsynced = "boolean", last_work = one_of("not_begun", "done", "cut_short") } },
-  swap_disk = { required("other", "node") },
+  state = {}, start = {}, try_start = {}, restart = {}, status = {}, expect_death = {},
   join = { options(WITHIN, { role = one_of("voter", "reader") }) },
   leave = { options(WITHIN) },
   http = client.methods.http,
@@ -131,35 +142,16 @@ M.node = {
   wait_role = { required("role", one_of("leader", "follower", "candidate")), options(WITHIN) },
   wait_snapshot = { options(WITHIN, { after = "count" }) },
   wait_death = { options(WITHIN) },
-  transfer = { required("to", "node"), TERM },
 }
 
-M.disk = {
-  full = {}, fail_fsync = {}, torn_next = {}, restore = {},
-  slow = { required("by", "delay") },
-  flip = { options { file = "pattern" } },
-}
-
-M.clock = { rate = { required("rate", "number") }, drift = { required("ppm", "number") } }
+M.clock = { drift = { required("ppm", "number") } }
 
 -- ---- the network ----
-
-local FROM <const>, TO <const> = required("from", "node"), required("to", "node")
-local MESSAGE <const> = { from = "node", to = "node", type = { choices = bindings.MESSAGE_TYPES } }
-local WHICH <const> = required("which", { fields = MESSAGE, needs = { "from", "to" } })
 
 M.net = {
   partition = { required("groups", { items = { items = "node" } }) },
   isolate = { required("node", "node"), TERM },
-  oneway = { FROM, TO, TERM },
-  link = { FROM, TO, required("options", { fields = {
-    delay = "duration", jitter = "duration", drop = "fraction", dup = "fraction", reorder = "fraction",
-  } }) },
-  drop_next = { WHICH }, hold = { WHICH },
-  delay_next = {
-    required("which", { fields = options(MESSAGE, { by = "delay" }).kind.fields, needs = { "from", "to", "by" } }),
-  },
-  release = {}, heal = {},
+  heal = {},
 }
 
 -- ---- clients ----
