@@ -6,6 +6,8 @@
 local failure = require "kvserver.world.failure"
 local histories = require "kvserver.scenario.history"
 local linear = require "kvserver.linear"
+local plain = require "kvserver.check.plain"
+local raft = require "kvserver.check.raft"
 local execution = require "kvserver.scenario.run.execution"
 local signature = require "kvserver.base.signature"
 local texts = require "kvserver.base.texts"
@@ -14,7 +16,6 @@ local verbs = require "kvserver.scenario.verbs.signatures"
 local M = {}
 
 local MAX_GAP <const> = "2s"
-local NAMES_BYTES_MAX <const> = 80 -- a longer list of keys is shortened in the output
 local SAME_STATE_WITHIN <const> = "30s"
 
 local function fail(text, ...)
@@ -43,146 +44,12 @@ end
 
 -- ---- histories ----
 
+local place <const> = plain.place
+
 local US_PER_MS <const> = 1000
 
 local function us(ms)
   return ms and ms * US_PER_MS // 1 | 0
-end
-
-local function place(key, value)
-  return key .. "\0" .. (value or "")
-end
-
--- Returns a function (key, version) that looks up the value that the key had at this version. That function has two
--- results: whether the value is unknown, and the value. The value is nil if it is unknown, or if the key did not exist.
-local function versions_of(history)
-  local values <const> = {}
-  for _, op in ipairs(history) do
-    local value <const> = op.kind == "get" and op.saw or op.saw ~= false and op.value
-    if op.key and op.modified and value then values[place(op.key, op.modified)] = value end
-  end
-  return function(key, modified)
-    local value <const> = values[place(key, modified)]
-    return modified ~= 0 and not value, value
-  end
-end
-
--- Returns a copy of an operation, without its condition, and with new values of `kind`, `expected` and `saw`. The field
--- `original` of the copy is the operation itself.
-local function changed(op, kind, expected, saw)
-  local copy = { original = op }
-  for name, value in pairs(op) do copy[name] = value end
-  copy.kind, copy.expected, copy.saw, copy.condition = kind, expected, saw, nil
-  return copy
-end
-
--- Converts a conditional put or delete to an operation without a condition:
--- * If the response says that the condition was false, the operation becomes a get. The version of the key in the
---   response determines the value. If this value is unknown, returns nil.
--- * Any other put becomes a cas if its condition determines the old value, and this value is known.
--- * In all other cases, only the condition is removed.
-local function without_condition(op, value_of)
-  local is_unknown, value
-  if op.outcome == "ok" and op.saw == false then
-    if not op.modified then return nil end
-    is_unknown, value = value_of(op.key, op.modified)
-    return not is_unknown and changed(op, "get", nil, value) or nil
-  end
-  local condition <const> = op.condition
-  if condition.value then
-    value = condition.value
-  elseif condition.exists == nil and condition.modified then
-    is_unknown, value = value_of(op.key, condition.modified)
-  else
-    is_unknown = condition.exists ~= false
-  end
-  if op.kind == "delete" or is_unknown then return changed(op, op.kind, nil, op.saw) end
-  return changed(op, "cas", value, op.outcome == "ok" or nil)
-end
-
--- Expands an operation on a prefix: appends to `list` one operation for each of `keys` that has this prefix. If a
--- request did not delete all keys with the prefix, it is unknown which of the deletes took effect. A listing without
--- values only tells which keys are missing.
-local function add_expanded(list, keys, op)
-  if op.kind == "get" and not op.entries then return end
-  local found <const> = {}
-  for _, entry in ipairs(op.entries or {}) do found[entry.key] = entry end
-  for _, key in ipairs(keys) do
-    local is_covered <const> = key:sub(1, #op.key) == op.key and key > (op.after or "") and key <= (op.last or key)
-    if is_covered and (not found[key] or found[key].value) then
-      local one <const> = changed(op, op.kind, nil, found[key] and found[key].value)
-      one.key, one.is_prefix, one.entries = key, nil, nil
-      if op.more then one.outcome, one.returned = "unknown", nil end
-      -- A failure must show this key, and not the whole listing.
-      if op.kind == "get" then one.original, one.response, one.is_listed = nil, nil, true end
-      list[#list + 1] = one
-    end
-  end
-end
-
--- Returns the keys of a history, the set of the keys that the checks must leave out, and the set of the keys that may
--- have had an empty value. Counters are left out, because the checks do not know sums.
-local function keys_of(history)
-  local keys <const>, seen <const>, left_out <const>, emptied <const>, unchecked = {}, {}, {}, {}, nil
-  for _, op in ipairs(history) do
-    unchecked = unchecked or op.unchecked and op
-    if op.key and not op.is_prefix then
-      keys[#keys + 1], seen[op.key] = not seen[op.key] and op.key or nil, true
-      left_out[op.key] = left_out[op.key] or op.kind == "add" and op.outcome ~= "fail" and not op.skipped
-      emptied[op.key] = emptied[op.key] or op.value == ""
-    end
-  end
-  local counters <const> = {}
-  for _, key in ipairs(keys) do
-    counters[#counters + 1] = left_out[key] and key or nil
-    left_out[key] = left_out[key] or unchecked ~= nil
-  end
-  if unchecked then
-    passed("all keys are left out, because the effect of %s is unknown", unchecked.request)
-  elseif #counters > 0 then
-    passed("counters are left out: %s", texts.short(table.concat(counters, ", "), NAMES_BYTES_MAX, NAMES_BYTES_MAX))
-  end
-  return keys, left_out, emptied
-end
-
--- Returns the operation on one key in the form that `plain` describes, or nil if the checks learn nothing from it.
-local function simplified(op, value_of, emptied)
-  if op.skipped then
-    if op.kind ~= "get" or not op.modified then return nil end
-    local is_unknown <const>, value <const> = value_of(op.key, op.modified) -- the response has only the version
-    return not is_unknown and changed(op, "get", nil, value) or nil
-  end
-  if op.condition then return without_condition(op, value_of) end
-  -- A cas that expects a missing key also replaces an empty value.
-  if op.kind == "cas" and not op.expected and op.saw ~= false and emptied[op.key] then return changed(op, "put") end
-  return op
-end
-
--- Converts a history to one with only operations on single keys, without conditions and expiring keys. After a put with
--- a TTL or a lease, the key can expire at any time. So the function adds a cas for each such put. This cas deletes the
--- value, and has an unknown outcome. The end of a session is a delete instead, because later writes keep the holder.
-local function plain(history)
-  local list <const>, value_of, held <const> = {}, versions_of(history), {}
-  local keys <const>, left_out <const>, emptied <const> = keys_of(history)
-  for _, op in ipairs(history) do
-    local is_refused <const> = op.skipped or op.condition and op.saw == false or op.outcome == "fail"
-    if op.is_prefix and not is_refused then
-      add_expanded(list, keys, op)
-    elseif op.key and not op.is_prefix then
-      list[#list + 1] = simplified(op, value_of, emptied)
-    end
-    if op.expires and not is_refused then
-      list[#list + 1] = {
-        kind = "cas", key = op.key, client = "expiry", expected = op.value, called = op.called, outcome = "unknown",
-      }
-    elseif op.ends_with and not is_refused and not held[place(op.key, op.ends_with)] then
-      held[place(op.key, op.ends_with)] = true
-      list[#list + 1] = { kind = "delete", key = op.key, client = "expiry", called = op.called, outcome = "unknown" }
-    end
-  end
-  local kept <const> = { cluster = history.cluster }
-  for _, op in ipairs(list) do kept[#kept + 1] = not left_out[op.key] and op or nil end
-  return kept
 end
 
 -- Converts the operations of a history to the format of kvserver.linear, and omits stale reads. In each converted
@@ -190,7 +57,7 @@ end
 -- delete becomes a put of nil.
 local function registers(history)
   local ops = {}
-  for _, op in ipairs(plain(history)) do
+  for _, op in ipairs(plain.of(history)) do
     if not op.stale then
       ops[#ops + 1] = {
         kind = op.saw_any and "put" or op.kind, key = op.key, client = op.client, value = op.value,
@@ -330,7 +197,7 @@ end
 -- @verb check.exactly_once(history)
 -- @tparam table history
 function M.exactly_once(history)
-  history = plain(history)
+  history = plain.of(history)
   local keys, lists = reads_by_key(history)
   local writers <const> = count_writers(history)
   for _, key in ipairs(keys) do
@@ -403,7 +270,7 @@ end
 -- @verb check.no_acked_write_lost(history)
 -- @tparam table history
 function M.no_acked_write_lost(history)
-  history = plain(history)
+  history = plain.of(history)
   local keys, by_key = writes_by_key(history)
   local reader = history.cluster:client { id = false, timeout = "10s" }
   for _, key in ipairs(keys) do check_key(history, reader, key, by_key[key]) end
@@ -465,11 +332,6 @@ end
 
 -- ---- clusters ----
 
--- Returns whether two digests show different states. Only digests of the same version can be compared.
-local function differ(one, other)
-  return one.version == other.version and one.digest ~= other.digest
-end
-
 -- Returns the index and state digest of each running node if all have applied the same index; otherwise nil.
 local function settled(cluster)
   local list = {}
@@ -496,66 +358,12 @@ function M.same_state(cluster, options)
     return list
   end)
   for _, one in ipairs(list) do
-    if differ(one, list[1]) then
+    if raft.differ(one, list[1]) then
       refuse("same state", {}, "%s and %s have applied the same %d entries, but are in different states: %s and %s",
         list[1].node.id, one.node.id, one.index, list[1].digest, one.digest)
     end
   end
   passed("%d nodes are in the same state, at index %d", #list, list[1].index)
-end
-
--- ---- guarantees of Raft ----
-
-local STATES_MAX <const> = 10000
-
--- Returns the condition of M.raft for a world that has its own checks of the guarantees of Raft.
-local function condition_of(world)
-  return function()
-    local why <const> = world:violation()
-    return why == nil, why
-  end
-end
-
--- Checks that a term has only one leader.
-local function check_leader(seen, id, status)
-  if status.role ~= "leader" then return nil end
-  local known <const> = seen.leaders[status.term]
-  seen.leaders[status.term] = id
-  if known and known ~= id then return ("%s and %s both lead in term %d"):format(known, id, status.term) end
-end
-
--- Checks that all nodes have the same state at the same index.
-local function check_state(seen, id, status)
-  local index <const> = status.last_applied
-  local known <const> = seen.states[index]
-  local own <const> = { id = id, digest = status.state_digest, version = status.digest_version }
-  if not known then
-    if seen.states_count >= STATES_MAX then seen.states, seen.states_count = {}, 0 end
-    seen.states[index] = own
-    seen.states_count = seen.states_count + 1
-  elseif differ(known, own) then
-    return ("%s and %s have applied the same %d entries, but are in different states"):format(known.id, id, index)
-  end
-end
-
--- Checks that the term of a node never decreases, and that its indices do not decrease unless the node restarts.
-local function check_forward(seen, node, status)
-  local last <const> = seen.last[node.id]
-  seen.last[node.id] = status
-  if not last then return nil end
-  if status.term < last.term then return ("%s went back from term %d to %d"):format(node.id, last.term, status.term) end
-  if status.starts ~= last.starts then return nil end
-  for _, name in ipairs { "commit_index", "last_applied", "snapshot_index" } do
-    if status[name] < last[name] then
-      return ("the %s of %s went back from %d to %d"):format(name, node.id, last[name], status[name])
-    end
-  end
-end
-
--- Forgets the last status of a node whose disk was wiped, because its term and indices start again at 0.
-local function forget_wiped(seen, node)
-  if node.wiped == seen.wiped[node.id] then return end
-  seen.wiped[node.id], seen.last[node.id] = node.wiped, nil
 end
 
 --- Returns a condition for kv.always that checks the guarantees of Raft. With real nodes, the condition only checks
@@ -566,19 +374,7 @@ end
 -- @verb check.raft(c)
 -- @treturn function
 function M.raft(cluster)
-  local world <const> = cluster.world
-  if world.violation then return condition_of(world) end
-  local seen = { leaders = {}, states = {}, states_count = 0, last = {}, wiped = {} }
-  return function()
-    for _, node in ipairs(cluster:nodes()) do
-      forget_wiped(seen, node)
-      local status <const> = node:status()
-      local why = status and (check_leader(seen, node.id, status) or check_state(seen, node.id, status)
-        or check_forward(seen, node, status))
-      if why then return false, why end
-    end
-    return true
-  end
+  return raft.condition(cluster)
 end
 
 signature.functions(M, "check.", verbs.check)

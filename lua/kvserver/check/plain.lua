@@ -1,0 +1,157 @@
+--- Simplifies a history for kvserver.check, whose checks know only get, put, cas and delete of single keys.
+--
+--     for _, op in ipairs(plain.of(load.history)) do print(op.kind, op.key) end
+local execution = require "kvserver.scenario.run.execution"
+local texts = require "kvserver.base.texts"
+
+local M = {}
+
+local NAMES_BYTES_MAX <const> = 80 -- a longer list of keys is shortened in the output
+
+--- Returns a string that stands for a key together with a value or a version.
+-- @tparam string key
+-- @param value
+-- @treturn string
+function M.place(key, value)
+  return key .. "\0" .. (value or "")
+end
+
+local place <const> = M.place
+
+-- Returns a function (key, version) that looks up the value that the key had at this version. That function has two
+-- results: whether the value is unknown, and the value. The value is nil if it is unknown, or if the key did not exist.
+local function versions_of(history)
+  local values <const> = {}
+  for _, op in ipairs(history) do
+    local value <const> = op.kind == "get" and op.saw or op.saw ~= false and op.value
+    if op.key and op.modified and value then values[place(op.key, op.modified)] = value end
+  end
+  return function(key, modified)
+    local value <const> = values[place(key, modified)]
+    return modified ~= 0 and not value, value
+  end
+end
+
+-- Returns a copy of an operation, without its condition, and with new values of `kind`, `expected` and `saw`. The field
+-- `original` of the copy is the operation itself.
+local function changed(op, kind, expected, saw)
+  local copy = { original = op }
+  for name, value in pairs(op) do copy[name] = value end
+  copy.kind, copy.expected, copy.saw, copy.condition = kind, expected, saw, nil
+  return copy
+end
+
+-- Converts a conditional put or delete to an operation without a condition:
+-- * If the response says that the condition was false, the operation becomes a get. The version of the key in the
+--   response determines the value. If this value is unknown, returns nil.
+-- * Any other put becomes a cas if its condition determines the old value, and this value is known.
+-- * In all other cases, only the condition is removed.
+local function without_condition(op, value_of)
+  local is_unknown, value
+  if op.outcome == "ok" and op.saw == false then
+    if not op.modified then return nil end
+    is_unknown, value = value_of(op.key, op.modified)
+    return not is_unknown and changed(op, "get", nil, value) or nil
+  end
+  local condition <const> = op.condition
+  if condition.value then
+    value = condition.value
+  elseif condition.exists == nil and condition.modified then
+    is_unknown, value = value_of(op.key, condition.modified)
+  else
+    is_unknown = condition.exists ~= false
+  end
+  if op.kind == "delete" or is_unknown then return changed(op, op.kind, nil, op.saw) end
+  return changed(op, "cas", value, op.outcome == "ok" or nil)
+end
+
+-- Expands an operation on a prefix: appends to `list` one operation for each of `keys` that has this prefix. If a
+-- request did not delete all keys with the prefix, it is unknown which of the deletes took effect. A listing without
+-- values only tells which keys are missing.
+local function add_expanded(list, keys, op)
+  if op.kind == "get" and not op.entries then return end
+  local found <const> = {}
+  for _, entry in ipairs(op.entries or {}) do found[entry.key] = entry end
+  for _, key in ipairs(keys) do
+    local is_covered <const> = key:sub(1, #op.key) == op.key and key > (op.after or "") and key <= (op.last or key)
+    if is_covered and (not found[key] or found[key].value) then
+      local one <const> = changed(op, op.kind, nil, found[key] and found[key].value)
+      one.key, one.is_prefix, one.entries = key, nil, nil
+      if op.more then one.outcome, one.returned = "unknown", nil end
+      -- A failure must show this key, and not the whole listing.
+      if op.kind == "get" then one.original, one.response, one.is_listed = nil, nil, true end
+      list[#list + 1] = one
+    end
+  end
+end
+
+-- Returns the keys of a history, the set of the keys that the checks must leave out, and the set of the keys that may
+-- have had an empty value. Counters are left out, because the checks do not know sums.
+local function keys_of(history)
+  local keys <const>, seen <const>, left_out <const>, emptied <const>, unchecked = {}, {}, {}, {}, nil
+  for _, op in ipairs(history) do
+    unchecked = unchecked or op.unchecked and op
+    if op.key and not op.is_prefix then
+      keys[#keys + 1], seen[op.key] = not seen[op.key] and op.key or nil, true
+      left_out[op.key] = left_out[op.key] or op.kind == "add" and op.outcome ~= "fail" and not op.skipped
+      emptied[op.key] = emptied[op.key] or op.value == ""
+    end
+  end
+  local counters <const> = {}
+  for _, key in ipairs(keys) do
+    counters[#counters + 1] = left_out[key] and key or nil
+    left_out[key] = left_out[key] or unchecked ~= nil
+  end
+  if unchecked then
+    execution.log("check: all keys are left out, because the effect of %s is unknown", unchecked.request)
+  elseif #counters > 0 then
+    execution.log("check: counters are left out: %s",
+      texts.short(table.concat(counters, ", "), NAMES_BYTES_MAX, NAMES_BYTES_MAX))
+  end
+  return keys, left_out, emptied
+end
+
+-- Returns the operation on one key in the form that `of` describes, or nil if the checks learn nothing from it.
+local function simplified(op, value_of, emptied)
+  if op.skipped then
+    if op.kind ~= "get" or not op.modified then return nil end
+    local is_unknown <const>, value <const> = value_of(op.key, op.modified) -- the response has only the version
+    return not is_unknown and changed(op, "get", nil, value) or nil
+  end
+  if op.condition then return without_condition(op, value_of) end
+  -- A cas that expects a missing key also replaces an empty value.
+  if op.kind == "cas" and not op.expected and op.saw ~= false and emptied[op.key] then return changed(op, "put") end
+  return op
+end
+
+--- Converts a history to one with only operations on single keys, without conditions and expiring keys. After a put
+-- with a TTL or a lease, the key can expire at any time. So the function adds a cas for each such put. This cas deletes
+-- the value, and has an unknown outcome. The end of a session is a delete instead, because later writes keep the
+-- holder.
+-- @tparam table history
+-- @treturn table
+function M.of(history)
+  local list <const>, value_of, held <const> = {}, versions_of(history), {}
+  local keys <const>, left_out <const>, emptied <const> = keys_of(history)
+  for _, op in ipairs(history) do
+    local is_refused <const> = op.skipped or op.condition and op.saw == false or op.outcome == "fail"
+    if op.is_prefix and not is_refused then
+      add_expanded(list, keys, op)
+    elseif op.key and not op.is_prefix then
+      list[#list + 1] = simplified(op, value_of, emptied)
+    end
+    if op.expires and not is_refused then
+      list[#list + 1] = {
+        kind = "cas", key = op.key, client = "expiry", expected = op.value, called = op.called, outcome = "unknown",
+      }
+    elseif op.ends_with and not is_refused and not held[place(op.key, op.ends_with)] then
+      held[place(op.key, op.ends_with)] = true
+      list[#list + 1] = { kind = "delete", key = op.key, client = "expiry", called = op.called, outcome = "unknown" }
+    end
+  end
+  local kept <const> = { cluster = history.cluster }
+  for _, op in ipairs(list) do kept[#kept + 1] = not left_out[op.key] and op or nil end
+  return kept
+end
+
+return M

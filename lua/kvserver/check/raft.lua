@@ -1,0 +1,84 @@
+--- Implements check.raft. The simulator has its own checks. For real nodes, this module compares each status with the
+-- earlier ones.
+local M = {}
+
+local STATES_MAX <const> = 10000
+
+--- Returns whether two digests show different states. Only digests of the same version can be compared.
+-- @tparam table one digest, version
+-- @tparam table other
+-- @treturn boolean
+function M.differ(one, other)
+  return one.version == other.version and one.digest ~= other.digest
+end
+
+-- Returns the condition for a world that has its own checks of the guarantees of Raft.
+local function condition_of(world)
+  return function()
+    local why <const> = world:violation()
+    return why == nil, why
+  end
+end
+
+-- Checks that a term has only one leader.
+local function check_leader(seen, id, status)
+  if status.role ~= "leader" then return nil end
+  local known <const> = seen.leaders[status.term]
+  seen.leaders[status.term] = id
+  if known and known ~= id then return ("%s and %s both lead in term %d"):format(known, id, status.term) end
+end
+
+-- Checks that all nodes have the same state at the same index.
+local function check_state(seen, id, status)
+  local index <const> = status.last_applied
+  local known <const> = seen.states[index]
+  local own <const> = { id = id, digest = status.state_digest, version = status.digest_version }
+  if not known then
+    if seen.states_count >= STATES_MAX then seen.states, seen.states_count = {}, 0 end
+    seen.states[index] = own
+    seen.states_count = seen.states_count + 1
+  elseif M.differ(known, own) then
+    return ("%s and %s have applied the same %d entries, but are in different states"):format(known.id, id, index)
+  end
+end
+
+-- Checks that the term of a node never decreases, and that its indices do not decrease unless the node restarts.
+local function check_forward(seen, node, status)
+  local last <const> = seen.last[node.id]
+  seen.last[node.id] = status
+  if not last then return nil end
+  if status.term < last.term then return ("%s went back from term %d to %d"):format(node.id, last.term, status.term) end
+  if status.starts ~= last.starts then return nil end
+  for _, name in ipairs { "commit_index", "last_applied", "snapshot_index" } do
+    if status[name] < last[name] then
+      return ("the %s of %s went back from %d to %d"):format(name, node.id, last[name], status[name])
+    end
+  end
+end
+
+-- Forgets the last status of a node whose disk was wiped, because its term and indices start again at 0.
+local function forget_wiped(seen, node)
+  if node.wiped == seen.wiped[node.id] then return end
+  seen.wiped[node.id], seen.last[node.id] = node.wiped, nil
+end
+
+--- Returns a condition for kv.always.
+-- @tparam table cluster
+-- @treturn function
+function M.condition(cluster)
+  local world <const> = cluster.world
+  if world.violation then return condition_of(world) end
+  local seen = { leaders = {}, states = {}, states_count = 0, last = {}, wiped = {} }
+  return function()
+    for _, node in ipairs(cluster:nodes()) do
+      forget_wiped(seen, node)
+      local status <const> = node:status()
+      local why = status and (check_leader(seen, node.id, status) or check_state(seen, node.id, status)
+        or check_forward(seen, node, status))
+      if why then return false, why end
+    end
+    return true
+  end
+end
+
+return M

@@ -1,0 +1,89 @@
+--- The faults of a nemesis that need only verbs, and so work in all worlds.
+local shared = require "kvserver.scenario.verbs.nemesis.shared"
+
+local claim <const>, draw_any <const>, ids <const> = shared.claim, shared.draw_any, shared.ids
+
+local M = {}
+
+--- Maps the kinds of faults that scenarios can choose to names in `faults`.
+M.KINDS = {
+  kill = { "kill" }, pause = { "pause" }, partition = { "isolate", "oneway", "halves", "flaky" },
+  disk = { "slow", "full" },
+}
+
+--- The faults by name (see kvserver.scenario.verbs.nemesis).
+M.faults = {}
+local faults <const> = M.faults
+
+function faults.kill(self, options)
+  local node <const> = claim(self)
+  if not node then return nil end
+  self.describe(options.keep and "%s is killed" or "%s loses power", node.id)
+  node:kill { lose_unsynced = not options.keep and self.cluster:can "lose_unsynced" }
+  return function() node:start() end, node
+end
+
+function faults.pause(self)
+  local node <const> = claim(self)
+  if not node then return nil end
+  self.describe("%s is paused", node.id)
+  node:pause()
+  return function() node:resume() end, node
+end
+
+local function heal(self)
+  return function() self.cluster.net:heal() end
+end
+
+function faults.isolate(self)
+  local node <const> = draw_any(self)
+  self.describe("%s is separated from the others", node.id)
+  self.cluster.net:isolate(node)
+  return heal(self)
+end
+
+function faults.oneway(self)
+  local node <const> = draw_any(self)
+  self.describe("%s receives no messages", node.id)
+  for _, other in ipairs(self.cluster:others(node)) do self.cluster.net:oneway(other, node) end
+  return heal(self)
+end
+
+function faults.halves(self)
+  local nodes, groups = self.cluster:nodes(), { {}, {} }
+  for i = #nodes, 2, -1 do
+    local j <const> = self.random(i)
+    nodes[i], nodes[j] = nodes[j], nodes[i]
+  end
+  for i, node in ipairs(nodes) do table.insert(groups[i <= #nodes // 2 and 1 or 2], node) end
+  self.describe("the network is cut: %s | %s", ids(groups[1]), ids(groups[2]))
+  self.cluster.net:partition(groups)
+  return heal(self)
+end
+
+function faults.flaky(self)
+  local node <const> = draw_any(self)
+  self.describe("messages from %s are slow, and some are lost", node.id)
+  for _, other in ipairs(self.cluster:others(node)) do
+    self.cluster.net:link(node, other, { delay = "5ms", jitter = "20ms", drop = 0.2 })
+  end
+  return heal(self)
+end
+
+function faults.slow(self, options)
+  local node <const> = claim(self)
+  if not node then return nil end
+  self.describe("the disk of %s is slow", node.id)
+  node.disk:slow(options.by or "50ms")
+  return function() node.disk:restore() end, node
+end
+
+function faults.full(self)
+  local node <const> = claim(self)
+  if not node then return nil end
+  self.describe("the disk of %s is full", node.id)
+  node.disk:full()
+  return function() node.disk:restore() end, node
+end
+
+return M
