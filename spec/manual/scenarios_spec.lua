@@ -7,8 +7,6 @@ local process = require "kvserver.process"
 local worlds = require "kvserver.world"
 
 local TIMEOUT_MS <const> = 20000
--- Maps a family of faults, such as net.*, to one fault that represents the family in these specs.
-local ONE_OF <const> = { ["net.*"] = "net.cut", ["disk.*"] = "disk.torn_next" }
 
 local function read(name)
   return examples.open("src/manual/" .. name).text
@@ -21,9 +19,15 @@ local function features()
   for row in section:gmatch "\n(| `[^\n]+)" do
     local cells = {}
     for cell in row:gmatch "| ([^|]+) " do cells[#cells + 1] = cell end
+    local exception <const> = cells[1]:match " except `([%l_.]+)`$"
     cells[1] = cells[1]:gsub(" except `[%l_.]+`$", "")
     local names <const> = cells[1]:gsub("`[%l_.*]+`,? ?", "") == "" and cells[1] or ""
-    for name in names:gmatch "`([%l_.*]+)`" do list[ONE_OF[name] or name] = cells end
+    for name in names:gmatch "`([%l_.]+)`" do list[name] = cells end
+    for family in names:gmatch "`(%l+%.)%*`" do -- such as net.*
+      for name in pairs(worlds.features) do
+        if name:find(family, 1, true) == 1 and name ~= exception then list[name] = cells end
+      end
+    end
   end
   return list
 end
@@ -87,12 +91,7 @@ describe("the manual on scenarios", function()
   end)
 
   it("names all features that a scenario can require", function()
-    local table_of_worlds <const> = read "worlds.md"
-    local file <close> = assert(io.open "lua/kvserver/scenario.lua")
-    local needs <const> = file:read("a"):match "options%.needs (.-)options%.worlds"
-    for feature in needs:gmatch '"([%l_.]+)"' do
-      local shown <const> = feature:gsub("^(%l+)%..*", "%1.")
-      assert.truthy(table_of_worlds:find("`" .. shown, 1, true), feature)
-    end
+    local rows <const> = features()
+    for feature in pairs(worlds.features) do assert.truthy(rows[feature], feature) end
   end)
 end)

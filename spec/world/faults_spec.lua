@@ -2,7 +2,7 @@
 -- subject of other specs.
 local bindings = require "kvserver.base.bindings"
 local directory = require "spec.support.directory"
-local fault_texts = require "spec.world.fault_texts"
+local fault_texts = require "spec.manual.reference.fault_texts"
 local faults = require "kvserver.world.faults"
 local json = require "kvserver.json"
 local kv = require "kvserver.scenario"
@@ -39,8 +39,8 @@ describe("each row of the table of faults", function()
     for record, about in pairs(all) do
       assert(not about.ended_by or all[about.ended_by] and about.ending, record .. ": expected its end and an ending")
     end
-    local file <close> = assert(io.open "src/ui/fault_texts.js")
-    assert(file:read "a" == fault_texts.text(), "src/ui/fault_texts.js is not up to date: run make reference")
+    local file <close> = assert(io.open(fault_texts.PATH))
+    assert(file:read "a" == fault_texts.text(), fault_texts.PATH .. " is not up to date: run make reference")
   end)
 end)
 

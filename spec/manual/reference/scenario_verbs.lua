@@ -7,6 +7,7 @@
 -- A verb is a function whose comment has a `@verb` line. This line shows how to call the function. `make reference`
 -- writes the page.
 local doc_comments = require "spec.support.doc_comments"
+local faults = require "kvserver.world.faults"
 
 local wrapped <const> = doc_comments.wrapped
 
@@ -35,8 +36,8 @@ contains this library.
 -- The files that contain verbs, in the order of the reference.
 local FILES <const> = {
   "scenario.lua", "scenario/verbs/cluster.lua", "scenario/verbs/node.lua", "scenario/verbs/net.lua",
-  "scenario/verbs/client.lua", "scenario/program.lua", "scenario/verbs/fault.lua", "scenario/verbs/load.lua",
-  "scenario/verbs/nemesis.lua", "check.lua", "observer.lua",
+  "world/faults.lua", "scenario/verbs/client.lua", "scenario/program.lua", "scenario/verbs/fault.lua",
+  "scenario/verbs/load.lua", "scenario/verbs/nemesis.lua", "check.lua", "observer.lua",
 }
 
 -- GROUPS lists the sections of the reference in order. RULES has name patterns for each section. A verb belongs to the
@@ -81,13 +82,17 @@ local function verb_of(lines, code, file)
   verb.name = verb.text:match("^[%l.]+[.:]([%l_]+)")
   verb.owner = verb.text:match("^(.*)[.:]" .. verb.name)
   verb.code_name = code:match("^function %w+[.:]([%w_]+)") or code:match("^M%.([%w_]+) =")
+    or code:match '^fault { verb = "[%l.]+:([%l_]+)"'
+  for _, row in ipairs(faults.rows) do
+    if row.verb == verb.owner .. ":" .. verb.name then verb.feature = row.feature end
+  end
   verb.group = group_of(verb.text)
   return verb
 end
 
 --- Returns all verbs.
 -- @treturn table a list of tables with `text`, `comment`, `given`, `returns`, `group`, `file`, `owner` (such as
--- "c.net"), `name` (such as "heal") and `code_name` (the name of the function in the code)
+-- "c.net"), `name` (such as "heal"), `code_name` (the name of the function in the code) and, for a fault, `feature`
 function M.verbs()
   local list = {}
   for _, file in ipairs(FILES) do
@@ -103,6 +108,7 @@ local function shown(verb)
   local parts = { wrapped(("`%s`: %s"):format(verb.text, verb.comment), "  ", "- ") }
   for _, text in ipairs(verb.given) do parts[#parts + 1] = wrapped(text, "    ", "  - ") end
   for _, text in ipairs(verb.returns) do parts[#parts + 1] = wrapped("returns " .. text, "    ", "  - ") end
+  if verb.feature then parts[#parts + 1] = ("  - needs the feature `%s`\n"):format(verb.feature) end
   return table.concat(parts)
 end
 

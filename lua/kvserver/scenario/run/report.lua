@@ -100,7 +100,7 @@ local function bundle(name, seen)
   if seen[name] then return "" end
   seen[name] = true
   local imported = {}
-  local text <const> = ui.read(name):gsub('import [^;]- from "%./([%w.]+)";\n', function(other)
+  local text <const> = ui.read(name):gsub('import [^;]- from "%./([%w_.]+)";\n', function(other)
     imported[#imported + 1] = bundle(other, seen)
     return ""
   end)
@@ -109,9 +109,9 @@ end
 
 -- Returns a self-contained HTML page that shows a recording.
 local function page(recording)
-  local text <const> = ui.read("report.html"):gsub('<link rel="stylesheet" href="([%w.]+)">', function(name)
+  local text <const> = ui.read("report.html"):gsub('<link rel="stylesheet" href="([%w_.]+)">', function(name)
     return "<style>\n" .. ui.read(name) .. "</style>"
-  end):gsub('<script type="module" src="([%w.]+)">', function(name)
+  end):gsub('<script type="module" src="([%w_.]+)">', function(name)
     return '<script type="module">\n' .. bundle(name, {})
   end)
   local before <const>, after <const> = text:match '^(.*id="recording">)(.*)$'

@@ -4,6 +4,9 @@ local values = require "kvserver.base.values"
 
 local M = {}
 
+--- The path of the file.
+M.PATH = "src/ui/fault_texts.js"
+
 local WIDTH <const> = 120
 local HEAD <const> = [[
 // @ts-check
