@@ -62,6 +62,21 @@ describe("the history of the state machine", function()
     assert.equal(1, #sm:changes(21))
   end)
 
+  it("keeps its changes while it grows to its memory limit, also in the middle of a command", function()
+    local sm <close>, apply = machine(2000000)
+    local function value(index) return ("%04d"):format(index):rep(25000) end
+    for index = 1, 30 do
+      apply { op = "mput", entries = { { key = "a", value = value(index) }, { key = "b", value = value(index) } } }
+      local from <const> = math.max(0, index - 8)
+      local records <const> = sm:changes(from)
+      assert.equal(index - from, #records)
+      for _, record in ipairs(records) do
+        assert.is_true(record[1].value == value(record.index) and record[2].value == value(record.index))
+      end
+    end
+    assert.is_nil(sm:changes(19))
+  end)
+
   it("shows a large batch only when it is completely applied", function()
     local sm <close>, apply = machine(1 << 20)
     apply { op = "put", key = "a", value = "1" }

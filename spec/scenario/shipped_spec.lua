@@ -1,9 +1,9 @@
--- Checks that the scenarios in scenarios/ are documented, and that they pass with a few seeds.
+-- Checks that the scenarios in scenarios/ are documented, and that they pass with one seed.
 local directory = require "spec.support.directory"
 local process = require "kvserver.process"
 local sanitizer = require "spec.support.sanitizer"
 
-local SEEDS <const> = "1..2"
+local SEEDS <const> = sanitizer.name() and "2..2" or "1..1" -- `make scenarios` runs many more
 local TIMEOUT_MS <const> = sanitizer.name() and 1200000 or 300000 -- a seed takes five times as long with a sanitizer
 
 -- Returns the names of the files that declare a scenario.
@@ -26,7 +26,7 @@ describe("the shipped scenarios", function()
     end
   end)
 
-  it("pass in the simulator with a few seeds", function()
+  it("pass in the simulator", function()
     local done <const> = process.run {
       args = { process.self(), "--script", "scenarios/all.lua", "--world", "sim", "--seeds", SEEDS, "--only", "" },
       timeout_ms = TIMEOUT_MS,

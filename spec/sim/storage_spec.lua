@@ -14,7 +14,10 @@ end
 -- Returns the outcome of an operation at a node, or nil if the node fails first.
 local function result(world, node, request)
   local outcome <const> = sim_worlds.send(world, node, request)
-  assert.is_not_nil(world:run(10000, function() return outcome() ~= nil or world:status(node).failed end))
+  for _ = 1, 1000 do -- the status is too costly to be read after each event
+    assert.is_not_nil(world:run(10, function() return outcome() ~= nil end))
+    if outcome() ~= nil or world:status(node).failed then break end
+  end
   return outcome()
 end
 

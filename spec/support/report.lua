@@ -8,11 +8,23 @@
 
 local busted = require "busted"
 
-local function count_line(passed, pending, failed, seconds)
+local TICKS_PER_SECOND <const> = 100
+
+-- Returns the processor time of this process and of its children that have ended, in seconds. Unlike the real time of a
+-- file, it depends little on what else the machine does.
+local function processor_seconds()
+  local file <close> = assert(io.open "/proc/self/stat")
+  local times <const> = file:read("a"):match(".*%) " .. ("%S+ "):rep(11) .. "(%d+ %d+ %d+ %d+)")
+  local ticks = 0
+  for number in times:gmatch "%d+" do ticks = ticks + tonumber(number) end
+  return ticks / TICKS_PER_SECOND
+end
+
+local function count_line(passed, pending, failed, seconds, busy_seconds)
   local parts = { ("%d passed"):format(passed) }
   if pending > 0 then parts[#parts + 1] = ("%d pending"):format(pending) end
   if failed > 0 then parts[#parts + 1] = ("%d FAILED"):format(failed) end
-  return ("%s, %.2f s"):format(table.concat(parts, ", "), seconds)
+  return ("%s, %.2f s, processor %.2f s"):format(table.concat(parts, ", "), seconds, busy_seconds)
 end
 
 local function indent(text)
@@ -37,22 +49,22 @@ return function(options)
   junit:subscribe(options)
 
   local handler = require "busted.outputHandlers.base"()
-  local at_file_start
+  local at_file_start, busy_at_file_start
 
   local function totals()
     return handler.successesCount, handler.pendingsCount, #handler.failures + #handler.errors
   end
 
   local function file_start()
-    at_file_start = { totals() }
+    at_file_start, busy_at_file_start = { totals() }, processor_seconds()
     return nil, true
   end
 
   local function file_end(file)
     local passed, pending, failed = totals()
     local before = at_file_start
-    print(("%-56s %s"):format(file.name,
-      count_line(passed - before[1], pending - before[2], failed - before[3], file.duration or 0)))
+    print(("%-56s %s"):format(file.name, count_line(passed - before[1], pending - before[2], failed - before[3],
+      file.duration or 0, processor_seconds() - busy_at_file_start)))
     io.stdout:flush()
     return nil, true
   end

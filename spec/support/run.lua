@@ -6,26 +6,15 @@
 -- BUSTED is the path of busted. REPORT is the path of the combined JUnit report. The output has a line for each file,
 -- the failures in full, and the totals as the last line. (spec/support/report.lua prints the same for one process.)
 -- Exits with 1 if a spec failed. A file whose process ends without totals counts as a failure.
+-- Without a FILE or FOLDER, spec/support/plan.lua chooses the files for this build.
+local plan = require "spec.support.plan"
 local process = require "kvserver.process"
+local sanitizer = require "spec.support.sanitizer"
 local task = require "kvserver.task"
 local uv = require "luv"
 
 local ENDLESS_MS <const> = 1000000000 -- a timeout that never expires; the caller of this script has its own timeout
--- Spec files that wait for real time during most of their run, slowest first.
-local WAITING <const> = {
-  "spec/httpapi/recipes_spec.lua", "spec/world/end_spec.lua", "spec/console/lock_spec.lua",
-  "spec/server/security_spec.lua", "spec/world/nodes_spec.lua", "spec/server/recovery_spec.lua",
-  "spec/torture/torture_spec.lua", "spec/console/rolling_restart_spec.lua", "spec/integration/one_cluster_spec.lua",
-  "spec/server/member_spec.lua", "spec/soak/nodes_spec.lua",
-  "spec/console/restart_spec.lua", "spec/integration/join_spec.lua", "spec/manual/cluster_spec.lua",
-  "spec/manual/tour_spec.lua", "spec/io/names_spec.lua", "spec/integration/cluster_processes_spec.lua",
-}
-local WAITING_AT_A_TIME <const> = 3
--- Spec files that need the most processor time.
-local BUSY <const> = {
-  "spec/scenario/shipped_spec.lua", "spec/tls/tls_spec.lua", "spec/sim/campaign_spec.lua", "spec/lab/session_spec.lua",
-  "spec/lab/lessons_spec.lua",
-}
+local WAITING_AT_A_TIME <const> = 5 -- each needs about a sixth of a processor
 
 -- ---- the files to run ----
 
@@ -40,16 +29,15 @@ end
 local function make_queues(files)
   local numbers <const> = {}
   for number, file in ipairs(files) do numbers[file] = number end
-  local function take(list, queue)
-    for _, file in ipairs(list) do
-      assert(uv.fs_stat(file), file .. " does not exist: remove it from spec/support/run.lua")
-      queue[#queue + 1] = numbers[file]
-      numbers[file] = nil
-    end
-    return queue
+  local waiting <const>, others <const> = {}, {}
+  local function take(file, queue)
+    queue[#queue + 1] = numbers[file]
+    numbers[file] = nil
   end
-  local waiting <const> = take(WAITING, {})
-  return waiting, take(files, take(BUSY, {}))
+  for _, name in ipairs(plan.WAITING) do take(plan.path(name), waiting) end
+  for _, name in ipairs(plan.BUSY) do take(plan.path(name), others) end
+  for _, file in ipairs(files) do take(file, others) end
+  return waiting, others
 end
 
 -- Splits the arguments: existing paths are specs to run, and all other arguments are options for busted.
@@ -66,7 +54,12 @@ local function split(arguments)
       files[#files + 1] = argument
     end
   end
-  if #files == 0 then files = find("spec") end
+  if #files == 0 then
+    for _, file in ipairs(find("spec")) do
+      if plan.runs_in(sanitizer.name(), file) then files[#files + 1] = file end
+    end
+    if sanitizer.name() == "tsan" then options[#options + 1] = "--exclude-tags=one_thread" end
+  end
   local seen, distinct = {}, {}
   for _, file in ipairs(files) do
     if not seen[file] then distinct[#distinct + 1] = file end

@@ -135,11 +135,12 @@ describe("a node that strangers flood with handshakes", function()
 end)
 
 describe("the threads for handshakes", function()
-  -- Returns the number of threads of a process that have a lower priority than its main thread.
+  -- Returns the number of threads of a process that have another priority than its main thread. If root runs the
+  -- specs at a very low priority, the low priority of a thread is the higher one.
   local function lowered_threads(pid)
     local count, threads <const> = 0, assert(uv.fs_scandir(("/proc/%d/task"):format(pid)))
     for thread in uv.fs_scandir_next, threads do
-      if uv.os_getpriority(tonumber(thread)) > uv.os_getpriority(pid) then count = count + 1 end
+      if uv.os_getpriority(tonumber(thread)) ~= uv.os_getpriority(pid) then count = count + 1 end
     end
     return count
   end
@@ -198,7 +199,7 @@ describe("a node with a certificate", function()
     assert.same({ "", "end" }, { bytes, why })
   end)
 
-  it("disconnects a client that keeps requesting TLS key updates but never reads the responses", function()
+  it("disconnects a client that keeps requesting TLS key updates but never reads the responses #one_thread", function()
     local pki <close> = certificates.new { "n1" }
     local node <close> = child.node { "--memory", "--tls-cert", pki:path "n1.pem", "--tls-key", pki:path "n1.key",
       "--tls-ca", pki:path "ca.pem" }

@@ -1,7 +1,9 @@
 -- Tests the runner of `make test` (spec/support/run.lua) by running it on small specs.
 
 local directory = require "spec.support.directory"
+local plan = require "spec.support.plan"
 local process = require "kvserver.process"
+local uv = require "luv"
 
 -- Runs the files (name -> text), and passes the options to busted. Returns the runner's output, exit code and report.
 local function run(files, ...)
@@ -34,8 +36,8 @@ describe("the runner of the specs", function()
 
   it("shows the failures in full after the list of files, and exits with 1", function()
     local output, code, report = run { a = failing, b = passing }
-    assert.matches("b_spec.lua +2 passed, [%d.]+ s\n.*\nFAILED .*a_spec.lua:1: is wrong\n.*\n2 passed, 1 failed\n$",
-      output)
+    assert.matches("b_spec.lua +2 passed, [%d.]+ s, processor [%d.]+ s\n"
+      .. ".*\nFAILED .*a_spec.lua:1: is wrong\n.*\n2 passed, 1 failed\n$", output)
     assert.equal(1, code)
     assert.matches("^<testsuites errors='0' skip='0' tests='3' failures='1' ", report)
   end)
@@ -64,5 +66,23 @@ describe("the runner of the specs", function()
     local output, code = run({ a = passing, b = failing }, "--filter=second")
     assert.matches("\n1 passed, 0 failed\n$", output)
     assert.equal(0, code)
+  end)
+end)
+
+describe("the plan of the specs", function()
+  it("names only files and folders that exist", function()
+    for _, list in ipairs { plan.WAITING, plan.BUSY, plan.WITHOUT_OWN_C, plan.WITH_THREADS } do
+      for _, name in ipairs(list) do assert(uv.fs_stat(plan.path(name)), name .. " is in spec/support/plan.lua") end
+    end
+  end)
+
+  it("runs every file in the normal build, and a new file with AddressSanitizer, too", function()
+    local function builds(file)
+      return { plan.runs_in(nil, file), plan.runs_in("asan", file), plan.runs_in("tsan", file) }
+    end
+    assert.same({ true, true, false }, builds "spec/new/new_spec.lua")
+    assert.same({ true, true, true }, builds "spec/integration/new_spec.lua")
+    assert.same({ true, true, true }, builds "spec/kvsm/hammer_spec.lua")
+    assert.same({ true, false, false }, builds "spec/manual/tour_spec.lua")
   end)
 end)

@@ -6,6 +6,9 @@
 
 enum {
   RECORDS_MIN = 64, /* a power of two */
+  /* The buffer has at most this size until the changes need more. Sanitizers take time for each allocated byte, and
+   * most simulated nodes make few changes before they restart. */
+  FIRST_MEMORY_BYTES = 1 << 19,
   /* Size of the header that precedes the key and the value of a change: u8 kind, u64 created, u32 key length, u32 value
    * length. */
   CHANGE_HEAD_BYTES = 17
@@ -24,7 +27,8 @@ struct history {
   uint64_t bytes; /* size of all records */
   uint64_t start; /* index after which the history is complete (history_start); older records may still exist */
   uint64_t last;
-  uint8_t *memory; /* owned; a buffer of bytes_max bytes, whose pages the system allocates on first use */
+  uint8_t *memory;       /* owned; the system allocates its pages on first use */
+  uint64_t memory_bytes; /* size of `memory`; grows to bytes_max before the first record wraps around */
   struct record *records;
   uint64_t records_capacity; /* a power of two */
   uint64_t first_number;
@@ -40,7 +44,8 @@ static struct record *record_at(const struct history *history, uint64_t number) 
 struct history *history_create(uint64_t bytes_max) {
   struct history *history = xcalloc(1, sizeof *history);
   history->bytes_max = bytes_max;
-  history->memory = xmalloc(bytes_max);
+  history->memory_bytes = bytes_max < FIRST_MEMORY_BYTES ? bytes_max : FIRST_MEMORY_BYTES;
+  history->memory = xmalloc(history->memory_bytes);
   history->records_capacity = RECORDS_MIN;
   history->records = xcalloc(RECORDS_MIN, sizeof *history->records);
   return history;
@@ -76,6 +81,10 @@ static void clear_memory(struct history *history, size_t from, size_t to) {
 static bool make_room(struct history *history, size_t bytes) {
   struct record *pending = &history->pending;
   if (bytes > history->bytes_max - pending->bytes) return false;
+  if (history->memory_bytes < history->bytes_max && bytes > history->memory_bytes - pending->at - pending->bytes) {
+    history->memory_bytes = history->bytes_max;
+    history->memory = xrealloc(history->memory, history->memory_bytes);
+  }
   if (bytes > history->bytes_max - pending->at - pending->bytes) {
     clear_memory(history, pending->at, history->bytes_max);
     clear_memory(history, 0, pending->bytes + bytes);

@@ -7,7 +7,7 @@
 
 void outbox_init(struct outbox *outbox, struct raft_context *context) {
   outbox->context = context;
-  outbox->held = xcalloc(NODE_HELD_MAX, sizeof *outbox->held);
+  outbox->held = xmalloc(NODE_HELD_MAX * sizeof *outbox->held);
 }
 
 void outbox_deinit(struct outbox *outbox) {

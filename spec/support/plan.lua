@@ -1,0 +1,61 @@
+--- Says which spec files run in which build, and which of them take long. spec/support/run.lua follows this plan.
+--
+--     require("spec.support.plan").runs_in("tsan", "spec/tls/tls_spec.lua") --> true
+--
+-- A name that ends with a slash is a folder. Any other name is a file, without "spec/" and "_spec.lua".
+local M = {}
+
+--- Files that wait for real time during most of their run, slowest first.
+M.WAITING = {
+  "world/end", "httpapi/recipes", "console/lock", "world/nodes", "torture/torture", "server/security",
+  "server/recovery", "integration/one_cluster", "console/rolling_restart", "soak/nodes", "manual/tour", "server/member",
+  "console/restart", "manual/cluster", "hooks/hooks", "integration/join", "world/disk", "lua/serve", "io/names",
+  "integration/cluster_processes",
+}
+
+--- Files that need the most processor time, slowest first.
+M.BUSY = {
+  "scenario/shipped", "sim/campaign", "lab/session", "workshop/transcripts", "sim/storage", "tls/tls", "test/command",
+  "kvsm/kvmap", "lab/lessons", "server/damage",
+}
+
+--- Files that AddressSanitizer skips. They check documents, tools or Lua code, and other files run the same C code.
+M.WITHOUT_OWN_C = {
+  "bench/", "install/", "manual/", "mutants/", "soak/", "workshop/", "lab/lessons", "lab/session", "scenario/campaign",
+  "scenario/runner", "scenario/shrink",
+}
+
+--- The only files that ThreadSanitizer runs. In them, the loop shares data with the log thread, the workers, the
+-- threads for handshakes and host names, or a signal handler. A spec with the tag #one_thread is skipped.
+M.WITH_THREADS = {
+  "integration/", "tls/", "torture/", "console/backup", "console/restart", "httpapi/consul/cluster", "httpapi/tokens",
+  "httpapi/watch", "io/loop", "io/names", "io/workers", "kvsm/hammer", "lua/admin", "lua/backup", "lua/serve",
+  "opcache/hammer", "raft/storage/snapshots_hammer", "script/exit", "script/runaway", "script/signals",
+  "server/backup_file", "server/datadir", "server/durable", "server/formats", "server/forwarder", "server/restore",
+  "server/server", "server/slow", "world/disk", "world/messages", "world/network", "world/nodes",
+}
+
+--- Returns the path that a name in one of the lists stands for.
+-- @tparam string name
+-- @treturn string
+function M.path(name)
+  return "spec/" .. name .. (name:find "/$" and "" or "_spec.lua")
+end
+
+local function is_in(list, file)
+  for _, name in ipairs(list) do
+    if file:find(M.path(name), 1, true) == 1 then return true end
+  end
+  return false
+end
+
+--- Returns whether a build runs a file if the user names no files.
+-- @tparam ?string sanitizer "asan", "tsan" or nil
+-- @tparam string file
+-- @treturn boolean
+function M.runs_in(sanitizer, file)
+  if sanitizer == "tsan" then return is_in(M.WITH_THREADS, file) end
+  return sanitizer == nil or not is_in(M.WITHOUT_OWN_C, file)
+end
+
+return M
