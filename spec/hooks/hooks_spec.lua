@@ -77,6 +77,16 @@ describe("--hooks", function()
     assert.equal(0, metric(c, "errors"))
   end)
 
+  it("has an example whose copy of a key keeps its content while the key cannot be read", function()
+    dir:write("app.conf", "port=1")
+    local environment <const> = setmetatable({
+      on = function() end, kv = { get = function() error("no_leader", 0) end },
+      io = { open = function(name, mode) return io.open(dir.path .. "/" .. name, mode) end },
+    }, { __index = _G })
+    assert.has_error(load(EXAMPLES[3], "example", "t", environment), "no_leader")
+    assert.equal("port=1", dir:read "app.conf")
+  end)
+
   it("keeps the node from starting if the file is missing or has a syntax error", function()
     dir:write("hooks.lua", '\non("leader", function()')
     for name, why in pairs { ["hooks.lua"] = "lua:2: 'end' expected", none = "No such file", ["."] = "directory" } do
