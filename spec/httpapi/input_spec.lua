@@ -1,4 +1,4 @@
--- Tests that no part of a request is lost without a word (src/httpapi/request/input.c).
+-- Tests that no part of a request is lost without a word (src/httpapi/input/input.c).
 local http = require "spec.support.http"
 local json = require "kvserver.json"
 local nodes = require "spec.support.nodes"

@@ -30,10 +30,10 @@ local folders <const> = {
     "base", "types", "metrics", "http/negotiation.h", "tls/secret.h", "ui", "httpapi/request", "httpapi/access",
     "httpapi/consul/consul.h",
   },
-  ["httpapi/consul"] = { "base", "types", "httpapi/request", "httpapi/access", "httpapi/routes/watch.h" },
+  ["httpapi/consul"] = { "base", "types", "httpapi/request", "httpapi/access", "httpapi/watch/watchers.h" },
   ["httpapi"] = {
     "base", "types", "metrics", "http", "distributedkv", "tls/secret.h", "httpapi/request", "httpapi/access",
-    "httpapi/routes/filters.h", "httpapi/consul/consul.h",
+    "httpapi/watch/filters.h", "httpapi/consul/consul.h",
   },
   ["raft/core"] = { "base/check.h", "types/members.h" },
   ["raft/storage"] = { "base", "types", "metrics/histogram.h", "raft/core" },

@@ -1175,7 +1175,7 @@ local mutants = {
     bug = "a large JSON body is decoded in one turn of the event loop",
     spec = "spec/httpapi/httpapi_spec.lua",
     expect = { "is parsed in steps, and other connections are answered in between" },
-    edits = { { "src/httpapi/request/body.c", "json_reader_run(large->reader, API_STEP_BYTES, &why)",
+    edits = { { "src/httpapi/input/body.c", "json_reader_run(large->reader, API_STEP_BYTES, &why)",
       "json_reader_run(large->reader, SIZE_MAX, &why)" } },
   },
   {

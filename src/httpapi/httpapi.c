@@ -8,7 +8,7 @@
 #include "httpapi/access/trust.h"
 #include "httpapi/consul/consul.h"
 #include "httpapi/request/events.h"
-#include "httpapi/routes/filters.h"
+#include "httpapi/watch/filters.h"
 
 #include <inttypes.h>
 #include <stdio.h>

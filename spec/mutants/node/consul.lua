@@ -115,6 +115,6 @@ return {
     name = "txn-read-sees-later-write", seen = "this project",
     bug = "a transaction that only reads is overtaken by a later write of its connection",
     spec = "spec/httpapi/read_txn_spec.lua", expect = { "sees the earlier writes of its connection" },
-    edits = { { "src/httpapi/request/view_response.c", "HTTP_EFFECT_READ", "HTTP_EFFECT_WRITE" } },
+    edits = { { "src/httpapi/calls/view_response.c", "HTTP_EFFECT_READ", "HTTP_EFFECT_WRITE" } },
   },
 }

@@ -30,7 +30,7 @@ return {
     { PROPOSALS, "  if (takes_work(proposals, PENDING_WORK_MAX)) return false;",
       "  if (takes_work(proposals, UINT64_MAX)) return false;" }),
   by_seeds("held-writes-in-one-line", "a cheap write waits behind all held writes of other clients", WAITS,
-    { "src/httpapi/request/call.c", "wait.origin = http_exchange_connection(request->exchange);", "wait.origin = 0;" }),
+    { "src/httpapi/calls/call.c", "wait.origin = http_exchange_connection(request->exchange);", "wait.origin = 0;" }),
   by_seeds("work-is-size", "a command that reads a tree counts as cheap", WAITS,
     { "src/kvsm/work.c", "work += ahead + read_tree_work(state, op.key, max - work);",
       "work += read_tree_work(state, op.key, ahead & 1);" }),

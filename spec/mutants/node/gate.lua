@@ -1,7 +1,7 @@
 --- Bugs that let a read use a state that it must not use. ../list.lua describes the fields.
 
 local GATE <const> = "src/distributedkv/gate.c"
-local CALL <const> = "src/httpapi/request/call.c"
+local CALL <const> = "src/httpapi/calls/call.c"
 local CONSUL <const> = "src/httpapi/consul/read.c"
 local FRESHNESS <const> = "src/raft/freshness.c"
 local AGE <const> = "age_ms > need.age_ms_max &&"

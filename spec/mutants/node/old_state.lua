@@ -1,7 +1,7 @@
 --- Bugs that let a node act on a state that is out of date. ../list.lua describes the fields.
 
 local TRUST <const> = "src/httpapi/access/trust.c"
-local API <const> = "src/httpapi/request/call.c"
+local API <const> = "src/httpapi/calls/call.c"
 local FRESHNESS <const> = "src/raft/freshness.c"
 local API_SPEC <const> = "spec/httpapi/old_state_spec.lua"
 local NODE_SPEC <const> = "spec/raft/node/freshness_spec.lua"

@@ -36,7 +36,7 @@ static void set_newest(struct snapshot_taker *taker, struct snapshot_mark mark, 
     { "src/kvsm/apply/kvsm_leases.c", "    if (ended >= PART_ITEMS && sm->parts.before != NULL) return false;\n",
       "    (void)ended;\n" }),
   bug("sizes-large-body-not-cleared", "the first addition in a large body has 0 for its missing operands", { "trade" },
-    { "src/httpapi/request/body.c", "    body_clear(&large->body);\n", "" }),
+    { "src/httpapi/input/body.c", "    body_clear(&large->body);\n", "" }),
   bug("sizes-garbage-stays", "an idle node does not free what only released views needed", { "memory" },
     { "src/kvsm/map/kvmap.c", " return free_garbage(map, steps_max) || can_compact(map);", " return false;" }),
 }

@@ -17,7 +17,7 @@
 #include "base/encoding.h"
 #include "httpapi/access/access.h"
 #include "httpapi/consul/internal.h"
-#include "httpapi/routes/watch.h"
+#include "httpapi/watch/watchers.h"
 #include "types/json.h"
 
 #include <stdlib.h>

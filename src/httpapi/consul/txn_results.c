@@ -6,7 +6,7 @@
 #include "base/encoding.h"
 #include "httpapi/access/access.h"
 #include "httpapi/consul/internal.h"
-#include "httpapi/request/view_response.h"
+#include "httpapi/calls/view_response.h"
 #include "types/json.h"
 
 #include <stdlib.h>

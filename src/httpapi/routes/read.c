@@ -10,7 +10,7 @@
  *   - An unfinished mget fails, and its connection is reset. */
 #include "base/check.h"
 #include "base/encoding.h"
-#include "httpapi/request/view_response.h"
+#include "httpapi/calls/view_response.h"
 #include "httpapi/routes/routes.h"
 #include "types/json.h"
 

@@ -4,7 +4,7 @@
  * stored response for a retry. A token that can write nothing never uses up a seq, so its retries read again. */
 #include "base/check.h"
 #include "httpapi/access/access.h"
-#include "httpapi/request/view_response.h"
+#include "httpapi/calls/view_response.h"
 #include "httpapi/routes/routes.h"
 
 #include <stdlib.h>

@@ -16,7 +16,7 @@
  *
  * A watch ends when its token expires, is removed, or loses the right to read the keys. It also ends when the node no
  * longer learns of new writes (api->contact), so that the client continues at another node. */
-#include "httpapi/routes/watch.h"
+#include "httpapi/watch/watchers.h"
 
 #include "base/check.h"
 #include "base/encoding.h"
@@ -24,7 +24,7 @@
 #include "httpapi/access/trust.h"
 #include "httpapi/consul/consul.h"
 #include "httpapi/request/events.h"
-#include "httpapi/routes/filters.h"
+#include "httpapi/watch/filters.h"
 #include "httpapi/routes/routes.h"
 #include "types/json.h"
 

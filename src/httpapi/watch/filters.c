@@ -1,4 +1,4 @@
-#include "httpapi/routes/filters.h"
+#include "httpapi/watch/filters.h"
 
 #include <stdlib.h>
 

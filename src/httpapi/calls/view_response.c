@@ -1,4 +1,4 @@
-#include "httpapi/request/view_response.h"
+#include "httpapi/calls/view_response.h"
 
 #include "base/check.h"
 #include "httpapi/access/access.h"
