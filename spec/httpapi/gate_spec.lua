@@ -1,7 +1,6 @@
 -- Tests the gate (distributedkv/gate.h) at a node that loads the keys of a snapshot, in virtual time.
 local consul = require "spec.support.consul"
-local directory = require "spec.support.directory"
-local process = require "kvserver.process"
+local lint = require "spec.support.lint"
 
 local KEYS <const> = 100
 
@@ -62,13 +61,10 @@ end)
 
 describe("the lint of the gate", function()
   it("names the lines that read the keys without the gate", function()
-    local tree <close> = directory.new()
-    assert(os.execute("mkdir " .. tree.path .. "/httpapi"))
-    tree:write("httpapi/a.c", table.concat({
-      "kvsm_view_release(api->dkv->sm, view);", "view = kvsm_view_take(api->dkv->sm);", "view = kvsm_view_take(state);",
-      "struct kvsm *sm = api->dkv->sm;", "kvsm_get(server_kvsm(server), key, out, NULL);",
-    }, "\n"))
-    local done <const> = process.run { args = { process.self(), "spec/lint/gate.lua", tree.path }, timeout_ms = 60000 }
-    assert.same({ 1, "245" }, { done.code, (done.stdout:gsub("[^\n]*a%.c:(%d):[^\n]*\n", "%1")) })
+    local output, code = lint.run("spec/lint/gate.lua", { ["bindings/node/a.c"] = table.concat({
+      "kvsm_stats(server_kvsm(server), &stats);", "view = kvsm_view_take(server_kvsm(server));",
+      "view = gate_take_view(state);", "struct kvsm *sm = server_kvsm(server);",
+    }, "\n") })
+    assert.same({ 1, "24" }, { code, (output:gsub("[^\n]*a%.c:(%d):[^\n]*\n", "%1")) })
   end)
 end)

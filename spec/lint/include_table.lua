@@ -2,85 +2,89 @@
 -- the rules below, and exits with 1 if it finds such a line.
 --
 -- The folders of src/ are layers without cyclic dependencies. Each row lists what the files of one folder may include
--- from other folders: all headers of a folder, or a single header. A row refers only to folders of earlier rows,
--- except that the folders below httpapi share the types in httpapi/request/api.h.
+-- from other folders: all headers of a folder, or a single header. The lint refuses a row that names a later row. A
+-- header with the name internal.h is private to its folder.
 
 local walk = require "spec.lint.walk"
 
-local folders <const> = {
-  ["base"] = {},
-  ["types"] = { "base" },
-  ["metrics"] = { "base" },
-  ["http/quota"] = { "base", "types/limits.h" },
-  ["http"] = { "base", "types/limits.h", "http/quota" },
-  ["tls"] = { "base", "types/members.h" },
-  ["ui"] = { "base" },
-  ["kvsm/map"] = { "base", "types" },
-  ["kvsm"] = { "base", "types", "kvsm/map" },
-  ["kvsm/apply"] = { "base", "types", "kvsm" },
-  ["kvsm/snapshot"] = { "base", "types", "kvsm" },
-  ["opcache"] = { "base", "types" },
-  ["distributedkv"] = { "base", "types", "kvsm", "opcache" },
-  ["httpapi/request"] = {
-    "base", "types", "metrics", "http", "tls/secret.h", "kvsm/map/kvmap.h", "distributedkv", "httpapi/httpapi.h",
-    "httpapi/access", "httpapi/consul/consul.h",
-  },
-  ["httpapi/access"] = { "base", "types", "http", "httpapi/request/api.h" },
-  ["httpapi/routes"] = {
-    "base", "types", "metrics", "http/negotiation.h", "tls/secret.h", "ui", "httpapi/request", "httpapi/access",
-    "httpapi/consul/consul.h",
-  },
-  ["httpapi/consul"] = { "base", "types", "httpapi/request", "httpapi/access", "httpapi/watch/watchers.h" },
-  ["httpapi"] = {
-    "base", "types", "metrics", "http", "distributedkv", "tls/secret.h", "httpapi/request", "httpapi/access",
-    "httpapi/watch/filters.h", "httpapi/consul/consul.h",
-  },
-  ["raft/core"] = { "base/check.h", "types/members.h" },
-  ["raft/storage"] = { "base", "types", "metrics/histogram.h", "raft/core" },
-  ["io"] = { "base", "types/limits.h", "metrics/histogram.h", "tls", "raft/storage/disk.h" },
-  ["io/uv"] = { "base", "io" },
-  ["io/virtual"] = { "base", "io" },
-  ["http/client"] = { "base", "types/limits.h", "http", "io" },
-  ["http/server"] = { "base", "http", "io" },
-  ["raft"] = {
+local rows <const> = {
+  { "base", {} },
+  { "types", { "base" } },
+  { "metrics", { "base" } },
+  { "http/quota", { "base", "types/limits.h" } },
+  { "http", { "base", "types/limits.h", "http/quota" } },
+  { "tls", { "base", "types/members.h" } },
+  { "ui", { "base" } },
+  { "kvsm/map", { "base", "types" } },
+  { "kvsm", { "base", "types", "kvsm/map" } },
+  { "kvsm/apply", { "base", "types", "kvsm" } },
+  { "kvsm/snapshot", { "base", "types", "kvsm" } },
+  { "opcache", { "base", "types" } },
+  { "distributedkv", { "base", "types", "kvsm", "opcache" } },
+  { "raft/core", { "base/check.h", "types/members.h" } },
+  { "raft/storage", { "base", "types", "metrics/histogram.h", "raft/core" } },
+  { "io", { "base", "types/limits.h", "metrics/histogram.h", "tls", "raft/storage/disk.h" } },
+  { "io/uv", { "base", "io" } },
+  { "io/virtual", { "base", "io" } },
+  { "http/client", { "base", "types/limits.h", "http", "io" } },
+  { "http/server", { "base", "http", "io" } },
+  { "httpapi/request", {
+    "base", "types", "metrics/histogram.h", "http", "kvsm/map/kvmap.h", "distributedkv", "io/loop.h",
+  } },
+  { "httpapi/access", { "base", "types", "http", "tls/secret.h", "httpapi/request" } },
+  { "httpapi/input", { "base", "types", "http", "httpapi/request", "httpapi/access" } },
+  { "httpapi/calls", { "base", "types", "io/loop.h", "httpapi/request", "httpapi/access", "httpapi/input" } },
+  { "httpapi/watch", { "base", "httpapi/calls" } },
+  { "httpapi/routes", {
+    "base", "types", "metrics", "http/negotiation.h", "tls/secret.h", "ui", "io/loop.h", "httpapi/request",
+    "httpapi/access", "httpapi/input", "httpapi/calls", "httpapi/watch",
+  } },
+  { "httpapi/consul", {
+    "base", "types", "httpapi/request", "httpapi/access", "httpapi/input", "httpapi/calls", "httpapi/watch",
+  } },
+  { "httpapi", {
+    "base", "types", "http", "distributedkv", "httpapi/request", "httpapi/access", "httpapi/input", "httpapi/calls",
+    "httpapi/watch", "httpapi/routes/routes.h", "httpapi/consul/consul.h",
+  } },
+  { "raft", {
     "base", "types", "metrics/histogram.h", "kvsm", "kvsm/map/kvmap.h", "raft/core", "raft/storage",
     "distributedkv/consensus.h",
-  },
-  ["raft/members"] = { "base", "raft" },
-  ["raft/snapshot"] = { "base", "raft" },
-  ["raft/node"] = { "base", "raft", "raft/members", "raft/snapshot" },
-  ["raft/transporthttp"] = { "base", "types", "http", "http/client", "io", "raft/core", "raft/storage", "raft" },
-  ["sim/disk"] = { "base", "raft/storage/disk.h" },
-  ["sim/check"] = { "base", "types", "kvsm", "raft/core", "raft/storage" },
-  ["sim"] = {
-    "base", "types", "kvsm", "distributedkv", "http", "http/client", "httpapi/httpapi.h", "io", "io/virtual/virtual.h",
-    "raft/core", "raft/storage", "raft", "server", "sim/check", "sim/disk",
-  },
-  ["faults"] = { "base", "io", "raft/core", "raft/storage", "raft" },
-  ["server"] = {
+  } },
+  { "raft/members", { "base", "raft" } },
+  { "raft/snapshot", { "base", "raft" } },
+  { "raft/node", { "base", "raft", "raft/members", "raft/snapshot" } },
+  { "raft/transporthttp", { "base", "types", "http", "http/client", "io", "raft/core", "raft/storage", "raft" } },
+  { "faults", { "base", "io", "raft/core", "raft/storage", "raft" } },
+  { "server", {
     "base", "types", "metrics", "http", "kvsm", "distributedkv", "httpapi", "io", "raft/core", "raft/storage",
     "raft", "raft/transporthttp", "faults", "tls", "http/client", "http/server",
-  },
-  ["script/terminal"] = { "base" },
-  ["script/vm"] = { "base", "io" },
-  ["script/bindings"] = { "base", "types/members.h", "distributedkv/consensus.h", "script/vm" },
-  ["script/bindings/parts"] = {
+  } },
+  { "sim/disk", { "base", "raft/storage/disk.h" } },
+  { "sim/check", { "base", "types", "kvsm", "raft/core", "raft/storage" } },
+  { "sim", {
+    "base", "types", "kvsm", "distributedkv", "http", "http/client", "httpapi/httpapi.h", "io", "io/virtual/virtual.h",
+    "raft/core", "raft/storage", "raft", "server", "sim/check", "sim/disk",
+  } },
+  { "script/terminal", { "base" } },
+  { "script/vm", { "base", "io" } },
+  { "script/bindings", { "base", "types/members.h", "distributedkv/consensus.h", "script/vm" } },
+  { "script/bindings/parts", {
     "base", "types", "http", "kvsm", "kvsm/map", "raft/storage/storage.h", "ui", "script/vm", "script/bindings",
-  },
-  ["script/bindings/io"] = {
+  } },
+  { "script/bindings/io", {
     "base", "types", "http", "tls", "io", "http/client", "http/server", "httpapi/access/site.h", "script/vm",
     "script/bindings",
-  },
-  ["script/bindings/process"] = { "base", "types", "io", "script/terminal", "script/vm", "script/bindings" },
-  ["script/bindings/node"] = {
+  } },
+  { "script/bindings/process", { "base", "types", "io", "script/terminal", "script/vm", "script/bindings" } },
+  { "script/bindings/node", {
     "base", "types", "metrics/histogram.h", "kvsm", "distributedkv", "httpapi", "io", "raft/core", "raft/storage",
     "raft", "raft/transporthttp", "faults", "server", "tls", "script/vm", "script/bindings", "script/bindings/parts",
-  },
-  ["script/bindings/sim"] = {
+  } },
+  { "script/bindings/sim", {
     "base", "types", "http", "kvsm", "raft/core", "raft/storage", "raft", "server", "sim", "sim/check", "sim/disk",
     "script/vm", "script/bindings", "script/bindings/parts", "script/bindings/io", "script/bindings/node",
-  },
-  ["main.c"] = { "script/vm" },
+  } },
+  { "main.c", { "script/vm" } },
 }
 
 -- System and library headers, and the files that may include them (Lua patterns of paths below src/). The lint refuses
@@ -151,6 +155,18 @@ local function folder_of(path)
   return path:match("^(.*)/") or path
 end
 
+local folders <const> = {}
+for _, row in ipairs(rows) do
+  local folder, allowed = row[1], row[2]
+  for _, entry in ipairs(allowed) do
+    if not folders[entry:find "%.h$" and folder_of(entry) or entry] then
+      print(("spec/lint/include_table.lua: the row %s names %s, which is not in an earlier row"):format(folder, entry))
+      os.exit(false)
+    end
+  end
+  folders[folder] = allowed
+end
+
 -- Returns nil if `path` may include "header", else the error message.
 local function refuse_inside(path, header)
   local folder, target = folder_of(path), folder_of(header)
@@ -158,6 +174,7 @@ local function refuse_inside(path, header)
   if not allowed then return ("the folder %s is not in the table of spec/lint/include_table.lua"):format(folder) end
   if target == header then return ('"%s" must be named by its path below src/'):format(header) end
   if target == folder then return nil end
+  if header:find "/internal%.h$" then return ('"%s" is private to %s'):format(header, target) end
   for _, entry in ipairs(allowed) do
     if entry == target or entry == header then return nil end
   end

@@ -160,7 +160,7 @@ describe("each declared function", function()
     local read <const> = {}
     for name in source:gmatch "%.([%l_]+)" do read[name] = true end
     for name in source:gmatch '"([%l_]+)"' do read[name] = true end
-    for name in (source_of("src/script/bindings", "%.c$") .. source_of("src/httpapi/request", "^body.*%.c$"))
+    for name in (source_of("src/script/bindings", "%.c$") .. source_of("src/httpapi/input", "^fields%.c$"))
       :gmatch '"([%l%d_]+)"' do
       read[name] = true
     end

@@ -1308,8 +1308,8 @@ local mutants = {
     edits = {
       { "src/httpapi/routes/watch.c", "is_reached ? READ_POLICY_STALE : READ_POLICY_READINDEX", "READ_POLICY_STALE" },
       { "src/httpapi/routes/watch.c",
-        "  bool is_reached = watch->after <= history_last(kvsm_history(call->api->dkv->sm));\n", "" },
-      { "src/httpapi/routes/watch.c", " || watcher->seen > history_last(history)", "" },
+        "  bool is_reached = watch->after <= history_last(gate_history(call->api->dkv));\n", "" },
+      { "src/httpapi/routes/watch.c", " || watcher->seen > history_last(walk.history)", "" },
     },
   },
   {
@@ -1317,7 +1317,11 @@ local mutants = {
     bug = "a watcher of keys that do not change stays at an old index until the history no longer covers it",
     spec = "spec/httpapi/watch_spec.lua",
     expect = { "returns a change to a waiting client, even if changes of other keys have overflowed the history" },
-    edits = { { "src/httpapi/routes/watch.c", "  if (watcher->seen < seen) watcher->seen = seen;", "  (void)seen;" } },
+    edits = {
+      { "src/httpapi/watch/watchers.c", "  if (!list_empty(&watcher->filter_link)) end_wait(watcher, "
+        .. "watcher->api->watchers->woken_index);", "  list_remove(&watcher->filter_link);" },
+      { "src/httpapi/watch/watchers.c", "  end_wait(watcher, seen);", "  end_wait(watcher, watcher->seen);" },
+    },
   },
 
   -- ---- metrics, readiness and log messages ----

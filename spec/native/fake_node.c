@@ -21,6 +21,7 @@
 
 #include "base/check.h"
 #include "distributedkv/consensus.h"
+#include "distributedkv/internal.h"
 #include "io/loop.h"
 #include "script/bindings/node/lua_server.h"
 #include "script/bindings/parts/lua_command.h"

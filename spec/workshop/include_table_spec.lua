@@ -1,5 +1,6 @@
 -- Tests the lint that checks #include lines against the table of allowed includes. It runs on small source trees.
 
+local directory = require "spec.support.directory"
 local run_lint <const> = require("spec.support.lint").run
 
 local function lint(files)
@@ -28,8 +29,11 @@ describe("the include table", function()
     { "reports an #include of sockets in the Raft node", "raft/node.c", '#include "io/tcp.h"\n',
       'raft/node.c:1: "io/tcp.h": raft may include only itself, base, types, metrics/histogram.h, kvsm, '
         .. "kvsm/map/kvmap.h, raft/core, raft/storage, distributedkv/consensus.h\n" },
-    { "keeps the parts of the Raft node below the node", "raft/members/a.c", '#include "raft/node/internal.h"\n',
-      'raft/members/a.c:1: "raft/node/internal.h": raft/members may include only itself, base, raft\n' },
+    { "keeps the parts of the Raft node below the node", "raft/members/a.c", '#include "raft/node/node.h"\n',
+      'raft/members/a.c:1: "raft/node/node.h": raft/members may include only itself, base, raft\n' },
+    { "keeps the state machine of DistributedKV from the HTTP API", "httpapi/a.c",
+      '#include "distributedkv/gate.h"\n#include "distributedkv/internal.h"\n',
+      'httpapi/a.c:2: "distributedkv/internal.h" is private to distributedkv\n' },
     { "reports an #include of libuv in the simulator", "sim/a.c", "#include <uv.h>\n",
       "sim/a.c:1: <uv.h> is allowed only in io/, server/, script/\n" },
     { "reports an #include of libuv in folders that do no I/O", "httpapi/a.c", "#include <uv.h>\n",
@@ -58,6 +62,17 @@ describe("the include table", function()
       assert.equal(expected == "" and 0 or 1, code)
     end)
   end
+
+  it("refuses a row that names a later row, as a folder or by one of its headers", function()
+    local source <const> = directory.read_file "spec/lint/include_table.lua"
+    local dir <close> = directory.new()
+    for _, entry in ipairs { "server", "server/server.h" } do
+      dir:write("lint.lua", (source:gsub('{ "types", { ', '%0"' .. entry .. '", ')))
+      local output, code = run_lint(dir.path .. "/lint.lua", { ["base/a.c"] = "" })
+      assert.matches(("the row types names %s, which is not in an earlier row"):format(entry), output, 1, true)
+      assert.equal(1, code)
+    end
+  end)
 
   it("fails on a tree without sources, so that a wrong path is noticed", function()
     local output, code = lint {}

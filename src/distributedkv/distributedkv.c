@@ -9,6 +9,7 @@
 #include <stdlib.h>
 
 #include "base/check.h"
+#include "distributedkv/internal.h"
 
 enum {
   ENCODED_KEEP_BYTES = 1 << 20, /* size to which the buffer shrinks after a large command */
@@ -197,22 +198,25 @@ void dkv_operations(struct distributedkv *dkv, struct opcache_metrics *out) {
 
 /* ---- creation and destruction ---- */
 
-void dkv_init(struct distributedkv *dkv, struct consensus *node, struct kvsm *sm, const struct dkv_options *options) {
+struct distributedkv *dkv_create(struct consensus *node, struct kvsm *sm, const struct dkv_options *options) {
   const struct opcache_limits limits = {.ops_max = options->async_ops_max,
                                         .bytes_max = ASYNC_BYTES_MAX,
                                         .ttl_ms = (uint64_t)options->async_result_ttl_seconds * MS_PER_SECOND};
+  struct distributedkv *dkv = xcalloc(1, sizeof *dkv);
   dkv->node = node;
-  dkv->sm = sm;
+  dkv->state.sm = sm;
   dkv->options = *options;
   dkv->cache = opcache_create(&limits);
   list_init(&dkv->async_pending);
   buffer_init(&dkv->encoded);
+  return dkv;
 }
 
-void dkv_deinit(struct distributedkv *dkv) {
+void dkv_destroy(struct distributedkv *dkv) {
   end_async(dkv);
   opcache_destroy(dkv->cache);
   buffer_deinit(&dkv->encoded);
+  free(dkv);
 }
 
 static struct dkv_request *request_of(struct raft_wait *wait) {
@@ -305,6 +309,10 @@ void dkv_expire(struct distributedkv *dkv) {
   opcache_expire(dkv->cache, dkv_now_ms(dkv), EXPIRED_AT_A_TIME);
 }
 
+uint64_t dkv_now_ms(const struct distributedkv *dkv) {
+  return dkv->options.now_ms(dkv->options.now_context);
+}
+
 bool dkv_is_leader(struct distributedkv *dkv) {
   return dkv->node->ops->is_leader(dkv->node);
 }
@@ -342,5 +350,5 @@ void dkv_leader_hint(struct distributedkv *dkv, struct leader_hint *out) {
 
 void dkv_status(struct distributedkv *dkv, struct raft_status *raft, struct kvsm_stats *stats) {
   dkv->node->ops->status(dkv->node, raft);
-  kvsm_stats(dkv->sm, stats);
+  kvsm_stats(dkv->state.sm, stats);
 }

@@ -17,8 +17,6 @@
 #include "types/config.h"
 
 struct dkv_options {
-  enum read_policy read_policy; /* read policy for requests that do not specify one */
-  enum write_mode write_mode;
   uint32_t async_result_ttl_seconds; /* how long results of asynchronous writes are kept; at least 1 */
   uint32_t async_ops_max;            /* limit for pending asynchronous writes and kept results; 1 .. ASYNC_OPS_MAX */
   const char *id;                    /* id of this node; DistributedKV keeps the string */
@@ -27,19 +25,12 @@ struct dkv_options {
   void *now_context;
 };
 
-struct distributedkv {
-  struct consensus *node; /* keeps */
-  struct kvsm *sm;        /* keeps; reads get it from gate.h */
-  struct dkv_options options;
-  struct opcache *cache;     /* owned */
-  struct list async_pending; /* struct async_write */
-  struct buffer encoded;     /* buffer for one encoded command */
-};
+struct distributedkv;
 
-/* Initializes `dkv`. Keeps `node` and `sm`. */
-void dkv_init(struct distributedkv *dkv, struct consensus *node, struct kvsm *sm, const struct dkv_options *options);
+/* Keeps `node` and `sm`. Returns owned. */
+struct distributedkv *dkv_create(struct consensus *node, struct kvsm *sm, const struct dkv_options *options);
 /* Cancels all asynchronous writes, as dkv_cancel does. All other requests must have ended. */
-void dkv_deinit(struct distributedkv *dkv);
+void dkv_destroy(struct distributedkv *dkv);
 
 /* A read or a write. The caller sets the members marked "in", and must keep the struct until `done` runs or dkv_cancel
  * is called. An asynchronous write needs the struct only during dkv_write, unless that function sets `held_async`. Then
@@ -88,9 +79,7 @@ enum status dkv_read(struct distributedkv *dkv, struct dkv_request *request, enu
 /* Cancels a request; its `done` will not run. A cancelled write may still be applied. */
 void dkv_cancel(struct dkv_request *request);
 
-static inline uint64_t dkv_now_ms(const struct distributedkv *dkv) {
-  return dkv->options.now_ms(dkv->options.now_context);
-}
+uint64_t dkv_now_ms(const struct distributedkv *dkv);
 bool dkv_is_leader(struct distributedkv *dkv);
 /* Changes the membership of the cluster; see consensus_ops.change_members. */
 enum status dkv_change_members(struct distributedkv *dkv, struct dkv_request *request,

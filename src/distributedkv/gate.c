@@ -1,5 +1,7 @@
 #include "distributedkv/gate.h"
 
+#include "distributedkv/internal.h"
+
 static bool has_key(struct kvsm *sm, struct bytes key) {
   struct bytes value;
   struct key_versions versions;
@@ -11,13 +13,86 @@ static bool has_key(struct kvsm *sm, struct bytes key) {
 }
 
 static bool is_too_old(struct distributedkv *dkv, struct gate_need need) {
-  return need.age_ms_max > 0 && dkv_freshness(dkv).age_ms > need.age_ms_max && !has_key(dkv->sm, need.key);
+  return need.age_ms_max > 0 && dkv_freshness(dkv).age_ms > need.age_ms_max && !has_key(dkv->state.sm, need.key);
 }
 
-enum gate_verdict gate_enter(struct distributedkv *dkv, struct gate_need need, struct kvsm **state) {
+enum gate_verdict gate_enter(struct distributedkv *dkv, struct gate_need need, struct gate_state **state) {
   if (is_too_old(dkv, need)) return GATE_TOO_OLD;
-  if (kvsm_lacks_keys(dkv->sm)) return GATE_LOADING;
-  if (need.is_copy && kvsm_is_applying(dkv->sm)) return GATE_APPLYING;
-  if (state != NULL) *state = dkv->sm;
+  if (kvsm_lacks_keys(dkv->state.sm)) return GATE_LOADING;
+  if (need.is_copy && kvsm_is_applying(dkv->state.sm)) return GATE_APPLYING;
+  if (state != NULL) *state = &dkv->state;
   return GATE_OPEN;
+}
+
+bool gate_get(struct gate_state *state, struct bytes key, struct buffer *out, struct key_versions *versions) {
+  return kvsm_get(state->sm, key, out, versions);
+}
+
+void gate_lease_keys(struct gate_state *state, uint64_t lease, struct bytes after, kvsm_found_key *found,
+                     void *context) {
+  kvsm_lease_keys(state->sm, lease, after, found, context);
+}
+
+struct kvsm_view *gate_take_view(struct gate_state *state) {
+  return kvsm_view_take(state->sm);
+}
+
+struct kvsm_snapshot *gate_take_snapshot(struct gate_state *state) {
+  return kvsm_snapshot_take(state->sm);
+}
+
+void gate_release_view(struct distributedkv *dkv, struct kvsm_view *view) {
+  kvsm_view_release(dkv->state.sm, view);
+}
+
+uint64_t gate_view_bytes(struct distributedkv *dkv, const struct kvsm_view *view) {
+  return kvsm_view_bytes(dkv->state.sm, view);
+}
+
+void gate_release_snapshot(struct distributedkv *dkv, struct kvsm_snapshot *snapshot) {
+  kvsm_snapshot_release(dkv->state.sm, snapshot);
+}
+
+uint64_t gate_snapshot_bytes(struct distributedkv *dkv, const struct kvsm_snapshot *snapshot) {
+  return kvsm_snapshot_bytes(dkv->state.sm, snapshot);
+}
+
+void gate_stats(struct distributedkv *dkv, struct kvsm_stats *out) {
+  kvsm_stats(dkv->state.sm, out);
+}
+
+void gate_lease_stats(struct distributedkv *dkv, struct kvsm_lease_stats *out) {
+  kvsm_lease_stats(dkv->state.sm, out);
+}
+
+uint64_t gate_sessions_index(struct distributedkv *dkv) {
+  return kvsm_sessions_index(dkv->state.sm);
+}
+
+const struct history *gate_history(struct distributedkv *dkv) {
+  return kvsm_history(dkv->state.sm);
+}
+
+uint64_t gate_tokens(struct distributedkv *dkv, uint64_t known, struct buffer *out) {
+  return kvsm_tokens(dkv->state.sm, known, out);
+}
+
+uint64_t gate_token_for_retries(struct distributedkv *dkv, const uint8_t hash[SECRET_HASH_BYTES]) {
+  return kvsm_token_for_retries(dkv->state.sm, hash);
+}
+
+bool gate_replay(struct distributedkv *dkv, const struct command *command, struct apply_result *out) {
+  return kvsm_replay(dkv->state.sm, command, out);
+}
+
+bool gate_lease(struct distributedkv *dkv, uint64_t lease, struct kvsm_lease *out) {
+  return kvsm_lease(dkv->state.sm, lease, out);
+}
+
+bool gate_allows_lease(struct distributedkv *dkv, uint64_t token, uint64_t lease, uint64_t owner, enum kvsm_use use) {
+  return kvsm_allows_lease(dkv->state.sm, token, lease, owner, use);
+}
+
+bool gate_allows_session(struct distributedkv *dkv, uint64_t token, const struct session *session) {
+  return kvsm_allows_session(dkv->state.sm, token, session);
 }

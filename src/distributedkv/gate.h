@@ -1,11 +1,11 @@
-/* The gate through which every read of a client gets the state machine. Only the loop thread calls these functions.
+/* The gate through which every read of a client gets the state. Only the loop thread calls these functions.
  *
  * dkv_read waits until the state is new enough. But a response can be made much later: it may wait for space in its
  * connection, or for a change. Meanwhile a snapshot can replace the state with one whose keys are not loaded yet. So
  * the reader asks the gate at the moment at which it reads.
  *
- * Two checks keep readers from going around the gate. spec/lint/gate.lua lists the few functions to which a client's
- * request may pass the state machine directly. And the state machine aborts if its keys are read while it lacks them. */
+ * No reader can go around the gate: struct distributedkv is private, and no function here returns the state machine. So
+ * the functions below, and those of a view or a snapshot, are all that a request can do with the state. */
 #ifndef KV_DISTRIBUTEDKV_GATE_H
 #define KV_DISTRIBUTEDKV_GATE_H
 
@@ -18,7 +18,7 @@
 struct gate_need {
   uint64_t age_ms_max; /* the limit for raft_freshness.age_ms; 0: the age does not matter */
   struct bytes key;    /* if not empty, a state that has this key may be of any age */
-  bool is_copy;        /* the read calls kvsm_snapshot_take, which is impossible between the parts of a command */
+  bool is_copy;        /* the read calls gate_take_snapshot, which is impossible between the parts of a command */
 };
 
 enum gate_verdict {
@@ -28,8 +28,39 @@ enum gate_verdict {
   GATE_APPLYING /* the next index ends this */
 };
 
-/* Returns whether a read may use the state now. Only with GATE_OPEN, sets *state to the state machine, unless `state`
- * is NULL. The caller borrows it until its callback returns; a view or a snapshot that it has taken stays valid. */
-enum gate_verdict gate_enter(struct distributedkv *dkv, struct gate_need need, struct kvsm **state);
+struct gate_state; /* a state that has passed the gate */
+
+/* Returns whether a read may use the state now. Only with GATE_OPEN, sets *state, unless `state` is NULL. The caller
+ * borrows it until its callback returns; a view or a snapshot that it has taken stays valid. */
+enum gate_verdict gate_enter(struct distributedkv *dkv, struct gate_need need, struct gate_state **state);
+
+/* kvsm/kvsm.h describes the function of the state machine that each of the following functions calls. */
+
+/* The keys need an open gate. */
+bool gate_get(struct gate_state *state, struct bytes key, struct buffer *out, struct key_versions *versions);
+void gate_lease_keys(struct gate_state *state, uint64_t lease, struct bytes after, kvsm_found_key *found,
+                     void *context);
+struct kvsm_view *gate_take_view(struct gate_state *state);
+struct kvsm_snapshot *gate_take_snapshot(struct gate_state *state);
+
+/* A view or a snapshot has passed the gate. */
+void gate_release_view(struct distributedkv *dkv, struct kvsm_view *view);
+uint64_t gate_view_bytes(struct distributedkv *dkv, const struct kvsm_view *view);
+void gate_release_snapshot(struct distributedkv *dkv, struct kvsm_snapshot *snapshot);
+uint64_t gate_snapshot_bytes(struct distributedkv *dkv, const struct kvsm_snapshot *snapshot);
+
+/* The figures about this node are right in any state. The history knows its own range. */
+void gate_stats(struct distributedkv *dkv, struct kvsm_stats *out);
+void gate_lease_stats(struct distributedkv *dkv, struct kvsm_lease_stats *out);
+uint64_t gate_sessions_index(struct distributedkv *dkv);
+const struct history *gate_history(struct distributedkv *dkv);
+
+/* The checks of a request need no keys. httpapi/access/trust.h confirms the state for them. */
+uint64_t gate_tokens(struct distributedkv *dkv, uint64_t known, struct buffer *out);
+uint64_t gate_token_for_retries(struct distributedkv *dkv, const uint8_t hash[SECRET_HASH_BYTES]);
+bool gate_replay(struct distributedkv *dkv, const struct command *command, struct apply_result *out);
+bool gate_lease(struct distributedkv *dkv, uint64_t lease, struct kvsm_lease *out);
+bool gate_allows_lease(struct distributedkv *dkv, uint64_t token, uint64_t lease, uint64_t owner, enum kvsm_use use);
+bool gate_allows_session(struct distributedkv *dkv, uint64_t token, const struct session *session);
 
 #endif

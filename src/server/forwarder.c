@@ -86,13 +86,10 @@ static bool is_local_header(const struct http_message *message, struct bytes nam
                                       "Keep-Alive",     "Proxy-Connection", "TE",
                                       "Trailer",        "Origin",           "Sec-Fetch-Site",
                                       "Sec-Fetch-Mode", FORWARDED_HEADER};
-  static const char *const credentials[] = {"Authorization", "X-Token", "X-Consul-Token", "Cookie", "X-Requested-With"};
   struct bytes options;
   for (size_t i = 0; i < sizeof local / sizeof *local; i++)
     if (http_text_equal(name, local[i])) return true;
-  if (!http_header_find(message, "Connection", &options)) return false;
-  for (size_t i = 0; i < sizeof credentials / sizeof *credentials; i++)
-    if (http_text_equal(name, credentials[i])) return false;
+  if (!http_header_find(message, "Connection", &options) || httpapi_is_credential_header(name)) return false;
   while (options.len > 0) { /* the Connection header lists more hop-by-hop headers (RFC 9110, section 7.6.1) */
     size_t separators = 0;
     while (separators < options.len && strchr(", \t", options.data[separators]) != NULL)

@@ -1,6 +1,7 @@
 #include "server/metrics.h"
 
 #include "base/log.h"
+#include "distributedkv/gate.h"
 #include "metrics/text.h"
 #include "tls/tls.h"
 
@@ -53,7 +54,7 @@ static void write_peers(const struct raft_status *raft, struct buffer *out) {
 
 static void write_leases(struct distributedkv *dkv, struct buffer *out) {
   struct kvsm_lease_stats leases;
-  kvsm_lease_stats(dkv->sm, &leases);
+  gate_lease_stats(dkv, &leases);
   metrics_gauge(out, "kvserver_leases", "Leases, including those of keys with a TTL.", leases.leases);
   metrics_counter(out, "kvserver_leases_expired_total", "Leases that have expired.", leases.ended);
   metrics_family(out, "kvserver_leases_late_seconds", METRIC_GAUGE,
@@ -189,7 +190,7 @@ static void write_requests(const struct httpapi_metrics *http, struct buffer *ou
 }
 
 static void write_watchers(const struct metrics_sources *sources, struct buffer *out) {
-  const struct history *history = kvsm_history(sources->dkv->sm);
+  const struct history *history = gate_history(sources->dkv);
   const struct httpapi_metrics *http = httpapi_metrics(sources->api);
   metrics_gauge(out, "kvserver_watch_watchers", "Requests to /watch that are open.", http->watchers);
   metrics_counter(out, "kvserver_watch_events_total", "Events sent to watchers.", http->watch_events);

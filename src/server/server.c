@@ -55,7 +55,7 @@ struct server {
   struct raft_node *raft; /* the node of `host` */
   struct io_hook raft_hook;
 
-  struct distributedkv dkv;
+  struct distributedkv *dkv;
   struct httpapi *api;
   uint64_t starting_until_ms; /* see end_starting; 0: requests do not wait */
   struct forwarder *forwarder;
@@ -68,7 +68,6 @@ struct server {
   struct http_server *http;       /* the HTTP server; NULL: the address could not be bound */
   struct loopback_check loopback;
   struct io_hook end_hook;
-  struct io_timer *backup_timer; /* timer that only wakes the loop, for a paused backup */
 
   void (*failed)(void *context); /* callback for a failure of the node; NULL: not set, or already called */
   void *failed_context;
@@ -207,15 +206,10 @@ static void create_raft(struct server *server) {
 
 /* ---- serving ---- */
 
-static void on_backup_timer(void *context) {
-  (void)context;
-}
-
 static void on_turn_end(struct io_hook *hook) {
   struct server *server = CONTAINER_OF(hook, struct server, end_hook);
-  dkv_expire(&server->dkv);
-  httpapi_release_views(server->api);
-  if (httpapi_run_backups(server->api)) io_timer_arm(server->backup_timer, 1);
+  dkv_expire(server->dkv);
+  httpapi_end_turn(server->api);
   bool more = kvsm_reclaim(server->sm, RECLAIM_STEPS_PER_TURN);
   /* The HTTP server may have queued requests after the Raft node's part of the turn. These requests need another
    * turn. */
@@ -253,7 +247,7 @@ static void write_metrics(void *context, struct buffer *out) {
   struct server *server = context;
   struct metrics_sources sources = {.config = &server->config,
                                     .loop = server->loop,
-                                    .dkv = &server->dkv,
+                                    .dkv = server->dkv,
                                     .api = server->api,
                                     .http = server->http,
                                     .raft = server->raft,
@@ -266,15 +260,13 @@ static void write_metrics(void *context, struct buffer *out) {
 
 static void create_api(struct server *server) {
   const struct config *config = &server->config;
-  struct dkv_options dkv = {.read_policy = config->read_policy,
-                            .write_mode = config->write_mode,
-                            .async_result_ttl_seconds = config->async_result_ttl_seconds,
+  struct dkv_options dkv = {.async_result_ttl_seconds = config->async_result_ttl_seconds,
                             .async_ops_max = config->async_ops_max,
                             .id = config->id,
                             .start = machine_random(),
                             .now_ms = get_now_ms,
                             .now_context = server};
-  dkv_init(&server->dkv, raft_node_consensus(server->raft), server->sm, &dkv);
+  server->dkv = dkv_create(raft_node_consensus(server->raft), server->sm, &dkv);
 
   http_memory_init(&server->memory, config->connections_bytes, &server->usage);
   server->usage.connections_max = config->connections_max;
@@ -291,7 +283,8 @@ static void create_api(struct server *server) {
                                                .idle_timeout_ms = config->idle_timeout_ms,
                                                .is_member = true,
                                                .memory = &server->member_memory};
-  struct httpapi_options api = {.context = server,
+  struct httpapi_options api = {.loop = server->loop,
+                                .context = server,
                                 .now_ms = get_now_ms,
                                 .clock_us = machine_clock_us,
                                 .wall_ms = machine_wall_ms,
@@ -302,7 +295,7 @@ static void create_api(struct server *server) {
                                 .relay = relay,
                                 .member_limits = &server->member_limits};
   server->forwarder = forwarder_create(server->loop, server->tls, config);
-  server->api = httpapi_create(&server->dkv, config, &api);
+  server->api = httpapi_create(server->dkv, config, &api);
 }
 
 /* Warns in the log if the certificate of this node must be replaced, now or soon. */
@@ -350,7 +343,6 @@ enum status server_serve(struct server *server, struct error *err) {
                                         httpapi_handler(server->api), &server->limits, &server->http, err);
   server->end_hook = (struct io_hook){.run = on_turn_end, .name = "reclaim"};
   io_hook_add(server->loop, &server->end_hook);
-  server->backup_timer = io_timer_create(server->loop, on_backup_timer, server);
   if (status != STATUS_OK) return status;
   if (server->tls != NULL) http_server_use_tls(server->http, server->tls, config->tls_required);
   config->listen_port = http_server_port(server->http);
@@ -370,10 +362,9 @@ void server_destroy(struct server *server) {
     httpapi_destroy(server->api);
     forwarder_destroy(server->forwarder);
     io_hook_remove(&server->end_hook);
-    io_timer_destroy(server->backup_timer);
     io_hook_remove(&server->raft_hook);
     raft_host_close(&server->host);
-    dkv_deinit(&server->dkv);
+    dkv_destroy(server->dkv);
     if (server->stopped != NULL) end_stop(server);
   }
   tls_destroy(server->tls);
@@ -401,7 +392,7 @@ const char *server_console_secret(const struct server *server) {
 }
 
 struct distributedkv *server_dkv(struct server *server) {
-  return &server->dkv;
+  return server->dkv;
 }
 
 enum status server_create_snapshot(struct server *server) {

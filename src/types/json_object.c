@@ -47,8 +47,8 @@ static const char *refuse_kind(struct json_object *object, const char *name, con
   return json_object_refuse(object, name, "expected %s, got %s", expected, json_kind_name(got));
 }
 
-const char *json_object_missing(struct json_object *object, const struct json_shape *shape, uint32_t required,
-                                uint32_t present) {
+const char *json_object_missing(struct json_object *object, const struct json_shape *shape, uint64_t required,
+                                uint64_t present) {
   for (size_t i = 0; i < shape->fields_count; i++) {
     const struct json_field *field = &shape->fields[i];
     if ((required & ~present & JSON_BIT(i)) == 0) continue;
@@ -70,7 +70,7 @@ static struct json_level *innermost(struct json_object *object) {
 static const char *begin_field(struct json_object *object, enum json_kind kind) {
   const struct json_field *field = object->field;
   struct json_level *level = innermost(object);
-  uint32_t bit = JSON_BIT(field - level->shape->fields);
+  uint64_t bit = JSON_BIT(field - level->shape->fields);
   bool is_base64 = object->name == field->base64_name;
   if (kind != field->kind && !(field->nullable && kind == JSON_NULL)) {
     const char *expected = field->expected != NULL ? field->expected : json_kind_name(field->kind);

@@ -16,7 +16,7 @@
 #include "base/words.h"
 #include "types/json.h"
 
-#define JSON_BIT(field) (1u << (field)) /* the bit for a field; `field` is the field's index in its table */
+#define JSON_BIT(field) ((uint64_t)1 << (field)) /* the bit for a field; `field` is the field's index in its table */
 
 struct json_object;
 struct json_shape;
@@ -43,11 +43,11 @@ struct json_field {
 
 struct json_shape {
   const struct json_field *fields;
-  size_t fields_count; /* up to 32 */
-  uint32_t required;   /* JSON_BIT of each required field */
-  uint32_t ignored;    /* JSON_BIT of each field that is treated as if it were not in the table */
+  size_t fields_count; /* up to 64 */
+  uint64_t required;   /* JSON_BIT of each required field */
+  uint64_t ignored;    /* JSON_BIT of each field that is treated as if it were not in the table */
   /* Called when an object is complete. Returns NULL or an error message. This callback is optional. */
-  const char *(*end)(struct json_object *object, uint32_t present);
+  const char *(*end)(struct json_object *object, uint64_t present);
 };
 
 enum { JSON_LEVELS_MAX = 8, JSON_MESSAGE_BYTES_MAX = 256 };
@@ -61,13 +61,13 @@ struct json_object {
    * scalar. Returns NULL to skip the field, or an error message. */
   const char *(*unknown)(struct json_object *object, const struct json_shape *shape, struct bytes name,
                          struct bytes text);
-  uint32_t present;                     /* JSON_BIT of each field that the outermost object had */
+  uint64_t present;                     /* JSON_BIT of each field that the outermost object had */
   char message[JSON_MESSAGE_BYTES_MAX]; /* the error message; "" if there is none */
   unsigned depth;
   struct json_level {
     const struct json_field *field; /* the field whose value is this object or array; NULL: the outermost object */
     const struct json_shape *shape; /* the fields of an object; NULL: an array */
-    uint32_t present;
+    uint64_t present;
     uint32_t items;    /* array: number of complete items */
     size_t text_bytes; /* object: length of json_object.text when the object began */
   } levels[JSON_LEVELS_MAX];
@@ -91,7 +91,7 @@ void json_object_init(struct json_object *object, const struct json_shape *shape
 const char *json_object_refuse(struct json_object *object, const char *name, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 /* Returns an error message for the first field of `required` that is not in `present`; NULL if there is none. */
-const char *json_object_missing(struct json_object *object, const struct json_shape *shape, uint32_t required,
-                                uint32_t present);
+const char *json_object_missing(struct json_object *object, const struct json_shape *shape, uint64_t required,
+                                uint64_t present);
 
 #endif

@@ -88,12 +88,12 @@ enum { OPERANDS_MAX = 3 };
  * command with a lease the right to use this lease (kvsm/rights.h). */
 enum op_rights {
   RIGHTS_ADMIN,
-  RIGHTS_WRITE,         /* to write the key or the prefix */
-  RIGHTS_READ_WRITE,    /* to write and to read the key, because the result reveals something about its value */
-  RIGHTS_OF_ITEMS,      /* each item needs its own rights */
-  RIGHTS_OF_CONSUL_OPS, /* each operation needs its own rights */
-  RIGHTS_USE_LEASE,     /* to write any key; for leases and sessions */
-  RIGHTS_END_LEASE      /* the same, and to end this lease or session */
+  RIGHTS_WRITE,      /* to write the key or the prefix */
+  RIGHTS_READ_WRITE, /* to write and to read the key, because the result reveals something about its value */
+  RIGHTS_OF_ITEMS,   /* each item needs its own rights */
+  RIGHTS_OF_DIALECT, /* the dialect of the route checks them (httpapi/request/dialect.h) */
+  RIGHTS_USE_LEASE,  /* to write any key; for leases and sessions */
+  RIGHTS_END_LEASE   /* the same, and to end this lease or session */
 };
 
 enum op_flag {

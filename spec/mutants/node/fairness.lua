@@ -47,7 +47,7 @@ return {
     { "src/server/forwarder.c", "    if ((allowed >> place & 1) == 0) continue;", "    if (allowed == 0) continue;" }),
   by_spec("watchers-woken-in-one-turn", "one turn compares all changes of a large deletion with the watchers",
     "wakes the watcher of its last key",
-    { "src/httpapi/routes/watch.c", "(32 * threshold(THRESHOLD_PART_ITEMS))", "UINT64_MAX" }),
+    { "src/httpapi/watch/watchers.c", "(32 * threshold(THRESHOLD_PART_ITEMS))", "UINT64_MAX" }),
   by_spec("expiry-in-large-batches", "overdue leases end as fast as possible, and all writes wait for them",
     "of 100,000 keys at once delays writes", { CLOCK, "BATCH_GROWTH_MS = 1750,", "BATCH_GROWTH_MS = 1," }),
   by_spec("sessions-end-in-one-entry", "one entry ends hundreds of large sessions",

@@ -15,12 +15,13 @@ end
 
 return {
   bug("gate-open-while-loading", "a read that has waited for space sees a state without its keys", "missing key",
-    { GATE, "  if (kvsm_lacks_keys(dkv->sm)) return GATE_LOADING;\n", "" },
+    { GATE, "  if (kvsm_lacks_keys(dkv->state.sm)) return GATE_LOADING;\n", "" },
     { "src/kvsm/kvsm.c", "  CHECK(!state->lacks_keys);\n", "" },
     { "src/kvsm/kvsm.c", "  CHECK(!sm->state->lacks_keys);\n", "" },
     { "src/kvsm/kvsm.c", " && !sm->state->lacks_keys", "" },
     { CONSUL, "if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN) {",
-      "if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN || kvsm_lacks_keys(state)) {" }),
+      "if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN || "
+        .. "kvsm_lacks_keys(*(struct kvsm **)(void *)state)) {" }),
   bug("gate-stale-after-restart", "a stale read of Consul's API accepts a node that has not caught up", "missing key",
     { GATE, AGE, "age_ms > need.age_ms_max && need.age_ms_max != GATE_ANY_AGE_MS &&" }),
   bug("gate-stale-at-empty-node", "a node that has not caught up answers a stale read with 404", "missing key",

@@ -25,7 +25,7 @@ return {
     name = "removal-reported-early", seen = SEEN,
     bug = "the leader reports the removal of a token while followers still accept the token",
     expect = { "tokens" },
-    edits = { { TRUST, "dkv_now_ms(dkv) + TRUST_TOKENS_MS + TRUST_MARGIN_MS", "dkv_now_ms(dkv)" } },
+    edits = { { "src/httpapi/routes/tokens.c", "TRUST_TOKENS_MS + TRUST_MARGIN_MS", "0" } },
   },
   {
     name = "write-after-token-removal", seen = SEEN, spec = API_SPEC,
@@ -85,6 +85,8 @@ return {
     name = "other-cluster-served", seen = SEEN,
     bug = "a node executes a request that is meant for another cluster",
     expect = { "answers" },
-    edits = { { "src/httpapi/httpapi.c", "!http_bytes_equal(request->http->headers[i].value, own)", "own.len == 0" } },
+    edits = {
+      { "src/httpapi/admission.c", "!http_bytes_equal(request->http->headers[i].value, own)", "own.len == 0" },
+    },
   },
 }

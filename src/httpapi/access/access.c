@@ -50,13 +50,13 @@ void access_destroy(struct access_list *list) {
 uint64_t access_refresh(struct httpapi *api) {
   struct access_list *list = api->access;
   if (list == NULL) return 0;
-  uint64_t index = kvsm_tokens(api->dkv->sm, list->index, &list->encoded);
+  uint64_t index = gate_tokens(api->dkv, list->index, &list->encoded);
   if (index != list->index) memset(list->known, 0, sizeof list->known);
   list->index = index;
   return index;
 }
 
-const char *httpapi_console_secret(const struct httpapi *api) {
+const char *access_console_secret(const struct httpapi *api) {
   return api->access != NULL ? api->access->console_secret : "";
 }
 
@@ -114,11 +114,14 @@ static bool find_bearer(const struct http_message *request, struct bytes *out) {
   return found;
 }
 
-/* Consul's clients send their token in a header of their own, and older ones in the query. */
-static bool find_consul_token(const struct http_message *request, struct bytes *out) {
+/* Finds the secret in a place that a dialect names. Clients that can use a parameter may send the header empty. */
+static bool find_in_dialect(const struct request *request, const struct dialect *dialect, struct bytes *out) {
+  const struct http_message *http = request->http;
   struct bytes found;
-  if (!http_header_find(request, "X-Consul-Token", &found) || found.len == 0) {
-    if (!api_is_consul_path(request->path) || !http_query_find(request->query, "token", &found)) return false;
+  if (!http_header_find(http, dialect->token_header, &found) || (found.len == 0 && dialect->token_param != NULL)) {
+    if (dialect->token_param == NULL || api_dialect_of_path(request->api, http->path) != dialect ||
+        !http_query_find(http->query, dialect->token_param, &found))
+      return false;
   }
   *out = found;
   return true;
@@ -126,12 +129,20 @@ static bool find_consul_token(const struct http_message *request, struct bytes *
 
 /* Finds the secret that a client has sent. Returns false if there is none. A proxy with its own login passes on its
  * credentials in Authorization: a password with the scheme Basic, or a bearer token that does not have the length of a
- * secret. Such credentials do not hide a secret in X-Token or in the cookie. */
-static bool find_secret(const struct http_message *request, struct bytes *out) {
-  bool has_bearer = find_bearer(request, out);
+ * secret. Such credentials do not hide a secret in another place. */
+static bool find_secret(const struct request *request, struct bytes *out) {
+  bool has_bearer = find_bearer(request->http, out);
   if (has_bearer && out->len == SECRET_CHARS) return true;
-  return http_header_find(request, "X-Token", out) || find_consul_token(request, out) || find_cookie(request, out) ||
-         has_bearer;
+  for (const struct dialect *const *dialect = request->api->dialects; *dialect != NULL; dialect++)
+    if (find_in_dialect(request, *dialect, out)) return true;
+  return find_cookie(request->http, out) || has_bearer;
+}
+
+bool access_reads_header(const struct dialect *const *dialects, struct bytes name) {
+  for (; *dialects != NULL; dialects++)
+    if (http_text_equal(name, (*dialects)->token_header)) return true;
+  return http_text_equal(name, "Authorization") || http_text_equal(name, "Cookie") ||
+         http_text_equal(name, "X-Requested-With");
 }
 
 bool access_has_credentials(const struct request *request) {
@@ -174,19 +185,28 @@ static bool is_member(const struct httpapi *api, const char *id) {
 void access_identify(struct request *request) {
   struct httpapi *api = request->api;
   uint64_t expires_ms;
-  request->has_secret = api->access != NULL && find_secret(request->http, &request->secret);
+  request->has_secret = api->access != NULL && find_secret(request, &request->secret);
   if (request->has_secret)
     request->token = find_token(api, request->secret, &expires_ms);
   else
     request->token = api->access == NULL || is_member(api, certified_id(request)) ? &everything : NULL;
 }
 
+void access_resume(struct request *request, void (*then)(struct request *request)) {
+  struct httpapi *api = request->api;
+  const struct request *outer = api->current; /* the first step runs during the admission */
+  access_identify(request);
+  api->current = request;
+  then(request);
+  api->current = outer;
+}
+
 uint64_t access_unchecked_token(const struct request *request) {
   struct bytes secret;
   uint8_t hash[SECRET_HASH_BYTES];
-  if (!find_secret(request->http, &secret) || secret.len != SECRET_CHARS) return 0;
+  if (!find_secret(request, &secret) || secret.len != SECRET_CHARS) return 0;
   secret_hash(secret, hash);
-  return kvsm_token_for_retries(request->api->dkv->sm, hash);
+  return gate_token_for_retries(request->api->dkv, hash);
 }
 
 /* ---- refusals ---- */
@@ -282,7 +302,7 @@ static const struct token *identify(const struct request *request) {
   return request->token != NULL ? request->token : &nothing;
 }
 
-static bool check_prefix(const struct request *request, enum token_right right, struct bytes prefix) {
+bool access_check_prefix(const struct request *request, enum token_right right, struct bytes prefix) {
   const struct token *token = identify(request);
   return token_allows(token, right, prefix) || forbid(request, token, right, prefix);
 }
@@ -306,7 +326,7 @@ static bool is_retry(const struct request *request, const struct command *comman
   struct command retry = *command;
   retry.token = identify(request)->number;
   return retry.client_id.len > 0 && retry.client_id.len <= CLIENT_ID_BYTES_MAX && retry.seq > 0 && retry.token != 0 &&
-         kvsm_replay(request->api->dkv->sm, &retry, &(struct apply_result){0});
+         gate_replay(request->api->dkv, &retry, &(struct apply_result){0});
 }
 
 /* Succeeds if the lease does not exist now. A retry succeeds, too, because the keys of the lease may have changed since
@@ -315,8 +335,8 @@ static bool check_lease(const struct request *request, const struct command *com
   const struct token *token = identify(request);
   enum kvsm_use use = command_row(command)->rights == RIGHTS_END_LEASE ? KVSM_END : KVSM_USE;
   struct kvsm_lease found;
-  return token->admin || !kvsm_lease(request->api->dkv->sm, lease, &found) ||
-         kvsm_allows_lease(request->api->dkv->sm, number_for_leases(token), lease, found.owner, use) ||
+  return token->admin || !gate_lease(request->api->dkv, lease, &found) ||
+         gate_allows_lease(request->api->dkv, number_for_leases(token), lease, found.owner, use) ||
          is_retry(request, command) || request_refuse(request, ERR_FORBIDDEN, LEASE_IS_FOREIGN);
 }
 
@@ -349,16 +369,6 @@ static bool check_items(const struct request *request, enum token_right right, c
   return allowed;
 }
 
-/* An operation with a condition needs the right to read, too. The state machine checks the use of sessions. */
-static bool check_consul_ops(const struct request *request, struct bytes ops) {
-  for (struct consul_op op; consul_next_op(&ops, &op);) {
-    bool is_blind = op.verb == VERB_SET || op.verb == VERB_DELETE || op.verb == VERB_DELETE_TREE;
-    if (consul_verb_writes(op.verb) && !check_prefix(request, RIGHT_WRITE, op.key)) return false;
-    if (!is_blind && !check_prefix(request, RIGHT_READ, op.key)) return false;
-  }
-  return true;
-}
-
 bool access_check_read(const struct request *request) {
   const struct route *route = request->route;
   if (request->api->access == NULL || route->access != ACCESS_KEYS || route_writes(route)) return true;
@@ -367,7 +377,7 @@ bool access_check_read(const struct request *request) {
   if ((route->required & BODY_BIT(BODY_KEYS)) != 0)
     return check_items(request, RIGHT_READ,
                        &(struct command){.op = OP_BATCH_DELETE, .items = buffer_view(&request->body->items)});
-  return check_prefix(request, RIGHT_READ, request->params.key);
+  return access_check_prefix(request, RIGHT_READ, request->params.key);
 }
 
 bool access_check_command(const struct request *request, const struct command *command) {
@@ -377,13 +387,13 @@ bool access_check_command(const struct request *request, const struct command *c
   switch (rights) {
   case RIGHTS_WRITE:
   case RIGHTS_READ_WRITE:
-    return check_prefix(request, RIGHT_WRITE, command->key) &&
-           (!reads || check_prefix(request, RIGHT_READ, command->key)) &&
+    return access_check_prefix(request, RIGHT_WRITE, command->key) &&
+           (!reads || access_check_prefix(request, RIGHT_READ, command->key)) &&
            (command->lease == 0 || check_lease(request, command, command->lease));
   case RIGHTS_OF_ITEMS:
     return check_items(request, RIGHT_WRITE, command);
-  case RIGHTS_OF_CONSUL_OPS:
-    return check_consul_ops(request, command->value);
+  case RIGHTS_OF_DIALECT:
+    return request->route->dialect->check_rights(request, command);
   case RIGHTS_USE_LEASE:
   case RIGHTS_END_LEASE:
     return may_use_leases(request) && (command->lease == 0 || check_lease(request, command, command->lease));
@@ -432,7 +442,7 @@ static uint64_t number_of_pass(struct httpapi *api, const struct access_pass *pa
 }
 
 bool access_allows_lease(struct httpapi *api, const struct access_pass *pass, uint64_t lease, uint64_t owner) {
-  return kvsm_allows_lease(api->dkv->sm, number_of_pass(api, pass), lease, owner, KVSM_USE);
+  return gate_allows_lease(api->dkv, number_of_pass(api, pass), lease, owner, KVSM_USE);
 }
 
 bool access_owns_lease(struct httpapi *api, const struct access_pass *pass, uint64_t owner) {
@@ -441,5 +451,5 @@ bool access_owns_lease(struct httpapi *api, const struct access_pass *pass, uint
 }
 
 bool access_allows_session(struct httpapi *api, const struct access_pass *pass, const struct session *session) {
-  return kvsm_allows_session(api->dkv->sm, number_of_pass(api, pass), session);
+  return gate_allows_session(api->dkv, number_of_pass(api, pass), session);
 }

@@ -1,8 +1,8 @@
 /* Checks what a client may do (--tokens). The user documentation of tokens is in src/manual/security.md.
  *
  * The identity of a request is a struct token:
- *   - the token whose secret is in the header Authorization, X-Token or X-Consul-Token, or in the cookie of the web
- *     page; for Consul's API, also in the query parameter `token`;
+ *   - the token whose secret is in the header Authorization, in a place that a dialect names (request/dialect.h), or in
+ *     the cookie of the web page;
  *   - if the request has no secret, a cluster member that proves its id with a certificate. A member has all rights,
  *     because it can write to the log anyway;
  *   - the console of this node, which gets httpapi_console_secret over the admin socket. It has all rights, too.
@@ -13,21 +13,32 @@
 #ifndef KV_HTTPAPI_ACCESS_ACCESS_H
 #define KV_HTTPAPI_ACCESS_ACCESS_H
 
-#include "httpapi/request/api.h"
+#include "httpapi/request/reply.h"
+#include "tls/secret.h"
 #include "types/tokens.h"
 
-struct access_list;
+/* Identifies the token of a client whose rights are checked again later. */
+struct access_pass {
+  bool has_token; /* true: the client uses a token; false: the client has all rights */
+  char secret[SECRET_CHARS];
+};
 
 struct access_list *access_create(const struct httpapi *api);
 void access_destroy(struct access_list *list);
 /* Copies the tokens from the state machine if they have changed. Returns the log index of their last change. */
 uint64_t access_refresh(struct httpapi *api);
+const char *access_console_secret(const struct httpapi *api); /* see httpapi_console_secret */
 
 #define SESSION_COOKIE "kvserver"
+/* Returns whether access_identify reads the header with this name. `dialects` ends with NULL. */
+bool access_reads_header(const struct dialect *const *dialects, struct bytes name);
 
 /* Sets `has_secret`, `secret` and `token` of a request. The token is valid until the next call of this module that
  * looks up a secret or refreshes the tokens. */
 void access_identify(struct request *request);
+/* Continues a request in a later step of its decoding. Identifies its sender again, because the token may have expired
+ * or been removed meanwhile, and calls `then`. */
+void access_resume(struct request *request, void (*then)(struct request *request));
 /* Returns whether the identity is an access token, and not a member or the console. */
 static inline bool access_has_token(const struct request *request) {
   return request->token != NULL && request->token->number != 0;
@@ -56,6 +67,8 @@ bool access_check_join(const struct request *request, struct bytes id);
 /* For a read with ACCESS_KEYS, checks the right for the lease in the path, the `keys` of the body, or else the selected
  * key or prefix. */
 bool access_check_read(const struct request *request);
+/* Checks a right for all keys that begin with `prefix`. */
+bool access_check_prefix(const struct request *request, enum token_right right, struct bytes prefix);
 /* Checks the rights for all keys of a command. A condition needs the right to read its key. */
 bool access_check_command(const struct request *request, const struct command *command);
 

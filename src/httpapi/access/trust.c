@@ -3,7 +3,6 @@
 #include <stdlib.h>
 
 #include "base/check.h"
-#include "base/words.h"
 #include "httpapi/access/access.h"
 
 enum { US_PER_MS = 1000, TOKENS_US = TRUST_TOKENS_MS * US_PER_MS };
@@ -123,7 +122,7 @@ static void handle_held(void *context, const struct http_message *request) {
     refuse(trust->api, held->exchange, STATUS_CLOSED);
   } else {
     trust->failure = held->status;
-    api_handle_held(trust->api, request, held->exchange);
+    trust->api->admit_again(trust->api, request, held->exchange);
     trust->failure = STATUS_OK;
   }
   free(held);
@@ -132,15 +131,14 @@ static void handle_held(void *context, const struct http_message *request) {
 /* Holds a request until the state is confirmed and has the entry `min_index`. If the result is not STATUS_OK, the
  * request is not held, and the caller must respond. */
 static enum status hold(struct trust *trust, struct http_exchange *exchange, uint64_t min_index) {
-  const struct httpapi *api = trust->api;
-  uint64_t waited_ms = (api->options.clock_us() - http_exchange_started_us(exchange)) / US_PER_MS;
+  uint64_t left_ms = api_time_left_ms(trust->api, exchange);
   if (trust->failure != STATUS_OK) return trust->failure;
-  if (waited_ms >= api->config->request_timeout_ms) return STATUS_TIMEOUT;
+  if (left_ms == 0) return STATUS_TIMEOUT;
   struct held *held = xcalloc(1, sizeof *held);
   held->exchange = exchange;
   held->confirmation.request.done = on_held_confirmed;
   held->confirmation.request.min_index = min_index;
-  enum status status = confirm(trust, &held->confirmation, api->config->request_timeout_ms - waited_ms);
+  enum status status = confirm(trust, &held->confirmation, left_ms);
   if (status != STATUS_OK) {
     free(held);
     return status;
@@ -166,26 +164,13 @@ static bool hold_early(struct trust *trust, struct http_exchange *exchange) {
   return false;
 }
 
-void httpapi_set_starting(struct httpapi *api, bool is_starting) {
+void trust_set_starting(struct httpapi *api, bool is_starting) {
   api->trust->is_starting = is_starting;
   for (struct list *link; !is_starting && (link = list_pop_front(&api->trust->early)) != NULL;)
     http_exchange_continue((CONTAINER_OF(link, struct held, link))->exchange);
 }
 
 /* ---- what a request needs ---- */
-
-/* Returns whether a request asks for a linearizable read. An invalid request is refused later. */
-static bool is_linearizable(const struct request *request) {
-  struct request copy = *request;
-  struct bytes stale;
-  bool is_stale = true; /* an encoded value counts as stale, which is the safe side */
-  if (request->route->is_foreign) {
-    if (http_query_find(request->http->query, "max_stale", &stale)) return false;
-    return !http_query_find(request->http->query, "stale", &stale) || (boolean_parse(stale, &is_stale) && !is_stale);
-  }
-  copy.exchange = NULL;
-  return params_read(&copy, PARAMS_READ) && copy.params.policy == READ_POLICY_READINDEX;
-}
 
 /* Admits a stale backup or list of tokens. A client takes such a response for complete, so the node confirms its state
  * if it can. If it cannot, the client must have asked for a stale read, and the state must lack nothing that the node
@@ -208,7 +193,7 @@ static bool admit_read(const struct request *request) {
   if (!has_token && !is_copy && !needs_whole) return true;
   if (trust_is_confirmed(api, exchange)) return true;
   /* A linearizable read confirms the state itself, and then checks its token again. */
-  if (trusts != TRUSTS_ANY && is_linearizable(request)) return true;
+  if (trusts != TRUSTS_ANY && request->route->dialect->is_linearizable(request)) return true;
   if (has_token && !trusts_tokens(api->trust, exchange)) return hold_or_refuse(api->trust, exchange, 0);
   if (is_copy) return admit_stale_copy(api, request->http, exchange);
   /* A client that does not find its lease gives up its lock. */
@@ -260,17 +245,4 @@ bool trust_admit(const struct request *request) {
   if (route->trusts == TRUSTS_LOG) return trust_admit_write(request);
   /* route_member_add knows whether the response depends on the state. */
   return (route->access == ACCESS_JOIN && !access_has_token(request)) || trust_admit_change(request);
-}
-
-/* ---- the removal of tokens ---- */
-
-void trust_await_revocation(struct call *call,
-                            void (*done)(struct dkv_request *, enum status, const struct apply_result *)) {
-  struct distributedkv *dkv = call->api->dkv;
-  /* The timer is a read that waits for an index that is never reached. */
-  call->request.min_index = UINT64_MAX;
-  call->request.wait.deadline_ms = dkv_now_ms(dkv) + TRUST_TOKENS_MS + TRUST_MARGIN_MS;
-  call->request.done = done;
-  if (dkv_members(dkv)->count < 2 || dkv_read(dkv, &call->request, READ_POLICY_STALE) != STATUS_OK)
-    done(&call->request, STATUS_OK, NULL);
 }

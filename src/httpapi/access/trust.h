@@ -39,10 +39,7 @@ bool trust_admit_change(const struct request *request);
 bool trust_is_confirmed(const struct httpapi *api, const struct http_exchange *exchange);
 /* Ends the wait of all held requests. Call this when the node has stopped following the log (api->contact). */
 void trust_give_up(struct httpapi *api);
-
-/* Call this after a write has ended a secret. `done` runs when no other node can accept the secret any more, possibly
- * during this call. Overwrites call->request.index. */
-void trust_await_revocation(struct call *call,
-                            void (*done)(struct dkv_request *, enum status, const struct apply_result *));
+/* See httpapi_set_starting. */
+void trust_set_starting(struct httpapi *api, bool is_starting);
 
 #endif

@@ -1,8 +1,9 @@
-/* The life cycle of calls: requests that wait for DistributedKV. */
+#include "httpapi/calls/call.h"
+
 #include "base/check.h"
 #include "base/hash.h"
-#include "httpapi/access/access.h"
 #include "httpapi/access/trust.h"
+#include "httpapi/input/input.h"
 
 #include <stdlib.h>
 
@@ -62,14 +63,14 @@ static void call_fail(struct call *call, enum status status, const char *why) {
 
 static uint64_t last_applied(const struct httpapi *api) {
   struct kvsm_stats stats;
-  kvsm_stats(api->dkv->sm, &stats);
+  gate_stats(api->dkv, &stats);
   return stats.last_applied;
 }
 
 static void answer_read(void *context) {
   struct call *call = context;
   struct httpapi *api = call->api;
-  struct kvsm *state;
+  struct gate_state *state;
   if (!http_exchange_alive(call->exchange)) {
     call_fail(call, STATUS_CLOSED, NULL);
     return;

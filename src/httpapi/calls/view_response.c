@@ -1,10 +1,7 @@
 #include "httpapi/calls/view_response.h"
 
 #include "base/check.h"
-#include "httpapi/access/access.h"
 #include "httpapi/access/trust.h"
-#include "httpapi/consul/consul.h"
-#include "types/json.h"
 
 #include <stdlib.h>
 
@@ -17,8 +14,7 @@ struct call *view_response_admit(const struct request *request, const struct com
     access_refuse_token(request->api, request->exchange);
     return NULL;
   }
-  /* Only Consul's transactions can be stale. */
-  if ((route.is_foreign && !trust_admit(&read)) || !access_check_command(request, command)) return NULL;
+  if (!trust_admit(&read) || !access_check_command(request, command)) return NULL;
   const char *fault = command->items_count > 0 ? command_validate_head(command) : command_validate(command);
   if (fault != NULL) {
     request_refuse(request, ERR_BAD_REQUEST, "%s", fault);
@@ -28,33 +24,25 @@ struct call *view_response_admit(const struct request *request, const struct com
   return call_begin_read(request, finish);
 }
 
-static enum http_next fail(const struct view_response *response, enum err_code code, const char *text,
-                           struct buffer *out) {
-  if (api_route_of(response->exchange)->is_foreign) return consul_fail_piece(response->exchange, code, text, out);
-  http_exchange_change_head(response->exchange, api_http_status(code), API_JSON);
-  json_write_error(out, err_code_name(code), text);
-  buffer_append_byte(out, '}');
-  return HTTP_NEXT_LAST;
-}
-
 static enum http_next next_piece(void *context, struct buffer *out) {
   struct view_response *response = context;
   struct httpapi *api = response->api;
   if (!response->has_begun) {
-    struct kvsm *state;
-    if (!access_is_valid(api, &response->pass)) return fail(response, ERR_UNAUTHORIZED, API_UNKNOWN_TOKEN, out);
+    struct gate_state *state;
+    if (!access_is_valid(api, &response->pass))
+      return api_fail_piece(api, response->exchange, ERR_UNAUTHORIZED, API_UNKNOWN_TOKEN, out);
     enum gate_verdict verdict = gate_enter(api->dkv, response->need, &state);
-    if (verdict == GATE_TOO_OLD) return fail(response, ERR_NO_LEADER, API_OLD_STATE, out);
-    if (verdict != GATE_OPEN) return fail(response, ERR_NOT_READY, API_LOADING, out);
+    if (verdict == GATE_TOO_OLD) return api_fail_piece(api, response->exchange, ERR_NO_LEADER, API_OLD_STATE, out);
+    if (verdict != GATE_OPEN) return api_fail_piece(api, response->exchange, ERR_NOT_READY, API_LOADING, out);
     response->has_begun = true;
-    response->view = kvsm_view_take(state);
+    response->view = gate_take_view(state);
     list_push_back(&api->view_responses, &response->link);
   }
   return response->view != NULL ? response->write(response, out) : HTTP_NEXT_FAILED;
 }
 
 static void release_view(struct view_response *response) {
-  if (response->view != NULL) kvsm_view_release(response->api->dkv->sm, response->view);
+  if (response->view != NULL) gate_release_view(response->api->dkv, response->view);
   response->view = NULL;
   list_remove(&response->link);
 }
@@ -82,7 +70,7 @@ void view_response_send(struct call *call, struct view_response *response) {
 void view_responses_trim(struct httpapi *api) {
   while (!list_empty(&api->view_responses)) {
     struct view_response *oldest = CONTAINER_OF(api->view_responses.next, struct view_response, link);
-    if (kvsm_view_bytes(api->dkv->sm, oldest->view) <= API_VIEW_BYTES_MAX) return;
+    if (gate_view_bytes(api->dkv, oldest->view) <= API_VIEW_BYTES_MAX) return;
     release_view(oldest);
   }
 }

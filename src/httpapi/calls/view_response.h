@@ -7,7 +7,7 @@
 #ifndef KV_HTTPAPI_VIEW_RESPONSE_H
 #define KV_HTTPAPI_VIEW_RESPONSE_H
 
-#include "httpapi/request/api.h"
+#include "httpapi/calls/call.h"
 
 enum { VIEW_KEY_WORK_BYTES = 128 }; /* the cost of finding a key, as a number of bytes written */
 

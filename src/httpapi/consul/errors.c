@@ -5,49 +5,38 @@
 
 #include <inttypes.h>
 
-static bool is_leaderless(enum err_code code) {
-  return code == ERR_NO_LEADER || code == ERR_NOT_LEADER || code == ERR_NO_QUORUM;
-}
-
 int consul_http_status(enum err_code code) {
   /* Clients retry only after a 500. They take a 401 to mean that the server has no tokens. */
-  if (is_leaderless(code) || code == ERR_TIMEOUT || code == ERR_NOT_READY) return 500;
+  if (api_is_leaderless(code) || code == ERR_TIMEOUT || code == ERR_NOT_READY) return 500;
   return code == ERR_UNAUTHORIZED ? 403 : api_http_status(code);
 }
 
-void consul_append_error(struct buffer *out, enum err_code code, const char *text) {
-  if (is_leaderless(code)) buffer_append_text(out, "No cluster leader: ");
+const char *consul_append_error(struct buffer *out, enum err_code code, const char *text) {
+  if (api_is_leaderless(code)) buffer_append_text(out, "No cluster leader: ");
   if (code == ERR_UNAUTHORIZED) buffer_append_text(out, "ACL not found: ");
   if (code == ERR_FORBIDDEN) buffer_append_text(out, "Permission denied: ");
   buffer_append_text(out, text);
+  return CONSUL_TEXT;
 }
 
-void consul_write_error(struct httpapi *api, struct http_exchange *exchange, enum err_code code, const char *text) {
-  if (is_leaderless(code) && consul_wait_for_leader(api, exchange)) return;
-  /* Retry-After also tells a forwarding member that nothing was done; see admit.c. */
-  bool try_again = is_leaderless(code) || code == ERR_OVERLOADED || code == ERR_TOO_MANY_REQUESTS;
+void consul_write_error(struct httpapi *api, struct http_exchange *exchange, const struct api_error *error) {
+  enum err_code code = error->code;
+  /* Retry-After also tells a forwarding member that nothing was done; see calls/leader.c. */
+  bool try_again = api_is_leaderless(code) || code == ERR_OVERLOADED || code == ERR_TOO_MANY_REQUESTS;
   buffer_clear(&api->reply);
-  consul_append_error(&api->reply, code, text);
+  consul_append_error(&api->reply, code, error->text);
   http_exchange_reply(exchange, consul_http_status(code), CONSUL_TEXT,
                       api_headers(api, 0, try_again ? HTTP_RETRY_AFTER : ""), buffer_view(&api->reply));
 }
 
-enum http_next consul_fail_piece(struct http_exchange *exchange, enum err_code code, const char *text,
-                                 struct buffer *out) {
-  http_exchange_change_head(exchange, consul_http_status(code), CONSUL_TEXT);
-  consul_append_error(out, code, text);
-  return HTTP_NEXT_LAST;
-}
-
-bool consul_refuse_path(struct bytes path, struct http_exchange *exchange) {
-  if (!api_is_consul_path(path)) return false;
+void consul_refuse_path(struct httpapi *api, struct http_exchange *exchange) {
+  (void)api;
   http_exchange_reply(
       exchange, 404, CONSUL_TEXT, bytes_make(NULL, 0),
       bytes_of(
           "This path is not supported. Of Consul's API, kvserver has /v1/kv/, /v1/txn, "
           "/v1/session/, /v1/status/, /v1/agent/self and /v1/catalog/datacenters. It has no service discovery, health "
           "checks or ACL API."));
-  return true;
 }
 
 /* Appends `before`, the quoted text, and `after`. */

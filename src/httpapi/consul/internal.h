@@ -2,25 +2,34 @@
 #ifndef KV_HTTPAPI_CONSUL_INTERNAL_H
 #define KV_HTTPAPI_CONSUL_INTERNAL_H
 
+#include "httpapi/calls/call.h"
 #include "httpapi/consul/consul.h"
+#include "httpapi/input/input.h"
 
 #define CONSUL_TEXT "text/plain; charset=utf-8"
 /* Go's client refuses the response to a read without these headers. */
 #define CONSUL_LEADER_HEADERS "X-Consul-KnownLeader: true\r\nX-Consul-LastContact: 0\r\n"
 
 struct consul {
-  /* The request whose route is running; NULL: none. Only this request can be held to wait for a leader. */
-  const struct request *current;
   struct list session_readers; /* struct reader (read.c): blocking reads of sessions */
-  uint64_t sessions_index;     /* kvsm_sessions_index when these were last woken */
+  uint64_t sessions_index;     /* gate_sessions_index when these were last woken */
   struct list held_readers;    /* struct reader: reads that wait until they may use the state */
   bool has_loading_readers;    /* some of these wait only for the keys of a snapshot */
   struct list viewers;         /* struct reader: responses that have a view, oldest first */
 };
 
+static inline struct consul *consul_of(const struct httpapi *api) {
+  return api_dialect_state(api, &consul_dialect);
+}
+
 static inline const char *consul_datacenter(const struct httpapi *api) {
   return api->config->datacenter[0] != '\0' ? api->config->datacenter : "dc1";
 }
+
+api_route route_consul_get, route_consul_put, route_consul_delete, route_consul_txn;
+api_route route_consul_create, route_consul_renew, route_consul_destroy;
+api_route route_consul_info, route_consul_list, route_consul_node;
+api_route route_consul_leader, route_consul_peers, route_consul_self, route_consul_datacenters;
 
 /* ---- query.c ---- */
 
@@ -60,6 +69,7 @@ struct consul_query {
 /* Reads the query of a route that takes the parameters in `taken`. Like the following functions, refuses the request
  * and returns false if the input is invalid. */
 bool consul_read_query(const struct request *request, uint32_t taken, struct consul_query *out);
+bool consul_is_linearizable(const struct request *request); /* see struct dialect */
 /* Decodes the parameter in the path into request->params.key. */
 bool consul_read_path(struct request *request);
 /* Like consul_read_path, for a key, or for a prefix that can be empty. */
@@ -74,22 +84,20 @@ bool consul_is_default(struct bytes name);
 
 #define CONSUL_MALFORMED_SESSION "failed session lookup: index error: UUID must be 36 characters"
 
+/* The next three functions are members of struct dialect. */
 int consul_http_status(enum err_code code);
+void consul_write_error(struct httpapi *api, struct http_exchange *exchange, const struct api_error *error);
+void consul_refuse_path(struct httpapi *api, struct http_exchange *exchange);
 /* Appends the text of an error. It begins with the words that Consul has for this error, because clients look for
- * them. */
-void consul_append_error(struct buffer *out, enum err_code code, const char *text);
+ * them. Returns the media type. */
+const char *consul_append_error(struct buffer *out, enum err_code code, const char *text);
 /* Appends Consul's text for the failure of an operation. */
 void consul_append_failure(struct buffer *out, const struct consul_op *op, const struct consul_result *result);
 
-/* ---- admit.c ---- */
-
-/* Holds the current request for a short time, and then handles it again. Returns false if it cannot wait any longer. */
-bool consul_wait_for_leader(struct httpapi *api, struct http_exchange *exchange);
-/* Passes a write to the leader, and its response to the client. */
-void consul_forward(struct request *request);
-
 /* ---- read.c ---- */
 
+/* Wakes the blocking reads of sessions, and ends listings whose views keep too much memory. Call this once per turn. */
+void consul_turn(struct httpapi *api);
 /* Like call_read, with the consistency that the query asks for. */
 void consul_call_read(struct call *call, const struct consul_query *query);
 
@@ -115,6 +123,7 @@ void consul_write_txn(const struct request *request, struct bytes ops);
 
 /* ---- write.c ---- */
 
+bool consul_check_rights(const struct request *request, const struct command *command); /* see struct dialect */
 /* Like call_begin_write. `finish` must respond, and end the call. call->kept is empty, and free for the route. */
 struct call *consul_begin_write(const struct request *request,
                                 void (*finish)(struct call *call, const struct apply_result *result));

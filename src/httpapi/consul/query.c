@@ -167,14 +167,19 @@ bool consul_read_query(const struct request *request, uint32_t taken, struct con
          request_refuse(request, ERR_BAD_REQUEST, "Cannot specify ?stale with ?consistent, conflicting semantics.");
 }
 
+bool consul_is_linearizable(const struct request *request) {
+  struct bytes query = request->http->query, stale;
+  bool is_stale = true; /* an encoded value counts as stale, which is the safe side */
+  if (http_query_find(query, names[QUERY_MAX_STALE], &stale)) return false;
+  return !http_query_find(query, names[QUERY_STALE], &stale) || (boolean_parse(stale, &is_stale) && !is_stale);
+}
+
 /* ---- keys, values and sessions ---- */
 
 bool consul_read_path(struct request *request) {
   struct buffer *text = &request->api->key;
-  struct bytes path = request->http->path;
-  size_t start = request->route->path_bytes;
   buffer_clear(text);
-  if (!http_percent_decode(bytes_make(path.data + start, path.len - start), text))
+  if (!http_percent_decode(request->params.path, text))
     return request_refuse(request, ERR_BAD_REQUEST, "path: malformed percent-encoding, expected %% and two hex digits");
   request->params.key = buffer_view(text);
   return true;

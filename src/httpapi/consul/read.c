@@ -167,7 +167,7 @@ static enum http_next write_items(struct reader *reader, struct buffer *out) {
 /* ---- the head ---- */
 
 static enum http_next fail(const struct reader *reader, enum err_code code, const char *text, struct buffer *out) {
-  return consul_fail_piece(reader->exchange, code, text, out);
+  return api_fail_piece(reader->api, reader->exchange, code, text, out);
 }
 
 struct consul_age consul_age(struct httpapi *api, struct gate_need need) {
@@ -232,20 +232,20 @@ static bool is_news(const struct reader *reader, const struct kvsm_view *view, u
   return changed > seen || (changed < seen && seen < kvsm_view_changes_since(view));
 }
 
-static enum watch_news find_news(struct reader *reader, struct kvsm *sm) {
+static enum watch_news find_news(struct reader *reader, struct gate_state *state) {
   const struct read_params *params = &reader->params;
   if (reads_sessions(params->subject)) {
     uint64_t known = params->index > reader->unchanged_index ? params->index : reader->unchanged_index;
-    return kvsm_sessions_index(sm) > known ? WATCH_CHANGED : WATCH_UNCHANGED;
+    return gate_sessions_index(reader->api->dkv) > known ? WATCH_CHANGED : WATCH_UNCHANGED;
   }
-  struct kvsm_view *view = kvsm_view_take(sm);
+  struct kvsm_view *view = gate_take_view(state);
   struct key_versions versions;
   struct bytes value;
   bool exists = reads_one_key(params->subject) && kvsm_view_get(view, reader->key, &value, &versions);
   /* The index of a quiet subject is old, so a measurement costs less than a search of the history. */
   bool measures = reader->unchanged_index == 0 && kvsm_view_has_change_indices(view);
   bool has_news = exists ? is_news(reader, view, versions.modified) : measures;
-  kvsm_view_release(sm, view);
+  gate_release_view(reader->api->dkv, view);
   if (has_news) return WATCH_CHANGED;
   if (exists) watch_skip_history(reader->watcher);
   return watch_find_change(reader->watcher);
@@ -261,7 +261,7 @@ static void stop_blocking(struct reader *reader) {
 
 /* Pauses a response until release_held or `until_ms`. */
 static enum http_next hold(struct reader *reader, uint64_t until_ms) {
-  list_push_back(&reader->api->consul->held_readers, &reader->held_link);
+  list_push_back(&consul_of(reader->api)->held_readers, &reader->held_link);
   http_exchange_wake_at(reader->exchange, until_ms);
   return HTTP_NEXT_LATER;
 }
@@ -291,12 +291,12 @@ static enum http_next await_leader(struct reader *reader, struct buffer *out) {
 
 /* Wakes the held reads that can go on. A node that has found a leader again first applies what it has missed. */
 static void release_held(struct httpapi *api) {
-  struct list *held = &api->consul->held_readers;
+  struct list *held = &consul_of(api)->held_readers;
   if (list_empty(held) || gate_enter(api->dkv, (struct gate_need){0}, NULL) != GATE_OPEN) return;
   uint64_t age_ms = dkv_freshness(api->dkv).age_ms, now_ms = dkv_now_ms(api->dkv);
   bool follows = follows_leader(api);
-  if (!follows && !api->consul->has_loading_readers) return;
-  api->consul->has_loading_readers = false;
+  if (!follows && !consul_of(api)->has_loading_readers) return;
+  consul_of(api)->has_loading_readers = false;
   for (struct list *link = held->next, *next; link != held; link = next) {
     struct reader *reader = CONTAINER_OF(link, struct reader, held_link);
     next = link->next;
@@ -311,19 +311,19 @@ static void release_held(struct httpapi *api) {
 /* ---- measuring ---- */
 
 static void release_view(struct reader *reader) {
-  if (reader->view != NULL) kvsm_view_release(reader->api->dkv->sm, reader->view);
+  if (reader->view != NULL) gate_release_view(reader->api->dkv, reader->view);
   reader->view = NULL;
   list_remove(&reader->view_link);
 }
 
-static void begin_measuring(struct reader *reader, struct kvsm *state) {
+static void begin_measuring(struct reader *reader, struct gate_state *state) {
   struct httpapi *api = reader->api;
   enum subject subject = reader->params.subject;
   struct session session;
   reader->is_fresh = gate_enter(api->dkv, reader->need, NULL) == GATE_OPEN;
   reader->age = consul_age(api, reader->need);
-  reader->view = kvsm_view_take(state);
-  list_push_back(&api->consul->viewers, &reader->view_link);
+  reader->view = gate_take_view(state);
+  list_push_back(&consul_of(api)->viewers, &reader->view_link);
   bool has_indices = kvsm_view_has_change_indices(reader->view);
   if (reads_sessions(subject)) {
     bool exists = has_indices && subject == READ_SESSION && find_session(reader, &session);
@@ -364,7 +364,7 @@ static enum http_next measure(struct reader *reader, struct buffer *out) {
 static enum http_next next_piece(void *context, struct buffer *out) {
   struct reader *reader = context;
   struct httpapi *api = reader->api;
-  struct kvsm *state;
+  struct gate_state *state;
   if (reader->has_begun) return reader->view != NULL ? write_items(reader, out) : HTTP_NEXT_FAILED;
   if (reader->is_measuring) return reader->view != NULL ? measure(reader, out) : HTTP_NEXT_FAILED;
   list_remove(&reader->held_link);
@@ -376,7 +376,7 @@ static enum http_next next_piece(void *context, struct buffer *out) {
   if (reader->watcher != NULL && api->contact != STATUS_OK && !is_stale(reader->need)) return await_leader(reader, out);
   if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN) {
     if (!can_wait(reader)) return fail(reader, ERR_NOT_READY, API_LOADING, out);
-    api->consul->has_loading_readers = true;
+    consul_of(api)->has_loading_readers = true;
     return hold(reader, UINT64_MAX);
   }
   if (reader->watcher != NULL) {
@@ -411,17 +411,17 @@ static void end_reader(void *context) {
 static const struct http_source source = {next_piece, end_reader};
 
 void consul_turn(struct httpapi *api) {
-  struct consul *consul = api->consul;
+  struct consul *consul = consul_of(api);
   struct list *readers = &consul->session_readers;
   release_held(api);
-  if (!list_empty(readers) && consul->sessions_index != kvsm_sessions_index(api->dkv->sm)) {
-    consul->sessions_index = kvsm_sessions_index(api->dkv->sm);
+  if (!list_empty(readers) && consul->sessions_index != gate_sessions_index(api->dkv)) {
+    consul->sessions_index = gate_sessions_index(api->dkv);
     for (struct list *link = readers->next; link != readers; link = link->next)
       http_exchange_wake((CONTAINER_OF(link, struct reader, session_link))->exchange);
   }
   while (!list_empty(&consul->viewers)) {
     struct reader *oldest = CONTAINER_OF(consul->viewers.next, struct reader, view_link);
-    if (kvsm_view_bytes(api->dkv->sm, oldest->view) <= API_VIEW_BYTES_MAX) return;
+    if (gate_view_bytes(api->dkv, oldest->view) <= API_VIEW_BYTES_MAX) return;
     release_view(oldest);
   }
 }
@@ -444,12 +444,13 @@ static uint64_t last_present(const struct kvsm_view *view, enum subject subject,
                                               : kvsm_view_deletion_index(view, key, !reads_one_key(subject));
 }
 
-static struct bytes choose_key(const struct call *call, struct kvsm *state, enum subject subject, struct bytes sent) {
+static struct bytes choose_key(const struct call *call, struct gate_state *state, enum subject subject,
+                               struct bytes sent) {
   struct bytes clean = clean_key(sent, &call->api->value);
   if (access_allowed_until_ms(call->api, &call->read.pass, RIGHT_READ, clean) == 0) return sent;
-  struct kvsm_view *view = kvsm_view_take(state);
+  struct kvsm_view *view = gate_take_view(state);
   bool is_meant = last_present(view, subject, clean) > last_present(view, subject, sent);
-  kvsm_view_release(state, view);
+  gate_release_view(call->api->dkv, view);
   return is_meant ? clean : sent;
 }
 
@@ -459,7 +460,7 @@ static bool has_empty_segment(const struct request *request) {
 
 /* ---- starting ---- */
 
-static void finish_read(struct call *call, struct kvsm *state) {
+static void finish_read(struct call *call, struct gate_state *state) {
   static const uint8_t no_key[] = {0}; /* keys contain no NUL, so no write wakes a read of sessions */
   struct httpapi *api = call->api;
   const struct read_params *params = CALL_DATA(call, struct read_params);
@@ -483,7 +484,7 @@ static void finish_read(struct call *call, struct kvsm *state) {
     bool of_sessions = reads_sessions(params->subject);
     reader->watcher = watch_begin(call, of_sessions ? bytes_make(no_key, sizeof no_key) : reader->key,
                                   !of_sessions && !reads_one_key(params->subject), params->index, params->wait_ms);
-    if (of_sessions) list_push_back(&api->consul->session_readers, &reader->session_link);
+    if (of_sessions) list_push_back(&consul_of(api)->session_readers, &reader->session_link);
   }
   http_exchange_stream(call->exchange, 200, params->subject == READ_RAW ? CONSUL_TEXT : API_JSON, bytes_make(NULL, 0),
                        HTTP_LENGTH_UNKNOWN, &source, reader);

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/encoding.h"
 #include "httpapi/access/access.h"
+#include "httpapi/calls/leader.h"
 #include "httpapi/consul/internal.h"
 #include "types/json.h"
 
@@ -166,10 +167,10 @@ static bool is_for_leader(const struct txn_reader *reader) {
   return reader->writes && api_is_for_leader(reader->request.api, reader->request.route);
 }
 
-static void execute(struct txn_reader *reader) {
-  struct request *request = &reader->request;
+static void execute(struct request *request) {
+  struct txn_reader *reader = CONTAINER_OF(request, struct txn_reader, request);
   if (is_for_leader(reader))
-    consul_forward(request);
+    leader_pass(request);
   else if (reader->items == 0 || reader->errors.len > 0)
     consul_reply_txn(request, &reader->query, reader->writes, buffer_view(&reader->errors));
   else if (reader->writes)
@@ -182,7 +183,6 @@ static void execute(struct txn_reader *reader) {
 static void read_step(void *context, const struct http_message *message) {
   struct txn_reader *reader = context;
   struct request *request = &reader->request;
-  struct consul *consul = request->api->consul;
   struct error why = {"the connection is closed"};
   enum json_progress progress = message != NULL ? json_reader_run(reader->json, API_STEP_BYTES, &why) : JSON_FAILED;
   if (progress == JSON_MORE && !is_for_leader(reader)) {
@@ -190,10 +190,7 @@ static void read_step(void *context, const struct http_message *message) {
     return;
   }
   if (progress != JSON_FAILED) {
-    access_identify(request); /* the token may have expired or been removed meanwhile */
-    consul->current = request;
-    execute(reader);
-    consul->current = NULL;
+    access_resume(request, execute);
   } else if (!reader->is_refused) {
     request_refuse(request, ERR_BAD_REQUEST, "Failed to parse body: %s",
                    message != NULL ? body_json_fault(message->body, &why) : why.text);

@@ -5,8 +5,8 @@
 #include "base/check.h"
 #include "base/encoding.h"
 #include "httpapi/access/access.h"
-#include "httpapi/consul/internal.h"
 #include "httpapi/calls/view_response.h"
+#include "httpapi/consul/internal.h"
 #include "types/json.h"
 
 #include <stdlib.h>
@@ -210,14 +210,14 @@ static enum http_next write_piece(struct view_response *response, struct buffer 
     return write_results(read, out);
   }
   enum err_code refusal = explain_failure(buffer_view(&response->input), buffer_view(&response->scratch), &api->value);
-  if (refusal != ERR_NONE) return consul_fail_piece(response->exchange, refusal, (const char *)api->value.data, out);
+  if (refusal != ERR_NONE) return api_fail_piece(api, response->exchange, refusal, (const char *)api->value.data, out);
   http_exchange_change_head(response->exchange, 409, API_JSON);
   buffer_append_bytes(out, buffer_view(&api->value));
   end_read(out, &read->query, read->age);
   return HTTP_NEXT_LAST;
 }
 
-static void finish_read(struct call *call, struct kvsm *state) {
+static void finish_read(struct call *call, struct gate_state *state) {
   struct txn_read *read = xcalloc(1, sizeof *read);
   (void)state; /* the response passes the gate itself */
   read->response.write = write_piece;

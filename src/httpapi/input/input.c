@@ -5,16 +5,10 @@
  *     spelling, and for a near miss of a name that guards or limits a write.
  *   - Otherwise the request proceeds, and the header X-Ignored of the response lists the name.
  * Headers that would change the meaning of the body are refused here, too. */
+#include "httpapi/input/input.h"
 #include "base/words.h"
-#include "httpapi/request/api.h"
 
-#include <stdio.h>
-
-#define IGNORED_HEADER "X-Ignored: "
-#define IGNORED_CUT    ", ...\r\n"
-#define COUNT(array)   (sizeof(array) / sizeof *(array))
-
-enum { IGNORED_BYTES_MAX = 1024 }; /* proxies refuse a response with a large head */
+#define COUNT(array) (sizeof(array) / sizeof *(array))
 
 /* ---- spellings ---- */
 
@@ -57,9 +51,9 @@ static bool is_header(const char *name) {
 }
 
 /* Returns the name of a parameter among `params` that has this stem; NULL if there is none. */
-static const char *find_param(uint32_t params, const struct stem *stem) {
-  for (params &= (uint32_t)((1ull << PARAMS) - 1); params != 0; params &= params - 1)
-    if (has_stem(param_rows[__builtin_ctz(params)].name, stem)) return param_rows[__builtin_ctz(params)].name;
+static const char *find_param(uint64_t params, const struct stem *stem) {
+  for (params &= PARAM_BIT(PARAMS) - 1; params != 0; params &= params - 1)
+    if (has_stem(param_rows[__builtin_ctzll(params)].name, stem)) return param_rows[__builtin_ctzll(params)].name;
   return NULL;
 }
 
@@ -79,7 +73,6 @@ static const char *find_field(const struct json_shape *shape, bool is_deep, cons
 /* ---- names that guard or limit a write ---- */
 
 #define USE_CONDITION "a condition needs the header If-Match or If-None-Match on one key, POST /kv/cas, or POST /txn"
-#define USE_CONSUL    "locks with a session are part of Consul's API, at /v1/kv/"
 
 enum guard_reach {
   GUARD_LOCAL, /* like GUARD_OWN; and the same holds for the synonyms */
@@ -107,9 +100,6 @@ static const struct guard {
     {"ttl_ms", GUARD_HEADER, " ttl* expir* ex px timetolive ", NULL},
     {"lease", GUARD_HEADER, " leaseid ", NULL},
     {"dry_run", GUARD_HEADER, "", "the request would be executed"},
-    {"acquire", GUARD_OWN, "", USE_CONSUL},
-    {"release", GUARD_OWN, "", USE_CONSUL},
-    {"recurse", GUARD_OWN, "", "use DELETE /kv?prefix=, or Consul's API at /v1/kv/"},
     {"client_id", GUARD_WRITE, "", NULL},
     {"seq", GUARD_WRITE, "", NULL},
     {"Idempotency-Key", GUARD_HEADER, "", NULL},
@@ -129,6 +119,13 @@ static const struct guard {
 static const struct guard *find_guard(const struct stem *stem) {
   for (size_t i = 0; i < COUNT(guards); i++)
     if (has_stem(guards[i].name, stem)) return &guards[i];
+  return NULL;
+}
+
+static const struct dialect_guard *find_dialect_guard(const struct httpapi *api, const struct stem *stem) {
+  for (const struct dialect *const *dialect = api->dialects; *dialect != NULL; dialect++)
+    for (const struct dialect_guard *guard = (*dialect)->guards; guard != NULL && guard->name != NULL; guard++)
+      if (has_stem(guard->name, stem)) return guard;
   return NULL;
 }
 
@@ -159,9 +156,12 @@ static bool is_near(const struct route *route, const struct guard *guard, const 
 }
 
 /* Returns the name of this API that the client probably means; NULL if there is none. */
-static const char *find_meant(const struct route *route, const struct stem *stem) {
+static const char *find_meant(const struct request *request, const struct stem *stem) {
   static const char *const branches[][2] = {{"success", "then"}, {"failure", "else"}, {"otherwise", "else"}};
+  const struct route *route = request->route;
   if (stem->len == 0) return NULL;
+  const struct dialect_guard *of_dialect = find_dialect_guard(request->api, stem);
+  if (of_dialect != NULL) return of_dialect->name;
   const struct guard *guard = find_guard(stem);
   const char *name = guard != NULL ? guard->name : find_field(&body_all_fields, true, stem);
   if (name == NULL) name = find_param(~PARAM(REDIRECTED), stem);
@@ -177,7 +177,7 @@ static const char *find_meant(const struct route *route, const struct stem *stem
 /* Returns whether a route that does not take a name gives the client what it asks for, or more. For example, a read is
  * safe to retry, and is never redirected. So a client can send such a name with all of its requests. */
 static bool is_harmless(const struct route *route, const struct stem *stem) {
-  uint32_t params = PARAMS_CLIENT | PARAM(MODE) | PARAM(READ) | PARAM(FORWARD);
+  uint64_t params = PARAMS_CLIENT | PARAM(MODE) | PARAM(READ) | PARAM(FORWARD);
   if (route->method == HTTP_METHOD_GET) params |= PARAM(IF_NONE_MATCH);
   if (route->body == FORM_DELETION) params |= PARAM(RAW);
   return find_param(params, stem) != NULL && !takes(route, stem);
@@ -185,55 +185,28 @@ static bool is_harmless(const struct route *route, const struct stem *stem) {
 
 /* ---- the fate of a name ---- */
 
-void input_show(struct bytes name, char out[INPUT_SHOWN_BYTES]) {
-  struct buffer text = {0};
-  http_percent_encode(bytes_make(name.data, name.len < NAME_BYTES_MAX ? name.len : NAME_BYTES_MAX), &text);
-  buffer_append_byte(&text, '\0');
-  snprintf(out, INPUT_SHOWN_BYTES, "%s", name.len > 0 ? (const char *)text.data : "\"\"");
-  buffer_deinit(&text);
-}
-
-void input_forget_ignored(const struct request *request) {
-  buffer_clear(http_exchange_headers(request->exchange));
-}
-
-void input_ignore(const struct request *request, struct bytes name) {
-  struct buffer *line = http_exchange_headers(request->exchange);
-  char shown[INPUT_SHOWN_BYTES];
-  if (line->len > IGNORED_BYTES_MAX + INPUT_SHOWN_BYTES) return;
-  input_show(name, shown);
-  size_t len = strlen(shown);
-  for (size_t at = strlen(IGNORED_HEADER); at + len < line->len; at++) {
-    const uint8_t *listed = line->data + at;
-    if (listed[-1] == ' ' && (listed[len] == ',' || listed[len] == '\r') && memcmp(listed, shown, len) == 0) return;
-  }
-  if (line->len == 0) {
-    buffer_append_format(line, IGNORED_HEADER "%s\r\n", shown);
-    return;
-  }
-  line->len -= strlen("\r\n");
-  buffer_append_format(line, ", %s", shown);
-  buffer_append_text(line, line->len + strlen("\r\n") > IGNORED_BYTES_MAX + INPUT_SHOWN_BYTES ? IGNORED_CUT : "\r\n");
-}
-
 /* Returns what a client can do instead of sending a name that the route does not take; NULL: there is no advice. */
-static const char *advice_for(const struct route *route, const struct stem *meant) {
+static const char *advice_for(const struct request *request, const struct stem *meant) {
+  const struct route *route = request->route;
+  const struct dialect_guard *of_dialect = find_dialect_guard(request->api, meant);
   const struct guard *guard = find_guard(meant);
   bool is_expiry = has_stem("ttl", meant) || has_stem("ttl_ms", meant) || has_stem("expires_in_ms", meant);
   if ((is_expiry || has_stem("lease", meant)) && route->instead_of_ttl != NULL) return route->instead_of_ttl;
   if (is_expiry && (route->optional & BODY_BIT(BODY_TTL_MS)) != 0) return "use ttl_ms";
-  return guard != NULL && route_writes(route) ? guard->advice : NULL;
+  if (!route_writes(route)) return NULL;
+  return guard != NULL ? guard->advice : of_dialect != NULL ? of_dialect->advice : NULL;
 }
 
 /* Explains why a name is refused, and how the route takes what the client means. `shape` is as in input_judge. */
-static void explain(const struct route *route, const struct json_shape *shape, struct bytes name, const char *meant,
+static void explain(const struct request *request, const struct json_shape *shape, struct bytes name, const char *meant,
                     struct error *why) {
+  const struct route *route = request->route;
   struct json_shape body = body_shape(route);
   struct stem stem;
   set_stem(&stem, bytes_of(meant));
   const char *beside = shape != NULL ? find_field(shape, false, &stem) : NULL;
   const char *param = find_param(route->params, &stem), *field = find_field(&body, false, &stem);
-  const char *advice = advice_for(route, &stem);
+  const char *advice = advice_for(request, &stem);
   bool is_exact = bytes_equal(name, bytes_of(meant));
   if (beside != NULL)
     error_set(why, STATUS_INVALID, "unknown field (did you mean %s?)", beside);
@@ -251,12 +224,12 @@ static void explain(const struct route *route, const struct json_shape *shape, s
 bool input_judge(const struct request *request, const struct json_shape *shape, struct bytes name, struct error *why) {
   struct stem stem;
   set_stem(&stem, name);
-  const char *meant = find_meant(request->route, &stem);
+  const char *meant = find_meant(request, &stem);
   if (meant == NULL || is_harmless(request->route, &stem)) {
     input_ignore(request, name);
     return true;
   }
-  explain(request->route, shape, name, meant, why);
+  explain(request, shape, name, meant, why);
   return false;
 }
 
@@ -283,16 +256,16 @@ static struct bytes take_until(struct bytes *rest, char separator) {
 
 /* Returns the query parameter of the route that has exactly this name; PARAMS if there is none. */
 static int find_taken(const struct route *route, struct bytes name) {
-  for (uint32_t rest = (route->params | route->unlisted) & ~(uint32_t)PARAMS_HEADERS; rest != 0; rest &= rest - 1) {
-    const char *own = param_rows[__builtin_ctz(rest)].name;
-    if (own != NULL && bytes_equal(name, bytes_of(own))) return __builtin_ctz(rest);
+  for (uint64_t rest = (route->params | route->unlisted) & ~PARAMS_HEADERS; rest != 0; rest &= rest - 1) {
+    const char *own = param_rows[__builtin_ctzll(rest)].name;
+    if (own != NULL && bytes_equal(name, bytes_of(own))) return __builtin_ctzll(rest);
   }
   return PARAMS;
 }
 
-static bool check_query(const struct request *request) {
+bool input_check_query(const struct request *request) {
   struct bytes values[PARAMS];
-  uint32_t seen = 0;
+  uint64_t seen = 0;
   for (struct bytes rest = request->http->query; rest.len > 0;) {
     struct bytes value = take_until(&rest, '&');
     if (value.len == 0) continue;
@@ -302,10 +275,10 @@ static bool check_query(const struct request *request) {
       struct buffer *decoded = &request->api->value;
       buffer_clear(decoded);
       if (!check_name(request, http_query_decode(name, decoded) ? buffer_view(decoded) : name)) return false;
-    } else if ((seen & 1u << param) != 0 && !bytes_equal(values[param], value)) {
+    } else if ((seen & PARAM_BIT(param)) != 0 && !bytes_equal(values[param], value)) {
       return refuse_name(request, name, "was sent twice with different values, expected once");
     } else {
-      seen |= 1u << param;
+      seen |= PARAM_BIT(param);
       values[param] = value;
     }
   }
@@ -379,12 +352,11 @@ static bool check_header(const struct request *request, const struct http_header
   const struct route *route = request->route;
   struct bytes name = header->name;
   struct stem stem;
-  bool takes_body = route->body != FORM_NONE || (route->is_foreign && route->method == HTTP_METHOD_PUT);
-  if (begins_with(name, "Content-")) return !takes_body || check_content(request, header);
-  for (uint32_t rest = PARAMS_HEADERS; rest != 0; rest &= rest - 1) {
-    int param = __builtin_ctz(rest);
+  if (begins_with(name, "Content-")) return route->body == FORM_NONE || check_content(request, header);
+  for (uint64_t rest = PARAMS_HEADERS; rest != 0; rest &= rest - 1) {
+    int param = __builtin_ctzll(rest);
     if (http_text_equal(name, param_rows[param].name))
-      return ((route->params | route->unlisted) & 1u << param) != 0 || check_name(request, name);
+      return ((route->params | route->unlisted) & PARAM_BIT(param)) != 0 || check_name(request, name);
   }
   if (!route_writes(route)) return true;
   set_stem(&stem, name);
@@ -404,10 +376,10 @@ static bool is_usual(struct bytes name) {
   return strchr("deilt", lower(name.data[0])) == NULL;
 }
 
-bool input_check(const struct request *request) {
+bool input_check_headers(const struct request *request) {
   const struct http_message *http = request->http;
   buffer_clear(http_exchange_headers(request->exchange)); /* a held request is checked again */
   for (size_t i = 0; i < http->headers_count; i++)
     if (!is_usual(http->headers[i].name) && !check_header(request, &http->headers[i])) return false;
-  return request->route->is_foreign || check_query(request);
+  return true;
 }

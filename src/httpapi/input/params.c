@@ -2,7 +2,7 @@
 #include "base/encoding.h"
 #include "base/words.h"
 #include "http/negotiation.h"
-#include "httpapi/access/access.h"
+#include "httpapi/input/input.h"
 #include "httpapi/request/events.h"
 #include "types/json.h"
 
@@ -15,7 +15,7 @@
 static bool find(struct request *request, enum param param, struct bytes *raw) {
   struct bytes query = request->http->query;
   if (query.len == 0 || !http_query_find(query, param_rows[param].name, raw)) return false;
-  request->params.present |= 1u << param;
+  request->params.present |= PARAM_BIT(param);
   return true;
 }
 
@@ -130,7 +130,7 @@ static bool read_keys_only(struct request *request) {
 
 static bool read_policy(struct request *request) {
   struct bytes raw;
-  request->params.policy = request->api->dkv->options.read_policy;
+  request->params.policy = request->api->config->read_policy;
   return !find(request, PARAM_READ, &raw) || read_policy_parse(raw, &request->params.policy) ||
          expected(request, PARAM_READ, "\"readindex\" or \"stale\"");
 }
@@ -189,7 +189,7 @@ static bool read_forward(struct request *request) {
 
 static bool read_mode(struct request *request) {
   struct bytes raw;
-  request->params.mode = request->api->dkv->options.write_mode;
+  request->params.mode = request->api->config->write_mode;
   return !find(request, PARAM_MODE, &raw) || write_mode_parse(raw, &request->params.mode) ||
          expected(request, PARAM_MODE, "\"sync\" or \"async\"");
 }
@@ -199,11 +199,11 @@ static bool read_expiry(struct request *request) {
   struct body *body = request->body;
   struct bytes raw;
   for (enum param param = PARAM_TTL; param <= PARAM_LEASE; param++) {
-    if ((request->route->params & 1u << param) == 0 || !find(request, param, &raw)) continue;
+    if ((request->route->params & PARAM_BIT(param)) == 0 || !find(request, param, &raw)) continue;
     if ((body->present & BODY_EXPIRY) != 0)
       return request_refuse(request, ERR_BAD_REQUEST, "%s: the %s also has a ttl_ms or lease; send only one of them",
                             param_rows[param].name,
-                            (request->params.present & ((1u << param) - PARAM(TTL))) != 0 ? "URL" : "body");
+                            (request->params.present & (PARAM_BIT(param) - PARAM(TTL))) != 0 ? "URL" : "body");
     body->present |= BODY_BIT(param == PARAM_LEASE ? BODY_LEASE : BODY_TTL_MS);
     if (param != PARAM_TTL) {
       if (!parse_number(request, param, raw, 0, INT64_MAX, param == PARAM_LEASE ? &body->lease : &body->ttl_ms))
@@ -385,9 +385,9 @@ const struct param_row param_rows[PARAMS] = {
                            "Forwards the request to the member that can answer it, instead of redirecting the client"},
 };
 
-bool params_read(struct request *request, uint32_t wanted) {
+bool params_read(struct request *request, uint64_t wanted) {
   for (wanted &= request->route->params | request->route->unlisted; wanted != 0; wanted &= wanted - 1) {
-    const struct param_row *row = &param_rows[__builtin_ctz(wanted)];
+    const struct param_row *row = &param_rows[__builtin_ctzll(wanted)];
     if (row->read != NULL && !row->read(request)) return false;
   }
   return true;

@@ -1,7 +1,7 @@
 #include "httpapi/request/events.h"
 
 #include "http/negotiation.h"
-#include "httpapi/request/api.h"
+#include "httpapi/request/reply.h"
 #include "types/json.h"
 
 #include <inttypes.h>

@@ -16,6 +16,7 @@
 #include "base/pace.h"
 #include "httpapi/access/trust.h"
 #include "httpapi/routes/routes.h"
+#include "io/loop.h"
 
 #define API_LINES "application/x-ndjson"
 
@@ -27,7 +28,7 @@ enum {
 };
 
 struct backup {
-  struct list link; /* link in httpapi.backups while `snapshot` is set; must be the first member */
+  struct list link; /* link in native.backups while `snapshot` is set; must be the first member */
   struct httpapi *api;
   struct kvsm_snapshot *snapshot; /* the state that is sent; NULL after the backup was ended */
   struct kvsm_writer writer;
@@ -40,7 +41,7 @@ struct backup {
 
 static void release(struct backup *backup) {
   if (backup->snapshot == NULL) return;
-  kvsm_snapshot_release(backup->api->dkv->sm, backup->snapshot);
+  gate_release_snapshot(backup->api->dkv, backup->snapshot);
   backup->snapshot = NULL;
   list_remove(&backup->link);
 }
@@ -67,19 +68,19 @@ static enum http_next next_piece(void *context, struct buffer *out) {
 static void end(void *context) {
   struct backup *backup = context;
   release(backup);
-  backup->api->backups_count--;
+  native_of(backup->api)->backups_count--;
   free(backup);
 }
 
 static const struct http_source source = {next_piece, end};
 
-static void end_slow_backup(struct httpapi *api) {
-  if (list_empty(&api->backups)) return;
-  struct backup *oldest = (struct backup *)api->backups.next;
-  uint64_t kept = kvsm_snapshot_bytes(api->dkv->sm, oldest->snapshot);
+static void end_slow_backup(struct httpapi *api, struct native *native) {
+  if (list_empty(&native->backups)) return;
+  struct backup *oldest = (struct backup *)native->backups.next;
+  uint64_t kept = gate_snapshot_bytes(api->dkv, oldest->snapshot);
   if (kept <= KEPT_BYTES_MIN) return;
   struct kvsm_stats stats;
-  kvsm_stats(api->dkv->sm, &stats);
+  gate_stats(api->dkv, &stats);
   if (kept <= stats.bytes / 2) return;
   LOG_WARN("http", "backup_too_slow", LOG_U64("index", kvsm_snapshot_index(oldest->snapshot)),
            LOG_U64("kept_bytes", kept));
@@ -87,10 +88,11 @@ static void end_slow_backup(struct httpapi *api) {
   http_exchange_wake(oldest->exchange);
 }
 
-bool httpapi_run_backups(struct httpapi *api) {
-  end_slow_backup(api);
+void backups_run(struct httpapi *api) {
+  struct native *native = native_of(api);
+  end_slow_backup(api, native);
   bool any_paused = false;
-  for (struct list *link = api->backups.next; link != &api->backups; link = link->next) {
+  for (struct list *link = native->backups.next; link != &native->backups; link = link->next) {
     struct backup *backup = (struct backup *)link;
     if (!backup->is_paused) continue;
     backup->is_paused = must_yield(backup);
@@ -99,17 +101,18 @@ bool httpapi_run_backups(struct httpapi *api) {
     else
       http_exchange_wake(backup->exchange);
   }
-  return any_paused;
+  if (any_paused) io_timer_arm(native->backup_timer, 1);
 }
 
 struct backup_call {
   bool is_unconfirmed; /* the state may lack acknowledged writes */
 };
 
-static void finish_backup(struct call *call, struct kvsm *state) {
+static void finish_backup(struct call *call, struct gate_state *state) {
   const struct backup_call *own = CALL_DATA(call, struct backup_call);
   struct httpapi *api = call->api;
-  if (api->backups_count == BACKUPS_MAX) {
+  struct native *native = native_of(api);
+  if (native->backups_count == BACKUPS_MAX) {
     api_write_error(api, call->exchange, ERR_OVERLOADED,
                     "4 backups are being sent, which is the limit; try again later");
     return;
@@ -117,9 +120,9 @@ static void finish_backup(struct call *call, struct kvsm *state) {
   struct backup *backup = xcalloc(1, sizeof *backup);
   backup->api = api;
   backup->exchange = call->exchange;
-  backup->snapshot = kvsm_snapshot_take(state);
-  list_push_back(&api->backups, &backup->link);
-  api->backups_count++;
+  backup->snapshot = gate_take_snapshot(state);
+  list_push_back(&native->backups, &backup->link);
+  native->backups_count++;
   kvsm_writer_begin(&backup->writer, backup->snapshot);
   uint64_t index = kvsm_snapshot_index(backup->snapshot);
   buffer_clear(&api->value);

@@ -54,11 +54,11 @@ struct lease_call {
   size_t limit;
 };
 
-static void finish_get(struct call *call, struct kvsm *state) {
+static void finish_get(struct call *call, struct gate_state *state) {
   const struct lease_call *get = CALL_DATA(call, struct lease_call);
   struct httpapi *api = call->api;
   struct kvsm_lease lease;
-  if (!kvsm_lease(state, get->lease, &lease)) {
+  if (!gate_lease(api->dkv, get->lease, &lease)) {
     api_write_error(api, call->exchange, ERR_LEASE_NOT_FOUND, API_NO_LEASE);
     return;
   }
@@ -75,7 +75,7 @@ static void finish_get(struct call *call, struct kvsm *state) {
                        "{\"ok\":true,\"lease\":%" PRIu64 ",\"ttl_ms\":%" PRIu64 ",\"expires_in_ms\":%" PRIu64
                        ",\"keys_count\":%" PRIu64 ",\"keys\":[",
                        get->lease, lease.ttl_ms, lease.expires_in_ms, lease.keys);
-  kvsm_lease_keys(state, get->lease, get->after, append_key, &list);
+  gate_lease_keys(state, get->lease, get->after, append_key, &list);
   if (list.is_forbidden) {
     api_write_error(
         api, call->exchange, ERR_FORBIDDEN,

@@ -4,6 +4,9 @@
 #include "metrics/text.h"
 #include "types/json.h"
 
+#include <inttypes.h>
+#include <stdio.h>
+
 static void append_text_field(struct buffer *out, const char *prefix, const char *value) {
   buffer_append_text(out, prefix);
   json_write_string(out, bytes_of(value));
@@ -36,6 +39,24 @@ void route_healthz(struct request *request) {
   write_health(api, request->exchange, &raft, &hint);
 }
 
+enum { UNREADY_TEXT_MAX = 256, BEHIND_TEXT_MAX = 48 };
+
+/* Responds with 503 not_ready. The body gives the reason and says what to do. It also contains `behind`, the number of
+ * entries that are not applied yet, unless this number is 0. */
+static void write_not_ready(struct httpapi *api, struct http_exchange *exchange, const struct raft_unready *unready,
+                            uint64_t behind) {
+  char text[UNREADY_TEXT_MAX];
+  char by[BEHIND_TEXT_MAX] = "";
+  if (behind > 0) snprintf(by, sizeof by, ", %" PRIu64 " entries are missing", behind);
+  snprintf(text, sizeof text, "%s%s; %s", unready->text, by, unready->action);
+  buffer_clear(&api->reply);
+  json_write_error(&api->reply, err_code_name(ERR_NOT_READY), text);
+  buffer_append_format(&api->reply, ",\"reason\":\"%s\"", unready->code);
+  if (behind > 0) buffer_append_format(&api->reply, ",\"behind\":%" PRIu64, behind);
+  buffer_append_byte(&api->reply, '}');
+  api_write_json(api, exchange, api_http_status(ERR_NOT_READY), 0, "", buffer_view(&api->reply));
+}
+
 static const struct raft_unready stopping = {"stopping", "the node is stopping", "ask another member"};
 static const struct raft_unready no_leader = {"no_leader", "no leader is known", "try again"};
 
@@ -51,7 +72,7 @@ void route_readyz(struct request *request) {
   if (unready == NULL)
     write_health(api, request->exchange, &raft, &hint);
   else
-    api_write_not_ready(api, request->exchange, unready, api->stopping ? 0 : raft.lag);
+    write_not_ready(api, request->exchange, unready, api->stopping ? 0 : raft.lag);
 }
 
 static void append_raft(struct buffer *out, const struct raft_status *raft, const struct leader_hint *hint) {
@@ -102,9 +123,9 @@ static void append_state(struct buffer *out, const struct kvsm_stats *stats, con
 }
 
 static void append_watches_and_leases(struct buffer *out, struct httpapi *api) {
-  const struct history *history = kvsm_history(api->dkv->sm);
+  const struct history *history = gate_history(api->dkv);
   struct kvsm_lease_stats leases;
-  kvsm_lease_stats(api->dkv->sm, &leases);
+  gate_lease_stats(api->dkv, &leases);
   append_number_field(out, ",\"leases\":", leases.leases);
   append_number_field(out, ",\"leases_late_ms\":", leases.late_ms);
   append_number_field(out, ",\"watchers\":", api->metrics.watchers);
@@ -126,7 +147,7 @@ void route_status(struct request *request) {
   append_state(out, &stats, request->token);
   append_watches_and_leases(out, api);
   append_peers(out, &raft);
-  append_text_field(out, ",\"read_policy\":", read_policy_name(api->dkv->options.read_policy));
+  append_text_field(out, ",\"read_policy\":", read_policy_name(api->config->read_policy));
   append_number_field(out, ",\"uptime_ms\":", api->options.now_ms(api->options.context) - api->started_ms);
   append_text_field(out, ",\"version\":", api->config->version);
   buffer_append_byte(out, '}');

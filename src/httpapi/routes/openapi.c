@@ -165,15 +165,15 @@ static void write_parameters(const struct route *route, struct buffer *out) {
   buffer_append_text(out, "\"parameters\":[");
   if (route->has_parameter) { /* the rest of the path is, for example, "{lease}/renew" */
     const char *name = route->path + route->path_bytes + 1;
-    uint32_t own = route->params & (PARAM(PATH_LEASE) | PARAM(PATH_KEY));
+    uint64_t own = route->params & (PARAM(PATH_LEASE) | PARAM(PATH_KEY));
     write_parameter(bytes_make(name, strcspn(name, "}")), "path",
-                    own != 0 ? &param_rows[__builtin_ctz(own)] : &any_path, out);
+                    own != 0 ? &param_rows[__builtin_ctzll(own)] : &any_path, out);
   }
   write_parameter(bytes_of(CLUSTER_HEADER), "header", &cluster, out);
   for (int i = 0; i < PARAMS; i++) {
     const struct param_row *row = &param_rows[i];
-    if ((route->params & 1u << i) == 0 || row->name == NULL) continue;
-    write_parameter(bytes_of(row->name), (PARAMS_HEADERS & 1u << i) != 0 ? "header" : "query", row, out);
+    if ((route->params & PARAM_BIT(i)) == 0 || row->name == NULL) continue;
+    write_parameter(bytes_of(row->name), (PARAMS_HEADERS & PARAM_BIT(i)) != 0 ? "header" : "query", row, out);
   }
   close_with(out, "],");
 }
@@ -318,8 +318,8 @@ static void write_responses(const struct route *route, struct buffer *out) {
 /* ---- the document ---- */
 
 /* Appends the name of the route's function. If an earlier row has the same function, the path is added. */
-static void write_operation_id(const struct route *route, struct buffer *out) {
-  const struct route *first = api_routes;
+static void write_operation_id(const struct httpapi *api, const struct route *route, struct buffer *out) {
+  const struct route *first = api->routes;
   while (first->handle != route->handle)
     first++;
   buffer_append_format(out, "\"operationId\":\"%s", route->function_name + strlen("route_"));
@@ -328,12 +328,12 @@ static void write_operation_id(const struct route *route, struct buffer *out) {
   buffer_append_text(out, "\",");
 }
 
-static void write_route(const struct route *route, struct buffer *out) {
+static void write_route(const struct httpapi *api, const struct route *route, struct buffer *out) {
   buffer_append_byte(out, '"');
   for (const char *at = route->method_name; *at != '\0'; at++)
     buffer_append_byte(out, (uint8_t)(*at | 0x20)); /* in lower case */
   buffer_append_format(out, "\":{\"summary\":\"%s\",", route->summary);
-  write_operation_id(route, out);
+  write_operation_id(api, route, out);
   write_parameters(route, out);
   write_request_body(route, out);
   write_responses(route, out);
@@ -341,17 +341,17 @@ static void write_route(const struct route *route, struct buffer *out) {
   close_with(out, "},");
 }
 
-static void write_paths(struct buffer *out) {
-  const struct route *end = api_routes + api_routes_count;
+static void write_paths(const struct httpapi *api, struct buffer *out) {
+  const struct route *end = api->routes + api->routes_count;
   buffer_append_text(out, "\"paths\":{");
-  for (const struct route *route = api_routes; route < end; route++) {
-    const struct route *first = api_routes;
+  for (const struct route *route = api->routes; route < end; route++) {
+    const struct route *first = api->routes;
     while (strcmp(first->path, route->path) != 0)
       first++;
-    if (first != route || route->is_foreign) continue;
+    if (first != route || route->dialect != &native_dialect) continue;
     buffer_append_format(out, "\"%s\":{", route->path);
     for (const struct route *other = route; other < end; other++)
-      if (strcmp(other->path, route->path) == 0) write_route(other, out);
+      if (strcmp(other->path, route->path) == 0) write_route(api, other, out);
     close_with(out, "},");
   }
   close_with(out, "},");
@@ -393,13 +393,13 @@ static void write_components(struct buffer *out) {
 
 void route_openapi(struct request *request) {
   struct httpapi *api = request->api;
-  struct buffer *out = &api->openapi;
+  struct buffer *out = &native_of(api)->openapi;
   if (out->len == 0) {
     buffer_append_format(out,
                          "{\"openapi\":\"3.1.0\",\"info\":{\"title\":\"kvserver\",\"version\":\"%s\"},"
                          "\"security\":[{},{\"token\":[]},{\"bearer\":[]}],",
                          api->config->version);
-    write_paths(out);
+    write_paths(api, out);
     write_components(out);
     buffer_append_byte(out, '}');
   }

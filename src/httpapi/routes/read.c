@@ -10,7 +10,6 @@
  *   - An unfinished mget fails, and its connection is reset. */
 #include "base/check.h"
 #include "base/encoding.h"
-#include "httpapi/calls/view_response.h"
 #include "httpapi/routes/routes.h"
 #include "types/json.h"
 
@@ -25,7 +24,7 @@ enum {
 
 /* A response that is built in pieces. */
 struct pieces {
-  struct list link; /* link in httpapi.pieces while `view` is set; must be the first member */
+  struct list link; /* link in native.pieces while `view` is set; must be the first member */
   struct httpapi *api;
   struct kvsm_view *view; /* the state that the response shows; NULL after lose_view */
   struct buffer text;     /* call.kept: the requested key, keys or prefix */
@@ -137,7 +136,7 @@ static enum http_next next_piece(void *context, struct buffer *out) {
 
 static void end_pieces(void *context) {
   struct pieces *pieces = context;
-  if (pieces->view != NULL) kvsm_view_release(pieces->api->dkv->sm, pieces->view);
+  if (pieces->view != NULL) gate_release_view(pieces->api->dkv, pieces->view);
   list_remove(&pieces->link);
   free_buffers(pieces);
   free(pieces);
@@ -151,7 +150,7 @@ static struct pieces *keep_pieces(struct call *call, const struct pieces *pieces
   *kept = *pieces;
   kept->text = call->kept;
   buffer_init(&call->kept);
-  list_push_back(&call->api->pieces, &kept->link);
+  list_push_back(&native_of(call->api)->pieces, &kept->link);
   return kept;
 }
 
@@ -164,7 +163,7 @@ static void respond(struct call *call, const struct pieces *pieces, struct bytes
   bool fits = make_piece(&whole, &api->reply) == HTTP_NEXT_LAST;
   free_buffers(&whole);
   if (fits) {
-    kvsm_view_release(api->dkv->sm, pieces->view);
+    gate_release_view(api->dkv, pieces->view);
     http_exchange_reply(call->exchange, 200, API_JSON, headers, buffer_view(&api->reply));
     return;
   }
@@ -178,16 +177,16 @@ static void lose_view(struct pieces *pieces) {
   if (pieces->start != NULL) make_piece(pieces, &pieces->first);
   buffer_append_bytes(&pieces->kept, pieces->value);
   pieces->value = buffer_view(&pieces->kept);
-  kvsm_view_release(pieces->api->dkv->sm, pieces->view);
+  gate_release_view(pieces->api->dkv, pieces->view);
   pieces->view = NULL;
   list_remove(&pieces->link);
 }
 
-void httpapi_release_views(struct httpapi *api) {
-  view_responses_trim(api);
-  for (int released = 0; released < VIEWS_RELEASED_MAX && !list_empty(&api->pieces); released++) {
-    struct pieces *oldest = (struct pieces *)api->pieces.next;
-    if (kvsm_view_bytes(api->dkv->sm, oldest->view) <= API_VIEW_BYTES_MAX) return;
+void pieces_trim(struct httpapi *api) {
+  struct list *all = &native_of(api)->pieces;
+  for (int released = 0; released < VIEWS_RELEASED_MAX && !list_empty(all); released++) {
+    struct pieces *oldest = (struct pieces *)all->next;
+    if (gate_view_bytes(api->dkv, oldest->view) <= API_VIEW_BYTES_MAX) return;
     lose_view(oldest);
   }
 }
@@ -220,7 +219,7 @@ struct get_call {
   bool raw;
 };
 
-static void finish_get(struct call *call, struct kvsm *state) {
+static void finish_get(struct call *call, struct gate_state *state) {
   static const struct apply_result missing = {.err_code = ERR_NOT_FOUND, .err_msg = "key: does not exist"};
   struct httpapi *api = call->api;
   struct key_versions versions;
@@ -228,7 +227,7 @@ static void finish_get(struct call *call, struct kvsm *state) {
   struct bytes key = get->key, required = get->required, known = get->known;
   buffer_clear(&api->value);
   buffer_clear(&api->reply);
-  if (!kvsm_get(state, key, &api->value, &versions)) {
+  if (!gate_get(state, key, &api->value, &versions)) {
     api_append_result(api, &missing, &api->reply);
     api_write_json(api, call->exchange, 404, call->request.index, KEY_HEADERS, buffer_view(&api->reply));
     return;
@@ -248,7 +247,7 @@ static void finish_get(struct call *call, struct kvsm *state) {
     http_exchange_reply(call->exchange, 304, NULL, headers, bytes_make(NULL, 0));
   } else if (value.len >= API_STEP_BYTES) {
     struct pieces pieces = {.api = api,
-                            .view = kvsm_view_take(state),
+                            .view = gate_take_view(state),
                             .start = get->raw ? "" : "{\"ok\":true,",
                             .next_item = next_of_one,
                             .key = key,
@@ -312,11 +311,11 @@ struct scan_call {
   bool keys_only;
 };
 
-static void finish_scan(struct call *call, struct kvsm *state) {
+static void finish_scan(struct call *call, struct gate_state *state) {
   struct httpapi *api = call->api;
   const struct scan_call *scan = CALL_DATA(call, struct scan_call);
   struct pieces pieces = {
-      .api = api, .view = kvsm_view_take(state), .start = "{\"ok\":true,\"entries\":[", .next_item = next_entry};
+      .api = api, .view = gate_take_view(state), .start = "{\"ok\":true,\"entries\":[", .next_item = next_entry};
   kvsm_scan_begin(&pieces.scan, pieces.view, scan->prefix, scan->after, scan->limit, SCAN_BYTES_MAX);
   pieces.scan.keys_only = scan->keys_only;
   respond(call, &pieces, api_headers(api, kvsm_view_index(pieces.view), ""));
@@ -415,10 +414,10 @@ static enum http_next next_found(struct pieces *pieces, struct buffer *out) {
   return HTTP_NEXT_MORE;
 }
 
-static void finish_mget(struct call *call, struct kvsm *state) {
+static void finish_mget(struct call *call, struct gate_state *state) {
   struct httpapi *api = call->api;
   struct pieces pieces = {.api = api,
-                          .view = kvsm_view_take(state),
+                          .view = gate_take_view(state),
                           .start = "{\"ok\":true,\"values\":{",
                           .next_item = next_found,
                           .items = buffer_view(&call->kept)};

@@ -1,8 +1,40 @@
-/* The functions of the routes. table.c says which request each of them serves. */
+/* The native API (src/manual/http-api.md): its dialect, and the functions of its routes. table.c says which request
+ * each of them serves. */
 #ifndef KV_HTTPAPI_ROUTES_ROUTES_H
 #define KV_HTTPAPI_ROUTES_ROUTES_H
 
-#include "httpapi/request/api.h"
+#include "httpapi/calls/call.h"
+#include "httpapi/input/input.h"
+
+extern const struct dialect native_dialect;
+extern const struct route_table native_key_routes;  /* the routes for keys and leases */
+extern const struct route_table native_node_routes; /* the routes for operators, and the web page */
+
+/* An object that route.answer refers to by name. The last element of api_schemas has no name. */
+struct api_schema {
+  const char *name;
+  const char *fields;
+};
+extern const struct api_schema api_schemas[];
+
+/* The state that the routes share. */
+struct native {
+  struct list pieces;  /* struct pieces: responses that are sent in pieces, oldest first; see read.c */
+  struct list backups; /* struct backup: backups that are being sent, oldest first; see backup.c */
+  uint32_t backups_count;
+  struct io_timer *backup_timer; /* owned; begins a turn in which paused backups can continue */
+  struct buffer openapi;         /* the response to GET /openapi.json; empty until the first request */
+};
+
+static inline struct native *native_of(const struct httpapi *api) {
+  return api_dialect_state(api, &native_dialect);
+}
+
+/* Releases the views of the oldest responses in pieces if these keep too much memory. */
+void pieces_trim(struct httpapi *api);
+/* Continues the backups that have yielded to other requests, and ends the oldest backup if its client reads too
+ * slowly. */
+void backups_run(struct httpapi *api);
 
 api_route route_kv_get, route_kv_scan, route_kv_mget, route_watch;
 api_route route_kv_put, route_kv_delete, route_kv_delete_prefix, route_kv_cas, route_kv_mput, route_kv_mdelete;

@@ -1,20 +1,8 @@
-/* The table of routes; struct route describes its columns.
- *
- * If several rows match a path, the first one with the right method applies. A route for GET also serves HEAD. A row
- * with a path parameter, such as {key}, matches every path that begins with the text before the parameter.
- *
- * A route takes only the parameters and fields that its row names. ../input.c decides on all other input.
- *
- * The column `trusts` also decides which requests a follower passes to the leader (route_writes), and which requests of
- * a connection run concurrently (http/connection.h). */
-#include "httpapi/consul/consul.h"
+/* The tables of the native routes; request/route.h describes their columns. A route takes only the parameters and
+ * fields that its row names. input/input.c decides on all other input. */
 #include "httpapi/routes/routes.h"
 
-#define ROUTE(verb, start, parameter, right, state, function, text)                                                    \
-  .method = HTTP_METHOD_##verb, .method_name = #verb, .path = start parameter, .path_bytes = sizeof start - 1,         \
-  .has_parameter = sizeof parameter > 1, .access = ACCESS_##right, .trusts = TRUSTS_##state, .handle = function,       \
-  .function_name = #function, .summary = text
-#define CONSUL(...) ROUTE(__VA_ARGS__), .is_foreign = true
+#define ROUTE(...)  ROUTE_OF(native_dialect, __VA_ARGS__)
 #define BODY(field) BODY_BIT(BODY_##field)
 #define LEASE       "lease# ttl_ms#"
 #define HEALTH      "id role term# leader_id"
@@ -25,15 +13,13 @@
 #define FAILURE "~leader_hint:LeaderHint ~condition# ~operation# ~modified#"
 #define PAGE    "Content-Encoding X-Content-Type-Options Referrer-Policy Content-Security-Policy"
 
-enum {
-  CONDITIONS = PARAM(IF_MATCH) | PARAM(IF_NONE_MATCH),
-  CHANGES = PARAMS_CLIENT | PARAM(FORWARD),
-  WRITES = CHANGES | PARAM(MODE),
-  TTLS = PARAM(TTL) | PARAM(TTL_MS),
-  PAGES = PARAM(AFTER) | PARAM(LIMIT)
-};
+#define CONDITIONS (PARAM(IF_MATCH) | PARAM(IF_NONE_MATCH))
+#define CHANGES    (PARAMS_CLIENT | PARAM(FORWARD))
+#define WRITES     (CHANGES | PARAM(MODE))
+#define TTLS       (PARAM(TTL) | PARAM(TTL_MS))
+#define PAGES      (PARAM(AFTER) | PARAM(LIMIT))
 
-const struct route api_routes[] = {
+static const struct route key_rows[] = {
     {ROUTE(GET, "/kv/", "{key}", KEYS, POLICY, route_kv_get, "Reads a key"),
      .params = PARAM(PATH_KEY) | PARAMS_READ | PARAM(RAW) | CONDITIONS, .answer = VALUE, .sends = "304 ETag " API_RAW},
     {ROUTE(PUT, "/kv/", "{key}", KEYS, LOG, route_kv_put, "Writes a key"),
@@ -83,22 +69,10 @@ const struct route api_routes[] = {
     {ROUTE(GET, "/ops/", "{op_id}", TOKEN, ANY, route_ops_get, "Shows the result of an asynchronous write"),
      .params = PARAM(FORWARD), .unlisted = PARAM(REDIRECTED), .answer = ":AsyncWrite",
      .sends = "307 504 X-Raft-Index X-Replay"},
-    {CONSUL(GET, "/v1/kv/", "{key}", KEYS, POLICY, route_consul_get, "Reads a key, or lists keys")},
-    {CONSUL(GET, "/v1/kv", "", KEYS, POLICY, route_consul_get, "Lists all keys")},
-    {CONSUL(PUT, "/v1/kv/", "{key}", KEYS, LOG, route_consul_put, "Writes, locks or unlocks a key")},
-    {CONSUL(DELETE, "/v1/kv/", "{key}", KEYS, LOG, route_consul_delete, "Deletes a key, or all keys with a prefix")},
-    {CONSUL(PUT, "/v1/txn", "", KEYS, LOG, route_consul_txn, "Runs several operations, or none"),
-     .may_only_read = true},
-    {CONSUL(PUT, "/v1/session/create", "", KEYS, LOG, route_consul_create, "Creates a session")},
-    {CONSUL(PUT, "/v1/session/renew/", "{id}", KEYS, LOG, route_consul_renew, "Renews a session")},
-    {CONSUL(PUT, "/v1/session/destroy/", "{id}", KEYS, LOG, route_consul_destroy, "Ends a session")},
-    {CONSUL(GET, "/v1/session/info/", "{id}", KEYS, WHOLE, route_consul_info, "Shows a session")},
-    {CONSUL(GET, "/v1/session/list", "", KEYS, WHOLE, route_consul_list, "Lists the sessions")},
-    {CONSUL(GET, "/v1/session/node/", "{node}", KEYS, WHOLE, route_consul_node, "Lists the sessions of a node")},
-    {CONSUL(GET, "/v1/status/leader", "", OPEN, ANY, route_consul_leader, "Returns the address of the leader")},
-    {CONSUL(GET, "/v1/status/peers", "", OPEN, ANY, route_consul_peers, "Lists the addresses of the voters")},
-    {CONSUL(GET, "/v1/catalog/datacenters", "", OPEN, ANY, route_consul_datacenters, "Lists the one datacenter")},
-    {CONSUL(GET, "/v1/agent/self", "", TOKEN, ANY, route_consul_self, "Returns the name of this node")},
+};
+const struct route_table native_key_routes = {key_rows, sizeof key_rows / sizeof *key_rows};
+
+static const struct route node_rows[] = {
     {ROUTE(GET, "/healthz", "", OPEN, ANY, route_healthz, "Shows whether the node is running"), .answer = HEALTH},
     {ROUTE(GET, "/livez", "", OPEN, ANY, route_healthz, "Shows whether the node is running"), .answer = HEALTH},
     {ROUTE(GET, "/readyz", "", OPEN, ANY, route_readyz, "Shows whether the node can serve requests"), .answer = HEALTH},
@@ -141,7 +115,7 @@ const struct route api_routes[] = {
      .sends = PAGE " text/css text/javascript image/svg+xml"},
     {ROUTE(GET, "/openapi.json", "", OPEN, ANY, route_openapi, "Returns this description"), .answer = ":OpenApi"},
 };
-const size_t api_routes_count = sizeof api_routes / sizeof *api_routes;
+const struct route_table native_node_routes = {node_rows, sizeof node_rows / sizeof *node_rows};
 
 const struct api_schema api_schemas[] = {
     {"Error", "ok? err_code err_msg " FAILURE " ~first_index# ~reason ~behind#"},

@@ -42,11 +42,12 @@ static void append_token(struct buffer *out, const struct token *token, uint64_t
   buffer_append_byte(out, '}');
 }
 
-static void finish_list(struct call *call, struct kvsm *state) {
+static void finish_list(struct call *call, struct gate_state *state) {
   struct httpapi *api = call->api;
   struct buffer list = {0};
   struct token token;
-  kvsm_tokens(state, 0, &list);
+  (void)state; /* the tokens are right in any state that has passed the gate */
+  gate_tokens(api->dkv, 0, &list);
   struct bytes rest = buffer_view(&list);
   buffer_clear(&api->reply);
   buffer_append_text(&api->reply, "{\"ok\":true,\"tokens\":[");
@@ -124,12 +125,22 @@ static void respond(struct dkv_request *request, enum status status, const struc
   call_end(call);
 }
 
+/* Responds when no other node can accept the ended secret any more; see access/trust.h. */
+static void await_revocation(struct call *call) {
+  struct distributedkv *dkv = call->api->dkv;
+  call->request.min_index = UINT64_MAX;
+  call->request.wait.deadline_ms = dkv_now_ms(dkv) + TRUST_TOKENS_MS + TRUST_MARGIN_MS;
+  call->request.done = respond;
+  if (dkv_members(dkv)->count < 2 || dkv_read(dkv, &call->request, READ_POLICY_STALE) != STATUS_OK)
+    respond(&call->request, STATUS_OK, NULL);
+}
+
 static void finish_change(struct call *call, const struct apply_result *result) {
   struct token_call *own = CALL_DATA(call, struct token_call);
   own->index = call->request.index;
   own->replay = result->replay;
   if (result->ok && own->revokes)
-    trust_await_revocation(call, respond);
+    await_revocation(call);
   else if (result->ok && result->replay == REPLAY_NONE)
     respond(&call->request, STATUS_OK, NULL);
   else
@@ -155,7 +166,7 @@ static bool replay(struct call *call, const struct request *request, struct comm
   struct apply_result stored;
   if (!call->write.deduped || sender == NULL || command_validate_head(&command) != NULL) return false;
   command.token = sender->number;
-  if (!kvsm_replay(call->api->dkv->sm, &command, &stored)) return false;
+  if (!gate_replay(call->api->dkv, &command, &stored)) return false;
   finish_change(call, &stored);
   return true;
 }
@@ -173,7 +184,7 @@ static void change(struct request *request, struct bytes id, change_token *apply
   *own = (struct token_call){.revokes = revokes};
   call->write.finish = finish_change;
   if (replay(call, request, command)) return;
-  uint64_t index = kvsm_tokens(call->api->dkv->sm, 0, &list);
+  uint64_t index = gate_tokens(call->api->dkv, 0, &list);
   if (body->remove_others) buffer_clear(&list);
   bool found = tokens_find(buffer_view(&list), id, &token);
   if (!found) token = (struct token){.id = id, .number = index + 1};

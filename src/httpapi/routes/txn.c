@@ -4,6 +4,7 @@
  * stored response for a retry. A token that can write nothing never uses up a seq, so its retries read again. */
 #include "base/check.h"
 #include "httpapi/access/access.h"
+#include "httpapi/calls/leader.h"
 #include "httpapi/calls/view_response.h"
 #include "httpapi/routes/routes.h"
 
@@ -85,7 +86,7 @@ static enum http_next write_piece(struct view_response *response, struct buffer 
   return HTTP_NEXT_MORE;
 }
 
-static void finish_read(struct call *call, struct kvsm *state) {
+static void finish_read(struct call *call, struct gate_state *state) {
   struct txn_read *read = xcalloc(1, sizeof *read);
   (void)state; /* the response passes the gate itself */
   read->response.write = write_piece;
@@ -126,7 +127,7 @@ void route_txn(struct request *request) {
     buffer_append_bytes(&call->kept, command.items);
     call_read(call, READ_POLICY_READINDEX);
   } else if (api_is_for_leader(request->api, request->route)) {
-    api_pass_to_leader(request);
+    leader_pass(request);
   } else {
     call_write_command(request, &command);
   }

@@ -1,7 +1,7 @@
-/* A hash table of the keys and prefixes that clients watch (GET /watch). Finding the watchers of a changed key takes
+/* A hash table of the keys and prefixes that clients watch. Finding the watchers of a changed key takes
  * only a few lookups: one for the key, and one for each distinct length of a watched prefix. */
-#ifndef KV_HTTPAPI_ROUTES_FILTERS_H
-#define KV_HTTPAPI_ROUTES_FILTERS_H
+#ifndef KV_HTTPAPI_WATCH_FILTERS_H
+#define KV_HTTPAPI_WATCH_FILTERS_H
 
 #include "base/bytes.h"
 #include "base/list.h"

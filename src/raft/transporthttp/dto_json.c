@@ -48,7 +48,7 @@ static const char *add_key(struct json_object *object, const char *name, struct 
   return NULL;
 }
 
-static const char *end_item(struct json_object *object, uint32_t present) {
+static const char *end_item(struct json_object *object, uint64_t present) {
   struct reader *reader = object->target;
   (void)present;
   command_append_item(&reader->scratch->items, OP_BATCH_PUT, reader->item_key, reader->item_value);
@@ -62,7 +62,7 @@ static const struct json_field item_fields[] = {
 };
 static const struct json_shape item_shape = {item_fields, 2, .required = JSON_BIT(0) | JSON_BIT(1), .end = end_item};
 
-static const char *end_leased_item(struct json_object *object, uint32_t present) {
+static const char *end_leased_item(struct json_object *object, uint64_t present) {
   struct reader *reader = object->target;
   (void)present;
   command_append_leased_item(&reader->scratch->items, reader->item_lease, reader->item_key, reader->item_value);
@@ -128,7 +128,7 @@ static const struct json_field command_fields[COMMAND_FIELDS] = {
     [IS_IDEMPOTENCY_KEY] = {"is_idempotency_key", JSON_BOOLEAN, AT(command.fingerprint.is_idempotency_key)},
 };
 
-static const char *end_command(struct json_object *object, uint32_t present);
+static const char *end_command(struct json_object *object, uint64_t present);
 static const struct json_shape command_shape = {command_fields, COMMAND_FIELDS, JSON_BIT(OP), .end = end_command};
 
 /* Moves the encoded items of a transaction from command->value to command->items. In JSON, the items are in the field
@@ -143,7 +143,7 @@ static void take_txn(struct command *command) {
   }
 }
 
-static uint32_t field_of_operand(enum operand operand) {
+static uint64_t field_of_operand(enum operand operand) {
   switch (operand) {
   case OPERAND_NONE:
   case OPERAND_OPTIONAL_TTL_MS:
@@ -185,17 +185,17 @@ static uint32_t field_of_operand(enum operand operand) {
 }
 
 /* Returns the fields that every command of this operation has. */
-static uint32_t required_fields(enum op_type op) {
-  uint32_t fields = 0;
+static uint64_t required_fields(enum op_type op) {
+  uint64_t fields = 0;
   for (const enum operand *operand = op_rows[op].operands; *operand != OPERAND_NONE; operand++)
     fields |= field_of_operand(*operand);
   return fields;
 }
 
-static const char *end_command(struct json_object *object, uint32_t present) {
+static const char *end_command(struct json_object *object, uint64_t present) {
   struct reader *reader = object->target;
   struct command *command = &reader->command;
-  const uint32_t lists = present & LISTS;
+  const uint64_t lists = present & LISTS;
   command->op = op_type_parse(reader->op);
   if (command->op == 0)
     return json_object_refuse(object, "op", "expected the name of an operation, such as put, delete or mput");
@@ -224,7 +224,7 @@ static const char *end_command(struct json_object *object, uint32_t present) {
   return NULL;
 }
 
-static const char *end_entry(struct json_object *object, uint32_t present) {
+static const char *end_entry(struct json_object *object, uint64_t present) {
   struct reader *reader = object->target;
   (void)present;
   if (reader->entries_count == 0) reader->first_index = reader->index;
@@ -440,7 +440,7 @@ static void write_client(struct buffer *out, const struct command *command) {
 }
 
 static void write_command(struct buffer *out, const struct command *command) {
-  uint32_t fields = required_fields(command->op);
+  uint64_t fields = required_fields(command->op);
   bool is_txn = op_has_operand(command->op, OPERAND_TXN);
   buffer_append_byte(out, '{');
   write_client(out, command);

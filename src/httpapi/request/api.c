@@ -1,0 +1,93 @@
+#include "httpapi/request/api.h"
+
+#include "base/check.h"
+
+#include <stdlib.h>
+
+enum {
+  SCRATCH_KEEP_BYTES = 1 << 20, /* maximum capacity that a scratch buffer keeps after use */
+  RETRY_MS = 25,
+  US_PER_MS = 1000
+};
+
+void *api_dialect_state(const struct httpapi *api, const struct dialect *dialect) {
+  size_t i = 0;
+  while (api->dialects[i] != dialect)
+    i++;
+  return api->dialect_states[i];
+}
+
+const struct dialect *api_dialect_of_path(const struct httpapi *api, struct bytes path) {
+  for (const struct dialect *const *dialect = api->dialects; *dialect != NULL; dialect++) {
+    const char *prefix = (*dialect)->path_prefix;
+    if (prefix != NULL && path.len >= strlen(prefix) && memcmp(path.data, prefix, strlen(prefix)) == 0) return *dialect;
+  }
+  return api->dialects[0];
+}
+
+bool api_is_for_leader(const struct httpapi *api, const struct route *route) {
+  struct leader_hint leader;
+  if (!route_writes(route) || dkv_is_leader(api->dkv)) return false;
+  dkv_leader_hint(api->dkv, &leader);
+  return leader.leader_addr[0] != '\0' && strcmp(leader.leader_id, api->config->id) != 0;
+}
+
+void api_shrink_scratch(struct httpapi *api) {
+  buffer_shrink(&api->body.items, SCRATCH_KEEP_BYTES);
+  buffer_shrink(&api->body.text, SCRATCH_KEEP_BYTES);
+  buffer_shrink(&api->key, SCRATCH_KEEP_BYTES);
+  buffer_shrink(&api->value, SCRATCH_KEEP_BYTES);
+  buffer_shrink(&api->reply, SCRATCH_KEEP_BYTES);
+}
+
+/* ---- waiting ---- */
+
+uint64_t api_time_left_ms(const struct httpapi *api, const struct http_exchange *exchange) {
+  uint64_t waited_ms = (api->options.clock_us() - http_exchange_started_us(exchange)) / US_PER_MS;
+  return waited_ms < api->config->request_timeout_ms ? api->config->request_timeout_ms - waited_ms : 0;
+}
+
+void api_drop(struct http_exchange *exchange, int status) {
+  http_exchange_reply(exchange, status, NULL, bytes_make(NULL, 0), bytes_make(NULL, 0));
+}
+
+struct pause {
+  struct dkv_request timer; /* a read that waits for an index that is never reached; must be the first member */
+  struct httpapi *api;
+  struct http_exchange *exchange;
+  bool is_over;
+};
+
+static void on_pause_over(struct dkv_request *timer, enum status status, const struct apply_result *result) {
+  struct pause *pause = (struct pause *)(void *)timer;
+  (void)status;
+  (void)result;
+  pause->is_over = true;
+  http_exchange_continue(pause->exchange);
+}
+
+static void try_again(void *context, const struct http_message *message) {
+  struct pause *pause = context;
+  if (!pause->is_over) dkv_cancel(&pause->timer);
+  if (message != NULL)
+    pause->api->admit_again(pause->api, message, pause->exchange);
+  else
+    api_drop(pause->exchange, 500);
+  free(pause);
+}
+
+bool api_retry_later(struct httpapi *api, struct http_exchange *exchange) {
+  if (api->stopping || api_time_left_ms(api, exchange) == 0) return false;
+  struct pause *pause = xcalloc(1, sizeof *pause);
+  pause->api = api;
+  pause->exchange = exchange;
+  pause->timer.min_index = UINT64_MAX;
+  pause->timer.wait.deadline_ms = dkv_now_ms(api->dkv) + RETRY_MS;
+  pause->timer.done = on_pause_over;
+  if (dkv_read(api->dkv, &pause->timer, READ_POLICY_STALE) != STATUS_OK) {
+    free(pause);
+    return false;
+  }
+  http_exchange_hold(exchange, try_again, pause);
+  return true;
+}

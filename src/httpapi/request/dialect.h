@@ -1,0 +1,67 @@
+/* A dialect is what the routes of one protocol have in common: where a client sends its token, how the input is read,
+ * how an error is written, and what happens without a leader. Shared code asks the dialect of a route, and never names
+ * a protocol (spec/lint/protocols.lua). Only the loop thread calls the functions. */
+#ifndef KV_HTTPAPI_REQUEST_DIALECT_H
+#define KV_HTTPAPI_REQUEST_DIALECT_H
+
+#include "http/connection.h"
+#include "types/result.h"
+
+struct command;
+struct httpapi;
+struct leader_hint;
+struct request;
+
+/* An error for a client. A dialect whose clients would not understand the hint or the header leaves them out. */
+struct api_error {
+  enum err_code code;
+  const char *text;
+  const struct leader_hint *hint; /* names the leader; NULL: none */
+  const char *header;             /* the beginning of an additional header line, such as "Allow: "; NULL: none */
+  struct bytes value;             /* the rest of this line */
+};
+
+/* A parameter that guards or limits a write. The routes of other dialects refuse it, because the client relies on it. */
+struct dialect_guard {
+  const char *name; /* NULL ends a list */
+  const char *advice;
+};
+
+struct dialect {
+  const char *path_prefix; /* the beginning of all its paths; NULL: it has the paths that no other dialect has */
+
+  /* The token. All routes also take it from Authorization and from the cookie; see access/access.h. */
+  const char *token_header; /* valid for the routes of all dialects */
+  const char *token_param;  /* a query parameter, valid below `path_prefix`; NULL: none */
+  /* Like access_check_command, for a command with RIGHTS_OF_DIALECT. NULL: its routes make no such commands. */
+  bool (*check_rights)(const struct request *request, const struct command *command);
+
+  /* The input. */
+  /* Decodes the query and the body, and then calls route->handle, possibly in a later step; or refuses the request.
+   * NULL: the functions of the routes read their input. */
+  void (*decode)(struct request *request);
+  /* Returns whether a read asks to be linearizable, before its input is decoded. In doubt, returns false. */
+  bool (*is_linearizable)(const struct request *request);
+  const struct dialect_guard *guards; /* NULL: none */
+
+  /* The errors. */
+  int (*http_status)(enum err_code code);
+  void (*write_error)(struct httpapi *api, struct http_exchange *exchange, const struct api_error *error);
+  /* Appends the body of an error, and returns its media type. */
+  const char *(*append_error)(struct buffer *out, enum err_code code, const char *text);
+  void (*refuse_path)(struct httpapi *api, struct http_exchange *exchange); /* responds to a path without a route */
+
+  /* The leader; see calls/leader.h. */
+  /* true: clients know one address, and follow no redirects. A follower relays each write, and a request that finds no
+   * leader waits for one. write_error must add Retry-After to each error for which api_is_leaderless is true. */
+  bool hides_leader;
+  uint32_t level; /* the COMMAND_LEVEL of the first version that has this dialect */
+
+  /* The state that its routes share; see api_dialect_state. */
+  void *(*create)(struct httpapi *api);     /* returns owned */
+  void (*destroy)(void *state);             /* runs after all connections were destroyed */
+  void (*after_apply)(struct httpapi *api); /* optional; runs in each turn, before the watchers are woken */
+  void (*end_turn)(struct httpapi *api);    /* optional */
+};
+
+#endif

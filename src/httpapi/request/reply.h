@@ -1,0 +1,53 @@
+/* The headers of responses, and the responses to failed requests. Only the loop thread may use this module. */
+#ifndef KV_HTTPAPI_REQUEST_REPLY_H
+#define KV_HTTPAPI_REQUEST_REPLY_H
+
+#include "httpapi/request/api.h"
+
+#define API_OLD_STATE                                                                                                  \
+  "the state of this node may be old, because it has no leader or is behind the leader; nothing was done, try again "  \
+  "or use another node"
+#define API_LOADING "the node is loading a snapshot; nothing was done, try again or use another node"
+#define API_JSON    "application/json"
+#define API_RAW     "application/octet-stream"
+
+#define API_UNKNOWN_TOKEN "token: unknown or expired; check the secret, or ask an admin for a new one"
+#define API_EMPTY_RANGE   "is greater than max, so no sum would be allowed"
+#define API_NO_LEASE      "lease: does not exist; it may have expired or been released"
+
+/* Responds with an error to a request that has had no effect. Returns false, so that checks can return the result. */
+bool request_refuse(const struct request *request, enum err_code code, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
+int api_http_status(enum err_code code);
+/* Returns whether an error says that nothing was done, because this node knows of no working leader. */
+static inline bool api_is_leaderless(enum err_code code) {
+  return code == ERR_NO_LEADER || code == ERR_NOT_LEADER || code == ERR_NO_QUORUM;
+}
+/* Removes the next part from a long value, and returns the part. Long values are written in parts, so that other
+ * connections are served in between. All parts but the last can be encoded in Base64 without padding. */
+struct bytes api_next_part(struct bytes *value);
+/* Returns the header lines of a response: X-Raft-Index (if `index` is not 0) and `extra`, which has complete lines.
+ * The result is a view of api->extra. */
+struct bytes api_headers(struct httpapi *api, uint64_t index, const char *extra);
+/* Adds the ETag of a key to the result of api_headers. */
+struct bytes api_add_etag(struct httpapi *api, uint64_t modified);
+/* Responds with JSON, and with the headers that api_headers returns. */
+void api_write_json(struct httpapi *api, struct http_exchange *exchange, int status, uint64_t index, const char *extra,
+                    struct bytes body);
+/* Responds with an error in the dialect of the route. If the error is that there is no leader, and the dialect hides
+ * this from its clients, can hold the request instead. */
+void api_write_error(struct httpapi *api, struct http_exchange *exchange, enum err_code code, const char *text);
+/* Like api_write_error, with the other members of struct api_error. */
+void api_write_error_with(struct httpapi *api, struct http_exchange *exchange, enum err_code code, const char *text,
+                          const struct leader_hint *hint, const char *header, struct bytes value);
+/* Makes an error the whole body of a response in pieces. Returns HTTP_NEXT_LAST. */
+enum http_next api_fail_piece(struct httpapi *api, struct http_exchange *exchange, enum err_code code, const char *text,
+                              struct buffer *out);
+/* Responds with 503, because this node cannot confirm that its state is new enough for the request. */
+void api_write_old_state(struct httpapi *api, struct http_exchange *exchange);
+/* Appends the field `leader_hint`, after a comma. */
+void api_append_hint(struct buffer *out, const struct leader_hint *hint);
+/* The function for http_handler.error_body. */
+void api_connection_error(void *context, int status, const char *text, struct buffer *out);
+
+#endif

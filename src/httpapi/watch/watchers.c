@@ -1,0 +1,202 @@
+#include "httpapi/watch/watchers.h"
+
+#include "base/check.h"
+#include "httpapi/watch/filters.h"
+
+#include <stdlib.h>
+
+enum {
+  /* Deadlines are rounded up to a multiple of this time, so that connections are scanned less often. */
+  DEADLINE_STEP_MS = 250,
+  CHANGE_WORK_BYTES = 16 /* the cost of comparing a change with the filter, as a number of bytes written */
+};
+
+/* The number of changes for which one turn wakes the watchers. One command can have millions of changes. The number is
+ * greater than what a turn can apply, so waking does not fall behind. */
+#define WAKING_CHANGES_MAX (32 * threshold(THRESHOLD_PART_ITEMS))
+
+struct watchers {
+  struct list all;         /* struct watcher */
+  struct filters *filters; /* owned; the watched keys and prefixes */
+  uint64_t woken_index;    /* log index up to which watchers were woken for changes */
+  size_t woken_bytes;      /* the same for the changes in the next record of the history */
+};
+
+struct watchers *watchers_create(uint64_t seed) {
+  struct watchers *watchers = xcalloc(1, sizeof *watchers);
+  list_init(&watchers->all);
+  watchers->filters = filters_create(seed);
+  return watchers;
+}
+
+void watchers_destroy(struct watchers *watchers) {
+  filters_destroy(watchers->filters);
+  free(watchers);
+}
+
+/* ---- waking ---- */
+
+/* Ends the wait of a watcher. The caller knows that no change up to the index `seen` matches its filter. */
+static void end_wait(struct watcher *watcher, uint64_t seen) {
+  if (watcher->seen < seen) watcher->at = 0;
+  if (watcher->seen < seen) watcher->seen = seen;
+  list_remove(&watcher->filter_link);
+}
+
+static void wake(struct watcher *watcher, uint64_t seen) {
+  end_wait(watcher, seen);
+  http_exchange_wake(watcher->exchange);
+}
+
+static void wake_filter(void *context, struct filter *filter) {
+  const struct history_record *record = context;
+  while (!list_empty(&filter->waiting))
+    wake(CONTAINER_OF(filter->waiting.next, struct watcher, filter_link), record->index - 1);
+}
+
+void watchers_wake_all(const struct httpapi *api) {
+  const struct list *all = &api->watchers->all;
+  for (struct list *link = all->next; link != all; link = link->next)
+    http_exchange_wake(((struct watcher *)link)->exchange);
+}
+
+/* Wakes the watchers of the next changes after watchers->woken_index. Returns true if there are more changes. */
+static bool wake_for_changes(struct watchers *watchers, const struct history *history) {
+  struct history_record record;
+  uint64_t count = 0;
+  for (uint64_t number = history_find(history, watchers->woken_index); history_get(history, number, &record);
+       number++) {
+    struct bytes rest =
+        bytes_make(record.changes.data + watchers->woken_bytes, record.changes.len - watchers->woken_bytes);
+    for (struct change change; count < WAKING_CHANGES_MAX && change_next(&rest, &change); count++) {
+      filters_match(watchers->filters, change.key, wake_filter, &record);
+      machine_count_work(1, 0);
+    }
+    watchers->woken_bytes = rest.len > 0 ? record.changes.len - rest.len : 0;
+    if (rest.len > 0) return true;
+    watchers->woken_index = record.index;
+  }
+  return false;
+}
+
+bool watchers_wake_changed(struct httpapi *api) {
+  struct watchers *watchers = api->watchers;
+  const struct history *history = gate_history(api->dkv);
+  uint64_t seen = watchers->woken_index;
+  if (seen == history_last(history)) return false;
+  if (seen < history_start(history)) { /* wakes all watchers, so that they detect the gap in the history */
+    for (struct list *link = watchers->all.next; link != &watchers->all; link = link->next)
+      if (!list_empty(&((struct watcher *)link)->filter_link)) wake((struct watcher *)link, seen);
+  } else if (!list_empty(&watchers->all) && wake_for_changes(watchers, history)) {
+    return true;
+  }
+  watchers->woken_index = history_last(history);
+  watchers->woken_bytes = 0;
+  return false;
+}
+
+/* ---- one watcher ---- */
+
+struct watcher *watch_begin(const struct call *call, struct bytes key, bool is_prefix, uint64_t after,
+                            uint64_t wait_ms) {
+  struct httpapi *api = call->api;
+  struct watcher *watcher = xmalloc(sizeof *watcher);
+  *watcher = (struct watcher){.api = api,
+                              .exchange = call->exchange,
+                              .filter = filters_use(api->watchers->filters, key, is_prefix),
+                              .pass = call->read.pass,
+                              .seen = after};
+  watch_set_deadline(watcher, wait_ms);
+  list_push_back(&api->watchers->all, &watcher->link);
+  list_init(&watcher->filter_link);
+  api->metrics.watchers++;
+  return watcher;
+}
+
+void watch_end(struct watcher *watcher) {
+  watcher->api->metrics.watchers--;
+  list_remove(&watcher->link);
+  list_remove(&watcher->filter_link);
+  filters_release(watcher->api->watchers->filters, watcher->filter);
+  free(watcher);
+}
+
+struct bytes watch_key(const struct watcher *watcher) {
+  return bytes_make(watcher->filter->text, watcher->filter->text_bytes);
+}
+
+void watch_set_deadline(struct watcher *watcher, uint64_t wait_ms) {
+  uint64_t at_ms = dkv_now_ms(watcher->api->dkv) + wait_ms;
+  watcher->deadline_ms = wait_ms == 0 ? at_ms : (at_ms + DEADLINE_STEP_MS - 1) / DEADLINE_STEP_MS * DEADLINE_STEP_MS;
+}
+
+bool watch_can_wait(const struct watcher *watcher) {
+  return !watcher->api->stopping && !http_exchange_input_ended(watcher->exchange);
+}
+
+void watch_pause(struct watcher *watcher, uint64_t until_ms) {
+  list_remove(&watcher->filter_link);
+  list_push_back(&watcher->filter->waiting, &watcher->filter_link);
+  http_exchange_wake_at(watcher->exchange, watcher->deadline_ms < until_ms ? watcher->deadline_ms : until_ms);
+}
+
+bool watch_wait(struct watcher *watcher) {
+  if (!watch_can_wait(watcher) || dkv_now_ms(watcher->api->dkv) >= watcher->deadline_ms) return false;
+  watch_pause(watcher, access_valid_until_ms(watcher->api, &watcher->pass));
+  return true;
+}
+
+void watch_skip_history(struct watcher *watcher) {
+  end_wait(watcher, history_last(gate_history(watcher->api->dkv)));
+}
+
+bool watch_skip_until(struct watcher *watcher, uint64_t index) {
+  end_wait(watcher, index);
+  return dkv_now_ms(watcher->api->dkv) < watcher->deadline_ms;
+}
+
+/* ---- reading the changes ---- */
+
+bool watch_walk_begin(struct watch_walk *walk, struct watcher *watcher) {
+  const struct history *history = gate_history(watcher->api->dkv);
+  if (!list_empty(&watcher->filter_link)) end_wait(watcher, watcher->api->watchers->woken_index);
+  if (watcher->seen < history_start(history)) return false;
+  *walk =
+      (struct watch_walk){.watcher = watcher, .history = history, .next_number = history_find(history, watcher->seen)};
+  return true;
+}
+
+bool watch_walk_next_record(struct watch_walk *walk) {
+  if (history_get(walk->history, walk->next_number++, &walk->record)) return true;
+  watch_skip_history(walk->watcher);
+  return false;
+}
+
+enum watch_news watch_walk_find(struct watch_walk *walk, size_t piece_bytes, struct change *out) {
+  struct watcher *watcher = walk->watcher;
+  struct bytes changes = walk->record.changes;
+  for (struct bytes rest = bytes_make(changes.data + watcher->at, changes.len - watcher->at);
+       change_next(&rest, out);) {
+    if (piece_bytes + walk->work_bytes >= API_STEP_BYTES) return WATCH_UNDECIDED;
+    walk->work_bytes += CHANGE_WORK_BYTES;
+    walk->next_at = changes.len - rest.len;
+    if (filter_matches(watcher->filter, out->key)) return WATCH_CHANGED;
+    watch_walk_pass(walk);
+  }
+  watcher->at = 0;
+  watcher->seen = walk->record.index;
+  return WATCH_UNCHANGED;
+}
+
+void watch_walk_pass(struct watch_walk *walk) {
+  walk->watcher->at = walk->next_at;
+}
+
+enum watch_news watch_find_change(struct watcher *watcher) {
+  struct watch_walk walk;
+  struct change change;
+  enum watch_news news = watch_walk_begin(&walk, watcher) ? WATCH_UNCHANGED : WATCH_CHANGED;
+  while (news == WATCH_UNCHANGED && watch_walk_next_record(&walk))
+    news = watch_walk_find(&walk, 0, &change);
+  return news;
+}
