@@ -23,7 +23,6 @@
 
 #include <stdio.h>
 #include <stdlib.h>
-#include <time.h>
 
 enum {
   /* Maximum number of pieces of unused memory that are freed per turn. */
@@ -304,7 +303,7 @@ static void check_certificate(struct server *server) {
   server->tls_checked_ms = io_loop_now_ms(server->loop);
   if (tls_check_own(server->tls, &defect) != STATUS_OK)
     LOG_WARN("tls", "certificate_unfit", LOG_STR("why", defect.text));
-  int64_t days = (tls_expires_at(server->tls) - (int64_t)time(NULL)) / DAY_SECONDS;
+  int64_t days = (tls_expires_at(server->tls) - (int64_t)(machine_wall_ms() / 1000)) / DAY_SECONDS;
   if (days < EXPIRY_WARNING_DAYS)
     LOG_WARN("tls", "certificate_expires", LOG_STR("cert", server->config.tls_cert),
              LOG_U64("days", days < 0 ? 0 : (uint64_t)days), LOG_STR("subject", tls_first_to_expire(server->tls)));
