@@ -132,6 +132,22 @@ describe("with --read-policy stale, a node without a leader", function()
   end)
 end)
 
+describe("a leader that has no room for further reads", function()
+  it("still reports the end of a secret only when no other member can accept it", function()
+    local peers <const> = { n1 = "127.0.0.1:7001", n2 = "127.0.0.1:7002" }
+    local node <close> = http.node({ tokens = true, peers = peers }, fake_node.create())
+    local connection <close> = node:connect()
+    connection:send(http.request("POST /tokens", '{"id":"ops","admin":true,"remove_others":true}',
+      { "X-Token: " .. node.server:console_secret() }))
+    wait_until(function() return #node.fake:held() == 1 end)
+    node.fake:refuse_reads "overloaded"
+    local applied_ms <const> = task.now_ms()
+    node.fake:complete(1, "ok", { index = 7, ok = true })
+    assert.equal(200, connection:receive().status)
+    assert.is_true(task.now_ms() - applied_ms >= 250) -- TRUST_TOKENS_MS
+  end)
+end)
+
 describe("a write that follows the removal of its token in the log", function()
   local function start()
     local node <const> = http.node { tokens = true }

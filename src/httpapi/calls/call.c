@@ -4,6 +4,7 @@
 #include "base/hash.h"
 #include "httpapi/access/trust.h"
 #include "httpapi/input/input.h"
+#include "io/loop.h"
 
 #include <stdlib.h>
 
@@ -231,10 +232,30 @@ void call_proposed(struct call *call, enum status status, const char *why) {
   }
 }
 
+static void end_delay(struct call *call) {
+  io_timer_destroy(call->delay.timer);
+  call->delay.timer = NULL;
+}
+
+static void on_delay_over(void *context) {
+  struct call *call = context;
+  end_delay(call);
+  call->delay.then(call);
+}
+
+void call_delay(struct call *call, uint64_t delay_ms, void (*then)(struct call *call)) {
+  call->delay.then = then;
+  call->delay.timer = io_timer_create(call->api->options.loop, on_delay_over, call);
+  io_timer_arm(call->delay.timer, delay_ms);
+}
+
 void calls_destroy(struct httpapi *api) {
   while (!list_empty(&api->inflight)) {
     struct call *call = call_of_link(api->inflight.next);
-    dkv_cancel(&call->request);
+    if (call->delay.timer != NULL)
+      end_delay(call);
+    else
+      dkv_cancel(&call->request);
     call_fail(call, STATUS_CLOSED, NULL);
   }
   for (struct list *link = list_pop_front(&api->idle); link != NULL; link = list_pop_front(&api->idle))

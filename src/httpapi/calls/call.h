@@ -29,6 +29,10 @@ struct call {
     bool deduped;                                                         /* the request has a client_id and a seq */
     bool forwards; /* the client does not want to be redirected */
   } write;
+  struct {
+    struct io_timer *timer; /* owned; NULL unless the call waits in call_delay */
+    void (*then)(struct call *call);
+  } delay;
   max_align_t data[]; /* the route's own struct; see CALL_DATA */
 };
 
@@ -42,6 +46,8 @@ enum { CALL_DATA_BYTES = 160 };
 struct call *call_begin(struct httpapi *api, struct http_exchange *exchange);
 /* Ends a call whose response was sent. */
 void call_end(struct call *call);
+/* Runs `then` after `delay_ms`, for a call that no longer waits for DistributedKV. */
+void call_delay(struct call *call, uint64_t delay_ms, void (*then)(struct call *call));
 /* Cancels the calls in flight, and frees all calls. */
 void calls_destroy(struct httpapi *api);
 /* Begins a call for a read. After call_read, `finish` runs when the state is up to date, and must respond. */

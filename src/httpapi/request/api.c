@@ -1,6 +1,7 @@
 #include "httpapi/request/api.h"
 
 #include "base/check.h"
+#include "io/loop.h"
 
 #include <stdlib.h>
 
@@ -52,23 +53,18 @@ void api_drop(struct http_exchange *exchange, int status) {
 }
 
 struct pause {
-  struct dkv_request timer; /* a read that waits for an index that is never reached; must be the first member */
   struct httpapi *api;
   struct http_exchange *exchange;
-  bool is_over;
+  struct io_timer *timer; /* owned */
 };
 
-static void on_pause_over(struct dkv_request *timer, enum status status, const struct apply_result *result) {
-  struct pause *pause = (struct pause *)(void *)timer;
-  (void)status;
-  (void)result;
-  pause->is_over = true;
-  http_exchange_continue(pause->exchange);
+static void on_pause_over(void *context) {
+  http_exchange_continue(((struct pause *)context)->exchange);
 }
 
 static void try_again(void *context, const struct http_message *message) {
   struct pause *pause = context;
-  if (!pause->is_over) dkv_cancel(&pause->timer);
+  io_timer_destroy(pause->timer);
   if (message != NULL)
     pause->api->admit_again(pause->api, message, pause->exchange);
   else
@@ -78,16 +74,9 @@ static void try_again(void *context, const struct http_message *message) {
 
 bool api_retry_later(struct httpapi *api, struct http_exchange *exchange) {
   if (api->stopping || api_time_left_ms(api, exchange) == 0) return false;
-  struct pause *pause = xcalloc(1, sizeof *pause);
-  pause->api = api;
-  pause->exchange = exchange;
-  pause->timer.min_index = UINT64_MAX;
-  pause->timer.wait.deadline_ms = dkv_now_ms(api->dkv) + RETRY_MS;
-  pause->timer.done = on_pause_over;
-  if (dkv_read(api->dkv, &pause->timer, READ_POLICY_STALE) != STATUS_OK) {
-    free(pause);
-    return false;
-  }
+  struct pause *pause = xmalloc(sizeof *pause);
+  *pause = (struct pause){api, exchange, io_timer_create(api->options.loop, on_pause_over, pause)};
+  io_timer_arm(pause->timer, RETRY_MS);
   http_exchange_hold(exchange, try_again, pause);
   return true;
 }

@@ -104,45 +104,30 @@ struct token_call {
   char id[NODE_ID_BYTES_MAX + 1];
   char secret[SECRET_CHARS + 1]; /* the new secret; "": none */
   bool revokes;                  /* the change ends a secret */
-  uint64_t index;                /* the log index of the change */
   enum replay replay;
 };
 
-static void respond(struct dkv_request *request, enum status status, const struct apply_result *result) {
-  struct call *call = (struct call *)(void *)request;
+static void respond(struct call *call) {
   const struct token_call *own = CALL_DATA(call, struct token_call);
   struct buffer *out = &call->api->reply;
-  (void)status;
-  (void)result;
-  request->index = own->index;
   if (own->replay != REPLAY_NONE || own->secret[0] == '\0') {
     call_respond(call, &(struct apply_result){.ok = true, .err_msg = "", .replay = own->replay});
     return;
   }
   buffer_clear(out);
   buffer_append_format(out, "{\"ok\":true,\"id\":\"%s\",\"secret\":\"%s\"}", own->id, own->secret);
-  api_write_json(call->api, call->exchange, 200, own->index, "", buffer_view(out));
+  api_write_json(call->api, call->exchange, 200, call->request.index, "", buffer_view(out));
   call_end(call);
 }
 
-/* Responds when no other node can accept the ended secret any more; see access/trust.h. */
-static void await_revocation(struct call *call) {
-  struct distributedkv *dkv = call->api->dkv;
-  call->request.min_index = UINT64_MAX;
-  call->request.wait.deadline_ms = dkv_now_ms(dkv) + TRUST_TOKENS_MS + TRUST_MARGIN_MS;
-  call->request.done = respond;
-  if (dkv_members(dkv)->count < 2 || dkv_read(dkv, &call->request, READ_POLICY_STALE) != STATUS_OK)
-    respond(&call->request, STATUS_OK, NULL);
-}
-
+/* If a secret has ended, the response waits until no other node can accept it any more; see access/trust.h. */
 static void finish_change(struct call *call, const struct apply_result *result) {
   struct token_call *own = CALL_DATA(call, struct token_call);
-  own->index = call->request.index;
   own->replay = result->replay;
-  if (result->ok && own->revokes)
-    await_revocation(call);
-  else if (result->ok && result->replay == REPLAY_NONE)
-    respond(&call->request, STATUS_OK, NULL);
+  if (result->ok && own->revokes && dkv_members(call->api->dkv)->count > 1)
+    call_delay(call, TRUST_TOKENS_MS + TRUST_MARGIN_MS, respond);
+  else if (result->ok && (own->revokes || result->replay == REPLAY_NONE))
+    respond(call);
   else
     call_respond(call, result);
 }
