@@ -1,4 +1,4 @@
-/* GET /ui/{file}: the files of the web page, which src/manual/web-pages.md describes. GET / and GET /ui redirect to
+/* GET /ui/{file}: the files of the web page, which src/ui/README.md describes. GET / and GET /ui redirect to
  * it. */
 #include "ui/ui.h"
 #include "http/negotiation.h"
