@@ -158,7 +158,7 @@ FUZZ_TARGETS := $(patsubst spec/fuzz/%.c,$(BUILD)/%,$(sort $(wildcard spec/fuzz/
 .PHONY: help mutants-now requirements lint-scripts FORCE
 .PHONY: lint lint-clang lint-format lint-includes lint-purity lint-words lint-lua lint-js lint-tidy
 .PHONY: deps deps-lint deps-fuzz deps-bench deps-ui test-ui test-openapi ui-pictures deps-proxies test-proxies
-.PHONY: deps-clients deps-python-client test-clients test-python-client
+.PHONY: deps-clients deps-python-client test-clients test-python-client test-long
 .PHONY: deps-build deb deb-now test-package test-kubernetes test-alerts
 all: program native $(DOCUMENTS)
 program: $(BUILD)/kvserver $(BUILD)/kvctl
@@ -284,6 +284,11 @@ specs:
 	fi; \
 	exit $$code
 
+# The specs with many seeds are called *_long.lua, so that `make test` skips them.
+test-long: deps
+	+@$(AGAIN) all
+	@$(MAKE) --no-print-directory specs REPORT=$(BUILD)/specs-long.xml ARGS="$(or $(ARGS),$(wildcard spec/*/*_long.lua))"
+
 # The specs that click on the web pages need a browser. They are called *_browser.lua, so that `make test` skips them.
 test-ui: deps-ui
 	+@$(AGAIN) all
@@ -320,6 +325,7 @@ check lint: export WERROR := 1
 check:
 	@$(MAKE) --no-print-directory lint
 	@$(MAKE) --no-print-directory test
+	@$(MAKE) --no-print-directory test-long
 	@$(MAKE) --no-print-directory test SAN=address
 	@$(MAKE) --no-print-directory test SAN=thread
 
@@ -555,6 +561,7 @@ define HELP
 make              build the program and what the specs need; afterwards, you can also run `busted`
 make run          build the program and run three nodes on 127.0.0.1:7001 to 7003   ARGS="--log-level warn ..."
 make test         build the program, run the specs, and write build/specs.xml   ARGS="spec/kvsm ..."
+make test-long    run the specs that need many seeds
 make test-ui      click on the web pages in a real browser   ARGS="spec/ui/cluster_browser.lua ..."
 make test-proxies use a node through nginx and Varnish, and from a real browser
 make test-clients run Patroni, Vault, OpenTofu, Traefik and other clients of Consul's API while the leader is killed
@@ -564,7 +571,7 @@ make test-kubernetes   apply the manifests to a real API server, and run the pod
 make test-alerts  check the alert rules with promtool
 make ui-pictures  take the pictures of the web pages for the documents
 make lint         check the warnings, the format and the include rules, run the linters and tsc
-make check        make lint, then make test three times: normally, with SAN=address, with SAN=thread
+make check        make lint, make test and make test-long, then make test with SAN=address and with SAN=thread
 make mutants      add known bugs to the program, one at a time; the tests must find each   ARGS="--only NAME"
 make torture      kill nodes under load and cut their power; acknowledged writes must survive   ARGS="--rounds 200"
 make soak         run real nodes with 1 GB through 30 minutes of changing workloads and restarts   ARGS="--for 8h"

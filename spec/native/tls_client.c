@@ -12,7 +12,6 @@
  *     Connects to a port of 127.0.0.1, and sends up to `count` key updates (TLS 1.3) that request a key update from the
  *     server. Does not read the responses. Stops early if the server closes the connection. Blocks the process. */
 #include <arpa/inet.h>
-#include <netinet/tcp.h>
 #include <openssl/ssl.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -92,8 +91,6 @@ static int flood(lua_State *L) {
   int fd = socket(AF_INET, SOCK_STREAM, 0);
   /* Each message that fits into a buffer of the kernel costs processor time before the server can notice anything. */
   int buffer_bytes = 32768;
-  int segment_bytes = 536; /* the kernel derives the size of the server's send buffer from it */
-  CHECK(setsockopt(fd, IPPROTO_TCP, TCP_MAXSEG, &segment_bytes, sizeof segment_bytes) == 0);
   CHECK(setsockopt(fd, SOL_SOCKET, SO_RCVBUF, &buffer_bytes, sizeof buffer_bytes) == 0);
   CHECK(setsockopt(fd, SOL_SOCKET, SO_SNDBUF, &buffer_bytes, sizeof buffer_bytes) == 0);
   CHECK(connect(fd, (const struct sockaddr *)&address, sizeof address) == 0);

@@ -14,10 +14,7 @@ end
 -- Returns the outcome of an operation at a node, or nil if the node fails first.
 local function result(world, node, request)
   local outcome <const> = sim_worlds.send(world, node, request)
-  for _ = 1, 1000 do -- the status is too costly to be read after each event
-    assert.is_not_nil(world:run(10, function() return outcome() ~= nil end))
-    if outcome() ~= nil or world:status(node).failed then break end
-  end
+  assert.is_not_nil(world:run(10000, function() return outcome() ~= nil or world:state(node) == "failed" end))
   return outcome()
 end
 
@@ -44,7 +41,7 @@ local function workload(world, node)
     asked[key] = tostring(i):rep(i % 7 * 40 + 1)
     local outcome = put(world, node, key, asked[key])
     if outcome and outcome.ok then acked[key] = asked[key] end
-    if world:status(node).failed and i > 3 then break end
+    if world:state(node) == "failed" and i > 3 then break end
   end
   return acked, asked
 end
