@@ -22,9 +22,11 @@ local RESPONSE_MS <const> = 5000
 local TAIL_LINES <const> = 3
 
 local function flags_of(self, id)
-  local list = { "--enable-faults", "--admin-socket", self.sockets .. "/" .. id }
+  local list <const> = { "--admin-socket", self.sockets .. "/" .. id }
+  local own <const> = self.start_options[id] and self.start_options[id].config or {}
   for _, row in ipairs(options.rows) do
-    local value = self.config[row.key]
+    local value = own[row.key]
+    if value == nil then value = self.config[row.key] or row.key == "enable_faults" end
     if row.key == "command_level" and self.starts[id] > 1 then value = nil end
     if value == true then
       list[#list + 1] = "--" .. row.name
@@ -45,10 +47,12 @@ function M.open(spec)
   self.serves = {}    -- id -> true while the node is expected to serve
   self.paused = {}    -- id -> true
   self.log_start = {} -- id -> the size that the log file had when the node last started
+  self.start_options = {} -- id -> the argument of `start_with`, while the node starts
   self.cluster = cluster.start {
     size = spec.nodes, founders = spec.founders, host = self.host, first_port = real.FIRST_PORT,
     data = not self.config.memory and self.directory or nil,
     options = function(id) return flags_of(self, id) end, logs = self.directory, idle = true,
+    env = function(id) return self.start_options[id] and self.start_options[id].env end,
     program = function(id) return self.starts[id] <= 1 and spec.first_program or nil end,
   }
   return self
@@ -131,7 +135,8 @@ function World:launch(id)
   self.cluster:spawn(id)
   local child <const> = self.cluster.processes[id]
   local function is_decided() return child.exit_status or child.stdout:find(READY, 1, true) end
-  self:wait_until(is_decided, START_MS)
+  local within_ms <const> = self.start_options[id] and self.start_options[id].within_ms or START_MS
+  self:wait_until(is_decided, within_ms)
   if child.stdout:find(READY, 1, true) then
     self.serves[id] = true
     local about <const> = self.config.tokens and ask(self, id, "attach", "scenario")
@@ -139,9 +144,23 @@ function World:launch(id)
     return true
   end
   local why <const> = child.exit_status and how_it_ended(self, id)
-    or ("the node did not start serving within %d ms"):format(START_MS)
+    or ("the node did not start serving within %d ms"):format(within_ms)
   self:destroy(id, {})
   return false, why
+end
+
+--- Starts a node as `start` does, with settings that apply only to this start.
+-- @tparam string id
+-- @tparam table how
+-- @tparam ?table how.config options that replace those of the world; false omits an option
+-- @tparam ?table how.env additional environment variables
+-- @tparam ?integer how.within_ms the node is killed unless it serves after this time
+-- @treturn boolean whether the node is serving
+-- @treturn ?string the reason if it is not
+function World:start_with(id, how)
+  self.start_options[id] = how
+  local _ <close> = setmetatable({}, { __close = function() self.start_options[id] = nil end })
+  return self:start(id)
 end
 
 function World:state(id)
