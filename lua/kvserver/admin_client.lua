@@ -1,5 +1,4 @@
---- A client of the admin socket of a node (kvserver.admin.socket). Its functions wait for the response while other
--- tasks run.
+--- A client of the admin socket of a node. Its functions wait for the response while other tasks run.
 --
 --     local admin_client = require "kvserver.admin_client"
 --     local node <close> = assert(admin_client.connect("n1.data/admin.sock"))
@@ -115,7 +114,7 @@ function M.connect(path, timeout_ms)
 end
 
 --- Sends a command and waits for the response.
--- @tparam string name the name of the command (see kvserver.admin.commands)
+-- @tparam string name the name of the command (`man kvserver` lists them)
 -- @param ... the arguments of the command
 -- @return the result; or nil and an error message. The message is the error of the command, "timeout", or the reason
 -- why the connection is closed

@@ -34,7 +34,7 @@
 --                            unchanged key returns the status 304
 --   ttl_ms, ttl, lease       for put: the key is deleted after this time (ttl: such as "30s"), or when this lease ends
 --
--- An option that the operation does not use raises an error. kvserver.client.signatures lists the options of each one.
+-- An option that the operation does not use raises an error.
 --
 -- With several addresses and `retry_ms`, a client keeps working when nodes fail:
 --
