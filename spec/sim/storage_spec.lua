@@ -155,9 +155,9 @@ describe("a node on a simulated disk", function()
         fault.after = after
         await_leader(world)
         world:fail_disk(1, fault)
-        local calls = world:disk_calls(1)
+        local calls = world:disk_calls(1, fault.call)
         local acked, asked = workload(world, 1)
-        struck = world:disk_calls(1) - calls > after
+        struck = world:disk_calls(1, fault.call) - calls > after
         local before = world:stats().faults.restart
         if world:status(1).failed then stopped = stopped + 1 end
         local go_down = after % 2 == 0 and world.kill or world.crash
@@ -180,7 +180,7 @@ describe("a node on a simulated disk", function()
         local world <close> = small_world(1, threshold) -- with one seed, each of the writes fails in one run
         await_leader(world)
         world:fail_disk(1, { call = "write", after = after, status = "disk_full", once = true })
-        local calls = world:disk_calls(1)
+        local calls = world:disk_calls(1, "write")
         for i = 1, WRITES do
           local outcome = put(world, 1, "k" .. i % 5, tostring(i):rep(i % 7 * 40 + 1)) or {}
           if outcome.err_code == "disk_full" then refused = refused + 1 end
@@ -190,7 +190,7 @@ describe("a node on a simulated disk", function()
           end
         end
         assert.is_nil(world:violation())
-        struck = world:disk_calls(1) - calls > after
+        struck = world:disk_calls(1, "write") - calls > after
         after = after + 1
       end
     end

@@ -304,9 +304,9 @@ bool sim_world_copy_on_write(struct sim_world *world, uint8_t number) {
   return !node->up;
 }
 
-uint64_t sim_world_disk_calls(const struct sim_world *world, uint8_t number) {
+uint64_t sim_world_disk_calls(const struct sim_world *world, uint8_t number, enum simdisk_call call) {
   CHECK(number < world->config.nodes_count);
-  return simdisk_calls(world->nodes[number].storage.files, SIMDISK_CALLS);
+  return simdisk_calls(world->nodes[number].storage.files, call);
 }
 
 void sim_world_clock_rate(struct sim_world *world, uint8_t number, uint32_t ppm) {

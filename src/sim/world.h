@@ -237,7 +237,7 @@ bool sim_world_fail_disk(struct sim_world *world, uint8_t number, const struct s
 void sim_world_set_free_space(struct sim_world *world, uint8_t number, uint64_t bytes);
 /* Makes the disk copy on write (simdisk_copy_on_write). Returns false if the node is running. */
 bool sim_world_copy_on_write(struct sim_world *world, uint8_t number);
-uint64_t sim_world_disk_calls(const struct sim_world *world, uint8_t number);
+uint64_t sim_world_disk_calls(const struct sim_world *world, uint8_t number, enum simdisk_call call);
 /* Sets the speed of the node's clock, in parts per million of virtual time. */
 void sim_world_clock_rate(struct sim_world *world, uint8_t number, uint32_t ppm);
 

@@ -80,6 +80,7 @@ return {
     name = "listening-node-refuses-requests", seen = "this project",
     bug = "a single node answers 503 while it listens for a cluster",
     spec = "spec/integration/one_cluster_spec.lua", expect = { "lets a request wait while it listens for a cluster" },
+    luck = "the request must arrive in the short time in which the node listens",
     edits = { { "src/httpapi/access/trust.c", "if (api->trust->is_starting) return", "if (false) return" } },
   },
   {

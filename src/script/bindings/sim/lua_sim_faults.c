@@ -32,7 +32,7 @@
  *   world:copy_on_write(n)       makes the disk need free space for every write, like ZFS. The node must be down
  *   world:fail_disk(n [, {call = "write", after = 0, once = false, status = "io"}])
  *                                makes calls of the disk fail. Without `call`, calls of any kind fail
- *   world:disk_calls(n)          -> the number of disk calls so far
+ *   world:disk_calls(n [, call]) -> the number of disk calls so far: all, or those of one kind, such as "write"
  *   world:files(n)               -> {["wal/..."] = bytes, ...}
  *   world:flip(n [, pattern])    flips a random bit in a file whose name matches the Lua pattern. The node must be
  *                                down -> name, offset; nil if there is no such file
@@ -171,14 +171,8 @@ static int world_copy_on_write(lua_State *L) {
   return push_happened(L, sim_world_copy_on_write(lua_sim_check(L), lua_sim_check_node(L, 2)));
 }
 
-static int world_disk_calls(lua_State *L) {
-  lua_pushinteger(L, (lua_Integer)sim_world_disk_calls(lua_sim_check(L), lua_sim_check_node(L, 2)));
-  return 1;
-}
-
-static enum simdisk_call read_call(lua_State *L, int table) {
-  lua_getfield(L, table, "call");
-  const char *name = luaL_optstring(L, -1, NULL);
+static enum simdisk_call opt_call(lua_State *L, int index) {
+  const char *name = luaL_optstring(L, index, NULL);
   for (int call = 0; name != NULL && call < SIMDISK_CALLS; call++) {
     if (strcmp(simdisk_call_name((enum simdisk_call)call), name) == 0) return (enum simdisk_call)call;
   }
@@ -186,8 +180,14 @@ static enum simdisk_call read_call(lua_State *L, int table) {
   return SIMDISK_CALLS;
 }
 
+static int world_disk_calls(lua_State *L) {
+  lua_pushinteger(L, (lua_Integer)sim_world_disk_calls(lua_sim_check(L), lua_sim_check_node(L, 2), opt_call(L, 3)));
+  return 1;
+}
+
 static void read_fault(lua_State *L, int table, struct simdisk_fault *fault) {
-  fault->call = read_call(L, table);
+  lua_getfield(L, table, "call");
+  fault->call = opt_call(L, -1);
   fault->after = lua_sim_field_u32(L, table, "after", 0);
   lua_getfield(L, table, "once");
   fault->once = lua_toboolean(L, -1);
