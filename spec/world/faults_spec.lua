@@ -131,7 +131,7 @@ local function try(row, c)
     for _, record in ipairs(faults_in(c.world, from)) do
       local is_described <const> = row.texts[record.fault] or c.world.virtual and record.fault == special.in_sim
       if is_described and (record.node == node.id or row.name == "transfer" and record.peer == node.id) then
-        return record.peer ~= nil or not row.between
+        return (record.peer or not row.between) and record.fault
       end
     end
   end
@@ -139,8 +139,12 @@ local function try(row, c)
     kv.eventually(row.verb .. " is recorded", "1s", is_recorded)
   end
   assert(c.world.virtual or is_recorded(), row.verb .. ": expected a record that the row describes")
+  local ended_by <const> = (row.texts[is_recorded()] or {}).ended_by
   if special.after then special.after(c, node) end
   c:calm()
+  local has_ended = not ended_by
+  for _, record in ipairs(faults_in(c.world, from)) do has_ended = has_ended or record.fault == ended_by end
+  assert(has_ended, row.verb .. ": expected c:calm to end the fault")
   c:wait_ready { within = "30s" }
 end
 
@@ -151,9 +155,18 @@ for _, name in ipairs(worlds.names) do
         world = name, nodes = 3, record = true,
         config = { heartbeat_ms = 30, election_ms = "200-400", segment_bytes = 65536 },
       }
+      local sent <const>, send <const> = { lose = true }, c.world.send_fault -- `lose` is a part of n:kill
+      function c.world.send_fault(world, id, command, ...)
+        sent[command] = true
+        return send(world, id, command, ...)
+      end
       c:start { within = "30s" }
       for _, row in ipairs(faults.rows) do
         if row.verb then try(row, c) end
+      end
+      for method in pairs(name == "inproc" and getmetatable(c.world.servers.n1).__index or {}) do
+        local command <const> = method:match "^fault_(.*)"
+        assert(not command or sent[command], ("node:%s: expected a row that uses this method"):format(method))
       end
     end)
 

@@ -1,7 +1,8 @@
 // The report of a run. The page contains the recording, compressed with gzip and written as base64.
 
 import { Run } from "./run.js";
-import { Diagram, MESSAGE_GROUPS } from "./diagram.js";
+import { Diagram } from "./diagram.js";
+import { MESSAGE_GROUPS } from "./diagram_messages.js";
 import { MomentTable } from "./moment.js";
 import { recordText, timeText, valueText, violationText } from "./describe.js";
 import { h } from "./dom.js";
