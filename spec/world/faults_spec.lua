@@ -77,19 +77,17 @@ local function stop(_, node) node:stop() end
 local SPECIAL <const> = {
   ["n:stop"] = { in_sim = "kill" },
   ["n:resume"] = { before = function(_, node) node:pause() end },
-  ["n:wipe"] = { before = stop },
+  ["n:wipe"] = { before = function(c, node)
+    node:stop()
+    c:wait_ready { within = "30s" }
+  end },
   ["n:swap_disk"] = { before = stop, call = function(c, node)
-    local other <const> = c:others(node)[1]
+    local other <const> = c:others(node, c:wait_leader())[1]
     other:stop()
     node:swap_disk(other)
     node:swap_disk(other)
   end },
-  ["n:transfer"] = { call = function(c, node) -- the leader refuses until the target has replied to it
-    kv.eventually("the transfer begins", "30s", function()
-      local leader <const> = c:wait_leader()
-      return leader:transfer(node) or leader == node
-    end)
-  end },
+  ["n:transfer"] = { call = function(c, node) c:leader():transfer(node) end },
   ["n.disk:fail_fsync"] = { after = function(c, node) c.world:kill(node.id, {}) end },
   ["n.disk:flip"] = { before = stop, after = function(c, node) c.world:wipe(node.id) end },
   ["n.disk:restore"] = { before = function(_, node) node.disk:slow "1ms" end },
@@ -153,7 +151,7 @@ for _, name in ipairs(worlds.names) do
     it("causes and records the fault of each verb, or says why it lacks the feature", function()
       local c <close> = kv.cluster {
         world = name, nodes = 3, record = true,
-        config = { heartbeat_ms = 30, election_ms = "200-400", segment_bytes = 65536 },
+        config = { fixed_leader = name ~= "sim" and "n1" or nil, segment_bytes = 65536 }, -- a stall elects nobody
       }
       local sent <const>, send <const> = { lose = true }, c.world.send_fault -- `lose` is a part of n:kill
       function c.world.send_fault(world, id, command, ...)
