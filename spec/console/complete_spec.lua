@@ -47,7 +47,11 @@ describe("completion", function()
   end
 
   it("lists the candidates in alphabetical order", function()
-    assert.same({ "add", "cas", "count", "delete", "get", "mput", "put", "scan", "txn", "watch" }, listed "kv.")
+    local names <const> = {}
+    for name in pairs(require("kvserver.admin.commands").by_name) do names[#names + 1] = name:match "^kv%.(.*)" end
+    table.sort(names)
+    assert.is_true(#names >= 10)
+    assert.same(names, listed "kv.")
     assert.same({ "first", "fn", "nested" }, listed "list.")
     assert.same({ "n1", "n2" }, listed "fault.hold('n")
     assert.is_true(#listed "" > 40)

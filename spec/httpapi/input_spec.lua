@@ -42,7 +42,6 @@ describe("every name of the API, in every place of every route,", function()
     local values <const> = { key = "a", value = "7", expected = "1", keys = { "a" }, id = "new",
       address = address, entries = { { key = "a", value = "7" } } }
     local more <const> = {
-      ["PUT /kv/{key}"] = { value = "7" }, ["POST /kv/cas"] = { value = "7", expected = "1" },
       ["POST /leases"] = { ttl_ms = 60000 }, ["POST /tokens"] = { grants = { a = "r" } },
       ["POST /cluster/members"] = { id = "n1" }, ["PUT /cluster/members/{id}"] = { role = "voter" },
       ["POST /kv/add"] = { key = "n" }, -- a TTL has an effect only on a new key
@@ -53,6 +52,9 @@ describe("every name of the API, in every place of every route,", function()
     local body <const> = more[operation.name] or {}
     for _, name in ipairs(operation.body and operation.body.required or {}) do
       body[name] = body[name] or values[name]
+    end
+    for _, name in ipairs { "value", "expected" } do -- required, unless the request has the field in base64
+      if operation.body and operation.body.properties[name] then body[name] = values[name] end
     end
     local path <const> = operation.path:gsub("{(.-)}", { key = "a", lease = lease, id = "t", op_id = "x", file = "" })
     return { line = operation.method .. " " .. path, query = queries[operation.name] or {}, header = {}, body = body }

@@ -2,6 +2,7 @@
 local fake_node = require "native.fake_node"
 local http = require "spec.support.http"
 local nodes = require "spec.support.nodes"
+local operations = require "spec.support.operations"
 local routes = require "native.routes"
 local task = require "kvserver.task"
 local wait_until = require "spec.support.wait_until"
@@ -37,12 +38,13 @@ describe("a node whose state may be old", function()
     fake:refuse_reads "no_leader"
     wait_until(function() return node:ask("GET /status", nil, token).status == 503 end)
     local open <const> = { healthz = true, livez = true, readyz = true, ui = true, openapi = true }
-    local bodies <const> = {
-      ["PUT /kv/{key}"] = VALUE, ["POST /kv/cas"] = '{"key":"a","expected":"","value":"1"}',
-      ["POST /kv/mget"] = '{"keys":["a"]}', ["POST /kv/mdelete"] = '{"keys":["a"]}',
-      ["POST /kv/mput"] = '{"entries":[{"key":"a","value":"1"}]}', ["POST /txn"] = '{"then":[{"get":"a"}]}',
-      ["POST /leases"] = '{"ttl_ms":5000}', ["POST /kv/add"] = '{"key":"a"}',
-    }
+    local bodies <const> = { ["POST /kv/mget"] = '{"keys":["a"]}' }
+    for row, sample in operations.each() do
+      if sample.request and row.rights ~= "admin" then
+        local line <const>, body <const> = table.unpack(sample.request)
+        bodies[line:gsub("/k$", "/{key}")] = body and body:gsub("LEASE", 1)
+      end
+    end
     for _, route in ipairs(routes.list(node.server, "native")) do
       if not open[route:match "/(%a+)"] and route ~= "DELETE /session" and route ~= "GET /" then
         local line <const> = route:gsub("{.-}", "1") .. "?read=stale" .. (route:find " /kv$" and "&prefix=a" or "")

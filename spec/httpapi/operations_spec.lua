@@ -1,4 +1,5 @@
 -- Walks the table of operations (src/types/operations.c), and checks that clients and tools know each one.
+local directory = require "spec.support.directory"
 local histories = require "kvserver.scenario.history"
 local http = require "spec.support.http"
 local json = require "kvserver.json"
@@ -56,6 +57,11 @@ for row, sample in operations.each() do
     end)
 
     if is_native and row.rights ~= "admin" then
+      it("has its request in src/manual/http-api.md", function()
+        local path <const> = sample.request[1]:match(" ([^?]*)"):gsub("/k$", "/{key}"):gsub("LEASE", "{lease}")
+        assert.is_truthy(directory.read_file("src/manual/http-api.md"):find(path, 1, true), path)
+      end)
+
       it("is asynchronous with --write-mode async, unless the client needs its outcome", function()
         local node <close>, line <const>, body <const> = prepared(sample, { write_mode = "async" })
         assert.equal(row.needs_outcome and 200 or ACCEPTED, node:ask(line, body).status)

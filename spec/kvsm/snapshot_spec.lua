@@ -3,6 +3,8 @@ local members = require "native.members"
 local seeded = require "spec.support.seeded"
 local state_machine = require "spec.support.state_machine"
 
+local LEVEL <const> = require("native.types").command_level
+
 -- Creates a state machine with keys, clients and members. Its snapshot contains all kinds of values and escapes.
 local function sample()
   local sm = kvsm.new()
@@ -344,7 +346,7 @@ describe("restore", function()
     { "the level 0", '"level":1', '"level":0', 1, "level: expected a positive number" },
     { "a leading zero in the level", '"level":1', '"level":01', 1, "level: expected a positive number" },
     { "a level of a newer version", '"level":1', '"level":99', 1,
-      "level 99: this version supports at most level 6; install a newer version" },
+      ("level 99: this version supports at most level %d; install a newer version"):format(LEVEL) },
     { "a cluster id in upper case", "abc", "ABC", 1, MEMBERS_FAULT },
     { "a short cluster id", "0000000000000abc", "abc", 1, MEMBERS_FAULT },
     { "members without a cluster", "0000000000000abc", "0000000000000000", 1, MEMBERS_FAULT },
