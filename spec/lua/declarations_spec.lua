@@ -144,7 +144,7 @@ describe("each declared function", function()
   end)
 
   it("includes every verb of the scenarios", function()
-    for _, verb in ipairs(require("spec.scenario.reference").verbs()) do
+    for _, verb in ipairs(require("spec.manual.reference.scenario_verbs").verbs()) do
       assert.truthy(signature.declared[verb.text:match "^[%l.:_]+"], verb.text)
     end
   end)
