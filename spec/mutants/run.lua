@@ -8,8 +8,9 @@
 -- MUTANTS_LINK.
 --
 -- A test in the simulator first runs with the seed in seeds.lua, and then with a few others. The bugs that are still
--- missing get all other seeds at the end. With --tenth there is no time for that. Any change to the simulator gives a
--- seed another run, so these bugs are then "undecided", which is no failure.
+-- missing get more seeds in each further round, so that a rare bug does not delay the others. --tenth has only the
+-- first round. Any change to the simulator gives a seed another run, so the missing bugs are then "undecided", which is
+-- no failure.
 --
 -- Prints a line for each bug as soon as its result is known. The exit code is 1 if a bug was not found as expected, or
 -- if the unchanged source failed a test.
@@ -29,6 +30,7 @@ local BUILD_TIMEOUT_MS <const> = 600000
 local TIMEOUT_MS <const> = 900000
 local TENTH_TIMEOUT_MS <const> = 120000
 local FEW_SEEDS <const> = 4
+local SEEDS_GROWTH <const> = 5
 local SEEDS_PER_RUN <const> = 40 -- a longer run could exceed the timeout
 local SEEDS_FILE <const> = "spec/mutants/seeds.lua"
 local FORMAT <const> = "%-40s %-24s %-21s %5s %6s  %s"
@@ -181,12 +183,17 @@ local function with_bugs(options, bugs, totals)
     end
   end
   print_row("bug", "seen in", "found by", "seed", "s", "")
-  local few <const> = math.min(FEW_SEEDS, options.seeds)
-  in_parallel(options, bugs, function(mutant)
-    local seed <const> = recorded[mutant.name]
-    test(mutant, seed and { { seed, seed }, { 1, few } } or { { 1, few } }, options.tenth or few == options.seeds)
-  end)
-  in_parallel(options, missing, function(mutant) test(mutant, { { few + 1, options.seeds } }, true) end)
+  local first, last = 1, math.min(FEW_SEEDS, options.seeds)
+  while bugs[1] do
+    in_parallel(options, bugs, function(mutant)
+      local seed <const>, ranges <const> = recorded[mutant.name], { { first, last } }
+      if seed and first == 1 then table.insert(ranges, 1, { seed, seed }) end
+      test(mutant, ranges, options.tenth or last == options.seeds)
+    end)
+    bugs, missing = missing, {}
+    first, last = last + 1, math.min(last * SEEDS_GROWTH, options.seeds)
+    if bugs[1] then print(("%d bugs are left for the seeds %d to %d"):format(#bugs, first, last)) end
+  end
   return findings
 end
 

@@ -64,7 +64,8 @@ return {
     bug = "a blocking read answers from an installed snapshot whose keys are not loaded yet",
     campaign = CONSUL, expect = { "assertion" },
     edits = { { READ, "if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN) {",
-      "state = api->dkv->sm;\n  if (false) {" } },
+      "state = &api->dkv->state;\n  if (false) {" },
+      { READ, "#include <stdlib.h>", '#include "distributedkv/internal.h"\n#include <stdlib.h>' } },
   },
   {
     name = "consul-read-spins", seen = "this project",
