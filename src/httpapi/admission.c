@@ -92,7 +92,7 @@ static void begin_request(struct request *request, struct httpapi *api, const st
     request->route = &api->routes[route - ROUTE_FIRST];
     request->params.forwards = request->route->dialect->hides_leader;
   }
-  request->is_forwarded = access_is_forwarded(api, message, member);
+  request->is_forwarded = api_is_forwarded(api, message, member);
   access_identify(request);
 }
 

@@ -222,11 +222,6 @@ static const char *token_name(const struct token *token, char out[NODE_ID_BYTES_
   return out;
 }
 
-bool access_is_forwarded(const struct httpapi *api, const struct http_message *request, const char *member) {
-  struct bytes value;
-  return (member[0] != '\0' || !api->config->tls_required) && http_header_find(request, FORWARDED_HEADER, &value);
-}
-
 bool access_is_identified(const struct request *request) {
   enum access access = request->route->access;
   if (access == ACCESS_OPEN || request->token != NULL) return true;

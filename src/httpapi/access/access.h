@@ -48,9 +48,6 @@ bool access_has_credentials(const struct request *request);
 /* Returns the number of the token that a request carries; 0: none. A node without --tokens stores a seq under this
  * token, because a later leader with --tokens looks for the seq there. */
 uint64_t access_unchecked_token(const struct request *request);
-/* Returns whether another member has forwarded the request. Many clients share the connection of such a request.
- * Without --tls-required, members need not prove their identity, so FORWARDED_HEADER alone decides. */
-bool access_is_forwarded(const struct httpapi *api, const struct http_message *request, const char *member);
 /* Returns the token's index in the usage tables of the HTTP layer; see http_exchange_set_token. */
 uint32_t access_token_hash(const struct token *token);
 /* Returns whether the request has the identity that its route needs. A request without this identity is refused. */

@@ -1,7 +1,6 @@
 #include "httpapi/access/audit.h"
 
 #include "base/log.h"
-#include "httpapi/access/access.h"
 #include "httpapi/request/api.h"
 
 #define USER_HEADER "X-Console-User"
@@ -48,7 +47,7 @@ static void begin_record(void *context, const struct http_message *head, struct 
   copy_text(record->method, sizeof record->method, head->method_name);
   copy_text(record->path, sizeof record->path, head->path);
   copy_text(record->member, sizeof record->member, bytes_of(http_exchange_member(exchange)));
-  if (access_is_forwarded(api, head, record->member) && http_header_find(head, CLIENT_ADDRESS_HEADER, &client))
+  if (api_is_forwarded(api, head, record->member) && http_header_find(head, CLIENT_ADDRESS_HEADER, &client))
     copy_text(record->forwarded_for, sizeof record->forwarded_for, client);
 }
 

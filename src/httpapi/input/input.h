@@ -44,9 +44,13 @@ struct param_row {
 };
 extern const struct param_row param_rows[PARAMS];
 
+bool params_read_rows(struct request *request, uint64_t rows); /* only for params_read */
 /* Reads those parameters of the route that are in `wanted` into request->params; the client, the seq and the TTL go
  * into request->body. If a parameter is invalid, refuses the request and returns false. */
-bool params_read(struct request *request, uint64_t wanted);
+static inline bool params_read(struct request *request, uint64_t wanted) {
+  wanted &= request->route->params | request->route->unlisted;
+  return wanted == 0 || params_read_rows(request, wanted);
+}
 /* Sets *raw to whether the body is the value itself, without JSON. Can refuse the request, like params_read. */
 bool params_body_is_raw(struct request *request, bool *raw);
 /* Appends the lists of ETags in all headers with this name. */

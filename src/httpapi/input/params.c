@@ -385,9 +385,9 @@ const struct param_row param_rows[PARAMS] = {
                            "Forwards the request to the member that can answer it, instead of redirecting the client"},
 };
 
-bool params_read(struct request *request, uint64_t wanted) {
-  for (wanted &= request->route->params | request->route->unlisted; wanted != 0; wanted &= wanted - 1) {
-    const struct param_row *row = &param_rows[__builtin_ctzll(wanted)];
+bool params_read_rows(struct request *request, uint64_t rows) {
+  for (; rows != 0; rows &= rows - 1) {
+    const struct param_row *row = &param_rows[__builtin_ctzll(rows)];
     if (row->read != NULL && !row->read(request)) return false;
   }
   return true;

@@ -33,6 +33,11 @@ bool api_is_for_leader(const struct httpapi *api, const struct route *route) {
   return leader.leader_addr[0] != '\0' && strcmp(leader.leader_id, api->config->id) != 0;
 }
 
+bool api_is_forwarded(const struct httpapi *api, const struct http_message *request, const char *member) {
+  struct bytes value;
+  return (member[0] != '\0' || !api->config->tls_required) && http_header_find(request, FORWARDED_HEADER, &value);
+}
+
 void api_shrink_scratch(struct httpapi *api) {
   buffer_shrink(&api->body.items, SCRATCH_KEEP_BYTES);
   buffer_shrink(&api->body.text, SCRATCH_KEEP_BYTES);

@@ -83,7 +83,7 @@ struct request {
   struct http_exchange *exchange; /* NULL: the request is only examined, and request_refuse does not respond */
   const struct route *route;
   const char *member; /* see http_exchange_member */
-  bool is_forwarded;  /* see access_is_forwarded */
+  bool is_forwarded;  /* see api_is_forwarded */
   bool has_secret;    /* always false without --tokens */
   struct bytes secret;
   const struct token *token; /* the identity (access/access.h); NULL: none */
@@ -158,6 +158,9 @@ static inline const struct route *api_route_of(const struct httpapi *api, const 
 }
 /* Returns whether the route is a write that only the leader can execute, and another node is the leader. */
 bool api_is_for_leader(const struct httpapi *api, const struct route *route);
+/* Returns whether another member has forwarded the request. Many clients share the connection of such a request.
+ * Without --tls-required, members need not prove their identity, so FORWARDED_HEADER alone decides. */
+bool api_is_forwarded(const struct httpapi *api, const struct http_message *request, const char *member);
 /* Returns how much of the request timeout is left for a request. */
 uint64_t api_time_left_ms(const struct httpapi *api, const struct http_exchange *exchange);
 /* Holds a request for a short time, and then admits it again. Call this only in `handle` or in a step

@@ -23,7 +23,8 @@ static void run_route(struct request *request) {
 }
 
 static void decode(struct request *request) {
-  if (input_check_query(request) && params_read(request, PARAM(PATH_LEASE))) body_decode(request, run_route);
+  if (request->http->query.len > 0 && !input_check_query(request)) return;
+  if (params_read(request, PARAM(PATH_LEASE))) body_decode(request, run_route);
 }
 
 /* An invalid request is refused later. A route without the parameter `read` has no stale reads. */
