@@ -1,7 +1,6 @@
 #include "types/operations.h"
 
-/* The columns are: name, level, rights, operands, flags. They have no designators, so that the compiler reports a
- * missing one. */
+/* The columns are: name, level, rights, operands, flags. */
 /* clang-format off */
 const struct op_row op_rows[] = {
     [OP_PUT] = {"put", 1, RIGHTS_WRITE, {OPERAND_KEY, OPERAND_VALUE},

@@ -115,30 +115,34 @@ static bool execute_tokens(struct kvsm *sm, uint64_t index, const struct command
 
 /* ---- the table ---- */
 
+/* A macro, so that a row cannot leave out its work. */
+#define EXECUTOR(function, work)                                                                                       \
+  { .execute = (function), .state_work = (work) }
+
 static const struct {
   kvsm_executor *execute;
   kvsm_estimator *state_work; /* NULL: the size of a command bounds its work */
 } executors[] = {
-    [OP_PUT] = {execute_put, NULL},
-    [OP_DELETE] = {kvsm_execute_delete, kvsm_delete_work},
-    [OP_CAS] = {execute_cas, NULL},
-    [OP_BATCH_PUT] = {kvsm_execute_batch, NULL},
-    [OP_BATCH_DELETE] = {kvsm_execute_batch, kvsm_mdelete_work},
-    [OP_MEMBERS] = {execute_members, NULL},
-    [OP_LEVEL] = {execute_level, NULL},
-    [OP_TXN] = {kvsm_execute_txn, kvsm_txn_work},
-    [OP_TIME] = {kvsm_execute_time, NULL}, /* the leader plans its work with kvsm_plan_endings */
-    [OP_LEASE] = {kvsm_execute_lease, NULL},
-    [OP_RENEW] = {kvsm_execute_renew, NULL},
-    [OP_RELEASE] = {kvsm_execute_release, kvsm_release_work},
-    [OP_BATCH_PUT_LEASED] = {kvsm_execute_batch, NULL},
-    [OP_DELETE_PREFIX] = {kvsm_execute_delete_prefix, kvsm_delete_prefix_work},
-    [OP_TOKENS] = {execute_tokens, NULL},
-    [OP_CONSUL_TXN] = {kvsm_execute_consul_txn, kvsm_consul_txn_work},
-    [OP_SESSION_CREATE] = {kvsm_execute_session_create, NULL},
-    [OP_SESSION_RENEW] = {kvsm_execute_renew_or_destroy, NULL},
-    [OP_SESSION_DESTROY] = {kvsm_execute_renew_or_destroy, kvsm_session_destroy_work},
-    [OP_ADD] = {kvsm_execute_add, NULL},
+    [OP_PUT] = EXECUTOR(execute_put, NULL),
+    [OP_DELETE] = EXECUTOR(kvsm_execute_delete, kvsm_delete_work),
+    [OP_CAS] = EXECUTOR(execute_cas, NULL),
+    [OP_BATCH_PUT] = EXECUTOR(kvsm_execute_batch, NULL),
+    [OP_BATCH_DELETE] = EXECUTOR(kvsm_execute_batch, kvsm_mdelete_work),
+    [OP_MEMBERS] = EXECUTOR(execute_members, NULL),
+    [OP_LEVEL] = EXECUTOR(execute_level, NULL),
+    [OP_TXN] = EXECUTOR(kvsm_execute_txn, kvsm_txn_work),
+    [OP_TIME] = EXECUTOR(kvsm_execute_time, NULL), /* the leader plans its work with kvsm_plan_endings */
+    [OP_LEASE] = EXECUTOR(kvsm_execute_lease, NULL),
+    [OP_RENEW] = EXECUTOR(kvsm_execute_renew, NULL),
+    [OP_RELEASE] = EXECUTOR(kvsm_execute_release, kvsm_release_work),
+    [OP_BATCH_PUT_LEASED] = EXECUTOR(kvsm_execute_batch, NULL),
+    [OP_DELETE_PREFIX] = EXECUTOR(kvsm_execute_delete_prefix, kvsm_delete_prefix_work),
+    [OP_TOKENS] = EXECUTOR(execute_tokens, NULL),
+    [OP_CONSUL_TXN] = EXECUTOR(kvsm_execute_consul_txn, kvsm_consul_txn_work),
+    [OP_SESSION_CREATE] = EXECUTOR(kvsm_execute_session_create, NULL),
+    [OP_SESSION_RENEW] = EXECUTOR(kvsm_execute_renew_or_destroy, NULL),
+    [OP_SESSION_DESTROY] = EXECUTOR(kvsm_execute_renew_or_destroy, kvsm_session_destroy_work),
+    [OP_ADD] = EXECUTOR(kvsm_execute_add, NULL),
 };
 _Static_assert(sizeof executors / sizeof *executors == OP_TYPES, "each operation needs an executor");
 
