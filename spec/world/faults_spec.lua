@@ -1,6 +1,7 @@
 -- Walks the table of faults, so that a forgotten part of a fault fails here. What a fault does to a cluster is the
 -- subject of other specs.
 local bindings = require "kvserver.base.bindings"
+local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 local fault_texts = require "spec.manual.reference.fault_texts"
 local faults = require "kvserver.world.faults"
@@ -210,8 +211,6 @@ describe("an option that a world would not use", function()
     { "inproc", { first_program = "old" }, "first_program: the world inproc cannot follow" },
     { "child", { sim = {} }, "sim: the world child cannot follow" },
     { "sim", { sim = { nodes = 3 }, config = { tokens = true } }, "config: the option sim replaces this option" },
-    { "sim", { config = { memory = true } }, "config.memory: the world sim cannot follow" },
-    { "sim", { config = { tls_required = true } }, "config.tls_required: the world sim cannot follow" },
     { "inproc", { config = { hooks = "hooks.lua" } }, "config.hooks: the world inproc cannot follow" },
   } do
     it("is refused: " .. case[3], function()
@@ -220,9 +219,21 @@ describe("an option that a world would not use", function()
     end)
   end
 
+  it("is reported, if an earlier release has documented that it has no effect in sim", function()
+    local file <close> = child.file [[
+      require("kvserver.scenario").scenario("both", { config = { memory = true, log_level = "debug" } }, function(c)
+        c:wait_leader()
+      end)
+    ]]
+    local result <const> = child.run { "--script", file.path, "--seed", "1", "--no-report" }
+    assert.equal(0, result.code, result.stdout)
+    assert.matches("config.log_level has no effect.*config.memory has no effect", result.stdout)
+  end)
+
   it("is refused by kvserver.world, too", function()
     local dir <close> = directory.new()
     assert.error_matches(function() worlds.open("sim", { nodes = 1, directory = dir.path }) end, "directory: the world")
     assert.error_matches(function() worlds.open("sim", { nodes = 1, sede = 1 }) end, "sede: unknown option")
+    assert.error_matches(function() worlds.open("sim", { nodes = 1, config = { tokns = true } }) end, "tokns: unknown")
   end)
 end)

@@ -23,13 +23,15 @@ local NODES_MAX <const> = 7
 local POLL_MS <const>, WALL_CLOCK_POLL_MS <const> = 1, 5
 local TRACE_RECORDS <const> = 4096
 local STOP_TIMEOUT_MS <const> = 2000 -- the time after which a real node exits, whatever it is doing
--- The options that a simulation cannot follow, because it places the nodes, has its own faults, and has no TLS.
-local REFUSED <const> = {
+-- The options that a simulation cannot follow, because it places the nodes, has its own faults, and has no TLS. They
+-- are reported and not refused, because scenarios of earlier releases may set them for their runs with real nodes.
+local UNUSED <const> = {
   id = true, listen = true, advertise = true, peers = true, join = true, data = true, seed = true, tls_cert = true,
   tls_key = true, tls_ca = true, tls_required = true, enable_faults = true,
 }
 
-local function world_config(spec)
+-- Returns the configuration of the simulated world. Adds the options that it does not use to the list `unused`.
+local function world_config(spec, unused)
   local config <const> = {
     nodes = spec.nodes, founders = spec.founders, seed = spec.seed, connections = true, options = {},
   }
@@ -42,11 +44,12 @@ local function world_config(spec)
       if not config.fixed_leader or config.fixed_leader < 1 or config.fixed_leader > spec.nodes then
         mistake.raise(("config.fixed_leader: expected one of n1 to n%d, got %s"):format(spec.nodes, value))
       end
-    elseif options.of_node[key] and not REFUSED[key] then
+    elseif options.of_node[key] and not UNUSED[key] then
       config.options[key] = value
+    elseif not options.by_key[key] then
+      mistake.raise(mistake.unknown("option", key, values.sorted_keys(options.by_key)))
     elseif value then
-      mistake.raise(("config.%s: the world sim cannot follow this option, because it has no real processes, addresses, "
-        .. "files or TLS"):format(key))
+      unused[#unused + 1] = key
     end
   end
   return config
@@ -83,11 +86,12 @@ function M.open(spec)
   if spec.sim and next(spec.config or {}) then
     mistake.raise "config: the option sim replaces this option; put the options of the nodes into its field `options`"
   end
-  local config <const> = spec.sim and released.sim_config(spec.sim) or world_config(spec)
+  local unused <const> = {}
+  local config <const> = spec.sim and released.sim_config(spec.sim) or world_config(spec, unused)
   local self = setmetatable({
     name = "sim", virtual = true, seed = spec.seed, ids = {}, numbers = {}, torn = {}, starts = {}, stops = {},
     config = config, inner = sim.world(config), is_recorded = spec.record, responses = {}, poll_ms = POLL_MS,
-    sockets_open = {},
+    sockets_open = {}, unused_options = unused,
   }, World)
   self.streams, self.pace = streams.new(self.inner), wall_clock.new(self.inner)
   for i = 1, spec.nodes do

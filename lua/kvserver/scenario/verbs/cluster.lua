@@ -44,6 +44,9 @@ function M.new(spec)
     self.by_id[id] = self.list[i]
   end
   self.net = net.new(self)
+  for _, key in ipairs(world.unused_options or {}) do
+    self.log("config.%s has no effect, because sim has no real processes, addresses, files or TLS", key)
+  end
   return self
 end
 
