@@ -126,6 +126,7 @@ struct apply_result client_record_result(const struct client_record *record) {
 }
 
 struct apply_result reply_result(enum client_reply reply, uint64_t number) {
+  if (reply_rows[reply].fields[0] == REPLY_FIELD_NONE) return reply_rows[reply].result;
   return client_record_result(&(struct client_record){.reply = reply, .number = number});
 }
 

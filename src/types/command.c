@@ -215,7 +215,7 @@ static bool take_leased(struct bytes *cursor, struct command *command) {
          (condition.type == CONDITION_MODIFIED || (condition.type <= CONDITION_EXISTS && condition.index == 0));
 }
 
-static bool take_operand(struct bytes *cursor, struct command *command, enum operand operand) {
+static inline bool take_operand(struct bytes *cursor, struct command *command, enum operand operand) {
   switch (operand) {
   case OPERAND_NONE:
     break;
@@ -587,7 +587,7 @@ uint64_t command_item_lease(enum op_type op, struct bytes cursor) {
 
 const char *command_validate_head(const struct command *command) {
   if (command->client_id.len > CLIENT_ID_BYTES_MAX) return "client_id: longer than 256 bytes";
-  if (!utf8_valid(command->client_id)) return "client_id: not valid UTF-8";
+  if (command->client_id.len > 0 && !utf8_valid(command->client_id)) return "client_id: not valid UTF-8";
   if (command->seq > INT64_MAX) return "seq: more than 9223372036854775807";
   if (command->condition.index > INT64_MAX) return "if_modified: more than 9223372036854775807";
   if (!op_is_known(command->op)) return "op: unknown";
