@@ -33,7 +33,7 @@ return {
     name = "lease-outlives-its-key", seen = "this project",
     bug = "another key keeps the lease of a deleted lock alive",
     expect = { "answers" },
-    edits = { { EXECUTE, "state->level >= LEASE_GUESTS_LEVEL", "state->level > LEASE_GUESTS_LEVEL" } },
+    edits = { { EXECUTE, "state->level >= LEASE_GUESTS_LEVEL", "state->level > COMMAND_LEVEL" } },
   },
   {
     name = "lease-guests-half-deleted", seen = "this project",
