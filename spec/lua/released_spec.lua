@@ -36,6 +36,10 @@ describe("the former Lua modules", function()
     assert.same({ "table\t--data\n", "" }, { result.stdout, result.stderr })
   end)
 
+  it("include the power cut that the torture scenario of a release needs", function()
+    assert.equal("function\n", child.run_script('print(type(require("kvserver.power_cut").undo))').stdout)
+  end)
+
   it("are part of the program", function()
     local result <const> = child.run_script [[
       package.cpath = ""

@@ -21,6 +21,7 @@ M.modules = {
   ["kvserver.files"] = "kvserver.base.files",
   ["kvserver.mistake"] = "kvserver.base.mistake",
   ["kvserver.options"] = "kvserver.node.options",
+  ["kvserver.power_cut"] = "kvserver.world.power_cut",
   ["kvserver.scenario.execution"] = "kvserver.scenario.run.execution",
   ["kvserver.scenario.nemesis"] = "kvserver.scenario.verbs.nemesis",
   ["kvserver.scenario.plan"] = "kvserver.scenario.verbs.plan",
