@@ -113,6 +113,18 @@ describe("make install", function()
     assert.matches("\n1 passed, 0 failed", result.stdout, 1, true)
   end)
 
+  it("installs each scenario together with the parts in the folder of its name", function()
+    local installed <const> = {}
+    for _, name in ipairs(files.list(home.path .. PREFIX .. "/share/doc/kvserver/examples/scenarios")) do
+      installed[name] = true
+    end
+    assert.is_true(installed["consul.lua"])
+    for _, name in ipairs(files.list "scenarios") do
+      local folder <const> = name:match "^(.-)/"
+      if folder and installed[folder .. ".lua"] then assert.is_true(installed[name] or false, name) end
+    end
+  end)
+
   it("installs the manual and the completion of this version", function()
     assert.equal(require("lua.install.manual").text(), read "/share/man/man1/kvserver.1")
     assert.equal(require("lua.install.completion").text(), read "/share/bash-completion/completions/kvserver")
