@@ -153,7 +153,7 @@ local function safe_publish(descriptor, channel, element, ...)
 end
 
 --- Connects to busted, if it is running a file.
--- @treturn ?table the argument `test` of kvserver.scenario.standalone.open; nil without busted
+-- @treturn ?table the argument `test` of kvserver.scenario.run.standalone.open; nil without busted
 function M.attach()
   if not core then
     core = find_core()

@@ -89,7 +89,7 @@ local function remove(self)
 end
 
 --- Creates the cluster of the run.
--- @tparam table spec the argument of kvserver.scenario.cluster.new
+-- @tparam table spec the argument of kvserver.scenario.verbs.cluster.new
 -- @return the cluster
 function Run:open(spec)
   spec.log = function(...) self:log(...) end
