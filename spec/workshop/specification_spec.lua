@@ -152,6 +152,18 @@ describe("src/README.md", function()
     assert.is_true(count > 80)
   end)
 
+  it("has one row in its map for each folder of the sources", function()
+    local map <const> = directory.read_file("src/README.md"):match "\n## The map\n(.-)\n## "
+    local listed, count = {}, 0
+    for folder in map:gmatch "\n| `([^`]+)/` |" do listed[folder] = (listed[folder] or 0) + 1 end
+    local found <close> = assert(io.popen "find src/*/ lua/kvserver -name '*.[ch]' -o -name '*.lua'")
+    for path in found:lines() do
+      assert.equal(1, listed[path:match "^(.*)/"], "the folder of " .. path)
+      count = count + 1
+    end
+    assert.is_true(count > 300)
+  end)
+
   it("links a list of bounds that names only files and constants that exist", function()
     assert.equal("", missing_in(directory.read_file "src/BOUNDS.md"))
   end)
