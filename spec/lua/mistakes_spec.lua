@@ -51,7 +51,7 @@ describe("a mistake", function()
   it("is found in a value, in a nested table, and in a method that is called with a dot", function()
     local c <close> = kv.cluster { nodes = 1 }
     for text, f in pairs {
-      ['c:need: feature: expected one of pause, .*, got "puase" %(did you mean pause%?%)'] = function()
+      ['c:need: feature: expected one of .*, pause, .*, got "puase" %(did you mean pause%?%)'] = function()
         c:need "puase"
       end,
       ["c:nemesis: kill.every: expected a duration"] = function() c:nemesis { kill = { every = 5 } } end,
