@@ -31,6 +31,8 @@ local function draw_config(seed)
     snapshot_threshold = random(6) == 1 and 0 or random(5, 20), snapshot_tail = random(0, 3), catch_up_bytes = 0,
     install_window = 1 << random(11, 12), output_bytes_max = 1 << random(10, 14), sync_us = random(100, 8000),
     net = { delay_us = random(50, 3000), jitter_us = random(100, 5000) }, counter_headroom = 1 << random(2, 6),
+    -- Entries that are in flight during a short cut still arrive. If they are few, the follower needs a snapshot.
+    inflight_max = random(4) == 1 and 16 or random(2),
   }
 end
 
@@ -262,9 +264,21 @@ function Run:await_health()
   self.healthy_ms = kv.now()
 end
 
+-- Makes a follower need a snapshot. It is away too briefly to give up its leader, so its reads are still waiting.
+function Run:overtake_follower()
+  local leader <const> = self.c:leader()
+  if not leader then return end
+  self.c.net:isolate(draw(self.c:others(leader)))
+  self:sleep(ELECTION_MS // 2)
+  leader:http("POST", "/snapshot", { timeout_ms = ELECTION_MS // 4 })
+  self.c.net:heal()
+end
+
 function Run:cause_faults()
   local until_ms <const> = kv.now() + FAULTS_MS
   while kv.now() < until_ms do
+    self:await_health()
+    self:overtake_follower()
     self:await_health()
     local fault <const> = math.random(3) == 1 and FAULTS[1] or draw(FAULTS) -- the first one leads to snapshots
     local undo <const> = fault(self.c, draw(self.c:nodes()))
