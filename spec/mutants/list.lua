@@ -119,7 +119,7 @@ local mutants = {
   {
     name = "compares-durable-log", seen = "canonical/raft#386",
     bug = "a voter compares the candidate's log only with the entries that are on the voter's disk",
-    expect = { "completeness", "commitment", "state machine safety", "log matching", "assertion" },
+    spec = "spec/raft/core/durable_spec.lua", expect = { "compares a candidate's log with its own entries" },
     edits = { { CORE .. "election.c",
       "  if (vote->last_term != raft->last_term) return vote->last_term > raft->last_term;\n"
         .. "  return vote->last_index >= raft->last_index;",
@@ -504,14 +504,14 @@ local mutants = {
   {
     name = "unconfirmed-forwarded-read", seen = "etcd-io/raft@06b9fc9",
     bug = "a replaced leader answers the read requests of followers without confirming its leadership",
-    expect = { "stale read" },
+    spec = "spec/raft/node/read_spec.lua", expect = { "gives a follower no read index once it has been replaced" },
     edits = { { NODE .. "reads.c", "    reply_remote(reads, remote_of(remote->next), false);",
       "    reply_remote(reads, remote_of(remote->next), true);" } },
   },
   {
     name = "reply-to-earlier-start", seen = "etcd-io/raft@06b9fc9",
     bug = "a restarted node accepts the reply to a read request that it sent before the restart",
-    expect = { "stale read" },
+    spec = "spec/raft/node/read_spec.lua", expect = { "ignores a reply to a request that it sent before its restart" },
     edits = { { NODE .. "reads.c", "reply->to_start != core->start || ", "" } },
   },
   {
@@ -687,7 +687,7 @@ local mutants = {
   {
     name = "full-disk-is-success", seen = "canonical/raft@250df1a",
     bug = "a spare segment that did not fit on the disk counts as created",
-    expect = { "storage failed" },
+    spec = "spec/raft/storage/wal_spec.lua", expect = { "stays the same if the disk has no space for a larger spare" },
     edits = { { STORE .. "wal_segments.c", "  segments->disk_full = makes && job->status == STATUS_DISK_FULL;",
       "  if (job->status == STATUS_DISK_FULL) {\n    job->status = STATUS_OK;\n"
         .. "    job->spare.bytes = job->usual_bytes;\n  }\n  segments->disk_full = false;" } },
@@ -725,7 +725,7 @@ local mutants = {
   {
     name = "full-node-acknowledges", seen = "canonical/raft@250df1a",
     bug = "a sync that waits for space on a full disk counts as complete",
-    expect = { "disk", "acknowledgement", "assertion" },
+    spec = "spec/raft/storage/wal_spec.lua", expect = { "can be used up; batches then wait" },
     edits = { { STORE .. "wal.c", "newest != NULL ? &newest->sync : &wal->completed;",
       "newest != NULL && !wal->segments.disk_full ? &newest->sync : &wal->completed;" } },
   },
@@ -796,7 +796,7 @@ local mutants = {
   {
     name = "compaction-counts-entries", seen = "this project",
     bug = "a log of few, large entries is never compacted",
-    expect = { "bounds" },
+    spec = "spec/raft/node/snapshot_spec.lua", expect = { "is taken once the log has many bytes" },
     edits = { { NODE .. "snapshot/taker.c", " || bytes >= options->threshold_bytes;", ";" } },
   },
   {
@@ -1133,9 +1133,9 @@ local mutants = {
         .. "         (2 * count == voters && raft->now_ms - raft->leader_contact_ms > 1000);" } },
   },
   {
-    name = "removes-needed-member", seen = "this project", campaign = MEMBERS,
+    name = "removes-needed-member", seen = "this project",
     bug = "a member is removed although the remaining voters have no running majority",
-    expect = { "liveness" },
+    spec = "spec/raft/node/membership_spec.lua", expect = { "does not remove a voter that the running majority needs" },
     edits = { { NODE .. "members/member_request.c", "  return answered > voters / 2;",
       "  return answered <= voters;" } },
   },

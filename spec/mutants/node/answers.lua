@@ -9,7 +9,7 @@ return {
   {
     name = "refused-write-stays-queued", seen = "this project",
     bug = "a write that was refused at its deadline stays in the queue, and is applied later",
-    expect = { "refused write" },
+    spec = "spec/raft/node/disk_full_spec.lua", expect = { "never applies a write that has ended with `disk_full`" },
     edits = { { PROPOSALS, "  if (wait->index == 0) proposals->has_ended = true;\n", "" } },
   },
   {

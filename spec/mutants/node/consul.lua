@@ -62,7 +62,7 @@ return {
   {
     name = "consul-read-without-keys", seen = "this project",
     bug = "a blocking read answers from an installed snapshot whose keys are not loaded yet",
-    campaign = CONSUL, expect = { "assertion" },
+    campaign = "scenarios/reads.lua", expect = { "assertion" },
     edits = { { READ, "if (gate_enter(api->dkv, (struct gate_need){0}, &state) != GATE_OPEN) {",
       "state = &api->dkv->state;\n  if (false) {" },
       { READ, "#include <stdlib.h>", '#include "distributedkv/internal.h"\n#include <stdlib.h>' } },

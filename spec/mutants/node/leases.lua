@@ -12,7 +12,7 @@ return {
   {
     name = "lease-charged-for-pause", seen = "this project",
     bug = "a lease begins at a time that the leader read before it was paused",
-    expect = { "expiry" },
+    spec = "spec/raft/node/lease_spec.lua", expect = { "gets its whole TTL if the leader was paused" },
     edits = { { CLOCK, "  if (now_ms < clock->context->now_ms) now_ms", "  now_ms" } },
   },
   {

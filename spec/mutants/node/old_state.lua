@@ -54,7 +54,7 @@ return {
   {
     name = "short-backup", seen = SEEN,
     bug = "a restarted node without a leader sends its last snapshot as a backup",
-    expect = { "backup" },
+    spec = "spec/httpapi/old_state_spec.lua", expect = { "sends a stale backup without a leader" },
     edits = { { TRUST, "&policy) && dkv_freshness(api->dkv).is_whole)", "&policy))" } },
   },
   {

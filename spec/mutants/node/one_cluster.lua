@@ -8,7 +8,7 @@ return {
   {
     name = "founder-does-not-listen", seen = "this project",
     bug = "a wiped first node founds a second cluster at once",
-    expect = { "one cluster", "log matching", "election safety" },
+    expect = { "one cluster", "members", "log matching", "election safety" },
     edits = { { RIVALS, "(founds_alone || (is_alone(context) && is_doubtful))",
       "!founds_alone && is_alone(context) && is_doubtful" } },
   },

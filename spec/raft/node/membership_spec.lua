@@ -273,6 +273,16 @@ describe("a cluster", function()
     assert.equal("would_lose_quorum", result.err_code)
   end)
 
+  it("does not remove a voter that the running majority needs", function()
+    n:run(500)
+    n.down[3] = true
+    local change <const> = n[1]:change("remove", 2)
+    n:run(3000)
+    local _, _, result <const> = n[1]:outcome(change)
+    assert.equal("would_lose_quorum", result.err_code)
+    assert.same({ "voter", "voter", "voter" }, roles(n[1]))
+  end)
+
   it("transfers the leadership to a running voter before it removes its leader", function()
     n:__close()
     n = nodes.new(4)

@@ -164,6 +164,24 @@ describe("a node", function()
       assert.equal("v", n[1]:get("k"))
     end)
 
+    it("gives a follower no read index once it has been replaced", function()
+      n:__close()
+      n = nodes.new(5)
+      n:elect(1)
+      n.down = { true, true }
+      n:elect(3)
+      n[3]:propose(PUT)
+      n:settle()
+      n.down = { [3] = true, [4] = true, [5] = true } -- nodes 1 and 2 know nothing of the new leader and its write
+      local wait = n[2]:read(n.clock[2] + 5000)
+      n:run(1000)
+      assert.is_not_equal("leader", n[1]:status().role)
+      assert.is_nil(n[2]:outcome(wait))
+      n.down = {}
+      n:wait(function() return n[2]:outcome(wait) end)
+      assert.same({ "ok", "v" }, { n[2]:outcome(wait), (n[2]:get("k")) })
+    end)
+
     it("does not confirm a read with replies to earlier heartbeats", function()
       n:advance(1, 50)
       local heartbeats = of_type(n:turn(1), "append")
@@ -247,12 +265,20 @@ describe("a node", function()
     end)
 
     it("ignores a reply to a request that it sent before its restart", function()
+      n[2]:read()
+      local old = ask()
+      n:restart(2)
+      n:heartbeat(1)
+      n:heartbeat(1)
       local wait = n[2]:read()
-      local request = of_type(n:turn(2), "read")[1]
-      n[2]:receive { type = "read_reply", from = 1, to = 2, term = request.term, start = 3, id = request.id,
-        to_start = request.start + 2, ok = true, index = 1 }
+      local new = ask()
+      assert.equal(new.id, old.id)
+      n:deliver { old }
       n:turn(2)
       assert.is_nil(n[2]:outcome(wait))
+      n:deliver { new }
+      n:turn(2)
+      assert.equal("ok", (n[2]:outcome(wait)))
     end)
 
     it("refuses the read requests of other nodes, because only the leader has a read index", function()
