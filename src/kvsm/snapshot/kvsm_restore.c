@@ -470,7 +470,7 @@ static const char *read_client(struct kvsm_restore *restore, struct line *line) 
 }
 
 static bool take_exactly(struct line *line, const char *text, uint64_t expected) {
-  uint64_t number;
+  uint64_t number = 0;
   return line_take_text(line, text) && line_take_number(line, UINT64_MAX, &number) && number == expected;
 }
 
