@@ -289,6 +289,18 @@ describe("a holder that renews a lease of 500 ms after a third of this time", fu
       assert.equal(200, holder:ask("GET /kv/lock").status)
     end)
   end
+
+  it("keeps it if its renewal arrives shortly before the deadline, just after a large deletion", function()
+    local world <close>, client, leader = start { key_ns = 400000 }
+    fill(client, "k/", 500)
+    local holder <const> = connect(world, leader)
+    local renewal <const> = ("POST /leases/%d/renew"):format(holder:ask("PUT /kv/lock?raw&ttl=500ms", "me").lease)
+    assert(world:run(500 - STALL_MS * 2 // 3))
+    client:send "DELETE /v1/kv/k/?recurse"
+    assert(world:run(10))
+    local response <const> = holder:ask(renewal)
+    assert.same({ 200, true }, { response.status, response.ms > STALL_MS })
+  end)
 end)
 
 describe("a lease that nobody renews", function()

@@ -4,8 +4,9 @@
 #include "kvsm/work.h"
 
 enum {
-  /* A write with at most SMALL_WORK and without a lease may raise the pending work to SMALL_FACTOR times the limit,
-   * unless other writes are held. So such writes are replicated while a large command is applied. */
+  /* A write with at most SMALL_WORK may raise the pending work to SMALL_FACTOR times the limit, unless other writes
+   * are held. So such writes are replicated while a large command is applied, and a renewal keeps its lease. A write
+   * with a lease is not small while leases are overdue, because the entries before it would end these leases. */
   SMALL_WORK = 4,
   SMALL_FACTOR = 8,
   /* Held writes do not take the space of a command of this size, so that they cannot lock out other clients. */
@@ -123,7 +124,8 @@ static void enqueue(struct proposals *proposals, struct bytes command, struct ra
 static bool must_hold(const struct proposals *proposals, struct bytes command) {
   if (proposals->held.count > 0) return true;
   if (takes_work(proposals, PENDING_WORK_MAX)) return false;
-  bool is_small = work_of(proposals, command, SMALL_WORK + 1) <= SMALL_WORK && command_leases_max(command) == 0;
+  bool is_small = work_of(proposals, command, SMALL_WORK + 1) <= SMALL_WORK &&
+                  (command_leases_max(command) == 0 || !lease_clock_has_overdue(proposals->lease_clock));
   return !is_small || !takes_work(proposals, SMALL_FACTOR * PENDING_WORK_MAX);
 }
 
