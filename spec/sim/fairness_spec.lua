@@ -125,6 +125,17 @@ describe("a client with many costly commands", function()
     assert_below(3 * one_ms, longest_write_ms(client, is_over))
   end)
 
+  it("does not make a short request wait until each of its new connections has been read", function()
+    local world <close>, client, leader = start { pending_work_max = 128 }
+    fill(client, "k/", 200)
+    local other <const> = connect(world, leader)
+    local command_ms <const> = client:ask("PUT /v1/txn", TREE_TXN).ms
+    other:ask("PUT /kv/other?raw", "v")
+    flood(world, leader, 40, 8, "PUT /v1/txn", TREE_TXN)
+    assert(world:run(command_ms))
+    assert_below(8 * command_ms, other:ask("PUT /kv/other?raw", "v").ms)
+  end)
+
   it("does not hold up other writes that the same follower forwards", function()
     local world <close>, client, leader = start { nodes = 3 }
     local follower <const> = sim_worlds.other_than(world, leader)

@@ -25,6 +25,7 @@ struct http_server {
   uint32_t send_steps;             /* number of send-only steps since `served_us` */
   struct list arrived;             /* struct connection by `arrived`: readable connections that wait for a later turn */
   struct io_hook read_arrived;     /* hook that reads from `arrived`; deferred while that list is not empty */
+  bool prefers_short;              /* alternates with each connection that leaves `arrived` */
   struct fair_queue throttled;     /* struct connection by `throttled`: throttled connections whose input waits */
   struct io_timer *throttle_timer; /* owned; armed while `throttled` is not empty */
   uint64_t reading_since_us;       /* when this turn began to read from clients; 0: not yet */

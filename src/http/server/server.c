@@ -22,9 +22,10 @@ enum {
   DRAIN_TURNS = 4,
   SHORT_SCAN_MS = 500,
   THROTTLE_PAUSE_MS = 1,
-  SEND_STEPS_MAX = 8,   /* number of send-only steps between two readings of the clock */
-  LONG_STEP_US = 150,   /* step duration above which a connection moves to READY_LONG */
-  LONG_STAY_US = 100000 /* the time that a connection stays on READY_LONG */
+  ARRIVED_SCAN_MAX = 256, /* how far take_arrived looks for a connection with short requests */
+  SEND_STEPS_MAX = 8,     /* number of send-only steps between two readings of the clock */
+  LONG_STEP_US = 150,     /* step duration above which a connection moves to READY_LONG */
+  LONG_STAY_US = 100000   /* the time that a connection stays on READY_LONG */
 };
 
 static struct connection *connection_of_ready(struct list *ready) {
@@ -112,10 +113,25 @@ static size_t on_readable(void *context) {
   return 0;
 }
 
+/* Removes the next connection from `arrived`. Every second time, this is the first one whose requests were short so far.
+ * So a short request, such as a renewal, does not wait for a turn for each connection of a flood. */
+static struct connection *take_arrived(struct http_server *server) {
+  struct list *chosen = server->arrived.next, *item = chosen;
+  server->prefers_short = !server->prefers_short;
+  for (int i = 0; server->prefers_short && i < ARRIVED_SCAN_MAX && item != &server->arrived; i++, item = item->next) {
+    const struct connection *connection = CONTAINER_OF(item, struct connection, arrived);
+    if (!connection->was_read || connection->long_until_us > server->served_us) continue;
+    chosen = item;
+    break;
+  }
+  list_remove(chosen);
+  return CONTAINER_OF(chosen, struct connection, arrived);
+}
+
 static void read_arrived(struct io_hook *hook) {
   struct http_server *server = CONTAINER_OF(hook, struct http_server, read_arrived);
   while (!list_empty(&server->arrived) && has_time_to_read(server, 1)) {
-    struct connection *connection = CONTAINER_OF(list_pop_front(&server->arrived), struct connection, arrived);
+    struct connection *connection = take_arrived(server);
     if (server->is_closing) http_server_mark_ready(connection);
     io_tcp_receive(connection->tcp, http_connection_read_bytes(connection->http));
   }
