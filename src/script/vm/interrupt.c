@@ -38,10 +38,11 @@ static void block_hangup(int how) {
   CHECK(sigprocmask(how, &hangup, NULL) == 0);
 }
 
+/* SIGUSR1 comes last: whoever sees its handler in /proc knows that none of the three signals ends the process. */
 void signals_open(void) {
-  keep_from_ending(SIGUSR1);
-  keep_from_ending(SIGUSR2);
   block_hangup(SIG_BLOCK);
+  keep_from_ending(SIGUSR2);
+  keep_from_ending(SIGUSR1);
 }
 
 /* The handler of SIGPIPE. Ends the process if stdout has no reader. For other pipes and sockets it does nothing,
