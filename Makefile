@@ -38,8 +38,8 @@ comma := ,
 package_of = $(firstword $(subst :, ,$(1)))
 names_of = $(subst $(comma), ,$(lastword $(subst :, ,$(1))))
 PACKAGES := gcc libc6-dev pkgconf $(foreach library,$(LIBRARIES),$(call package_of,$(library))) lua-argparse \
-            lua-luassert
-TEST_PACKAGES := curl lua-busted lua5.4 jq openssl python3-requests
+            lua-luassert lua5.4
+TEST_PACKAGES := curl lua-busted jq openssl python3-requests
 LINT_PACKAGES := clang clang-format clang-tidy lua-check shellcheck python3-pyflakes $(if $(shell command -v npm),,npm)
 NPM_LINT_PACKAGES := eslint@9.30.1 @eslint/js@9.30.1 globals@16.3.0 typescript@5.8.3 typescript-eslint@8.35.1
 FUZZ_PACKAGES := clang libclang-rt-dev
@@ -79,6 +79,9 @@ found = $(firstword $(filter $(KNOWN),$(call names_of,$(1))))
 FOUND := $(strip $(foreach library,$(LIBRARIES),$(call found,$(library))))
 pkg_config = $(if $(FOUND),$(shell $(PKG_CONFIG) $(1) $(FOUND)))
 LLHTTP_SOURCES := $(if $(filter libllhttp,$(FOUND)),,$(wildcard $(patsubst %,/usr/share/llhttp/%.c,api http llhttp)))
+# The compiler of Lua 5.4. Other versions write code that the program cannot load.
+LUAC ?= $(firstword $(foreach name,luac5.4 luac54 luac,$(if $(filter 5.4.%,$(shell $(name) -v 2>/dev/null)),$(name))))
+LUAC := $(LUAC)
 ARGPARSE ?= $(firstword $(wildcard /usr/local/share/lua/5.4/argparse.lua /usr/share/lua/5.4/argparse.lua))
 # The folder of Lua modules that has luassert, and the module say, which luassert needs.
 LUASSERT_DIR ?= $(patsubst %/luassert,%,$(firstword $(wildcard /usr/local/share/lua/5.4/luassert \
@@ -90,13 +93,14 @@ MISSING := $(if $(shell command -v $(firstword $(CC))),,$(if $(filter clang%,$(C
            $(if $(shell command -v $(firstword $(PKG_CONFIG))),,pkgconf:pkg-config) \
            $(foreach library,$(filter-out $(if $(LLHTTP_SOURCES),%:libllhttp),$(LIBRARIES)), \
              $(if $(call found,$(library)),,$(library))) \
+           $(if $(LUAC),,lua5.4:luac5.4) \
            $(if $(wildcard $(ARGPARSE)),,lua-argparse:argparse.lua) $(if $(LUASSERT),,lua-luassert:luassert)
 MISSING_PACKAGES := $(foreach one,$(MISSING),$(call package_of,$(one)))
 define MISSING_TEXT
 The build needs packages that are missing. On Debian, install them with this command, then run make again:
   sudo apt-get update && sudo apt-get install -y --no-install-recommends $(MISSING_PACKAGES)
 On another system, install what provides: $(foreach one,$(MISSING),$(firstword $(call names_of,$(one))))
-For files in unusual places, set PKG_CONFIG_PATH (libraries), ARGPARSE (the path of argparse.lua) or LUASSERT_DIR.
+For files in unusual places, set PKG_CONFIG_PATH (libraries), ARGPARSE (the path of argparse.lua), LUASSERT_DIR or LUAC.
 endef
 
 # ---- flags ----
@@ -136,9 +140,11 @@ LIBS := $(patsubst -llua5.4-cjson,-l:liblua5.4-cjson.a,$(call pkg_config,--libs)
 SOURCES := $(sort $(shell find src -name '*.c')) $(if $(filter thread,$(SAN)),spec/support/tsan_syscall.c)
 OBJECTS := $(SOURCES:%.c=$(BUILD)/%.o)
 LLHTTP_OBJECTS := $(LLHTTP_SOURCES:/usr/share/llhttp/%.c=$(BUILD)/llhttp/%.o)
-# Lua modules that are embedded in the program: those of kvserver, the admin scripts, argparse and luassert.
-LUA_FILES := $(sort $(shell find lua/kvserver lua/admin lua/lessons -name '*.lua')) $(wildcard $(ARGPARSE)) $(LUASSERT)
-LUA_NAMES := s\#^$(ARGPARSE)\#argparse\#; s\#^$(LUASSERT_DIR)/\#\#; s\#^lua/\#\#
+# Lua modules that are embedded in the program. Those of kvserver and argparse are compiled, so that a start does not
+# have to parse them. The admin scripts, the lessons and luassert stay text.
+LUA_FILES := $(patsubst %,$(BUILD)/%c,$(sort $(shell find lua/kvserver -name '*.lua')) lua/argparse.lua) \
+             $(sort $(shell find lua/admin lua/lessons -name '*.lua')) $(LUASSERT)
+LUA_NAMES := s\#^$(LUASSERT_DIR)/\#\#; s\#^$(BUILD)/\#\#; s\#^lua/\#\#
 # The files of the web pages, which are embedded in the program, too.
 UI_FILES := $(sort $(wildcard src/ui/*.html src/ui/*.css src/ui/*.js src/ui/*.svg))
 EMBEDDED := $(BUILD)/lua_modules.o $(BUILD)/ui_files.o
@@ -228,7 +234,14 @@ endef
 
 # src/script/bindings/preload.c reads the table embedded_lua_modules.
 $(BUILD)/lua_modules.S: $(LUA_FILES) Makefile $(BUILD)/embedded.stamp
-	$(call embed,embedded_lua_modules,$(LUA_FILES),$(LUA_NAMES); s#\.lua$$##; s#/init$$##; s#/#.#g)
+	$(call embed,embedded_lua_modules,$(LUA_FILES),$(LUA_NAMES); s#\.luac*$$##; s#/init$$##; s#/#.#g)
+$(BUILD)/%.luac: %.lua | requirements
+	@mkdir -p $(@D)
+	$(Q)$(LUAC) -o $@ $<
+# Tracebacks name a module by the path that the compiler was given, so the compiler gets a copy.
+$(BUILD)/lua/argparse.luac: $(wildcard $(ARGPARSE)) | requirements
+	@mkdir -p $(@D)
+	$(Q)cp $< $(@:c=) && cd $(BUILD) && $(LUAC) -o lua/argparse.luac lua/argparse.lua
 
 # src/ui/ui.c reads the table embedded_ui_files.
 $(BUILD)/ui_files.S: $(UI_FILES:%=$(BUILD)/%.gz) Makefile $(BUILD)/embedded.stamp

@@ -87,7 +87,8 @@ local function build(folder, mutant)
       if not is_valid then error("the bug does not compile: " .. why, 0) end
       write_file(copy, source)
       modules = modules or directory.read_file(BUILD .. "/lua_modules.S")
-      modules = edits.apply({ "lua_modules.S", ('"%s"'):format(path), ('"%s"'):format(copy) }, modules)
+      local embedded <const> = modules:match(('"([^"\n]*/%sc)"'):format(path:gsub("%p", "%%%0"))) or path -- compiled
+      modules = edits.apply({ "lua_modules.S", ('"%s"'):format(embedded), ('"%s"'):format(copy) }, modules)
     end
   end
   if modules then compile("lua_modules.o", "-x assembler", modules) end

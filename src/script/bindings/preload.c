@@ -13,8 +13,8 @@
 /* The Lua modules that the build embeds in the program (lua_modules.S in the Makefile). The last row has a NULL
  * name. */
 struct embedded_lua_module {
-  const char *name; /* the argument of require, such as "kvserver.tools.cli" */
-  const char *source;
+  const char *name;  /* the argument of require, such as "kvserver.tools.cli" */
+  const char *chunk; /* text, or compiled code with the names of its file, lines and variables */
   size_t bytes;
 };
 extern const struct embedded_lua_module embedded_lua_modules[];
@@ -92,7 +92,7 @@ static int search(lua_State *L) {
   if (override != NULL) status = luaL_loadfile(L, path);
   if (status == LUA_ERRFILE) {
     const char *chunk_name = lua_pushfstring(L, "@%s", push_path(L, "lua", name));
-    status = luaL_loadbufferx(L, module->source, module->bytes, chunk_name, "t");
+    status = luaL_loadbufferx(L, module->chunk, module->bytes, chunk_name, "bt");
   }
   if (status != LUA_OK) return luaL_error(L, "error loading module '%s':\n\t%s", name, lua_tostring(L, -1));
   lua_pushstring(L, path);
@@ -101,8 +101,8 @@ static int search(lua_State *L) {
 
 int preload_text(lua_State *L) {
   const struct embedded_lua_module *module = find_module(luaL_checkstring(L, 1));
-  if (module == NULL) return 0;
-  lua_pushlstring(L, module->source, module->bytes);
+  if (module == NULL || module->chunk[0] == LUA_SIGNATURE[0]) return 0;
+  lua_pushlstring(L, module->chunk, module->bytes);
   return 1;
 }
 

@@ -67,7 +67,7 @@ _Noreturn void script_exit(struct script_vm *vm);
 
 /* Makes `require` find the modules that are embedded in the program. */
 void preload_install(lua_State *L);
-/* Called from Lua with a module name. Returns the source of that embedded module, or nil. */
+/* Called from Lua with a module name. Returns the text of that embedded module; nil if it is missing or compiled. */
 int preload_text(lua_State *L);
 
 #endif

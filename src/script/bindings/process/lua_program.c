@@ -5,7 +5,7 @@
  *   file_kind(text)                -> what a file is if it is not text in UTF-8 (base/file_kind.h); otherwise nil
  *   outlive_terminal(boolean)      sets whether the process keeps running when its terminal closes (interrupt.h)
  *   end_on_interrupt()             lets SIGINT end the process at once, even while a C function blocks the loop
- *   lua_text(module)               -> the text of a Lua module that is part of the program; nil if there is none
+ *   lua_text(module)               -> the text of a lesson or another module that is embedded as text; else nil
  *   end_within(ms [, code])        ends the process with this exit code (default: 0) if it is still running after this
  *                                  time, or after an earlier limit. Returns the remaining time
  *   limit_stop(ms)                 makes SIGINT and SIGTERM begin such a limit (interrupt.h)
