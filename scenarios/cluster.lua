@@ -4,20 +4,23 @@
 --
 --     kvserver --script scenarios/cluster.lua [HOST] [--data DIR | --memory] [OPTIONS]
 local cluster = require "kvserver.cluster"
+local process = require "kvserver.process"
 local task = require "kvserver.task"
+local texts = require "kvserver.base.texts"
 local uv = require "luv"
 
 local GUIDE <const> = [[
 
 Three nodes are running: NODES. The leader is LEADER. KEEPING
 Open http://LEADING/ui/ in a browser, or try in another terminal:
+  KVCTL put greeting hello --endpoints FOLLOWER
+  KVCTL get greeting --endpoints FOLLOWER
+  KVCTL status --endpoints FOLLOWER
   curl -L -X PUT http://FOLLOWER/kv/greeting -d '{"value":"hello"}'   # -L follows the redirect to the leader
   curl http://LEADING/kv/greeting
-  curl 'http://FOLLOWER/kv?prefix=g&read=stale'
-  curl http://LEADING/status
   kill -9 PID                                                      # kills the leader; another node takes over
   AGAIN &
-http-api.md in the manual describes all requests. Ctrl-C stops the nodes.
+kvctl.md in the manual describes all commands, and http-api.md all requests. Ctrl-C stops the nodes.
 ]]
 
 local function stop_signal()
@@ -28,6 +31,12 @@ local function stop_signal()
   return stopped
 end
 
+-- Returns the path of the kvctl beside this program; a relative one if it is below the working directory.
+local function kvctl()
+  local path <const>, here <const> = process.self():match "^.*/" .. "kvctl", uv.cwd() .. "/"
+  return texts.shell_word(path:sub(1, #here) == here and path:sub(#here + 1) or path)
+end
+
 local function print_guide(nodes, leader)
   local follower = nodes.ids[1] == leader and nodes.ids[2] or nodes.ids[1]
   local addresses = {}
@@ -35,6 +44,7 @@ local function print_guide(nodes, leader)
   print((GUIDE:gsub("%u%u%u+", {
     NODES = table.concat(addresses, ", "),
     KEEPING = nodes.data and ("The data is in %s."):format(nodes.data) or "The data is in memory.",
+    KVCTL = kvctl(),
     LEADER = leader,
     LEADING = nodes.addresses[leader],
     FOLLOWER = nodes.addresses[follower],

@@ -117,6 +117,9 @@ describe("scenarios/cluster.lua", function()
     }
     local leader = script:wait_line("The leader is (n%d)%.", 20000)
     assert.matches("^n[123]$", leader)
+    local commands <const> = script:wait_line("\n(  %S*kvctl put [^\n]*\n[^\n]*\n)", 20000)
+    local tried <const> = process.run { args = { "sh", "-ec", commands } }
+    assert.same({ 0, "hello" }, { tried.code, tried.stdout:match "%a*$" }, tried.stderr)
     script:kill("sigint")
     local result = assert(script:wait(10000))
     assert.equal(0, result.code)
