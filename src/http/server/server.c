@@ -113,8 +113,8 @@ static size_t on_readable(void *context) {
   return 0;
 }
 
-/* Removes the next connection from `arrived`. Every second time, this is the first one whose requests were short so far.
- * So a short request, such as a renewal, does not wait for a turn for each connection of a flood. */
+/* Removes the next connection from `arrived`. Every second time, this is the first one whose requests were short so
+ * far. So a short request, such as a renewal, does not wait for a turn for each connection of a flood. */
 static struct connection *take_arrived(struct http_server *server) {
   struct list *chosen = server->arrived.next, *item = chosen;
   server->prefers_short = !server->prefers_short;
