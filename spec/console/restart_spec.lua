@@ -143,6 +143,20 @@ describe("node.restart", function()
     assert.equal(1, select(2, node.stdout:gsub(READY, "")))
   end)
 
+  it("is not cancelled by a SIGHUP that arrives after the hooks have ended", function()
+    local dir <close> = directory.new()
+    dir:write("hooks.lua", "")
+    local manager <close> = datagrams.bind(dir.path .. "/notify")
+    local node <close>, address = start(dir, "--hooks", "hooks.lua")
+    assert.equal("READY=1", datagram(manager))
+    local c <close> = console.attach(dir.path .. "/data/admin.sock", { rw = true })
+    local _ <close> = start_endless_read(address)
+    c:run "node.restart()"
+    assert.matches("^RELOADING=1", datagram(manager))
+    node:kill "sighup"
+    node:wait_line(READY .. ".*" .. READY, WAIT_MS)
+  end)
+
   it("starts the new program if the program file was replaced", function()
     local dir <close> = directory.new()
     local node <close>, path = start_copy(dir)

@@ -187,6 +187,9 @@ function M.run(config, executable)
   if config.hooks then
     local ok <const>, why = hooks.check(config.hooks)
     if not ok then fail("--hooks: " .. why, EXIT_USAGE) end
+    -- The hooks close their handle of SIGHUP before the node stops. If that were the last handle, libuv would restore
+    -- the default action, and SIGHUP would end the process.
+    uv.new_signal():start("sighup", function() end)
   end
   local over = stop_signal()
   local node <close> = start(config, over)
