@@ -5,6 +5,7 @@ local directory = require "spec.support.directory"
 local disk = require "native.disk"
 local http = require "spec.support.http"
 local process = require "kvserver.process"
+local surroundings = require "spec.support.surroundings"
 local task = require "kvserver.task"
 local virtual_time = require "spec.support.virtual_time"
 local wait_until = require "spec.support.wait_until"
@@ -273,9 +274,14 @@ describe("kvserver with a data directory", function()
     node:kill()
     node:wait(DEADLINE_MS)
     assert(os.execute(("truncate -s 1G '%s/%s'"):format(dir.path, dir:last_segment())))
-    local opening <close> = process.spawn { args = { process.self(), "--listen", "127.0.0.1:0", "--data", dir.path } }
+    local around <close> = surroundings.new {}
+    around:hang_disk() -- so the node cannot become ready before the signal, however late the signal is sent
+    local opening <close> = process.spawn {
+      args = { process.self(), "--listen", "127.0.0.1:0", "--data", dir.path }, env = around.env,
+    }
     wait_until(function() return dir:read("LOCK"):match("%d+") == tostring(opening.pid) end)
     opening:kill("sigterm")
+    assert(os.remove(around.dir.path .. "/hang"))
     local result = assert(opening:wait(DEADLINE_MS))
     assert.same({ 0, "" }, { result.code, result.stdout })
   end)
