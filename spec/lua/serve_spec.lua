@@ -179,15 +179,21 @@ describe("a node whose stderr is a full pipe", function()
     local function storm()
       local c <close> = client.connect("127.0.0.1:" .. port)
       assert(task.wait_until(function() return c:put("k", "v").ok end, 20000)) -- the old connection may still be open
+      local function count_dropped()
+        return metrics.read(c:http("GET", "/metrics").body):value "kvserver_log_lines_dropped_total"
+      end
+      local before <const> = count_dropped()
       connect_one_too_many(port)
       assert.is_true(c:put("k", "w").ok)
-      return metrics.read(c:http("GET", "/metrics").body):value "kvserver_log_lines_dropped_total"
+      return count_dropped(), before
     end
-    local first <const>, dropped = storm(), storm() -- on a busy machine, the node also logs slow turns
-    assert.is_true(first >= 1 and dropped > first)
-    assert.matches("^x+$", fifo:drain())
-    assert.equal(dropped, storm())
-    assert.matches("^ts=%S+ level=warn [^\n]* dropped_lines=" .. dropped .. "\n", fifo:drain())
+    local first <const>, second = storm(), storm()
+    assert.is_true(first >= 1 and second > first)
+    -- On a busy machine, the node can log a slow turn at any moment. So the count is final only after the drain.
+    local filler <const> = fifo:drain()
+    local after <const>, dropped = storm()
+    assert.equal(dropped, after)
+    assert.matches("^x+ts=%S+ level=warn [^\n]* dropped_lines=" .. dropped .. "\n", filler .. fifo:drain())
     node:kill("sigterm")
     assert.equal(0, assert(node:wait(20000)).code)
   end)
