@@ -147,6 +147,17 @@ describe("messages", function()
     assert.equal(before, counts(c, leader).dropped)
   end)
 
+  it("are dropped as often as the last fault_drop_next says, unless it has the option `add`", function()
+    local function count_after(count, options)
+      c.servers[leader]:fault_drop_next(followers[1], "timeout_now", count, options)
+      return c.servers[leader]:faults().links[followers[1]].drop_next.timeout_now
+    end
+    assert.same({ 5, 2, 1 }, { count_after(5), count_after(2), count_after(1, { add = false }) })
+    assert.equal(4, count_after(3, { add = true }))
+    assert.equal(0xffffffff, count_after(0xffffffff, { add = true }))
+    assert.is_nil(count_after(0))
+  end)
+
   it("can be dropped without breaking the link, even if they are replies", function()
     local id <const> = followers[1]
     c.servers[id]:fault_drop_next(leader, "append_reply", 3)
@@ -273,6 +284,7 @@ describe("fault injection", function()
     { "an unknown type of message", "fault_drop_next", { "n2", "gossip" },
       'expected "any" or a message type such as "append", got "gossip"' },
     { "a negative count", "fault_drop_next", { "n2", "append", -1 }, "expected 0 or more" },
+    { "an unknown option of a drop", "fault_drop_next", { "n2", "append", 1, { ad = true } }, "ad: unknown option" },
   }
   for _, case in ipairs(cases) do
     local name <const>, method <const>, arguments <const>, message <const> = table.unpack(case)

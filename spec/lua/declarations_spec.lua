@@ -124,6 +124,7 @@ describe("each declared function", function()
       ["httpclient.open"] = httpclient.open, ["httpserver.open"] = require("kvserver.httpserver").open,
       ["httpclient:request"] = function(given) return http:request(given) end,
       ["node:fault_link"] = function(given) return durable:fault_link("n1", given) end,
+      ["node:fault_drop_next"] = function(given) return durable:fault_drop_next("n1", "any", 0, given) end,
       ["node:fault_disk"] = function(given) return durable:fault_disk(given) end,
       ["sim.world"] = sim.world, ["world:net"] = function(given) return world:net(given) end,
       ["world:load"] = function(given) return world:load(given) end,

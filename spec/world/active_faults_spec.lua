@@ -73,13 +73,13 @@ describe("a node that starts", function()
   it("gets a `drop_next` command that it has missed, but does not get it again at later starts", function()
     local f <const>, sent = recorded()
     f:drop_next("n1", "n2", "vote")
-    assert.same({ { "n1", "drop_next", "n2", "vote", 1 } }, sent)
+    assert.same({ { "n1", "drop_next", "n2", "vote", 1, { add = true } } }, sent)
     f.down.n1 = true
     f:drop_next("n1", "n2")
     assert.equal(1, #sent)
     f.down.n1 = false
     f.active:apply "n1"
-    assert.same({ "n1", "drop_next", "n2", "any", 1 }, last(sent))
+    assert.same({ "n1", "drop_next", "n2", "any", 1, { add = true } }, last(sent))
     f.active:apply "n1"
     assert.equal(2, #sent)
   end)

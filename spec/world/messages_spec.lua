@@ -32,5 +32,18 @@ describe(("in the world %s,"):format(name), function()
     assert.is_false(ok)
     assert.matches("real nodes hold messages of all types or none", why.skipped)
   end)
+
+  it("each call of drop_next drops one more message, also if the sender is down", function()
+    local world <close> = open { nodes = 2 }
+    local function faults()
+      if world.servers then return world.servers.n1:faults() end
+      return assert(world.admins.n1:call "fault.get")
+    end
+    -- n2 never starts, so n1 never transfers a leadership to it.
+    for _ = 1, 2 do world:drop_next("n1", "n2", "timeout_now") end
+    assert(world:start "n1")
+    world:drop_next("n1", "n2", "timeout_now")
+    assert.same({ timeout_now = 3 }, faults().links.n2.drop_next)
+  end)
 end)
 end

@@ -19,6 +19,8 @@ M.LINK_FAULTS = {
   cut = "boolean", delay_ms = "count", jitter_ms = "count", drop = "fraction", dup = "fraction", reorder = "fraction",
 }
 M.DISK_FAULTS = { full = "boolean", slow_ms = "count", fail_sync = "boolean", torn_next = "boolean" }
+--- The options of node:fault_drop_next: name -> kind.
+M.DROP_OPTIONS = { add = "boolean" }
 
 local NET <const> = {
   delay_us = "integer", jitter_us = "integer", tail_us = "integer", tail = "number", loss = "number",
@@ -53,6 +55,7 @@ local SIGNATURES <const> = {
   ["httpserver.open"] = takes { port = "integer" },
   ["server.start"] = { required("options", "table") }, -- kvserver.node.config checks the options of a node
   ["node:fault_link"] = takes(M.LINK_FAULTS),
+  ["node:fault_drop_next"] = takes(M.DROP_OPTIONS),
   ["node:fault_disk"] = takes(M.DISK_FAULTS),
   ["sim.world"] = takes(WORLD),
   ["world:net"] = takes(NET),

@@ -115,6 +115,10 @@ end
 
 function World:send_fault(id, what, ...)
   local ok, why = ask(self, id, "fault." .. what, ...)
+  if not ok and what == "drop_next" and why:find("add: unknown option", 1, true) then -- an older `first_program`
+    local peer <const>, kind <const>, count <const> = ...
+    ok, why = ask(self, id, "fault.drop_next", peer, kind, count)
+  end
   if not ok and self:state(id) == "up" then failure.raise { failed = ("%s: fault.%s: %s"):format(id, what, why) } end
 end
 

@@ -500,7 +500,7 @@ fault { verb = "c.net:link", name = "link", between = true, feature = "net.link"
   },
 }
 
---- Drops the next message from one node to another.
+--- Drops the next message from one node to another. Each further call drops one more message.
 -- @verb c.net:drop_next{from=, to=, type=}
 -- @tparam table which from, to (nodes), type ("append", "vote", "install", ...; default: any)
 fault { verb = "c.net:drop_next", name = "drop_next", between = true, feature = "net.drop_next", takes = { WHICH },
@@ -510,7 +510,9 @@ fault { verb = "c.net:drop_next", name = "drop_next", between = true, feature = 
     net.cluster.log("the next %s from %s to %s is lost", type_of(which) or "message", which.from.id, which.to.id)
   end,
   sim = function(world, from, to, kind) world.inner:drop_next(from, to, kind) end,
-  real = function(world, from, to, kind) world.active:once(from, { "drop_next", to, kind or "any", 1 }) end,
+  real = function(world, from, to, kind)
+    world.active:once(from, { "drop_next", to, kind or "any", 1, { add = true } })
+  end,
   record = "drop_next",
   texts = { drop_next = { "the next message from PEER to NODE is dropped" } },
 }

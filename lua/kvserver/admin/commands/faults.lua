@@ -42,18 +42,22 @@ return {
   },
   {
     name = "fault.drop_next", writes = true, faults = true, completes = "node",
-    takes = { PEER, optional("type", { choices = bindings.MESSAGE_TYPES }), optional("count", "count"), with(FOR) },
+    takes = {
+      PEER, optional("type", { choices = bindings.MESSAGE_TYPES }), optional("count", "count"),
+      with(bindings.DROP_OPTIONS, FOR),
+    },
     summary = "Drops the next messages from this node to another member",
     help = "type: append, vote_reply, install, ..., or any (default). count: the number of messages (default: 1). "
-      .. ENDS,
+      .. "It replaces the count of an earlier call; with add = true, the counts add up. " .. ENDS,
     returns = "a record with the fault and its duration",
     example = "fault.drop_next('n2', 'append', 1, { for_ = '1s' })",
     columns = FAULT_COLUMNS,
     on_node = function(context, peer, kind, count, how)
-      local _, for_ms <const> = common.take_duration(how)
+      local options <const>, for_ms = common.take_duration(how)
       local node <const> = context.node
       return use_fault(context, ("fault.drop_next %s %s"):format(tostring(peer), tostring(kind or "any")), for_ms,
-        function() node:fault_drop_next(peer, kind, count) end, function() node:fault_drop_next(peer, kind, 0) end)
+        function() node:fault_drop_next(peer, kind, count, options) end,
+        function() node:fault_drop_next(peer, kind, 0) end)
     end,
     no_http = NO_HTTP,
   },

@@ -5,9 +5,10 @@
  *                                       sets all faults of the link to this peer; an absent field turns its fault off.
  *                                       Without a table, clears all faults of the link, including those set by
  *                                       fault_hold and fault_drop_next
- *   node:fault_drop_next(peer [, type [, count]])
+ *   node:fault_drop_next(peer [, type [, count [, {add =}]]])
  *                                       drops the next `count` (default 1) messages of this type: "append",
- *                                       "vote_reply", ... or "any" (the default). A count of 0 cancels the fault
+ *                                       "vote_reply", ... or "any" (the default). `count` replaces the count of
+ *                                       an earlier call, so 0 cancels the fault. With `add`, the counts add up
  *   node:fault_hold(peer)               holds back all messages to this peer
  *   node:fault_release(peer)            sends the held messages in order, and ends fault_hold
  *   node:fault_disk{full =, slow_ms =, fail_sync =, torn_next =}
@@ -118,7 +119,14 @@ static int fault_drop_next(lua_State *L) {
   unsigned kind = check_kind(L, 3);
   lua_Integer count = luaL_optinteger(L, 4, 1);
   luaL_argcheck(L, count >= 0 && count <= UINT32_MAX, 4, "expected 0 or more");
-  fault_transport_drop_next(faults, peer, kind, (uint32_t)count);
+  if (!lua_isnoneornil(L, 5)) {
+    lua_check_signature(L, 5, "node:fault_drop_next");
+    lua_getfield(L, 5, "add");
+    struct fault_link_view view;
+    fault_transport_view(faults, peer, &view);
+    if (lua_toboolean(L, -1)) count += view.drop_next[kind];
+  }
+  fault_transport_drop_next(faults, peer, kind, count < UINT32_MAX ? (uint32_t)count : UINT32_MAX);
   return 0;
 }
 
