@@ -29,6 +29,7 @@ kv.scenario("a follower that lacks removed log entries gets a snapshot", options
   assert.is_true(away:status().first_index > had + 1)
   c:wait_converged()
   load:stop()
+  check.same_state(c)
 
   kv.mark(("%s, which has the snapshot of index %d, becomes leader and gets a retried write"):format(away, snapshot))
   assert.is_true(leader:transfer(away))
