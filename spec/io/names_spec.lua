@@ -115,11 +115,13 @@ end)
 
 describe("a name that resolves to a loopback address", function()
   it("causes a warning if it is in --listen or in a peer's address, unless it contains localhost", function()
+    local host <const> = cluster.own_host()
+    -- kv3 has a multicast address. The kernel refuses a TCP connection to it, so no packet leaves this machine.
     local around <close> = surroundings.new {
-      names = { kv1 = cluster.own_host(), kv2 = "127.0.1.1", kv3 = "192.0.2.3", ["db.localhost"] = "127.0.0.1" },
+      names = { kv1 = host, kv2 = host, kv3 = "224.0.0.3", ["db.localhost"] = host },
     }
-    local node <close> = start_member(around, "kv1:7001", { "kv2:1", "kv3:1", "db.localhost:1", "kv1:1" })
-    wait_for_log(node, "peer=n2 host=kv2 address=127.0.1.1")
+    local node <close> = start_member(around, "kv1:7001", { "kv2:7002", "kv3:7003", "db.localhost:7004", "kv1:7005" })
+    wait_for_log(node, "peer=n2 host=kv2 address=" .. host)
     local warnings <const> = {}
     for line in node.stderr:gmatch "event=loopback_only (%S+)" do warnings[#warnings + 1] = line end
     assert.same({ "listen=kv1", "peer=n2" }, warnings)
