@@ -22,10 +22,12 @@ describe("the real disk", function()
       around:syncs())
   end)
 
-  -- Runs `code` with the disk `d`, which has the file "a" of 5 MiB. Returns the names of the synced files.
-  local function syncs_of(code)
+  -- Runs `code` with the disk `d`, which has the file "a" of 5 MiB. Returns the names of the synced files. The steps
+  -- grow if a sync takes long, so the clock stands still, unless each sync must take `slow_ms`.
+  local function syncs_of(code, slow_ms)
     local dir <close> = directory.new()
-    local around <close> = surroundings.new {}
+    local around <close> = surroundings.new { still_clock = slow_ms == nil }
+    around:slow_disk(slow_ms or 0)
     local path <const> = assert(uv.fs_realpath(dir.path))
     local result = child.run({ "-", path }, [[
       local d <close> = assert(require("native.disk").open(arg[1]))
@@ -41,6 +43,10 @@ describe("the real disk", function()
 
   it("frees a large file in steps, after its removal is durable", function()
     assert.same({ "fsync .", "fdatasync a", "fdatasync a" }, syncs_of 'assert(d:remove "a")')
+  end)
+
+  it("frees it in larger steps on a slow disk", function()
+    assert.same({ "fsync .", "fdatasync a" }, syncs_of('assert(d:remove "a")', 50))
   end)
 
   it("frees a removed file only when its last reader closes it", function()

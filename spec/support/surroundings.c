@@ -10,6 +10,7 @@
  *   SURROUNDINGS_SLOW=FILE    while this file exists, each fsync or fdatasync takes as many more milliseconds as the
  *                             file has bytes
  *   SURROUNDINGS_SYNCS=FILE   each fsync or fdatasync appends a line to this file: the function name and the path
+ *   SURROUNDINGS_STILL=1      the monotonic clock stands still, so nothing seems to take time
  *   SURROUNDINGS_FULL=FILE    all file systems pretend to be btrfs. While this file exists, they are full: a pwrite,
  *                             even over existing bytes, can use only the space that this process has freed with
  *                             ftruncate or unlinkat since. syncfs and turning off copy-on-write ("nocow") are only
@@ -33,6 +34,8 @@
 #include <sys/stat.h>
 #include <sys/statfs.h>
 #include <sys/statvfs.h>
+#include <sys/syscall.h>
+#include <time.h>
 #include <unistd.h>
 
 enum { LINE_CHARS = 1024, HANG_STEP_US = 1000, US_PER_MS = 1000 };
@@ -90,6 +93,16 @@ FILE *fopen(const char *path, const char *mode) {
   FILE *(*real)(const char *, const char *);
   *(void **)&real = next_of("fopen");
   return is_hidden(path) ? NULL : real(path, mode);
+}
+
+/* ---- time ---- */
+
+/* Does not use next_of, because a sanitizer reads the clock while it allocates memory for dlsym. */
+int clock_gettime(clockid_t clock, struct timespec *out) {
+  if (clock != CLOCK_MONOTONIC || getenv("SURROUNDINGS_STILL") == NULL)
+    return (int)syscall(SYS_clock_gettime, clock, out);
+  *out = (struct timespec){.tv_sec = 1};
+  return 0;
 }
 
 /* ---- syncs ---- */

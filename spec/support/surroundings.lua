@@ -50,7 +50,7 @@ end
 
 --- Creates an environment for child processes.
 -- @tparam table options `names`: see set_names; `hide`: a path that does not exist for these processes;
--- `copy_on_write`: all file systems pretend to be btrfs
+-- `copy_on_write`: all file systems pretend to be btrfs; `still_clock`: the monotonic clock stands still
 -- @return a `<close>` value; its field `env` has the environment variables to pass to kvserver.process
 function M.new(options)
   local dir <const> = directory.new()
@@ -61,7 +61,7 @@ function M.new(options)
     ASAN_OPTIONS = "verify_asan_link_order=0", -- surroundings.so is loaded before the ASan runtime
     SURROUNDINGS_NAMES = dir.path .. "/names", SURROUNDINGS_HIDE = options.hide,
     SURROUNDINGS_HANG = dir.path .. "/hang", SURROUNDINGS_SYNCS = dir.path .. "/syncs",
-    SURROUNDINGS_SLOW = dir.path .. "/slow",
+    SURROUNDINGS_SLOW = dir.path .. "/slow", SURROUNDINGS_STILL = options.still_clock and "1" or nil,
     SURROUNDINGS_FULL = options.copy_on_write and dir.path .. "/full" or nil,
   }
   return self
