@@ -28,6 +28,9 @@ describe("every name of the API, in every place of every route,", function()
 
   -- Creates the state that the requests expect.
   local function reset()
+    for _, old in ipairs(json.decode(ask("GET /leases").body).leases) do
+      if old.lease ~= other_lease then ask("DELETE /leases/" .. old.lease) end
+    end
     first_index = ask("DELETE /kv?prefix=").headers["x-raft-index"]
     lease = json.decode(ask("POST /leases?ttl=1h").body).lease
     ask("POST /kv/mput", json.encode { entries = {

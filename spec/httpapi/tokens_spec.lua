@@ -45,6 +45,7 @@ local REQUESTS <const> = {
     { "both", "POST /txn", '{"if":[{"key":"app/a","value":"1"}],"then":[],"else":[{"put":"app/a","value":"1"}]}' },
   },
   ["GET /watch"] = { { "read", "GET /watch?key=app/a&wait=1ms" }, { "read", "GET /watch?prefix=app/&wait=1ms" } },
+  ["GET /leases"] = { { "token", "GET /leases" } },
   ["POST /leases"] = { { "writer", "POST /leases", '{"ttl_ms":5000}' } },
   ["POST /leases/{lease}/renew"] = { { "writer", "POST /leases/LEASE/renew" } },
   ["GET /leases/{lease}"] = { { "writer", "GET /leases/LEASE" } },

@@ -28,6 +28,10 @@ bool gate_get(struct gate_state *state, struct bytes key, struct buffer *out, st
   return kvsm_get(state->sm, key, out, versions);
 }
 
+uint64_t gate_lease_after(struct gate_state *state, uint64_t after) {
+  return kvsm_lease_after(state->sm, after);
+}
+
 void gate_lease_keys(struct gate_state *state, uint64_t lease, struct bytes after, kvsm_found_key *found,
                      void *context) {
   kvsm_lease_keys(state->sm, lease, after, found, context);

@@ -38,6 +38,7 @@ enum gate_verdict gate_enter(struct distributedkv *dkv, struct gate_need need, s
 
 /* The keys need an open gate. */
 bool gate_get(struct gate_state *state, struct bytes key, struct buffer *out, struct key_versions *versions);
+uint64_t gate_lease_after(struct gate_state *state, uint64_t after);
 void gate_lease_keys(struct gate_state *state, uint64_t lease, struct bytes after, kvsm_found_key *found,
                      void *context);
 struct kvsm_view *gate_take_view(struct gate_state *state);

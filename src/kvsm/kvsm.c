@@ -291,6 +291,23 @@ bool kvsm_lease(struct kvsm *sm, uint64_t lease, struct kvsm_lease *out) {
   return exists;
 }
 
+uint64_t kvsm_lease_after(struct kvsm *sm, uint64_t after) {
+  uint8_t key[INDEX_KEY_BYTES];
+  struct bytes first = kvsm_index_key(after + 1, key);
+  struct kvmap_cursor cursor;
+  struct lease lease;
+  uint64_t found = 0;
+  mutex_lock(&sm->mutex);
+  const struct kvsm_view *before = sm->parts.before;
+  if (before == NULL)
+    kvmap_seek(sm->state->leases.maps[LEASES_BY_ID], first, &cursor);
+  else if (before->leases.by_id != NULL)
+    kvmap_snapshot_seek(before->leases.by_id, first, &cursor);
+  if (before == NULL || before->leases.by_id != NULL) leases_snapshot_next(&cursor, &found, &lease);
+  mutex_unlock(&sm->mutex);
+  return found;
+}
+
 void kvsm_lease_keys(struct kvsm *sm, uint64_t lease, struct bytes after, kvsm_found_key *found, void *context) {
   struct kvmap_cursor cursor;
   struct bytes key;

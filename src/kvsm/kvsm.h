@@ -153,6 +153,8 @@ struct kvsm_lease {
 };
 /* Finds a lease, and copies its data to *out. Returns false if the lease does not exist. */
 bool kvsm_lease(struct kvsm *sm, uint64_t lease, struct kvsm_lease *out);
+/* Returns the lowest number of a lease that is greater than `after`, which must be below UINT64_MAX; 0: none. */
+uint64_t kvsm_lease_after(struct kvsm *sm, uint64_t after);
 /* Calls `found` for each key of the lease that is greater than `after`, in byte order. Stops when `found` returns
  * false. The mutex of the state machine is held during the calls. */
 typedef bool kvsm_found_key(void *context, struct bytes key);

@@ -1,4 +1,4 @@
-/* The routes of leases: POST /leases, POST /leases/{lease}/renew, GET and DELETE /leases/{lease}. */
+/* The routes of leases: GET and POST /leases, POST /leases/{lease}/renew, GET and DELETE /leases/{lease}. */
 #include "httpapi/access/access.h"
 #include "httpapi/routes/routes.h"
 #include "types/json.h"
@@ -21,6 +21,13 @@ void route_lease_renew(struct request *request) {
 void route_lease_release(struct request *request) {
   struct command command = {.op = OP_RELEASE, .lease = request->params.lease};
   call_write_command(request, &command);
+}
+
+/* The fields of a lease, without braces. */
+static void append_lease(uint64_t number, const struct kvsm_lease *lease, struct buffer *out) {
+  buffer_append_format(
+      out, "\"lease\":%" PRIu64 ",\"ttl_ms\":%" PRIu64 ",\"expires_in_ms\":%" PRIu64 ",\"keys_count\":%" PRIu64, number,
+      lease->ttl_ms, lease->expires_in_ms, lease->keys);
 }
 
 /* The part of the response that lists the keys of a lease. */
@@ -71,10 +78,9 @@ static void finish_get(struct call *call, struct gate_state *state) {
   struct key_list list = {
       .call = call, .is_owner = access_owns_lease(api, &call->read.pass, lease.owner), .out = out, .limit = get->limit};
   buffer_clear(out);
-  buffer_append_format(out,
-                       "{\"ok\":true,\"lease\":%" PRIu64 ",\"ttl_ms\":%" PRIu64 ",\"expires_in_ms\":%" PRIu64
-                       ",\"keys_count\":%" PRIu64 ",\"keys\":[",
-                       get->lease, lease.ttl_ms, lease.expires_in_ms, lease.keys);
+  buffer_append_text(out, "{\"ok\":true,");
+  append_lease(get->lease, &lease, out);
+  buffer_append_text(out, ",\"keys\":[");
   gate_lease_keys(state, get->lease, get->after, append_key, &list);
   if (list.is_forbidden) {
     api_write_error(
@@ -100,5 +106,48 @@ void route_lease_get(struct request *request) {
   buffer_append_bytes(&call->kept, params->after);
   *CALL_DATA(call, struct lease_call) =
       (struct lease_call){params->lease, buffer_view(&call->kept), (size_t)params->limit};
+  call_read(call, params->policy);
+}
+
+/* A page is built in one turn of the loop. So it covers a limited number of leases, including those of other tokens. */
+enum { PAGE_LEASES_MAX = 1000 };
+
+struct list_call {
+  uint64_t after;
+  uint64_t limit;
+};
+
+static void finish_list(struct call *call, struct gate_state *state) {
+  const struct list_call *list = CALL_DATA(call, struct list_call);
+  struct httpapi *api = call->api;
+  struct buffer *out = &api->reply;
+  uint64_t last = list->after, next = gate_lease_after(state, last), listed = 0;
+  buffer_clear(out);
+  buffer_append_text(out, "{\"ok\":true,\"leases\":[");
+  for (int seen = 0; next != 0 && seen < PAGE_LEASES_MAX && listed < list->limit; seen++) {
+    struct kvsm_lease lease;
+    if (gate_lease(api->dkv, next, &lease) && access_allows_lease(api, &call->read.pass, next, lease.owner)) {
+      buffer_append_text(out, listed++ == 0 ? "{" : ",{");
+      append_lease(next, &lease, out);
+      buffer_append_byte(out, '}');
+    }
+    last = next;
+    next = gate_lease_after(state, last);
+  }
+  buffer_append_text(out, "],\"next\":\"");
+  if (next != 0) buffer_append_format(out, "%" PRIu64, last);
+  buffer_append_text(out, "\"}");
+  api_write_json(api, call->exchange, 200, call->request.index, "", buffer_view(out));
+}
+
+void route_lease_list(struct request *request) {
+  const struct params *params = &request->params;
+  uint64_t after = 0;
+  if (params->after.len > 0 && !json_number_u64(params->after, INT64_MAX, &after)) {
+    request_refuse(request, ERR_BAD_REQUEST, "after: expected the number of a lease");
+    return;
+  }
+  struct call *call = call_begin_read(request, finish_list);
+  *CALL_DATA(call, struct list_call) = (struct list_call){after, params->limit};
   call_read(call, params->policy);
 }

@@ -58,6 +58,8 @@ static const struct route key_rows[] = {
      .answer = "events:Event[] index#", .sends = "410 X-Accel-Buffering text/event-stream"},
     {ROUTE(POST, "/leases", "", KEYS, LOG, route_lease_grant, "Grants a lease"), .params = WRITES | TTLS,
      .unlisted = CONDITIONS, .body = FORM_JSON_OR_EMPTY, .optional = BODY_CLIENT | BODY_TTLS, .answer = LEASE},
+    {ROUTE(GET, "/leases", "", TOKEN, WHOLE, route_lease_list, "Lists the leases that the client may use"),
+     .params = PAGES | PARAMS_READ, .answer = "leases:Lease[] next"},
     {ROUTE(POST, "/leases/", "{lease}/renew", KEYS, LOG, route_lease_renew, "Renews a lease"),
      .params = PARAM(PATH_LEASE) | WRITES, .unlisted = CONDITIONS, .body = FORM_JSON_OR_EMPTY, .optional = BODY_CLIENT,
      .instead_of_ttl = "a lease keeps the TTL with which it was granted", .answer = LEASE},
@@ -127,6 +129,7 @@ const struct api_schema api_schemas[] = {
     {"WriteResult", "ok? ~err_code ~err_msg " FAILURE " " OUTCOME},
     {"OperationResult", "~value| ~value_base64 ~omitted? ~modified# ~lease# ~expires_in_ms# ~deleted#"},
     {"Entry", "key " VALUE},
+    {"Lease", LEASE " expires_in_ms# keys_count#"},
     {"Event", "index# changes:Change[]"},
     {"Change", "op=put,delete key ~value ~value_base64 ~created# ~modified# ~reason=deleted,expired"},
     {"Status", "id role term# voted_for leader_hint:LeaderHint commit_index# first_index# last_index# last_term# "
