@@ -7,13 +7,22 @@
 #include <poll.h>
 #include <signal.h>
 #include <stdatomic.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/prctl.h>
 #include <sys/time.h>
 #include <unistd.h>
 #include <uv.h>
 
-enum { MS_PER_S = 1000, US_PER_MS = 1000 };
+enum {
+  MS_PER_S = 1000,
+  US_PER_MS = 1000,
+  SIGNAL_CODES = 128, /* shells report this number plus that of the signal */
+  UNFINISHED_MAX = 64,
+  BLOCKED_MS = 2000,  /* time for the loop to notice SIGTERM or SIGHUP; it can be blocked, for example by a full pipe */
+  CLEAN_UP_MS = 15000 /* time for the close handlers of all tasks */
+};
 
 /* The handler of signals that must not end the process. SIG_IGN is not used, because child processes would inherit
  * it. */
@@ -45,26 +54,80 @@ void signals_open(void) {
   keep_from_ending(SIGUSR1);
 }
 
+static bool is_ignored(int number) {
+  struct sigaction action;
+  return sigaction(number, NULL, &action) == 0 && action.sa_handler == SIG_IGN;
+}
+
+/* ---- unfinished files ---- */
+
+static _Atomic(char *) unfinished[UNFINISHED_MAX]; /* owned paths; NULL: a free place */
+
+/* Safe in a signal handler. */
+static void remove_unfinished(void) {
+  for (size_t i = 0; i < UNFINISHED_MAX; i++) {
+    const char *path = atomic_load(&unfinished[i]);
+    if (path != NULL) unlink(path);
+  }
+}
+
+bool unfinished_add(const char *path) {
+  static bool is_registered;
+  if (!is_registered) is_registered = atexit(remove_unfinished) == 0;
+  for (size_t i = 0; i < UNFINISHED_MAX; i++) {
+    if (atomic_load(&unfinished[i]) != NULL) continue;
+    atomic_store(&unfinished[i], memcpy(xmalloc(strlen(path) + 1), path, strlen(path) + 1));
+    return true;
+  }
+  return false;
+}
+
+void unfinished_forget(const char *path) {
+  for (size_t i = 0; i < UNFINISHED_MAX; i++) {
+    const char *known = atomic_load(&unfinished[i]);
+    if (known != NULL && strcmp(known, path) == 0) free(atomic_exchange(&unfinished[i], NULL));
+  }
+}
+
+/* Ends the process at once, so that its parent sees the signal as the cause. Safe in a signal handler. */
+static void end_by(int number) {
+  remove_unfinished();
+  if (number != SIGINT) {
+    sigset_t only;
+    sigemptyset(&only);
+    sigaddset(&only, number);
+    signal(number, SIG_DFL);
+    pthread_sigmask(SIG_UNBLOCK, &only, NULL);
+    raise(number);
+  }
+  _exit(SIGNAL_CODES + number); /* also for the first process of a container, which no default action ends */
+}
+
+/* ---- nodes and tools ---- */
+
+static void on_ending_signal(int number);
+
 /* The handler of SIGPIPE. Ends the process if stdout has no reader. For other pipes and sockets it does nothing,
  * because the failed write also returns an error. */
 static void on_broken_pipe(int number) {
   struct pollfd output = {.fd = STDOUT_FILENO, .events = POLLOUT};
   if (poll(&output, 1, 0) != 1 || (output.revents & POLLERR) == 0) return;
-  signal(number, SIG_DFL);
-  raise(number);
+  end_by(number);
 }
 
 void signals_outlive_terminal(bool outlive) {
-  if (outlive)
+  if (outlive) {
     keep_from_ending(SIGHUP);
-  else
+  } else {
     handle(SIGPIPE, on_broken_pipe);
+    if (!is_ignored(SIGTERM)) handle(SIGTERM, on_ending_signal);
+    if (!is_ignored(SIGHUP)) handle(SIGHUP, on_ending_signal);
+  }
   block_hangup(SIG_UNBLOCK);
 }
 
 bool signals_ignore_hangup(void) {
-  struct sigaction action;
-  return sigaction(SIGHUP, NULL, &action) == 0 && action.sa_handler == SIG_IGN;
+  return is_ignored(SIGHUP);
 }
 
 static atomic_int late_exit_code; /* the exit code of a process that does not end in time */
@@ -124,45 +187,80 @@ void signals_ignore(void) {
   signal(SIGUSR2, SIG_IGN);
 }
 
-static volatile sig_atomic_t interrupts; /* number of SIGINTs that the loop has not handled yet */
-static uv_async_t *wake_up;              /* handle that wakes a blocked loop; NULL: no handler is installed */
+/* ---- the end of a tool ---- */
+
+static atomic_int interrupts;      /* number of SIGINTs that the loop has not handled yet */
+static atomic_int ending_signal;   /* the signal that is ending the program; 0: none */
+static atomic_bool is_cleaning_up; /* the close handlers of the tasks have begun */
+static uv_async_t *wake_up;        /* handle that wakes a blocked loop; NULL: the VM is closed */
+
+static void on_too_late(int number) {
+  (void)number;
+  end_by(atomic_load(&ending_signal));
+}
+
+static void end_by_signal_within(uint32_t ms) {
+  struct itimerval timer = {.it_value = {.tv_sec = ms / MS_PER_S, .tv_usec = (long)(ms % MS_PER_S) * US_PER_MS}};
+  handle(SIGALRM, on_too_late);
+  (void)setitimer(ITIMER_REAL, &timer, NULL);
+}
+
+/* A repeated signal changes nothing, because `timeout` sends SIGTERM twice, and a closing terminal SIGHUP. */
+static void on_ending_signal(int number) {
+  int none = 0;
+  if (!atomic_compare_exchange_strong(&ending_signal, &none, number)) return;
+  end_by_signal_within(BLOCKED_MS);
+  if (wake_up != NULL) uv_async_send(wake_up);
+}
 
 static void on_sigint(int number) {
-  (void)number;
-  if (interrupts++ > 0) _exit(EXIT_INTERRUPTED);
+  if (atomic_fetch_add(&interrupts, 1) > 0 || atomic_load(&is_cleaning_up)) end_by(number);
   if (wake_up != NULL) uv_async_send(wake_up);
+}
+
+bool interrupt_poll(struct script_vm *vm) {
+  if (!interrupt_pending()) return false;
+  int none = 0;
+  if (vm->interrupt_awaited == NULL) atomic_compare_exchange_strong(&ending_signal, &none, SIGINT);
+  int number = atomic_load(&ending_signal);
+  if (number != 0) script_request_exit(vm, SIGNAL_CODES + number);
+  return true;
 }
 
 static void on_wake_up(uv_async_t *async) {
   struct script_vm *vm = async->data;
   struct script_pending *awaited = vm->interrupt_awaited;
-  if (awaited == NULL) {
-    script_request_exit(vm, EXIT_INTERRUPTED);
-    return;
-  }
-  interrupts = 0;
+  if (!interrupt_poll(vm) || vm->exiting || awaited == NULL) return;
+  atomic_store(&interrupts, 0);
   vm->interrupt_awaited = NULL;
   script_pending_complete(awaited, NULL, NULL, NULL);
 }
 
 void interrupt_open(struct script_vm *vm) {
-  struct sigaction inherited;
-  /* If the parent process has set SIGINT to be ignored, keep this setting. */
-  if (sigaction(SIGINT, NULL, &inherited) == 0 && inherited.sa_handler == SIG_IGN) return;
   wake_up = xmalloc(sizeof *wake_up);
   CHECK(uv_async_init(io_loop_uv(vm->loop), wake_up, on_wake_up) == 0);
   wake_up->data = vm;
   uv_unref((uv_handle_t *)wake_up);
-  handle(SIGINT, on_sigint);
-}
-
-static void exit_interrupted(int number) {
-  (void)number;
-  _exit(EXIT_INTERRUPTED);
+  if (!is_ignored(SIGINT)) handle(SIGINT, on_sigint);
 }
 
 void interrupt_end_at_once(void) {
-  if (wake_up != NULL) handle(SIGINT, exit_interrupted);
+  static const int numbers[] = {SIGINT, SIGTERM, SIGHUP};
+  for (size_t i = 0; i < sizeof numbers / sizeof numbers[0]; i++)
+    if (!is_ignored(numbers[i])) handle(numbers[i], end_by);
+}
+
+bool interrupt_begin_clean_up(void) {
+  if (atomic_load(&ending_signal) == 0 || atomic_exchange(&is_cleaning_up, true)) return false;
+  end_by_signal_within(CLEAN_UP_MS);
+  return true;
+}
+
+void interrupt_finish(void) {
+  int number = atomic_load(&ending_signal);
+  if (number == 0 || number == SIGINT) return;
+  fflush(NULL);
+  end_by(number);
 }
 
 static void free_handle(uv_handle_t *handle) {
@@ -177,7 +275,7 @@ void interrupt_close(void) {
 }
 
 bool interrupt_pending(void) {
-  return interrupts > 0;
+  return !atomic_load(&is_cleaning_up) && (atomic_load(&interrupts) > 0 || atomic_load(&ending_signal) != 0);
 }
 
 void parent_follow(void) {

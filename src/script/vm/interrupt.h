@@ -1,5 +1,11 @@
-/* Handles the signals of the process, and ends the process when its parent dies. SIGTERM is not handled here. While a
- * node is serving, lua/kvserver/tools/serve.lua handles SIGTERM. At any other time, SIGTERM ends the process. */
+/* Handles the signals of the process, and ends the process when its parent dies. A serving node handles SIGINT and
+ * SIGTERM in lua/kvserver/tools/serve.lua. SIGINT, SIGTERM and SIGHUP end all other uses of the program in one way:
+ *   1. All tasks are cancelled. Their `<close>` handlers run, and can wait, for example to release a lock.
+ *   2. The VM closes, which kills the remaining child processes.
+ *   3. The unfinished files are removed.
+ *   4. After SIGINT, the exit code is EXIT_INTERRUPTED. The other signals get their default action.
+ * Steps 1 and 2 have a time limit, and a second SIGINT skips them. A signal that was ignored at the start stays
+ * ignored. Scripts can replace the handlers with uv.new_signal. */
 #ifndef KV_SCRIPT_INTERRUPT_H
 #define KV_SCRIPT_INTERRUPT_H
 
@@ -28,18 +34,25 @@ bool signals_asked_to_stop(void); /* whether one of these signals has arrived si
  * it has installed its own handlers. */
 void signals_ignore(void);
 
-/* Installs the handler of SIGINT, unless the parent process has made this process ignore SIGINT. With this handler:
- *   - SIGINT closes all resources and ends the program with EXIT_INTERRUPTED;
- *   - if a task is waiting for SIGINT (vm->interrupt_awaited), the signal wakes the task instead;
- *   - a second SIGINT ends the program at once if the loop has not handled the first one yet.
- * Scripts can replace the handler with uv.new_signal. */
+/* Installs the handler of SIGINT. If a task is waiting for SIGINT (vm->interrupt_awaited), the signal wakes the task
+ * instead of ending the program. */
 void interrupt_open(struct script_vm *vm);
 void interrupt_close(void);
-/* Makes SIGINT end the program at once with EXIT_INTERRUPTED. Call this before a long C function that blocks the
- * loop. */
+/* Makes the three signals skip steps 1 and 2. Call this before a long C function that blocks the loop. */
 void interrupt_end_at_once(void);
-/* Returns true if the loop has not handled a received SIGINT yet, or if SIGINT is ending the program. */
+/* Returns true if one of the three signals has arrived, and neither a task nor step 1 has taken it yet. */
 bool interrupt_pending(void);
+/* Returns interrupt_pending(). If the signal ends the program, also requests the exit. */
+bool interrupt_poll(struct script_vm *vm);
+/* Returns true, at most once, if a signal is ending the program. The caller then runs step 1. */
+bool interrupt_begin_clean_up(void);
+/* Does not return if SIGTERM or SIGHUP is ending the program. Call it after step 2. */
+void interrupt_finish(void);
+
+/* Makes the process remove a file when it ends, unless SIGKILL or a crash ends it. Borrows `path`. Returns false if too
+ * many files are unfinished. */
+bool unfinished_add(const char *path);
+void unfinished_forget(const char *path);
 
 /* If KVSERVER_PARENT_PID is set, makes the kernel kill this process when its parent dies. lua/kvserver/process.lua sets
  * this variable. */

@@ -75,14 +75,13 @@ static bool can_yield(const struct script_vm *vm, lua_State *L) {
   return vm->current != NULL && vm->current->co == L && lua_isyieldable(L);
 }
 
-/* The count hook of every coroutine. Makes a task yield at the end of its time slice, or after SIGINT. If the running
- * code cannot yield after SIGINT, the hook raises an error instead, except inside a libuv callback. */
+/* The count hook of every coroutine. Makes a task yield at the end of its time slice, or after a signal. If the running
+ * code cannot yield after a signal, the hook raises an error instead, except inside a libuv callback. */
 static void on_count(lua_State *L, lua_Debug *activation) {
   (void)activation;
   struct script_vm *vm = script_vm_of(L);
-  bool interrupted = interrupt_pending();
+  bool interrupted = interrupt_poll(vm);
   if (!interrupted && cpu_now_ns() - vm->slice_start_ns < (uint64_t)SLICE_MS * 1000000) return;
-  if (interrupted && vm->interrupt_awaited == NULL) script_request_exit(vm, EXIT_INTERRUPTED);
   if (can_yield(vm, L)) {
     lua_yield(L, 0);
   } else if (interrupted && !vm->closing && !io_loop_in_turn(vm->loop)) {
@@ -317,7 +316,10 @@ static void run_ready(struct script_vm *vm) {
     struct task *task = (struct task *)vm->ready.next;
     if (task->ready_pass >= pass) break; /* this task and all following ones became ready in this pass */
     list_remove(&task->link);
-    step(vm, task);
+    if (task->cancel_requested)
+      cancel(task);
+    else
+      step(vm, task);
     if (machine_clock_ns() >= end_ns) break;
   }
 }
@@ -385,6 +387,9 @@ void scheduler_open(struct script_vm *vm) {
 }
 
 void scheduler_close(struct script_vm *vm) {
+  /* While a close handler waits, the other tasks must not continue: the handler may release a lock that they need. */
+  for (struct list *item = vm->tasks.next; item != &vm->tasks; item = item->next)
+    CONTAINER_OF(item, struct task, all)->cancel_requested = true;
   struct list *item = vm->tasks.next;
   while (item != &vm->tasks) {
     struct task *task = CONTAINER_OF(item, struct task, all);

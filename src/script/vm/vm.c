@@ -82,12 +82,17 @@ void script_request_exit(struct script_vm *vm, int code) {
  *   3. the Lua state, because its finalizers free the C objects of the bindings
  *   4. the loop, after a few turns for the close callbacks of these C objects */
 static int close_vm(struct script_vm *vm, int code) {
+  if (interrupt_begin_clean_up()) { /* after a signal, close handlers can wait */
+    vm->exiting = false;
+    scheduler_close(vm);
+  }
   vm->closing = true;
   scheduler_close(vm);
   bool all_closed = luv_bridge_close(vm);
   interrupt_close();
   if (code == 0 && vm->failed) code = 1;
   if (!all_closed) {
+    interrupt_finish();
     fflush(NULL);
     _exit(code);
   }
@@ -99,6 +104,7 @@ static int close_vm(struct script_vm *vm, int code) {
   io_loop_destroy(vm->loop);
   scheduler_free_pendings(vm);
   free(vm);
+  interrupt_finish();
   return code;
 }
 

@@ -4,7 +4,9 @@
  *   started_as() -> the path that was given to execve, with its symbolic links; it can be relative
  *   file_kind(text)                -> what a file is if it is not text in UTF-8 (base/file_kind.h); otherwise nil
  *   outlive_terminal(boolean)      sets whether the process keeps running when its terminal closes (interrupt.h)
- *   end_on_interrupt()             lets SIGINT end the process at once, even while a C function blocks the loop
+ *   end_on_interrupt()             lets signals end the process at once, even while a C function blocks the loop
+ *   is_interrupted()               -> whether a signal has arrived that has not been handled yet
+ *   remove_at_end(path, boolean)   sets whether a file is unfinished: the process removes it when it ends
  *   lua_text(module)               -> the text of a lesson or another module that is embedded as text; else nil
  *   end_within(ms [, code])        ends the process with this exit code (default: 0) if it is still running after this
  *                                  time, or after an earlier limit. Returns the remaining time
@@ -71,6 +73,19 @@ static int outlive_terminal(lua_State *L) {
 static int end_on_interrupt(lua_State *L) {
   (void)L;
   interrupt_end_at_once();
+  return 0;
+}
+
+static int is_interrupted(lua_State *L) {
+  lua_pushboolean(L, interrupt_pending());
+  return 1;
+}
+
+static int remove_at_end(lua_State *L) {
+  const char *file = luaL_checkstring(L, 1);
+  luaL_checktype(L, 2, LUA_TBOOLEAN);
+  unfinished_forget(file);
+  if (lua_toboolean(L, 2) && !unfinished_add(file)) return luaL_error(L, "%s: too many files are unfinished", file);
   return 0;
 }
 
@@ -141,6 +156,8 @@ int luaopen_kvserver_program(lua_State *L) {
                                        {"file_kind", file_kind},
                                        {"outlive_terminal", outlive_terminal},
                                        {"end_on_interrupt", end_on_interrupt},
+                                       {"is_interrupted", is_interrupted},
+                                       {"remove_at_end", remove_at_end},
                                        {"lua_text", preload_text},
                                        {"end_within", end_within},
                                        {"limit_stop", limit_stop},
