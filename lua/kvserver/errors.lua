@@ -10,6 +10,9 @@
 --   "temporary"  the request had no effect. It can succeed later, or at another node
 --   "refused"    the request had no effect, and a retry gets the same error
 --   "unknown"    a write may have been applied. A retry can succeed, and is safe for a read or with client_id and seq
+--
+-- Admin commands raise a failure: a value with the `kind` of the error and its `message`. The kind is an `err_code`, or
+-- a kind of kvserver.client such as "connect". Code decides by the kind, never by the message.
 local M = {}
 
 --- Maps each `err_code` to its class.
@@ -59,6 +62,53 @@ end
 function M.can_retry(response, kind)
   local class <const> = M.class(response, kind)
   return class == "temporary" or class == "unknown"
+end
+
+-- ---- failures ----
+
+-- The kinds which mean that the cluster could not answer. All others are its answer, or errors of the caller.
+local OUTAGES <const> = {
+  bad_response = true, closed = true, connect = true, no_leader = true, no_quorum = true, not_leader = true,
+  not_ready = true, overloaded = true, removed = true, request_timeout = true, timeout = true, too_many_requests = true,
+}
+
+local Failure <const> = {}
+
+function Failure:__tostring()
+  return self.message
+end
+
+function Failure.__concat(left, right)
+  return tostring(left) .. tostring(right)
+end
+
+--- Creates a failure. `tostring` and `..` give its message.
+-- @tparam ?string kind
+-- @tparam string message the whole text for the user
+-- @treturn table `kind`, `message`
+function M.failure(kind, message)
+  return setmetatable({ kind = kind, message = message }, Failure)
+end
+
+--- Raises a failure with the message "KIND: TEXT".
+-- @tparam string kind
+-- @tparam string text
+function M.raise(kind, text)
+  error(M.failure(kind, ("%s: %s"):format(kind, text)))
+end
+
+--- Returns the kind of an error.
+-- @param why an error value
+-- @treturn ?string nil unless the value is a failure with a kind
+function M.kind_of(why)
+  return getmetatable(why) == Failure and why.kind or nil
+end
+
+--- Returns whether an error of this kind means that the cluster could not answer. The tools then exit with 3.
+-- @tparam ?string kind
+-- @treturn boolean
+function M.is_outage(kind)
+  return OUTAGES[kind] or false
 end
 
 return M

@@ -5,6 +5,7 @@ local client = require "kvserver.client"
 local commands = require "kvserver.tools.console.commands"
 local editline = require "kvserver.editline"
 local environment = require "kvserver.environment"
+local errors = require "kvserver.errors"
 local mistake = require "kvserver.base.mistake"
 local program = require "kvserver.program"
 local remote = require "kvserver.tools.console.remote"
@@ -18,14 +19,13 @@ local version = require "kvserver.version"
 
 local M = {}
 
-local EXIT_DONE <const>, EXIT_FAILED <const>, EXIT_USAGE <const>, EXIT_NO_CONNECTION <const> = 0, 1, 2, 3
+local EXIT_DONE <const>, EXIT_FAILED <const>, EXIT_USAGE <const>, EXIT_NO_ANSWER <const> = 0, 1, 2, 3
 local STDOUT <const> = 1
 local TIMEOUT_S <const> = 10 -- default of --timeout
 local ATTEMPT_MS <const> = 5000 -- longest wait for one response; then a request that is safe goes to the next node
 local PROBE_MS <const> = 1000 -- the first wait for a sign of life of a node; it doubles in each round
 local REFUSED_MS <const>, PAUSE_MS <const> = 1000, 50 -- a node that is just starting refuses connections for a moment
 local USAGE_WIDTH <const> = 42
-local NO_RESPONSE <const> = { connect = true, timeout = true, closed = true } -- kinds of errors of kvserver.client
 
 local function fail(code, why)
   arguments.warn(texts.terminal(why, true))
@@ -54,8 +54,8 @@ local function help_text(name)
     end
   end
   local rest <const> = arguments.help(verbs.COMMON, "", nil, verbs.DESCRIPTION .. "\n\n`kvctl help COMMAND` explains a "
-    .. "command. Exit codes: 0 done, 1 a missing key, a false condition or another failure, 2 wrong command line, 3 no "
-    .. "connection.")
+    .. "command. Exit codes: 0 done, 1 a missing key, a false condition or another failure, 2 wrong command line, "
+    .. "3 the cluster could not answer: no connection, no leader, or a timeout.")
   return table.concat(lines, "\n") .. rest:match "\n.*" .. "\n"
 end
 
@@ -147,7 +147,7 @@ function Shell:piece(records, layout, is_first)
   return (is_first and text or text:match "\n(.*)$") .. "\n"
 end
 
---- Runs an admin command. Raises its error.
+--- Runs an admin command. Raises its error as a failure of kvserver.errors.
 -- @tparam string name such as "kv.put"
 -- @param ... the arguments
 -- @return the results
@@ -155,7 +155,7 @@ function Shell:call(name, ...)
   local f = self.functions
   for part in name:gmatch "[^.]+" do f = f[part] end
   local results <const> = table.pack(pcall(f, ...))
-  if not results[1] then error(results[2]:match(name:gsub("%.", "%%.") .. ": (.*)$") or results[2], 0) end
+  if not results[1] then error(commands.failure_of(results[2]) or results[2], 0) end
   return table.unpack(results, 2, results.n)
 end
 
@@ -190,7 +190,7 @@ local function find_node(http, timeout_ms)
       problems[i] = ("%s: %s"):format(address, kind == "timeout" and "no response in time" or text)
     end
     if task.now_ms() - start_ms >= math.min(timeout_ms, is_silent and math.huge or REFUSED_MS) then
-      fail(EXIT_NO_CONNECTION, ("no connection to %s\nStart a node, or name one with --endpoints or "
+      fail(EXIT_NO_ANSWER, ("no connection to %s\nStart a node, or name one with --endpoints or "
         .. "KVSERVER_ENDPOINTS. A node with TLS needs --ca."):format(table.concat(problems, "; ")))
     end
     probe_ms = is_silent and math.min(2 * probe_ms, math.max(1, start_ms + timeout_ms - task.now_ms())) or probe_ms
@@ -230,15 +230,15 @@ function M.run(list)
   shell.functions = commands.of(node, shell)
   local ok <const>, code, kind = pcall(verb.run, shell, call)
   for _, cut in pairs(shell.cuts) do arguments.warn(cut.note) end
-  if ok then os.exit(NO_RESPONSE[kind] and EXIT_NO_CONNECTION or code or EXIT_DONE, true) end
+  if ok then os.exit(errors.is_outage(kind) and EXIT_NO_ANSWER or code or EXIT_DONE, true) end
 
   local why = mistake.text_of(code) or tostring(code)
-  kind = why:match "^([%l_]+): "
+  kind = errors.kind_of(code)
   if verb.writes and (kind == "timeout" or kind == "closed") then why = why .. "; the outcome is unknown" end
   if kind == "unauthorized" and not environment.get "KVSERVER_TOKEN" then
     why = why .. "\nSet KVSERVER_TOKEN to the secret of an access token."
   end
-  fail(NO_RESPONSE[kind] and EXIT_NO_CONNECTION or EXIT_FAILED, ("%s: %s"):format(verb.name, why))
+  fail(errors.is_outage(kind) and EXIT_NO_ANSWER or EXIT_FAILED, ("%s: %s"):format(verb.name, why))
 end
 
 return M

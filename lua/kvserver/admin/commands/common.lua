@@ -1,6 +1,7 @@
 --- The parameters and functions that the rows of several subjects use (see kvserver.admin.commands).
 --
 --     return expect(node:http():put(key, value, merged(SYNC, options))).index
+local errors = require "kvserver.errors"
 local signature = require "kvserver.base.signature"
 local texts = require "kvserver.base.texts"
 
@@ -41,32 +42,28 @@ end
 
 -- ---- in the console ----
 
---- Takes the results of node:call or of a method of kvserver.client. Raises an error if the call has failed.
+--- Takes the results of node:call or of a method of kvserver.client, and returns them in the form of `over_http`.
 -- @param result
--- @tparam ?string why
+-- @param why an error kind; or without `text` an error value
 -- @tparam ?string text
--- @return the result
-function M.expect(result, why, text)
-  if result == nil then error(text and ("%s: %s"):format(why, text) or why, 0) end
-  if type(result) == "table" and result.err_code then
-    local modified <const> = result.err_code == "condition_failed" and result.modified
-    local state <const> = modified and (modified == 0 and "the key does not exist"
-      or ("the key exists, and has the version %d"):format(modified))
-    error(("%s: %s"):format(result.err_code, state or result.err_msg or ""), 0)
-  end
-  return result
+-- @return the result; nil if there is none, or if it is an error response
+-- @return the error: a failure of kvserver.errors, or the message of the admin socket
+function M.checked(result, why, text)
+  if result == nil then return nil, text and errors.failure(why, ("%s: %s"):format(why, text)) or why end
+  if type(result) ~= "table" or not result.err_code then return result end
+  local modified <const> = result.err_code == "condition_failed" and result.modified
+  local state <const> = modified and (modified == 0 and "the key does not exist"
+    or ("the key exists, and has the version %d"):format(modified))
+  return nil, errors.failure(result.err_code, ("%s: %s"):format(result.err_code, state or result.err_msg or ""))
 end
 
---- Takes the results of a method of kvserver.client, and returns them in the form that `over_http` returns.
--- @tparam ?table response
--- @tparam ?string kind
--- @tparam ?string text
--- @treturn ?table the response; nil if there is no response, or if the response is an error
--- @treturn ?string the error message
-function M.checked(response, kind, text)
-  if not response then return nil, ("%s: %s"):format(kind, text) end
-  if response.err_code then return nil, ("%s: %s"):format(response.err_code, response.err_msg) end
-  return response
+--- Takes the arguments of `checked`. Raises the error if the call has failed.
+-- @param ... the results of the call
+-- @return the result
+function M.expect(...)
+  local result <const>, why = M.checked(...)
+  if result == nil then error(why, 0) end
+  return result
 end
 
 --- Returns the options of a request: the defaults, overridden by the options of the user.

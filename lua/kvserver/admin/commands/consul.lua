@@ -1,7 +1,9 @@
 --- The admin commands that show the sessions, holders and flags of Consul's API (see kvserver.admin.commands). They use
 -- that API.
 local httpclient = require "kvserver.httpclient"
+local errors = require "kvserver.errors"
 local json = require "kvserver.json"
+local link = require "kvserver.admin.transfer.link"
 local signature = require "kvserver.base.signature"
 
 local optional <const>, required <const> = signature.optional, signature.required
@@ -13,12 +15,12 @@ local CONSUL_KEY_COLUMNS <const> = { "key", "session", "name", "flags", "lock_in
 -- because a number in JSON loses digits above 2^53.
 local function get(node, target)
   local response <const>, kind, text = node:http():http("GET", target)
-  if not response then error(("%s: %s"):format(kind, text), 0) end
+  if not response then errors.raise(kind, text) end
   if response.status == 404 and response.body == "" then return {} end
   if response.status == 404 then error("this node does not have Consul's API; upgrade it", 0) end
-  if response.status ~= 200 then error(response.body, 0) end
+  if response.status ~= 200 then error(link.failure(response)) end
   local list <const>, why = json.decode((response.body:gsub(',"Flags":(%d+),', ',"Flags":"%1",')))
-  if type(list) ~= "table" then error("bad_response: " .. (why or "expected a list"), 0) end
+  if type(list) ~= "table" then errors.raise("bad_response", why or "expected a list") end
   return list
 end
 

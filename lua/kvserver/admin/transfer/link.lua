@@ -5,7 +5,7 @@
 --     to:send("POST", "/kv/mput", { body = '{"entries":[]}' })
 --     link.download(node, "/backup", file)
 --
--- A link retries each request, so it is only for requests that are safe to repeat. Errors are raised as strings.
+-- A link retries each request, so it is only for requests that are safe to repeat. It raises its errors.
 local client = require "kvserver.client"
 local endpoint = require "kvserver.base.endpoint"
 local errors = require "kvserver.errors"
@@ -21,6 +21,10 @@ local M = {}
 local RETRY_MS <const> = 10000 -- default time from the first failure of a request to its last attempt
 local REDIRECT <const> = 307
 local MESSAGE_BYTES_MAX <const> = 300
+local KINDS <const> = {
+  [307] = "not_leader", [408] = "request_timeout", [429] = "too_many_requests", [500] = "no_leader",
+  [502] = "bad_response", [503] = "not_ready", [504] = "timeout",
+}
 
 local Link = {}
 Link.__index = Link
@@ -45,14 +49,24 @@ function M.open(node, file)
     address = targets[node:http().at].address, clients = {} }, Link)
 end
 
---- Returns the error of a response as "CODE: MESSAGE". The errors of Consul's API are plain text.
+--- Returns the error of a response, with the message "CODE: MESSAGE". The errors of Consul's API are plain text, so
+-- their kind follows from the status.
+-- @tparam table response
+-- @treturn table a failure of kvserver.errors
+function M.failure(response)
+  local body <const> = json.decode(response.body)
+  if type(body) == "table" and body.err_code then
+    return errors.failure(body.err_code, ("%s: %s"):format(body.err_code, body.err_msg))
+  end
+  return errors.failure(KINDS[response.status], ("status %d: %s"):format(response.status,
+    texts.short(response.body:gsub("%s+$", ""), MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX)))
+end
+
+--- Returns the message of M.failure.
 -- @tparam table response
 -- @treturn string
 function M.error_text(response)
-  local body <const> = json.decode(response.body)
-  if type(body) == "table" and body.err_code then return ("%s: %s"):format(body.err_code, body.err_msg) end
-  return ("status %d: %s"):format(response.status,
-    texts.short(response.body:gsub("%s+$", ""), MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX))
+  return M.failure(response).message
 end
 
 local function client_of(self, address)
@@ -96,7 +110,8 @@ function Link:send(method, path, request)
   })
   local summary <const> = result.response
   if not errors.can_retry(summary, result.kind) then return summary.whole end
-  error(summary and M.error_text(summary.whole) or ("%s: %s"):format(result.kind, result.text), 0)
+  if summary then error(M.failure(summary.whole)) end
+  errors.raise(result.kind, result.text)
 end
 
 function Link:__close()

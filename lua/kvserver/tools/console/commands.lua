@@ -7,6 +7,7 @@
 -- without `in_console`, such as one of a newer node, sends one request to the node.
 local admin_commands = require "kvserver.admin.commands"
 local common = require "kvserver.admin.commands.common"
+local errors = require "kvserver.errors"
 local mistake = require "kvserver.base.mistake"
 local released = require "kvserver.base.released"
 local signature = require "kvserver.base.signature"
@@ -14,8 +15,7 @@ local uv = require "luv"
 
 local M = {}
 
---- The error message with which a read-only console refuses a write command.
-M.READ_ONLY = "this console is read-only: start it with --rw, or type \\rw, to allow writes"
+local READ_ONLY <const> = "this console is read-only: start it with --rw, or type \\rw, to allow writes"
 
 local function reason(why)
   local text <const> = mistake.text_of(why) or tostring(why):gsub("^[^%s:]*lua/kvserver/[^%s:]+%.lua:%d+: ", "")
@@ -26,6 +26,27 @@ local function in_order(result, columns)
   if type(result) ~= "table" or not columns or getmetatable(result) then return result end
   for _, record in ipairs(result) do setmetatable(record, { columns = columns }) end
   return setmetatable(result, { columns = columns })
+end
+
+local failures <const> = {} -- the message of a raised error -> its failure, for the latest errors
+local FAILURES_MAX <const> = 64
+
+-- Raises the failure of a command. Scripts expect a string with their own source position, so the failure is kept for
+-- M.failure_of. `level` is that of `error`.
+local function raise(row, failure, level)
+  local _, message <const> = pcall(error, ("%s: %s"):format(row.name, failure), level + 2)
+  if not failures[message] then table.insert(failures, message) end
+  failures[message] = failure
+  if #failures > FAILURES_MAX then failures[table.remove(failures, 1)] = nil end
+  error(message, 0)
+end
+
+--- Returns the failure behind an error that a command has raised.
+-- @param why an error value
+-- @treturn ?table a failure of kvserver.errors, whose message has no position and no name of a command; nil for all
+-- other errors
+function M.failure_of(why)
+  return type(why) == "string" and failures[why] or nil
 end
 
 -- Returns a function that runs a command. The function raises errors with the source position of its caller.
@@ -44,12 +65,12 @@ local function bind(node, session, row)
   end
   local function finish(start_ns, ok, result, ...)
     session.waited_ms = session.waited_ms + (uv.hrtime() - start_ns) / 1e6
-    if not ok then error(("%s: %s"):format(row.name, reason(result)), 3) end
+    if not ok then raise(row, errors.failure(errors.kind_of(result), reason(result)), 3) end
     if row.prints then return session:print(result) end
     return in_order(result, row.columns), ...
   end
   return function(...)
-    if row.writes and not session.rw then error(("%s: %s"):format(row.name, M.READ_ONLY), 2) end
+    if row.writes and not session.rw then raise(row, errors.failure("read_only", READ_ONLY), 2) end
     local results <const> = table.pack(finish(uv.hrtime(), pcall(act, ...)))
     return table.unpack(results, 1, results.n) -- a tail call of `finish` would give errors the wrong position
   end

@@ -15,7 +15,7 @@ local Remote = {}
 Remote.__index = Remote
 
 --- Executes a command with the function `over_http` of its row.
--- @return the result; or nil and an error message
+-- @return the result; or nil and a failure of kvserver.errors
 function Remote:call(name, ...)
   return admin_commands.by_name[name].over_http(self, ...)
 end
@@ -31,8 +31,8 @@ end
 function Remote:connect()
   local about <const>, why = self:call "ping"
   if not about then
-    self.lost = why
-    return false, why
+    self.lost = tostring(why)
+    return false, self.lost
   end
   self.lost = nil
   for name, value in pairs(about) do self.about[name] = type(value) == "string" and texts.terminal(value) or value end

@@ -9,9 +9,11 @@
 local arguments = require "kvserver.base.arguments"
 local commands = require "kvserver.tools.console.commands"
 local console_node = require "kvserver.tools.console.node"
+local errors = require "kvserver.errors"
 local json = require "kvserver.json"
 local loop = require "kvserver.loop"
 local mistake = require "kvserver.base.mistake"
+local program = require "kvserver.program"
 local render = require "kvserver.tools.console.render"
 local script_file = require "kvserver.base.script_file"
 local signature = require "kvserver.base.signature"
@@ -75,12 +77,12 @@ local function show_all(self, values)
 end
 
 --- Prints an error.
--- @tparam table failure `message`; optional: `kind`, `traceback`, `hint`
+-- @tparam table failure `message`; optional: `kind`, `err_code`, `traceback`, `hint`
 function Session:complain(failure)
   local text
   if self.style.format == "json" and failure.kind then
     local object <const> = { ok = false }
-    for _, name in ipairs { "kind", "message", "traceback", "hint" } do
+    for _, name in ipairs { "kind", "err_code", "message", "traceback", "hint" } do
       local value <const> = failure[name]
       object[name] = value and (types.utf8_valid(value) and value or texts.terminal(value, true))
     end
@@ -116,6 +118,7 @@ end
 local function perform(self, chunk, ...)
   local start_ns <const> = uv.hrtime()
   local values <const>, failure = statement.run(chunk, ...)
+  if failure and program.is_interrupted() then self.cancelled = true end -- code that cannot yield gets an error
   local took_ms <const> = (uv.hrtime() - start_ns) / 1e6
   if values then
     if values.n > 0 and values[1] ~= nil then self.environment._ = values[1] end
@@ -145,24 +148,26 @@ local function run(self, code, chunk, ...)
   local failure = ok and result or not ok and { message = tostring(result):match "^[^\n]*" }
   if timed_out then
     failure = { kind = "timeout", message = ("timeout: the statement took more than %g s"):format(self.timeout_s) }
-  elseif self.cancelled or failure and failure.message:find "interrupted$" then
+  elseif self.cancelled then
     -- At the prompt, the terminal has just shown ^C, so the message begins on a new line.
     self:complain { kind = "cancelled", message = (self.prompting and "\n" or "") .. "cancelled" }
     return "cancelled"
   end
   if not failure then return "done" end
   failure.hint = statement.hint(failure.message, code, self.environment)
-  if failure.message:find(commands.READ_ONLY, 1, true) then failure.kind = "refused" end
+  failure.err_code = errors.kind_of(commands.failure_of(failure.message))
+  if failure.err_code == "read_only" then failure.kind, failure.err_code = "refused", nil end
   self:complain(failure)
-  return self.node:why_closed() and "disconnected" or "failed"
+  if self.node:why_closed() then return "disconnected" end
+  return errors.is_outage(failure.err_code) and "unanswered" or "failed"
 end
 
 --- Runs a statement and prints its results.
 -- @tparam string code
 -- @tparam string name the chunk name for error messages, as in load
 -- @tparam integer line the number of the first line of the code
--- @treturn string "done", "failed", "cancelled", or "disconnected" (the statement failed, and the connection to the
--- node is lost)
+-- @treturn string "done", "failed", "cancelled", "unanswered" (the statement failed, because the cluster could not
+-- answer), or "disconnected" (the statement failed, and the connection to the node is lost)
 function Session:evaluate(code, name, line)
   local chunk <const>, why = statement.compile(code, name, line, self.environment)
   if chunk then return run(self, code, chunk) end
