@@ -185,7 +185,7 @@ void kvsm_state_stats(const struct kvsm_state *state, struct kvsm_stats *out) {
   *out = (struct kvsm_stats){
       .last_applied = state->last_applied,
       .keys = keys,
-      .clients = kvmap_count(state->clients),
+      .clients = kvmap_count(state->clients) + state->skipped_clients,
       .bytes = kvmap_bytes(state->entries) + state->skipped_bytes - keys * KEY_VERSIONS_BYTES,
       .snapshot_bytes_max = snapshot_size_max(state),
       .level = state->level,

@@ -7,6 +7,7 @@ enum {
   RECORD_BYTES = 25, /* size of a record: u64 deadline_ms, u64 ttl_ms, u64 keys, u8 ends_with_keys; little endian */
   OWNER_BYTES = 8,   /* size of the u64 owner, which follows the record unless owner and guests are 0 */
   GUESTS_BYTES = 8,  /* size of the u64 guests, which follows the owner unless it is 0 */
+  ENCODED_BYTES_MAX = ID_BYTES + RECORD_BYTES + OWNER_BYTES + GUESTS_BYTES,
   SEED_TIME = 7,
   EMPTIED_KEEP_BYTES = 4096
 };
@@ -61,14 +62,25 @@ static struct lease decode(struct bytes record) {
                         .ends_with_keys = record.data[24] != 0};
 }
 
-static void store(struct leases *leases, uint64_t id, const struct lease *lease) {
-  uint8_t key[ID_BYTES], record[RECORD_BYTES + OWNER_BYTES + GUESTS_BYTES];
+/* Encodes the id of a lease, and its record directly after it. Returns the record. */
+static struct bytes encode(uint64_t id, const struct lease *lease, uint8_t out[ENCODED_BYTES_MAX]) {
+  uint8_t *record = store_big(out, id);
   uint8_t *at = le_store(le_store(record, lease->deadline_ms, 8), lease->ttl_ms, 8);
   at = le_store(le_store(at, lease->keys, 8), lease->ends_with_keys, 1);
   if (lease->owner != 0 || lease->guests != 0) at = le_store(at, lease->owner, OWNER_BYTES);
   if (lease->guests != 0) at = le_store(at, lease->guests, GUESTS_BYTES);
-  store_big(key, id);
-  put(leases, LEASES_BY_ID, bytes_make(key, sizeof key), bytes_make(record, (size_t)(at - record)));
+  return bytes_make(record, (size_t)(at - record));
+}
+
+static void store(struct leases *leases, uint64_t id, const struct lease *lease) {
+  uint8_t encoded[ENCODED_BYTES_MAX];
+  struct bytes record = encode(id, lease, encoded);
+  put(leases, LEASES_BY_ID, bytes_make(encoded, ID_BYTES), record);
+}
+
+struct hash128 leases_lease_hash(uint64_t id, const struct lease *lease) {
+  uint8_t encoded[ENCODED_BYTES_MAX];
+  return content_hash(LEASES_BY_ID, ID_BYTES, encode(id, lease, encoded));
 }
 
 /* Encodes a key of LEASES_BY_DEADLINE. */
@@ -172,6 +184,14 @@ uint64_t leases_of_key(const struct leases *leases, struct bytes key) {
 /* Returns whether a value of LEASES_OF_KEYS belongs to a guest. */
 static bool marks_guest(struct bytes value) {
   return value.len > ID_BYTES;
+}
+
+struct hash128 leases_key_hash(uint64_t id, struct bytes key, bool is_guest, struct buffer *scratch) {
+  buffer_clear(scratch);
+  buffer_append_bytes(scratch, key);
+  buffer_append_le(scratch, id, ID_BYTES);
+  if (is_guest) buffer_append_byte(scratch, 1);
+  return content_hash(LEASES_OF_KEYS, key.len, bytes_make(scratch->data + key.len, scratch->len - key.len));
 }
 
 void leases_attach(struct leases *leases, uint64_t id, struct bytes key, bool is_guest) {

@@ -96,6 +96,10 @@ void leases_seek_key(struct leases *leases, const struct kvmap_snapshot *keys, u
                      struct kvmap_cursor *cursor);
 bool leases_next_key(struct kvmap_cursor *cursor, uint64_t id, struct bytes *key);
 
+/* These two functions return what a lease, and a key with a lease, add to the digest. */
+struct hash128 leases_lease_hash(uint64_t id, const struct lease *lease);
+struct hash128 leases_key_hash(uint64_t id, struct bytes key, bool is_guest, struct buffer *scratch);
+
 struct leases_snapshot {
   struct kvmap_snapshot *by_id; /* snapshot of LEASES_BY_ID; NULL: there are no leases */
   struct kvmap_snapshot *of_keys;

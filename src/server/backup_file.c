@@ -9,6 +9,7 @@
 
 #include "base/check.h"
 #include "base/file_kind.h"
+#include "kvsm/kvsm_check.h"
 
 enum { READ_BYTES = 1 << 18, QUOTE_CHARS_MAX = 160 };
 
@@ -145,7 +146,7 @@ static enum status feed_file(gzFile file, struct text *text, struct error *cause
   return read;
 }
 
-enum status backup_file_read(const char *path, struct kvsm *sm, uint64_t *bytes, struct error *err) {
+static enum status read_file(const char *path, bool only_checks, struct kvsm *sm, uint64_t *bytes, struct error *err) {
   int fd = -1;
   enum status status = open_file(path, &fd, err);
   if (status != STATUS_OK) return status;
@@ -156,6 +157,7 @@ enum status backup_file_read(const char *path, struct kvsm *sm, uint64_t *bytes,
   struct text text = {.restore = kvsm_restore_begin()};
   struct error cause = {""}, why = {""};
   kvsm_restore_allow_version_1(text.restore);
+  if (only_checks) kvsm_restore_only_check(text.restore);
   status = feed_file(file, &text, &cause, &why);
   gzclose(file);
   if (status == STATUS_OK)
@@ -169,4 +171,12 @@ enum status backup_file_read(const char *path, struct kvsm *sm, uint64_t *bytes,
                    text.fed_bytes == 0 ? "the snapshot ends before its last line is complete"
                                        : "this is not the header of a snapshot",
                    cause.text);
+}
+
+enum status backup_file_read(const char *path, struct kvsm *sm, uint64_t *bytes, struct error *err) {
+  return read_file(path, false, sm, bytes, err);
+}
+
+enum status backup_file_check(const char *path, struct kvsm *sm, uint64_t *bytes, struct error *err) {
+  return read_file(path, true, sm, bytes, err);
 }

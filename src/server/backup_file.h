@@ -4,7 +4,7 @@
  * digest of the content.
  *
  * The snapshots in a data directory get no such tolerance (restore_read_snapshot), because a node accepts only the
- * exact bytes. Any thread may call this function. It blocks. */
+ * exact bytes. Any thread may call these functions. They block. */
 #ifndef KV_SERVER_BACKUP_FILE_H
 #define KV_SERVER_BACKUP_FILE_H
 
@@ -17,5 +17,7 @@
  *   STATUS_UNSUPPORTED            a newer version wrote the backup
  *   STATUS_NOT_FOUND, STATUS_IO   the file cannot be read */
 enum status backup_file_read(const char *path, struct kvsm *sm, uint64_t *bytes, struct error *err);
+/* Like backup_file_read, but only checks the backup: `sm` gets its figures and its members (kvsm/kvsm_check.h). */
+enum status backup_file_check(const char *path, struct kvsm *sm, uint64_t *bytes, struct error *err);
 
 #endif

@@ -8,6 +8,7 @@
 
 #include "base/check.h"
 #include "base/machine.h"
+#include "kvsm/kvsm_check.h"
 #include "raft/storage/snapshot_files.h"
 #include "raft/storage/wal_scan.h"
 #include "server/backup_file.h"
@@ -23,13 +24,14 @@ enum { READ_BYTES = 1 << 18, FIRST_TERM = 1 };
 
 /* ---- reading a snapshot of a data directory ---- */
 
-enum status restore_read_snapshot(struct disk *disk, const char *name, struct kvsm *sm, uint64_t *bytes,
-                                  struct error *err) {
+enum status restore_read_snapshot(struct disk *disk, const char *name, bool only_checks, struct kvsm *sm,
+                                  uint64_t *bytes, struct error *err) {
   struct disk_file *file;
   enum status status = disk->ops->open(disk, name, DISK_OPEN_READ, &file, err);
   if (status != STATUS_OK) return status;
   struct kvsm_restore *restore = kvsm_restore_begin();
   kvsm_restore_allow_version_1(restore);
+  if (only_checks) kvsm_restore_only_check(restore);
   uint8_t *piece = xmalloc(READ_BYTES);
   status = disk->ops->size(disk, file, bytes, err);
   size_t got = READ_BYTES;
@@ -183,7 +185,7 @@ static enum status read_survivor(struct survivor *survivor, uint64_t *bytes) {
                      recorded.index, recorded.term);
   if (newest->index > 0) {
     struct error why;
-    status = restore_read_snapshot(disk, survivor->newest_name, survivor->sm, bytes, &why);
+    status = restore_read_snapshot(disk, survivor->newest_name, false, survivor->sm, bytes, &why);
     if (status != STATUS_OK) return error_set(survivor->err, status, "%s: %s", survivor->newest_name, why.text);
   }
   find_ends(survivor);

@@ -29,11 +29,12 @@
 #define RESTORE_EPOCH_US UINT64_C(1704067200000000) /* 2024-01-01 00:00 UTC, in microseconds since 1970 */
 
 /* Reads a snapshot file of any version into `sm`, and sets *bytes to its size. Like a node, accepts only the exact
- * bytes; backup_file.h reads the files of users. After an error, `sm` is unchanged. Errors:
+ * bytes; backup_file.h reads the files of users. With `only_checks`, `sm` gets only the figures and the members
+ * (kvsm/kvsm_check.h). After an error, `sm` is unchanged. Errors:
  *   STATUS_CORRUPT       the snapshot is damaged or incomplete; `err` gives the line and the reason
  *   STATUS_UNSUPPORTED   a newer version wrote the snapshot */
-enum status restore_read_snapshot(struct disk *disk, const char *name, struct kvsm *sm, uint64_t *bytes,
-                                  struct error *err);
+enum status restore_read_snapshot(struct disk *disk, const char *name, bool only_checks, struct kvsm *sm,
+                                  uint64_t *bytes, struct error *err);
 
 struct restore_report {
   uint64_t source_index; /* the last index in the source */

@@ -4,8 +4,10 @@
 #include "base/check.h"
 #include "base/encoding.h"
 #include "kvsm/deletions.h"
+#include "kvsm/kvsm_check.h"
 #include "kvsm/kvsm_state.h"
 #include "kvsm/snapshot/line.h"
+#include "kvsm/snapshot/packed_leases.h"
 #include "kvsm/snapshot/snapshot_format.h"
 #include "types/tokens.h"
 
@@ -45,10 +47,48 @@ struct kvsm_restore {
   struct buffer value;   /* scratch buffer for a value with escapes or in base64 */
   struct buffer record;  /* scratch buffer for a third string of the same line */
 
+  /* A check (kvsm/kvsm_check.h) keeps the leases and the ids of the sessions here, and not in the state. */
+  bool is_check;
+  struct packed_leases leases;
+  struct buffer session_ids; /* sorted */
+
   bool allows_version_1;
   bool is_version_1;
   struct hash128 digest_1; /* version 1: the digest of the snapshot is this number plus state->rest_digest */
 };
+
+/* ---- what a check keeps ---- */
+
+static void ignore_row(void *context, struct bytes key, struct bytes value) {
+  (void)context;
+  (void)key;
+  (void)value;
+}
+
+/* In a check, empties a table before it gets its next row. The previous row was kept until now to check the order. The
+ * digest does not change. Returns the number of removed rows. */
+static uint64_t forget_rows(const struct kvsm_restore *restore, struct kvmap *table) {
+  if (!restore->is_check || kvmap_count(table) == 0) return 0;
+  return kvmap_delete_prefix(table, bytes_of(""), UINT64_MAX, ignore_row, NULL);
+}
+
+static bool has_lease(const struct kvsm_restore *restore, uint64_t id) {
+  return restore->is_check ? packed_leases_has(&restore->leases, id) : leases_find(&restore->state->leases, id, NULL);
+}
+
+static int compare_session_ids(const void *a, const void *b) {
+  return memcmp(a, b, SESSION_ID_BYTES);
+}
+
+static bool has_session(const struct kvsm_restore *restore, struct session_id id) {
+  struct session session;
+  if (!restore->is_check) return sessions_find(&restore->state->sessions, id, &session);
+  size_t count = restore->session_ids.len / SESSION_ID_BYTES;
+  return count > 0 &&
+         bsearch(id.bytes, restore->session_ids.data, count, SESSION_ID_BYTES, compare_session_ids) != NULL;
+}
+
+/* ---- the lines ---- */
 
 /* The take_ functions read a part of a line, and return false if it is invalid. The read_ functions read a line or
  * several of its fields. They return NULL, or a static message that says what is wrong. */
@@ -194,7 +234,10 @@ static const char *read_lease(struct kvsm_restore *restore, struct line *line) {
   if (!line_take_token(line, &lease.owner)) return "token: expected a number above 0";
   lease.ends_with_keys = line_take_text(line, ends_with_keys);
   if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
-  leases_add(leases, id, &lease);
+  if (restore->is_check)
+    packed_leases_add(&restore->leases, id, &lease);
+  else
+    leases_add(leases, id, &lease);
   restore->last_lease = id;
   return NULL;
 }
@@ -254,8 +297,12 @@ static const char *read_session(struct kvsm_restore *restore, struct line *line)
   session.deletes_keys = line_take_text(line, deletes_keys);
   if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
   const char *fault = session_validate(&session);
-  if (fault == NULL) sessions_put(&state->sessions, &session);
-  return fault;
+  if (fault != NULL) return fault;
+  forget_rows(restore, state->sessions.maps[SESSIONS_BY_ID]);
+  forget_rows(restore, state->sessions.maps[SESSIONS_TIMERS]);
+  if (restore->is_check) buffer_append(&restore->session_ids, session.id.bytes, SESSION_ID_BYTES);
+  sessions_put(&state->sessions, &session);
+  return NULL;
 }
 
 static const char *read_delay(struct kvsm_restore *restore, struct line *line) {
@@ -271,6 +318,8 @@ static const char *read_delay(struct kvsm_restore *restore, struct line *line) {
       !line_take_number(line, state->leases.time_ms + SESSION_DELAY_MS_MAX, &until_ms) || until_ms == 0)
     return "until_ms: expected a positive number, at most 60000 after time_ms";
   if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
+  forget_rows(restore, state->sessions.maps[SESSIONS_DELAYS]);
+  forget_rows(restore, state->sessions.maps[SESSIONS_TIMERS]);
   sessions_set_delay(&state->sessions, key, until_ms);
   return NULL;
 }
@@ -306,17 +355,17 @@ static const char *read_deletion(struct kvsm_restore *restore, struct line *line
 static const char *read_marks(struct kvsm_restore *restore, struct line *line, struct bytes key) {
   struct sessions *sessions = &restore->state->sessions;
   struct key_marks marks = {0};
-  struct session holder;
   if (line_at_end(line) || *line->at != ',') return NULL;
   if (line_take_text(line, ",\"flags\":") && (!line_take_number(line, UINT64_MAX, &marks.flags) || marks.flags == 0))
     return "flags: expected a positive number";
   if (line_take_text(line, ",\"lock_index\":") &&
       (!line_take_number(line, INT64_MAX, &marks.lock_index) || marks.lock_index == 0))
     return "lock_index: expected a positive number";
-  if (line_take_text(line, ",\"session\":") &&
-      (!take_session_id(restore, line, &marks.holder) || !sessions_find(sessions, marks.holder, &holder) ||
-       key.len > LOCKED_KEY_BYTES_MAX))
+  if (line_take_text(line, ",\"session\":") && (!take_session_id(restore, line, &marks.holder) ||
+                                                !has_session(restore, marks.holder) || key.len > LOCKED_KEY_BYTES_MAX))
     return "session: expected a session that exists, and a key of at most 65519 bytes";
+  forget_rows(restore, sessions->maps[SESSIONS_MARKS]);
+  forget_rows(restore, sessions->maps[SESSIONS_KEYS]);
   sessions_set_marks(sessions, key, marks);
   return NULL;
 }
@@ -374,14 +423,14 @@ static const char *read_entry(struct kvsm_restore *restore, struct line *line) {
                                 : read_versions(line, restore->state->last_applied, versions);
   if (fault != NULL) return fault;
   if (line_take_text(line, ",\"lease\":") &&
-      (!line_take_number(line, INT64_MAX, &lease) || key.len > LEASED_KEY_BYTES_MAX ||
-       !leases_find(&restore->state->leases, lease, NULL)))
+      (!line_take_number(line, INT64_MAX, &lease) || key.len > LEASED_KEY_BYTES_MAX || !has_lease(restore, lease)))
     return "lease: expected a lease that exists, and a key of at most 65527 bytes";
   bool is_guest = lease != 0 && line_take_text(line, guest);
   fault = restore->is_version_1 ? NULL : read_marks(restore, line, key);
   if (fault != NULL) return fault;
   if (!line_take_text(line, "}") || !line_at_end(line)) return no_line_end;
-  if (lease != 0) leases_attach(&restore->state->leases, lease, key, is_guest);
+  if (lease != 0 && restore->is_check) packed_leases_attach(&restore->leases, lease, key, is_guest);
+  if (lease != 0 && !restore->is_check) leases_attach(&restore->state->leases, lease, key, is_guest);
   skip_last_key(restore);
   restore->last_key =
       kvsm_state_append(restore->state, STATE_ENTRIES, key, bytes_make(versions, sizeof versions), value);
@@ -462,8 +511,10 @@ static const char *read_client(struct kvsm_restore *restore, struct line *line) 
   if (!is_next(state->clients, key)) return "client_id: expected a greater id than in the previous line";
   const char *fault = read_record(line, state->last_applied, &record);
   if (fault != NULL) return fault;
-  if (kvmap_count(state->clients) == DEDUPE_CLIENTS_MAX) return "client_id: expected at most 1000000 clients";
-  if (!add_index(state, record.last_index, key)) return "last_index: another client has the same last_index";
+  if (kvmap_count(state->by_index) == DEDUPE_CLIENTS_MAX) return "client_id: expected at most 1000000 clients";
+  if (!add_index(state, record.last_index, restore->is_check ? bytes_of("") : key))
+    return "last_index: another client has the same last_index";
+  state->skipped_clients += forget_rows(restore, state->clients);
   uint8_t encoded[CLIENT_RECORD_BYTES_MAX];
   kvsm_state_append(state, STATE_CLIENTS, key, bytes_make(NULL, 0), client_record_encode(&record, encoded));
   return NULL;
@@ -475,14 +526,15 @@ static bool take_exactly(struct line *line, const char *text, uint64_t expected)
 }
 
 static const char *read_trailer(struct kvsm_restore *restore, struct line *line) {
-  const struct kvsm_state *state = restore->state;
+  struct kvsm_state *state = restore->state;
   char digest[HASH128_HEX_CHARS + 1];
+  hash128_add(&state->leases.digest, packed_leases_digest(&restore->leases));
   hash128_add(&restore->digest_1, state->rest_digest);
   hash128_hex(restore->is_version_1 ? restore->digest_1 : kvsm_state_digest(state), digest);
   skip_last_key(restore);
   if (!take_exactly(line, "{\"keys\":", kvmap_count(state->entries) + state->skipped_keys))
     return "keys: expected the number of keys in the snapshot";
-  if (!take_exactly(line, ",\"clients\":", kvmap_count(state->clients))) {
+  if (!take_exactly(line, ",\"clients\":", kvmap_count(state->clients) + state->skipped_clients)) {
     return "clients: expected the number of clients in the snapshot";
   }
   if (!take_exactly(line, ",\"last_index\":", state->last_applied)) return "last_index: differs from the header";
@@ -507,6 +559,8 @@ static const char *read_line(struct kvsm_restore *restore, struct bytes text) {
   if (line_take_text(&line, "{\"client_id\":")) return read_client(restore, &line);
   return read_trailer(restore, &line);
 }
+
+/* ---- the chunks ---- */
 
 static enum status refuse(struct kvsm_restore *restore, uint64_t line_number, const char *what, struct error *err) {
   restore->failed = true;
@@ -567,13 +621,18 @@ void kvsm_restore_skip_keys(struct kvsm_restore *restore) {
   restore->state->lacks_keys = true;
 }
 
+void kvsm_restore_only_check(struct kvsm_restore *restore) {
+  kvsm_restore_skip_keys(restore);
+  restore->is_check = true;
+}
+
 enum status kvsm_restore_feed(struct kvsm_restore *restore, struct bytes chunk, struct error *err) {
   CHECK(!restore->failed);
   while (chunk.len > 0) {
     size_t left = chunk.len;
     const char *fault = feed_line(restore, &chunk);
     if (fault != NULL) return refuse(restore, restore->line_number + 1, fault, err);
-    warm_for(restore, left - chunk.len);
+    if (!restore->is_check) warm_for(restore, left - chunk.len);
   }
   return STATUS_OK;
 }
@@ -597,6 +656,8 @@ void kvsm_restore_abort(struct kvsm_restore *restore) {
   buffer_deinit(&restore->key);
   buffer_deinit(&restore->value);
   buffer_deinit(&restore->record);
+  packed_leases_deinit(&restore->leases);
+  buffer_deinit(&restore->session_ids);
   free(restore);
 }
 

@@ -25,9 +25,13 @@
  *
  *   datadir.check_snapshot(path, name) -> {bytes =, index =, keys =, clients =, digest =, keys_digest =, cluster =,
  *                                          members =}
- *     restores the snapshot as a node does when it starts; returns {bytes =, what = message} if it is invalid
+ *     checks the snapshot as a node does when it starts; returns {bytes =, what = message} if it is invalid
  *
  *   datadir.check_backup(path) -> the same for a backup, which can be compressed or a pipe (server/backup_file.h)
+ *
+ *   datadir.begin_check() -> check                    checks a backup while it arrives; a `<close>` value
+ *     check:feed(piece) -> true                       after a failure, the check is closed
+ *     check:finish() -> the same as check_snapshot    closes the check
  *
  *   datadir.restore(options, source [, now_us]) -> {source_index =, log_entries =, is_ahead =, cluster =, index =,
  *                                                   keys =, clients =, digest =, keys_digest =}
@@ -41,7 +45,7 @@
 
 #include "base/check.h"
 #include "io/disk.h"
-#include "kvsm/kvsm.h"
+#include "kvsm/kvsm_check.h"
 #include "raft/storage/snapshot_files.h"
 #include "raft/storage/wal_scan.h"
 #include "script/bindings/bindings.h"
@@ -270,7 +274,7 @@ int lua_datadir_check_snapshot(lua_State *L, struct disk *disk, const char *name
   struct kvsm *sm = kvsm_create();
   uint64_t bytes = 0;
   struct error err = {""};
-  enum status status = restore_read_snapshot(disk, name, sm, &bytes, &err);
+  enum status status = restore_read_snapshot(disk, name, true, sm, &bytes, &err);
   return push_checked(L, sm, status, bytes, &err);
 }
 
@@ -279,8 +283,63 @@ static int check_backup(lua_State *L) {
   struct kvsm *sm = kvsm_create();
   uint64_t bytes = 0;
   struct error err = {""};
-  enum status status = backup_file_read(path, sm, &bytes, &err);
+  enum status status = backup_file_check(path, sm, &bytes, &err);
   return push_checked(L, sm, status, bytes, &err);
+}
+
+/* ---- a backup that arrives in pieces ---- */
+
+static const char *const check_type = "kvserver.datadir.check";
+
+struct check {
+  struct kvsm_restore *restore; /* NULL after close */
+  uint64_t bytes;
+};
+
+static int begin_check(lua_State *L) {
+  struct check *check = lua_newuserdatauv(L, sizeof *check, 0);
+  *check = (struct check){.restore = NULL};
+  luaL_setmetatable(L, check_type);
+  check->restore = kvsm_restore_begin();
+  kvsm_restore_allow_version_1(check->restore);
+  kvsm_restore_only_check(check->restore);
+  return 1;
+}
+
+static struct check *open_check(lua_State *L) {
+  struct check *check = luaL_checkudata(L, 1, check_type);
+  if (check->restore == NULL) luaL_error(L, "the check is closed");
+  return check;
+}
+
+static int check_close(lua_State *L) {
+  struct check *check = luaL_checkudata(L, 1, check_type);
+  if (check->restore != NULL) kvsm_restore_abort(check->restore);
+  check->restore = NULL;
+  return 0;
+}
+
+static int check_feed(lua_State *L) {
+  struct check *check = open_check(L);
+  struct bytes piece = lua_check_bytes(L, 2);
+  struct error err = {""};
+  check->bytes += piece.len;
+  enum status status = kvsm_restore_feed(check->restore, piece, &err);
+  if (status != STATUS_OK) {
+    check_close(L);
+    return lua_push_failure(L, status, &err);
+  }
+  lua_pushboolean(L, true);
+  return 1;
+}
+
+static int check_finish(lua_State *L) {
+  struct check *check = open_check(L);
+  struct kvsm *sm = kvsm_create();
+  struct error err = {""};
+  enum status status = kvsm_restore_finish(check->restore, sm, &err);
+  check->restore = NULL;
+  return push_checked(L, sm, status, check->bytes, &err);
 }
 
 /* ---- the module: each function closes its disk, even if an error is raised ---- */
@@ -355,15 +414,22 @@ static int restore(lua_State *L) {
 
 int luaopen_kvserver_datadir(lua_State *L) {
   static const luaL_Reg meta[] = {{"__gc", close_disk}, {"__close", close_disk}, {NULL, NULL}};
+  static const luaL_Reg check_methods[] = {
+      {"feed", check_feed}, {"finish", check_finish}, {"__gc", check_close}, {"__close", check_close}, {NULL, NULL}};
   static const luaL_Reg functions[] = {{"scan_log", scan_log},
                                        {"check_snapshot", check_snapshot},
                                        {"check_backup", check_backup},
+                                       {"begin_check", begin_check},
                                        {"parse_snapshot_name", parse_snapshot_name},
                                        {"check_format", check_format},
                                        {"restore", restore},
                                        {NULL, NULL}};
   luaL_newmetatable(L, disk_type);
   luaL_setfuncs(L, meta, 0);
+  luaL_newmetatable(L, check_type);
+  luaL_setfuncs(L, check_methods, 0);
+  lua_pushvalue(L, -1);
+  lua_setfield(L, -2, "__index");
   luaL_newlib(L, functions);
   return 1;
 }
