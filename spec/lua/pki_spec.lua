@@ -99,6 +99,19 @@ describe("kvserver --pki", function()
     assert.not_matches("PRIVATE", pki.directory:read "n1/ca.pem")
   end)
 
+  it("signs with a CA whose key id is empty", function()
+    local pki <close> = certificates.new {}
+    pki:make("ca", { extensions = certificates.AUTHORITY })
+    -- openssl writes no such certificate. So this sets the length of the subjectKeyIdentifier to 0.
+    local der <const>, count = pki:openssl("x509 -in ca.pem -outform DER"):gsub("(\x55\x1d\x0e\4\x16\4)\x14", "%1\0")
+    assert.equal(1, count)
+    pki.directory:write("ca.der", der)
+    pki:openssl "x509 -inform DER -in ca.der -out ca.pem"
+    local result <const> = run(pki:path "", "n1=127.0.0.1")
+    assert.equal("", result.stderr)
+    assert.matches(": OK", pki:openssl "verify -partial_chain -CAfile ca.pem n1/cert.pem")
+  end)
+
   for name, case in pairs {
     ["refuses an expired CA"] = { 1, "the CA has expired on", { begins = 1e9, ends = 1e9 + 1 } },
     ["warns of a CA that expires first"] = { 0, "ca.pem expires on", { ends = os.time() + 86400 } },

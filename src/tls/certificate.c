@@ -152,7 +152,9 @@ static enum status sign(X509 *cert, const struct signer *signer, struct error *e
   add_extension(cert, issuer, NID_basic_constraints, "critical,CA:FALSE");
   add_extension(cert, issuer, NID_key_usage, "critical,digitalSignature");
   add_extension(cert, issuer, NID_ext_key_usage, "serverAuth,clientAuth");
-  if (X509_get0_subject_key_id(issuer) != NULL) add_extension(cert, issuer, NID_authority_key_identifier, "keyid");
+  const ASN1_OCTET_STRING *key_id = X509_get0_subject_key_id(issuer);
+  if (key_id != NULL && ASN1_STRING_length(key_id) > 0) /* OpenSSL refuses to copy an empty id */
+    add_extension(cert, issuer, NID_authority_key_identifier, "keyid");
   ERR_clear_error();
   if (X509_sign(cert, signer->key, NULL) <= 0) /* NULL selects the digest of the key type; Ed25519 has none */
     return error_set(err, STATUS_CORRUPT, "the key of the CA cannot sign: %s", pem_last_error());
