@@ -24,8 +24,10 @@ M.TIMEOUT = "the test did not end in time"
 local CAMPAIGN <const> = "scenarios/campaign.lua"
 local SCENARIO_RUNS <const> = 10
 
+-- A program with a bug can leave processes behind. So the unchanged program runs it, and kills all its descendants when
+-- it ends or times out (see kvserver.scenario.program.processes).
 local function run(trial, ...)
-  local running <close> = process.spawn { args = { trial.program, ... } }
+  local running <close> = process.spawn { args = { process.self(), "--run-program", trial.program, ... } }
   local done <const> = running:wait(trial.timeout_ms) or error(M.TIMEOUT, 0)
   done.has_passed = done.code == 0 and done.signal == 0
   return done
