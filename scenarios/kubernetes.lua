@@ -1,7 +1,7 @@
 --- Runs nodes with the configuration of the pods in Kubernetes (lua/install/kubernetes/pod.lua), and follows the steps
 -- of src/manual/installation.md while a client writes: the cluster grows from three pods to five, gets new volumes,
--- shrinks, and restarts. The script fails if a pod does not become ready, or if an acknowledged write is lost or
--- applied twice.
+-- shrinks, restarts, and is backed up. The script fails if a pod does not become ready, or if an acknowledged write is
+-- lost or applied twice.
 --
 --     kvserver --script scenarios/kubernetes.lua
 --
@@ -190,5 +190,12 @@ check(3)
 
 is_over = true
 writer:join()
+
+print "Each pod writes a backup to standard output."
+for ordinal = 0, 2 do
+  local data <const> = run({ process.self(), "--console", "-e", "backup('-')" }, volume_of(ordinal))
+  local inspected <const> = process.run { args = { process.self(), "--inspect", "-" }, stdin = data }
+  assert.equal(0, inspected.code, inspected.stdout .. inspected.stderr)
+end
 stop(0, 1, 2)
 print(("Each of the %d acknowledged writes was applied once."):format(count))

@@ -3,7 +3,7 @@
 # ROOT is the result of debootstrap. One copy of it gets the package and no source tree. Another copy gets a clone of
 # the last commit, and `make install`. Both must have the same files, and run the same commands.
 #
-# systemd does not run in these copies, so the script starts the command of the unit itself.
+# systemd does not run in these copies, so systemctl.sh starts the command of the unit.
 set -euo pipefail
 package=$(realpath "$1") bare=$(realpath "$2")
 work=$(mktemp -d)
@@ -19,7 +19,7 @@ block() {
 # inside ROOT COMMANDS [OPTION]: runs commands in /tmp of a copy. Their mounts and processes end with them.
 inside() {
   unshare --mount --pid --fork --kill-child ${3:-} bash -ec '
-    mount -t proc proc "$1/proc"; mount --rbind /dev "$1/dev"
+    mount --bind "$1" "$1"; mount -t proc proc "$1/proc"; mount --rbind /dev "$1/dev"
     [ -z "$3" ] || ip link set lo up
     exec chroot "$1" env -i -C /tmp PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C.UTF-8 \
       DEBIAN_FRONTEND=noninteractive ${http_proxy:+"http_proxy=$http_proxy"} ${CFLAGS:+"CFLAGS=$CFLAGS"} \
@@ -33,15 +33,21 @@ copy() {
   { echo 'APT::Get::Assume-Yes "true";'; apt-config dump Acquire::http; } >"$work/$1/etc/apt/apt.conf.d/test"
 }
 
-# use ROOT PREFIX: starts a node, writes a key and runs a scenario, in a network that has only a loopback device.
+# use ROOT PREFIX: starts a node, writes a key, runs a scenario, lets the hook write backups to both directories, and
+# reloads the hook. The network has only a loopback device.
 use() {
+  cp spec/install/systemctl.sh "$work/$1/tmp"
   inside "$1" "
-    systemctl() {
-      mkdir -p /var/lib/kvserver; mkfifo ready
-      env -C /var/lib/kvserver \$(sed -n 's/^ExecStart=//p' $2/lib/systemd/system/kvserver.service) >ready &
-      exec 3<ready; read -r -t 120 -u 3
-    }
-    $(block "A Debian package" 2 | sed "s#/usr/#$2/#")" --net | tee "$work/output"
+    UNIT=$2/lib/systemd/system/kvserver.service; source systemctl.sh
+    $(block "A Debian package" 2 | sed "s#/usr/share/#$2/share/#")
+    export KVSERVER_BACKUP_EVERY=1s
+    $(block "The systemd unit" 1 | sed "s#/usr/share/#$2/share/#")
+    wait_for compgen -G '/var/lib/kvserver/backups/*.backup'
+    $(block "The systemd unit" 2)
+    wait_for compgen -G '/mnt/backups/kvserver/*.backup'
+    echo 'print \"loaded again\"' >/etc/kvserver-hooks.lua
+    systemctl reload kvserver
+    wait_for grep 'loaded again' /run/kvserver.log" --net | tee "$work/output"
   grep -q '^hello' "$work/output"
   grep -q '^1 passed, 0 failed' "$work/output"
 }

@@ -137,6 +137,19 @@ describe("make install", function()
     assert.not_matches("@", (unit:gsub("SystemCallFilter=[^\n]*", "")), 1, true)
   end)
 
+  it("installs a systemd unit that reloads with a shell alone", function()
+    local command <const> = read("/lib/systemd/system/kvserver.service"):match "\nExecReload=/bin/sh %-c '(.-)'\n"
+    local main <close> = process.spawn {
+      args = { "sh", "-c", "trap 'exit 7' HUP; echo waiting; while sleep 0.1; do :; done" },
+    }
+    main:wait_line "waiting"
+    local reload <const> = process.run {
+      args = { "/bin/sh", "-c", command }, env = { MAINPID = main.pid, PATH = "/nowhere" },
+    }
+    assert.equal(0, reload.code, reload.stderr)
+    assert.equal(7, assert(main:wait()).code)
+  end)
+
   it("installs a systemd unit that never gives up restarting, and allows setpriority", function()
     local unit <const> = read "/lib/systemd/system/kvserver.service"
     assert.matches("\nStartLimitIntervalSec=0\n", unit:match "^%[Unit%](.-)%[Service%]", 1, true)

@@ -1,7 +1,7 @@
 #!/bin/bash
 # kubernetes.sh KVSERVER TOOLS: runs the commands of the section "Kubernetes" in src/manual/installation.md against a
 # real API server, for `make test-kubernetes`. TOOLS is the directory with etcd, kube-apiserver, kube-controller-manager
-# and kubectl. The controllers create pods and claims, but no kubelet runs them.
+# and kubectl. The controllers create pods and claims, but no kubelet runs them. This script marks them as ready.
 #
 # Everything runs in a network namespace that has only a loopback device, and in a namespace of processes that ends with
 # this script.
@@ -49,12 +49,27 @@ kube-controller-manager --kubeconfig kubeconfig --secure-port 0 --leader-elect=f
 expect serviceaccount/default kubectl get serviceaccount -o name
 kubectl label namespace default pod-security.kubernetes.io/enforce=restricted
 
+# set_ready POD True|False: reports the state of a pod, as a kubelet does.
+set_ready() {
+  kubectl patch pod "$1" --subresource status --type merge --patch '{"status": {"phase": "Running", "conditions":
+    [{"type": "Ready", "status": "'"$2"'", "lastTransitionTime": "'"$(date -u +%FT%TZ)"'"}]}}'
+}
+# Each pod is ready, unless the directory `down` has a file with its name.
+mkdir down
+while sleep 1; do
+  kubectl get pods -o 'jsonpath={range .items[*]}{.metadata.name} {.status.conditions[0].status}{"\n"}{end}' |
+    while read -r pod ready; do
+      if [ -e "down/$pod" ]; then wanted=False; else wanted=True; fi
+      [ "$ready" = $wanted ] || set_ready "$pod" $wanted
+    done || true # a pod can be deleted meanwhile
+done >kubelet.log 2>&1 &
+
 # Runs the ```sh block with this number, without the commands that need a running container.
 run_block() {
   awk -v wanted="$1" '/^## / { inside = $0 == "## Kubernetes" } /^```/ { number += inside && /sh$/; open = /sh$/; next }
-    inside && open && number == wanted && !/^kubectl (exec|rollout status) /' "$page" >block.sh
+    inside && open && number == wanted && !/^kubectl exec /' "$page" >block.sh
   [ -s block.sh ] || { echo "the page has no block $1"; exit 1; }
-  bash -e -o pipefail block.sh
+  timeout 600 bash -e -o pipefail block.sh
 }
 # expect_pods COUNT: waits until the StatefulSet has this number of pods and claims.
 expect_pods() {
@@ -73,12 +88,41 @@ config=$(field pod/kvserver-0 '.spec.volumes[?(@.name=="config")].configMap.name
 field "configmap/$config" '.data.pod\.lua' | cmp - pod.lua
 run_block 1 # renews the certificates
 field secret/kvserver-tls '.data.kvserver-4\.pem' | base64 -d | cmp - tls/kvserver-4.pem
-run_block 3
+
+# An update begins while two pods are down. It must not stop a ready pod until both are back.
+uids() { kubectl get pods "$@" -o 'jsonpath={.items[*].metadata.uid}'; }
+touch down/kvserver-0 down/kvserver-1
+expect 1 field pdb/kvserver .status.currentHealthy
+all=$(uids) others=$(uids kvserver-0 kvserver-2)
+echo '-- a change' >>pod.lua
+run_block 3 >rollout.log &
+rollout=$!
+expect "Waiting: the disruption budget does not allow a restart of kvserver-1." tail -n 1 rollout.log
+[ "$(uids)" = "$all" ]
+rm down/kvserver-0
+expect "Waiting for pods that are not ready: kvserver-1." tail -n 1 rollout.log
+[ "$(uids kvserver-0 kvserver-2)" = "$others" ]
+rm down/kvserver-1
+wait $rollout
+cat rollout.log
+for pod in kvserver-0 kvserver-1 kvserver-2; do
+  config=$(field pod/$pod '.spec.volumes[?(@.name=="config")].configMap.name')
+  field "configmap/$config" '.data.pod\.lua' | cmp - pod.lua
+done
+
+# The manifests also apply to a StatefulSet that has the default strategy.
+sed -i.whole '/updateStrategy:/d' kvserver.yaml
+kubectl apply -k .
+expect RollingUpdate field statefulset/kvserver .spec.updateStrategy.type
+mv kvserver.yaml.whole kvserver.yaml
+
+run_block 5
+expect OnDelete field statefulset/kvserver .spec.updateStrategy.type
 expect_pods 5
-run_block 4
+run_block 6
 expect_pods 3
 old_claim=$(field pvc/data-kvserver-1 .metadata.uid)
-run_block 5
+run_block 7
 expect yes has_new_claim
 expect_pods 3
 echo "$(kube-apiserver --version) accepts the manifests."

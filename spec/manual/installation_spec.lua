@@ -69,9 +69,21 @@ describe("the manifests", function()
     assert.equal(version, directory.read_file("lua/install/kubernetes/kustomization.yaml"):match "newTag: (%S+)")
   end)
 
+  it("give the read-only container a place for temporary files", function()
+    local manifest <const> = directory.read_file "lua/install/kubernetes/kvserver.yaml"
+    local volume <const> = assert(manifest:match "{name: (%l+), mountPath: /tmp}")
+    assert.matches("%- name: " .. volume .. "\n +emptyDir: {}\n", manifest)
+  end)
+
+  it("leave the restarts of an update to rollout.sh, which obeys the disruption budget", function()
+    assert.matches("\n  updateStrategy: {type: OnDelete,", directory.read_file "lua/install/kubernetes/kvserver.yaml")
+    assert.matches("### Updating\n.-```sh\nkubectl apply %-k %.\nbash rollout%.sh\n", page.text)
+    assert.not_matches("kubectl rollout", page.text, 1, true) -- it refuses this strategy
+  end)
+
   it("are managed with the statements that scenarios/kubernetes.lua runs", function()
     local scenario <const>, count = directory.read_file "scenarios/kubernetes.lua", 0
-    for statement in page.text:gmatch '\nkubectl exec kvserver%-0 %-%- kvserver %-%-console %-%-rw %-e (%b"")' do
+    for statement in page.text:gmatch '\nkubectl exec kvserver%-0 %-%- kvserver %-%-console [%-rw ]*%-e (%b"")' do
       assert.matches(statement, scenario, 1, true)
       count = count + 1
     end

@@ -3,7 +3,7 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
   - kvserver.yaml
-# The name of the ConfigMap ends with a hash of pod.lua. So after a change of this file, the pods restart one by one.
+# The name of the ConfigMap ends with a hash of pod.lua. So a change of this file makes rollout.sh restart the pods.
 configMapGenerator:
   - name: kvserver
     files:

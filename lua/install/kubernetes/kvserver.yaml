@@ -22,7 +22,7 @@ spec:
   ports:
     - {name: https, port: 7000, targetPort: https}
 ---
-# When machines are drained, only one pod is down at a time, so the others keep the majority.
+# When machines are drained or rollout.sh runs, only one pod is down at a time, so the others keep the majority.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -42,8 +42,11 @@ spec:
   # At least 3. Before you lower this number, remove the members: see installation.md in the manual.
   replicas: 3
   serviceName: kvserver-members
-  # The first start needs all founders before any of them is ready. Updates still restart one pod at a time.
+  # The first start needs all founders before any of them is ready.
   podManagementPolicy: Parallel
+  # rollout.sh restarts the pods. A RollingUpdate ignores the disruption budget. With Parallel, it can stop a pod while
+  # another is down, and so take the majority. The null removes the default value from an existing StatefulSet.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   minReadySeconds: 5
   selector:
     matchLabels: {app.kubernetes.io/name: kvserver}
@@ -99,6 +102,9 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 3
+          # The Service learns of a stopping pod with a delay. The node serves the requests that still arrive.
+          lifecycle:
+            preStop: {exec: {command: [sleep, "5"]}}
           # All data is in memory, so raise the request with the data. A CPU limit would delay heartbeats.
           resources:
             requests: {cpu: 250m, memory: 512Mi}
@@ -108,9 +114,14 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
+            - {name: tmp, mountPath: /tmp}
             - {name: config, mountPath: /etc/kvserver/config, readOnly: true}
             - {name: tls, mountPath: /etc/kvserver/tls, readOnly: true}
       volumes:
+        # For the temporary files of export and import. It has no sizeLimit, because the kubelet enforces this limit by
+        # evicting the pod.
+        - name: tmp
+          emptyDir: {}
         - name: config
           configMap: {name: kvserver}
         - name: tls
