@@ -209,6 +209,14 @@ function Client:http(method, path, options)
   return nil, "bad_response", ("expected at most %d redirects"):format(REDIRECTS_MAX)
 end
 
+--- Directs the next request to the next of the client's addresses.
+-- @treturn integer the number of addresses
+function Client:leave_node()
+  self.at = self.at % #self.targets + 1
+  self.host, self.port = self.targets[self.at].host, self.targets[self.at].port
+  return #self.targets
+end
+
 local function query(options, names)
   local parts = {}
   for _, name in ipairs(names) do
@@ -404,10 +412,15 @@ end
 --- Reports the changes of keys, without gaps or duplicates, even when nodes fail:
 --
 --     while true do
---       local page = assert(c:scan { prefix = "config/" })
---       load(page.entries)
---       for event in c:watch { prefix = "config/", after = page.index } do update(event.changes) end
---     end -- the inner loop ends if changes are missing, or if the cluster was replaced: then read all keys again
+--       local page = c:scan { prefix = "config/", limit = 10000 }
+--       local changes <close> = page and page.ok and c:watch { prefix = "config/", after = page.index }
+--       if changes then
+--         assert(page.next == "", "too many keys for one page")
+--         replace(page.entries)
+--         for event in changes do update(event.changes) end
+--       end
+--       task.sleep(1000) -- the cluster is unavailable or was replaced, or changes are missing: read all keys again
+--     end
 -- @tparam string|table what a prefix; or a table with `key` or `prefix`, and `after` (default: from now on)
 -- @return the watch (see kvserver.watch); or nil, an error kind and a message
 function Client:watch(what)

@@ -4,8 +4,10 @@
 --     for event in changes do print(event.index, event.changes[1].key) end
 --     print(changes.why)   --> "compacted": changes are missing from the cluster's history, so read the keys again
 --
--- A watch retries temporary errors without a time limit, and leaves a silent node after about four seconds. It ends
--- with "other_cluster" if the cluster was replaced, for example restored from a backup. Then read the keys again.
+-- A watch retries temporary errors without a time limit, and leaves a silent node after about four seconds. If a node
+-- lacks the next changes, the watch asks the other members, and ends with "compacted" only if none of them sends these
+-- changes. It ends with "other_cluster" if the cluster was replaced, for example restored from a backup. In both cases,
+-- read the keys again.
 --
 -- kvserver.client and the clients of scenarios use this module.
 local errors = require "kvserver.errors"
@@ -39,8 +41,10 @@ function M.open(client, what)
     if not now or not now.ok then return nil, now and now.err_code or kind, now and now.err_msg or text end
     after = now.index
   end
-  return setmetatable({ client = client, key = what.key, prefix = what.prefix, after = after, events = {}, at = 0 },
-    Watch)
+  return setmetatable({
+    client = client, key = what.key, prefix = what.prefix, after = after, events = {}, at = 0,
+    refusals = 0, -- how often nodes have lacked the changes after the index `after`
+  }, Watch)
 end
 
 --- Waits for the next event, as `next` does, but takes a deadline on the client's clock instead of a duration.
@@ -55,7 +59,11 @@ function Watch:next_before(deadline_ms)
       retry_ms = left_ms,
     }
     if news and news.ok then
-      self.events, self.at, self.after = news.events, 0, news.index
+      self.events, self.at, self.after, self.refusals = news.events, 0, news.index, 0
+    elseif news and news.err_code == "compacted" then
+      -- Each node has its own history, which begins anew when the node starts or installs a snapshot.
+      self.refusals = self.refusals + 1
+      if self.refusals >= self.client:leave_node() then self.why = news.err_code end
     elseif not errors.can_retry(news, kind) then
       self.why = news and news.err_code or kind
     end

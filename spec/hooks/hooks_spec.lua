@@ -267,7 +267,7 @@ describe("the process of the hooks", function()
     local config <const> = { id = "n1", hooks = file.path, election_ms = "300-600", script_memory_bytes = 0 }
     local socket <close> = assert(admin.listen { node = node, config = config })
     local limits <const> = setmetatable(changed, { __index = supervisor.LIMITS })
-    local hooks <close> = supervisor.start(node, config, socket, 0, limits)
+    local hooks <close> = supervisor.start(node, config, socket, limits)
     wait_until(function() return log.recent(1, "module=hooks event=failed .*" .. pattern)[1] end)
     hooks:stop()
   end

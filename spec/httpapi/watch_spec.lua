@@ -283,6 +283,16 @@ describe("GET /watch", function()
       assert.equal(7, (select(2, stream:next())))
     end)
 
+    it("treats an empty Last-Event-ID as none", function()
+      local node <close> = http.node()
+      for i = 1, 5 do node:put("a" .. i, "1") end
+      for query, first in pairs { ["prefix=a&after=5"] = { "change", 6 }, ["prefix=a"] = { "progress", 7 } } do
+        local connection <close> = node:connect()
+        local name <const>, id <const> = open_stream(connection, query, { "Last-Event-ID: " }):next()
+        assert.same(first, { name, id })
+      end
+    end)
+
     it("reports missing changes and ends the stream if the client reads too slowly", function()
       local node <close> = http.node { watch_history_bytes = MIB }
       local connection <close> = node:connect()

@@ -73,6 +73,24 @@ describe("a watch of the Lua client", function()
     assert.equal(8, changes:next(SOON).index)
   end)
 
+  it("asks each other member before it gives up its position", function()
+    local asked = 0
+    local function without_history()
+      asked = asked + 1
+      return 410, { ok = false, err_code = "compacted", first_index = 20 }
+    end
+    local first <close> = fake_node("a1", without_history)
+    local second <close> = fake_node("a1", without_history)
+    local good <close> = fake_node("a1", with_event)
+    first.members = { { id = "n2", address = second.address }, { id = "n3", address = good.address } }
+    local changes <close> = watch_at(first)
+    assert.same({ 8, 2 }, { changes:next(SOON).index, asked })
+    table.remove(first.members)
+    local hopeless <close> = watch_at(first)
+    assert.same({ nil, "compacted" }, { hopeless:next(SOON) })
+    assert.equal(4, asked)
+  end)
+
   it("continues at a member that was added after the watch began", function()
     local new <close> = fake_node("a1", with_event)
     local is_removed = false

@@ -76,6 +76,9 @@ struct raft_status {
   uint64_t last_term;
   uint64_t snapshot_index;
   uint64_t snapshot_term;
+  /* The entries up to this index were in the log when the node started, and no leader has replaced them since. The
+   * index can only decrease, and is final when last_applied has reached it. */
+  uint64_t kept_index;
   uint32_t peers_count; /* number of other members; only a leader sets this */
   struct raft_peer_status peers[RAFT_PEERS_MAX];
   const struct raft_unready *unready; /* why the node is not ready; NULL: the node is ready */

@@ -8,6 +8,7 @@
 #include <signal.h>
 #include <spawn.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -62,5 +63,12 @@ enum status processgroup_follow(int lifeline, struct error *err) {
   if (poll(&(struct pollfd){.fd = lifeline, .events = POLLIN}, 1, 0) > 0) _exit(1);
   for (int fd = STDERR_FILENO + 1; fd < lifeline; fd++)
     fcntl(fd, F_SETFD, FD_CLOEXEC);
+  return STATUS_OK;
+}
+
+enum status processgroup_memory_file(int *fd, struct error *err) {
+  int created = memfd_create("kvserver", MFD_CLOEXEC);
+  if (created < 0) return error_set(err, STATUS_IO, "cannot create a file in memory: %s", strerror(errno));
+  *fd = created;
   return STATUS_OK;
 }

@@ -23,5 +23,7 @@ bool processgroup_reap(int pid, struct error *how);
 /* The child calls this function at its start. It exits if the parent is gone already. Programs that the child starts
  * do not inherit the descriptors between stderr and `lifeline`. */
 enum status processgroup_follow(int lifeline, struct error *err);
+/* Creates an empty file in memory, in which a child can leave data for its successor. The caller must close `*fd`. */
+enum status processgroup_memory_file(int *fd, struct error *err);
 
 #endif

@@ -102,8 +102,7 @@ local function transport_of(client, method, path, body, options)
           slow_factor = math.min(2 * slow_factor, SLOW_FACTOR_MAX)
         end
       end
-      client.at = client.at % #client.targets + 1
-      client.host, client.port = client.targets[client.at].host, client.targets[client.at].port
+      client:leave_node()
       return "other"
     end,
   }

@@ -11,6 +11,7 @@ local M = {}
 
 local TIMEOUT_MS <const> = 2000 -- a lock or a watch leaves a node whose response is later than this
 local MEMBERS_MS <const> = 10000 -- a lock or a watch asks for the members of the cluster at this interval
+local BODY_BYTES_MAX <const> = 1 << 30 -- an event is never split, and its JSON is larger than its command
 
 -- Sets the addresses of the client: those that the user has given, and those in a response to GET /cluster.
 local function learn_members(client, cluster)
@@ -44,7 +45,7 @@ end
 function M.connect(parent, connect, wait_ms)
   local timeout_ms <const> = math.min(parent.timeout_ms, TIMEOUT_MS)
   local client <const> = connect({ host = parent.host, port = parent.port }, {
-    client_id = true, timeout_ms = timeout_ms, token = parent.token or false,
+    client_id = true, timeout_ms = timeout_ms, token = parent.token or false, max_body = BODY_BYTES_MAX,
     retry_ms = math.max(parent.retry_ms, parent.timeout_ms, #parent.targets * timeout_ms),
   })
   client.tls, client.members = parent.tls, parent.members

@@ -63,6 +63,7 @@ M.functions = {
 
 M.methods = {
   http = { required("method", "string"), required("path", "string"), M.HTTP },
+  leave_node = {},
   operation = { required("op_id", "string"), request() },
   get = { KEY, request(M.READ, M.CONDITIONS) },
   put = { KEY, VALUE, write(M.CONDITIONS, M.EXPIRY) },

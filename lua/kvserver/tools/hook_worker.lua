@@ -1,16 +1,16 @@
 --- The process that runs the file of --hooks. kvserver.node.hooks.supervisor starts it, and describes its descriptors:
 --
---     kvserver --run-hooks FILE AFTER_INDEX LUA_BYTES
+--     kvserver --run-hooks FILE LUA_BYTES
 --
 -- The file runs like an admin script, with the additional functions `on` and `every`. One task calls the hooks for the
 -- events of the node, in order. Each hook for changes and each timer has a task of its own.
 local client = require "kvserver.client"
 local console_node = require "kvserver.tools.console.node"
-local errors = require "kvserver.errors"
 local events = require "kvserver.node.hooks.events"
 local json = require "kvserver.json"
 local lines = require "kvserver.base.lines"
 local mistake = require "kvserver.base.mistake"
+local positions = require "kvserver.node.hooks.positions"
 local processgroup = require "kvserver.processgroup"
 local program = require "kvserver.program"
 local script_file = require "kvserver.base.script_file"
@@ -25,17 +25,20 @@ local required <const> = signature.required
 
 local M = {}
 
-local ADMIN <const>, EVENTS_FD <const>, REPORTS_FD <const>, LIFELINE_FD <const> = "/dev/fd/3", 4, 5, 6
+local ADMIN <const>, EVENTS_FD <const>, REPORTS_FD <const> = "/dev/fd/3", 4, 5
+local POSITIONS_FD <const>, LIFELINE_FD <const> = 6, 7
 local EXIT_FAILED <const> = 1
 local TIMEOUT_MS <const> = 600000 -- default time limit for one call of a hook
 local ALIVE_MS <const> = 1000 -- time between two signs of life
 local RETRY_MS <const> = 10000 -- a command waits this long for a leader
-local WATCH_PAUSE_MS <const> = 200 -- pause after a watch request has failed
+local BODY_BYTES_MAX <const> = 1 << 30 -- of a response with changes; the memory limit for Lua values is usually lower
 local INTERVAL_MS_MIN <const> = 10
 local MESSAGE_BYTES_MAX <const> = 2000
 local NICENESS <const> = 5
 
 local registered <const> = {} -- the name of an event -> its hooks
+local for_changes <const> = {} -- the hooks for changes that the file adds while it is loaded
+local kept <const> = positions.new(positions.file(POSITIONS_FD))
 local running <const> = {} -- a hook that is being called -> the deadline of the call
 local loaded <const> = task.event()
 local silence_ms = 0 -- the longest timeout of all hooks
@@ -102,33 +105,33 @@ local function follow_events()
   os.exit(EXIT_FAILED) -- the node is gone
 end
 
--- Asks only this node for changes, so that a hook can read from this node what it was told.
-local function follow_changes(hook, prefix, after)
-  loaded:wait()
-  local http <const> = client.connect(node.about.address, node.access)
-  local last_problem
-  while true do
-    local news <const>, kind, text = http:changes { prefix = prefix, after = after }
-    if news and news.ok then
-      after, last_problem = news.index, nil
-      for _, event in ipairs(news.events) do
-        for _, change in ipairs(event.changes) do
-          change.index = event.index
-          call(hook, change)
-        end
-      end
-    elseif news and news.err_code == "compacted" then
-      send_error(hook.name, ("changes after index %d were missed, because they are no longer in the history of the "
-        .. "node (--watch-history-bytes)"):format(after))
-      after = news.first_index - 1
-    else
-      local problem <const> = ("%s: %s"):format(news and news.err_code or kind, news and news.err_msg or text)
-      if not errors.can_retry(news, kind) and problem ~= last_problem then
-        send_error(hook.name, "cannot watch the keys: " .. problem)
-        last_problem = problem
-      end
-      task.sleep(WATCH_PAUSE_MS)
-    end
+local function applied_index()
+  return assert(node:call "status").applied
+end
+
+local function follow_changes(hook, position)
+  local options <const> = { max_body = BODY_BYTES_MAX }
+  for name, value in pairs(node.access) do options[name] = value end
+  local _, why <const> = pcall(position.follow, position, client.connect(node.about.address, options), {
+    changed = function(change) call(hook, change) end,
+    missed = function(first, last)
+      send_error(hook.name, ("changes after index %d were missed, up to index %d, because they are no longer in the "
+        .. "history of the node (--watch-history-bytes)"):format(first - 1, last))
+    end,
+    failed = function(problem) send_error(hook.name, "cannot watch the keys: " .. problem) end,
+  })
+  -- The next changes do not fit into the memory. They would end each later process, too, and with it all other hooks.
+  program.set_memory_max(0)
+  local after <const> = position.after
+  position:move(applied_index(), 0)
+  give_up(hook.name, ("changes after index %d were missed, up to index %d: %s"):format(after, position.after, why))
+end
+
+local function start_hooks_for_changes()
+  local prefixes <const> = {}
+  for i, hook in ipairs(for_changes) do prefixes[i] = hook.prefix end
+  for i, position in ipairs(kept:claim(prefixes)) do
+    task.spawn(guard, for_changes[i].name, follow_changes, for_changes[i], position)
   end
 end
 
@@ -172,7 +175,7 @@ local check_every_with <const> = signature.checker("every", {
   INTERVAL, signature.options { leader_only = "boolean", timeout = "duration" }, HOOK,
 })
 
-local function add_functions(environment, first_after)
+local function add_functions(environment)
   function environment.on(name, ...)
     (name == "change" and check_on_change or check_on)(name, ...)
     if name ~= "change" then
@@ -181,8 +184,9 @@ local function add_functions(environment, first_after)
     end
     local prefix <const>, f <const> = ...
     local hook <const> = new_hook("change " .. prefix, f)
-    local after <const> = loaded:is_set() and assert(node:call "status").applied or first_after
-    task.spawn(guard, hook.name, follow_changes, hook, prefix, after)
+    hook.prefix = prefix
+    if not loaded:is_set() then return table.insert(for_changes, hook) end
+    task.spawn(guard, hook.name, follow_changes, hook, kept:temporary(prefix, applied_index()))
   end
 
   function environment.every(interval, ...)
@@ -227,9 +231,8 @@ end
 
 --- Runs the hooks. Never returns.
 -- @tparam string path the file of the hooks
--- @tparam string after the hooks for changes get the changes after this log index
 -- @tparam string lua_bytes the memory limit for Lua values
-function M.run(path, after, lua_bytes)
+function M.run(path, lua_bytes)
   processgroup.follow(LIFELINE_FD)
   program.outlive_terminal(false)
   give_way()
@@ -240,7 +243,7 @@ function M.run(path, after, lua_bytes)
   if not node then give_up("process", why) end
   use_retrying_clients()
   session = sessions.new(node, { rw = true })
-  add_functions(session.environment, math.tointeger(after))
+  add_functions(session.environment)
   program.set_memory_max(math.tointeger(lua_bytes))
   local chunk <const>, problem = script_file.load(path:find "/" and path or "./" .. path, session.environment)
   if not chunk then give_up("load", problem) end
@@ -249,6 +252,7 @@ function M.run(path, after, lua_bytes)
   if silence_ms == 0 then silence_ms = TIMEOUT_MS end
   send { silence_ms = silence_ms }
   loaded:set()
+  guard("process", start_hooks_for_changes)
   guard("process", follow_events)
 end
 

@@ -161,6 +161,7 @@ static bool read_after_index(struct request *request) {
   params->is_stream = events_are_preferred(request->http);
   bool has_header;
   if (!find_single(request, "Last-Event-ID", &raw, &has_header)) return false;
+  has_header = has_header && raw.len > 0; /* in server-sent events, an empty id means that there is none */
   /* An EventSource that reconnects keeps its first URL, so the header has priority. */
   if (!params->is_stream || !has_header) {
     if (has_header) input_ignore(request, bytes_of("Last-Event-ID"));

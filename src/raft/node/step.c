@@ -30,6 +30,11 @@ static void append_entries(struct raft_node *node, struct bytes entries) {
   buffer_deinit(&own);
 }
 
+/* Notes that the entries after `index` may no longer be those with which the node has started. */
+static void keep_only(struct raft_context *context, uint64_t index) {
+  if (index < context->kept_index) context->kept_index = index;
+}
+
 static void carry_out_disk(struct raft_node *node, struct bytes entries) {
   const struct raft_output *out = &node->out;
   struct raft_storage *storage = node->context.storage;
@@ -38,7 +43,9 @@ static void carry_out_disk(struct raft_node *node, struct bytes entries) {
     must_store(&node->context, storage->log->ops->delete_from(storage->log, out->truncate_from));
     configuration_cut(&node->configuration, out->truncate_from);
     proposals_orphan_from(&node->proposals, out->truncate_from);
+    keep_only(&node->context, out->truncate_from - 1);
   }
+  if (out->install == RAFT_INSTALL_RESET) keep_only(&node->context, node->context.last_applied);
   if (out->install == RAFT_INSTALL_RESET) proposals_orphan_from(&node->proposals, node->context.core.last_index + 1);
   if (out->install == RAFT_INSTALL_KEEP || out->install == RAFT_INSTALL_RESET) {
     snapshot_receiver_install(&node->receiver, out->install);
@@ -157,5 +164,6 @@ void step_start_core(struct raft_node *node) {
   if (start.last_index > 0) start.last_term = log_term_at(log, start.last_index);
   node->sync_wanted = start.unsynced ? 1 : 0;
   context->has_work = start.unsynced;
+  context->kept_index = start.last_index;
   raft_init(&context->core, &config, &start, context->now_ms, prng_next(&node->prng));
 }

@@ -2,7 +2,7 @@
 -- events, logs its errors and its output, and starts it again when it ends. No code of the hooks runs in the node.
 --
 --     assert(supervisor.check(config.hooks))
---     local hooks <close> = supervisor.start(node, config, socket, index)
+--     local hooks <close> = supervisor.start(node, config, socket)
 --
 -- The node never waits for the child, and reads from it at a limited rate. The descriptors of the child are:
 --
@@ -11,11 +11,13 @@
 --   3     a connection to the admin commands (kvserver.admin.socket)
 --   4     events from the node, as JSON Lines
 --   5     reports to the node, as JSON Lines: {hook=, why=, is_fatal=} for an error, {silence_ms=} as a sign of life
---   6     the lifeline (kvserver.processgroup)
+--   6     the positions of the hooks for changes (kvserver.node.hooks.positions)
+--   7     the lifeline (kvserver.processgroup)
 local events = require "kvserver.node.hooks.events"
 local json = require "kvserver.json"
 local lines = require "kvserver.base.lines"
 local log = require "kvserver.log"
+local positions = require "kvserver.node.hooks.positions"
 local processgroup = require "kvserver.processgroup"
 local program = require "kvserver.program"
 local script_file = require "kvserver.base.script_file"
@@ -111,6 +113,11 @@ end
 
 -- Starts a child. Returns it; or nil and a message.
 local function start_child(self)
+  if not self.positions then
+    local fd <const>, why = processgroup.memory_file()
+    if not fd then return nil, why end
+    self.positions_fd, self.positions = fd, positions.new(positions.file(fd))
+  end
   local null <const>, why_null = uv.fs_open("/dev/null", "r", 0)
   if not null then return nil, why_null end
   local ours <const>, theirs <const> = {}, {}
@@ -123,9 +130,10 @@ local function start_child(self)
     or connect("events", true, uv.pipe()) or connect("reports", false, uv.pipe())
     or connect("lifeline", true, uv.pipe()), nil
   if not why then
-    pid, why = processgroup.start(
-      { own_program(), "--run-hooks", self.config.hooks, tostring(self.after), tostring(self.lua_bytes) },
-      { null, theirs.output, theirs.output, theirs.admin, theirs.events, theirs.reports, theirs.lifeline })
+    pid, why = processgroup.start({ own_program(), "--run-hooks", self.config.hooks, tostring(self.lua_bytes) }, {
+      null, theirs.output, theirs.output, theirs.admin, theirs.events, theirs.reports, self.positions_fd,
+      theirs.lifeline,
+    })
   end
   uv.fs_close(null)
   for name, fd in pairs(theirs) do
@@ -175,7 +183,9 @@ local function attend(self, child)
   local seen <const> = events.new(self.config.id, math.tointeger(self.config.election_ms:match "%d+$"))
   local bytes_max <const> = self.lua_bytes + limits.other_bytes
   repeat
-    for _, event in ipairs(seen:look(node:status(), node:raft().peers, task.now_ms())) do
+    local status <const> = node:status()
+    self.positions:look(status)
+    for _, event in ipairs(seen:look(status, node:raft().peers, task.now_ms())) do
       child.events:write(json.encode(event) .. "\n")
     end
     if child.events:get_write_queue_size() > QUEUE_BYTES_MAX then return "the hooks are too slow for their events" end
@@ -202,8 +212,9 @@ local function supervise(self)
     if child then
       why = attend(self, child)
       kill(child)
-      self.after = math.max(self.after, self.node:status().last_applied)
+      local applied <const> = self.node:status().last_applied
       release(self, child)
+      self.positions:note_end(applied)
     end
     if not self.reload:is_set() then
       if task.now_ms() - start_ms >= limits.steady_ms then delay_ms = limits.delay_min_ms end
@@ -231,6 +242,7 @@ function Hooks:close()
   self.signal:close()
   self.task:cancel()
   if self.child then kill(self.child) end
+  if self.positions then uv.fs_close(self.positions_fd) end
 end
 
 Hooks.__close = Hooks.close
@@ -245,15 +257,13 @@ end
 -- @param node the running node (see kvserver.server)
 -- @tparam table config the result of kvserver.node.config.complete
 -- @param socket the admin socket of the node (see kvserver.admin.socket)
--- @tparam integer after the hooks get the changes after this log index
 -- @tparam[opt=M.LIMITS] table limits
 -- @return the hooks, a `<close>` value
-function M.start(node, config, socket, after, limits)
+function M.start(node, config, socket, limits)
   limits = limits or M.LIMITS
   local self <const> = setmetatable({
     node = node, config = config, socket = socket, limits = limits, reload = task.event(), signal = uv.new_signal(),
     lua_bytes = config.script_memory_bytes > 0 and config.script_memory_bytes or limits.lua_bytes,
-    after = after, -- the next child reports the changes after this index
   }, Hooks)
   self.signal:start("sighup", function() task.spawn(self.load_again, self) end)
   self.task = task.spawn(supervise, self)

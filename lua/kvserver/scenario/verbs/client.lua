@@ -336,6 +336,12 @@ function Client:changes(options)
   }, options)
 end
 
+-- Directs the next request to the next node, for kvserver.watch. Returns the number of nodes that the client can use.
+function Client:leave_node()
+  self.next_node, self.target = self.target and self.cluster:node(self.target).number - 1 or self.next_node, nil
+  return self.via and 1 or #self.world.ids
+end
+
 -- Creates the client of one lock or watch.
 local function dedicated_client(self)
   local own <const> = M.new(self.cluster, { via = self.via, token = self.token })

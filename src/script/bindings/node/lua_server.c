@@ -277,8 +277,8 @@ static int get_stats(lua_State *L) {
 }
 
 /* status() -> {role, term, voted_for, leader_id, commit_index, last_applied, first_index, last_index, last_term,
- * snapshot_index, snapshot_term}. `leader_id` is "" if no leader is known. These fields are set only if the node is not
- * ready:
+ * snapshot_index, snapshot_term, kept_index}. `leader_id` is "" if no leader is known. `kept_index` is the last entry
+ * that the log had at the start of the node, and still has. These fields are set only if the node is not ready:
  *   - not_ready: the reason;
  *   - not_ready_code: the same reason as a word, as in GET /readyz;
  *   - next_action: what the user should do;

@@ -2,7 +2,8 @@
  *
  *   start({path, argument...}, {fd...}) -> pid   returns nil and a message on failure
  *   reap(pid) -> "exit code 1" | "signal 9"      returns nothing if the child still runs
- *   follow(lifeline)                             for the child */
+ *   follow(lifeline)                             for the child
+ *   memory_file() -> fd                          returns nil and a message on failure */
 #include <lauxlib.h>
 #include <limits.h>
 
@@ -52,8 +53,21 @@ static int follow(lua_State *L) {
   return processgroup_follow((int)luaL_checkinteger(L, 1), &err) == STATUS_OK ? 0 : luaL_error(L, "%s", err.text);
 }
 
+static int memory_file(lua_State *L) {
+  int fd;
+  struct error err;
+  if (processgroup_memory_file(&fd, &err) == STATUS_OK) {
+    lua_pushinteger(L, fd);
+    return 1;
+  }
+  luaL_pushfail(L);
+  lua_pushstring(L, err.text);
+  return 2;
+}
+
 int luaopen_kvserver_processgroup(lua_State *L) {
-  static const luaL_Reg functions[] = {{"start", start}, {"reap", reap}, {"follow", follow}, {NULL, NULL}};
+  static const luaL_Reg functions[] = {
+      {"start", start}, {"reap", reap}, {"follow", follow}, {"memory_file", memory_file}, {NULL, NULL}};
   luaL_newlib(L, functions);
   return 1;
 }
