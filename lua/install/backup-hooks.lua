@@ -14,4 +14,5 @@ local keep <const> = tonumber(os.getenv "KVSERVER_BACKUP_KEEP" or 24)
 every(interval, { leader_only = true, timeout = "1h" }, function()
   local written <const> = backup(directory, { keep = assert(keep, "KVSERVER_BACKUP_KEEP: expected a number") })
   print(("wrote %s with %d keys"):format(written.path, written.keys))
+  for _, path in ipairs(written.deleted) do print("deleted " .. path) end
 end)

@@ -1,8 +1,10 @@
 -- Tests the console command `backup`.
+local arguments = require "kvserver.base.arguments"
 local backups = require "kvserver.node.backup"
 local console = require "spec.support.console"
 local directory = require "spec.support.directory"
 local link = require "kvserver.admin.transfer.link"
+local spool = require "kvserver.admin.transfer.spool"
 local uv = require "luv"
 
 describe("the command backup", function()
@@ -42,23 +44,73 @@ describe("the command backup", function()
     assert.same({ others[1], others[2], second.path:match "[^/]+$", third.path:match "[^/]+$", others[3] }, dir:names())
   end)
 
-  it("keeps the new backup if older ones have later names", function()
-    local first <const> = backup("/new", "{ keep = 1 }").path
-    assert(os.rename(first, (first:gsub("/kvserver%-%d%d%d%d(%d+T)", "/kvserver-9999%1"))))
-    assert.same({ backup("/new", "{ keep = 1 }").path:match "[^/]+$" }, dir:names "new")
+  describe("with a wrong clock", function()
+    local warn <const>, warnings = arguments.warn, nil
+    before_each(function()
+      warnings = {}
+      function arguments.warn(text) warnings[#warnings + 1] = text end
+    end)
+    after_each(function() arguments.warn = warn end)
+
+    -- Makes a backup whose name has another year. Returns its path.
+    local function backup_in(year)
+      local path <const> = backup("").path
+      local moved <const> = path:gsub("/kvserver%-%d%d%d%d(%d+T)", "/kvserver-" .. year .. "%1")
+      assert(os.rename(path, moved))
+      return moved
+    end
+
+    local function assert_left(paths)
+      local names <const> = {}
+      for i, path in ipairs(paths) do names[i] = path:match "[^/]+$" end
+      table.sort(names)
+      assert.same(names, dir:names())
+    end
+
+    it("keeps the new backup if older ones have later names", function()
+      backup_in(9999)
+      assert_left { backup("", "{ keep = 1 }").path }
+    end)
+
+    for _, writes in ipairs { true, false } do
+      it(("deletes the backups from the future first, %s writes"):format(writes and "between" or "without"), function()
+        local future <const>, new <const> = { backup_in(9998), backup_in(9999) }, {}
+        for i = 1, 3 do
+          if writes then c:run "kv.put('a', 'x')" end
+          new[i] = backup("", "{ keep = 3 }").path
+        end
+        assert_left(new)
+        assert.equal(2, #warnings)
+        for i, path in ipairs(future) do assert.matches("deleted " .. path, warnings[i], 1, true) end
+      end)
+    end
+
+    it("keeps a recent backup whose name is from the past", function()
+      local old <const> = backup("").path
+      c:run "kv.put('a', 'x')"
+      assert_left { backup_in(1970), backup("", "{ keep = 2 }").path }
+      assert.equal(1, #warnings)
+      assert.matches("deleted " .. old, warnings[1], 1, true)
+    end)
+
+    it("neither counts nor deletes a backup that is ahead of the cluster, or unreadable and from the future", function()
+      local ahead <const>, unreadable <const> = backup_in(2001), backup_in(9999)
+      dir:write(ahead:match "[^/]+$", (directory.read_file(ahead):gsub('"last_index":', "%0" .. 9999, 1)))
+      dir:write(unreadable:match "[^/]+$", "")
+      assert_left { ahead, unreadable, backup("").path, backup("", "{ keep = 2 }").path }
+      assert.equal(2, #warnings)
+      assert.matches(ahead .. " seems newer", warnings[1], 1, true)
+    end)
   end)
 
-  it("changes no file if the download is damaged", function()
-    backup ""
-    local before <const>, download <const> = dir:names(), link.download
+  it("removes the files of killed processes before it begins, but no file that is being written", function()
+    local busy <close> = spool.destination(dir.path .. "/other")
+    dir:write(spool.UNFINISHED .. "killed", "")
+    local download <const> = link.download
     finally(function() link.download = download end)
-    function link.download(node, path, file)
-      local response <const> = download(node, path, file)
-      assert(uv.fs_ftruncate(file.fd, 1000))
-      return response
-    end
-    assert.matches("the download is no valid backup", c:fail(("backup(%q, { keep = 1 })"):format(dir.path)))
-    assert.same(before, dir:names())
+    function link.download() error("no luck", 0) end
+    assert.matches("no luck", c:fail(("backup '%s/kv'"):format(dir.path)))
+    assert.same({ busy.path:match "[^/]+$" }, dir:names())
   end)
 
   it("names the cause if the path cannot be used", function()

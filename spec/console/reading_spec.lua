@@ -1,10 +1,10 @@
 -- Tests the inputs of the console: its command line, its history file and its target.
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
-local editline = require "kvserver.editline"
 local history = require "kvserver.tools.console.history"
 local options = require "kvserver.tools.console.options"
 local console_node = require "kvserver.tools.console.node"
+local program = require "kvserver.program"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
@@ -121,7 +121,7 @@ describe("the history of the console", function()
     dir:write("history", "a\n")
     local fd <const> = assert(uv.fs_open(dir.path .. "/history", "a+", 384))
     local _ <close> = setmetatable({}, { __close = function() uv.fs_close(fd) end })
-    assert(editline.lock(fd))
+    assert(program.lock_file(fd))
     local opened <const> = history.open(dir.path .. "/history")
     assert.same({}, opened.entries)
     assert.is_true(opened:add "b" and opened:add "c")

@@ -24,6 +24,7 @@ local ROW <const> = { signature.required("row", {
     name = "string", takes = "table", arguments = "string", summary = "string", help = "string", returns = "string",
     example = "string", columns = TEXTS, completes = { choices = { "command", "level", "node", "option" } },
     writes = "boolean", faults = "boolean", prints = "boolean", shows = "boolean",
+    output = { choices = { "whole", "part" } },
     on_node = "function", in_console = "function", cut = "function", over_http = "function", no_http = "string",
     kvctl = VERB, no_kvctl = "string",
   },
@@ -146,6 +147,7 @@ describe("each row of the admin commands", function()
       local described <const> = {}
       for name, value in pairs(row) do described[name] = type(value) ~= "function" and value or nil end
       described.takes, described.no_http, described.kvctl, described.no_kvctl = nil, nil, nil, nil
+      described.output = nil
       assert.same(described, sent[i])
     end
   end)

@@ -24,7 +24,8 @@ local function random_snapshot(random, rounds)
       { key = key(), value = "", ttl_ms = ttl_ms() }, { key = key(), value = "", ttl_ms = ttl_ms() },
     } }
     apply { op = "session_create", session = session_id(n), ttl_ms = 10000, delay_ms = 5000 }
-    apply { op = "consul_txn", ops = { { verb = "lock", key = key(), value = "", flags = n, session = session_id(n) } } }
+    local lock <const> = { verb = "lock", key = key(), value = "", flags = n, session = session_id(n) }
+    apply { op = "consul_txn", ops = { lock } }
     if n % 3 == 0 then apply { op = "session_destroy", session = session_id(n) } end
   end
   return sm:snapshot()

@@ -16,6 +16,8 @@
 --     writes      true: the console needs --rw. If the command has `on_node`, the node logs each use
 --     faults      true: the node needs --enable-faults
 --     prints      true: the result is a text that the console prints without quotes
+--     output      the first argument is a file that the command writes. If it is standard output, the console prints
+--                 nothing else there afterwards. "whole": the file allows no text before it, either; "part": it does
 --     shows       true: the command shows results while it runs, so `in_console` gets the session after the node
 --
 -- It has `on_node`, `in_console`, or both. They get checked arguments, and raise errors as strings:

@@ -15,7 +15,7 @@ end
 
 return {
   {
-    name = "export",
+    name = "export", output = "part",
     takes = { PATH, with { prefix = "string", strip_prefix = "boolean", format = EXPORTED } },
     summary = "Writes keys and values to a file, as they are at one moment",
     help = "format: jsonl (default), csv, env or consul. The file appears only when it is complete. It has no TTLs.",
@@ -67,7 +67,7 @@ return {
     },
   },
   {
-    name = "backup",
+    name = "backup", output = "whole",
     takes = { PATH, with { keep = { min = 1, max = 1000000 } } },
     summary = "Writes a backup of the whole cluster to a file, and verifies it",
     help = "The file appears only when it is complete, verified and on disk. If path is a directory, the file gets a "
@@ -83,12 +83,14 @@ return {
       help = "The file appears only when it is complete, verified and on disk. If FILE is a directory, the file gets a "
         .. "name with the time and the id of the cluster. - is standard output.",
       check = function(call)
-        if call.given.format and call.values[1] == "-" then return "-o: the backup already goes to standard output" end
+        if call.given.format and require("kvserver.admin.transfer.spool").is_stdout(call.values[1]) then
+          return "-o: the backup already goes to standard output"
+        end
       end,
       -- Writes a backup, and prints a summary.
       run = function(shell, call)
         local result <const> = shell:call("backup", call.values[1], call.options)
-        if result.path == "-" or result.path == "/dev/stdout" then return end
+        if shell.has_file_on_stdout then return end
         if shell.format then return shell:show(result) end
         shell:print(("%s: a verified backup of %s"):format(result.path, keys_text(result.keys)))
         for _, path in ipairs(result.deleted or {}) do shell:print("deleted " .. path) end

@@ -1,51 +1,54 @@
---- The admin command `backup`: downloads a backup, verifies it, and deletes old ones.
+--- The admin command `backup`: downloads a backup, and verifies it while it arrives.
 --
 --     backup.run(node, "/var/backups/kv", { keep = 24 })
 --     --> { path = "/var/backups/kv/kvserver-20260102T030405.678Z-26bb8e88a4b46731.backup", ... }
 --
--- The names in a directory contain the id of the cluster. So a cluster that was wiped and created again cannot replace
--- the good backups of its predecessor with empty ones, and several clusters can share a directory.
-local backups = require "kvserver.node.backup"
+-- Standard output and other streams get each piece as soon as it is checked, so they need no temporary file. If the
+-- download fails, they lack the last line of the backup, and every reader of backups refuses them.
+local datadir = require "kvserver.datadir"
+local errors = require "kvserver.errors"
 local files = require "kvserver.base.files"
-local json = require "kvserver.json"
 local link = require "kvserver.admin.transfer.link"
+local rotation = require "kvserver.admin.transfer.rotation"
 local spool = require "kvserver.admin.transfer.spool"
 local uv = require "luv"
 
 local M = {}
 
-local ABANDONED_SECONDS <const> = 24 * 3600 -- an unfinished file of this age belongs to a process that was killed
-local OWN_NAME <const> = "^kvserver%-%d+T%d+%.%d%d%dZ%-(%x+)%.backup$"
+local INVALID <const> = "the download is no valid backup: "
 
-local function new_name(directory, cluster)
-  local seconds <const>, microseconds = uv.gettimeofday()
-  for ms = seconds * 1000 + microseconds // 1000, math.maxinteger do
-    local name <const> = ("kvserver-%s.%03dZ-%s.backup"):format(os.date("!%Y%m%dT%H%M%S", ms // 1000), ms % 1000,
-      cluster)
-    if not uv.fs_lstat(directory .. name) then return name end
-  end
+-- Stands between a link and a file or a stream of kvserver.admin.transfer.spool, and checks all that passes.
+local Verifier = {}
+Verifier.__index = Verifier
+
+function Verifier:clear()
+  self:__close()
+  self.check = datadir.begin_check()
+  self.out:clear()
 end
 
--- Deletes all but `keep` backups of a cluster. The new one always stays, even if the clock has gone back.
-local function delete_old(directory, cluster, new, keep)
-  local names <const>, deleted <const>, kept = files.names(directory), json.array {}, 1
-  for i = #names, 1, -1 do
-    local path <const> = directory .. names[i]
-    local about <const> = path ~= new and uv.fs_lstat(path)
-    local is_file <const> = about and about.type == "file"
-    if is_file and names[i]:match(OWN_NAME) == cluster then
-      kept = kept + 1
-      if kept > keep then
-        local ok <const>, why, code = uv.fs_unlink(path)
-        if not ok and code ~= "ENOENT" then error(("%s is written, but an old one stays: %s"):format(new, why), 0) end
-        deleted[#deleted + 1] = path
-      end
-    elseif is_file and names[i]:find(spool.UNFINISHED, 1, true) == 1
-      and about.mtime.sec < os.time() - ABANDONED_SECONDS then
-      uv.fs_unlink(path)
-    end
-  end
-  return deleted
+function Verifier:can_clear()
+  return self.out:can_clear()
+end
+
+function Verifier:write(piece)
+  local ok <const>, _, why = self.check:feed(piece)
+  if not ok then error(INVALID .. why, 0) end
+  self.out:write(piece)
+end
+
+function Verifier:__close()
+  local _ <close> = self.check
+end
+
+-- Returns the figures of the backup (see check_snapshot of kvserver.datadir).
+local function download(node, out)
+  local verifier <close> = setmetatable({ out = out, is_terminal = out.is_terminal }, Verifier)
+  local response <const> = link.download(node, "/backup?read=readindex", verifier)
+  if response.status ~= 200 then error(link.failure(response)) end
+  local found <const> = verifier.check:finish()
+  if found.what then error(INVALID .. found.what, 0) end
+  return found
 end
 
 -- Returns the path with a slash at its end if it means a directory, and creates this directory if it is missing.
@@ -62,29 +65,30 @@ local function directory_of(path, keep)
   return path:gsub("/+$", "") .. "/"
 end
 
---- Writes a backup. Raises an error if it fails; then no file has changed.
+--- Writes a backup. Raises an error if it fails; then no file has changed, but a stream can have a part of the backup.
 -- @param node the connection of a console (see kvserver.tools.console.node)
--- @tparam string path a file, a directory, or "-" for standard output
+-- @tparam string path a file, a directory, a pipe, or "-" for standard output
 -- @tparam[opt] table options `keep`: the number of backups that stay in the directory
 -- @treturn table `path`, `bytes`, `index`, `keys`; with `keep` also `deleted`, a list of paths
 function M.run(node, path, options)
   if path == "" then error("path: expected a file or a directory, got an empty string", 0) end
   local keep <const> = options and options.keep
   local directory <const> = directory_of(path, keep)
-  local file <close> = spool.destination(directory and directory .. "kvserver.backup" or path)
-  local response <const> = link.download(node, "/backup?read=readindex", file)
-  if response.status ~= 200 then error(link.error_text(response), 0) end
-  local report <const>, why = backups.look(file.path)
-  if not report or not report.ok then error("the download is no valid backup: " .. (why or report.reason), 0) end
-  local cluster <const> = report.cluster or "0"
-  if directory then
-    path = directory .. new_name(directory, cluster)
-    file.target, file.directory = path, directory
+  local target <const> = directory and directory .. "kvserver.backup" or path
+  local out <close> = spool.is_stream(target) and spool.stream(target) or spool.destination(target)
+  local ok <const>, found = pcall(download, node, out)
+  if not ok and out:can_clear() then error(found, 0) end
+  if not ok then
+    error(errors.failure(errors.kind_of(found), ("%s; %s has only a part of the backup"):format(found, out.name)))
   end
-  file:publish()
+  if directory then
+    path = directory .. rotation.new_name(directory, found.cluster or "0")
+    out.target, out.directory = path, directory
+  end
+  out:publish()
   return {
-    path = path, bytes = report.bytes, index = report.index, keys = report.keys,
-    deleted = keep and delete_old(directory, cluster, path, keep) or nil,
+    path = path, bytes = found.bytes, index = found.index, keys = found.keys,
+    deleted = keep and rotation.delete_old(path, found.index, keep) or nil,
   }
 end
 

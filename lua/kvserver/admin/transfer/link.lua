@@ -14,7 +14,6 @@ local json = require "kvserver.json"
 local progress = require "kvserver.base.progress"
 local retry = require "kvserver.client.retry"
 local texts = require "kvserver.base.texts"
-local uv = require "luv"
 
 local M = {}
 
@@ -31,22 +30,27 @@ Link.__index = Link
 
 --- Creates a link to the cluster of a node.
 -- @param node the connection of a console (see kvserver.tools.console.node)
--- @param[opt] file a file of kvserver.admin.transfer.spool, which gets the body of a successful response
+-- @param[opt] file a file or a stream of kvserver.admin.transfer.spool, which gets the body of a successful response.
+-- A request is not retried after a stream has got a part of the body
 -- @return the link, a `<close>` value
 function M.open(node, file)
   local options <const> = {}
+  local targets <const> = endpoint.parse_list(node.about.address)
+  local self <const> = setmetatable({ options = options, file = file, targets = targets, at = node:http().at,
+    address = targets[node:http().at].address, clients = {}, bytes = 0 }, Link)
   for name, value in pairs(node.access) do options[name] = value end
   options.client_id = nil
   if file then
     options.max_body = math.maxinteger
     function options.open(to)
-      to.output = file.fd
+      function to.on_piece(piece)
+        file:write(piece)
+        self.bytes = self.bytes + #piece
+      end
       return httpclient.open(to)
     end
   end
-  local targets <const> = endpoint.parse_list(node.about.address)
-  return setmetatable({ options = options, file = file, targets = targets, at = node:http().at,
-    address = targets[node:http().at].address, clients = {} }, Link)
+  return self
 end
 
 --- Returns the error of a response, with the message "CODE: MESSAGE". The errors of Consul's API are plain text, so
@@ -88,14 +92,15 @@ end
 function Link:send(method, path, request)
   local transport <const>, address, has_failed = {}, nil, false
   function transport.send()
-    address = self.address
+    address, self.bytes = self.address, 0
     if self.file then self.file:clear() end
     local response <const>, kind, text = client_of(self, address):http(method, path,
       { body = request and request.body, headers = request and request.headers, follow = false })
-    if kind == "invalid" then error(("%s: %s"):format(self.file.name, text), 0) end
+    if kind == "invalid" then error(text, 0) end
     return response and summary_of(response), kind, text
   end
   function transport.move_on(summary)
+    if self.file and not self.file:can_clear() then return nil end
     local leader <const> = summary and summary.status == REDIRECT and endpoint.split(summary.whole.headers.location)
     if self.address == address then -- otherwise another task has chosen the next node
       self.at = leader and self.at or self.at % #self.targets + 1
@@ -121,12 +126,12 @@ end
 --- Writes the body of a response to a file, and shows the progress.
 -- @param node the connection of a console
 -- @tparam string path the path and the query
--- @param file a file of kvserver.admin.transfer.spool
+-- @param file a file or a stream of kvserver.admin.transfer.spool
 -- @treturn table the response; the file has its body only if the status is 200
 function M.download(node, path, file)
   local self <close> = M.open(node, file)
-  local _ <close> = progress.follow(function()
-    return ("downloaded %.1f MB"):format(uv.fs_fstat(file.fd).size / 1e6)
+  local _ <close> = not file.is_terminal and progress.follow(function()
+    return ("downloaded %.1f MB"):format(self.bytes / 1e6)
   end)
   return self:send("GET", path)
 end

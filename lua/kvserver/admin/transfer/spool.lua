@@ -4,9 +4,13 @@
 --     file:write "..."
 --     file:publish()
 --
--- Only the owner can read these files. A file that is not published disappears when it is closed. Errors are raised as
--- strings.
+-- Only the owner can read these files. A file that is not published disappears when it is closed, and when the process
+-- ends. Only SIGKILL or a crash leaves it behind. The process has a lock on its file, so the next process that writes
+-- to the same directory recognizes such a leftover, and removes it. Errors are raised as strings.
 local environment = require "kvserver.environment"
+local files = require "kvserver.base.files"
+local program = require "kvserver.program"
+local task = require "kvserver.task"
 local uv = require "luv"
 
 local M = {}
@@ -17,22 +21,116 @@ M.BLOCK_BYTES = 1 << 18
 --- The beginning of the name of a file that is not published yet.
 M.UNFINISHED = ".kvserver-unfinished-"
 
-local File = {}
-File.__index = File
+local STDOUT <const>, STDERR <const> = 1, 2
+local ABANDONED_SECONDS <const> = 24 * 3600 -- if its lock cannot be tried, an unfinished file of this age is a leftover
 
 local function check(self, result, why)
   if not result then error(("%s: %s"):format(self.name, why), 0) end
   return result
 end
 
+-- ---- streams ----
+
+local function is_same_file(a, b)
+  return a and b and a.dev == b.dev and a.ino == b.ino or false
+end
+
+--- Returns whether a path means standard output, as "-", /dev/stdout and /dev/fd/1 do.
+-- @tparam string path
+-- @treturn boolean
+function M.is_stdout(path)
+  if path == "-" or path == "/dev/stdout" then return true end
+  return is_same_file(uv.fs_stat(path), uv.fs_fstat(STDOUT)) and (uv.fs_lstat(path) or {}).type ~= "file"
+end
+
+--- Returns whether standard error goes to the same place as standard output, as at a terminal and after `2>&1`.
+-- @treturn boolean
+function M.is_stderr_merged()
+  return is_same_file(uv.fs_fstat(STDERR), uv.fs_fstat(STDOUT))
+end
+
+--- Returns whether a path means standard output, a pipe or a device.
+-- @tparam string path
+-- @treturn boolean
+function M.is_stream(path)
+  local about <const> = uv.fs_stat(path)
+  return M.is_stdout(path) or about ~= nil and about.type ~= "file" and about.type ~= "directory"
+end
+
+local Stream = {}
+Stream.__index = Stream
+
+--- Opens a stream for data that need not be complete before it is used.
+-- @tparam string target a path for which M.is_stream is true
+-- @return a `<close>` value with the methods `write`, `clear`, `can_clear` and `publish` of a file, and the fields
+-- `name` and `is_terminal`
+function M.stream(target)
+  if M.is_stdout(target) then
+    local is_terminal <const> = uv.guess_handle(STDOUT) == "tty"
+    return setmetatable({ name = "standard output", file = io.stdout, is_terminal = is_terminal }, Stream)
+  end
+  return setmetatable({ name = target, file = check({ name = target }, io.open(target, "wb")) }, Stream)
+end
+
+function Stream:write(text)
+  self.has_data = true
+  check(self, self.file:write(text))
+end
+
+function Stream:can_clear()
+  return not self.has_data
+end
+
+function Stream:clear()
+  assert(self:can_clear(), "a stream cannot take data back")
+end
+
+function Stream:publish()
+  check(self, self.file:flush())
+end
+
+function Stream:__close()
+  if self.file ~= io.stdout then self.file:close() end
+end
+
+-- ---- files ----
+
+local File = {}
+File.__index = File
+
+-- Removes an unfinished file unless a process is writing it.
+local function remove_if_abandoned(path)
+  local about <const> = uv.fs_lstat(path)
+  if not about or about.type ~= "file" then return end
+  local fd <const> = uv.fs_open(path, "r+", 0)
+  local is_locked <const> = fd and program.lock_file(fd)
+  if is_locked or is_locked == nil and about.mtime.sec < os.time() - ABANDONED_SECONDS then uv.fs_unlink(path) end
+  if fd then uv.fs_close(fd) end
+end
+
+local function remove_leftovers(directory)
+  for _, name in ipairs(files.names(directory)) do
+    if name:sub(1, #M.UNFINISHED) == M.UNFINISHED then remove_if_abandoned(directory .. "/" .. name) end
+  end
+end
+
 local function create(directory, name)
   local fd <const>, path = uv.fs_mkstemp(("%s/%s%s"):format(directory, M.UNFINISHED, ("X"):rep(6)))
   if not fd then error(("%s: cannot create a file: %s"):format(directory, path:match "^%u+: ([^:]+)" or path), 0) end
-  local self <const> = setmetatable({ name = name, path = path }, File)
-  uv.fs_close(fd)
-  self.fd = check(self, uv.fs_open(path, "a+", 0)) -- appends, so that writes begin at the start again after `clear`
-  self.stream = check(self, io.open(path, "a+b"))
+  if program.lock_file(fd) == false or not uv.fs_lstat(path) then -- another process has taken it for a leftover
+    uv.fs_close(fd)
+    return create(directory, name)
+  end
+  program.remove_at_end(path, true)
+  local self <const> = setmetatable({ name = name, path = path, fd = fd }, File)
+  self.stream = check(self, io.open(path, "a+b")) -- appends, so that writes begin at the start again after `clear`
   return self
+end
+
+local function remove_name(self)
+  uv.fs_unlink(self.path)
+  program.remove_at_end(self.path, false)
+  self.path = nil
 end
 
 --- Creates a file in $TMPDIR. It has no name, so it also disappears if the process is killed.
@@ -46,23 +144,26 @@ end
 
 --- Creates a file that `publish` turns into `target`.
 -- @tparam string target the path of a file, a pipe or a device; "-" is standard output
--- @return the file, as M.open returns it, with the field `path`
+-- @return the file, as M.open returns it
 function M.destination(target)
-  local about <const> = target ~= "-" and uv.fs_stat(target)
+  if M.is_stream(target) then
+    local self <const> = M.open()
+    self.target = target
+    return self
+  end
+  local about <const> = uv.fs_stat(target)
   if about and about.type == "directory" then error(target .. ": expected a file, got a directory", 0) end
-  local is_stream <const> = target == "-" or target == "/dev/stdout" or about and about.type ~= "file"
-  target = not is_stream and about and uv.fs_realpath(target) or target -- a symbolic link stays a link
-  local directory <const> = is_stream and (environment.get "TMPDIR" or "/tmp") or target:match "^(.*/)" or "."
-  local self <const> = create(directory, is_stream and "a temporary file in " .. directory or target)
-  self.target, self.directory = target, not is_stream and directory
+  target = about and uv.fs_realpath(target) or target -- a symbolic link stays a link
+  local directory <const> = target:match "^(.*/)" or "."
+  remove_leftovers(directory) -- first, because they can be the reason why the disk is full
+  local self <const> = create(directory, target)
+  self.target, self.directory = target, directory
   return self
 end
 
 --- Removes the name of the file unless `publish` needs it, so that nothing stays behind if the process is killed.
 function File:hide()
-  if self.directory or not self.path then return end
-  uv.fs_unlink(self.path)
-  self.path = nil
+  if self.path and not self.directory then remove_name(self) end
 end
 
 --- Appends texts.
@@ -75,6 +176,11 @@ end
 function File:clear()
   self:rewind()
   check(self, uv.fs_ftruncate(self.fd, 0))
+end
+
+--- Returns whether `clear` is possible. Unlike a stream, a file always allows it.
+function File:can_clear() -- luacheck: ignore self
+  return true
 end
 
 --- Prepares for reading from the start.
@@ -96,29 +202,34 @@ function M.sync_directory(path)
 end
 
 local function copy_to_stream(self)
-  self:hide() -- SIGPIPE can end the process
-  local is_stdout <const> = self.target == "-" or self.target == "/dev/stdout"
-  local about <const> = { name = is_stdout and "standard output" or self.target }
-  local opened <close> = not is_stdout and check(about, io.open(self.target, "wb")) or nil
-  local out <const> = opened or io.stdout
-  for block in self:rewind():lines(M.BLOCK_BYTES) do check(about, out:write(block)) end
-  check(about, out:flush())
+  local out <close> = M.stream(self.target)
+  for block in self:rewind():lines(M.BLOCK_BYTES) do out:write(block) end
+  out:publish()
+end
+
+-- Lets the other tasks run meanwhile, because syncing gigabytes can take minutes.
+local function sync(self)
+  local done <const> = task.event()
+  check(self, uv.fs_fsync(self.fd, function(why) done:set(why) end))
+  local _, why <const> = done:wait()
+  check(self, not why, why)
 end
 
 --- Replaces the target, atomically and durably. A target that is no regular file gets a copy of the content.
 function File:publish()
   if not self.directory then return copy_to_stream(self) end
   self:rewind()
-  check(self, uv.fs_fsync(self.fd))
+  sync(self)
   check(self, uv.fs_rename(self.path, self.target))
+  program.remove_at_end(self.path, false)
   self.path = nil
   M.sync_directory(self.directory)
 end
 
 function File:__close()
   self.stream:close()
+  if self.path then remove_name(self) end
   uv.fs_close(self.fd)
-  if self.path then uv.fs_unlink(self.path) end
 end
 
 return M

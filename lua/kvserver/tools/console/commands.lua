@@ -11,6 +11,7 @@ local errors = require "kvserver.errors"
 local mistake = require "kvserver.base.mistake"
 local released = require "kvserver.base.released"
 local signature = require "kvserver.base.signature"
+local spool = require "kvserver.admin.transfer.spool"
 local uv = require "luv"
 
 local M = {}
@@ -49,6 +50,16 @@ function M.failure_of(why)
   return type(why) == "string" and failures[why] or nil
 end
 
+-- Runs a command that writes a file to standard output. From now on, the session must write nothing else there.
+local function run_on_stdout(node, session, row, ...)
+  if row.output == "whole" and session.has_used_stdout then
+    error("standard output already has other text, which would damage the file; print it after this command", 0)
+  end
+  session.has_used_stdout, session.has_file_on_stdout = true, true
+  session.file_summary = row.in_console(node, ...)
+  return session.file_summary
+end
+
 -- Returns a function that runs a command. The function raises errors with the source position of its caller.
 local function bind(node, session, row)
   local known <const> = admin_commands.by_name[row.name] or {} -- empty for a command of a newer node, which checks it
@@ -56,6 +67,9 @@ local function bind(node, session, row)
   local function act(...)
     local problem <const> = known.takes and signature.problem(known.takes, ...)
     if problem then error(problem, 0) end
+    if known.output and not session.prompting and spool.is_stdout((...)) then
+      return run_on_stdout(node, session, known, ...)
+    end
     if row.shows then return run(node, session, ...) end
     if not known.cut then return run(node, ...) end
     local results <const> = table.pack(run(node, ...))
@@ -82,7 +96,10 @@ end
 --   - `rw`: true if commands that write are allowed
 --   - `waited_ms`: each command adds its duration to this field
 --   - `cuts`: a command adds { note =, results = } to this table if it returns an incomplete list
---   - `print`, `show`, `style`: for output
+--   - `print`, `show`, `style`, `prompting`: for output
+--   - `has_used_stdout`: true after anything was written to standard output
+--   - `has_file_on_stdout`, `file_summary`: a command that writes a file to standard output sets the first field, and
+--     stores its result in the second
 -- @treturn table name -> function. A command such as "raft.log" is the function `log` in the table `raft`
 function M.of(node, session)
   local functions <const> = {}

@@ -6,7 +6,7 @@
 --
 -- Several consoles can run at the same time. As soon as an entry is typed, the console locks the file and appends the
 -- entry. In the file, `\n` stands for a newline inside an entry, and `\\` for a backslash.
-local editline = require "kvserver.editline"
+local program = require "kvserver.program"
 local task = require "kvserver.task"
 local uv = require "luv"
 
@@ -53,7 +53,7 @@ local function read_entries(fd)
 end
 
 local function lock(fd)
-  return task.wait_until(function() return editline.lock(fd) end, LOCK_MS)
+  return task.wait_until(function() return program.lock_file(fd) end, LOCK_MS)
 end
 
 -- Opens and locks the file, and returns the result of f(fd). Returns nil if the file cannot be opened or locked. Also

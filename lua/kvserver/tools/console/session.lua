@@ -5,7 +5,8 @@
 --     local outcome <const> = session:evaluate("status().role", "=stdin", 1)   --> "done"
 --
 -- A statement runs as a task, so the event loop continues, and Ctrl-C can cancel the statement. Results go to standard
--- output, everything else to standard error.
+-- output, everything else to standard error. After a command has written a file to standard output, results go to
+-- standard error, too.
 local arguments = require "kvserver.base.arguments"
 local commands = require "kvserver.tools.console.commands"
 local console_node = require "kvserver.tools.console.node"
@@ -18,6 +19,7 @@ local render = require "kvserver.tools.console.render"
 local script_file = require "kvserver.base.script_file"
 local signature = require "kvserver.base.signature"
 local sorted_keys = require("kvserver.base.values").sorted_keys
+local spool = require "kvserver.admin.transfer.spool"
 local statement = require "kvserver.base.statement"
 local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
@@ -50,20 +52,33 @@ function M.write(file, text)
   os.exit(EXIT_FAILED)
 end
 
+-- Returns whether standard output belongs to a backup or an export.
+local function is_stdout_taken(self)
+  return self.has_file_on_stdout and not self.prompting
+end
+
+local function write_output(self, text)
+  self.has_used_stdout = true
+  M.write(is_stdout_taken(self) and io.stderr or io.stdout, text)
+end
+
 --- Implements the function `print` that statements call.
 -- @tparam string text
 function Session:print(text)
-  local file, to_terminal = io.stdout, self.style.terminal
-  if FOR_PROGRAMS[self.style.format] then file, to_terminal = io.stderr, self.stderr_terminal end
-  M.write(file, (to_terminal and texts.terminal(text, true) or text) .. "\n")
+  if FOR_PROGRAMS[self.style.format] or is_stdout_taken(self) then
+    return M.write(io.stderr, (self.stderr_terminal and texts.terminal(text, true) or text) .. "\n")
+  end
+  write_output(self, (self.style.terminal and texts.terminal(text, true) or text) .. "\n")
 end
 
 function Session:show(value)
+  local would_damage_file <const> = value and rawequal(value, self.file_summary) and spool.is_stderr_merged()
+  if would_damage_file and not self.prompting then return end
   local text <const>, left_out = render.text(value, self.style)
   self.paging = true
   local is_shown <const> = self.page and self.page(text .. "\n")
   self.paging = false
-  if not is_shown then M.write(io.stdout, text .. "\n") end
+  if not is_shown then write_output(self, text .. "\n") end
   if left_out > 0 then self:complain { message = ("(%d more items were left out)"):format(left_out) } end
 end
 

@@ -12,7 +12,7 @@
  *   - "connect": the server has not handled the request;
  *   - "closed", "timeout": the outcome is unknown;
  *   - "overloaded": too many requests are in flight;
- *   - "invalid": the body cannot be written to the file `output`. */
+ *   - "invalid": the body cannot be written to the file `output`, or `on_piece` has raised an error. */
 #include "script/bindings/io/lua_httpclient.h"
 
 #include "base/check.h"
@@ -27,6 +27,7 @@
 #include <lauxlib.h>
 #include <stdlib.h>
 #include <unistd.h>
+#include <uv.h>
 
 static const char *const client_type = "kvserver.httpclient.client";
 static const char *const call_type = "kvserver.httpclient.call";
@@ -139,6 +140,9 @@ static void on_done(void *context, enum status status, const struct http_message
 struct client {
   struct http_client *http; /* NULL after close */
   int output;               /* the descriptor that gets the bodies, if the option `output` is set */
+  int on_piece;             /* registry reference to the function of this option; LUA_NOREF: none */
+  struct error piece_error; /* the error that this function has raised */
+  struct script_vm *vm;
 };
 
 static struct http_client *check_client(lua_State *L) {
@@ -244,6 +248,8 @@ static int client_close(lua_State *L) {
   struct client *client = luaL_checkudata(L, 1, client_type);
   if (client->http != NULL) http_client_destroy(client->http);
   client->http = NULL;
+  luaL_unref(L, LUA_REGISTRYINDEX, client->on_piece);
+  client->on_piece = LUA_NOREF;
   return 0;
 }
 
@@ -257,10 +263,40 @@ static const char *write_piece(void *context, struct bytes piece) {
   return NULL;
 }
 
-/* open{host=, port=, max_body=, tls=, member=, output=} -> client. The client connects when it sends its first request.
+static int call_on_piece(lua_State *L) {
+  const struct client *client = lua_touserdata(L, 1);
+  const struct bytes *piece = lua_touserdata(L, 2);
+  lua_rawgeti(L, LUA_REGISTRYINDEX, client->on_piece);
+  lua_pushlstring(L, (const char *)piece->data, piece->len);
+  lua_call(L, 1, 0);
+  return 0;
+}
+
+/* Runs in a callback of the loop, which a Lua error must not unwind. */
+static const char *pass_piece(void *context, struct bytes piece) {
+  struct client *client = context;
+  lua_State *L = client->vm->L;
+  if (client->vm->closing) return "the program is ending";
+  if (piece.len == 0) return NULL;
+  lua_pushcfunction(L, call_on_piece);
+  lua_pushlightuserdata(L, client);
+  lua_pushlightuserdata(L, &piece);
+  int status = lua_pcall(L, 2, 0, 0);
+  uv_update_time(io_loop_uv(client->vm->loop)); /* the time of a slow function is no silence of the server */
+  if (status == LUA_OK) return NULL;
+  error_set(&client->piece_error, STATUS_INVALID, "%s",
+            lua_type(L, -1) == LUA_TSTRING ? lua_tostring(L, -1) : "on_piece has failed");
+  lua_pop(L, 1);
+  return client->piece_error.text;
+}
+
+/* open{host=, port=, max_body=, tls=, member=, output=, on_piece=} -> client. The client connects when it sends its
+ * first request.
  * `tls` comes from kvserver.tls; without it, connections are not encrypted. The server's certificate must be issued for
  * the node id in `member`, or for `host` if `member` is absent. `output` is the descriptor of a file: the bodies of
- * responses with the status 200 are written to it as they arrive, and each piece restarts the timeout. */
+ * responses with the status 200 are written to it as they arrive, and each piece restarts the timeout. The function
+ * `on_piece` can get these pieces instead. It must neither wait nor use the client. If it raises a string, the request
+ * fails with this message. */
 static int httpclient_open(lua_State *L) {
   lua_check_signature(L, 1, "httpclient.open");
   lua_getfield(L, 1, "host");
@@ -276,7 +312,7 @@ static int httpclient_open(lua_State *L) {
   const char *member = luaL_optstring(L, -1, "");
   struct tls *tls = lua_getfield(L, 1, "tls") == LUA_TNIL ? NULL : lua_tls_check(L, -1);
   struct client *client = lua_newuserdatauv(L, sizeof *client, 1);
-  client->http = NULL;
+  *client = (struct client){.vm = script_vm_of(L), .on_piece = LUA_NOREF};
   luaL_setmetatable(L, client_type);
   lua_pushvalue(L, -2);
   lua_setiuservalue(L, -2, 1); /* keeps the certificates alive while the client exists */
@@ -286,7 +322,13 @@ static int httpclient_open(lua_State *L) {
     client->output = (int)lua_tointeger(L, -1);
     http_client_set_sink(client->http, write_piece, client);
   }
-  lua_pop(L, 1);
+  if (lua_getfield(L, 1, "on_piece") == LUA_TFUNCTION) {
+    luaL_argcheck(L, lua_isnil(L, -2), 1, "output and on_piece are mutually exclusive");
+    lua_pushvalue(L, -1);
+    client->on_piece = luaL_ref(L, LUA_REGISTRYINDEX);
+    http_client_set_sink(client->http, pass_piece, client);
+  }
+  lua_pop(L, 2);
   return 1;
 }
 

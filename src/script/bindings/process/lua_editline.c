@@ -3,7 +3,6 @@
  *
  *   width(text) -> the number of columns of the text on a terminal
  *   size() -> columns and rows of the terminal on stdout; nothing if stdout is not a terminal
- *   lock(fd) -> true; or nil and a message. Locks a file against other processes until the file is closed
  *   open{complete =, hint =} -> editor; or nil and a message
  *     complete(before) -> number of characters to delete before the cursor, text to insert, lines to show below or nil
  *     hint(text) -> text to show in grey after the line, or nil
@@ -16,10 +15,8 @@
  *
  * libedit calls `complete` and `hint`, and a Lua error must not unwind the C frames of libedit. So if one of these
  * functions raises an error, it is treated as if it had returned nothing. */
-#include <errno.h>
 #include <lauxlib.h>
 #include <string.h>
-#include <sys/file.h>
 
 #include "base/check.h"
 #include "script/bindings/bindings.h"
@@ -202,24 +199,8 @@ static int size(lua_State *L) {
   return 2;
 }
 
-static int lock(lua_State *L) {
-  int fd = (int)luaL_checkinteger(L, 1);
-  int result;
-  do
-    result = flock(fd, LOCK_EX | LOCK_NB);
-  while (result != 0 && errno == EINTR);
-  if (result == 0) {
-    lua_pushboolean(L, true);
-    return 1;
-  }
-  luaL_pushfail(L);
-  lua_pushstring(L, strerror(errno));
-  return 2;
-}
-
 int luaopen_kvserver_editline(lua_State *L) {
-  static const luaL_Reg functions[] = {
-      {"width", width}, {"size", size}, {"lock", lock}, {"open", open_editor}, {NULL, NULL}};
+  static const luaL_Reg functions[] = {{"width", width}, {"size", size}, {"open", open_editor}, {NULL, NULL}};
   line_editor_use_utf8();
   luaL_newlib(L, functions);
   return 1;

@@ -7,6 +7,8 @@
  *   end_on_interrupt()             lets signals end the process at once, even while a C function blocks the loop
  *   is_interrupted()               -> whether a signal has arrived that has not been handled yet
  *   remove_at_end(path, boolean)   sets whether a file is unfinished: the process removes it when it ends
+ *   lock_file(fd)                  locks a file until it is closed. Returns true; false if the file is locked already;
+ *                                  nil and a message if the file system has no locks
  *   lua_text(module)               -> the text of a lesson or another module that is embedded as text; else nil
  *   end_within(ms [, code])        ends the process with this exit code (default: 0) if it is still running after this
  *                                  time, or after an earlier limit. Returns the remaining time
@@ -28,6 +30,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/auxv.h>
+#include <sys/file.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 #include <uv.h>
@@ -87,6 +90,13 @@ static int remove_at_end(lua_State *L) {
   unfinished_forget(file);
   if (lua_toboolean(L, 2) && !unfinished_add(file)) return luaL_error(L, "%s: too many files are unfinished", file);
   return 0;
+}
+
+static int lock_file(lua_State *L) {
+  bool is_locked = flock((int)luaL_checkinteger(L, 1), LOCK_EX | LOCK_NB) == 0;
+  if (!is_locked && errno != EWOULDBLOCK) return luaL_fileresult(L, 0, NULL);
+  lua_pushboolean(L, is_locked);
+  return 1;
 }
 
 static uint32_t check_limit(lua_State *L) {
@@ -158,6 +168,7 @@ int luaopen_kvserver_program(lua_State *L) {
                                        {"end_on_interrupt", end_on_interrupt},
                                        {"is_interrupted", is_interrupted},
                                        {"remove_at_end", remove_at_end},
+                                       {"lock_file", lock_file},
                                        {"lua_text", preload_text},
                                        {"end_within", end_within},
                                        {"limit_stop", limit_stop},

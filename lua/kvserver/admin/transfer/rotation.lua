@@ -1,0 +1,91 @@
+--- Names the backups in a directory, and deletes the old ones.
+--
+--     local path <const> = "backups/" .. rotation.new_name("backups/", cluster)
+--     ... write the backup ...
+--     rotation.delete_old(path, index, 24) --> { "backups/kvserver-20260102T030405.678Z-26bb8e88a4b46731.backup" }
+--
+-- The names contain the id of the cluster. So a cluster that was wiped and created again cannot replace the good
+-- backups of its predecessor with empty ones, and several clusters can share a directory.
+--
+-- The age of a backup is its log index, because the time in its name is only as good as the clock was.
+local arguments = require "kvserver.base.arguments"
+local files = require "kvserver.base.files"
+local json = require "kvserver.json"
+local uv = require "luv"
+
+local M = {}
+
+local OWN_NAME <const> = "^kvserver%-%d+T%d+%.%d%d%dZ%-(%x+)%.backup$"
+local HEADER <const> = '^{"format":"kvserver%-snapshot","version":%d+,"last_index":(%d+)'
+local HEADER_BYTES <const> = 100
+
+--- Returns an unused name with the current time.
+-- @tparam string directory with a slash at its end
+-- @tparam string cluster the id of the cluster
+-- @treturn string
+function M.new_name(directory, cluster)
+  local seconds <const>, microseconds = uv.gettimeofday()
+  for ms = seconds * 1000 + microseconds // 1000, math.maxinteger do
+    local name <const> = ("kvserver-%s.%03dZ-%s.backup"):format(os.date("!%Y%m%dT%H%M%S", ms // 1000), ms % 1000,
+      cluster)
+    if not uv.fs_lstat(directory .. name) then return name end
+  end
+end
+
+-- Returns the log index of a backup; nil if its first line cannot be read.
+local function index_of(path)
+  local file <close> = io.open(path, "rb")
+  return math.tointeger((file and file:read(HEADER_BYTES) or ""):match(HEADER))
+end
+
+-- Returns the backups of the same cluster that precede the new one, newest first. Warns of the others. Since names
+-- begin with the time, the order of paths is the order of their times.
+local function find_older(new, new_index)
+  local directory <const>, new_name = new:match "^(.*/)(.*)$"
+  local older <const>, previous_index = {}, 0
+  for _, name in ipairs(files.names(directory)) do
+    local path <const> = directory .. name
+    local about <const> = path ~= new and name:match(OWN_NAME) == new_name:match(OWN_NAME) and uv.fs_lstat(path)
+    if about and about.type == "file" then
+      local index <const> = index_of(path) or path < new and previous_index -- if unreadable, the name gives its place
+      if index and index <= new_index then
+        older[#older + 1], previous_index = { path = path, index = index, is_future = path > new }, index
+      else
+        arguments.warn(("%s seems newer than the new backup, so it stays and is not counted"):format(path))
+      end
+    end
+  end
+  table.sort(older, function(a, b)
+    if a.index ~= b.index then return a.index > b.index end
+    if a.is_future ~= b.is_future then return b.is_future end
+    return a.path > b.path
+  end)
+  return older
+end
+
+--- Deletes all but the newest backups of a cluster. Warns on standard error if their names suggest another order.
+-- Raises an error if a file cannot be deleted.
+-- @tparam string new the path of the new backup, which always stays; its name is from M.new_name
+-- @tparam integer index the log index of the new backup
+-- @tparam integer keep the number of backups that stay
+-- @treturn {string,...} the deleted paths
+function M.delete_old(new, index, keep)
+  local deleted <const>, earliest_kept = json.array {}, new
+  for place, backup in ipairs(find_older(new, index)) do
+    local path <const> = backup.path
+    if place < keep then
+      if path < earliest_kept then earliest_kept = path end
+    else
+      local ok <const>, why, code = uv.fs_unlink(path)
+      if not ok and code ~= "ENOENT" then error(("%s is written, but an old one stays: %s"):format(new, why), 0) end
+      deleted[#deleted + 1] = path
+      if path > earliest_kept then
+        arguments.warn(("deleted %s, because its data is no newer than that of %s; the time in one of these names is "
+          .. "wrong, so check the clock"):format(path, earliest_kept))
+      end
+    end
+  end
+  return deleted
+end
+
+return M

@@ -1,0 +1,160 @@
+-- Tests what reaches standard output in a backup or an export, and what a failed or killed backup leaves behind.
+local child = require "spec.support.child"
+local directory = require "spec.support.directory"
+local process = require "kvserver.process"
+local uv = require "luv"
+local wait_until = require "spec.support.wait_until"
+
+local TIMEOUT_MS <const> = 60000
+local HEAD <const> = "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n"
+
+-- Starts a server that answers GET /backup with `answer(socket, number of the request)`, and all else with "{}".
+local function serve(answer)
+  local listener <const>, sockets <const> = uv.new_tcp(), {}
+  local self <const> = { count = 0 }
+  assert(listener:bind("127.0.0.1", 0))
+  assert(listener:listen(8, function()
+    local socket <const>, request = uv.new_tcp(), ""
+    sockets[#sockets + 1] = socket
+    listener:accept(socket)
+    socket:read_start(function(_, data)
+      request = request .. (data or "")
+      if not request:find "\r\n\r\n$" then return end
+      if request:find "^GET /backup" then
+        self.count = self.count + 1
+        answer(socket, self.count)
+      else
+        socket:write(HEAD:format(2) .. "{}")
+      end
+      request = ""
+    end)
+  end))
+  self.address = "127.0.0.1:" .. listener:getsockname().port
+  return setmetatable(self, { __close = function()
+    listener:close()
+    for _, socket in ipairs(sockets) do socket:close() end
+  end })
+end
+
+describe("a backup in a process of its own", function()
+  local dir, node, address, whole
+
+  -- Runs a line of the shell without a usable directory for temporary files.
+  local function shell(line, endpoint)
+    return process.run {
+      args = { "bash", "--norc", "-o", "pipefail", "-c", line }, cwd = dir.path, timeout_ms = TIMEOUT_MS,
+      env = { TMPDIR = dir.path .. "/missing", KVSERVER_ENDPOINTS = endpoint or address },
+    }
+  end
+
+  local function assert_restorable(text, expected)
+    assert.equal(expected and 0 or 4, child.run({ "--inspect", "-" }, text).code)
+  end
+
+  setup(function()
+    dir = directory.new()
+    assert(uv.fs_symlink(process.self(), dir.path .. "/kvserver"))
+    dir:write("kvctl", ('#!/bin/bash\nexec -a kvctl %s "$@" --timeout 60\n'):format(process.self()))
+    assert(uv.fs_chmod(dir.path .. "/kvctl", tonumber("700", 8)))
+    node = child.node { "--data", dir.path .. "/n1" }
+    address = "127.0.0.1:" .. node.port
+    assert.equal(0, shell("./kvctl put a " .. ("x"):rep(100000) .. " && ./kvctl put b 2").code)
+    whole = shell("./kvctl backup -").stdout
+  end)
+  teardown(function()
+    node:__close()
+    dir:remove()
+  end)
+
+  it("is all that kvctl writes to standard output, under each of its names", function()
+    for _, line in ipairs {
+      "./kvctl backup -", "./kvctl backup /dev/stdout | cat", "./kvctl backup /dev/fd/1 | cat",
+      "./kvctl backup /proc/self/fd/1 >out && cat out",
+    } do
+      local result <const> = shell(line)
+      assert.same({ 0, "" }, { result.code, result.stderr }, line)
+      assert_restorable(result.stdout, true)
+    end
+  end)
+
+  it("is all that the console writes to standard output", function()
+    local result = shell [[./kvserver --console n1 -e 'backup "-"' -e 'print "later"' -e 'kv.get "b"']]
+    assert.equal(0, result.code, result.stderr)
+    assert_restorable(result.stdout, true)
+    assert.matches("keys.*later.*2", result.stderr)
+    result = shell [[./kvserver --console n1 -e 'backup "/dev/stdout"' 2>&1 | cat]]
+    assert.equal(0, result.code)
+    assert_restorable(result.stdout, true)
+  end)
+
+  it("is refused if the console has already written to standard output", function()
+    local result <const> = shell [[./kvserver --console n1 -e 'print "first"' -e 'backup "-"']]
+    assert.same({ 1, "first\n" }, { result.code, result.stdout })
+    assert.matches("standard output already has other text", result.stderr)
+  end)
+
+  it("shares with an export that its summary goes to standard error", function()
+    local result <const> = shell [[TMPDIR=. ./kvserver --console n1 -e 'export("-", { prefix = "b" })']]
+    assert.same({ 0, '{"key":"b","value":"2"}\n' }, { result.code, result.stdout })
+    assert.matches("jsonl", result.stderr)
+  end)
+
+  it("fails if standard output does not take it", function()
+    local result <const> = shell "./kvctl backup - >/dev/full"
+    assert.equal(1, result.code)
+    assert.matches("standard output: No space left", result.stderr)
+    assert.not_equal(0, shell("./kvctl backup - | head -c 1").code)
+  end)
+
+  -- Cuts the first response in the middle, and sends the later ones whole.
+  local function cut_once(socket, number)
+    socket:write(HEAD:format(#whole) .. whole:sub(1, number == 1 and #whole // 2 or -1))
+    if number == 1 then socket:shutdown() end
+  end
+
+  it("begins again in a file if the connection breaks", function()
+    local server <close> = serve(cut_once)
+    assert.equal(0, shell("./kvctl backup again", server.address).code)
+    assert.same({ 2, whole }, { server.count, dir:read "again" })
+  end)
+
+  it("fails on standard output if the connection breaks, and leaves a text that is refused", function()
+    local server <close> = serve(cut_once)
+    local result <const> = shell("./kvctl backup -", server.address)
+    assert.same({ 3, 1, whole:sub(1, #whole // 2) }, { result.code, server.count, result.stdout })
+    assert.matches("standard output has only a part of the backup", result.stderr)
+    assert_restorable(result.stdout, false)
+  end)
+
+  it("changes no file, and leaves a text that is refused, if the download is damaged or incomplete", function()
+    for _, body in ipairs { whole:gsub("xx", "xy", 1), (whole:gsub('{"keys".*', "")) } do
+      local server <close> = serve(function(socket) socket:write(HEAD:format(#body) .. body) end)
+      assert.equal(0, shell("./kvctl backup kept --keep 1").code)
+      local before <const> = dir:names "kept"
+      for _, line in ipairs { "./kvctl backup kept --keep 1", "./kvctl backup -" } do
+        local result <const> = shell(line, server.address)
+        assert.equal(1, result.code)
+        assert.matches("the download is no valid backup: line %d+", result.stderr)
+        assert_restorable(result.stdout, false)
+      end
+      assert.same(before, dir:names "kept")
+    end
+  end)
+
+  for signal, left in pairs { sigterm = 0, sigkill = 1 } do
+    it(("leaves %d files after %s, and none after the next backup"):format(left, signal), function()
+      local server <close> = serve(function(socket) socket:write(HEAD:format(#whole) .. whole:sub(1, 1000)) end)
+      local ctl <close> = process.spawn {
+        args = { dir.path .. "/kvctl", "backup", signal .. "/", "--endpoints", server.address }, cwd = dir.path,
+      }
+      wait_until(function() return server.count > 0 end)
+      assert.equal(0, shell(("./kvctl backup %s/kv"):format(signal)).code)
+      assert.equal(2, #dir:names(signal), "the file of a running backup stays")
+      ctl:kill(signal)
+      ctl:wait(TIMEOUT_MS)
+      assert.equal(1 + left, #dir:names(signal))
+      assert.equal(0, shell(("./kvctl backup %s/kv"):format(signal)).code)
+      assert.same({ "kv" }, dir:names(signal))
+    end)
+  end
+end)
