@@ -470,6 +470,13 @@ function Client:lease(lease, options)
   return call(self, "GET", path, nil, options)
 end
 
+--- Lists the leases that the token may use: `leases` = {{lease=, ttl_ms=, expires_in_ms=, keys_count=}, ...}. If `next`
+-- is not "", there can be more: call the function again with `after` = `next`.
+-- @tparam[opt] table options after, limit, and the options of every read
+function Client:leases(options)
+  return call(self, "GET", "/leases" .. query(options, { "after", "limit", "read", "min_index" }), nil, options)
+end
+
 --- Ends a lease and deletes its keys. `deleted` is the number of deleted keys.
 function Client:release_lease(lease, options)
   return write(self, "DELETE", ("/leases/%d"):format(lease), {}, options)

@@ -69,7 +69,7 @@ M.SAMPLES = {
   txn = {
     command = { ["if"] = {}, ["then"] = { { put = "k", value = "v" }, { get = "l" } }, ["else"] = {} },
     request = { "POST /txn", '{"then":[{"put":"k","value":"v"}]}' },
-    no_kvctl = "its conditions and operations are lists of tables; the console has kv.txn",
+    kvctl = "txn",
   },
   lease = { command = { ttl_ms = 500 }, request = { "POST /leases", '{"ttl_ms":60000}' }, kvctl = "lease grant" },
   renew = { command = { lease = LEASE }, request = { "POST /leases/LEASE/renew" }, kvctl = "lease renew" },

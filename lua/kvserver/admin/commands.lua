@@ -44,7 +44,9 @@ local M = {}
 local SUBJECTS <const> = {
   (require "kvserver.admin.commands.help"),
   (require "kvserver.admin.commands.status"),
+  (require "kvserver.admin.commands.health"),
   (require "kvserver.admin.commands.keys"),
+  (require "kvserver.admin.commands.txn"),
   (require "kvserver.admin.commands.watch"),
   (require "kvserver.admin.commands.files"),
   (require "kvserver.admin.commands.leases"),

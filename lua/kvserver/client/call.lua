@@ -56,7 +56,7 @@ function M.send_once(client, method, path, body, options, timeout_ms)
     timeout_ms = timeout_ms,
     follow = client.follow,
     connection = options and options.connection,
-    body = body and json.encode(body),
+    body = options and options.text or body and json.encode(body),
   })
   local result, cluster
   if response then
@@ -124,7 +124,8 @@ end
 -- @tparam string method
 -- @tparam string path the path and the query
 -- @tparam ?table body
--- @tparam ?table options the options of the operation
+-- @tparam ?table options the options of the operation. `text` is sent instead of `body`, which then only has the
+-- client_id and the seq of the request
 -- @tparam[opt] table about
 -- @tparam boolean about.is_read true: the request only reads, although its method is not GET
 -- @tparam boolean about.has_new_seq true: the client has chosen the seq, so the response of another write is an error

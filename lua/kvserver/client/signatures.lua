@@ -85,6 +85,7 @@ M.methods = {
   renew_lease = { LEASE, write() },
   release_lease = { LEASE, write() },
   lease = { LEASE, request(M.READ, PAGE) },
+  leases = { request(M.READ, PAGE) },
   add_member = { required("member", { fields = { id = "string", address = "string", role = "string" } }), request() },
   update_member = { ID, required("change", { fields = { address = "string", role = "string" } }), request() },
   remove_member = { ID, request() },

@@ -3,11 +3,13 @@
 --     return expect(node:http():put(key, value, merged(SYNC, options))).index
 local errors = require "kvserver.errors"
 local signature = require "kvserver.base.signature"
+local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 
 local M = {}
 
 local DAY_MS <const> = 24 * 3600 * 1000
+local INPUT_BYTES_MAX <const> = 1 << 24 -- no node accepts a larger value
 
 --- The parameter `id`.
 M.ID = signature.required("id", "string")
@@ -79,6 +81,22 @@ function M.merged(defaults, given)
 end
 
 -- ---- in kvctl ----
+
+--- Returns the content of a file for one request. Raises an error if it cannot be read, or is too large.
+-- @tparam string path "-" is standard input
+-- @tparam[opt] string advice is appended to the message if the file cannot be opened
+-- @treturn string
+function M.read_input(path, advice)
+  local opened, why = nil, nil
+  if path ~= "-" then opened, why = io.open(path, "rb") end
+  if why then error(why .. (advice or ""), 0) end
+  local file <close> = opened
+  local content <const>, problem = (file or io.stdin):read(INPUT_BYTES_MAX + 1)
+  task.yield() -- updates the clock of the loop, from which the timeout of the request counts
+  if problem then error(("%s: %s"):format(path, problem), 0) end
+  if #(content or "") > INPUT_BYTES_MAX then error(path .. ": expected at most 16 MiB", 0) end
+  return content or ""
+end
 
 --- Merges the word PREFIX and the flag --prefix into the option `prefix`.
 -- @tparam table call

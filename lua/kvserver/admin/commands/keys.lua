@@ -1,11 +1,10 @@
 --- The admin commands that read and write keys (see kvserver.admin.commands). They use the HTTP API, which does not
 -- enter the Lua VM of the node.
 local common = require "kvserver.admin.commands.common"
-local json = require "kvserver.json"
+local listing = require "kvserver.admin.commands.listing"
 local progress = require "kvserver.base.progress"
 local signature = require "kvserver.base.signature"
 local signatures = require "kvserver.client.signatures"
-local task = require "kvserver.task"
 local texts = require "kvserver.base.texts"
 
 local expect <const>, merged <const> = common.expect, common.merged
@@ -14,8 +13,7 @@ local LINEARIZABLE <const>, SYNC <const> = common.LINEARIZABLE, common.SYNC
 
 local KEY <const>, VALUE <const> = required("key", "string"), required("value", "string")
 local PREFIX <const> = { fields = { prefix = "string" }, needs = { "prefix" } }
-local COUNT_PAGE <const>, PAGE_KEYS <const> = 1000, 10000 -- keys per request of kv.count, and of kvctl ls
-local VALUE_BYTES_MAX <const> = 1 << 24 -- no node accepts more
+local COUNT_PAGE <const> = 1000 -- keys per request of kv.count
 local ENTRY <const> = { columns = { "key", "value", "created", "modified" } }
 
 local CONDITIONS <const> = "if_match: the command fails unless the key has this version (`modified` in kv.scan), or "
@@ -58,43 +56,29 @@ end
 local function value_of(call)
   local word <const> = call.values[2]
   if call.plain < 2 or word ~= "-" and not word:find "^@." then return word end
-  local opened, why = nil, nil
-  if word ~= "-" then opened, why = io.open(word:sub(2), "rb") end
-  if why then error(why .. "; for a value that begins with @, write -- before it", 0) end
-  local file <close> = opened
-  local value <const>, problem = (file or io.stdin):read(VALUE_BYTES_MAX + 1)
-  task.yield() -- updates the clock of the loop, from which the timeout of the request counts
-  if problem then error(("%s: %s"):format(word, problem), 0) end
-  if #(value or "") > VALUE_BYTES_MAX then error(word .. ": expected a value of less than 16 MiB", 0) end
-  return value or ""
+  if word == "-" then return common.read_input "-" end
+  local path <const> = word == "@-" and "./-" or word:sub(2)
+  return common.read_input(path, "; for a value that begins with @, write -- before it")
 end
 
-local function key_line(key)
-  return key:find "[\r\n]" and json.encode(key) or key
-end
-
--- Prints all keys with a prefix, page by page.
-local function list(shell, call)
-  local what <const>, count = call.options, 0
-  what.limit, what.keys_only = PAGE_KEYS, not shell.format
-  repeat
-    local entries <const>, after = shell:call("kv.scan", what)
-    if not shell.format then
-      local lines <const> = {}
-      for i, entry in ipairs(entries) do lines[i] = key_line(entry.key) .. "\n" end
-      shell:write(table.concat(lines))
-    elseif shell.format == "table" then
-      if entries[1] then shell:print(shell:text(entries)) end
-    elseif entries[1] then
-      for _, entry in ipairs(entries) do -- all pages must have the same columns
-        if shell.format == "csv" then entry.lease, entry.expires_in_ms = nil, nil end
-      end
-      shell:write(shell:piece(entries, ENTRY, count == 0))
-    end
-    what.after, count = after, count + #entries
-  until not after
-  if shell.format == "json" then shell:print(count == 0 and "[]" or "]") end
-  if shell.format == "csv" and count == 0 then shell:print(table.concat(ENTRY.columns, ",")) end
+-- Runs kvctl get. A read that fails raises its error, so only a missing key gives the default.
+local function print_value(shell, call)
+  if call.options.prefix then return listing.values(shell, call.options) end
+  local key <const> = call.values[1]
+  local entry
+  if shell.format then
+    call.options.prefix, call.options.limit = key, 1
+    entry = shell:call("kv.scan", call.options)[1]
+    shell.cuts = {}
+  else
+    entry = { key = key, value = shell:call("kv.get", key, call.options) }
+  end
+  if not entry or entry.key ~= key or not entry.value then
+    if not call.given.default then error(key .. ": the key does not exist", 0) end
+    entry = setmetatable({ key = key, value = call.given.default, created = 0, modified = 0 }, ENTRY)
+  end
+  if shell.format then return shell:show(shell.format == "csv" and { entry } or entry) end
+  shell:write(shell.style.terminal and not entry.value:find "\n$" and entry.value .. "\n" or entry.value)
 end
 
 return {
@@ -108,21 +92,19 @@ return {
     example = "kv.get('greeting')",
     in_console = get,
     kvctl = {
-      summary = "Prints the value of a key", options = flags {},
+      summary = "Prints the value of a key, or all keys with a prefix and their values", run = print_value,
+      words = "KEY | --prefix PREFIX", parameters = { optional("key", "string") }, options = flags {}, is_bulk = true,
+      more_flags = {
+        { flag = "--default", argument = "VALUE", help = "Print this value if the key does not exist" },
+        { flag = "--prefix", key = "option prefix", option = "prefix", argument = "PREFIX",
+          help = "Print all keys with this prefix, as they are at one moment" },
+      },
       help = "The output has exactly the bytes of the value. On a terminal, control characters are escaped, and a "
-        .. "newline is added. With -o, the output also has the version of the key.",
-      run = function(shell, call)
-        local key <const> = call.values[1]
-        if shell.format then
-          call.options.prefix, call.options.limit = key, 1
-          local entry <const> = shell:call("kv.scan", call.options)[1]
-          shell.cuts = {}
-          if entry and entry.key == key then return shell:show(shell.format == "csv" and { entry } or entry) end
-        else
-          local value <const> = shell:call("kv.get", key, call.options)
-          if value then return shell:write(shell.style.terminal and not value:find "\n$" and value .. "\n" or value) end
-        end
-        error(key .. ": the key does not exist", 0)
+        .. "newline is added. With --prefix, each line is KEY = VALUE, and control characters are always escaped. With "
+        .. "-o, the output also has the versions. If the cluster cannot answer, the command fails despite --default.",
+      check = function(call)
+        if call.options.prefix and call.given.default then return "--default needs a single key, not --prefix" end
+        return common.check_key_or_prefix(call) or call.options.prefix and listing.check_moment(call, "--prefix")
       end,
     },
   },
@@ -175,14 +157,17 @@ return {
     kvctl = {
       name = "del", aliases = { "rm" }, words = "KEY | --prefix PREFIX", brief = "deleted",
       options = flags { prefix = "Delete all keys with this prefix" },
-      help = "The command prints the number of deleted keys. A missing key is not an error.",
+      more_flags = { { flag = "--dry-run", help = "List the keys, and delete nothing" } }, is_bulk = true,
+      help = "The command prints the number of deleted keys. A missing key is not an error. A dry run needs the rights "
+        .. "to write and to read the keys.",
       check = function(call)
-        if call.options.prefix and (call.options.if_match or call.options.if_none_match) then
-          return "a condition needs a single key, not --prefix"
-        end
+        local has_condition <const> = call.options.if_match or call.options.if_none_match
+        if has_condition and call.options.prefix then return "a condition needs a single key, not --prefix" end
+        if has_condition and call.given.dry_run then return "--dry-run: expected no condition" end
         return common.check_key_or_prefix(call)
       end,
       run = function(shell, call)
+        if call.given.dry_run then return listing.deletion(shell, call.values[1], call.options.prefix) end
         call.values[1], call.options.prefix = call.values[1] or { prefix = call.options.prefix }, nil
         return shell:run(call)
       end,
@@ -234,26 +219,6 @@ return {
     kvctl = { brief = "" },
   },
   {
-    name = "kv.txn", writes = true,
-    takes = {
-      optional("conditions", signatures.IF), optional("operations", signatures.THEN),
-      optional("otherwise", signatures.THEN),
-    },
-    summary = "Atomically writes and reads several keys if conditions are true",
-    help = "otherwise: the operations to execute if a condition is false. A condition has a key and one of the fields "
-      .. "exists, value, modified and created, as in POST /txn.",
-    returns = "whether all conditions are true, and the results of the executed operations",
-    example = "kv.txn({{key='a', exists=true}}, {{get='a'}, {delete='a'}, {put='b', value='1'}})",
-    in_console = function(node, conditions, operations, otherwise)
-      local txn <const> = { ["if"] = conditions, ["then"] = operations, ["else"] = otherwise }
-      local reply <const>, kind, text = node:http():txn(txn, SYNC)
-      if reply and reply.err_code == "condition_failed" then return false end
-      expect(reply, kind, text)
-      return reply.succeeded, reply.results
-    end,
-    no_kvctl = "its conditions and operations are lists of tables, which words and flags cannot express",
-  },
-  {
     name = "kv.scan",
     takes = {
       common.prefix_or(signatures.READ, { prefix = "word", after = "word", limit = "index", keys_only = "boolean" }),
@@ -277,11 +242,17 @@ return {
         .. "after = %s }"):format(#results[1], texts.lua_string(tostring(prefix)), texts.lua_string(after))
     end,
     kvctl = {
-      name = "ls", aliases = { "list" }, run = list, summary = "Lists all keys, or those with a prefix",
+      name = "ls", aliases = { "list" }, run = listing.ls, summary = "Lists all keys, or those with a prefix",
       options = flags { prefix = "The same as PREFIX", after = false, limit = false, keys_only = false },
       help = "The command prints one key per line, in byte order. A key with a line end is printed as a JSON string. "
         .. "With -o, the output also has values and versions. A long list is read in pages, each from another moment.",
-      check = common.check_prefix, is_bulk = true,
+      more_flags = { {
+        flag = "--folders", help = "List one level, at one moment: each name ends at the next / after the prefix",
+      } },
+      check = function(call)
+        return common.check_prefix(call) or call.given.folders and listing.check_moment(call, "--folders") or nil
+      end,
+      is_bulk = true,
     },
   },
   {

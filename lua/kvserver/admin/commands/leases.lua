@@ -1,5 +1,6 @@
 --- The admin commands for leases (see kvserver.admin.commands).
 local common = require "kvserver.admin.commands.common"
+local listing = require "kvserver.admin.commands.listing"
 local signature = require "kvserver.base.signature"
 local texts = require "kvserver.base.texts"
 
@@ -8,6 +9,8 @@ local required <const> = signature.required
 local LINEARIZABLE <const>, SYNC <const> = common.LINEARIZABLE, common.SYNC
 
 local LEASE <const> = required("lease", "count")
+local PAGE_LEASES <const> = 1000
+local LIST_COLUMNS <const> = { "lease", "ttl_ms", "expires_in_ms", "keys_count" }
 
 return {
   {
@@ -46,6 +49,36 @@ return {
       return number, lease and lease.keys_count > #lease.keys
         and ("the list has only the first %d of %d keys"):format(#lease.keys, lease.keys_count)
     end,
+  },
+  {
+    name = "lease.list",
+    takes = { signature.options { after = "index" } },
+    summary = "Lists the leases",
+    help = "The list is sorted by number, and has only the leases that the token may use. Each key with a TTL has a "
+      .. "lease of its own.",
+    returns = "a list of at most 1000 records. If there are more leases, also the value for after= in the next call",
+    example = "lease.list()",
+    columns = LIST_COLUMNS,
+    in_console = function(node, options)
+      local reply <const>, kind, text = node:http():leases {
+        after = options and options.after or nil, limit = PAGE_LEASES, read = LINEARIZABLE.read,
+      }
+      if reply and reply.err_code == "method_not_allowed" then
+        error("the node is too old to list its leases; upgrade it first", 0)
+      end
+      expect(reply, kind, text)
+      if reply.next == "" then return reply.leases end
+      return reply.leases, tonumber(reply.next)
+    end,
+    cut = function(results)
+      return "", results[2] and ("the list is cut; continue with lease.list { after = %d }"):format(results[2])
+    end,
+    kvctl = {
+      name = "lease ls", options = { after = false }, is_bulk = true,
+      run = function(shell)
+        listing.print(shell, { columns = LIST_COLUMNS }, listing.pages(shell, "lease.list", {}))
+      end,
+    },
   },
   {
     name = "lease.renew", writes = true,

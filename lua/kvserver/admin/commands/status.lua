@@ -94,34 +94,6 @@ return {
     },
   },
   {
-    name = "health",
-    takes = {},
-    summary = "Shows whether this node is ready to serve, as GET /readyz does",
-    help = "The command works without a leader.",
-    returns = "a record with the field ready; if ready is false, also the reason, the number of missing entries, and "
-      .. "what to do",
-    example = "health()",
-    columns = { "ready", "reason", "behind", "next_action" },
-    on_node = function(context)
-      local now <const> = context.node:status()
-      return {
-        ready = now.not_ready == nil, reason = now.not_ready, behind = now.behind, next_action = now.next_action,
-      }
-    end,
-    over_http = function(node)
-      local now <const>, kind, text = node:http():readyz { retry_ms = 0 }
-      if now and now.err_code == "not_ready" then
-        return { ready = false, reason = now.reason, behind = now.behind, next_action = now.err_msg }
-      end
-      local ok <const>, why = checked(now, kind, text)
-      return ok and { ready = true }, why
-    end,
-    kvctl = {
-      summary = "Shows whether a node is ready to serve", help = "The exit code is 1 if it is not.",
-      has_failed = function(result) return not result.ready end,
-    },
-  },
-  {
     name = "ping",
     takes = {},
     summary = "Shows the id, role and address of this node",

@@ -1,0 +1,143 @@
+--- The admin command that shows whether nodes are ready (see kvserver.admin.commands).
+local client = require "kvserver.client"
+local common = require "kvserver.admin.commands.common"
+local endpoint = require "kvserver.base.endpoint"
+local errors = require "kvserver.errors"
+local task = require "kvserver.task"
+
+local checked <const> = common.checked
+
+local ATTEMPT_MS <const> = 1000 -- the first wait for the list of members, which a follower gets from the leader
+local ROWS <const> = { columns = { "id", "address", "ready", "reason", "behind", "next_action" } }
+local NO_RESPONSE <const> = "no_response"
+local LEADERLESS <const> = { no_leader = true, no_quorum = true, founding = true, [NO_RESPONSE] = true }
+
+-- Calls `ask` for all items at the same time. Returns the results by position, as soon as all are there, one of them
+-- `is_enough`, or the time is over.
+local function ask_all(items, timeout_ms, ask, is_enough)
+  local results <const>, tasks <const>, done <const>, left = {}, {}, task.event(), #items
+  for i, item in ipairs(items) do
+    tasks[i] = task.spawn(function()
+      results[i] = ask(item)
+      left = left - 1
+      if left == 0 or is_enough and is_enough(results[i]) then done:set() end
+    end)
+  end
+  done:wait(timeout_ms)
+  for _, one in ipairs(tasks) do one:cancel() end
+  return results
+end
+
+local function silent(why)
+  return { reason = NO_RESPONSE, next_action = why .. "; check that the node runs, and whether it needs --ca" }
+end
+
+local function has_leader(answer)
+  return answer.members ~= nil and answer.leader_id ~= ""
+end
+
+-- Asks one endpoint for the members. Returns the response of GET /cluster, or a table with the `failure`.
+local function ask_for_members(access, address, timeout_ms)
+  local http <close> = client.connect(address, access)
+  local own <const>, silence = checked(http:healthz { timeout_ms = timeout_ms, retry_ms = 0 })
+  if not own then return { failure = silence } end
+  local answer <const>, why = checked(http:cluster {
+    timeout_ms = math.min(ATTEMPT_MS, timeout_ms), retry_ms = timeout_ms,
+  })
+  if not answer or not answer.members[1] then return { failure = why } end
+  -- A single node is often behind a forwarded port, where its own address is of no use.
+  if #answer.members == 1 and answer.members[1].id == own.id then answer.members[1].address = address end
+  return answer
+end
+
+-- Returns the best answer of the endpoints: one with a leader is up to date. Returns nil if no endpoint knows the
+-- members. Raises an error if the reason is not an outage, but for example a wrong token.
+local function find_members(access, endpoints, timeout_ms)
+  local answers <const> = ask_all(endpoints, timeout_ms, function(one)
+    return ask_for_members(access, one.address, timeout_ms)
+  end, has_leader)
+  local best, refusal
+  for i = 1, #endpoints do
+    local answer <const> = answers[i] or {}
+    if has_leader(answer) then return answer end
+    best = best or answer.members and answer
+    refusal = refusal or answer.failure and not errors.is_outage(errors.kind_of(answer.failure)) and answer.failure
+  end
+  if not best and refusal then error(refusal) end
+  return best
+end
+
+-- Returns the record of one node. If `member` has an id, the node must have this id, and belong to `cluster`.
+local function ask_member(access, member, cluster, timeout_ms)
+  local http <close> = client.connect(member.address, access)
+  local now <const>, _, text = http:readyz { timeout_ms = timeout_ms, retry_ms = 0 }
+  if not now then return silent(text) end
+  if not now.ok then return { reason = now.reason or now.err_code, behind = now.behind, next_action = now.err_msg } end
+  if member.id and (now.id ~= member.id or (http.last_cluster or cluster) ~= cluster) then
+    return { reason = "other_node", next_action = ("the node %s of the cluster %s has the address of this member")
+      :format(now.id, http.last_cluster) }
+  end
+  return { id = now.id, ready = true }
+end
+
+-- Runs kvctl health. Half of the time is for finding the members, so that the rest is enough to ask them.
+local function run(shell, call)
+  local access <const>, timeout_ms <const> = shell.node.access, shell.node.access.retry_ms
+  local deadline_ms <const> = task.now_ms() + timeout_ms
+  local endpoints <const> = endpoint.parse_list(call.given.node or shell.node.path)
+  if (call.given.node or ""):lower():find "^https:" and not access.ca then error("--node: https needs --ca", 0) end
+  local found <const> = not call.given.node and find_members(access, endpoints, math.ceil(timeout_ms / 2)) or {}
+  local members <const>, left_ms <const> = found.members or endpoints, math.max(1, deadline_ms - task.now_ms())
+  local answers <const> = ask_all(members, left_ms, function(member)
+    return ask_member(access, member, found.cluster, left_ms)
+  end)
+  local rows <const>, problems <const>, is_led = setmetatable({}, ROWS), {}, false
+  for i, member in ipairs(members) do
+    local row <const> = answers[i] or silent "no response in time"
+    row.id, row.address, row.ready = member.id or row.id, member.address, row.ready or false
+    row.behind = row.behind ~= 0 and row.behind or nil
+    rows[i], is_led = setmetatable(row, ROWS), is_led or not LEADERLESS[row.reason]
+    if not row.ready then problems[#problems + 1] = ("%s (%s)"):format(row.id or row.address, row.reason) end
+  end
+  shell:show(rows)
+  if problems[1] then
+    error(errors.failure(not is_led and "no_leader" or nil, "not ready: " .. table.concat(problems, ", ")))
+  end
+  if not found.members and not call.given.node then errors.raise("timeout", "no endpoint has listed the members") end
+end
+
+return {
+  {
+    name = "health",
+    takes = {},
+    summary = "Shows whether this node is ready to serve, as GET /readyz does",
+    help = "The command works without a leader.",
+    returns = "a record with the field ready; if ready is false, also the reason, the number of missing entries, and "
+      .. "what to do",
+    example = "health()",
+    columns = { "ready", "reason", "behind", "next_action" },
+    on_node = function(context)
+      local now <const> = context.node:status()
+      return {
+        ready = now.not_ready == nil, reason = now.not_ready, behind = now.behind, next_action = now.next_action,
+      }
+    end,
+    over_http = function(node)
+      local now <const>, kind, text = node:http():readyz { retry_ms = 0 }
+      if now and now.err_code == "not_ready" then
+        return { ready = false, reason = now.reason, behind = now.behind, next_action = now.err_msg }
+      end
+      local ok <const>, why = checked(now, kind, text)
+      return ok and { ready = true }, why
+    end,
+    kvctl = {
+      summary = "Shows whether all members are ready to serve", connects_itself = true, run = run,
+      help = "The command asks all members at the same time, and ends within --timeout. The exit code is 0 if all are "
+        .. "ready, 3 if none of them responds or has a leader, and otherwise 1.",
+      more_flags = { {
+        flag = "--node", argument = "HOST:PORT", help = "Ask only this node instead of the members; needs no token",
+        parse = function(text) return endpoint.parse(text) and text, "HOST:PORT or a URL" end,
+      } },
+    },
+  },
+}

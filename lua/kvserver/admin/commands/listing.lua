@@ -1,0 +1,162 @@
+--- Prints the lists of kvctl ls, get --prefix, del --dry-run and lease ls. Only one page is in memory at a time.
+--
+--     listing.print(shell, { columns = { "key" } }, function() return table.remove(pages, 1) end)
+local errors = require "kvserver.errors"
+local httpclient = require "kvserver.httpclient"
+local json = require "kvserver.json"
+local json_stream = require "kvserver.admin.transfer.json_stream"
+local link = require "kvserver.admin.transfer.link"
+local rights = require "kvserver.admin.transfer.rights"
+local source = require "kvserver.admin.transfer.source"
+local spool = require "kvserver.admin.transfer.spool"
+local texts = require "kvserver.base.texts"
+local types = require "kvserver.types"
+local values = require "kvserver.base.values"
+
+local M = {}
+
+local PAGE_KEYS <const>, PAGE_BYTES <const> = 10000, 4 << 20
+local ENTRY_COLUMNS <const> = { "key", "value", "created", "modified" }
+
+local function key_line(entry)
+  return entry.key:find "[\r\n]" and json.encode(entry.key) or entry.key
+end
+
+local function value_line(entry)
+  return texts.terminal(entry.key .. " = " .. entry.value)
+end
+
+local KEYS <const> = { columns = { "key" }, line = key_line }
+local ENTRIES <const> = { columns = ENTRY_COLUMNS, line = key_line }
+local VALUES <const> = { columns = ENTRY_COLUMNS, line = value_line }
+
+--- Prints a list, page by page, in the format of -o.
+-- @param shell see kvserver.tools.ctl
+-- @tparam table layout `columns`; and `line`, a function record -> its text without -o (default: a table)
+-- @tparam function next_page returns a list of records; nil after the last page
+function M.print(shell, layout, next_page)
+  local format <const>, is_first = shell.format or not layout.line and "table", true
+  local order <const> = { columns = layout.columns }
+  shell.format = format or nil
+  for records in next_page do
+    if not format then
+      local lines <const> = {}
+      for i, record in ipairs(records) do lines[i] = layout.line(record) .. "\n" end
+      shell:write(table.concat(lines))
+    elseif records[1] and format == "table" then
+      shell:print(shell:text(setmetatable(records, order)))
+    elseif records[1] then
+      for _, record in ipairs(records) do setmetatable(record, order) end
+      shell:write(shell:piece(records, order, is_first))
+      is_first = false
+    end
+  end
+  if format == "json" then shell:print(is_first and "[]" or "]") end
+  if format == "csv" and is_first then shell:print(table.concat(layout.columns, ",")) end
+end
+
+--- Returns the pages of an admin command that takes the option `after`, and returns a list and the next `after`.
+-- @param shell see kvserver.tools.ctl
+-- @tparam string name such as "kv.scan"
+-- @tparam table options the options of the command; they are modified
+-- @treturn function the argument `next_page` of M.print
+function M.pages(shell, name, options)
+  local is_done = false
+  return function()
+    if is_done then return nil end
+    local records <const>, after = shell:call(name, options)
+    options.after, is_done = after, not after
+    return records
+  end
+end
+
+-- Returns `next_page` for the same pages, after `change` has modified each record.
+local function changed(next_page, change)
+  return function()
+    local records <const> = next_page()
+    for _, record in ipairs(records or {}) do change(record) end
+    return records
+  end
+end
+
+-- Prints a listing of Consul's API. Only this API shows any number of keys at one moment, and skips the keys of a
+-- folder inside the node. The response goes to a temporary file, so the node need not wait for a slow reader.
+local function print_moment(shell, options, query, layout, record_of)
+  local file <close> = spool.open()
+  local response <const> = link.download(shell.node, ("/v1/kv/%s?%s%s"):format(
+    httpclient.percent_encode(options.prefix or ""), query, options.read == "stale" and "&stale" or ""), file)
+  if response.status == 404 and not response.headers["x-consul-index"] then
+    error("the node is too old for this listing; upgrade it first", 0)
+  end
+  if response.status == 404 then return M.print(shell, layout, function() end) end
+  if response.status ~= 200 then error(link.failure(response)) end
+  local stream <const> = json_stream.open(source.of(file:rewind(), "the response of the node"))
+  local next_item <const>, is_done = stream:items(), false
+  M.print(shell, layout, function()
+    if is_done then return nil end
+    local records <const>, bytes = {}, 0
+    while #records < PAGE_KEYS and bytes < PAGE_BYTES do
+      is_done = not next_item()
+      if is_done then break end
+      local record <const> = record_of(stream:value())
+      records[#records + 1], bytes = record, bytes + #record.key + #(record.value or "")
+    end
+    return records
+  end)
+end
+
+--- Checks that a listing of one moment can obey the options for reads.
+-- @tparam table call
+-- @tparam string flag the flag that has asked for this listing
+-- @treturn ?string what is wrong
+function M.check_moment(call, flag)
+  local read <const> = call.options.read
+  if call.options.min_index then return ("--min-index: not possible with %s"):format(flag) end
+  if read and read ~= "stale" and read ~= "readindex" then return "--read: expected readindex or stale" end
+end
+
+--- Runs kvctl ls.
+-- @param shell see kvserver.tools.ctl
+-- @tparam table call
+function M.ls(shell, call)
+  local options <const> = call.options
+  if call.given.folders then
+    return print_moment(shell, options, "keys&separator=/", KEYS, function(key) return { key = key } end)
+  end
+  options.limit, options.keys_only = PAGE_KEYS, not shell.format
+  M.print(shell, ENTRIES, changed(M.pages(shell, "kv.scan", options), function(entry)
+    if shell.format == "csv" then entry.lease, entry.expires_in_ms = nil, nil end -- all pages need the same columns
+  end))
+end
+
+--- Runs kvctl get --prefix.
+-- @param shell see kvserver.tools.ctl
+-- @tparam table options `prefix`, `read`
+function M.values(shell, options)
+  print_moment(shell, options, "recurse", VALUES, function(entry)
+    return {
+      key = entry.Key, value = entry.Value ~= json.null and types.base64_decode(entry.Value) or "",
+      created = tonumber(entry.CreateIndex), modified = tonumber(entry.ModifyIndex),
+    }
+  end)
+end
+
+--- Runs kvctl del --dry-run: prints the keys that would be deleted. Fails if the token may not delete them.
+-- @param shell see kvserver.tools.ctl
+-- @tparam ?string key
+-- @tparam ?string prefix instead of `key`
+function M.deletion(shell, key, prefix)
+  if not rights.of(shell.node)(key or prefix) then
+    errors.raise("forbidden", ("the token may not write %s"):format(values.quote(key or prefix)))
+  end
+  if key then
+    local pages <const> = { { shell:call("kv.get", key) and { key = key } } }
+    return M.print(shell, KEYS, function() return table.remove(pages) end)
+  end
+  local pages <const> = M.pages(shell, "kv.scan", { prefix = prefix, limit = PAGE_KEYS, keys_only = true })
+  M.print(shell, KEYS, changed(pages, function(entry)
+    entry.created, entry.modified, entry.lease, entry.expires_in_ms = nil, nil, nil, nil
+  end))
+end
+
+return M

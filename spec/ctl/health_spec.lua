@@ -1,0 +1,61 @@
+-- Tests kvctl health.
+local certificates = require "spec.support.certificates"
+local client = require "kvserver.client"
+local directory = require "spec.support.directory"
+local json = require "kvserver.json"
+local kvctl = require "spec.support.kvctl"
+local server = require "kvserver.server"
+local steady_cluster = require "spec.support.steady_cluster"
+local uv = require "luv"
+
+-- Returns the exit code, and for each row its id and "ready" or the reason.
+local function health(how, ...)
+  local result <const>, rows <const> = kvctl.run(how, "health", "-o", "json", ...), {}
+  for i, row in ipairs(json.decode(result.stdout) or {}) do
+    rows[i] = ("%s %s"):format(row.id or "?", row.ready and "ready" or row.reason)
+  end
+  return { result.code, table.concat(rows, ", ") }, result.stderr
+end
+
+describe("kvctl health", function()
+  it("asks every member, and exits with 1 if one is down, or another node has its address", function()
+    local home <close> = directory.new()
+    local c <close> = steady_cluster { size = 3, data = home.path }
+    assert.same({ 0, "n1 ready, n2 ready, n3 ready" }, (health { endpoints = c.addresses.n1 }))
+    c:kill "n3"
+    assert.same({ { 1, "n1 ready, n2 ready, n3 no_response" }, "kvctl: health: not ready: n3 (no_response)\n" },
+      { health { endpoints = c.addresses.n3 .. "," .. c.addresses.n1 } })
+    assert.same({ 0, "n2 ready" }, (health({ endpoints = c.addresses.n1 }, "--node", c.addresses.n2)))
+    assert.same({ 3, "? no_response" }, (health({ endpoints = c.addresses.n1 }, "--node", c.addresses.n3)))
+
+    local other <close> = assert(server.start { id = "x", listen = c.addresses.n3 })
+    local http <close> = client.connect(c.addresses.n3, { retry_ms = 60000 })
+    assert(http:put("a", "1").ok and not other:status().not_ready)
+    assert.same({ 1, "n1 ready, n2 ready, n3 other_node" }, (health { endpoints = c.addresses.n1 }))
+  end)
+
+  it("exits with 3 if no node responds in time, or none has a leader", function()
+    local silent <const> = uv.new_tcp()
+    finally(function() silent:close() end)
+    assert(silent:bind("127.0.0.1", 0) and silent:listen(8, function() end))
+    assert.same({ 3, "? no_response" },
+      (health { endpoints = "127.0.0.1:" .. silent:getsockname().port, timeout = "100ms" }))
+    local lonely <close> = kvctl.node_without_leader()
+    local outcome <const> = health { endpoints = lonely.address }
+    assert.equal(3, outcome[1])
+    assert.matches("founding", outcome[2])
+  end)
+
+  it("uses TLS, and needs a token only to find the members", function()
+    local pki <close> = certificates.new { "n1" }
+    local node <close> = assert(server.start(pki:options("n1", { listen = "127.0.0.1:0", tokens = true })))
+    local address <const>, ca <const> = "127.0.0.1:" .. node:port(), pki:options("n1", {}).tls_ca
+    local http <close> = client.connect(address, { ca = ca, token = node:console_secret(), retry_ms = 60000 })
+    local secret <const> = http:create_token({ id = "monitor", grants = { a = "r" } }).secret
+    assert.same({ 0, "n1 ready" }, (health({ endpoints = address, token = secret }, "--ca", ca)))
+    assert.same({ 0, "n1 ready" }, (health({ endpoints = address }, "--ca", ca, "--node", address)))
+    local outcome <const>, message = health({ endpoints = address }, "--ca", ca)
+    assert.same({ 1, "" }, outcome)
+    assert.matches("Set KVSERVER_TOKEN", message)
+  end)
+end)
