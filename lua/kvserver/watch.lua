@@ -47,6 +47,11 @@ function M.open(client, what)
   }, Watch)
 end
 
+-- Ends the watch. The field `failure` is the error for the commands that use it.
+local function give_up(self, why, explanation)
+  self.why, self.failure = why, errors.failure(why, "the watch has ended: " .. (explanation or why))
+end
+
 --- Waits for the next event, as `next` does, but takes a deadline on the client's clock instead of a duration.
 function Watch:next_before(deadline_ms)
   local clock <const> = self.client.clock
@@ -63,9 +68,11 @@ function Watch:next_before(deadline_ms)
     elseif news and news.err_code == "compacted" then
       -- Each node has its own history, which begins anew when the node starts or installs a snapshot.
       self.refusals = self.refusals + 1
-      if self.refusals >= self.client:leave_node() then self.why = news.err_code end
+      if self.refusals >= self.client:leave_node() then
+        give_up(self, news.err_code, "some changes are no longer in the cluster's history; read the keys again")
+      end
     elseif not errors.can_retry(news, kind) then
-      self.why = news and news.err_code or kind
+      give_up(self, news and news.err_code or kind)
     end
   end
   self.at = self.at + 1
@@ -83,7 +90,7 @@ end
 
 --- Ends the watch, and closes its connections.
 function Watch:close()
-  self.why = self.why or "closed"
+  if not self.why then give_up(self, "closed") end
   if self.client.close then self.client:close() end
 end
 

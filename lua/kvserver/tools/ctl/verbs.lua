@@ -28,6 +28,7 @@ local lock = require "kvserver.tools.ctl.lock"
 local mistake = require "kvserver.base.mistake"
 local signature = require "kvserver.base.signature"
 local values = require "kvserver.base.values"
+local watch = require "kvserver.tools.ctl.watch"
 
 local M = {}
 
@@ -104,9 +105,12 @@ local function run_command(shell, call)
   return shell:run(call)
 end
 
+-- The fields of the verbs that do more than their admin command. They take the place of the row's field `kvctl`.
+local OWN_FIELDS <const> = { ["kv.watch"] = watch }
+
 -- Returns the verb of an admin command.
 local function derive(row)
-  local own <const> = row.kvctl or {}
+  local own <const> = OWN_FIELDS[row.name] or row.kvctl or {}
   local verb <const> = {
     row = row, name = row.name:gsub("^kv%.", ""):gsub("%.", " "), summary = row.summary, writes = row.writes,
     parameters = {}, flags = {}, run = run_command,

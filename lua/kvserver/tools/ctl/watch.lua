@@ -1,0 +1,193 @@
+--- The verb `kvctl watch`: prints the changes of keys, or runs a command for them. kvserver.tools.ctl.verbs adds these
+-- fields to the verb that it derives from the admin command kv.watch.
+--
+--     kvctl watch --prefix config/ --now --settle 1s -- ./reload.sh
+local arguments = require "kvserver.base.arguments"
+local common = require "kvserver.admin.commands.common"
+local process = require "kvserver.process"
+local program = require "kvserver.program"
+local signature = require "kvserver.base.signature"
+local spool = require "kvserver.admin.transfer.spool"
+local task = require "kvserver.task"
+local texts = require "kvserver.base.texts"
+local uv = require "luv"
+local values = require "kvserver.base.values"
+
+local expect <const> = common.expect
+
+local STDOUT <const>, STDERR <const> = 1, 2
+local VARIABLE_BYTES_MAX <const> = 65536 -- Linux limits the size of an environment variable
+local KILL_AFTER_MS <const>, END_POLL_MS <const> = 5000, 20 -- for a command that runs when kvctl must end
+local PAGE_KEYS <const> = 1000
+local CHANGE <const> = { columns = { "index", "op", "key", "value", "reason" } }
+
+-- ---- the command ----
+
+-- Ends a process and its descendants: with SIGTERM, and later with SIGKILL.
+local function terminate(root)
+  local pids <const>, is_listed <const> = { root }, { [root] = true } -- parents first, so that they start nothing new
+  -- Adds the new descendants to the list. Returns the processes that still run.
+  local function running()
+    local left <const> = {}
+    for _, pid in ipairs(pids) do
+      if not process.is_gone(pid) then
+        left[#left + 1] = pid
+        for _, descendant in ipairs(program.descendants(pid)) do
+          if not is_listed[descendant] then pids[#pids + 1], is_listed[descendant] = descendant, true end
+        end
+      end
+    end
+    return left
+  end
+  for _, signal in ipairs { "sigterm", "sigkill" } do
+    for _, pid in ipairs(running()) do uv.kill(pid, signal) end
+    local deadline_ms <const> = task.now_ms() + KILL_AFTER_MS
+    while running()[1] and task.now_ms() < deadline_ms do task.sleep(END_POLL_MS) end
+  end
+end
+
+-- Runs the command for a change, and waits for its end. The change is never part of the command line.
+local function run_for(change, command)
+  local input <close> = spool.open()
+  input:write(change.value or "")
+  input:rewind()
+  local fits <const> = change.value and #change.value <= VARIABLE_BYTES_MAX and not change.value:find("\0", 1, true)
+  local variables <const> = process.environment(command[1], {
+    KVSERVER_KEY = change.key, KVSERVER_VALUE = fits and change.value or false, KVSERVER_OP = change.op,
+    KVSERVER_INDEX = change.index,
+  })
+  local ended <const> = task.event()
+  local child, pid
+  local _ <close> = setmetatable({}, { __close = function()
+    if child and not ended:is_set() then terminate(pid) end -- a signal has cancelled the task
+  end })
+  child, pid = uv.spawn(command[1], {
+    args = { table.unpack(command, 2) }, env = variables, stdio = { input.fd, STDOUT, STDERR },
+  }, function(code, signal) ended:set(code, signal) end)
+  if not child then error(("%s: %s"):format(command[1], pid), 0) end
+  local _, code <const>, signal <const> = ended:wait()
+  child:close()
+  if code == 0 and signal == 0 then return end
+  arguments.warn(("%s: %s %d, for the key %s"):format(command[1], signal == 0 and "exit code" or "ended by signal",
+    signal == 0 and code or signal, texts.terminal(change.key)))
+end
+
+-- ---- the output ----
+
+-- Prints changes, or runs the command for them. With --settle, `add` collects a burst, and `flush` passes it on.
+local Output = {}
+Output.__index = Output
+
+function Output:emit(change)
+  local shell <const> = self.shell
+  setmetatable(change, CHANGE)
+  if self.command then
+    run_for(change, self.command)
+  elseif shell.format == "json" then
+    shell:print(shell:text(change))
+  elseif shell.format == "csv" then
+    change.lease, change.expires_in_ms = nil, nil
+    shell:write(shell:piece({ change }, CHANGE, not self.has_header))
+    self.has_header = true
+  else
+    shell:print(texts.terminal(("%d %s %s%s"):format(change.index, change.op, change.key,
+      change.value and " = " .. change.value or change.reason == "expired" and " (expired)" or "")))
+  end
+end
+
+function Output:add(change, index)
+  change.index, change.created, change.modified = index, nil, nil
+  if not self.settle_ms then return self:emit(change) end
+  self.added = self.added + 1
+  self.burst[self.command and "" or change.key] = { change = change, number = self.added } -- replaces an earlier one
+end
+
+function Output:flush()
+  local list <const> = {}
+  for _, kept in pairs(self.burst) do list[#list + 1] = kept end
+  table.sort(list, function(a, b) return a.number < b.number end)
+  self.burst = {}
+  for _, kept in ipairs(list) do self:emit(kept.change) end
+end
+
+-- ---- watching ----
+
+-- Reads a page of the current values, in the form of a listing.
+local function read_page(http, what, after)
+  if what.prefix then
+    local page <const> = { prefix = what.prefix, after = after, limit = PAGE_KEYS }
+    return expect(http:scan(common.merged(common.LINEARIZABLE, page)))
+  end
+  local entry <const>, kind, text = http:get(what.key, common.LINEARIZABLE)
+  if entry and entry.err_code == "not_found" then return { index = entry.index, entries = {}, next = "" } end
+  expect(entry, kind, text).key = what.key
+  return { index = entry.index, entries = { entry }, next = "" }
+end
+
+-- Passes on the values that the keys had when the first page was read. A later page can have newer values; they are
+-- left to the watch, which would repeat them otherwise.
+local function add_current(output, http, what, page)
+  while page do
+    for _, entry in ipairs(page.entries) do
+      entry.op, entry.ok, entry.status = "put", nil, nil
+      if entry.modified <= what.after then output:add(entry, entry.modified) end
+    end
+    if not output.command then output:flush() end
+    page = page.next ~= "" and read_page(http, what, page.next)
+  end
+  output:flush()
+end
+
+local function run(shell, call)
+  local http <const>, given <const> = shell.node:http(), call.given
+  local what <const> = { key = call.values[1], prefix = call.options.prefix, after = call.options.after }
+  local output <const> = setmetatable({
+    shell = shell, command = call.command, settle_ms = given.settle and texts.ms(given.settle), burst = {}, added = 0,
+  }, Output)
+  local first_page <const> = given.now and read_page(http, what)
+  if first_page then what.after = first_page.index end
+  local changes <close> = expect(http:watch(what))
+  local end_ms <const> = http.clock:now() + (call.options.for_ and texts.ms(call.options.for_) or math.huge)
+  if first_page then add_current(output, http, what, first_page) end
+
+  local left = given.count or math.maxinteger
+  while left > 0 do
+    local settled_ms <const> = next(output.burst) and http.clock:now() + output.settle_ms or math.huge
+    local event <const>, why = changes:next_before(math.min(end_ms, settled_ms))
+    if event then
+      for i = 1, math.min(#event.changes, left) do output:add(event.changes[i], event.index) end
+      left = left - #event.changes
+    else
+      output:flush()
+      if why ~= "timeout" then error(changes.failure, 0) end
+      if end_ms <= settled_ms then return end
+    end
+  end
+  output:flush()
+end
+
+return {
+  words = "KEY | --prefix PREFIX [-- COMMAND]", parameters = { signature.optional("key", "string") },
+  takes_command = true,
+  options = {
+    after = "Begin with the changes after this log index (default: only new changes)", for_ = "End after this time",
+    key = false, prefix = "Watch all keys with this prefix",
+  },
+  more_flags = {
+    { flag = "--now", key = "now", help = "Begin with the current values, each as a put" },
+    { flag = "--settle", key = "settle", argument = "DURATION", parse = values.duration,
+      help = "Wait until no key has changed for this time. Then run COMMAND once, for the last change, or print the "
+        .. "last change of each key" },
+    { flag = "--count", key = "count", argument = "N", parse = values.integer(1, math.maxinteger),
+      help = "End after this number of changes; the values of --now do not count" },
+  },
+  help = "The command prints a line for each change, until Ctrl-C. If a node fails, it continues at another one. "
+    .. "With COMMAND, it runs this command for each change instead, one at a time. COMMAND gets the value on "
+    .. "standard input, and the variables KVSERVER_KEY, KVSERVER_VALUE, KVSERVER_OP (put or delete) and "
+    .. "KVSERVER_INDEX.",
+  check = function(call)
+    if call.given.now and call.options.after then return "--now and --after: expected only one of them" end
+    return common.check_key_or_prefix(call)
+  end,
+  run = run,
+}

@@ -1,0 +1,133 @@
+-- Tests `kvctl watch` (lua/kvserver/tools/ctl/watch.lua). No test waits for a time to pass: a burst either is in the
+-- history already, or ends with --count.
+local client = require "kvserver.client"
+local ctl = require "kvserver.tools.ctl"
+local directory = require "spec.support.directory"
+local json = require "kvserver.json"
+local process = require "kvserver.process"
+local server = require "kvserver.server"
+local wait_until = require "spec.support.wait_until"
+
+local KVCTL <const> = process.self():match "^.*/" .. "kvctl"
+local TIMEOUT_MS <const> = 120000
+local SHOW <const> = 'echo "$KVSERVER_OP $KVSERVER_KEY $(cat)"'
+
+describe("kvctl watch", function()
+  local node, c, dir, running
+  before_each(function()
+    node = assert(server.start { listen = "127.0.0.1:0" })
+    c, dir = client.connect("127.0.0.1:" .. node:port(), { timeout_ms = TIMEOUT_MS }), directory.new()
+  end)
+  after_each(function()
+    if running then running:destroy() end
+    c:close()
+    node:close()
+    dir:remove()
+  end)
+
+  local function start(...)
+    running = process.spawn {
+      args = { KVCTL, "--endpoints", "127.0.0.1:" .. node:port(), "--timeout", "1m", "watch", ... }, cwd = dir.path,
+      timeout_ms = TIMEOUT_MS,
+    }
+    return running
+  end
+
+  -- Returns the output of a watch that must end by itself, without the indices.
+  local function output_of(watch)
+    local result <const> = assert(watch:wait())
+    assert.same({ 0, "" }, { result.code, result.stderr })
+    return (result.stdout:gsub("%f[^\n\0]%d+ ", ""))
+  end
+
+  it("ends after --count changes, also in the middle of one command's changes", function()
+    c:put("a/1", "x")
+    c:mput { ["a/2"] = "y", ["a/3"] = "z" }
+    assert.equal("put a/1 = x\nput a/2 = y\n", output_of(start("--prefix", "a/", "--after", 0, "--count", 2)))
+  end)
+
+  it("begins with the current value of a key with --now, and does not count it", function()
+    c:put("k", "old")
+    local modified <const> = c:put("k", "current").modified
+    c:put("other", "")
+    start("k", "--now", "--count", 1, "-o", "json"):wait_line "\n"
+    assert.same({ index = modified, op = "put", key = "k", value = "current" }, json.decode(running.stdout))
+    c:delete "k"
+    assert.equal("delete", json.decode(output_of(running):match "\n(.*)").op)
+  end)
+
+  it("waits for a missing key with --now", function()
+    start("k", "--now", "--count", 1, "--", "sh", "-c", SHOW)
+    wait_until(function() return node:stats().watchers > 0 end)
+    c:put("k", "first")
+    assert.equal("put k first\n", output_of(running))
+  end)
+
+  it("neither misses nor repeats a write that happens between two pages of --now", function()
+    local entries <const> = {}
+    for i = 1, 1002 do entries[("a/%04d"):format(i)] = ("v"):rep(1000) end
+    c:mput(entries)
+    -- The first page does not fit into the pipe, so kvctl reads the second one only after the file `go` exists.
+    running = process.spawn { cwd = dir.path, timeout_ms = TIMEOUT_MS, args = { "sh", "-c", [[
+      "$0" --endpoints "$1" --timeout 1m watch --prefix a/ --now --count 3 |
+        { read -r line; echo "$line"; until [ -e go ]; do sleep 0.01; done; cat; }]],
+      KVCTL, "127.0.0.1:" .. node:port() } }
+    running:wait_line "\n"
+    c:put("a/0001", "new")
+    c:put("a/1001", "new")
+    c:delete "a/1002"
+    dir:write("go", "")
+    local output <const> = output_of(running):gsub(" = v+", "")
+    assert.equal(1003, select(2, output:gsub("\n", "")))
+    assert.matches("\nput a/1000\nput a/0001 = new\nput a/1001 = new\ndelete a/1002\n$", output)
+  end)
+
+  it("runs the command once per burst with --settle, for the last change", function()
+    for i = 1, 5 do c:put("a/" .. i, "v" .. i) end
+    start("--prefix", "a/", "--after", 0, "--settle", "10ms", "--count", 7, "--", "sh", "-c", SHOW):wait_line "\n"
+    c:mdelete { "a/1", "a/2" }
+    assert.equal("put a/5 v5\ndelete a/2 \n", output_of(running))
+  end)
+
+  it("runs the command at once for all values of --now, and then waits for the end of a burst", function()
+    c:mput { ["a/1"] = "x", ["a/2"] = "y" }
+    start("--prefix", "a/", "--now", "--settle", "1h", "--count", 3, "--", "sh", "-c", SHOW):wait_line "\n"
+    for i = 1, 3 do
+      c:put("a/1", "v" .. i)
+      wait_until(function() return node:stats().watch_events >= i end)
+    end
+    assert.equal("put a/2 y\nput a/1 v3\n", output_of(running))
+  end)
+
+  it("prints the last change of each key in a burst", function()
+    for i, key in ipairs { "a", "b", "c", "a" } do c:put(key, "v" .. i) end
+    assert.equal("put b = v2\nput c = v3\nput a = v4\n",
+      output_of(start("--prefix", "", "--after", 0, "--settle", "1h", "--count", 4)))
+  end)
+
+  it("exits with 1 if changes are missing", function()
+    local result <const> = assert(start("k", "--after", 1000):wait())
+    assert.equal(1, result.code)
+    assert.matches("no longer in the cluster's history", result.stderr)
+  end)
+
+  for _, signal in ipairs { "sigint", "sigterm", "sighup" } do
+    it("ends its command and the command's children at " .. signal .. ", and lets them clean up", function()
+      c:put("k", "v")
+      local command <const>, child <const> = start("k", "--now", "--", "sh", "-c", [[
+        trap 'echo >cleaned; exit' TERM
+        sh -c 'echo "pids $PPID $$"; exec sleep 600' & wait]]):wait_line "pids (%d+) (%d+)\n"
+      running:kill(signal)
+      local result <const> = assert(running:wait())
+      assert.is_true(result.code ~= 0 or result.signal ~= 0)
+      assert.same({ true, true, "\n" },
+        { process.is_gone(tonumber(command)), process.is_gone(tonumber(child)), dir:read "cleaned" })
+    end)
+  end
+
+  it("refuses options that contradict each other or have no effect", function()
+    assert.matches("--now and --after", select(2, ctl.read { "watch", "k", "--now", "--after", "1" }), 1, true)
+    assert.matches("--count: expected", select(2, ctl.read { "watch", "k", "--count", "0" }), 1, true)
+    assert.matches("--settle: expected", select(2, ctl.read { "watch", "k", "--settle", "1" }), 1, true)
+  end)
+end)
