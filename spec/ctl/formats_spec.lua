@@ -1,32 +1,17 @@
 -- Tests how the formats of imports read files as people save them, and that they read back what exports write.
-local arguments = require "kvserver.base.arguments"
-local formats = require "kvserver.admin.transfer.formats"
+local directory = require "spec.support.directory"
+local import_files = require "spec.support.import_files"
 local process = require "kvserver.process"
-local source = require "kvserver.admin.transfer.source"
 local spool = require "kvserver.admin.transfer.spool"
 
 local BOM <const> = "\xEF\xBB\xBF"
+local write <const> = import_files.write
 
 -- Returns key -> value (with the flags after a bar), the format, and the notes.
-local function read(text, name)
-  local file <close> = spool.open()
-  file:write(text)
-  local keys <const>, notes <const>, warn <const> = {}, {}, arguments.warn
-  local _ <close> = setmetatable({}, { __close = function() arguments.warn = warn end })
-  function arguments.warn(note) notes[#notes + 1] = note end
-  local input <const> = source.of(file:rewind(), "file")
-  name = name or formats.recognize(input)
-  formats.by_name[name].read(input, function(_, key, value, flags)
-    keys[key] = value .. (flags and "|" .. flags or "")
-  end)
+local function read(text)
+  local keys <const>, entries <const>, name, notes = {}, import_files.read(text)
+  for _, entry in ipairs(entries) do keys[entry[1]] = entry[2] .. (entry[3] and "|" .. entry[3] or "") end
   return keys, name, notes
-end
-
-local function write(name, entries)
-  local format, parts = formats.by_name[name], {}
-  for _, entry in ipairs(entries) do format = format.entry(entry[1], entry[2], nil, 1) and format or format.fallback end
-  for i, entry in ipairs(entries) do parts[i] = format.entry(entry[1], entry[2], nil, i) end
-  return (format.first or "") .. table.concat(parts) .. (format.last and format.last(#entries) or "")
 end
 
 describe("an import", function()
@@ -95,6 +80,29 @@ describe("an import", function()
       (read 'A="x\\n\\"\\q"\r\nB=\'1\r\nkey,value\r\n$HOME\'\r\nC=#fff\r\nD= # none\r\nE=a=b'))
   end)
 
+  it("reads a line of a .env file without a word only if the common parsers agree on it", function()
+    for text, value in pairs {
+      ["a b  # c"] = "a b", ["C:\\temp"] = "C:\\temp", ['{"a":"b"}'] = '{"a":"b"}', ["a`b`"] = "a`b`", ["5$"] = "5$",
+      ['"a#b"#c'] = "a#b", ['"a\\nb\\d"'] = "a\nb\\d", ["'$a\\n'"] = "$a\\n", ["'`a`'"] = "`a`",
+      -- Only a shell reads the following forms, and only tools for a shell write them.
+      [ [['it'\''s']] ] = "it's", [ [['it'"'"'s']] ] = "it's", [ [[$'\E\001\xa\'']] ] = "\27\1\n'",
+    } do
+      assert.same({ { A = value }, "env", {} }, { read("A=" .. text .. "\n") })
+    end
+    for text, expected in pairs {
+      ["A=a#b"] = { "a#b", "parsers differ on a # without a space" },
+      ['A="C:\\temp"'] = { "C:\temp", "parsers differ on \\t in double quotes; it is read as a tab" },
+      ['A="a\\\\b"'] = { "a\\b", "parsers differ on \\\\ in" }, ['A="\\b"'] = { "\\b", "parsers differ on \\b in" },
+      ['A="a\\\nb"'] = { "a\\\nb", "parsers differ on \\ at the end of a line" },
+      ["A=$HOME/x"] = { "$HOME/x", "variables such as" }, ['A="$(id)"'] = { "$(id)", "variables such as" },
+      ["A=$'a'"] = { "a", "parsers differ on $'...'" }, ["\u{a0}A=1"] = { nil, "the name has an invisible character" },
+    } do
+      local keys <const>, _, notes = read("B=1\n" .. text .. "\n")
+      assert.equal(expected[1], keys.A)
+      assert.matches("file: line 2: " .. expected[2], notes[1], 1, true)
+    end
+  end)
+
   it("names the parts of a file that it skips", function()
     assert.same({ 'file: line 1: skipped above the header: "Title"', 'file: line 2: the column "note" is ignored' },
       (select(3, read "Title\nkey,value,note\na,1,x\n")))
@@ -133,6 +141,15 @@ describe("an import", function()
       ["A=1\nB\n"] = "line 2: expected NAME=VALUE",
       ['A=1\nB="2\nC=3\n'] = "line 2: the value has no closing quote",
       ['A="1" 2\n'] = "line 1: expected nothing after the closing quote",
+      ["A='it''s'\n"] = "line 1: expected nothing after the closing quote",
+      ["A='it\\' #1'\n"] = "line 1: parsers differ on whether \\' ends the value",
+      ['A="1\nB="2"\n'] = "line 2: expected nothing after the closing quote of the value from line 1",
+      ["A=1\nB=`ticket #12`\n"] = "line 2: the value begins with a backtick",
+      ["A=1\u{a0}\n"] = "line 1: the value has an invisible character",
+      ["A=1\n# b\rB=2\n"] = "line 2: the line has a NUL, or another line end",
+      ["A=1\0\0\0"] = "line 1: the line has a NUL",
+      ["A=$'\\u00fc'\n"] = 'line 1: "\\u": unknown escape',
+      ["HTTP/1.1 200 OK\r\n\r\nA=1\n"] = "the file is an HTTP response",
       ["\xff\xfek\0e\0"] = "the file is in UTF-16",
       ["\x1f\x8b\8\0"] = "the file is compressed with gzip",
     } do
@@ -162,9 +179,21 @@ describe("an export", function()
     end)
   end
 
+  it("of a released version is recognized, although it looks like another file", function()
+    for text, keys in pairs {
+      ["APP=shop\nFIELDS=id,name,value\nHOSTS=a,b,c\n"] = { APP = "shop", FIELDS = "id,name,value", HOSTS = "a,b,c" },
+      ["A='x,key,value,y'\n"] = { A = "x,key,value,y" }, ["key,value,x=1\n"] = { ["key,value,x"] = "1" },
+      ["HTTP/port=80\n"] = { ["HTTP/port"] = "80" }, ["//a=1\n"] = { ["//a"] = "1" },
+      ["//a='\n{}'\n"] = { ["//a"] = "\n{}" }, ["A='it'\\''s'\n"] = { A = "it's" },
+      ["key,value\n\v,\n"] = { ["\v"] = "" },
+    } do
+      assert.same(keys, (read(text)))
+    end
+  end)
+
   it("as CSV has no cell that a spreadsheet would run", function()
     assert.equal("key,value\n'=a,'@b\n'+c,\"'\t=d\"\nn,-5\n",
-      write("csv", { { "=a", "@b" }, { "+c", "\t=d" }, { "n", "-5" } }))
+      (write("csv", { { "=a", "@b" }, { "+c", "\t=d" }, { "n", "-5" } })))
   end)
 
   it("as .env gives a shell the exact values", function()
@@ -177,5 +206,26 @@ describe("an export", function()
     }
     assert.same({ table.concat(TEXTS, "\0") .. "\0", "" }, { result.stdout, result.stderr })
     assert.error_matches(function() write("env", { { "a;b", "1" } }) end, "the format env has no way to write this key")
+  end)
+
+  it("as .env makes a shell run nothing, and warns about each key that the shell does not get", function()
+    local dir <close> = directory.new()
+    local entries <const> = { { "UID", "x" }, { "NUL", "a\0b" }, { "CR", "a\rb" }, { "OPTIND", "1" }, { "A", "it's" } }
+    for _, key in ipairs { "max-conn", "pool.size", "./a", "1a", "ü", "-p", BOM .. "a" } do
+      entries[#entries + 1] = { key, "$(: >ran)" }
+    end
+    local text <const>, warnings <const> = write("env", entries)
+    for _, entry in ipairs(entries) do
+      assert.equal(entry[1] ~= "OPTIND" and entry[1] ~= "A", warnings[entry[1]] ~= nil, entry[1])
+      assert.equal(entry[2], read(text)[entry[1]])
+    end
+    dir:write("keys.env", text)
+    local result <const> = process.run { args = { "bash", "--norc", "-c", '. ./keys.env; echo "$A"' }, cwd = dir.path,
+      env = { LC_ALL = "C" } }
+    assert.same({ "it's\n", { "keys.env" } }, { result.stdout, dir:names() })
+    assert.equal("", (result.stderr:gsub("[^\n]*export: [^\n]*\n", ""):gsub("[^\n]*readonly variable\n", "")))
+    for _, key in ipairs { "OPTIND", "OPTIND+", "RANDOM", "PS4", "PROMPT_COMMAND" } do
+      assert.error_matches(function() write("env", { { key, "a[$(: >ran)]" } }) end, '"' .. key .. '": ', 1, true)
+    end
   end)
 end)

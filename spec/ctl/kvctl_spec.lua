@@ -60,6 +60,7 @@ describe("the command line of kvctl", function()
       ["add n 1.5"] = "expected an integer", ["add n 9223372036854775808"] = "expected an integer",
       del = "either KEY or --prefix", ["del a --prefix b"] = "either KEY or --prefix",
       ["del --prefix a --if-match 3"] = "a condition needs a single key", ["lock a"] = "expected NAME -- COMMAND",
+      ["import f --prune"] = "--prune: expected --prefix",
       ["export -o csv"] = "with --format", ["export --format xml"] = "expected one of jsonl, csv, env, consul",
       ["ls --endpoints h"] = "--endpoints: expected HOST:PORT", ["backup d --keep 0"] = "--keep: expected an integer",
     } do

@@ -1,56 +1,9 @@
 -- Tests the admin commands `import` and `export` on clusters in this process, in virtual time.
-local arguments = require "kvserver.base.arguments"
-local client = require "kvserver.client"
-local directory = require "spec.support.directory"
-local export = require "kvserver.admin.transfer.export"
-local import = require "kvserver.admin.transfer.import"
 local link = require "kvserver.admin.transfer.link"
-local nodes = require "spec.support.nodes"
-local remote = require "kvserver.tools.console.remote"
+local sorter = require "kvserver.admin.transfer.sorter"
 local spool = require "kvserver.admin.transfer.spool"
 local task = require "kvserver.task"
-
-local RETRY_MS <const> = 600000
-
-local World = {}
-World.__index = World
-
--- Starts three nodes. The endpoints of the connection begin with a follower.
-local function world(options)
-  local cluster <const> = nodes.cluster(options)
-  local leader <const>, others <const> = cluster:wait_leader()
-  local self <const> = setmetatable({
-    cluster = cluster, leader = leader, dir = directory.new(), warnings = {}, warn = arguments.warn,
-    block_bytes = spool.BLOCK_BYTES, open = link.open,
-    endpoints = table.concat({ cluster.peers[others[1]], cluster.peers[leader], cluster.peers[others[2]] }, ","),
-  }, World)
-  self.node = assert(remote.new(self.endpoints, { client_id = true, retry_ms = RETRY_MS, token = false }))
-  function arguments.warn(text) self.warnings[#self.warnings + 1] = text end
-  return self
-end
-
-function World:import(text, options)
-  self.dir:write("in", text)
-  return import.run(self.node, self.dir.path .. "/in", options)
-end
-
-function World:export(options)
-  export.run(self.node, self.dir.path .. "/out", options)
-  return self.dir:read "out"
-end
-
-function World:assert_refused(text, message)
-  local last <const> = self.cluster.servers[self.leader]:status().last_index
-  assert.matches(message, tostring(select(2, pcall(self.import, self, text))), 1, true)
-  assert.equal(last, self.cluster.servers[self.leader]:status().last_index)
-end
-
-function World:__close()
-  arguments.warn, spool.BLOCK_BYTES, link.open = self.warn, self.block_bytes, self.open
-  self.node:close()
-  getmetatable(self.cluster).__close(self.cluster)
-  self.dir:remove()
-end
+local world = require("spec.support.transfer_world").open
 
 local function lines(count, prefix)
   local list <const> = {}
@@ -108,7 +61,7 @@ end)
 describe("an import", function()
   it("writes nothing if the last line is bad, too large for the node, or contradicts an earlier one", function()
     local w <close> = world { max_value_bytes = 100, max_key_bytes = 50 }
-    spool.BLOCK_BYTES = 500
+    spool.BLOCK_BYTES, sorter.RUN_BYTES = 500, 500
     local good <const> = lines(50)
     w:assert_refused(good .. '{"key":"z"', "line 51: invalid JSON")
     w:assert_refused(good .. '{"key":"","value":"1"}', "line 51: the key is empty")
@@ -124,10 +77,7 @@ describe("an import", function()
 
   it("writes nothing if the token may not write one of the keys", function()
     local w <close> = world { tokens = true }
-    local admin <close> = client.connect(w.cluster.peers[w.leader],
-      { token = w.cluster.servers[w.leader]:console_secret(), retry_ms = RETRY_MS })
-    w.node:close()
-    w.node.access.token = admin:create_token({ id = "app", grants = { ["app/"] = "rw", z = "r" } }).secret
+    w:use_token("app", { ["app/"] = "rw", z = "r" })
     w:assert_refused(lines(3, "app/") .. lines(1, "z"), 'line 4: forbidden: the token may not write the key "z00001"')
     w:import(lines(3, "app/"))
     assert.equal(lines(3, "app/"), w:export { prefix = "app/" })
@@ -137,6 +87,96 @@ describe("an import", function()
     local w <close> = world { max_body_bytes = 4096, max_value_bytes = 1024, max_key_bytes = 100 }
     w:import(lines(500))
     assert.equal(lines(500), w:export())
+    local escaped <const> = ('{"key":"z","value":"%s"}\n'):format(("\\u0001"):rep(1024))
+    w:import(escaped)
+    assert.equal(escaped, w:export { prefix = "z" })
+  end)
+
+  it("needs few requests to separate a large key from many small ones", function()
+    local w <close> = world { max_body_bytes = 16384, max_value_bytes = 12000, max_key_bytes = 100 }
+    local requests <const> = w:record_requests()
+    w:import(lines(400) .. ('{"key":"z","value":"%s"}\n'):format(("v"):rep(12000)))
+    assert.is_true(#requests < 20, #requests)
+  end)
+end)
+
+describe("a dry run", function()
+  it("lists the keys that would be added, changed and removed, and writes nothing", function()
+    local w <close> = world()
+    w:import("key,value,flags,ttl_ms\nsame,1,,\nvalue,1,,\nflags,1,7,\nsame_flags,1,7,\nleased,1,,600000\nttl,1,,\n"
+      .. "old,1,,\n", { prefix = "p/" })
+    local last <const> = w:last_index()
+    local text <const> = "key,value,flags,ttl_ms\nvalue,2,,\nsame,1,,\nnew,1,,\nflags,1,,\nsame_flags,1,7,\n"
+      .. "leased,1,,\nttl,1,,600000\nnew,1,,\n"
+    local expected <const> = {
+      keys = 7, format = "csv", added = { "p/new" }, changed = { "p/flags", "p/leased", "p/ttl", "p/value" },
+      removed = {},
+    }
+    assert.same(expected, w:import(text, { prefix = "p/", dry_run = true }))
+    expected.removed = { "p/old" }
+    assert.same(expected, w:import(text, { prefix = "p/", dry_run = true, prune = true }))
+    assert.equal(last, w:last_index())
+    assert.same(expected, w:import(text, { prefix = "p/", prune = true }))
+    assert.same({ "p/ttl" }, w:import(text, { prefix = "p/", dry_run = true }).changed)
+  end)
+
+  it("reads only the parts of the cluster that the file is about, with a limited number of requests", function()
+    local w <close> = world()
+    w:import(lines(1, "other") .. lines(1, "größe/"))
+    local requests <const> = w:record_requests()
+    assert.equal(600, #w:import(lines(600, "größe/") .. lines(1, "z"), { dry_run = true }).added)
+    assert.is_true(#requests < 20, #requests)
+    assert.is_nil(table.concat(requests, " "):find "/v1/kv/[o?]")
+  end)
+
+  it("needs no more rights than the import", function()
+    local w <close> = world { tokens = true }
+    w:use_token("app", { ["a/"] = "rw", ["b/"] = "rw", ["c/"] = "w" })
+    w:import "a/1=x\nc/1=x\n"
+    assert.same({ keys = 3, format = "env", added = { "b/1" }, changed = { "c/1" }, removed = {} },
+      w:import("a/1=x\nb/1=x\nc/1=x\n", { dry_run = true }))
+    assert.same({ "the token may not read 1 of the keys, so they count as changed" }, w.warnings)
+  end)
+end)
+
+describe("pruning", function()
+  local PRUNE <const> = { prefix = "p/", prune = true }
+
+  it("makes the keys below the prefix equal to the file, and writes only the differences", function()
+    local w <close> = world { max_body_bytes = 4096, max_value_bytes = 1024, max_key_bytes = 100 }
+    sorter.RUN_BYTES = 5000
+    w:import(lines(1, "p") .. lines(600, "p/k") .. lines(1, "q"))
+    local version <const> = w.node:http():get("p/k00001").modified
+    local text <const> = lines(2, "a") .. lines(50)
+    assert.equal(550, #w:import(text, PRUNE).removed)
+    assert.equal(lines(2, "p/a") .. lines(50, "p/k") .. lines(1, "p") .. lines(1, "q"), w:export())
+    assert.equal(version, w.node:http():get("p/k00001").modified)
+    local last <const> = w:last_index()
+    assert.same({ keys = 52, format = "jsonl", added = {}, changed = {}, removed = {} }, w:import(text, PRUNE))
+    assert.same({ last, {} }, { w:last_index(), w.warnings })
+  end)
+
+  it("refuses a missing prefix, an empty or cut file, and an export that still has the prefix", function()
+    local w <close> = world()
+    w:import("a=1\nb=2\n", PRUNE)
+    w:assert_refused("a=1\n", "prune: expected a prefix", { prune = true })
+    w:assert_refused("a=1\n", "prune: expected a prefix", { prune = true, prefix = "" })
+    for _, text in ipairs { "", "# nothing\n", "key,value\n", "[]" } do
+      w:assert_refused(text, 'the file has no keys, so pruning would remove all keys below "p/"', PRUNE)
+    end
+    w:assert_refused('{"key":"a","value":"1"}\n{"key":"b","val', "line 2: invalid JSON", PRUNE)
+    w:assert_refused(w:export(), 'the keys already begin with "p/"', PRUNE)
+    w:import("a=1", { prefix = "p/", prune = true, dry_run = true })
+    assert.matches("line 1: the last line has no end", w.warnings[1], 1, true)
+  end)
+
+  it("writes nothing if the token may not list the prefix, or remove one of its keys", function()
+    local w <close> = world { tokens = true }
+    w:use_token("writer", { ["p/"] = "w" })
+    w:import "p/a=1\np/b=1\n"
+    w:assert_refused("a=2\n", "403", PRUNE)
+    w:use_token("app", { ["p/"] = "r", ["p/a"] = "rw" })
+    w:assert_refused("a=2\n", 'forbidden: the token may not remove the key "p/b"', PRUNE)
   end)
 end)
 
@@ -155,6 +195,13 @@ describe("an export", function()
     local text <const> = w:export { format = "env" }
     writer:cancel()
     assert.equal(assert(text:match "^a=(%d+)\n"), text:match "\nz=(%d+)\n$")
+  end)
+
+  it("as .env names the keys that a shell cannot read", function()
+    local w <close> = world()
+    w:import "HOST=a\nmax-conn=1\npool.size=2\n"
+    assert.equal("HOST=a\nexport max-conn=1\nexport pool.size=2\n", w:export { format = "env" })
+    assert.matches('^"max%-conn" and 1 more: a shell cannot read this export[^\n]*$', table.concat(w.warnings, "\n"))
   end)
 
   it("leaves the old file if a key does not fit the format", function()

@@ -1,13 +1,19 @@
 --- The admin commands that move keys between a cluster and a file (see kvserver.admin.commands). The modules in
 -- admin/transfer do the work. They are loaded on first use, because a node loads these rows, but never runs them.
+local arguments = require "kvserver.base.arguments"
 local common = require "kvserver.admin.commands.common"
 local signature = require "kvserver.base.signature"
+local texts = require "kvserver.base.texts"
+local values = require "kvserver.base.values"
 
 local optional <const>, required <const>, with <const> = signature.optional, signature.required, signature.options
 
 local PATH <const> = required("path", "string")
 local EXPORTED <const> = { choices = { "jsonl", "csv", "env", "consul" } }
 local IMPORTED <const> = { choices = { "jsonl", "csv", "env", "consul", "etcd", "json" } }
+
+-- The lists in the result of an import, with the words for a key in the real run and in a dry run.
+local CHANGES <const> = { { "added", "add" }, { "changed", "change" }, { "removed", "remove" } }
 
 local function keys_text(count)
   return ("%d %s"):format(count, count == 1 and "key" or "keys")
@@ -36,31 +42,48 @@ return {
         if call.given.format then return "-o: choose the format of an export with --format" end
         return common.check_prefix(call)
       end,
-      run = function(shell, call) shell:call("export", "-", call.options) end,
+      run = function(shell, call)
+        local prefix <const> = call.options.prefix or ""
+        if shell:call("export", "-", call.options).keys > 0 or prefix == "" then return end
+        arguments.warn(("export: no key begins with %s; to write a file, use kvctl export [PREFIX] >FILE")
+          :format(values.quote(prefix)))
+      end,
     },
   },
   {
     name = "import", writes = true,
-    takes = { PATH, with { prefix = "string", format = IMPORTED, dry_run = "boolean" } },
+    takes = { PATH, with { prefix = "string", format = IMPORTED, dry_run = "boolean", prune = "boolean" } },
     summary = "Sets the keys that a file lists",
     help = "The command recognizes JSON Lines, CSV, .env, a JSON object, and the exports of Consul and etcd. It checks "
-      .. "the whole file before it writes. prefix is put before each key. With dry_run, nothing is written.",
-    returns = "a record with the number of keys and the format",
+      .. "the whole file before it writes. prefix is put before each key. With dry_run, nothing is written. With "
+      .. "prune, the keys below prefix that the file lacks are removed, and unchanged keys are not written.",
+    returns = "a record with the number of keys and the format; with dry_run or prune, also the keys that differ",
     example = "import('/var/backups/keys.jsonl', { prefix = 'copy/' })",
-    columns = { "keys", "format" },
+    columns = { "keys", "format", "added", "changed", "removed" },
     in_console = function(...) return require("kvserver.admin.transfer.import").run(...) end,
     kvctl = {
       words = "FILE|-", reads_stdin = true, is_bulk = true,
       options = {
-        prefix = "Put this text before each key", dry_run = "Check the file, but write nothing",
+        prefix = "Put this text before each key",
+        dry_run = "Check the file, and list the keys that would be added, changed and removed; write nothing",
+        prune = "Remove the keys below --prefix that the file lacks, and write only the keys that differ",
         format = "The format, if the command cannot recognize it: jsonl, csv, env, consul, etcd or json",
       },
       help = "The command recognizes JSON Lines, CSV, .env, a JSON object, and the output of `consul kv export` and "
         .. "`etcdctl get -w json`. It checks the whole file before it writes. An interrupted import can be repeated.",
-      -- Imports a file, and prints a summary.
+      check = function(call)
+        if call.options.prune and (call.options.prefix or "") == "" then
+          return "--prune: expected --prefix with a text that is not empty; all other keys below it are removed"
+        end
+      end,
+      -- Imports a file, and prints the keys that differ, and a summary.
       run = function(shell, call)
         local result <const> = shell:call("import", call.values[1], call.options)
         if shell.format then return shell:show(result) end
+        for _, change in ipairs(CHANGES) do
+          local word <const> = call.options.dry_run and "would " .. change[2] or change[1]
+          for _, key in ipairs(result[change[1]] or {}) do shell:print(("%s %s"):format(word, texts.terminal(key))) end
+        end
         shell:print(("%s %s (%s)"):format(call.options.dry_run and "would import" or "imported", keys_text(result.keys),
           result.format))
       end,

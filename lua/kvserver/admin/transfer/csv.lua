@@ -19,7 +19,7 @@ local SPECIAL_STARTS <const> = {} -- the first bytes of formulas and comments
 for _, first in ipairs { byte("=+-@'# \v\f", 1, -1) } do SPECIAL_STARTS[first] = true end
 local SEPARATORS <const> = { ",", ";", "\t", "|" }
 local TITLE_LINES_MAX <const> = 100
-local CELL_BYTES_MAX <const> = 32 << 20
+local CELL_BYTES_MAX <const> = 33 << 20 -- fits the largest value, even if it has only quotes
 local NAMES <const> = {
   key = "key", keys = "key", name = "name", variable = "name", value = "value", values = "value",
   value_base64 = "value_base64", flags = "flags", ttl_ms = "ttl_ms", created = "history", modified = "history",
@@ -30,7 +30,9 @@ local NAMES <const> = {
 -- Returns whether a spreadsheet would run a text as a formula, once the apostrophes before it are gone. A number with a
 -- sign is harmless.
 local function is_formula(text)
-  return (find(text, "^'*%s*[=+%-@]") or find(text, "^'*[\t\r]")) and not find(text, "^'*[+-]?%d+%.?%d*$")
+  if not find(text, "^'*%s*[=+%-@]") and not find(text, "^'*[\t\r]") then return false end
+  local after_digits <const> = text:match "^'*[+-]?%d+()" -- one pattern for the number would take quadratic time
+  return not (after_digits and find(text, "^%.?%d*$", after_digits))
 end
 
 --- Puts an apostrophe before a text that a spreadsheet would run as a formula. A formula that already has apostrophes
@@ -181,7 +183,7 @@ end
 function M.read(input, emit)
   local next_line <const> = input:lines()
   local layout <const>, header <const> = read_header(input, next_line)
-  local content <const> = ("[^%%s%s]"):format(layout.separator)
+  local content <const> = ("[^ \t%s]"):format(layout.separator)
   for text, line, ending in next_line do
     if byte(text) == HASH then
       if find(text, "^#[^%s#]") and find(text, layout.separator, 1, true) then

@@ -3,78 +3,43 @@
 --     export.run(node, "keys.csv", { prefix = "config/", format = "csv" })
 --     --> { keys = 2, format = "csv", index = 17 }
 --
--- The keys come from GET /v1/kv?recurse, because this is the only listing that shows any number of keys at one moment,
--- and that has Consul's flags. The response goes to a temporary file first, so a slow reader of the export does not
--- make the node keep old values, and a retry after a failure can begin again. Nothing is written before all keys are
--- converted.
+-- Nothing is written before all keys are converted.
 local arguments = require "kvserver.base.arguments"
 local formats = require "kvserver.admin.transfer.formats"
-local httpclient = require "kvserver.httpclient"
-local json = require "kvserver.json"
-local json_stream = require "kvserver.admin.transfer.json_stream"
 local link = require "kvserver.admin.transfer.link"
+local listing = require "kvserver.admin.transfer.listing"
 local progress = require "kvserver.base.progress"
-local source = require "kvserver.admin.transfer.source"
 local spool = require "kvserver.admin.transfer.spool"
-local types = require "kvserver.types"
+local texts = require "kvserver.base.texts"
+local values = require "kvserver.base.values"
 
 local M = {}
 
-local PAGE_KEYS <const> = 10000
-
--- Downloads the keys as a JSON array. Returns the log index of their moment.
-local function download(node, prefix, file)
-  local response <const> = link.download(node, "/v1/kv/" .. httpclient.percent_encode(prefix) .. "?recurse", file)
-  local index <const> = math.tointeger(tonumber(response.headers["x-consul-index"]))
-  if response.status == 404 and not index then error("the node is too old for an export; upgrade it first", 0) end
-  if response.status == 404 then
-    file:write "[]"
-  elseif response.status ~= 200 then
-    error(link.error_text(response), 0)
-  end
-  return index
-end
-
--- Converts the download. Returns the numbers of keys and of keys with flags; nil if the format refuses a key.
-local function convert(input, format, skipped_bytes, out)
-  local stream <const>, text_of <const>, count, flagged = json_stream.open(input), format.entry, 0, 0
+-- Converts the download. Returns `count`, `flagged` (the number of keys with flags) and `warnings` (text -> the `first`
+-- key and the `count` of keys); nil if the format refuses a key.
+local function convert(file, format, skipped_bytes, out)
+  local line <close> = progress.open()
+  local text_of <const>, warnings <const>, count, flagged, parts, bytes = format.entry, {}, 0, 0, {}, 0
   out:write(format.first or "")
-  for _ in stream:items() do
-    local entry <const>, texts <const>, first <const> = stream:value(), {}, count
-    local key, flags = entry.Key, entry.Flags
-    local value = entry.Value ~= json.null and types.base64_decode(entry.Value) or ""
-    repeat
-      if skipped_bytes > 0 then
-        if #key == skipped_bytes then error(key .. ": this key would be empty without the prefix", 0) end
-        key = key:sub(skipped_bytes + 1)
-      end
-      if flags == "0" then flags = nil else flagged = flagged + 1 end
-      count = count + 1
-      local text <const> = text_of(key, value, flags, count)
-      if not text then return nil end
-      texts[count - first] = text
-      key, value, flags = stream:usual_entry()
-    until not key
-    out:write(table.concat(texts))
+  local function on_block(share) line:show("converted %.0f%%", 100 * share) end
+  for stored_key, value, flags in listing.entries(file, on_block) do
+    local key <const> = skipped_bytes > 0 and stored_key:sub(skipped_bytes + 1) or stored_key
+    if key == "" then error(stored_key .. ": this key would be empty without the prefix", 0) end
+    count, flagged = count + 1, flags and flagged + 1 or flagged
+    local text <const>, warning <const> = text_of(key, value, flags, count)
+    if not text then return nil end
+    if warning then
+      warnings[warning] = warnings[warning] or { first = key, count = 0 }
+      warnings[warning].count = warnings[warning].count + 1
+    end
+    parts[#parts + 1], bytes = text, bytes + #text
+    if bytes >= spool.BLOCK_BYTES then
+      out:write(table.concat(parts))
+      parts, bytes = {}, 0
+    end
   end
-  out:write(format.last and format.last(count) or "")
-  return count, flagged
-end
-
--- Returns whether a key with the prefix expires. Searches the text of the responses, because decoding them would take
--- as long as the export. In a JSON string, a quote always has a backslash before it.
-local function has_expiring_keys(node, prefix)
-  local to <close> = link.open(node)
-  if (json.decode(to:send("GET", "/status").body) or {}).leases == 0 then return false end
-  local after = ""
-  repeat
-    local page <const> = to:send("GET", ("/kv?keys_only=true&limit=%d&prefix=%s&after=%s"):format(PAGE_KEYS,
-      httpclient.percent_encode(prefix), httpclient.percent_encode(after)))
-    if page.status ~= 200 then error(link.error_text(page), 0) end
-    if page.body:find(',"lease":', 1, true) then return true end
-    after = json.decode("{" .. page.body:sub(page.body:find('],"next":', 1, true) + 2)).next
-  until after == ""
-  return false
+  out:write(table.concat(parts), format.last and format.last(count) or "")
+  return { count = count, flagged = flagged, warnings = warnings }
 end
 
 --- Writes an export. Raises an error if it fails; then the file is unchanged.
@@ -86,31 +51,30 @@ function M.run(node, path, options)
   options = options or {}
   local prefix <const>, name <const> = options.prefix or "", options.format or "jsonl"
   local out <close> = spool.destination(path)
-  out:hide()
   local file <close> = spool.open()
-  local index <const> = download(node, prefix, file)
-  local format = formats.by_name[name]
-  local count, flagged
-  do
-    local line <close> = progress.open()
-    local input <const> = source.of(file:rewind(), "the response of the node")
-    function input.on_block(share) line:show("converted %.0f%%", 100 * share) end
-    while true do
-      count, flagged = convert(input, format, options.strip_prefix and #prefix or 0, out)
-      if count then break end
-      format = format.fallback
-      out:clear()
-    end
+  local index <const> = listing.download(node, prefix, file)
+  local format <const>, skipped_bytes <const> = formats.by_name[name], options.strip_prefix and #prefix or 0
+  local done = convert(file, format, skipped_bytes, out)
+  if not done then
+    out:clear()
+    done = convert(file, format.fallback, skipped_bytes, out)
   end
-  if flagged > 0 and not format.has_flags then
+
+  for _, text in ipairs(values.sorted_keys(done.warnings)) do
+    local keys <const> = done.warnings[text]
+    arguments.warn(texts.terminal(("%s%s: %s"):format(values.quote(keys.first),
+      keys.count > 1 and (" and %d more"):format(keys.count - 1) or "", text)))
+  end
+  if done.flagged > 0 and not format.has_flags then
     arguments.warn(("the format %s has no flags, so %d keys lose theirs; jsonl and consul keep them"):format(name,
-      flagged))
+      done.flagged))
   end
-  if count > 0 and has_expiring_keys(node, prefix) then
+  local to <close> = link.open(node)
+  if done.count > 0 and listing.expiring_keys(to, prefix)() then
     arguments.warn "some of the keys have a TTL or a lease; an import makes them permanent, but a backup keeps both"
   end
   out:publish()
-  return { keys = count, format = name, index = index }
+  return { keys = done.count, format = name, index = index }
 end
 
 return M

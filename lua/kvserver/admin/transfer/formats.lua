@@ -6,16 +6,17 @@
 -- A format is a table with these fields. Only `read` is required:
 --
 --     read       function(input, emit): reads a source (kvserver.admin.transfer.source), and calls emit(line, key,
---     value,
---                flags, ttl_ms) for each key. The last two are strings, or nil. Raises an error that names the line
+--                value, flags, ttl_ms) for each key. The last two are strings, or nil. Raises an error that names the
+--                line
 --     first      the text at the beginning of an export
 --     entry      function(key, value, flags, count) -> the text of one key; `count` includes this key. If the result is
---                nil, the export starts again in the format `fallback`
+--                nil, the export starts again in the format `fallback`. A second result is a warning about the key
 --     last       function(count) -> the text at the end
 --     has_flags  true: an export contains Consul's flags
 local csv = require "kvserver.admin.transfer.csv"
 local env = require "kvserver.admin.transfer.env"
 local json_formats = require "kvserver.admin.transfer.json_formats"
+local program = require "kvserver.program"
 
 local M = {}
 
@@ -27,26 +28,32 @@ M.by_name = {
   csv = csv, env = env,
 }
 
---- Recognizes the format from the content of a file. Raises an error if that is not possible.
+--- Recognizes the format from the content of a file. Raises an error if that fails, or if the file is not text.
 -- @param input a source of kvserver.admin.transfer.source
+-- @tparam[opt] string given the format that the user has named
 -- @treturn string the name of the format
-function M.recognize(input)
-  local name <const> = json_formats.recognize(input)
+function M.recognize(input, given)
+  -- The first key of a .env file can look like another kind of file (HTTP/port), or like a comment in JSON (//a).
+  local begins_as_env <const> = env.assignment(input.head:match "^[^%s=]*=?") ~= nil
+  local kind <const> = not begins_as_env and program.file_kind(input.head)
+  if kind then error(("%s: expected text in UTF-8, but the file is %s"):format(input.name, kind), 0) end
+  local name <const> = given or not begins_as_env and json_formats.recognize(input)
   if name then return name end
   local count, first, has_assignment = 0, nil, false
   for text, line in input:lines() do
     if text:find "^%s*[^%s#]" then
       count, first = count + 1, first or line
-      if csv.header(text) then return "csv" end
-      if not has_assignment and text:find "^```" then
+      if env.assignment(text) then
+        -- A quoted value can contain any lines, also one that looks like a header.
+        if text:find "['\"]" then return "env" end
+        has_assignment = true -- or a line above the header of CSV, such as sep=;
+      elseif csv.header(text) then
+        return "csv"
+      elseif not has_assignment and text:find "^```" then
         input:fail(line, "the text is in a code block of Markdown; remove the lines with ```")
       elseif not has_assignment and (text:find '^%s*[%[{]%s*["{]' or text:find "^%s*[%[{]%s*$") then
         input:fail(first, "expected JSON, as in line %d; remove the text above it, or begin it with #", line)
       end
-      local is_assignment <const> = env.assignment(text) ~= nil
-      -- A quoted value can contain any lines, also one that looks like a header.
-      if is_assignment and text:find "['\"]" then return "env" end
-      has_assignment = has_assignment or is_assignment
     end
     if count == LINES_SEEN_MAX then break end
   end

@@ -5,7 +5,7 @@
 --     consul   [{"key":"a","flags":0,"value":"MQ=="}]          consul kv export, and GET /v1/kv?recurse
 --     etcd     {"header":{},"kvs":[{"key":"YQ==","value":"MQ=="}]}    etcdctl get -w json
 --
--- kvserver.admin.transfer.import describes `read`, and kvserver.admin.transfer.export describes the writers.
+-- kvserver.admin.transfer.formats describes the fields of a format.
 local json = require "kvserver.json"
 local json_stream = require "kvserver.admin.transfer.json_stream"
 local mistake = require "kvserver.base.mistake"
@@ -215,9 +215,11 @@ end
 --- Returns the fields `key` and `value` or `value_base64` of a JSON object, as the HTTP API takes them.
 -- @tparam string key UTF-8
 -- @tparam string value
+-- @tparam[opt] boolean is_short true: a text is in base64, too, if its escapes need more room
 -- @treturn string
-function M.key_and_value(key, value)
-  local text <const> = json_string(value)
+function M.key_and_value(key, value, is_short)
+  local text = json_string(value)
+  if text and is_short and #text > #value * 4 // 3 + #'_base64""' then text = nil end
   if text then return '"key":' .. json_string(key) .. ',"value":' .. text end
   return '"key":' .. json_string(key) .. ',"value_base64":"' .. types.base64_encode(value) .. '"'
 end

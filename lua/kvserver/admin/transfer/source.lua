@@ -5,7 +5,6 @@
 --
 -- The content of a pipe is copied to a temporary file first. Errors are raised as strings.
 local arguments = require "kvserver.base.arguments"
-local program = require "kvserver.program"
 local progress = require "kvserver.base.progress"
 local spool = require "kvserver.admin.transfer.spool"
 local task = require "kvserver.task"
@@ -15,8 +14,8 @@ local uv = require "luv"
 
 local M = {}
 
---- The maximum size of a line or a record. It fits the largest value, even with many escapes.
-M.RECORD_BYTES_MAX = 64 << 20
+--- The maximum size of a line or a record. It fits the largest value, even if JSON escapes each byte.
+M.RECORD_BYTES_MAX = 100 << 20
 
 local BYTE_ORDER_MARK <const> = "\xEF\xBB\xBF"
 local CR <const> = 13
@@ -33,8 +32,6 @@ function M.of(stream, name)
   self.bytes = stream:seek "end"
   self:rewind()
   self.head = self:block() or ""
-  local kind <const> = program.file_kind(self.head)
-  if kind then error(("%s: expected text in UTF-8, but the file is %s"):format(name, kind), 0) end
   if self.head:sub(1, #BYTE_ORDER_MARK) == BYTE_ORDER_MARK then self.start = #BYTE_ORDER_MARK end
   self.newline = self.head:find("\r", 1, true) and not self.head:find("\n", 1, true) and "\r" or "\n"
   self:rewind()
@@ -115,7 +112,7 @@ function Source:check_utf8(line, text)
   self:fail(line, "the text is not UTF-8; save the file as UTF-8, or convert it with iconv -f WINDOWS-1252 -t UTF-8")
 end
 
---- Reads the file from its beginning, line by line.
+--- Reads the file from its beginning, line by line. If the last line has no end, the field `open_line` gets its number.
 -- @treturn function an iterator that returns the text of a line, its number, and its line end
 function Source:lines()
   self:rewind()
@@ -123,9 +120,10 @@ function Source:lines()
   return function()
     local stop = buffer:find(newline, at, true)
     while not stop do
-      if #buffer - at > M.RECORD_BYTES_MAX then self:fail(number + 1, "the line is longer than 64 MiB") end
+      if #buffer - at > M.RECORD_BYTES_MAX then self:fail(number + 1, "the line is longer than 100 MiB") end
       local block <const> = self:block(#buffer - at)
       if not block and at > #buffer then return nil end
+      if not block then self.open_line = number + 1 end
       buffer, at = buffer:sub(at) .. (block or newline), 1
       stop = buffer:find(newline, at, true)
     end

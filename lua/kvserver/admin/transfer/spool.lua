@@ -138,7 +138,7 @@ end
 function M.open()
   local directory <const> = environment.get "TMPDIR" or "/tmp"
   local self <const> = create(directory, ("a temporary file in %s (TMPDIR)"):format(directory))
-  self:hide()
+  remove_name(self)
   return self
 end
 
@@ -159,11 +159,6 @@ function M.destination(target)
   local self <const> = create(directory, target)
   self.target, self.directory = target, directory
   return self
-end
-
---- Removes the name of the file unless `publish` needs it, so that nothing stays behind if the process is killed.
-function File:hide()
-  if self.path and not self.directory then remove_name(self) end
 end
 
 --- Appends texts.

@@ -1,0 +1,83 @@
+--- Reads all keys with a prefix, for an export, or for an import that compares its file with them.
+--
+--     local file <close> = spool.open()
+--     local index <const> = listing.download(node, "config/", file)
+--     for key, value, flags in listing.entries(file) do print(key, value, flags) end
+--
+-- The keys come from GET /v1/kv?recurse, because this is the only listing that shows any number of keys at one moment,
+-- and that has Consul's flags. The response goes to a temporary file first, so a slow reader does not make the node
+-- keep old values, and a retry after a failure can begin again.
+local httpclient = require "kvserver.httpclient"
+local json = require "kvserver.json"
+local json_stream = require "kvserver.admin.transfer.json_stream"
+local link = require "kvserver.admin.transfer.link"
+local source = require "kvserver.admin.transfer.source"
+local types = require "kvserver.types"
+
+local M = {}
+
+local PAGE_KEYS <const> = 10000
+
+--- Downloads the keys with a prefix.
+-- @param node the connection of a console (see kvserver.tools.console.node)
+-- @tparam string prefix
+-- @param file a file of kvserver.admin.transfer.spool; its old content is removed
+-- @treturn integer the log index of the moment
+function M.download(node, prefix, file)
+  local response <const> = link.download(node, "/v1/kv/" .. httpclient.percent_encode(prefix) .. "?recurse", file)
+  local index <const> = math.tointeger(tonumber(response.headers["x-consul-index"]))
+  if response.status == 404 and not index then error("the node is too old to list all keys; upgrade it first", 0) end
+  if response.status == 404 then
+    file:write "[]"
+  elseif response.status ~= 200 then
+    error(link.failure(response))
+  end
+  return index
+end
+
+--- Reads a download from its beginning.
+-- @param file the file of `download`
+-- @tparam[opt] function on_block gets the share of the file that has been read
+-- @treturn function an iterator that returns a key, its value, and its flags as digits (nil if they are 0)
+function M.entries(file, on_block)
+  local input <const> = source.of(file:rewind(), "the response of the node")
+  input.on_block = on_block
+  local stream <const> = json_stream.open(input)
+  local next_item <const> = stream:items()
+  return function()
+    local key, value, flags = stream:usual_entry()
+    if not key then
+      if not next_item() then return nil end
+      local entry <const> = stream:value()
+      key, value, flags = entry.Key, entry.Value ~= json.null and types.base64_decode(entry.Value) or "", entry.Flags
+    end
+    return key, value, flags ~= "0" and flags or nil
+  end
+end
+
+--- Finds the keys with a prefix that have a TTL or a lease. Consul's listing does not show this.
+-- @param to a link of kvserver.admin.transfer.link
+-- @tparam string prefix
+-- @treturn function an iterator that returns the keys
+function M.expiring_keys(to, prefix)
+  local after = (json.decode(to:send("GET", "/status").body) or {}).leases ~= 0 and "" or nil
+  local entries, at = {}, 0
+  return function()
+    while entries[at + 1] or after do
+      at = at + 1
+      if not entries[at] then
+        local page <const> = to:send("GET", ("/kv?keys_only=true&read=readindex&limit=%d&prefix=%s&after=%s"):format(
+          PAGE_KEYS, httpclient.percent_encode(prefix), httpclient.percent_encode(after)))
+        if page.status ~= 200 then error(link.failure(page)) end
+        -- To decode all pages would take as long as an export. In a JSON string, a quote has a backslash before it.
+        local body <const> = json.decode(page.body:find(',"lease":', 1, true) and page.body
+          or "{" .. page.body:sub(page.body:find('],"next":', 1, true) + 2))
+        entries, at, after = body.entries or {}, 0, body.next ~= "" and body.next or nil
+      elseif entries[at].lease then
+        return entries[at].key
+      end
+    end
+  end
+end
+
+return M

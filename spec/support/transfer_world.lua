@@ -1,0 +1,105 @@
+--- A cluster in this process and in virtual time, for the admin commands `import` and `export`.
+--
+--     local w <close> = transfer_world.open()
+--     w:import "a=1\n"
+--     w:export { format = "csv" }   --> "key,value\na,1\n"
+--
+-- A spec may change spool.BLOCK_BYTES, sorter.RUN_BYTES and link.open; closing the world restores them.
+local arguments = require "kvserver.base.arguments"
+local assert = require "luassert"
+local client = require "kvserver.client"
+local common = require "kvserver.admin.commands.common"
+local directory = require "spec.support.directory"
+local export = require "kvserver.admin.transfer.export"
+local import = require "kvserver.admin.transfer.import"
+local link = require "kvserver.admin.transfer.link"
+local nodes = require "spec.support.nodes"
+local remote = require "kvserver.tools.console.remote"
+local sorter = require "kvserver.admin.transfer.sorter"
+local spool = require "kvserver.admin.transfer.spool"
+local task = require "kvserver.task"
+
+local M = {}
+
+local RETRY_MS <const> = 600000
+
+local World = {}
+World.__index = World
+
+--- Starts three nodes. The endpoints of the connection begin with a follower.
+-- @tparam[opt] table options for the nodes
+-- @return the world, a `<close>` value. Its field `warnings` has the messages for the user
+function M.open(options)
+  local cluster <const> = nodes.cluster(options)
+  local leader <const>, others <const> = cluster:wait_leader()
+  local self <const> = setmetatable({
+    cluster = cluster, leader = leader, dir = directory.new(), warnings = {}, warn = arguments.warn,
+    block_bytes = spool.BLOCK_BYTES, run_bytes = sorter.RUN_BYTES, open = link.open,
+    endpoints = table.concat({ cluster.peers[others[1]], cluster.peers[leader], cluster.peers[others[2]] }, ","),
+  }, World)
+  self.node = assert(remote.new(self.endpoints, { client_id = true, retry_ms = RETRY_MS, token = false }))
+  function arguments.warn(text) self.warnings[#self.warnings + 1] = text end
+  return self
+end
+
+--- Imports a text, and returns the result.
+function World:import(text, options)
+  self.dir:write("in", text)
+  return import.run(self.node, self.dir.path .. "/in", options)
+end
+
+--- Returns the text of an export.
+function World:export(options)
+  export.run(self.node, self.dir.path .. "/out", options)
+  return self.dir:read "out"
+end
+
+--- Returns the index of the last entry in the leader's log.
+function World:last_index()
+  return self.cluster.servers[self.leader]:status().last_index
+end
+
+--- Asserts that an import and its dry run fail with this message, and write nothing.
+function World:assert_refused(text, message, options)
+  local last <const> = self:last_index()
+  for _, dry_run in ipairs { true, false } do
+    local _, why <const> = pcall(self.import, self, text, common.merged({ dry_run = dry_run }, options))
+    assert.matches(message, tostring(why), 1, true)
+  end
+  assert.equal(last, self:last_index())
+end
+
+--- Returns a list that gets the path of each further request.
+function World:record_requests()
+  local paths <const> = {}
+  function link.open(...)
+    local to <const> = self.open(...)
+    local send <const> = to.send
+    function to.send(_, method, path, request)
+      paths[#paths + 1] = path
+      return send(to, method, path, request)
+    end
+    return to
+  end
+  return paths
+end
+
+--- Continues with a new token that has these grants. The cluster needs the option `tokens`.
+function World:use_token(id, grants)
+  local admin <close> = client.connect(self.cluster.peers[self.leader],
+    { token = self.cluster.servers[self.leader]:console_secret(), retry_ms = RETRY_MS })
+  self.node:close()
+  local created <const> = admin:create_token { id = id, grants = grants }
+  self.node.access.token = assert(created.secret, created.err_msg)
+  task.sleep(1) -- in virtual time, the next request would arrive at the very moment of the follower's last confirmation
+end
+
+function World:__close()
+  arguments.warn, spool.BLOCK_BYTES, link.open = self.warn, self.block_bytes, self.open
+  sorter.RUN_BYTES = self.run_bytes
+  self.node:close()
+  getmetatable(self.cluster).__close(self.cluster)
+  self.dir:remove()
+end
+
+return M
