@@ -1,0 +1,65 @@
+-- The checks of fuzz_import.c. For every input:
+--
+-- - Each reader, and the recognition of the format, accepts the input or refuses it with a message about the file.
+-- - The result does not depend on where the blocks of the file end.
+-- - What a reader has accepted, and the input itself as keys and values, comes back from an export in each format.
+--   The format is recognized. Only .env may refuse a key.
+
+-- The fuzzer has no event loop, and the readers need one only to let other tasks run.
+package.loaded["kvserver.task"], package.loaded.luv = { yield = function() end }, {}
+
+local formats = require "kvserver.admin.transfer.formats"
+local import_files = require "spec.support.import_files"
+local spool = require "kvserver.admin.transfer.spool"
+local types = require "kvserver.types"
+
+local BLOCK_BYTES <const> = spool.BLOCK_BYTES
+local READ <const>, WRITTEN <const> = { "jsonl", "json", "consul", "etcd", "csv", "env" },
+  { "jsonl", "consul", "csv", "env" }
+
+-- Returns the entries and the format; nil if the file is refused.
+local function read(text, name, block_bytes)
+  spool.BLOCK_BYTES = block_bytes or BLOCK_BYTES
+  local ok <const>, entries <const>, found <const> = pcall(import_files.read, text, name)
+  if ok then return entries, found end
+  assert(entries:find "^file: line %d+: " or entries:find "^file: expected text", entries)
+  return nil
+end
+
+local function check_same(expected, actual, has_flags, what)
+  assert(actual and #actual == #expected, what)
+  for i, entry in ipairs(expected) do
+    assert(actual[i][1] == entry[1] and actual[i][2] == entry[2] and (not has_flags or actual[i][3] == entry[3]), what)
+  end
+end
+
+local function check_exports(entries)
+  local valid <const> = {}
+  for _, entry in ipairs(entries) do
+    valid[#valid + 1] = entry[1]:find "^[^\0]+$" and types.utf8_valid(entry[1]) and entry or nil
+  end
+  for _, name in ipairs(valid[1] and WRITTEN or {}) do
+    local ok <const>, text <const> = pcall(import_files.write, name, valid)
+    if ok then
+      local again <const>, found <const> = read(text)
+      check_same(valid, found == name and again, formats.by_name[name].has_flags, "an export changes: " .. text)
+    else
+      assert(name == "env" and text:find "use the format jsonl$", text)
+    end
+  end
+end
+
+return function(data)
+  read(data, READ[#data % #READ + 1])
+  local entries <const>, name <const> = read(data)
+  if entries then
+    -- The first block decides between LF and CR, and shows the kind of the file.
+    local first_bytes <const> = math.max(data:find("\n", 1, true) or #data, 3)
+    check_same(entries, read(data, name, first_bytes), true, "the size of the blocks changes the keys")
+  else
+    local pairs_of_data <const> = {}
+    for key, value in data:gmatch "([^\1]*)\1([^\1]*)\1?" do pairs_of_data[#pairs_of_data + 1] = { key, value } end
+    return check_exports(pairs_of_data)
+  end
+  check_exports(entries)
+end
