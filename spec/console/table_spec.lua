@@ -69,7 +69,7 @@ describe("the table of admin commands", function()
     local source, writes = "", 0
     for _, name in ipairs(files.names(FOLDER)) do source = source .. directory.read_file(FOLDER .. "/" .. name) end
     for name, parameters in pairs(client_signatures.methods) do
-      if (parameters[#parameters].kind.fields or {}).seq then
+      if parameters[1] and (parameters[#parameters].kind.fields or {}).seq then
         local is_used <const> = source:find("node:http():" .. name .. "(", 1, true) ~= nil
         assert(is_used == not reasons[name], name .. ": expected either a row that calls it, or a reason in this spec")
         writes = writes + 1
