@@ -48,6 +48,7 @@ describe("kvctl get --default", function()
     assert.equal("", w:output("get", "nobody", "--default", ""))
     assert.equal('{"key":"nobody","value":"x","created":0,"modified":0}\n',
       w:output("get", "nobody", "--default", "x", "-o", "json"))
+    assert.equal(1, w:run("get", "", "--default", "x", "-o", "json").code)
   end)
 
   it("fails for a key that the token may not read", function()

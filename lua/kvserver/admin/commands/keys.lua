@@ -66,7 +66,7 @@ local function print_value(shell, call)
   if call.options.prefix then return listing.values(shell, call.options) end
   local key <const> = call.values[1]
   local entry
-  if shell.format then
+  if shell.format and key ~= "" then -- only kv.get refuses the empty key
     call.options.prefix, call.options.limit = key, 1
     entry = shell:call("kv.scan", call.options)[1]
     shell.cuts = {}
