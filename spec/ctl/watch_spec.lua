@@ -1,16 +1,51 @@
--- Tests `kvctl watch` (lua/kvserver/tools/ctl/watch.lua). No test waits for a time to pass: a burst either is in the
--- history already, or ends with --count.
+-- Tests `kvctl watch` (lua/kvserver/tools/ctl/watch.lua), and runs the examples of src/manual/watch.md. No test depends
+-- on the length of a pause: a burst either is in the history already, or ends with --count.
 local client = require "kvserver.client"
+local cluster = require "kvserver.cluster"
 local ctl = require "kvserver.tools.ctl"
 local directory = require "spec.support.directory"
+local examples = require "spec.support.examples"
 local json = require "kvserver.json"
 local process = require "kvserver.process"
 local server = require "kvserver.server"
+local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
 local KVCTL <const> = process.self():match "^.*/" .. "kvctl"
 local TIMEOUT_MS <const> = 120000
 local SHOW <const> = 'echo "$KVSERVER_OP $KVSERVER_KEY $(cat)"'
+
+local page <const> = examples.open "src/manual/watch.md"
+
+-- Starts a shell in a directory. Its kvctl has this --timeout.
+local function start_shell(script, dir, address, timeout)
+  dir:write("kvctl", ('#!/bin/sh\nexec %s --timeout %s "$@"\n'):format(KVCTL, timeout))
+  assert(uv.fs_chmod(dir.path .. "/kvctl", tonumber("700", 8)))
+  return process.spawn {
+    args = { "bash", "--norc", "-c", "exec 2>&1; " .. script }, cwd = dir.path, timeout_ms = TIMEOUT_MS,
+    env = { PATH = dir.path .. ":" .. os.getenv "PATH", KVSERVER_ENDPOINTS = address }, detached = true,
+  }
+end
+
+describe("the loop of src/manual/watch.md", function()
+  it("keeps its file while the cluster has no leader, and then follows the key", function()
+    local dir <close> = directory.new()
+    local nodes <close> = cluster.start { size = 2, data = dir.path .. "/data" }
+    local c <close> = nodes:client("n1", { client_id = true, timeout_ms = TIMEOUT_MS, retry_ms = TIMEOUT_MS })
+    assert(c:put("config/app", "port=1").ok)
+    nodes:kill "n2"
+    dir:write("app.conf", "port=0")
+    local loop <const> = start_shell(page.text:match "```sh\n(.-)```", dir, c.host .. ":" .. c.port, "1s")
+    finally(function() uv.kill(-loop.pid, "sigkill") end)
+    loop:wait_line "kvctl: "
+    assert.equal("port=0", dir:read "app.conf")
+    nodes:restart "n2"
+    loop:wait_line "reload the program now"
+    assert.equal("port=1", dir:read "app.conf")
+    assert(c:put("config/app", "port=2").ok)
+    wait_until(function() return dir:read "app.conf" == "port=2" end)
+  end)
+end)
 
 describe("kvctl watch", function()
   local node, c, dir, running
@@ -39,6 +74,13 @@ describe("kvctl watch", function()
     assert.same({ 0, "" }, { result.code, result.stderr })
     return (result.stdout:gsub("%f[^\n\0]%d+ ", ""))
   end
+
+  it("prints what src/manual/watch.md shows", function()
+    for _, step in ipairs(page:commands()) do
+      local shell <close> = start_shell(step.command, dir, "127.0.0.1:" .. node:port(), "1m")
+      assert.equal(step.output, (assert(shell:wait()).stdout:gsub("\n$", "")), step.command)
+    end
+  end)
 
   it("ends after --count changes, also in the middle of one command's changes", function()
     c:put("a/1", "x")

@@ -59,7 +59,8 @@ describe("--hooks", function()
   end
 
   local function reload(text)
-    dir:write("hooks.lua", text)
+    dir:write("hooks.new", text) -- a process that is restarted meanwhile must not load an empty file
+    assert(os.rename(dir.path .. "/hooks.new", dir.path .. "/hooks.lua"))
     node:kill "sighup"
   end
 
@@ -77,14 +78,31 @@ describe("--hooks", function()
     assert.equal(0, metric(c, "errors"))
   end)
 
-  it("has an example whose copy of a key keeps its content while the key cannot be read", function()
+  it("has an example whose copy of a key survives errors, and is made up for", function()
     dir:write("app.conf", "port=1")
-    local environment <const> = setmetatable({
-      on = function() end, kv = { get = function() error("no_leader", 0) end },
-      io = { open = function(name, mode) return io.open(dir.path .. "/" .. name, mode) end },
-    }, { __index = _G })
-    assert.has_error(load(EXAMPLES[3], "example", "t", environment), "no_leader")
+    local timers <const>, value, target = {}, nil, nil
+    local function path_of(name) return dir.path .. "/" .. name end
+    assert(load(EXAMPLES[3], "example", "t", setmetatable({
+      on = function() end, every = function(interval, f) timers[interval] = f end,
+      status = function() return { id = "n1" } end,
+      kv = { get = function() return value == nil and error("no_leader", 0) or value or nil end },
+      io = { open = function(name, mode) return io.open(target or path_of(name), mode) end },
+      os = {
+        execute = function(command) return os.execute(("cd %s && %s"):format(dir.path, command)) end,
+        rename = function(from, to) return os.rename(path_of(from), path_of(to)) end,
+      },
+    }, { __index = _G })))()
+    assert.has_error(timers["200ms"], "no_leader")
+    value, target = "port=2", "/dev/full"
+    assert.error_matches(timers["200ms"], "No space left")
     assert.equal("port=1", dir:read "app.conf")
+    target = nil
+    timers["200ms"]()
+    assert.equal("port=2", dir:read "app.conf")
+    value = false -- the key was deleted
+    timers["1m"]()
+    timers["200ms"]()
+    assert.same({ { "app.conf" }, "port=2" }, { dir:names(), dir:read "app.conf" })
   end)
 
   it("keeps the node from starting if the file is missing or has a syntax error", function()
@@ -150,6 +168,62 @@ describe("--hooks", function()
     c:put("k", "meanwhile")
     wait_log(node, "got meanwhile")
     wait_log(node, "line=leads", 2)
+  end)
+
+  -- A file whose hook prints each value, and never returns from the value "stuck".
+  local PRINTER <const> = [[on("change", "k", function(change)
+    print("got " .. change.value)
+    if change.value == "stuck" then require("kvserver.task").sleep(1e9) end
+  end)]]
+
+  local function values_printed()
+    local list <const> = {}
+    for value in node.stderr:gmatch 'line="got (%w+)' do list[#list + 1] = value end
+    return table.concat(list, " ")
+  end
+
+  for how, restart in pairs {
+    ["a reload"] = function() reload('on("change", "other", print) ' .. PRINTER) end,
+    ["a crash"] = function() uv.kill(math.tointeger(wait_log(node, "event=loaded [^\n]*pid=(%d+)")), "sigkill") end,
+    ["a file that fails to load"] = function()
+      reload 'error "broken"'
+      wait_log(node, "event=failed [^\n]*broken")
+      reload(PRINTER)
+    end,
+  } do
+    it("continues with the first change that a hook has not got, after " .. how, function()
+      start(PRINTER)
+      c:mput { k1 = "first", k2 = "stuck", k3 = "second" }
+      c:put("k", "third")
+      wait_log(node, "got stuck")
+      restart()
+      c:put("k", "last")
+      wait_log(node, "got last")
+      assert.equal("first stuck second third last", values_printed())
+    end)
+  end
+
+  it("gives a hook that was removed and added again no old changes", function()
+    start(PRINTER)
+    c:put("k", "first")
+    wait_log(node, "got first")
+    reload 'on("change", "k2", function() print "other hook" end)'
+    wait_log(node, "event=loaded", 2)
+    c:put("k2", "unwatched")
+    wait_log(node, "other hook")
+    reload(PRINTER)
+    wait_log(node, "event=loaded", 3)
+    c:put("k", "last")
+    wait_log(node, "got last")
+    assert.equal("first last", values_printed())
+  end)
+
+  it("reports and skips a change that does not fit into the memory", function()
+    start(PRINTER, { "--memory", "--script-memory-bytes", "8000000", "--max-value-bytes", "7000000" })
+    assert(c:put("k", ("v"):rep(7000000)).ok)
+    wait_log(node, "event=failed [^\n]*were missed[^\n]*not enough memory")
+    c:put("k", "small")
+    wait_log(node, "got small")
   end)
 
   for _, signal in ipairs { "sigterm", "sigkill" } do

@@ -119,6 +119,34 @@ describe("the function kv of src/manual/recipes.md", function()
   end)
 end)
 
+describe("the copy of a configuration in src/manual/recipes.md", function()
+  it("keeps its content while a download is incomplete", function()
+    local host <const>, server <const>, home <close> = cluster.own_host(), uv.new_tcp(), directory.new()
+    local retried <const>, requests = task.event(), 0
+    finally(function() server:close() end)
+    assert(server:bind(host, 7000))
+    assert(server:listen(1, function()
+      local connection <const> = uv.new_tcp()
+      server:accept(connection)
+      connection:write "HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\ncolour"
+      connection:shutdown()
+      connection:read_start(function(_, data) if not data then connection:close() end end)
+      requests = requests + 1
+      if requests == 2 then retried:set() end
+    end))
+    home:write("current.conf", "colour = red\n")
+    local block <const> = blocks_of(page:section "Configuration with reload")[2]
+    local job <const> = process.spawn {
+      args = { "bash", "--norc", "-c", FUNCTION:gsub("localhost", host) .. block }, cwd = home.path,
+      env = { TMPDIR = home.path }, detached = true,
+    }
+    local has_retried <const> = retried:wait(SOON_MS)
+    kill(job)
+    assert(job:wait(SOON_MS))
+    assert.same({ true, "colour = red\n", "" }, { has_retried, home:read "current.conf", job.stdout })
+  end)
+end)
+
 describe("the lock of src/manual/recipes.md", function()
   it("is not used if its lease has ended before the response arrived", function()
     local done <const> = run_with_responses(blocks_of(page:section "Lock")[2], {

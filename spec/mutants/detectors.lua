@@ -22,6 +22,7 @@ local M = {
   { name = "session", "^session:" },
   { name = "lock delay", "^lock delay:" },
   { name = "missed change", "^missed change:" },
+  { name = "repeated change", "^repeated change:" },
   { name = "busy loop", "^busy loop:" },
   { name = "index", "^index:" },
   { name = "rights", "^rights:" },

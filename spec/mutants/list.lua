@@ -1356,7 +1356,7 @@ local mutants = {
 for _, subject in ipairs {
   "one_cluster", "progress", "old_state", "answers", "leases", "resources", "formats", "consul", "bounds", "gate",
   "slow", "damage", "sizes",
-  "fairness", "retries",
+  "fairness", "retries", "hooks",
 } do
   local more = require("spec.mutants.node." .. subject)
   table.move(more, 1, #more, #mutants + 1, mutants)
