@@ -78,7 +78,7 @@ describe("src/manual/security.md", function()
 
   it("has commands that start a cluster with TLS and tokens", function()
     assert.equal(6, #blocks)
-    assert.matches("ready = true\nhello$", first_output, 1, false, shell.process.stderr)
+    assert.matches("| true [ |]*\nhello$", first_output, 1, false, shell.process.stderr)
   end)
 
   it("starts nodes that never write a secret to their data, logs, metrics, backups or responses", function()
