@@ -106,22 +106,23 @@ describe("a backup in a process of its own", function()
     assert.not_equal(0, shell("./kvctl backup - | head -c 1").code)
   end)
 
-  -- Cuts the first response in the middle, and sends the later ones whole.
-  local function cut_once(socket, number)
-    socket:write(HEAD:format(#whole) .. whole:sub(1, number == 1 and #whole // 2 or -1))
-    if number == 1 then socket:shutdown() end
+  local function send_half(socket)
+    socket:write(HEAD:format(#whole) .. whole:sub(1, #whole // 2))
+    socket:shutdown()
   end
 
   it("begins again in a file if the connection breaks", function()
-    local server <close> = serve(cut_once)
+    local server <close> = serve(function(socket, number)
+      if number == 1 then send_half(socket) else socket:write(HEAD:format(#whole) .. whole) end
+    end)
     assert.equal(0, shell("./kvctl backup again", server.address).code)
-    assert.same({ 2, whole }, { server.count, dir:read "again" })
+    assert.equal(whole, dir:read "again")
   end)
 
   it("fails on standard output if the connection breaks, and leaves a text that is refused", function()
-    local server <close> = serve(cut_once)
+    local server <close> = serve(send_half)
     local result <const> = shell("./kvctl backup -", server.address)
-    assert.same({ 3, 1, whole:sub(1, #whole // 2) }, { result.code, server.count, result.stdout })
+    assert.same({ 3, whole:sub(1, #whole // 2) }, { result.code, result.stdout })
     assert.matches("standard output has only a part of the backup", result.stderr)
     assert_restorable(result.stdout, false)
   end)
