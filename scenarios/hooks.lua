@@ -27,7 +27,7 @@ local function draw_config(seed)
   return {
     nodes = random(4) == 1 and 5 or 3, seed = seed, connections = true,
     options = { heartbeat_ms = 100, election_ms = "300-600", watch_history_bytes = random(3) == 1 and 4096 or nil },
-    snapshot_threshold = random(3) == 1 and 0 or random(10, 60), snapshot_tail = random(0, 20), catch_up_bytes = 0,
+    snapshot_threshold = random(3) == 1 and 0 or random(5, 30), snapshot_tail = random(0, 20), catch_up_bytes = 0,
     sync_us = random(100, 8000), net = { delay_us = random(50, 3000), jitter_us = random(100, 5000) },
   }
 end
@@ -87,7 +87,7 @@ function Run:run_process(life)
         table.insert(reader.excused, { first, last })
         self.events["a hook is told that it has missed changes"] = true
       end,
-      failed = function(why) check(false, "hook", "%s cannot watch: %s", reader.name, why) end,
+      failed = function(why) check(false, "missed change", "%s cannot watch: %s", reader.name, why) end,
     }))
   end
   life.is_loaded = true

@@ -2,6 +2,7 @@
 -- cluster.
 local client = require "kvserver.client"
 local cluster = require "kvserver.cluster"
+local directory = require "spec.support.directory"
 local fake_server = require "spec.io.fake_server"
 local json = require "kvserver.json"
 local server = require "kvserver.server"
@@ -103,6 +104,25 @@ describe("a watch of the Lua client", function()
     old.members = { { id = "n2", address = new.address } }
     changes.client.members_due_ms = 0
     assert.equal(8, changes:next(SOON).index)
+  end)
+
+  it("has an example that keeps its copy without a leader, and reads the keys again if changes are missing", function()
+    local function page(value) return { ok = true, index = 7, entries = { { value = value } }, next = "" } end
+    local pages <const> = { { ok = false, err_code = "no_leader" }, page "first", page "second" }
+    local node <close> = fake_node("a1", function(target)
+      if target:find "^/kv" then return pages[1].ok and 200 or 503, table.remove(pages, 1) end
+      if pages[1] then return 410, { ok = false, err_code = "compacted" } end
+      if target:find "after=7" then return with_event() end
+    end)
+    local text <const> = directory.read_file "src/manual/reference/lua-modules.md"
+    local c <close>, copies <const>, updated <const> = client.connect(node.address), {}, task.event()
+    local example <const> = task.spawn(load(text:match "### `c:watch%(.-```text\n(.-)```", "example", "t", {
+      c = c, task = task, assert = assert, update = function(changes) updated:set(changes[1].op) end,
+      replace = function(entries) copies[#copies + 1] = entries[1].value end,
+    }))
+    local _, op <const> = updated:wait(SOON_MS)
+    example:cancel()
+    assert.same({ { "first", "second" }, "delete" }, { copies, op })
   end)
 
   it("ends when another task closes it", function()

@@ -147,25 +147,49 @@ for _, name in ipairs { "nginx", "varnish", "no proxy" } do
   end)
 end
 
+-- Sets the faults of all links of n2.
+local function set_links(c, faults)
+  for _, other in ipairs { "n1", "n3" } do
+    c.servers[other]:fault_link("n2", faults)
+    c.servers.n2:fault_link(other, faults)
+  end
+end
+
+describe("the Python program of the manual", function()
+  it("gets each change once across a time without a leader", function()
+    local c <close> = nodes.cluster { real_time = true, enable_faults = true, fixed_leader = "n1" }
+    c:wait_leader()
+    local writer <const> = c:client("n1", { retry_ms = TIMEOUT_MS })
+    local code <const> = directory.read_file("src/manual/proxies.md"):match "```python\n(.-)```"
+      :gsub("127%.0%.0%.1:7000", c.peers.n2)
+    local python <close> = process.spawn {
+      args = { "python3", "-c", code }, env = { no_proxy = "*" }, stderr = "inherit", timeout_ms = TIMEOUT_MS,
+    }
+    python:wait_line "{'index': %d+}\n"
+    assert.is_true(writer:put("config/a", "1", { client_id = "c" }).ok)
+    python:wait_line "'value': '1'"
+    set_links(c, { cut = true })
+    python:wait_line "'value': '1'.*no_leader.*no_leader" -- the second event is the response to a new connection
+    assert.is_true(writer:put("config/a", "2", { client_id = "c" }).ok)
+    set_links(c)
+    python:wait_line "'value': '2'"
+    assert.equal(2, select(2, python.stdout:gsub("'value'", "")))
+  end)
+end)
+
 describe("an EventSource in Chromium", function()
   it("misses no change across a time without a leader", function()
     local c <close> = nodes.cluster { real_time = true, enable_faults = true, fixed_leader = "n1" }
-    local function set_links(faults)
-      for _, other in ipairs { "n1", "n3" } do
-        c.servers[other]:fault_link("n2", faults)
-        c.servers.n2:fault_link(other, faults)
-      end
-    end
     c:wait_leader()
     local writer <const> = c:client("n1", { retry_ms = TIMEOUT_MS })
     b:go(("http://%s/ui/"):format(c.peers.n2))
     open_stream "key=k"
     assert.is_true(writer:put("k", "1", { client_id = "c" }).ok)
     await_events "1"
-    set_links { cut = true }
+    set_links(c, { cut = true })
     await_events "1 no_leader no_leader" -- the second event is the response to a new connection
     assert.is_true(writer:put("k", "2", { client_id = "c" }).ok)
-    set_links()
+    set_links(c)
     await_events "^[ no_leader]*1[ no_leader]+2"
   end)
 end)
