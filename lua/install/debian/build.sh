@@ -16,7 +16,7 @@ cp "$here/control" debian
 cat >debian/changelog <<END
 kvserver ($version) unstable; urgency=medium
 
-  * Version $version. /usr/share/doc/kvserver/manual/upgrade.md says how to upgrade.
+  * Version $version. To upgrade, see /usr/share/doc/kvserver/manual/upgrade.md.
 
  -- $(sed -n 's/^Maintainer: //p' debian/control)  $(date -u -R -d "@$SOURCE_DATE_EPOCH")
 END
