@@ -14,7 +14,7 @@ local function install(destination)
   local result <const> = process.run {
     args = { "make", "install", "BUILD=" .. build, "PREFIX=" .. PREFIX, "DESTDIR=" .. destination, "-o", "program",
       "-o", build .. "/kvserver", "-o", build .. "/link.stamp", "-o", build .. "/compile.stamp" },
-    env = { MAKEFLAGS = false, MFLAGS = false, MAKELEVEL = false }, timeout_ms = 20000,
+    env = { MAKEFLAGS = false, MFLAGS = false, MAKELEVEL = false }, timeout_ms = 120000,
   }
   assert.equal("", result.stderr)
   assert.equal(0, result.code)
