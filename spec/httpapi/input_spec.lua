@@ -47,6 +47,7 @@ describe("every name of the API, in every place of every route,", function()
     local more <const> = {
       ["POST /leases"] = { ttl_ms = 60000 }, ["POST /tokens"] = { grants = { a = "r" } },
       ["POST /cluster/members"] = { id = "n1" }, ["PUT /cluster/members/{id}"] = { role = "voter" },
+      ["POST /cluster/dry-run/members"] = { id = "n1" }, ["PUT /cluster/dry-run/members/{id}"] = { role = "voter" },
       ["POST /kv/add"] = { key = "n" }, -- a TTL has an effect only on a new key
       ["POST /txn"] = { ["if"] = { { key = "a", exists = true } }, ["then"] = { { put = "a", value = "7" } } },
     }

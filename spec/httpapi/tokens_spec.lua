@@ -60,6 +60,11 @@ local REQUESTS <const> = {
   ["POST /cluster/members"] = { { "admin", "POST /cluster/members", '{"id":"n1","address":"127.0.0.1:1"}' } },
   ["PUT /cluster/members/{id}"] = { { "admin", "PUT /cluster/members/n9", '{"role":"voter"}' } },
   ["DELETE /cluster/members/{id}"] = { { "admin", "DELETE /cluster/members/n9" } },
+  ["POST /cluster/dry-run/members"] = {
+    { "admin", "POST /cluster/dry-run/members", '{"id":"n1","address":"127.0.0.1:1"}' },
+  },
+  ["PUT /cluster/dry-run/members/{id}"] = { { "admin", "PUT /cluster/dry-run/members/n9", '{"role":"voter"}' } },
+  ["DELETE /cluster/dry-run/members/{id}"] = { { "admin", "DELETE /cluster/dry-run/members/n9" } },
   ["POST /cluster/leader"] = { { "admin", "POST /cluster/leader", '{"id":"n1"}' } },
   ["POST /snapshot"] = { { "admin", "POST /snapshot" } },
   ["GET /backup"] = { { "admin", "GET /backup" } },

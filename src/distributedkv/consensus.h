@@ -118,6 +118,7 @@ struct member_change {
   uint64_t seq;
   uint64_t token;
   struct fingerprint fingerprint;
+  bool is_dry_run; /* the leader only checks the change */
 };
 
 struct consensus;

@@ -1,4 +1,4 @@
-/* The routes that manage the cluster: /cluster, /cluster/members, /cluster/leader and /snapshot. */
+/* The routes that manage the cluster: /cluster, /cluster/members with its dry runs, /cluster/leader and /snapshot. */
 #include "base/check.h"
 #include "base/encoding.h"
 #include "httpapi/access/access.h"
@@ -75,7 +75,7 @@ static void begin(struct request *request, struct member_change *change) {
   struct apply_result refused;
   bool is_joining = request->token == NULL && change->kind == MEMBER_ADD; /* such a node needs no token */
   if ((!is_joining && !trust_admit_write(request)) || !params_read(request, PARAMS_CLIENT)) return;
-  if (change->kind != MEMBER_LEAD) {
+  if (change->kind != MEMBER_LEAD && !change->is_dry_run) {
     change->client_id = body->client_id;
     change->token = request->token != NULL ? request->token->number : 0;
     change->seq = body->seq;
@@ -117,8 +117,8 @@ static bool set_id(const struct request *request, struct member_change *out, str
   return true;
 }
 
-void route_member_add(struct request *request) {
-  struct member_change change = {.kind = MEMBER_ADD};
+static void add_member(struct request *request, bool is_dry_run) {
+  struct member_change change = {.kind = MEMBER_ADD, .is_dry_run = is_dry_run};
   struct bytes id = request->body->id;
   audit_set_target(request->exchange, id);
   if (!access_check_join(request, id) || !set_id(request, &change, id) || !read_address(request, &change) ||
@@ -130,8 +130,8 @@ void route_member_add(struct request *request) {
   if (is_new || trust_admit_change(request)) begin(request, &change);
 }
 
-void route_member_update(struct request *request) {
-  struct member_change change = {.kind = MEMBER_UPDATE};
+static void update_member(struct request *request, bool is_dry_run) {
+  struct member_change change = {.kind = MEMBER_UPDATE, .is_dry_run = is_dry_run};
   if (!set_id(request, &change, request->params.path) || !read_address(request, &change) ||
       !read_role(request, &change))
     return;
@@ -141,9 +141,33 @@ void route_member_update(struct request *request) {
     begin(request, &change);
 }
 
-void route_member_remove(struct request *request) {
-  struct member_change change = {.kind = MEMBER_REMOVE};
+static void remove_member(struct request *request, bool is_dry_run) {
+  struct member_change change = {.kind = MEMBER_REMOVE, .is_dry_run = is_dry_run};
   if (set_id(request, &change, request->params.path)) begin(request, &change);
+}
+
+void route_member_add(struct request *request) {
+  add_member(request, false);
+}
+
+void route_member_update(struct request *request) {
+  update_member(request, false);
+}
+
+void route_member_remove(struct request *request) {
+  remove_member(request, false);
+}
+
+void route_member_try_add(struct request *request) {
+  add_member(request, true);
+}
+
+void route_member_try_update(struct request *request) {
+  update_member(request, true);
+}
+
+void route_member_try_remove(struct request *request) {
+  remove_member(request, true);
 }
 
 /* ---- the leader and snapshots ---- */

@@ -232,6 +232,8 @@ static void hand_over(struct member_request *request, const struct member *self)
       is_only_voter = false;
   if (is_only_voter) {
     refuse(request, ERR_WOULD_LOSE_QUORUM, "this member is the only voter; add another voter first");
+  } else if (request->change.is_dry_run) {
+    if (can_do_without(request, self)) succeed(request);
   } else if (can_do_without(request, self)) {
     uint64_t successor = raft_successor(core, request->round);
     raft_context_step(request->context, (struct raft_event){.type = RAFT_EVENT_TRANSFER, .peer = successor});
@@ -343,6 +345,10 @@ void member_request_run(struct member_request *request) {
   }
   struct members next = context->members;
   if (changes_is_settled(context) && check_seq(request) && make_change(request, &next)) {
+    if (request->change.is_dry_run) {
+      succeed(request);
+      return;
+    }
     uint64_t index = changes_propose(context, &next, &request->client);
     if (index != 0) {
       list_remove(&wait->link);

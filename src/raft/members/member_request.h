@@ -11,6 +11,8 @@
  *   LEAD    A transfer of the leadership blocks writes, so the leader first waits for a reply from the member. The
  *           request ends when the member leads.
  *
+ * A dry run passes the same checks, and ends where the leader would append the entry or transfer its leadership.
+ *
  * A change ends when the new configuration is applied, or with an error if it is refused. A configuration is in
  * force before it is applied, so the leader checks the client_id and the seq before it appends the entry. */
 #ifndef KV_RAFT_MEMBERS_MEMBER_REQUEST_H
