@@ -6,7 +6,8 @@
 -- `kvctl lock` does the same. kvserver.tools.ctl.lock explains the signals that the command gets.
 --
 -- Exit code:
--- * If the command exited: the exit code of the command.
+-- * If the command exited: the exit code of the command. If the lock was lost, 0 becomes 1, or 3 if the cluster did
+--   not answer.
 -- * If a signal ended the command: 128 + the number of the signal.
 -- * If the command did not run: 1 (the lock was not free in time), 2 (wrong command line) or 3 (no connection,
 --   or another error).

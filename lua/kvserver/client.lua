@@ -24,7 +24,7 @@
 --
 -- The last argument of every operation is a table of options:
 --
---   timeout_ms, headers      for every request
+--   timeout_ms, headers      for every request. An attempt times out when no data has flowed for `timeout_ms`
 --   timeout_ms_max           after each attempt that times out, the timeout doubles, up to this limit
 --   read, min_index          for reads, as in the HTTP API
 --   client_id, seq, mode     for writes, as in the HTTP API. With `mode = "async"`, the leader responds as soon as it
@@ -41,9 +41,9 @@
 --     local c <close> = client.connect("n1:7000,n2:7000,n3:7000", { client_id = true, retry_ms = 10000 })
 --
 -- If a node cannot be reached or cannot serve at the moment, this client sends the request to the next node. After a
--- timeout or a closed connection, the client retries a request only if it is a read or a write that has a client_id.
--- The cluster applies such a write only once. If the client gives up, and any attempt may have applied the write, it
--- returns the error of the last such attempt. kvserver.errors lists the errors after which the client retries.
+-- timeout or a closed connection, the client retries a request only if this is safe: a read, or a write that has a
+-- client_id, which the cluster applies only once. If the client gives up, and any attempt may have applied the
+-- write, it returns the error of the last such attempt. kvserver.errors lists the errors after which it retries.
 local calls = require "kvserver.client.call"
 local dedicated = require "kvserver.client.dedicated"
 local endpoint = require "kvserver.base.endpoint"
@@ -67,6 +67,7 @@ local M = {}
 
 local TIMEOUT_MS <const> = 5000
 local REDIRECTS_MAX <const> = 5
+local SMALL_BODY_BYTES <const> = 4096 -- a larger body can take a long time on a slow link
 local WAIT_MS <const> = 30000 -- default time for which the node waits for changes before it answers a watch request
 local READ_OPTIONS <const> = { "read", "min_index" }
 
@@ -121,6 +122,8 @@ end
 --               must send one write at a time. true: a random id
 --   timeout_ms  the timeout of each attempt (default: 5000)
 --   retry_ms    for how long the client retries a failed request (default: 0)
+--   is_bounded  true: the timeouts of the attempts double, but end with `retry_ms`. If the last attempt gets no
+--               response, the client returns the last error that a node has sent
 --   max_body    the maximum size of a response in bytes
 --   follow      false: the client does not follow a redirect, but returns the error "not_leader" with `leader_hint`
 --   token       the secret of an access token (default: the environment variable KVSERVER_TOKEN)
@@ -151,6 +154,7 @@ function M.connect(target, options)
     seq = 0, -- the sequence number of the last write
     timeout_ms = options.timeout_ms or TIMEOUT_MS,
     retry_ms = options.retry_ms or 0,
+    is_bounded = options.is_bounded,
     retries = 0, -- the number of retries
     clock = options.clock or clock,
     open = options.open or httpclient.open,
@@ -172,7 +176,9 @@ local function connection_to(self, host, port, number)
   local connection = self.connections[name]
   if not connection then
     local member <const> = self.members[(host:find ":" and "[%s]:%d" or "%s:%d"):format(host, port)]
-    connection = self.open { host = host, port = port, max_body = self.max_body, tls = self.tls, member = member }
+    connection = self.open {
+      host = host, port = port, max_body = self.max_body, tls = self.tls, member = member, times_silence = true,
+    }
     self.connections[name] = connection
   end
   return connection
@@ -193,7 +199,7 @@ function Client:http(method, path, options)
     for name, value in pairs(options.headers or {}) do headers[name] = value end
   end
   local request = { method = method, target = path, headers = headers, body = options.body }
-  local left_ms = options.timeout_ms or self.timeout_ms -- redirects do not extend the timeout
+  local left_ms = options.timeout_ms or self.timeout_ms -- redirects extend it only for a large body
   local deadline_ms <const> = self.clock:now() + left_ms
   for _ = 0, REDIRECTS_MAX do
     request.timeout_ms = math.ceil(left_ms)
@@ -204,7 +210,7 @@ function Client:http(method, path, options)
     local leader <const>, target <const> = endpoint.split(location)
     if not leader then return nil, "bad_response", "expected a redirect to a node, got " .. location end
     host, port, request.target = leader.host, leader.port, target
-    left_ms = math.max(1, deadline_ms - self.clock:now())
+    if #tostring(options.body) <= SMALL_BODY_BYTES then left_ms = math.max(1, deadline_ms - self.clock:now()) end
   end
   return nil, "bad_response", ("expected at most %d redirects"):format(REDIRECTS_MAX)
 end
@@ -312,7 +318,7 @@ end
 function Client:mget(keys, options)
   local body = { keys = copy_items(keys) }
   local path <const> = "/kv/mget" .. query(options, READ_OPTIONS)
-  local result, kind, text = call(self, "POST", path, body, options, { is_read = true })
+  local result, kind, text = call(self, "POST", path, body, options, { effect = "read" })
   if not result then return nil, kind, text end
   for key, encoded in pairs(result.values_base64 or {}) do
     result.values = result.values or {}
@@ -401,7 +407,7 @@ function Client:changes(options)
   }, { "key", "prefix", "after", "wait" })
   local result, kind, text = call(self, "GET", path, nil, {
     headers = options.headers, timeout_ms = wait_ms + (options.timeout_ms or self.timeout_ms), connection = number,
-    retry_ms = options.retry_ms, may_be_slow = self.is_dedicated,
+    retry_ms = options.retry_ms,
   })
   self.watches[number] = nil
   if not result then return nil, kind, text end
@@ -437,13 +443,15 @@ function Client:watch(what)
 end
 
 --- Acquires a lock, and renews it until it is released. kvserver.lock describes locks. If no node responds at the
--- start, gives up after the longest of `wait` and the client's `timeout_ms` and `retry_ms`, even without `wait`.
+-- start, gives up after the longest of `wait` and the client's `timeout_ms` and `retry_ms`, even without `wait`. With
+-- `timeout`, `wait` does not count for this.
 -- @tparam string name the key of the lock
--- @tparam[opt] table options ttl ("10s"), wait (default: no limit), value, on_lost, notice, on_renewed
+-- @tparam[opt] table options ttl ("10s"), wait (default: no limit), timeout, value, on_lost, notice, on_renewed
 -- @return the lock, a `<close>` value; or nil, an error kind ("held": another client has the lock) and a message
 function Client:lock(name, options)
   local since_ms <const> = self.clock:now()
-  local own <const>, kind, text = dedicated.connect(self, M.connect, texts.ms(options and options.wait, "0s"))
+  local wait_ms <const> = texts.ms(options and (options.timeout or options.wait), "0s")
+  local own <const>, kind, text = dedicated.connect(self, M.connect, wait_ms)
   if not own then return nil, kind, text end
   local lock <const>, why, explanation = locks.acquire(own, name, options, since_ms)
   if not lock then own:close() end
@@ -498,33 +506,50 @@ local function member_body(member)
   return { id = member.id, address = found and found.address or member.address or nil, role = member.role or nil }
 end
 
---- Adds a member. The node responds when the new member belongs to the cluster.
+-- Sends a change of the members or the tokens. With a client_id, the change is safe to retry.
+local function administer(self, method, path, body, options)
+  if not self.client_id then return call(self, method, path, body, options) end
+  local numbered <const> = {}
+  for name, value in pairs(body or {}) do numbered[name] = value end
+  local result <const>, kind, text = write(self, method, path, numbered, options)
+  if not result or result.err_code ~= "unsupported" then return result, kind, text end
+  return call(self, method, path, body, options) -- a cluster with old members cannot store the seq
+end
+
+local function change_member(self, method, id, body, options)
+  local rest <const> = id and "members/" .. httpclient.percent_encode(id) or "members"
+  if not (options and options.dry_run) then return administer(self, method, "/cluster/" .. rest, body, options) end
+  return call(self, method, "/cluster/dry-run/" .. rest, body, options, { effect = "read" })
+end
+
+--- Adds a member. The node responds when the new member belongs to the cluster. With the option `dry_run`, the
+-- leader only checks the change; `update_member` and `remove_member` have this option, too.
 -- @tparam table member id, address (HOST:PORT or a URL), role ("voter" or "reader"; default: voter)
 function Client:add_member(member, options)
-  return call(self, "POST", "/cluster/members", member_body(member), options)
+  return change_member(self, "POST", nil, member_body(member), options)
 end
 
 --- Changes the address or the role of a member.
 -- @tparam string id
 -- @tparam table change address, role
 function Client:update_member(id, change, options)
-  return call(self, "PUT", "/cluster/members/" .. httpclient.percent_encode(id), member_body(change), options)
+  return change_member(self, "PUT", id, member_body(change), options)
 end
 
 --- Removes a member from the cluster.
 function Client:remove_member(id, options)
-  return call(self, "DELETE", "/cluster/members/" .. httpclient.percent_encode(id), nil, options)
+  return change_member(self, "DELETE", id, nil, options)
 end
 
 --- Transfers the leadership to another member.
 -- @tparam string id
 function Client:transfer_leadership(id, options)
-  return call(self, "POST", "/cluster/leader", { id = id }, options)
+  return call(self, "POST", "/cluster/leader", { id = id }, options, { effect = "repeatable" })
 end
 
 --- Makes the node take a snapshot now.
 function Client:create_snapshot(options)
-  return call(self, "POST", "/snapshot", nil, options)
+  return call(self, "POST", "/snapshot", nil, options, { effect = "repeatable" })
 end
 
 --- Lists the access tokens, without their secrets: `tokens` = {{id=, grants=, admin=, expires_in_ms=}, ...}.
@@ -547,7 +572,7 @@ end
 
 --- Removes an access token.
 function Client:remove_token(id, options)
-  return call(self, "DELETE", "/tokens/" .. httpclient.percent_encode(id), nil, options)
+  return administer(self, "DELETE", "/tokens/" .. httpclient.percent_encode(id), nil, options)
 end
 
 --- Sends GET /healthz. `ok` is always true: any response shows that the node runs.

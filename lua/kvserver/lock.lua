@@ -17,6 +17,7 @@
 -- { key = lock.name, created = lock.token }.
 --
 -- kvserver.client and the clients of scenarios use this module.
+local errors = require "kvserver.errors"
 local signature = require "kvserver.base.signature"
 local texts = require "kvserver.base.texts"
 local watch = require "kvserver.watch"
@@ -37,29 +38,37 @@ local PAUSE_MS <const> = 200 -- pause after an error that the client does not re
 --- The options of a lock (see M.acquire), for the signatures of the clients.
 M.OPTIONS = signature.options {
   ttl = "duration", wait = "duration", notice = "duration", value = "string", on_lost = "function",
-  on_renewed = "function",
+  on_renewed = "function", timeout = "duration",
 }
 
 local Lock = {}
 Lock.__index = Lock
 
 -- Waits until the key `name` is deleted at a log index above `after`, and returns true. Also returns true if the watch
--- ends, so that the caller tries again. Returns false if the deadline passes.
-local function wait_until_free(client, name, after, deadline_ms)
+-- ends, so that the caller tries again. Returns false, an error kind and a message if the deadline passes, or if the
+-- cluster has not answered for `outage_ms`.
+local function wait_until_free(client, name, after, deadline_ms, outage_ms)
   local clock <const>, changes <const> = client.clock, watch.open(client, { key = name, after = after })
+  local check_ms <const>, answered_ms = math.min(WAITER_CHECK_MS, outage_ms / 2), clock:now()
+  local kind, text
   while clock:now() < deadline_ms do
-    local event <const>, why = changes:next_before(math.min(deadline_ms, clock:now() + WAITER_CHECK_MS))
+    local event <const>, why = changes:next_before(math.min(deadline_ms, clock:now() + check_ms))
     if event then
       if event.changes[#event.changes].op == "delete" then return true end
     elseif why ~= "timeout" then
       clock:sleep(PAUSE_MS)
       return true
     else
-      local key <const> = client:get(name, { read = "readindex", timeout_ms = ATTEMPT_MS, retry_ms = ATTEMPT_MS })
-      if key and key.err_code == "not_found" then return true end
+      local key
+      key, kind, text = client:get(name, { read = "readindex", timeout_ms = ATTEMPT_MS, retry_ms = ATTEMPT_MS })
+      if key then kind, text = key.err_code, key.err_msg end
+      if kind == "not_found" then return true end
+      if not errors.is_outage(kind) then answered_ms = clock:now() end
+      if clock:now() - answered_ms >= outage_ms then break end
     end
   end
-  return false
+  if errors.is_outage(kind) then return false, kind, text end
+  return false, "held", name .. ": another client has this lock"
 end
 
 -- Sets the timeout of the next request, after a write has taken `took_ms`.
@@ -149,6 +158,8 @@ end
 -- @tparam[opt] table options
 -- @tparam string options.ttl if the client fails, other clients can get the lock after this time (default: "10s")
 -- @tparam string options.wait the longest time to wait if another client has the lock (default: no limit)
+-- @tparam string options.timeout gives up if the cluster does not answer for this time (default: the longer of `wait`
+-- and the TTL, which counts for at most 10 s)
 -- @tparam string options.value the value of the key, for example a description of the holder
 -- @tparam function options.on_lost called with the reason if the lock is lost before it is released: "lease_not_found",
 -- "deleted" or "overwritten" (the key), "other_cluster" (the cluster was replaced), or the error of the last renewal
@@ -168,18 +179,19 @@ function M.acquire(client, name, options, since_ms)
   local attempt_ms <const> = math.min(ttl_ms // ATTEMPTS_PER_TTL, interval_ms, ATTEMPT_MS)
   local timeout <const> = { ms = attempt_ms, min_ms = attempt_ms, max_ms = math.min(usable_ms / 2, SLOW_ATTEMPT_MS) }
   local deadline_ms <const> = options.wait and (since_ms or clock:now()) + texts.ms(options.wait) or math.huge
+  local outage_ms <const> = options.timeout and texts.ms(options.timeout)
   while true do
     local start_ms <const> = clock:now()
     local taken <const>, kind, text = client:put(name, value, {
       mode = "sync", if_none_match = "*", ttl_ms = ttl_ms, timeout_ms = timeout.ms, timeout_ms_max = timeout.max_ms,
-      retry_ms = math.max(math.min(ttl_ms, ACQUIRE_MS), deadline_ms - start_ms),
+      retry_ms = outage_ms or math.max(math.min(ttl_ms, ACQUIRE_MS), deadline_ms - start_ms),
     })
     adapt(timeout, clock:now() - start_ms)
     if taken and taken.ok then
       local self <const> = setmetatable({
         client = client, name = name, value = value, token = taken.modified, lease = taken.lease, ttl_ms = ttl_ms,
         usable_ms = usable_ms, interval_ms = interval_ms, timeout = timeout, renewed_ms = start_ms,
-        on_lost = options.on_lost, on_renewed = options.on_renewed,
+        on_lost = options.on_lost, on_renewed = options.on_renewed, outage_ms = outage_ms or math.huge,
       }, Lock)
       -- After a late response, little or nothing may be left of the lease.
       if clock:now() < start_ms + interval_ms or renew(self, clock:now() + usable_ms) then
@@ -188,9 +200,11 @@ function M.acquire(client, name, options, since_ms)
       end
     elseif not taken or taken.err_code ~= "condition_failed" then
       return nil, taken and taken.err_code or kind, taken and taken.err_msg or text
-    elseif not taken.replay and not wait_until_free(client, name, taken.index, deadline_ms) then
-      return nil, "held", name .. ": another client has this lock"
-    end -- a replayed response belongs to an earlier attempt, and the lock may be free now, so the loop tries again
+    elseif not taken.replay then -- a replayed response belongs to an earlier attempt, and the lock may be free now
+      local is_free <const>, why, message = wait_until_free(client, name, taken.index, deadline_ms,
+        outage_ms or math.huge)
+      if not is_free then return nil, why, message end
+    end
   end
 end
 
@@ -202,16 +216,24 @@ function Lock:is_held()
 end
 
 --- Releases the lock, so that another client can get it at once. Later calls do nothing.
+-- @treturn ?string the reason, as for `on_lost`, if the release shows a loss that the client had not noticed yet
 function Lock:release()
+  local was_held <const>, loss = self:is_held(), nil
   if self.keeper or self.why == "overwritten" then -- the lease of an overwritten key can still have other keys
     if self.keeper then self.keeper:cancel() end
     self.keeper = nil
     self.why = "released"
-    self.client:release_lease(self.lease, {
-      mode = "sync", timeout_ms = self.timeout.ms, retry_ms = math.min(self.ttl_ms, RELEASE_MS),
+    local ended <const> = self.client:release_lease(self.lease, {
+      mode = "sync", timeout_ms = self.timeout.ms, retry_ms = math.min(self.ttl_ms, RELEASE_MS, self.outage_ms),
     })
+    -- After a slow release, the lease may have expired since this call, which is no loss.
+    if was_held and ended and self.client.clock:now() < self.renewed_ms + self.ttl_ms then
+      local is_gone <const> = ended.err_code == "lease_not_found" or ended.err_code == "other_cluster"
+      loss = ended.deleted == 0 and "deleted" or is_gone and ended.err_code or nil
+    end
   end
   if self.client.close then self.client:close() end
+  return loss
 end
 
 Lock.__close = Lock.release

@@ -69,6 +69,7 @@ describe("the command health over HTTP", function()
     local running <close> = assert(require("kvserver.server").start { listen = "127.0.0.1:0" })
     local node <close> = assert(require("kvserver.tools.console.remote").attach("http://127.0.0.1:" .. running:port()))
     node:http().readyz = function() return { err_code = "too_many_requests", err_msg = "wait" } end
-    assert.same({ nil, { kind = "too_many_requests", message = "too_many_requests: wait" } }, { node:call "health" })
+    assert.same({ nil, "too_many_requests: wait", { kind = "too_many_requests", message = "too_many_requests: wait" } },
+      { node:call "health" })
   end)
 end)

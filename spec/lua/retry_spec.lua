@@ -65,9 +65,19 @@ describe("the retry loop", function()
     assert.same({ 0, 100, 200 + retry.PAUSE_MS }, times)
   end)
 
-  it("counts retry_ms from the start, or from the first failure", function()
-    assert.equal(1, #select(2, run({ "connect" }, { effect = "read", retry_ms = 100 })))
-    assert.equal(2, #select(2, run({ "connect" }, { effect = "read", retry_ms = 100, counts_from_failure = true })))
+  it("counts retry_ms from the start, or with is_bounded from the end of a flow of data", function()
+    local function attempts(is_bounded, timeout_ms)
+      return #select(2, run({ "closed" }, {
+        effect = "read", retry_ms = 100, is_bounded = is_bounded, timeout_ms = timeout_ms,
+      }))
+    end
+    assert.same({ 1, 1, 2 }, { attempts(false, 50), attempts(true, 200), attempts(true, 50) })
+  end)
+
+  it("shortens the attempts near the deadline with is_bounded, but not below a second", function()
+    local _, _, timeouts <const> = run({ "connect" },
+      { effect = "read", retry_ms = 1300, timeout_ms = 1300, is_bounded = true })
+    assert.same({ 1300, 1180, 1060, 1000, 1000 }, { table.unpack(timeouts, 1, 5) })
   end)
 
   it("doubles the timeout when the client or the node has timed out, up to timeout_ms_max", function()

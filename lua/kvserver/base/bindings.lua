@@ -48,6 +48,7 @@ end
 local SIGNATURES <const> = {
   ["httpclient.open"] = takes({
     host = "string", port = "index", max_body = "integer", tls = "any", member = "string", output = "count",
+    times_silence = "boolean",
     on_piece = "function",
   }, "port"),
   ["httpclient:request"] = takes({

@@ -10,7 +10,6 @@ local M = {}
 
 local NOT_MODIFIED <const> = 304
 local NO_CLUSTER <const> = "0000000000000000" -- X-Cluster of a node that belongs to no cluster yet
-local SLOW_FACTOR_MAX <const> = 16 -- limit for the growth of a watch request's timeout on a slow network
 local CONDITIONS <const> = { if_match = "If-Match", if_none_match = "If-None-Match" }
 local NONE <const> = {}
 
@@ -85,23 +84,16 @@ end
 
 -- Returns the transport for kvserver.client.retry. It tries the addresses of the client in turn.
 local function transport_of(client, method, path, body, options)
-  local timeouts, slow_factor, is_retry = 0, 1, false
+  local is_retry = false
   return {
     send = function(timeout_ms)
       if client.has_ended then return nil, "closed", "the lock or the watch was closed" end
       if is_retry then client.retries = client.retries + 1 end
       is_retry = true
-      return M.send_once(client, method, path, body, options, timeout_ms * slow_factor)
+      return M.send_once(client, method, path, body, options, timeout_ms)
     end,
-    move_on = function(_, kind)
+    move_on = function()
       if client.has_ended then return nil end
-      if kind == "timeout" and options and options.may_be_slow then
-        -- If all nodes have timed out although this one responds, the response needs more time for the network.
-        timeouts = timeouts + 1
-        if timeouts > #client.targets and client:http("GET", "/healthz") then
-          slow_factor = math.min(2 * slow_factor, SLOW_FACTOR_MAX)
-        end
-      end
       client:leave_node()
       return "other"
     end,
@@ -109,7 +101,7 @@ local function transport_of(client, method, path, body, options)
 end
 
 local function effect_of(method, body, about)
-  if method == "GET" or about.is_read then return "read" end
+  if about.effect or method == "GET" then return about.effect or "read" end
   return body and body.client_id and body.seq and "numbered" or "single"
 end
 
@@ -127,7 +119,8 @@ end
 -- @tparam ?table options the options of the operation. `text` is sent instead of `body`, which then only has the
 -- client_id and the seq of the request
 -- @tparam[opt] table about
--- @tparam boolean about.is_read true: the request only reads, although its method is not GET
+-- @tparam string about.effect what happens if the request arrives twice (see kvserver.client.retry), if the method
+-- and the body do not show it
 -- @tparam boolean about.has_new_seq true: the client has chosen the seq, so the response of another write is an error
 -- @treturn ?table the decoded response; or nil, an error kind and a message
 function M.send(client, method, path, body, options, about)
@@ -135,6 +128,7 @@ function M.send(client, method, path, body, options, about)
   local given <const> = options or NONE
   local result <const> = retry.run(client.clock, transport_of(client, method, path, body, options), {
     effect = effect_of(method, body, about), retry_ms = given.retry_ms or client.retry_ms,
+    is_bounded = client.is_bounded,
     timeout_ms = given.timeout_ms or client.timeout_ms, timeout_ms_max = given.timeout_ms_max,
   })
   local is_useless <const> = result.is_of_other_write and about.has_new_seq
@@ -145,7 +139,7 @@ function M.send(client, method, path, body, options, about)
     return nil, "seq_used", ("the cluster has already seen seq %d or a higher one from the client_id %q; give each "
       .. "client a new id, and send one write at a time"):format(body.seq, body.client_id)
   end
-  return results_of(result)
+  return results_of(client.is_bounded and not result.response and result.refusal or result)
 end
 
 return M

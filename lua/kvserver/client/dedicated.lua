@@ -46,7 +46,8 @@ function M.connect(parent, connect, wait_ms)
   local timeout_ms <const> = math.min(parent.timeout_ms, TIMEOUT_MS)
   local client <const> = connect({ host = parent.host, port = parent.port }, {
     client_id = true, timeout_ms = timeout_ms, token = parent.token or false, max_body = BODY_BYTES_MAX,
-    retry_ms = math.max(parent.retry_ms, parent.timeout_ms, #parent.targets * timeout_ms),
+    retry_ms = parent.is_bounded and parent.retry_ms > 0 and parent.retry_ms
+      or math.max(parent.retry_ms, parent.timeout_ms, #parent.targets * timeout_ms),
   })
   client.tls, client.members = parent.tls, parent.members
   client.given_targets, client.targets, client.at = parent.targets, parent.targets, parent.at

@@ -14,6 +14,10 @@ local M = {}
 --- The pause before a retry, in milliseconds.
 M.PAUSE_MS = 20
 
+-- With the rule `is_bounded`, an attempt can pass the deadline by this time. A shorter attempt would often turn a clear
+-- refusal into an unknown outcome.
+local LAST_ATTEMPT_MS <const> = 1000
+
 -- Returns the class of an attempt (see kvserver.errors). A write gets "not_found" only if its path does not exist.
 local function class_of(rules, response, kind)
   if rules.effect ~= "read" and response and response.err_code == "not_found" then return "refused" end
@@ -56,7 +60,8 @@ end
 --   "repeatable"  the write can be applied twice, and the caller accepts this
 --   "single"      the write can be applied twice, so it is not sent again after an unknown outcome
 -- @tparam number rules.retry_ms the loop gives up if an attempt fails after this time
--- @tparam ?boolean rules.counts_from_failure true: `retry_ms` begins when the first attempt fails
+-- @tparam ?boolean rules.is_bounded true: the timeouts double, but no attempt waits long beyond `retry_ms`. Needs
+-- `timeout_ms`. If the first attempt outlasts its timeout because data flows, `retry_ms` begins when this flow ends
 -- @tparam ?number rules.timeout_ms the timeout of the first attempt (default: the transport chooses it)
 -- @tparam ?number rules.timeout_ms_max after each attempt that times out, the timeout doubles up to this limit, because
 -- the cluster may be slow
@@ -65,22 +70,29 @@ end
 --   response, kind, text  what `send` has returned for the last attempt
 --   outcome               "ok" (the cluster has executed the request), "fail" (it had no effect) or "unknown"
 --   doubt                 response, kind and text of the last attempt that may have applied the write, or nil
+--   refusal               if the loop has given up: the last attempt to which a node has sent an error, or nil
 --   is_of_other_write     true if the cluster has sent the stored response of another write
 function M.run(clock, transport, rules)
-  local deadline_ms = not rules.counts_from_failure and clock:now() + rules.retry_ms
-  local timeout_ms, doubt = rules.timeout_ms, nil
-  while true do
+  local start_ms, timeout_ms, doubt, refusal = clock:now(), rules.timeout_ms, nil, nil
+  for number = 1, math.maxinteger do
+    if rules.is_bounded and number > 1 then
+      timeout_ms = math.min(timeout_ms, math.max(start_ms + rules.retry_ms - clock:now(), LAST_ATTEMPT_MS))
+    end
     local response <const>, kind, text = transport.send(timeout_ms)
+    if rules.is_bounded and number == 1 and clock:now() > start_ms + timeout_ms then
+      start_ms = clock:now() - (kind == "timeout" and timeout_ms or 0)
+    end
     local attempt <const> = { response = response, kind = kind, text = text }
     local class <const> = class_of(rules, response, kind)
     if class == "done" or class == "refused" then return conclude(rules, attempt, class, doubt) end
     if class == "unknown" and rules.effect ~= "read" then doubt = attempt end
-    if rules.timeout_ms_max and (response and response.err_code or kind) == "timeout" then
-      timeout_ms = math.min(2 * timeout_ms, rules.timeout_ms_max)
+    if response and response.err_code ~= "not_leader" then refusal = attempt end
+    if (rules.timeout_ms_max or rules.is_bounded) and (response and response.err_code or kind) == "timeout" then
+      timeout_ms = math.min(2 * timeout_ms, rules.timeout_ms_max or math.huge)
     end
     local next_node <const> = transport.move_on(response, kind)
-    deadline_ms = deadline_ms or clock:now() + rules.retry_ms
-    if not next_node or clock:now() >= deadline_ms or doubt and rules.effect == "single" then
+    if not next_node or clock:now() >= start_ms + rules.retry_ms or doubt and rules.effect == "single" then
+      attempt.refusal = refusal
       return conclude(rules, attempt, class, doubt)
     end
     if next_node ~= "leader" then clock:sleep(M.PAUSE_MS) end

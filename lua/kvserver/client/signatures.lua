@@ -39,7 +39,7 @@ M.HTTP = options { headers = "table", body = "word", timeout_ms = "number", foll
 M.CONNECT = options {
   client_id = { any_of = { "string", "boolean" } }, timeout_ms = "number", retry_ms = "number", max_body = "count",
   follow = "boolean", token = "string", ca = "string", cert = "string", key = "string", members = { values = "string" },
-  user = "string", clock = "table", open = "function",
+  user = "string", clock = "table", open = "function", is_bounded = "boolean",
 }
 
 local function request(...)
@@ -53,6 +53,7 @@ end
 local KEY <const>, VALUE <const> = required("key", "word"), required("value", "string")
 local KEYS <const>, LEASE <const> = required("keys", { items = "string" }), required("lease", "index")
 local ID <const> = required("id", "string")
+local CHANGE <const> = request { dry_run = "boolean" }
 local PAGE <const> = { after = "word", limit = "word" }
 
 M.functions = {
@@ -86,9 +87,9 @@ M.methods = {
   release_lease = { LEASE, write() },
   lease = { LEASE, request(M.READ, PAGE) },
   leases = { request(M.READ, PAGE) },
-  add_member = { required("member", { fields = { id = "string", address = "string", role = "string" } }), request() },
-  update_member = { ID, required("change", { fields = { address = "string", role = "string" } }), request() },
-  remove_member = { ID, request() },
+  add_member = { required("member", { fields = { id = "string", address = "string", role = "string" } }), CHANGE },
+  update_member = { ID, required("change", { fields = { address = "string", role = "string" } }), CHANGE },
+  remove_member = { ID, CHANGE },
   transfer_leadership = { ID, request() },
   create_token = { required("token", options(M.TOKEN, { id = "string" }).kind), request() },
   rotate_token = { ID, optional("change", { fields = { expires_in_ms = "integer" } }), request() },

@@ -20,20 +20,16 @@ local version = require "kvserver.version"
 local M = {}
 
 local EXIT_DONE <const>, EXIT_FAILED <const>, EXIT_USAGE <const>, EXIT_NO_ANSWER <const> = 0, 1, 2, 3
-local STDOUT <const> = 1
+local STDOUT <const>, EPIPE <const> = 1, 32
 local TIMEOUT_S <const> = 10 -- default of --timeout
-local ATTEMPT_MS <const> = 5000 -- longest wait for one response; then a request that is safe goes to the next node
+local ATTEMPT_MS <const> = 5000 -- after this silence, a request that is safe goes to the next node; then it doubles
 local PROBE_MS <const> = 1000 -- the first wait for a sign of life of a node; it doubles in each round
 local REFUSED_MS <const>, PAUSE_MS <const> = 1000, 50 -- a node that is just starting refuses connections for a moment
 local USAGE_WIDTH <const> = 42
-
-local function fail(code, why)
-  arguments.warn(texts.terminal(why, true))
-  os.exit(code, true)
-end
+local UNKNOWN_OUTCOME <const> = { bad_response = true, closed = true, timeout = true }
 
 local function usage_error(why, name)
-  fail(EXIT_USAGE, ("%s\nTry kvctl help%s."):format(why, name and " " .. name or ""))
+  return EXIT_USAGE, ("%s\nTry kvctl help%s."):format(why, name and " " .. name or "")
 end
 
 -- ---- the command line ----
@@ -109,7 +105,13 @@ Shell.__index = Shell
 --- Writes to standard output.
 -- @tparam string text
 function Shell:write(text)
-  sessions.write(io.stdout, self.style.terminal and texts.terminal(text, true) or text)
+  text = self.style.terminal and texts.terminal(text, true) or text
+  if not self.only_reports then return sessions.write(io.stdout, text) end
+  -- The work is done even if nobody reads the report, and a script must not repeat it.
+  self.broken_pipe = self.broken_pipe or uv.new_signal():start("sigpipe", function() end)
+  local ok, why, code = io.stdout:write(text)
+  if ok then ok, why, code = io.stdout:flush() end
+  if not ok and code ~= EPIPE then error("the command is done, but its result cannot be printed: " .. why, 0) end
 end
 
 function Shell:print(text)
@@ -161,7 +163,6 @@ end
 
 --- Runs the admin command of a verb with the words and flags of a call, and prints the result.
 -- @tparam table call
--- @treturn ?integer the exit code, unless it is 0
 function Shell:run(call)
   local verb <const> = call.verb
   local list <const> = table.move(call.values, 1, #verb.parameters, 1, {})
@@ -174,28 +175,74 @@ function Shell:run(call)
   elseif verb.brief ~= "" then
     self:print(tostring(result[verb.brief]))
   end
-  return verb.has_failed and verb.has_failed(result) and EXIT_FAILED or nil
 end
 
--- Directs the client to a node that responds. The retries of a command would hide for a long time that no node runs.
-local function find_node(http, timeout_ms)
+-- Directs the client to a node that responds. The retries of a command would hide for a long time that no node runs,
+-- so this function gives up after `refused_ms` if all nodes refuse the connection. Returns a message if it gives up.
+local function find_node(http, timeout_ms, refused_ms)
   local start_ms <const>, probe_ms = task.now_ms(), PROBE_MS
   while true do
     local problems <const>, is_silent = {}, false
+    local share_ms <const> = math.max(PAUSE_MS, (start_ms + timeout_ms - task.now_ms()) // #http.targets)
     for i = 1, #http.targets do
       local address <const> = http.targets[http.at].address
-      local response <const>, kind, text = http:healthz { timeout_ms = math.min(probe_ms, timeout_ms), retry_ms = 0 }
+      local response <const>, kind, text = http:healthz { timeout_ms = math.min(probe_ms, share_ms), retry_ms = 0 }
       if response then return end
       is_silent = is_silent or kind == "timeout"
       problems[i] = ("%s: %s"):format(address, kind == "timeout" and "no response in time" or text)
     end
-    if task.now_ms() - start_ms >= math.min(timeout_ms, is_silent and math.huge or REFUSED_MS) then
-      fail(EXIT_NO_ANSWER, ("no connection to %s\nStart a node, or name one with --endpoints or "
-        .. "KVSERVER_ENDPOINTS. A node with TLS needs --ca."):format(table.concat(problems, "; ")))
+    if task.now_ms() - start_ms >= math.min(timeout_ms, is_silent and math.huge or refused_ms) then
+      return ("no connection to %s\nStart a node, or name one with --endpoints or KVSERVER_ENDPOINTS. A node with "
+        .. "TLS needs --ca."):format(table.concat(problems, "; "))
     end
-    probe_ms = is_silent and math.min(2 * probe_ms, math.max(1, start_ms + timeout_ms - task.now_ms())) or probe_ms
+    probe_ms = is_silent and 2 * probe_ms or probe_ms
     task.sleep(PAUSE_MS)
   end
+end
+
+--- Runs the verb of a call.
+-- @tparam table call a result of M.read
+-- @treturn integer the exit code
+-- @treturn ?string the error message
+function M.execute(call)
+  local verb <const>, given <const> = call.verb, call.given
+  local _, bad_token <const> = client.default_token()
+  if bad_token then return usage_error(bad_token) end
+  local timeout_ms <const> = math.ceil((given.timeout_s or TIMEOUT_S) * 1000)
+  local node <const>, problem = remote.new(given.endpoints or verbs.ENDPOINTS, {
+    ca = given.ca, client_id = true, timeout_ms = math.min(timeout_ms, ATTEMPT_MS), retry_ms = timeout_ms,
+    is_bounded = true,
+  })
+  if not node then return usage_error(problem) end
+  node.timeout_ms = given.timeout_s and timeout_ms
+  local _ <close> = node
+  local silence <const> = not verb.connects_itself and find_node(node:http(), timeout_ms, node.timeout_ms or REFUSED_MS)
+  if silence then return EXIT_NO_ANSWER, silence end
+
+  local to_terminal <const> = uv.guess_handle(STDOUT) == "tty"
+  local writes <const> = verb.writes and not call.options.dry_run
+  local shell <const> = setmetatable({
+    node = node, rw = true, waited_ms = 0, cuts = {}, format = given.format,
+    only_reports = verb.prints_summary or writes and not verb.prints_secret,
+    style = { format = given.format or "table", terminal = to_terminal, columns = editline.size() },
+  }, Shell)
+  shell.functions = commands.of(node, shell)
+  local ok <const>, code, kind = pcall(verb.run, shell, call)
+  for _, cut in pairs(shell.cuts) do arguments.warn(cut.note) end
+  if ok then return errors.is_outage(kind) and EXIT_NO_ANSWER or code or EXIT_DONE end
+
+  local why = mistake.text_of(code) or tostring(code)
+  kind = errors.kind_of(code)
+  if writes and UNKNOWN_OUTCOME[kind] then why = why .. "; the outcome is unknown" end
+  if kind == "unauthorized" and not environment.get "KVSERVER_TOKEN" then
+    why = why .. "\nSet KVSERVER_TOKEN to the secret of an access token."
+  end
+  return errors.is_outage(kind) and EXIT_NO_ANSWER or EXIT_FAILED, ("%s: %s"):format(verb.name, why)
+end
+
+local function exit(code, why)
+  if why then arguments.warn(texts.terminal(why, true)) end
+  os.exit(code, true)
 end
 
 --- Runs kvctl, and ends the program.
@@ -204,41 +251,15 @@ function M.run(list)
   arguments.program = "kvctl"
   program.outlive_terminal(false)
   local call <const>, usage, name = M.read(list)
-  if not call then usage_error(usage, name) end
+  if not call then exit(usage_error(usage, name)) end
   if call.text then return sessions.write(io.stdout, call.text) end
-  local verb <const>, given <const> = call.verb, call.given
-  local _, bad_token <const> = client.default_token()
-  if bad_token then usage_error(bad_token) end
-  local timeout_ms <const> = math.ceil((given.timeout_s or TIMEOUT_S) * 1000)
-  local node <const>, problem = remote.new(given.endpoints or verbs.ENDPOINTS, {
-    ca = given.ca, client_id = true, timeout_ms = math.min(timeout_ms, ATTEMPT_MS), retry_ms = timeout_ms,
-  })
-  if not node then usage_error(problem) end
-  if verb.is_bulk then
+  if call.verb.is_bulk then
     -- The hook that preempts tasks makes Lua code much slower. These verbs let the loop run after each block or page.
     debug.sethook()
     collectgarbage "generational"
   end
-  if verb.reads_stdin then program.end_on_interrupt() end -- the loop cannot handle Ctrl-C during a blocking read
-  if not verb.connects_itself then find_node(node:http(), timeout_ms) end
-
-  local to_terminal <const> = uv.guess_handle(STDOUT) == "tty"
-  local shell <const> = setmetatable({
-    node = node, rw = true, waited_ms = 0, cuts = {}, format = given.format,
-    style = { format = given.format or "table", terminal = to_terminal, columns = editline.size() },
-  }, Shell)
-  shell.functions = commands.of(node, shell)
-  local ok <const>, code, kind = pcall(verb.run, shell, call)
-  for _, cut in pairs(shell.cuts) do arguments.warn(cut.note) end
-  if ok then os.exit(errors.is_outage(kind) and EXIT_NO_ANSWER or code or EXIT_DONE, true) end
-
-  local why = mistake.text_of(code) or tostring(code)
-  kind = errors.kind_of(code)
-  if verb.writes and (kind == "timeout" or kind == "closed") then why = why .. "; the outcome is unknown" end
-  if kind == "unauthorized" and not environment.get "KVSERVER_TOKEN" then
-    why = why .. "\nSet KVSERVER_TOKEN to the secret of an access token."
-  end
-  fail(errors.is_outage(kind) and EXIT_NO_ANSWER or EXIT_FAILED, ("%s: %s"):format(verb.name, why))
+  if call.verb.reads_stdin then program.end_on_interrupt() end -- the loop cannot handle signals during a blocking read
+  exit(M.execute(call))
 end
 
 return M

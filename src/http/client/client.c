@@ -18,6 +18,7 @@
 enum {
   FAIL_TEXT_MAX = 160,
   SUCCESSOR_TIMEOUT_MS = 30000,
+  UPLOAD_CHECK_MS = 100, /* no event reports that the server has acknowledged bytes, so the client looks */
   DISTRUSTED_MS = 3000,  /* time limit for replacing a connection to a server that is no longer trusted */
   OUT_BYTES_KEPT = 65536 /* maximum capacity that the empty output buffer keeps */
 };
@@ -30,6 +31,7 @@ struct http_client {
   uint64_t body_bytes_max;
   http_client_sink *sink; /* NULL: responses contain their bodies */
   void *sink_context;
+  bool times_silence;
   struct tls *tls; /* the TLS configuration; NULL: connections are not encrypted */
   char member[NODE_ID_BYTES_MAX + 1];
   bool tls_required;
@@ -62,6 +64,7 @@ struct request {
   uint64_t timeout_ms;
   uint64_t deadline_ms;
   size_t bytes;
+  size_t unacknowledged_bytes; /* at the last call of check_upload */
   bool head;
 };
 
@@ -89,7 +92,29 @@ static void arm_timer(struct http_client *client) {
     return;
   }
   uint64_t now = io_loop_now_ms(client->loop);
+  bool uploads = client->times_silence && client->requests_count > 0 && first_request(client)->unacknowledged_bytes > 0;
+  if (uploads && nearest > now + UPLOAD_CHECK_MS) nearest = now + UPLOAD_CHECK_MS;
   io_timer_arm(client->timer, nearest > now ? nearest - now : 0);
+}
+
+static void restart_timeouts(struct http_client *client) {
+  for (struct list *item = client->requests.next; item != &client->requests; item = item->next) {
+    struct request *request = (struct request *)item;
+    request->deadline_ms = io_loop_now_ms(client->loop) + request->timeout_ms;
+  }
+}
+
+/* Restarts the timeouts if the upload of the oldest request has advanced. Later requests do not count, because the
+ * kernel of a server that hangs acknowledges them, too. */
+static void check_upload(struct http_client *client) {
+  if (!client->times_silence || !client->connected || list_empty(&client->requests)) return;
+  struct request *request = first_request(client);
+  size_t all = client->out.len - client->out_sent + io_tcp_unacknowledged(client->tcp);
+  size_t later = client->requests_bytes - request->bytes, left = all > later ? all - later : 0;
+  if (left >= request->unacknowledged_bytes) return;
+  bool took_no_time = left == 0 && request->unacknowledged_bytes == request->bytes;
+  request->unacknowledged_bytes = left;
+  if (!took_no_time) restart_timeouts(client);
 }
 
 static void drop_successor(struct http_client *client) {
@@ -182,6 +207,7 @@ static bool feed_sink(struct http_client *client) {
 
 static void on_data(void *context, struct bytes data) {
   struct http_client *client = context;
+  if (client->times_silence) restart_timeouts(client);
   while (data.len > 0) {
     if (list_empty(&client->requests)) { /* a response without a request: for example a 408 on an idle connection */
       fail_all(client, STATUS_CLOSED, "");
@@ -311,6 +337,7 @@ static void on_flush(struct io_hook *hook) {
 
 static void on_timeout(void *context) {
   struct http_client *client = context;
+  check_upload(client);
   uint64_t now = io_loop_now_ms(client->loop);
   for (struct list *item = client->requests.next; item != &client->requests; item = item->next) {
     if (((const struct request *)item)->deadline_ms > now) continue;
@@ -354,6 +381,10 @@ void http_client_set_sink(struct http_client *client, http_client_sink *sink, vo
   client->sink_context = context;
 }
 
+void http_client_time_silence(struct http_client *client) {
+  client->times_silence = true;
+}
+
 void http_client_set_requests_max(struct http_client *client, size_t requests_max) {
   client->requests_max = requests_max;
 }
@@ -381,6 +412,7 @@ enum status http_client_send(struct http_client *client, const char *method, str
   size_t before = client->out.len;
   http_encode_request(&client->out, method, target, bytes_of(client->host_header), extra, body);
   request->bytes = client->out.len - before;
+  request->unacknowledged_bytes = request->bytes;
   request->done = done;
   request->context = context;
   request->timeout_ms = timeout_ms;

@@ -34,6 +34,10 @@ void http_client_use_tls(struct http_client *client, struct tls *tls, const char
 typedef const char *http_client_sink(void *context, struct bytes piece);
 void http_client_set_sink(struct http_client *client, http_client_sink *sink, void *context);
 
+/* Makes the timeouts measure silence, so that a large request or response can cross a slow link. Each received byte
+ * restarts the timeouts of all requests, and so does each byte of the oldest request that the server acknowledges. */
+void http_client_time_silence(struct http_client *client);
+
 /* Sets the maximum number of requests in flight. The default is HTTP_PIPELINE_MAX. */
 void http_client_set_requests_max(struct http_client *client, size_t requests_max);
 /* Returns the number of requests in flight. */

@@ -46,11 +46,12 @@ end
 
 --- Takes the results of node:call or of a method of kvserver.client, and returns them in the form of `over_http`.
 -- @param result
--- @param why an error kind; or without `text` an error value
--- @tparam ?string text
+-- @tparam ?string why the error kind of a client, or the message of node:call
+-- @tparam ?string|table text the message of a client, or the failure of node:call
 -- @return the result; nil if there is none, or if it is an error response
 -- @return the error: a failure of kvserver.errors, or the message of the admin socket
 function M.checked(result, why, text)
+  if result == nil and type(text) == "table" then return nil, text end
   if result == nil then return nil, text and errors.failure(why, ("%s: %s"):format(why, text)) or why end
   if type(result) ~= "table" or not result.err_code then return result end
   local modified <const> = result.err_code == "condition_failed" and result.modified

@@ -14,11 +14,11 @@ local CONSUL_KEY_COLUMNS <const> = { "key", "session", "name", "flags", "lock_in
 -- Returns the list that a route responds with; for a missing key or prefix, an empty list. Flags become strings,
 -- because a number in JSON loses digits above 2^53.
 local function get(node, target)
-  local response <const>, kind, text = node:http():http("GET", target)
-  if not response then errors.raise(kind, text) end
+  local to <close> = link.open(node)
+  local response <const> = to:send("GET", target)
   if response.status == 404 and response.body == "" then return {} end
   if response.status == 404 then error("this node does not have Consul's API; upgrade it", 0) end
-  if response.status ~= 200 then error(link.failure(response)) end
+  if response.status ~= 200 then error(errors.failure(link.failure(response).kind, response.body)) end
   local list <const>, why = json.decode((response.body:gsub(',"Flags":(%d+),', ',"Flags":"%1",')))
   if type(list) ~= "table" then errors.raise("bad_response", why or "expected a list") end
   return list

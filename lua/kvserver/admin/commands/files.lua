@@ -101,7 +101,7 @@ return {
     columns = { "path", "bytes", "index", "keys", "deleted" },
     in_console = function(...) return require("kvserver.admin.transfer.backup").run(...) end,
     kvctl = {
-      words = "FILE", summary = "Writes a backup of the whole cluster, and verifies it",
+      words = "FILE", summary = "Writes a backup of the whole cluster, and verifies it", prints_summary = true,
       options = { keep = "FILE is a directory. Afterwards, delete all but the newest N backups of this cluster in it" },
       help = "The file appears only when it is complete, verified and on disk. If FILE is a directory, the file gets a "
         .. "name with the time and the id of the cluster. - is standard output.",

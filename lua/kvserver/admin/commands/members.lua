@@ -1,5 +1,8 @@
 --- The admin commands that list and change the members of a cluster (see kvserver.admin.commands).
+local arguments = require "kvserver.base.arguments"
+local client = require "kvserver.client"
 local common = require "kvserver.admin.commands.common"
+local endpoint = require "kvserver.base.endpoint"
 local signature = require "kvserver.base.signature"
 
 local expect <const> = common.expect
@@ -10,12 +13,12 @@ local MEMBER_CHANGE <const> = { role = { choices = { "voter", "reader" } }, dry_
 local MEMBER_COLUMNS <const> = {
   "id", "address", "role", "number", "version", "match_index", "last_contact_ms", "reachable", "note",
 }
-local DRY_RUN <const> = "With dry_run, the command only shows the members after the change."
+local DRY_RUN <const> = "With dry_run, the leader only checks the change, and the command shows the result."
 
 -- The help of kvctl.
-local WITH_DRY_RUN <const> = "With --dry-run, the command only shows the members after the change."
+local WITH_DRY_RUN <const> = "With --dry-run, the leader only checks the change, and the command shows the result."
 local FLAGS <const> = {
-  address = "The new address of the member", dry_run = "Show the result, but change nothing",
+  address = "The new address of the member", dry_run = "Check the change and show the result, but change nothing",
   role = "The role of the member: voter or reader",
 }
 
@@ -41,13 +44,37 @@ local function preview(members, id, change)
   return after, voters
 end
 
--- Calls `request` to change the cluster membership, and returns the new list of members. With `dry_run`, changes
--- nothing and returns the list that would result. `change` is nil if the member is to be removed.
-local function change_members(node, id, change, dry_run, request)
-  local members <const> = expect(node:http():cluster()).members
-  if not dry_run then
-    expect(request(node:http()))
-    return expect(node:http():cluster()).members
+-- Returns a client that also knows the other members, because the node may leave the cluster before it responds.
+local function client_for_removal(node, id, members)
+  local http <const> = node:http()
+  local addresses <const> = { http.targets[http.at].address, node.about.address }
+  for _, member in ipairs(members) do
+    if member.id ~= id and endpoint.parse(member.address) then addresses[#addresses + 1] = member.address end
+  end
+  return client.connect(table.concat(addresses, ","), node.access)
+end
+
+-- Calls `request` to change the cluster membership, and returns the new list of members. `change` is nil if the member
+-- is to be removed.
+local function change_members(node, id, change, request)
+  local before <const> = expect(node:http():cluster()).members
+  local own <close> = not change and client_for_removal(node, id, before) or nil
+  expect(request(own or node:http()))
+  -- The change is done, even if the node cannot show it. Only a list from the leader has the field `reachable`.
+  local now <const> = common.checked(node:http():cluster { retry_ms = 0 })
+  local is_current <const> = now and now.members[1] and type(now.members[1].reachable) == "boolean"
+  return is_current and now.members or (preview(before, id, change))
+end
+
+-- Lets the leader check a change without making it. Returns the list of members that would result.
+local function try_change(node, id, change, request)
+  local members <const>, is_member = expect(node:http():cluster()).members, false
+  for _, member in ipairs(members) do is_member = is_member or member.id == id end
+  local response <const>, kind, text = request(node:http(), { dry_run = true })
+  if response and response.err_code == "not_found" and (is_member or change and change.id) then
+    arguments.warn "the leader has a version without dry runs, so it may still refuse this change"
+  else
+    expect(response, kind, text)
   end
   local after <const>, voters = preview(members, id, change)
   local majority <const> = voters // 2 + 1
@@ -79,12 +106,13 @@ return {
     help = "Start the new node with --join before you call this command. Unless it is a reader, the node becomes a "
       .. "voter when it has caught up. " .. DRY_RUN,
     returns = "the members after the change",
-    example = "cluster.add('n4', '10.0.0.4:7000', { dry_run = true })",
+    example = "cluster.add('n2', cluster()[2].address, { dry_run = true })",
     columns = MEMBER_COLUMNS,
     in_console = function(node, id, address, options)
       options = options or {}
       local member <const> = { id = id, address = address, role = options.role }
-      return change_members(node, id, member, options.dry_run, function(http) return http:add_member(member) end)
+      return (options.dry_run and try_change or change_members)(node, id, member,
+        function(http, how) return http:add_member(member, how) end)
     end,
     kvctl = { name = "member add", options = FLAGS, help = "Start the new node with --join first. " .. WITH_DRY_RUN },
   },
@@ -99,7 +127,8 @@ return {
     in_console = function(node, id, options)
       options = options or {}
       local change <const> = { address = options.address, role = options.role }
-      return change_members(node, id, change, options.dry_run, function(http) return http:update_member(id, change) end)
+      return (options.dry_run and try_change or change_members)(node, id, change,
+        function(http, how) return http:update_member(id, change, how) end)
     end,
     kvctl = { name = "member set", options = FLAGS, help = WITH_DRY_RUN },
   },
@@ -112,8 +141,8 @@ return {
     example = "cluster.remove('n2', { dry_run = true })",
     columns = MEMBER_COLUMNS,
     in_console = function(node, id, options)
-      return change_members(node, id, nil, options and options.dry_run,
-        function(http) return http:remove_member(id) end)
+      return (options and options.dry_run and try_change or change_members)(node, id, nil,
+        function(http, how) return http:remove_member(id, how) end)
     end,
     kvctl = {
       name = "member rm", aliases = { "member remove" }, options = FLAGS,

@@ -23,7 +23,10 @@ return {
       expect(reply, kind, text)
       return { op_id = reply.op_id, ready = reply.ready, result = reply.result }
     end,
-    kvctl = { has_failed = function(result) return result.ready == false end },
+    kvctl = {
+      help = "ready: whether the result is known. The exit code is 0 whatever the state of the write is, and 1 if the "
+        .. "id is unknown or expired.",
+    },
   },
   {
     name = "sessions",

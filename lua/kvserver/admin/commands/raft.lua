@@ -1,5 +1,6 @@
 --- The admin commands that show and steer the consensus at a node (see kvserver.admin.commands).
 local common = require "kvserver.admin.commands.common"
+local errors = require "kvserver.errors"
 local json = require "kvserver.json"
 local signature = require "kvserver.base.signature"
 local task = require "kvserver.task"
@@ -27,14 +28,16 @@ local function unsigned(number)
   return ("%d%d"):format(tens, number - tens * 10)
 end
 
+-- Waits until the status of the node meets a condition. The --timeout of kvctl replaces `timeout_ms`.
 local function wait_status(node, what, timeout_ms, condition)
+  timeout_ms = node.timeout_ms or timeout_ms
   local deadline_ms <const> = task.now_ms() + timeout_ms
   repeat
     local status <const> = expect(node:call "status")
     if condition(status) then return status end
     task.sleep(POLL_MS)
   until task.now_ms() >= deadline_ms
-  error(("%s after %d s"):format(what, timeout_ms // 1000), 0)
+  error(errors.failure("timeout", ("%s after %g s"):format(what, timeout_ms / 1000)))
 end
 
 return {
@@ -200,6 +203,6 @@ return {
       end)
       return { leader_id = id, term = status.term }
     end,
-    kvctl = { help = "The command waits up to five seconds for the other member to become the leader." },
+    kvctl = { help = "The command waits until the other member is the leader." },
   },
 }

@@ -111,7 +111,7 @@ return {
       }
     end,
     over_http = function(node)
-      local now <const>, why = node:call "status"
+      local now <const>, why = checked(node:call "status")
       if not now then return nil, why end
       local cluster <const>, problem = checked(node:http():cluster())
       if not cluster then return nil, problem end

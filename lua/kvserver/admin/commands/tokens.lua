@@ -56,7 +56,7 @@ return {
       return secret_of(node:http():create_token(merged({ id = id }, what)))
     end,
     kvctl = {
-      brief = "secret", check = check_grants,
+      brief = "secret", prints_secret = true, check = check_grants,
       help = "The command prints the secret of the token, which is shown only once.",
       options = {
         admin = "Give the token all rights, also for members, tokens and backups", expires_in_ms = EXPIRES_FLAG,
@@ -77,18 +77,19 @@ return {
     in_console = function(node, id, what)
       return secret_of(node:http():rotate_token(id, what))
     end,
-    kvctl = { brief = "secret", options = { expires_in_ms = EXPIRES_FLAG } },
+    kvctl = { brief = "secret", prints_secret = true, options = { expires_in_ms = EXPIRES_FLAG } },
   },
   {
     name = "token.remove", writes = true,
     takes = { ID },
     summary = "Removes an access token",
     help = "Its secrets become invalid.",
-    returns = "the remaining tokens",
+    returns = "the remaining tokens; true if they cannot be read, as after the removal of the own token",
     example = "token.remove('app')",
     in_console = function(node, id)
       expect(node:http():remove_token(id))
-      return expect(node:http():tokens()).tokens
+      local left <const> = common.checked(node:http():tokens { retry_ms = 0 })
+      return left and left.tokens or true
     end,
     kvctl = { name = "token rm", brief = "" },
   },
@@ -103,6 +104,6 @@ return {
     in_console = function(node, id)
       return secret_of(node:http():create_token { id = id, admin = true, remove_others = true })
     end,
-    kvctl = { brief = "secret" },
+    kvctl = { brief = "secret", prints_secret = true },
   },
 }

@@ -17,7 +17,7 @@ local texts = require "kvserver.base.texts"
 
 local M = {}
 
-local RETRY_MS <const> = 10000 -- default time from the first failure of a request to its last attempt
+local RETRY_MS <const> = 10000 -- default time for the attempts of a request
 local REDIRECT <const> = 307
 local MESSAGE_BYTES_MAX <const> = 300
 local KINDS <const> = {
@@ -66,13 +66,6 @@ function M.failure(response)
     texts.short(response.body:gsub("%s+$", ""), MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX)))
 end
 
---- Returns the message of M.failure.
--- @tparam table response
--- @treturn string
-function M.error_text(response)
-  return M.failure(response).message
-end
-
 local function client_of(self, address)
   self.clients[address] = self.clients[address] or client.connect(address, self.options)
   return self.clients[address]
@@ -91,11 +84,12 @@ end
 -- @treturn table the response (see kvserver.httpclient), which can be an error that a retry would not change
 function Link:send(method, path, request)
   local transport <const>, address, has_failed = {}, nil, false
-  function transport.send()
+  function transport.send(timeout_ms)
     address, self.bytes = self.address, 0
     if self.file then self.file:clear() end
     local response <const>, kind, text = client_of(self, address):http(method, path,
-      { body = request and request.body, headers = request and request.headers, follow = false })
+      { body = request and request.body, headers = request and request.headers, follow = false,
+        timeout_ms = timeout_ms })
     if kind == "invalid" then error(text, 0) end
     return response and summary_of(response), kind, text
   end
@@ -111,7 +105,8 @@ function Link:send(method, path, request)
     return leader and is_first and "leader" or "other"
   end
   local result <const> = retry.run(client_of(self, self.address).clock, transport, {
-    effect = "repeatable", retry_ms = self.options.retry_ms or RETRY_MS, counts_from_failure = true,
+    effect = "repeatable", retry_ms = self.options.retry_ms or RETRY_MS, is_bounded = true,
+    timeout_ms = client_of(self, self.address).timeout_ms,
   })
   local summary <const> = result.response
   if not errors.can_retry(summary, result.kind) then return summary.whole end

@@ -15,9 +15,11 @@ local Remote = {}
 Remote.__index = Remote
 
 --- Executes a command with the function `over_http` of its row.
--- @return the result; or nil and a failure of kvserver.errors
+-- @return the result; or nil, an error message, and the failure (see kvserver.errors)
 function Remote:call(name, ...)
-  return admin_commands.by_name[name].over_http(self, ...)
+  local result <const>, failure = admin_commands.by_name[name].over_http(self, ...)
+  if result ~= nil then return result end
+  return nil, failure.message, failure
 end
 
 function Remote:http()
@@ -31,8 +33,8 @@ end
 function Remote:connect()
   local about <const>, why = self:call "ping"
   if not about then
-    self.lost = tostring(why)
-    return false, self.lost
+    self.lost = why
+    return false, why
   end
   self.lost = nil
   for name, value in pairs(about) do self.about[name] = type(value) == "string" and texts.terminal(value) or value end

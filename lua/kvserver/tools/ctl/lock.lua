@@ -22,6 +22,7 @@
 -- signal has killed the command, the descendants are terminated in the same way when the command has ended. Then the
 -- lock is released. Under nohup, both this process and the command ignore SIGHUP.
 local arguments = require "kvserver.base.arguments"
+local errors = require "kvserver.errors"
 local options = require "kvserver.node.options"
 local program = require "kvserver.program"
 local task = require "kvserver.task"
@@ -31,7 +32,7 @@ local values = require "kvserver.base.values"
 
 local M = {}
 
-local SIGNAL_CODES <const> = 128
+local EXIT_FAILED <const>, EXIT_NO_ANSWER <const>, SIGNAL_CODES <const> = 1, 3, 128
 local TTL <const>, KILL_AFTER <const> = "10s", "5s"
 local GRACE_SHARE_MAX <const> = 1 / 3 -- of the TTL; a longer grace period would leave too little time for renewals
 -- SIGKILL comes this long before the lease can end, because signals take time and clocks differ in speed.
@@ -50,8 +51,8 @@ M.FLAGS = {
   { flag = "--ttl", key = "ttl", argument = "DURATION", parse = ttl,
     help = "If this machine fails, another machine can get the lock after this time (default: 10s)" },
   { flag = "--wait", key = "wait", argument = "DURATION", parse = values.duration,
-    help = "Give up if the lock is not free after this time (default: wait until it is free). If no node responds at "
-      .. "the start, give up after about 5s, or after this time if it is longer" },
+    help = "Give up if the lock is not free after this time (default: wait until it is free). Without --timeout, if no "
+      .. "node responds at the start, give up after about 5s, or after this time if it is longer" },
   { flag = "--kill-after", key = "kill_after", argument = "DURATION", parse = values.duration,
     help = "Time between SIGTERM and SIGKILL (default: 5s). SIGKILL comes earlier if the lease can end: if renewals "
       .. "fail, the command gets at most a third of the TTL" },
@@ -66,13 +67,15 @@ local function say(format, ...)
   arguments.warn(format:format(...))
 end
 
--- Forwards signals to the command. While no command runs, a signal ends this process. If stdin is a terminal, SIGINT
--- and SIGQUIT are not forwarded: the terminal sends them to the command.
+-- Forwards signals to the command. Before the command runs, a signal ends this process; afterwards, the release of the
+-- lock comes first. If stdin is a terminal, SIGINT and SIGQUIT are not forwarded: the terminal sends them to the
+-- command.
 local function forward_signals(running)
   for _, name in ipairs(SIGNALS) do
     local number <const> = uv.constants[name:upper()]
     if name ~= "sighup" or not program.ignores_hangup() then
       uv.new_signal():start(name, function()
+        if running.is_over then return end
         if not running.supervisor then os.exit(SIGNAL_CODES + number, true) end
         running.was_signalled = true
         if not SENT_BY_TERMINAL[name] or uv.guess_handle(0) ~= "tty" then running.supervisor:signal(number) end
@@ -99,14 +102,15 @@ end
 -- @param c a client of kvserver.client
 -- @tparam string name the key of the lock
 -- @tparam {string,...} command the program and its arguments
--- @tparam table given the values of M.FLAGS
--- @treturn ?integer the exit code of the command, or 128 + the number of the signal that ended it
+-- @tparam table given the values of M.FLAGS, and `timeout_s` (the value of --timeout)
+-- @treturn ?integer the exit code of the command, or 128 + the number of the signal that ended it. If the lock was
+-- lost, 0 becomes 1, or 3 if the cluster did not answer
 -- @treturn ?string if the command did not run: "held", "command", or the kind of an error of the client
 function M.run(c, name, command, given)
   local ttl_ms <const>, grace_ms <const> = texts.ms(given.ttl, TTL), texts.ms(given.kill_after, KILL_AFTER)
   local margin_ms <const> = math.max(MARGIN_MS_MIN, ttl_ms * MARGIN_SHARE)
   local notice_ms <const> = math.ceil(margin_ms + math.min(grace_ms, ttl_ms * GRACE_SHARE_MAX))
-  local running <const> = {} -- supervisor, was_signalled, must_end, is_lost
+  local running <const> = {} -- supervisor, was_signalled, must_end, loss, is_over
   local lock, kind, text
 
   -- Returns the limits for the supervisor. The clocks of the supervisor and of the client are the same.
@@ -120,8 +124,8 @@ function M.run(c, name, command, given)
   end
 
   local function on_lost(why)
-    if running.is_lost or not running.supervisor then return end
-    running.is_lost, running.must_end = true, true
+    if running.loss or not running.supervisor then return end
+    running.loss, running.must_end = why, true
     update_limits()
     say("%s: the lock is lost (%s), so the command must end", name, why)
   end
@@ -130,6 +134,7 @@ function M.run(c, name, command, given)
   lock, kind, text = c:lock(name, {
     ttl = given.ttl or TTL, wait = given.wait, value = ("%s, process %d"):format(uv.os_gethostname(), uv.os_getpid()),
     notice = notice_ms .. "ms", on_renewed = update_limits, on_lost = on_lost,
+    timeout = given.timeout_s and math.ceil(given.timeout_s * 1000) .. "ms",
   })
   if not lock then
     say("%s", kind == "held" and text or ("%s: %s: %s"):format(name, kind, text))
@@ -152,10 +157,13 @@ function M.run(c, name, command, given)
     update_limits()
     await(supervisor, "is_gone")
   end
-  running.supervisor = nil
+  running.supervisor, running.is_over = nil, true
   supervisor:close(not running.must_end)
-  lock:release()
-  return ending.exit_code
+  local unnoticed <const> = lock:release()
+  if unnoticed and not running.loss then say("%s: the lock was lost (%s) while the command ran", name, unnoticed) end
+  local loss <const> = running.loss or unnoticed
+  if not loss or ending.exit_code ~= 0 then return ending.exit_code end
+  return errors.is_outage(loss) and EXIT_NO_ANSWER or EXIT_FAILED
 end
 
 return M

@@ -19,9 +19,11 @@
 --     is_bulk          true: the verb works on any number of keys
 --     connects_itself  true: the verb has its own rules for a cluster that does not respond
 --     brief            without -o, the verb prints only this field of the result; "": nothing
---     has_failed       function(result) -> true if the exit code is 1 although the admin command has a result
---     run              function(shell, call) -> nil, or an exit code; raises errors as strings. The default is
---                      shell:run(call), which uses `brief` and `has_failed` (see kvserver.tools.ctl)
+--     prints_summary   true: the verb has done its work before it prints, so a closed pipe is no failure. This is also
+--                      so for each verb that writes, unless it has `prints_secret`
+--     run              function(shell, call) -> nil, or an exit code. It raises its errors: the kind of a failure
+--                      (kvserver.errors) decides between the exit codes 1 and 3. The default is shell:run(call), which
+--                      uses `brief` (see kvserver.tools.ctl)
 local admin_commands = require "kvserver.admin.commands"
 local endpoint = require "kvserver.base.endpoint"
 local lock = require "kvserver.tools.ctl.lock"
@@ -61,7 +63,7 @@ M.COMMON = {
     help = "Print the whole result in this format: table, json or csv" },
   { flag = "--output", key = "format", argument = "FORMAT", choices = FORMATS, hidden = true, help = "The same as -o" },
   { flag = "--timeout", key = "timeout_s", argument = "DURATION", parse = values.seconds,
-    help = "Stop retrying a request after this time (default: 10s)" },
+    help = "Give up if the cluster does not answer a request for this time, unless data still flows (default: 10s)" },
   { flag = "--version", help = "Print the version and exit" },
   { flag = "--help", help = "Print this text and exit" },
   { flag = "-h", key = "help", hidden = true, help = "The same as --help" },
@@ -142,7 +144,8 @@ end
 local LOCK <const> = {
   name = "lock", words = "NAME -- COMMAND", parameters = { required("name", "string") }, flags = lock.FLAGS,
   summary = "Runs a command while holding a lock", takes_command = true, connects_itself = true,
-  help = lock.HELP .. " The exit code is that of the command, or 1 if the lock was not free in time.",
+  help = lock.HELP .. " The exit code is that of the command, or 1 if the lock was not free in time. If the "
+    .. "lock is lost, the exit code is never 0.",
   check = function(call)
     if call.values[1] == "" or not call.command then return "expected NAME -- COMMAND" end
     if call.given.format then return "-o: the output belongs to the command" end
