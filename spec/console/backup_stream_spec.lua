@@ -1,7 +1,10 @@
 -- Tests what reaches standard output in a backup or an export, and what a failed or killed backup leaves behind.
+local backup = require "kvserver.admin.transfer.backup"
 local child = require "spec.support.child"
 local directory = require "spec.support.directory"
 local process = require "kvserver.process"
+local remote = require "kvserver.tools.console.remote"
+local task = require "kvserver.task"
 local uv = require "luv"
 local wait_until = require "spec.support.wait_until"
 
@@ -36,7 +39,7 @@ local function serve(answer)
   end })
 end
 
-describe("a backup in a process of its own", function()
+describe("a backup", function()
   local dir, node, address, whole
 
   -- Runs a line of the shell without a usable directory for temporary files.
@@ -125,6 +128,18 @@ describe("a backup in a process of its own", function()
     assert.same({ 3, whole:sub(1, #whole // 2) }, { result.code, result.stdout })
     assert.matches("standard output has only a part of the backup", result.stderr)
     assert_restorable(result.stdout, false)
+  end)
+
+  it("lets a stream, which cannot begin again, wait longer than one attempt for a silent node", function()
+    local server <close> = serve(function(socket)
+      socket:write(HEAD:format(#whole) .. whole:sub(1, 1000))
+      task.spawn(function()
+        task.sleep(200)
+        socket:write(whole:sub(1001))
+      end)
+    end)
+    local to <close> = assert(remote.new(server.address, { timeout_ms = 20, retry_ms = TIMEOUT_MS, token = false }))
+    assert.equal(#whole, backup.run(to, "/dev/null").bytes)
   end)
 
   it("changes no file, and leaves a text that is refused, if the download is damaged or incomplete", function()

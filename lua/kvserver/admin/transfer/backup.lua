@@ -27,10 +27,6 @@ function Verifier:clear()
   self.out:clear()
 end
 
-function Verifier:can_clear()
-  return self.out:can_clear()
-end
-
 function Verifier:write(piece)
   local ok <const>, _, why = self.check:feed(piece)
   if not ok then error(INVALID .. why, 0) end
@@ -43,7 +39,9 @@ end
 
 -- Returns the figures of the backup (see check_snapshot of kvserver.datadir).
 local function download(node, out)
-  local verifier <close> = setmetatable({ out = out, is_terminal = out.is_terminal }, Verifier)
+  local verifier <close> = setmetatable({
+    out = out, is_stream = out.is_stream, is_terminal = out.is_terminal,
+  }, Verifier)
   local response <const> = link.download(node, "/backup?read=readindex", verifier)
   if response.status ~= 200 then error(link.failure(response)) end
   local found <const> = verifier.check:finish()
@@ -77,7 +75,7 @@ function M.run(node, path, options)
   local target <const> = directory and directory .. "kvserver.backup" or path
   local out <close> = spool.is_stream(target) and spool.stream(target) or spool.destination(target)
   local ok <const>, found = pcall(download, node, out)
-  if not ok and out:can_clear() then error(found, 0) end
+  if not ok and not out.has_data then error(found, 0) end
   if not ok then
     error(errors.failure(errors.kind_of(found), ("%s; %s has only a part of the backup"):format(found, out.name)))
   end

@@ -31,7 +31,7 @@ Link.__index = Link
 --- Creates a link to the cluster of a node.
 -- @param node the connection of a console (see kvserver.tools.console.node)
 -- @param[opt] file a file or a stream of kvserver.admin.transfer.spool, which gets the body of a successful response.
--- A request is not retried after a stream has got a part of the body
+-- A request is not retried after a stream has got a part of the body, so its attempt gets the time of all attempts
 -- @return the link, a `<close>` value
 function M.open(node, file)
   local options <const> = {}
@@ -84,6 +84,7 @@ end
 -- @treturn table the response (see kvserver.httpclient), which can be an error that a retry would not change
 function Link:send(method, path, request)
   local transport <const>, address, has_failed = {}, nil, false
+  local is_stream <const>, retry_ms <const> = self.file and self.file.is_stream, self.options.retry_ms or RETRY_MS
   function transport.send(timeout_ms)
     address, self.bytes = self.address, 0
     if self.file then self.file:clear() end
@@ -94,7 +95,7 @@ function Link:send(method, path, request)
     return response and summary_of(response), kind, text
   end
   function transport.move_on(summary)
-    if self.file and not self.file:can_clear() then return nil end
+    if is_stream and self.bytes > 0 then return nil end
     local leader <const> = summary and summary.status == REDIRECT and endpoint.split(summary.whole.headers.location)
     if self.address == address then -- otherwise another task has chosen the next node
       self.at = leader and self.at or self.at % #self.targets + 1
@@ -105,8 +106,8 @@ function Link:send(method, path, request)
     return leader and is_first and "leader" or "other"
   end
   local result <const> = retry.run(client_of(self, self.address).clock, transport, {
-    effect = "repeatable", retry_ms = self.options.retry_ms or RETRY_MS, is_bounded = true,
-    timeout_ms = client_of(self, self.address).timeout_ms,
+    effect = "repeatable", retry_ms = retry_ms, is_bounded = true,
+    timeout_ms = math.max(client_of(self, self.address).timeout_ms, is_stream and retry_ms or 0),
   })
   local summary <const> = result.response
   if not errors.can_retry(summary, result.kind) then return summary.whole end

@@ -57,13 +57,13 @@ function M.is_stream(path)
   return M.is_stdout(path) or about ~= nil and about.type ~= "file" and about.type ~= "directory"
 end
 
-local Stream = {}
+local Stream = { is_stream = true }
 Stream.__index = Stream
 
 --- Opens a stream for data that need not be complete before it is used.
 -- @tparam string target a path for which M.is_stream is true
--- @return a `<close>` value with the methods `write`, `clear`, `can_clear` and `publish` of a file, and the fields
--- `name` and `is_terminal`
+-- @return a `<close>` value with the methods `write`, `clear` and `publish` of a file, and the fields `name`,
+-- `is_stream`, `is_terminal` and `has_data` (true after the first write, which ends the use of `clear`)
 function M.stream(target)
   if M.is_stdout(target) then
     local is_terminal <const> = uv.guess_handle(STDOUT) == "tty"
@@ -77,12 +77,8 @@ function Stream:write(text)
   check(self, self.file:write(text))
 end
 
-function Stream:can_clear()
-  return not self.has_data
-end
-
 function Stream:clear()
-  assert(self:can_clear(), "a stream cannot take data back")
+  assert(not self.has_data, "a stream cannot take data back")
 end
 
 function Stream:publish()
@@ -171,11 +167,6 @@ end
 function File:clear()
   self:rewind()
   check(self, uv.fs_ftruncate(self.fd, 0))
-end
-
---- Returns whether `clear` is possible. Unlike a stream, a file always allows it.
-function File:can_clear() -- luacheck: ignore self
-  return true
 end
 
 --- Prepares for reading from the start.
