@@ -216,11 +216,12 @@ function Client:http(method, path, options)
 end
 
 --- Directs the next request to the next of the client's addresses.
--- @treturn integer the number of addresses
+-- @treturn string the host and the port that the client has left
 function Client:leave_node()
+  local left <const> = self.host .. ":" .. self.port
   self.at = self.at % #self.targets + 1
   self.host, self.port = self.targets[self.at].host, self.targets[self.at].port
-  return #self.targets
+  return left
 end
 
 local function query(options, names)

@@ -43,7 +43,7 @@ function M.open(client, what)
   end
   return setmetatable({
     client = client, key = what.key, prefix = what.prefix, after = after, events = {}, at = 0,
-    refusals = 0, -- how often nodes have lacked the changes after the index `after`
+    lacking = {}, -- the set of nodes that have lacked the changes after the index `after`
   }, Watch)
 end
 
@@ -64,13 +64,14 @@ function Watch:next_before(deadline_ms)
       retry_ms = left_ms,
     }
     if news and news.ok then
-      self.events, self.at, self.after, self.refusals = news.events, 0, news.index, 0
+      self.events, self.at, self.after, self.lacking = news.events, 0, news.index, {}
     elseif news and news.err_code == "compacted" then
       -- Each node has its own history, which begins anew when the node starts or installs a snapshot.
-      self.refusals = self.refusals + 1
-      if self.refusals >= self.client:leave_node() then
+      local node <const> = self.client:leave_node()
+      if self.lacking[node] then -- the client has tried all other nodes since
         give_up(self, news.err_code, "some changes are no longer in the cluster's history; read the keys again")
       end
+      self.lacking[node] = true
     elseif not errors.can_retry(news, kind) then
       give_up(self, news and news.err_code or kind)
     end

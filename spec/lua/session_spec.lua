@@ -89,7 +89,7 @@ describe("a watch of the Lua client", function()
     table.remove(first.members)
     local hopeless <close> = watch_at(first)
     assert.same({ nil, "compacted" }, { hopeless:next(SOON) })
-    assert.equal(4, asked)
+    assert.equal(5, asked) -- the first member is asked again
   end)
 
   it("continues at a member that was added after the watch began", function()

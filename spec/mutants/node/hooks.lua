@@ -23,5 +23,5 @@ return {
   bug("hooks-repeat-entry", "a new process of the hooks begins an entry again that its predecessor has handled in part",
     "repeated change", { POSITIONS, "event.index == self.after + 1 and self.count + 1 or 1", "1" }),
   bug("watch-asks-one-node", "a watch gives up its position at the first node that lacks its changes",
-    "watch", { "lua/kvserver/watch.lua", "self.refusals >= self.client:leave_node()", "self.refusals > 0" }),
+    "watch", { "lua/kvserver/watch.lua", "if self.lacking[node] then", "if node then" }),
 }

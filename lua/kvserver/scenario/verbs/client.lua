@@ -336,10 +336,11 @@ function Client:changes(options)
   }, options)
 end
 
--- Directs the next request to the next node, for kvserver.watch. Returns the number of nodes that the client can use.
+-- Directs the next request to the next node, for kvserver.watch. Returns the id of the node that has answered last.
 function Client:leave_node()
-  self.next_node, self.target = self.target and self.cluster:node(self.target).number - 1 or self.next_node, nil
-  return self.via and 1 or #self.world.ids
+  local left <const> = self.via or self.cluster:node(self.target)
+  self.next_node, self.target = left.number - 1, nil
+  return left.id
 end
 
 -- Creates the client of one lock or watch.

@@ -86,7 +86,6 @@ function Output:emit(change)
   elseif shell.format == "json" then
     shell:print(shell:text(change))
   elseif shell.format == "csv" then
-    change.lease, change.expires_in_ms = nil, nil
     shell:write(shell:piece({ change }, CHANGE, not self.has_header))
     self.has_header = true
   else
@@ -129,8 +128,8 @@ end
 local function add_current(output, http, what, page)
   while page do
     for _, entry in ipairs(page.entries) do
-      entry.op, entry.ok, entry.status = "put", nil, nil
-      if entry.modified <= what.after then output:add(entry, entry.modified) end
+      local change <const> = { op = "put", key = entry.key, value = entry.value }
+      if entry.modified <= what.after then output:add(change, entry.modified) end
     end
     if not output.command then output:flush() end
     page = page.next ~= "" and read_page(http, what, page.next)
