@@ -83,7 +83,8 @@ kv.scenario("a watcher's copy of the keys stays correct, whatever fails", {
   for i = 0, KEYS do keys[i + 1] = "k" .. i end
   for i = 1, WATCHERS do
     watchers[i] = kv.spawn(function()
-      local client <const> = c:client { record = false, timeout = "1m" }
+      -- The first watcher can use all nodes. Each other one has a single node, and so depends on the history there.
+      local client <const> = c:client { record = false, timeout = "1m", via = i > 1 and c:node(i) or nil }
       while true do
         local all <const> = client:mget(keys)
         copies[i] = all.values

@@ -63,6 +63,7 @@ function Watch:next_before(deadline_ms)
       key = self.key, prefix = self.prefix, after = self.after, wait_ms = math.min(left_ms, LONG_POLL_MS),
       retry_ms = left_ms,
     }
+    self.last_error = not (news and news.ok) and (news and news.err_code or kind) or nil
     if news and news.ok then
       self.events, self.at, self.after, self.lacking = news.events, 0, news.index, {}
     elseif news and news.err_code == "compacted" then
@@ -73,7 +74,7 @@ function Watch:next_before(deadline_ms)
       end
       self.lacking[node] = true
     elseif not errors.can_retry(news, kind) then
-      give_up(self, news and news.err_code or kind)
+      give_up(self, self.last_error)
     end
   end
   self.at = self.at + 1

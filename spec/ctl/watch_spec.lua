@@ -47,6 +47,18 @@ describe("the loop of src/manual/watch.md", function()
   end)
 end)
 
+describe("kvctl watch --for", function()
+  it("exits with 3 if its time ends while the cluster cannot answer", function()
+    local dir <close> = directory.new()
+    local nodes <close> = cluster.start { size = 2, data = dir.path .. "/data" }
+    local c <close> = nodes:client("n1", { timeout_ms = TIMEOUT_MS })
+    nodes:kill "n2"
+    wait_until(function() return c:changes({ key = "k", wait_ms = 0 }).err_code == "no_leader" end)
+    local shell <close> = start_shell("kvctl watch k --after 1000 --for 2s", dir, c.host .. ":" .. c.port, "1m")
+    assert.equal(3, assert(shell:wait()).code, shell.stdout)
+  end)
+end)
+
 describe("kvctl watch", function()
   local node, c, dir, running
   before_each(function()

@@ -4,6 +4,7 @@
 --     kvctl watch --prefix config/ --now --settle 1s -- ./reload.sh
 local arguments = require "kvserver.base.arguments"
 local common = require "kvserver.admin.commands.common"
+local errors = require "kvserver.errors"
 local process = require "kvserver.process"
 local program = require "kvserver.program"
 local signature = require "kvserver.base.signature"
@@ -159,7 +160,10 @@ local function run(shell, call)
     else
       output:flush()
       if why ~= "timeout" then error(changes.failure, 0) end
-      if end_ms <= settled_ms then return end
+      if end_ms <= settled_ms then
+        if changes.last_error then errors.raise(changes.last_error, "the time is over, and changes may be missing") end
+        return
+      end
     end
   end
   output:flush()
