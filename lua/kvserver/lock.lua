@@ -152,6 +152,23 @@ local function keep(self)
   if self.on_lost then self.on_lost(self.why) end
 end
 
+-- Creates the key of a lock. If the task is cancelled meanwhile, the key may exist without a holder. Then the request
+-- is repeated with the same seq, which yields its lease, and this lease is released.
+local function take(client, name, value, options)
+  local is_pending = client.is_dedicated
+  local _ <close> = setmetatable({}, { __close = function()
+    if not is_pending then return end
+    options.seq, options.timeout_ms, options.retry_ms = client.seq, ATTEMPT_MS, 0
+    local can_wait <const>, taken = pcall(client.put, client, name, value, options) -- not while the VM closes
+    if can_wait and taken and taken.ok then
+      client:release_lease(taken.lease, { mode = "sync", timeout_ms = ATTEMPT_MS, retry_ms = 0 })
+    end
+  end })
+  local taken <const>, kind, text = client:put(name, value, options)
+  is_pending = false
+  return taken, kind, text
+end
+
 --- Waits until no other client has the lock, and acquires it.
 -- @param client a client that is used only for this lock. Releasing the lock closes the client
 -- @tparam string name the key of the lock
@@ -182,7 +199,7 @@ function M.acquire(client, name, options, since_ms)
   local outage_ms <const> = options.timeout and texts.ms(options.timeout)
   while true do
     local start_ms <const> = clock:now()
-    local taken <const>, kind, text = client:put(name, value, {
+    local taken <const>, kind, text = take(client, name, value, {
       mode = "sync", if_none_match = "*", ttl_ms = ttl_ms, timeout_ms = timeout.ms, timeout_ms_max = timeout.max_ms,
       retry_ms = outage_ms or math.max(math.min(ttl_ms, ACQUIRE_MS), deadline_ms - start_ms),
     })

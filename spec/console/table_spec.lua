@@ -15,7 +15,8 @@ local TEXTS <const> = { items = "string" }
 local VERB <const> = { fields = {
   name = "string", aliases = TEXTS, summary = "string", help = "string", words = "string", parameters = "table",
   options = "table", more_flags = "table", check = "function", takes_command = "boolean", reads_stdin = "boolean",
-  is_bulk = "boolean", connects_itself = "boolean", brief = "string", has_failed = "function", run = "function",
+  is_bulk = "boolean", connects_itself = "boolean", brief = "string", prints_summary = "boolean",
+  prints_secret = "boolean", run = "function",
 } }
 
 local ROW <const> = { signature.required("row", {

@@ -10,6 +10,7 @@ local KVCTL = require("spec.support.kvctl").PATH
 local nodes = require "spec.support.nodes"
 local process = require "kvserver.process"
 local relay = require "spec.support.relay"
+local remote = require "kvserver.tools.console.remote"
 local server = require "kvserver.server"
 local sessions = require "kvserver.tools.console.session"
 local task = require "kvserver.task"
@@ -207,6 +208,25 @@ describe("kvctl", function()
   end)
 end)
 
+describe("a lock", function()
+  it("is not left behind if its task is cancelled before the response that grants it", function()
+    local _ <close> = virtual_time.start()
+    local node <close> = assert(server.start { listen = "127.0.0.1:0" })
+    local granted <const> = task.event()
+    local late <close> = relay.open("127.0.0.1:" .. node:port(), function(data, is_request)
+      if is_request or granted:is_set() or not data:find '"lease":' then return end
+      granted:set()
+      task.sleep(100)
+    end)
+    local c <close> = client.connect(late.address)
+    local acquiring <const> = task.spawn(c.lock, c, "l", { ttl = "1h" })
+    granted:wait()
+    assert.equal(1, node:stats().keys)
+    acquiring:cancel()
+    assert.same({ 0, 0 }, { node:stats().keys, node:stats().leases })
+  end)
+end)
+
 describe("the dry run of a membership change", function()
   it("fails exactly where the change fails, with the same message, and changes nothing", function()
     local c <close> = nodes.cluster()
@@ -286,6 +306,19 @@ describe("the process of kvctl", function()
 end)
 
 describe("the console", function()
+  it("blames the cluster for the timeout of a statement only if a command has waited", function()
+    local _ <close> = virtual_time.start()
+    local node <close> = assert(server.start { listen = "127.0.0.1:0" })
+    local silent <close> = relay.open("127.0.0.1:" .. node:port(), function(data)
+      return data:find "^GET /kv" and "drop"
+    end)
+    local attached <close> = assert(remote.attach(silent.address))
+    local session <const> = sessions.new(attached, { timeout_s = 2 })
+    function session.complain() end
+    assert.equal("failed", session:evaluate("status() require('kvserver.task').sleep(9000)", "=spec", 1))
+    assert.equal("unanswered", session:evaluate("kv.get 'a'", "=spec", 1))
+  end)
+
   it("exits with 3 if the cluster has no leader, and names the kind of the error", function()
     local c <close> = nodes.cluster { real_time = true }
     local leader <const>, others <const> = c:wait_leader()

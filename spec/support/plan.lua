@@ -10,7 +10,7 @@ M.WAITING = {
   "world/end", "httpapi/recipes", "console/lock", "world/nodes", "torture/torture", "server/security",
   "server/recovery", "integration/one_cluster", "console/rolling_restart", "soak/nodes", "manual/tour", "server/member",
   "console/restart", "manual/cluster", "hooks/hooks", "integration/join", "world/disk", "lua/serve", "io/names",
-  "integration/cluster_processes",
+  "integration/cluster_processes", "ctl/exit_codes",
 }
 
 --- Files that need the most processor time, slowest first.

@@ -5,6 +5,7 @@
 -- certificates before they expire. Each member gets DIR/ID/cert.pem, DIR/ID/key.pem and the certificates of ca.pem.
 local files = require "kvserver.base.files"
 local options = require "kvserver.node.options"
+local program = require "kvserver.program"
 local tls = require "kvserver.tls"
 local uv = require "luv"
 
@@ -27,6 +28,7 @@ local function write_file(path, text, mode)
   uv.fs_unlink(temporary)
   local file, why = uv.fs_open(temporary, "wx", mode)
   local written, synced
+  program.remove_at_end(temporary, file ~= nil)
   if file then
     written, why = uv.fs_write(file, text)
     if written == #text then synced, why = uv.fs_fsync(file) end
@@ -35,6 +37,7 @@ local function write_file(path, text, mode)
   local done = synced
   if done then done, why = uv.fs_rename(temporary, path) end
   if not done then fail(("cannot write %s: %s"):format(path, why or "the disk is full")) end
+  program.remove_at_end(temporary, false)
 end
 
 -- Returns nil if the file does not exist.

@@ -60,7 +60,8 @@ local function send(http, txn, text)
     sender.client_id, sender.seq = http.client_id, http.seq
     options.headers = { ["X-Client-Id"] = sender.client_id, ["X-Seq"] = tostring(sender.seq) }
   end
-  local reply <const>, kind, why = calls.send(http, "POST", "/txn?mode=sync", sender, options, { is_read = is_read })
+  local reply <const>, kind, why = calls.send(http, "POST", "/txn?mode=sync", sender, options,
+    { effect = is_read and "read" or nil })
   if reply and reply.replay == "older" then
     errors.raise("seq_used", "the cluster has already seen a higher seq from this client_id")
   end

@@ -84,7 +84,8 @@ end
 local function check_limits(plan, input, to)
   for _, name in ipairs { "key", "value", "item" } do
     local entry <const> = plan.largest[name]
-    local body <const> = entry.line
+    local is_item <const> = name == "value" and entry.value == plan.largest.item.value -- it is sent only once
+    local body <const> = entry.line and not is_item
       and ('{"entries":[{%s},0]}'):format(json_formats.key_and_value(entry.key, entry.value, true))
     local padding <const> = name == "item" and body and entry.bytes + #'{"entries":[]}' - #body or 0
     local response <const> = body and to:send("POST", "/kv/mput", { body = body .. (" "):rep(padding) })

@@ -149,7 +149,7 @@ end
 -- Runs a chunk until it ends, is cancelled or reaches the timeout. If the chunk fails, prints the error and a hint.
 -- `code` is the source text of the chunk, from which the hint is derived. Returns the outcome (see `evaluate`).
 local function run(self, code, chunk, ...)
-  self.cancelled, self.waited_ms, self.cuts = false, 0, {}
+  self.cancelled, self.waited_ms, self.waiting_since_ns, self.cuts = false, 0, nil, {}
   local running <const>, timed_out = task.spawn(perform, self, chunk, ...), false
   self.running = running
   local timer <const> = self.timeout_s and task.spawn(function()
@@ -174,7 +174,10 @@ local function run(self, code, chunk, ...)
   if failure.err_code == "read_only" then failure.kind, failure.err_code = "refused", nil end
   self:complain(failure)
   if self.node:why_closed() then return "disconnected" end
-  return errors.is_outage(failure.err_code) and "unanswered" or "failed"
+  -- The timeout of a statement is the fault of the cluster if one command has used most of the time.
+  local waiting_s <const> = timed_out and self.waiting_since_ns and (uv.hrtime() - self.waiting_since_ns) / 1e9
+  local is_silent <const> = waiting_s and waiting_s > self.timeout_s / 2
+  return (is_silent or errors.is_outage(failure.err_code)) and "unanswered" or "failed"
 end
 
 --- Runs a statement and prints its results.

@@ -51,8 +51,8 @@ M.FLAGS = {
   { flag = "--ttl", key = "ttl", argument = "DURATION", parse = ttl,
     help = "If this machine fails, another machine can get the lock after this time (default: 10s)" },
   { flag = "--wait", key = "wait", argument = "DURATION", parse = values.duration,
-    help = "Give up if the lock is not free after this time (default: wait until it is free). Without --timeout, if no "
-      .. "node responds at the start, give up after about 5s, or after this time if it is longer" },
+    help = "Give up if the lock is not free after this time (default: wait until it is free). If no node responds at "
+      .. "the start, give up after about 5s, or after this time if it is longer; --timeout of kvctl replaces both" },
   { flag = "--kill-after", key = "kill_after", argument = "DURATION", parse = values.duration,
     help = "Time between SIGTERM and SIGKILL (default: 5s). SIGKILL comes earlier if the lease can end: if renewals "
       .. "fail, the command gets at most a third of the TTL" },
@@ -67,16 +67,18 @@ local function say(format, ...)
   arguments.warn(format:format(...))
 end
 
--- Forwards signals to the command. Before the command runs, a signal ends this process; afterwards, the release of the
--- lock comes first. If stdin is a terminal, SIGINT and SIGQUIT are not forwarded: the terminal sends them to the
--- command.
+-- Forwards signals to the command. Before the command runs, a signal ends the wait for the lock; afterwards, it
+-- does not stop the release. If stdin is a terminal, SIGINT and SIGQUIT are not forwarded: the terminal sends them to
+-- the command.
 local function forward_signals(running)
   for _, name in ipairs(SIGNALS) do
     local number <const> = uv.constants[name:upper()]
     if name ~= "sighup" or not program.ignores_hangup() then
       uv.new_signal():start(name, function()
-        if running.is_over then return end
-        if not running.supervisor then os.exit(SIGNAL_CODES + number, true) end
+        if not running.supervisor then
+          running.early_signal = number
+          return running.acquired:set()
+        end
         running.was_signalled = true
         if not SENT_BY_TERMINAL[name] or uv.guess_handle(0) ~= "tty" then running.supervisor:signal(number) end
       end)
@@ -110,7 +112,7 @@ function M.run(c, name, command, given)
   local ttl_ms <const>, grace_ms <const> = texts.ms(given.ttl, TTL), texts.ms(given.kill_after, KILL_AFTER)
   local margin_ms <const> = math.max(MARGIN_MS_MIN, ttl_ms * MARGIN_SHARE)
   local notice_ms <const> = math.ceil(margin_ms + math.min(grace_ms, ttl_ms * GRACE_SHARE_MAX))
-  local running <const> = {} -- supervisor, was_signalled, must_end, loss, is_over
+  local running <const> = { acquired = task.event() } -- supervisor, was_signalled, must_end, loss, early_signal
   local lock, kind, text
 
   -- Returns the limits for the supervisor. The clocks of the supervisor and of the client are the same.
@@ -131,11 +133,21 @@ function M.run(c, name, command, given)
   end
 
   forward_signals(running)
-  lock, kind, text = c:lock(name, {
-    ttl = given.ttl or TTL, wait = given.wait, value = ("%s, process %d"):format(uv.os_gethostname(), uv.os_getpid()),
-    notice = notice_ms .. "ms", on_renewed = update_limits, on_lost = on_lost,
-    timeout = given.timeout_s and math.ceil(given.timeout_s * 1000) .. "ms",
-  })
+  local acquiring <const> = task.spawn(function()
+    local _ <close> = setmetatable({}, { __close = function() running.acquired:set() end })
+    lock, kind, text = c:lock(name, {
+      ttl = given.ttl or TTL, wait = given.wait, value = ("%s, process %d"):format(uv.os_gethostname(), uv.os_getpid()),
+      notice = notice_ms .. "ms", on_renewed = update_limits, on_lost = on_lost,
+      timeout = given.timeout_s and math.ceil(given.timeout_s * 1000) .. "ms",
+    })
+  end)
+  running.acquired:wait()
+  if running.early_signal then
+    acquiring:cancel()
+    if lock then lock:release() end
+    return SIGNAL_CODES + running.early_signal
+  end
+  acquiring:join()
   if not lock then
     say("%s", kind == "held" and text or ("%s: %s: %s"):format(name, kind, text))
     return nil, kind
@@ -150,6 +162,7 @@ function M.run(c, name, command, given)
     return nil, "command"
   end
   running.supervisor = supervisor
+  if running.early_signal then supervisor:signal(running.early_signal) end -- it came while the command was started
   local ending <const> = await(supervisor, "has_ended")
   if ending.was_terminated then on_lost "timeout" end -- the supervisor can be faster than the task that renews
   running.must_end = running.must_end or running.was_signalled or ending.was_signalled
@@ -157,7 +170,7 @@ function M.run(c, name, command, given)
     update_limits()
     await(supervisor, "is_gone")
   end
-  running.supervisor, running.is_over = nil, true
+  running.supervisor = nil
   supervisor:close(not running.must_end)
   local unnoticed <const> = lock:release()
   if unnoticed and not running.loss then say("%s: the lock was lost (%s) while the command ran", name, unnoticed) end
