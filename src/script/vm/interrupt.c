@@ -20,6 +20,7 @@ enum {
   US_PER_MS = 1000,
   SIGNAL_CODES = 128, /* shells report this number plus that of the signal */
   UNFINISHED_MAX = 64,
+  TICK_MS = 200,
   BLOCKED_MS = 2000,  /* time for the loop to notice SIGTERM or SIGHUP; it can be blocked, for example by a full pipe */
   CLEAN_UP_MS = 15000 /* time for the close handlers of all tasks */
 };
@@ -194,15 +195,19 @@ static atomic_int ending_signal;   /* the signal that is ending the program; 0: 
 static atomic_bool is_cleaning_up; /* the close handlers of the tasks have begun */
 static uv_async_t *wake_up;        /* handle that wakes a blocked loop; NULL: the VM is closed */
 
-static void on_too_late(int number) {
+static atomic_int ticks_left;
+
+static void on_tick(int number) {
   (void)number;
-  end_by(atomic_load(&ending_signal));
+  if (atomic_fetch_sub(&ticks_left, 1) <= 1) end_by(atomic_load(&ending_signal));
 }
 
-static void end_by_signal_within(uint32_t ms) {
-  struct itimerval timer = {.it_value = {.tv_sec = ms / MS_PER_S, .tv_usec = (long)(ms % MS_PER_S) * US_PER_MS}};
-  handle(SIGALRM, on_too_late);
-  (void)setitimer(ITIMER_REAL, &timer, NULL);
+/* Counts ticks instead of setting one alarm, so that a stall of the machine does not use up the time. */
+static void end_by_signal_within(int ms) {
+  struct timeval tick = {.tv_usec = (long)TICK_MS * US_PER_MS};
+  atomic_store(&ticks_left, ms / TICK_MS);
+  handle(SIGALRM, on_tick);
+  (void)setitimer(ITIMER_REAL, &(struct itimerval){.it_interval = tick, .it_value = tick}, NULL);
 }
 
 /* A repeated signal changes nothing, because `timeout` sends SIGTERM twice, and a closing terminal SIGHUP. */
