@@ -104,7 +104,7 @@ function M.kind_of(why)
   return getmetatable(why) == Failure and why.kind or nil
 end
 
---- Returns whether an error of this kind means that the cluster could not answer. The tools then exit with 3.
+--- Returns whether an error of this kind means that the cluster could not answer. kvctl then exits with 3.
 -- @tparam ?string kind
 -- @treturn boolean
 function M.is_outage(kind)

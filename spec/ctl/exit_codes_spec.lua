@@ -10,7 +10,6 @@ local KVCTL = require("spec.support.kvctl").PATH
 local nodes = require "spec.support.nodes"
 local process = require "kvserver.process"
 local relay = require "spec.support.relay"
-local remote = require "kvserver.tools.console.remote"
 local server = require "kvserver.server"
 local sessions = require "kvserver.tools.console.session"
 local task = require "kvserver.task"
@@ -306,20 +305,7 @@ describe("the process of kvctl", function()
 end)
 
 describe("the console", function()
-  it("blames the cluster for the timeout of a statement only if a command has waited", function()
-    local _ <close> = virtual_time.start()
-    local node <close> = assert(server.start { listen = "127.0.0.1:0" })
-    local silent <close> = relay.open("127.0.0.1:" .. node:port(), function(data)
-      return data:find "^GET /kv" and "drop"
-    end)
-    local attached <close> = assert(remote.attach(silent.address))
-    local session <const> = sessions.new(attached, { timeout_s = 2 })
-    function session.complain() end
-    assert.equal("failed", session:evaluate("status() require('kvserver.task').sleep(9000)", "=spec", 1))
-    assert.equal("unanswered", session:evaluate("kv.get 'a'", "=spec", 1))
-  end)
-
-  it("exits with 3 if the cluster has no leader, and names the kind of the error", function()
+  it("exits with 1 if a statement finds no leader, and names the kind of the error", function()
     local c <close> = nodes.cluster { real_time = true }
     local leader <const>, others <const> = c:wait_leader()
     c:crash(leader)
@@ -332,7 +318,7 @@ describe("the console", function()
       }
       return { result.code, json.decode(result.stderr).err_code }
     end
-    assert.equal(3, run("kv.put('a', '1')")[1])
+    assert.equal(1, run("kv.put('a', '1')")[1])
     assert.is_string(run("kv.get('a')")[2])
     assert.same({ 1 }, run "error('kv.get: no_leader: only a text', 0)")
   end)

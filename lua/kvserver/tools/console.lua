@@ -19,8 +19,7 @@ local M = {}
 local EXIT_DONE <const>, EXIT_FAILED <const>, EXIT_USAGE <const>, EXIT_NO_NODE <const>, EXIT_INTERRUPTED <const> =
   0, 1, 2, 3, 130
 local CODES <const> = {
-  done = EXIT_DONE, failed = EXIT_FAILED, unanswered = EXIT_NO_NODE, disconnected = EXIT_NO_NODE,
-  cancelled = EXIT_INTERRUPTED,
+  done = EXIT_DONE, failed = EXIT_FAILED, disconnected = EXIT_NO_NODE, cancelled = EXIT_INTERRUPTED,
 }
 local STDIN <const>, STDOUT <const>, STDERR <const> = 0, 1, 2
 
@@ -70,7 +69,7 @@ local function run_batch(session, given)
   local worst = EXIT_DONE
   local function goes_on(outcome)
     worst = math.max(worst, CODES[outcome])
-    return outcome == "done" or (outcome == "failed" or outcome == "unanswered") and given.keep_going
+    return outcome == "done" or outcome == "failed" and given.keep_going
   end
   for _, program in ipairs(given.programs) do
     local outcome

@@ -78,7 +78,6 @@ local function bind(node, session, row)
     return table.unpack(results, 1, results.n)
   end
   local function finish(start_ns, ok, result, ...)
-    session.waiting_since_ns = nil
     session.waited_ms = session.waited_ms + (uv.hrtime() - start_ns) / 1e6
     if not ok then raise(row, errors.failure(errors.kind_of(result), reason(result)), 3) end
     if row.prints then return session:print(result) end
@@ -86,7 +85,6 @@ local function bind(node, session, row)
   end
   return function(...)
     if row.writes and not session.rw then raise(row, errors.failure("read_only", READ_ONLY), 2) end
-    session.waiting_since_ns = not row.shows and uv.hrtime() or nil
     local results <const> = table.pack(finish(uv.hrtime(), pcall(act, ...)))
     return table.unpack(results, 1, results.n) -- a tail call of `finish` would give errors the wrong position
   end
@@ -97,7 +95,6 @@ end
 -- @tparam table session the session of the console. This module uses these fields:
 --   - `rw`: true if commands that write are allowed
 --   - `waited_ms`: each command adds its duration to this field
---   - `waiting_since_ns`: when the command began that waits for its result; nil if none does
 --   - `cuts`: a command adds { note =, results = } to this table if it returns an incomplete list
 --   - `print`, `show`, `style`, `prompting`: for output
 --   - `has_used_stdout`: true after anything was written to standard output

@@ -28,7 +28,7 @@ M.rows = {
     help = "Cancel a statement after this time (default: never)" },
   { flag = "--ca", key = "ca", argument = "FILE", environment = "KVSERVER_CA",
     help = "Trust the certificate authorities in this PEM file, if TARGET is an https URL or HOST:PORT" },
-  { flag = "--keep-going", key = "keep_going", help = "Continue after a failed statement; the exit code is not 0" },
+  { flag = "--keep-going", key = "keep_going", help = "Continue after a failed statement; the exit code is still 1" },
   { flag = "--no-limit", key = "no_limit", help = "Has no effect: statements have no limits of time or memory" },
   { flag = "--help", key = "help", help = "Print this text and exit" },
 }
@@ -56,7 +56,7 @@ function M.help()
     .. "KVSERVER_TOKEN if the cluster needs an access token.",
     "Without -e and -f, statements come from standard input. On a terminal, the console shows a prompt. The global "
     .. "table `arg` contains the WORD arguments. "
-    .. "Exit codes: 0 done, 1 a statement failed, 2 wrong command line, 3 the cluster could not answer, "
+    .. "Exit codes: 0 done, 1 a statement failed, 2 wrong command line, 3 no connection, "
     .. "130 interrupted.")
 end
 

@@ -149,7 +149,7 @@ end
 -- Runs a chunk until it ends, is cancelled or reaches the timeout. If the chunk fails, prints the error and a hint.
 -- `code` is the source text of the chunk, from which the hint is derived. Returns the outcome (see `evaluate`).
 local function run(self, code, chunk, ...)
-  self.cancelled, self.waited_ms, self.waiting_since_ns, self.cuts = false, 0, nil, {}
+  self.cancelled, self.waited_ms, self.cuts = false, 0, {}
   local running <const>, timed_out = task.spawn(perform, self, chunk, ...), false
   self.running = running
   local timer <const> = self.timeout_s and task.spawn(function()
@@ -173,19 +173,15 @@ local function run(self, code, chunk, ...)
   failure.err_code = errors.kind_of(commands.failure_of(failure.message))
   if failure.err_code == "read_only" then failure.kind, failure.err_code = "refused", nil end
   self:complain(failure)
-  if self.node:why_closed() then return "disconnected" end
-  -- The timeout of a statement is the fault of the cluster if one command has used most of the time.
-  local waiting_s <const> = timed_out and self.waiting_since_ns and (uv.hrtime() - self.waiting_since_ns) / 1e9
-  local is_silent <const> = waiting_s and waiting_s > self.timeout_s / 2
-  return (is_silent or errors.is_outage(failure.err_code)) and "unanswered" or "failed"
+  return self.node:why_closed() and "disconnected" or "failed"
 end
 
 --- Runs a statement and prints its results.
 -- @tparam string code
 -- @tparam string name the chunk name for error messages, as in load
 -- @tparam integer line the number of the first line of the code
--- @treturn string "done", "failed", "cancelled", "unanswered" (the statement failed, because the cluster could not
--- answer), or "disconnected" (the statement failed, and the connection to the node is lost)
+-- @treturn string "done", "failed", "cancelled", or "disconnected" (the statement failed, and the connection to the
+-- node is lost)
 function Session:evaluate(code, name, line)
   local chunk <const>, why = statement.compile(code, name, line, self.environment)
   if chunk then return run(self, code, chunk) end
