@@ -12,6 +12,12 @@
 #include "script/vm/vm.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+int __lsan_is_turned_off(void);
+
+/* Lua frees its garbage later, so libFuzzer would search the whole heap for leaks after nearly every input. */
+int __lsan_is_turned_off(void) {
+  return 1;
+}
 
 enum { COUNTERS = 1 << 14, LINES_PER_FUNCTION = 1021 };
 
