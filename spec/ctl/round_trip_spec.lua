@@ -73,7 +73,8 @@ describe("random keys and values", function()
     local w <close> = transfer_world.open()
     sorter.RUN_BYTES = 1000
     for round = 1, 12 do
-      local entries <const>, from <const> = entries_of(random, 20), text_of(random, KEY_PIECES, 0) .. round .. "from/"
+      local entries <const> = entries_of(random, 20)
+      local from <const> = ("%s(%d)"):format(text_of(random, KEY_PIECES, 0), round)
       local stored <const> = {}
       for _, entry in ipairs(entries) do stored[from .. entry[1]] = entry[2] end
       assert.is_true(w.node:http():mput(stored).ok)

@@ -71,25 +71,25 @@ end
 --   "removed"), and its first position in the file
 function Comparison:each(input)
   local next_record <const> = self.records:each()
-  local record = next_record()
+  local function next_fields()
+    local record <const> = next_record()
+    if record then return RECORD:unpack(record) end
+  end
+  local following, origin, line, hash, position = next_fields()
   return function()
-    if not record then return nil end
-    local key <const>, origin, line, hash, position = RECORD:unpack(record)
-    local change, first_line <const>, first_hash <const> = origin == IN_FILE and "added" or "removed", line, hash
+    if not following then return nil end
+    local key <const>, first_line <const>, first_hash <const>, first_position <const> = following, line, hash, position
+    local change = origin == IN_FILE and "added" or "removed"
     while true do
-      record = next_record()
-      if not record then break end
-      local following
-      following, origin, line, hash = RECORD:unpack(record)
-      if following ~= key then break end
+      following, origin, line, hash, position = next_fields()
+      if following ~= key then return key, change, first_position end
       if origin == IN_FILE and hash ~= first_hash then
         input:fail(line, "the key %s already has another value in line %d; remove one of them", values.quote(key),
           first_line)
       elseif origin ~= IN_FILE and change ~= "removed" then
-        change = origin == STORED and hash == first_hash and change ~= "changed" and "unchanged" or "changed"
+        change = origin == STORED and hash == first_hash and "unchanged" or "changed" -- EXPIRES comes last
       end
     end
-    return key, change, position
   end
 end
 

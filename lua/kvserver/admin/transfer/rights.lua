@@ -13,6 +13,7 @@ local function finder(grants, right)
   for _, prefix in ipairs(values.sorted_keys(grants)) do
     prefixes[#prefixes + 1] = grants[prefix]:find(right) and prefix or nil
   end
+  if prefixes[1] == "" then return function() return "" end end
   return function(text)
     for i = 1, #prefixes do
       if text:sub(1, #prefixes[i]) == prefixes[i] then return prefixes[i] end

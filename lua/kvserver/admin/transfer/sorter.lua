@@ -5,18 +5,18 @@
 --     sorted:add "a"
 --     for text in sorted:each() do print(text) end
 --
--- The strings go to a temporary file in sorted runs, which `each` merges. So each string is written and read once.
+-- `add` only appends to a temporary file, because many imports need no sorting. `each` cuts this file into runs that
+-- fit into memory, sorts each run into a second file, and merges the runs.
 local spool = require "kvserver.admin.transfer.spool"
 local task = require "kvserver.task"
 
 local M = {}
 
---- The memory for the strings of one run.
-M.RUN_BYTES = 8 << 20
+--- The size of a run in the file.
+M.RUN_BYTES = 1 << 20
 
-local STRING_BYTES <const> = 48 -- the memory of a string in a list, without its text
-local CHUNK_BYTES <const> = 16 << 10 -- the part of each run that is in memory during the merge
-local RECORD <const> = "<s4"
+local CHUNK_BYTES <const> = 8 << 10 -- the part of each run that is in memory during the merge
+local pack <const>, unpack <const> = string.pack, string.unpack
 
 local Sorter = {}
 Sorter.__index = Sorter
@@ -24,61 +24,46 @@ Sorter.__index = Sorter
 --- Creates an empty sorter.
 -- @return the sorter, a `<close>` value
 function M.open()
-  return setmetatable({ file = spool.open(), file_bytes = 0, runs = {}, list = {}, bytes = 0, is_sorted = true },
-    Sorter)
+  return setmetatable({ added = spool.open(), bytes = 0, starts = { 0 } }, Sorter)
 end
 
 function Sorter:__close()
-  local _ <close> = self.file
-end
-
--- Moves the strings from memory to the file. A run is the list of the sizes of its chunks, and its `offset`.
-local function write_run(self)
-  local list <const>, run <const>, chunk, bytes = self.list, { offset = self.file_bytes }, {}, 0
-  if not self.is_sorted then table.sort(list) end
-  for i, text in ipairs(list) do
-    local record <const> = RECORD:pack(text)
-    chunk[#chunk + 1], bytes = record, bytes + #record
-    if bytes >= CHUNK_BYTES or i == #list then
-      self.file:write(table.concat(chunk))
-      run[#run + 1], self.file_bytes, chunk, bytes = bytes, self.file_bytes + bytes, {}, 0
-    end
-  end
-  self.runs[#self.runs + 1], self.list, self.bytes, self.is_sorted = run, {}, 0, true
+  local _ <close> = self.added
+  local _ <close> = self.sorted
 end
 
 --- Adds a string.
 -- @tparam string text
 function Sorter:add(text)
-  local list <const> = self.list
-  self.is_sorted = self.is_sorted and (list[#list] or "") <= text
-  list[#list + 1], self.bytes = text, self.bytes + #text + STRING_BYTES
-  if self.bytes >= M.RUN_BYTES then write_run(self) end
+  local record <const>, starts <const> = pack("<s4", text), self.starts
+  if self.bytes - starts[#starts] >= M.RUN_BYTES then starts[#starts + 1] = self.bytes end
+  self.added:write(record)
+  self.bytes = self.bytes + #record
 end
 
--- Returns an iterator over the strings of a run.
-local function read_run(stream, run)
-  local offset, chunks, chunk, at = run.offset, 0, "", 1
+-- Returns an iterator over the strings between two offsets of a file.
+local function read_run(stream, offset, stop)
+  local chunk, at = "", 1
   return function()
-    if at > #chunk then
-      if chunks == #run then return nil end
+    while at + 3 > #chunk or at + 3 + unpack("<I4", chunk, at) > #chunk do
+      if offset == stop then return nil end
       task.yield()
-      chunks = chunks + 1
       assert(stream:seek("set", offset))
-      chunk, at, offset = assert(stream:read(run[chunks])), 1, offset + run[chunks]
+      local more <const> = assert(stream:read(math.min(math.max(CHUNK_BYTES, #chunk - at), stop - offset)))
+      chunk, at, offset = chunk:sub(at) .. more, 1, offset + #more
     end
-    local text <const>, following <const> = RECORD:unpack(chunk, at)
+    local text <const>, following <const> = unpack("<s4", chunk, at)
     at = following
     return text
   end
 end
 
 -- Returns an iterator that merges the runs from `first` to `last`.
-local function merge(stream, runs, first, last)
-  if first == last then return read_run(stream, runs[first]) end
+local function merge(stream, starts, first, last)
+  if first == last then return read_run(stream, starts[first], starts[first + 1]) end
   local middle <const> = (first + last) // 2
-  local next_left <const>, next_right <const> = merge(stream, runs, first, middle),
-    merge(stream, runs, middle + 1, last)
+  local next_left <const>, next_right <const> = merge(stream, starts, first, middle),
+    merge(stream, starts, middle + 1, last)
   local left, right = next_left(), next_right()
   return function()
     local least <const> = left and (not right or left <= right) and left or right
@@ -87,11 +72,22 @@ local function merge(stream, runs, first, last)
   end
 end
 
---- Returns an iterator over the sorted strings. Add no strings afterwards.
+--- Returns an iterator over the sorted strings. Call this function only once, after the last `add`.
 -- @treturn function
 function Sorter:each()
-  write_run(self)
-  return merge(self.file:rewind(), self.runs, 1, #self.runs)
+  local starts <const>, stream <const> = self.starts, self.added:rewind()
+  starts[#starts + 1], self.sorted = self.bytes, spool.open()
+  for run = 1, #starts - 1 do
+    local list <const>, count = {}, 0
+    for text in read_run(stream, starts[run], starts[run + 1]) do
+      count = count + 1
+      list[count] = text
+    end
+    table.sort(list)
+    for i = 1, count do list[i] = pack("<s4", list[i]) end
+    self.sorted:write(table.concat(list))
+  end
+  return merge(self.sorted:rewind(), starts, 1, #starts - 1)
 end
 
 return M
